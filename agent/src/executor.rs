@@ -240,6 +240,9 @@ impl TaskExecutor {
             ExecutorRequest::Query { from, kind: question, request, action, timeout } => {
                 self.start_query(from, question, request, *action, timeout);
             }
+            ExecutorRequest::Discover { from, address, request, timeout } => {
+                self.start_discovery(&from, address, request, timeout);
+            }
         }
         Ok(())
     }

@@ -8,7 +8,7 @@
 //! To read the code, start with the two sub-crates re-exported below, then read the modules in the order listed.
 
 // Sub-crates: `engine/` decides what is allowed, and `actions/` performs it.
-pub use baton_agent_actions::{action, host, output, policy, probe, runner, sanitize, secrets};
+pub use baton_agent_actions::{action, discovery, host, output, policy, probe, runner, sanitize, secrets};
 pub use baton_agent_engine::{assignments, decide, freshness, host_state, interventions, lease, ledger};
 
 pub mod executor;

@@ -9,8 +9,8 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use baton_model::{
-    action::Action, assignment::RoleAssignmentList, error_code::ErrorCodeClass, ids::GroupName, outcome::Fault,
-    time::TimeSpan,
+    action::Action, assignment::RoleAssignmentList, discovery::DISCOVER_CHECK, error_code::ErrorCodeClass,
+    ids::GroupName, outcome::Fault, time::TimeSpan,
 };
 use baton_platform::{
     address::HostPort,
@@ -211,6 +211,7 @@ async fn run_session(
     let _present = options.directory.mark_connected(&welcome.coordinator, address);
     tracing::info!(coordinator = %welcome.coordinator, "session established");
     let session = CoordinatorSession {
+        address,
         options,
         executor,
         coordinator: welcome.coordinator.clone(),
@@ -246,6 +247,7 @@ fn check_name(claimed: &str, peer: &ConnectedCoordinatorName) -> Result<(), Sess
 }
 
 struct CoordinatorSession<'a> {
+    address: &'a HostPort,
     options: &'a CoordinatorSessionOptions,
     executor: &'a ExecutorHandle,
     coordinator: String,
@@ -414,6 +416,12 @@ impl CoordinatorSession<'_> {
                 kind: ReadOnlyQueryKind::DryRun,
                 request: message.request,
                 action: Box::new(parse_action(&message.action, &message.params)),
+                timeout: TimeSpan(message.timeout_ms),
+            },
+            Down::Sample(message) if message.action == DISCOVER_CHECK => ExecutorRequest::Discover {
+                from,
+                address: self.address.clone(),
+                request: message.request,
                 timeout: TimeSpan(message.timeout_ms),
             },
             Down::Sample(message) => ExecutorRequest::Query {

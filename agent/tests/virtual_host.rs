@@ -9,6 +9,8 @@ mod support;
 mod daemon;
 #[path = "virtual_host/conditions.rs"]
 mod conditions;
+#[path = "virtual_host/nginx.rs"]
+mod nginx;
 #[path = "virtual_host/units.rs"]
 mod units;
 #[path = "support/virtual_host.rs"]

@@ -40,11 +40,14 @@ pub mod lost_rows;
 pub mod web;
 pub mod report;
 
+pub mod init;
 pub mod check;
 pub mod apply;
 pub mod remove;
 pub mod product;
 pub mod expand;
+pub mod files;
+pub mod policy;
 pub mod schema;
 
 pub mod cluster;
@@ -160,11 +163,14 @@ pub async fn perform(session: &CliSession, command: BatonSubcommand) -> Result<C
         BatonSubcommand::LostRows(command) => command.perform(session).await,
         BatonSubcommand::Web(command) => command.perform(session).await,
         BatonSubcommand::Report(command) => command.perform(session).await,
+        BatonSubcommand::Init(command) => command.perform(session).await,
         BatonSubcommand::Check(command) => command.perform(session),
         BatonSubcommand::Apply(command) => command.perform(session).await,
         BatonSubcommand::Remove(command) => command.perform(session).await,
         BatonSubcommand::Product(command) => command.perform(session),
+        BatonSubcommand::Files(command) => command.perform(session).await,
         BatonSubcommand::Expand(command) => command.perform(session),
+        BatonSubcommand::Policy(command) => command.perform(session),
         BatonSubcommand::Schema(command) => command.perform(session),
         BatonSubcommand::Cluster(command) => command.perform(session).await,
         BatonSubcommand::Audit(command) => command.perform(session).await,

@@ -33,6 +33,10 @@ pub mod code {
     pub const HALTS_AFTER_MOVE: &str = "BTN-0818";
     pub const AUDIT_START_MISSING: &str = "BTN-0819";
     pub const BACKUP_LACKS_AUDIT_LINES: &str = "BTN-0820";
+    pub const NO_SUCH_POLICY_HOST: &str = "BTN-0827";
+    pub const PRIMARY_UNCERTAIN: &str = "BTN-0823";
+    pub const SERVER_NOT_SELECTED: &str = "BTN-0824";
+    pub const SETTING_UNCERTAIN: &str = "BTN-0825";
     pub const CHANGE_WAITS: &str = "BTN-0202";
     pub const NO_PORT: &str = "BTN-0285";
     pub const OLD_CA_STILL_NEEDED: &str = "BTN-0340";

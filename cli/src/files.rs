@@ -3,17 +3,20 @@
 //! `check` and `apply` share this code, so that they see exactly the same files.
 
 use std::{
+    cell::RefCell,
     collections::BTreeSet,
     io,
     path::{MAIN_SEPARATOR, Path, PathBuf},
 };
 
 use baton_model::{
-    diagnostic::{ConfigDiagnostic, code as file_code, sort_and_limit},
+    diagnostic::{ConfigDiagnostic, code as file_code},
     lint::{ConfigFileKind, check_files, detect_file_kind},
     parse::parse_group,
 };
-use baton_planner::expand::{ExpandedFiles, ExpansionFileSources, expand_group, expand_runbook};
+use baton_planner::expand::{
+    ExpandedFiles, ExpansionFileSources, ProductHistory, expand_group, expand_runbook, locate_all,
+};
 
 use crate::{
     exit::CliExitStatus,
@@ -29,6 +32,8 @@ pub struct LoadedConfigFiles {
     /// The files as the coordinators receive them: references to products, hooks and blocks are already expanded into
     /// plain text.
     pub files: ConfigFileContents,
+    /// The files as the user wrote them. A file that was read several times appears several times.
+    pub originals: ConfigFileContents,
     pub diagnostics: Vec<ConfigDiagnostic>,
     expansions: Vec<ExpandedFiles>,
 }
@@ -39,11 +44,16 @@ impl LoadedConfigFiles {
         self.expansions.iter().flat_map(|expansion| &expansion.files).any(|(expanded, _)| expanded == path)
     }
 
+    /// The products that the group file at this path uses.
+    pub fn products_of(&self, path: &str) -> &[ProductHistory] {
+        let is_of_path = |expansion: &&ExpandedFiles| expansion.files.first().is_some_and(|(first, _)| first == path);
+        self.expansions.iter().find(is_of_path).map_or(&[], |expansion| &expansion.products)
+    }
+
     /// Maps diagnostics in generated (expanded) files back to the source lines that the user wrote. An error in a
     /// shared piece, such as a hook or block, is then reported once, even if many runbooks include it.
     pub fn locate(&self, diagnostics: Vec<ConfigDiagnostic>) -> Vec<ConfigDiagnostic> {
-        let locate = |found| self.expansions.iter().find_map(|expansion| expansion.locate(&found)).unwrap_or(found);
-        sort_and_limit(diagnostics.into_iter().map(locate).collect())
+        locate_all(&self.expansions, diagnostics)
     }
 
     /// Like [`Self::locate`], for the coordinators' warnings, which arrive formatted as `FILE:LINE:COLUMN: TEXT`.
@@ -84,7 +94,11 @@ pub fn load_files(paths: &[PathBuf]) -> Result<LoadedConfigFiles, CliError> {
         let is_group = matches!(detect_file_kind(&path, &text), Ok(ConfigFileKind::Group));
         if is_group { &mut groups } else { &mut others }.push((path, text));
     }
-    let inputs = ExpansionFileSources { read_file: &read_referenced_file, built_in: products::BUILT_IN };
+    let originals = RefCell::new(groups.clone());
+    let read_file = |path: &str| {
+        read_referenced_file(path).inspect(|text| originals.borrow_mut().push((path.to_owned(), text.clone())))
+    };
+    let inputs = ExpansionFileSources { read_file: &read_file, built_in: products::BUILT_IN };
     let (mut files, mut plain_groups, mut expansions) = (ConfigFileContents::new(), Vec::new(), Vec::new());
     let mut has_unexpanded_group = false;
     for (path, text) in groups {
@@ -128,6 +142,7 @@ pub fn load_files(paths: &[PathBuf]) -> Result<LoadedConfigFiles, CliError> {
     // coordinators look the runbook up by that path.
     let mut known: BTreeSet<PathBuf> = files.iter().map(|(path, _)| canonical_path(path)).collect();
     for (path, text) in runbooks.into_iter().chain(others).filter(|(path, _)| known.insert(canonical_path(path))) {
+        originals.borrow_mut().push((path.clone(), text.clone()));
         let is_runbook = matches!(detect_file_kind(&path, &text), Ok(ConfigFileKind::Runbook));
         match if is_runbook { expand_runbook(&path, &text) } else { Ok(None) } {
             Ok(None) => files.push((path, text)),
@@ -138,7 +153,7 @@ pub fn load_files(paths: &[PathBuf]) -> Result<LoadedConfigFiles, CliError> {
             Err(errors) => diagnostics.extend(errors),
         }
     }
-    let mut loaded = LoadedConfigFiles { files, diagnostics, expansions };
+    let mut loaded = LoadedConfigFiles { files, originals: originals.into_inner(), diagnostics, expansions };
     loaded.diagnostics.extend(loaded.locate(check_files(&loaded.files)));
     loaded.diagnostics.sort_by(|a, b| (&a.file, a.line, a.column).cmp(&(&b.file, b.line, b.column)));
     // Report an error in a shared runbook only once.

@@ -16,7 +16,10 @@ pub const GROUPS: [(&str, &[&str]); 7] = [
     ("Inspect", &["status", "hosts", "runs", "show", "watch", "output", "lost-rows", "report", "web"]),
     ("Move the primary", &["plan", "switchover", "failover", "adopt", "run", "schedule", "drill", "auto", "lost"]),
     ("Handle a halted or waiting run", &["retry", "skip", "resume", "abort", "confirm", "approve", "override"]),
-    ("Configure", &["check", "apply", "remove", "product", "expand", "schema", "notifications"]),
+    (
+        "Configure",
+        &["init", "check", "apply", "files", "remove", "product", "expand", "policy", "schema", "notifications"],
+    ),
     ("Manage the coordinators", &["cluster", "audit"]),
     ("Manage certificates", &["ca", "revoke"]),
     ("Other", &["completion", "version"]),

@@ -10,12 +10,14 @@ pub mod help;
 pub mod values;
 pub mod settings;
 
+pub mod diff;
 pub mod exit;
 pub mod failure;
 
 pub mod client;
 pub mod command;
 pub mod files;
+pub mod policy;
 mod products;
 
 pub mod output;

@@ -9,6 +9,7 @@ pub mod line;
 pub mod table;
 
 pub mod data_loss;
+pub mod diff;
 mod stdin;
 pub mod plan;
 pub mod products;

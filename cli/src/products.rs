@@ -2,9 +2,10 @@
 
 use baton_planner::expand::BuiltInProduct;
 
+mod edited_copies;
 mod unsafe_copies;
-
-pub use unsafe_copies::unsafe_copy_warnings;
+mod unsafe_versions;
+pub mod warnings;
 
 macro_rules! product {
     ($name:literal, $version:literal, [$($file:literal),+]) => {
@@ -22,6 +23,7 @@ pub const BUILT_IN: &[BuiltInProduct] = &[
         "1",
         ["example.yaml", "product.yaml", "resume-data-movement.yaml", "start.yaml", "stop.yaml", "switchover.yaml"]
     ),
+    product!("dns", "1", ["example.yaml", "product.yaml"]),
     product!(
         "genesys-framework",
         "1",
@@ -78,7 +80,13 @@ pub const BUILT_IN: &[BuiltInProduct] = &[
         "1",
         ["configure.yaml", "example.yaml", "failover.yaml", "product.yaml", "switchback.yaml"]
     ),
+    product!("virtual-ip", "1", ["example.yaml", "product.yaml"]),
 ];
+
+/// Returns the latest version of the built-in product with this name.
+fn latest_version(name: &str) -> Option<&'static BuiltInProduct> {
+    BUILT_IN.iter().rfind(|product| product.id.split('@').next() == Some(name))
+}
 
 #[cfg(test)]
 mod tests {

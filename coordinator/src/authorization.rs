@@ -22,6 +22,8 @@ pub enum OperatorApiCall {
     QueryHosts,
     Audit,
     Notices,
+    Discover,
+    Files,
     Start,
     AcceptLoss,
     Schedule,
@@ -84,7 +86,7 @@ const fn person_only(row: PermissionRule) -> PermissionRule {
 }
 
 /// The permission rule for each operator API call, in the order of the enum's variants.
-pub static PERMISSION_RULES: [PermissionRule; 24] = [
+pub static PERMISSION_RULES: [PermissionRule; 26] = [
     row(
         OperatorApiCall::Members,
         "List: members",
@@ -109,6 +111,15 @@ pub static PERMISSION_RULES: [PermissionRule; 24] = [
     ),
     row(OperatorApiCall::Audit, "Get: audit", OperatorRole::Viewer, PermissionScope::AllGroups, "`audit export`"),
     row(OperatorApiCall::Notices, "Get: notices", OperatorRole::Viewer, PermissionScope::AllGroups, "`notifications`"),
+    row(OperatorApiCall::Discover, "Get: discovery", OperatorRole::Admin, PermissionScope::AllGroups, "`init`"),
+    // The files may contain passwords and other details that plans mask, so only those who may apply them may read them.
+    row(
+        OperatorApiCall::Files,
+        "Get: files",
+        OperatorRole::Admin,
+        PermissionScope::Group,
+        "`files`, `apply --dry-run`",
+    ),
     row(
         OperatorApiCall::Start,
         "Start",

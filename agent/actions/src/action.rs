@@ -9,9 +9,11 @@ use baton_model::outcome::{DryRunObservation, Fault};
 use serde_json::Value;
 
 pub mod context;
+pub mod dns;
 pub mod exec;
 pub mod powershell;
 pub mod file;
+pub mod http;
 pub mod mssql;
 pub mod poll;
 pub mod pg;
@@ -23,6 +25,7 @@ pub mod slony;
 pub mod sql;
 #[cfg(test)]
 pub(crate) mod test_support;
+pub mod virtual_ip;
 pub mod wait;
 
 pub use context::{ActionContext, ActionContextOptions, AttachmentFile, ProgressNote};
@@ -77,6 +80,12 @@ pub trait HostAction: Send + Sync {
     /// It is not enough that the step has a skip condition, such as the `creates` parameter. Such a step runs again
     /// only if `observe` confirms that the earlier attempt had no effect.
     fn repeatable_without_check(&self) -> bool {
+        false
+    }
+
+    /// Whether a task runs `act` even if the host is already in the desired state, because the action also has an effect
+    /// that `observe` cannot see. Such an action must set [`ActionSuccess::changed`].
+    fn acts_when_in_place(&self) -> bool {
         false
     }
 

@@ -13,8 +13,10 @@ use crate::probe::ProbeResult;
 pub mod addresses;
 pub mod blocking;
 pub mod deadline;
+pub mod file_identity;
 #[cfg(test)]
 pub(crate) mod loopback;
+pub mod network;
 pub mod ownership;
 pub mod paths;
 pub mod replace_file;

@@ -11,3 +11,4 @@ pub mod action;
 pub mod probe;
 pub mod sanitize;
 pub mod runner;
+pub mod discovery;

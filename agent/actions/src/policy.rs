@@ -8,7 +8,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use baton_model::outcome::Fault;
+use baton_model::action::dns::normalize_dns_name;
+use baton_model::{action::virtual_ip::CidrAddress, outcome::Fault};
 use baton_platform::{
     config::{ConfigError, ConfigSource},
     os,
@@ -17,12 +18,11 @@ use glob::Pattern;
 use serde::Deserialize;
 
 mod lint;
-mod environment;
 mod search_paths;
-pub mod requirements;
 mod nonblocking;
+mod urls;
 
-pub use requirements::{PolicyRequirement, policy_requirements};
+pub use baton_model::policy::{PolicyRequirement, policy_requirements, requirements};
 
 use crate::host::{
     paths::{self, NAME_MATCH_OPTIONS, PATH_MATCH_OPTIONS, is_ancestor, is_normal},
@@ -52,14 +52,22 @@ pub struct PolicyFile {
     pub environment: Vec<String>,
     /// PowerShell cmdlets. The shell itself must also be among `programs`.
     pub cmdlets: Vec<String>,
+    /// DNS names whose records may be changed. Case and a final dot are ignored.
+    pub dns_names: Vec<String>,
+    /// URLs that requests may be sent to. These entries are not glob patterns: see `policy/urls.rs`.
+    pub urls: Vec<String>,
     /// Services whose systemd units the agent may modify by adding a start condition. With that condition, a unit
     /// starts only when the agent permits it.
     pub start_conditions: Vec<String>,
     /// PostgreSQL servers that may be stopped, started, promoted and overwritten: `15/main`, or a data directory.
     pub postgres: Vec<String>,
+    /// IP addresses that may be assigned to this host and removed from it. A prefix length is ignored.
+    pub virtual_ips: Vec<String>,
     /// Whether the policy also applies to the probes in group files. Off by default, because policy files from older
     /// versions lack this key and their probes must keep working.
     pub probes: bool,
+    /// Whether admins may inspect this host with `baton init`.
+    pub discovery: bool,
 }
 
 /// The agent's local access policy, parsed from the policy file.
@@ -77,9 +85,13 @@ pub struct Policy {
     secrets: Vec<Pattern>,
     environment: Vec<String>,
     cmdlets: Vec<Pattern>,
+    dns_names: Vec<Pattern>,
+    urls: Vec<urls::UrlPattern>,
     start_conditions: Vec<Pattern>,
     postgres: Vec<Pattern>,
+    virtual_ips: Vec<Pattern>,
     probes: bool,
+    discovery: bool,
     warnings: Vec<String>,
 }
 
@@ -113,6 +125,8 @@ impl Policy {
             users: all("*"),
             secrets: all("*"),
             cmdlets: all("*"),
+            virtual_ips: all("*"),
+            dns_names: all("*"),
             ..Self::default()
         }
     }
@@ -135,6 +149,13 @@ impl Policy {
             };
             texts.iter().enumerate().map(pattern).collect()
         };
+        let dns_names: Vec<String> = file.dns_names.iter().map(|name| normalize_dns_name(name)).collect();
+        let virtual_ips: Vec<String> = file.virtual_ips.iter().map(|entry| CidrAddress::policy_entry(entry)).collect();
+        let url_pattern = |(number, entry): (usize, &String)| {
+            urls::UrlPattern::parse(entry).map_err(|reason| {
+                unusable(source.invalid_value(&["urls", &number.to_string()], format!("urls: {entry:?} {reason}")))
+            })
+        };
         Ok(Self {
             warnings: lint::lint_policy(&file, source),
             file: path.to_owned(),
@@ -147,9 +168,13 @@ impl Policy {
             secrets: list("secrets", &file.secrets)?,
             environment: file.environment,
             cmdlets: list("cmdlets", &file.cmdlets)?,
+            dns_names: list("dns_names", &dns_names)?,
+            urls: file.urls.iter().enumerate().map(url_pattern).collect::<Result<_, _>>()?,
             start_conditions: list("start_conditions", &file.start_conditions)?,
             postgres: list("postgres", &file.postgres)?,
+            virtual_ips: list("virtual_ips", &virtual_ips)?,
             probes: file.probes,
+            discovery: file.discovery,
         })
     }
 
@@ -179,6 +204,8 @@ impl Policy {
             PolicyRequirement::User(user) => self.check_user(user),
             PolicyRequirement::Secret(name) => self.check_secret(name),
             PolicyRequirement::Variable(name) => self.check_variable(name),
+            PolicyRequirement::WindowsVariable(name) if paths::affects_code_loading(name) => self.check_variable(name),
+            PolicyRequirement::WindowsVariable(_) => Ok(()),
             PolicyRequirement::SearchPath { variable, value, user } => {
                 self.check_directories_with_hook(variable, value, user.as_deref(), enter)
             }
@@ -186,7 +213,10 @@ impl Policy {
                 self.check_directory_with_hook(directory, program, enter)
             }
             PolicyRequirement::Cmdlet(name) => self.check_cmdlet(name),
+            PolicyRequirement::Url(url) => self.check_url(url),
+            PolicyRequirement::DnsName(name) => self.check_dns_name(name),
             PolicyRequirement::Postgres(server) => self.check_postgres(server),
+            PolicyRequirement::VirtualIp(ip) => self.check_virtual_ip(ip),
         })
     }
 
@@ -312,9 +342,28 @@ impl Policy {
     pub fn check_cmdlet(&self, name: &str) -> Result<(), Fault> {
         self.check_name("BTN-0407", "cmdlet", "cmdlets", &self.cmdlets, name)
     }
+    /// Checks that the records of a DNS name may be changed. `name` is in lower case and has no final dot.
+    pub fn check_dns_name(&self, name: &str) -> Result<(), Fault> {
+        self.check_name("BTN-0591", "DNS name", "dns_names", &self.dns_names, name)
+    }
     /// Checks that the policy allows this PostgreSQL server. `server` is the name as written in the step.
     pub fn check_postgres(&self, server: &str) -> Result<(), Fault> {
         self.check_name("BTN-0844", "PostgreSQL server", "postgres", &self.postgres, server)
+    }
+    pub fn check_virtual_ip(&self, ip: &str) -> Result<(), Fault> {
+        self.check_name("BTN-0543", "virtual IP", "virtual_ips", &self.virtual_ips, ip)
+    }
+    /// Checks that the agent may report this host's address and PostgreSQL servers to `baton init`.
+    pub fn check_discovery(&self) -> Result<(), Fault> {
+        if self.discovery {
+            return Ok(());
+        }
+        let remedy = format!(
+            "To allow it, the host's administrator edits {} to add discovery = true and {}.",
+            self.file.display(),
+            os::RELOAD_HINT
+        );
+        Err(Fault::new("BTN-0413", "this host's policy does not allow discovery", remedy))
     }
     /// Checks that the agent may add a start condition to this service's systemd units. With that condition, a unit
     /// starts only when the agent permits it. `service` uses the same form of name as the policy's `services` list.

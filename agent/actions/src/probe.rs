@@ -4,7 +4,7 @@
 //! to react. A check that could not be performed never counts as "not running".
 
 use baton_model::{
-    action::{Action, exec, process::ProcessRunningParams, service, sql::SqlQueryParams, wait},
+    action::{Action, sql::SqlQueryParams, wait},
     group::ComponentProbe,
     outcome::Fault,
 };
@@ -20,6 +20,7 @@ mod command;
 mod query;
 mod network;
 mod service_state;
+mod virtual_ip;
 
 use command::CommandProbeRunner;
 use network::NetworkProbe;
@@ -82,6 +83,7 @@ enum HealthProbeKind {
     Program(CommandProbeRunner),
     Endpoint(NetworkProbe),
     Query(SqlQueryParams),
+    VirtualIp(std::net::IpAddr),
 }
 
 impl HealthProbe {
@@ -100,53 +102,16 @@ impl HealthProbe {
             ComponentProbe::Command(command) => HealthProbeKind::Program(CommandProbeRunner::new(command)?),
             // Disable the query's own `wait` loop, because the probe itself is run repeatedly.
             ComponentProbe::Sql(query) => HealthProbeKind::Query(SqlQueryParams { wait: false, ..query.clone() }),
+            ComponentProbe::VirtualIp(probe) => {
+                HealthProbeKind::VirtualIp(crate::action::virtual_ip::parse_address(&probe.address)?.ip)
+            }
         };
         Ok(Self { spec: probe.clone(), kind })
     }
 
     /// Returns an action that accesses the same resources as this probe, for checking against the agent's policy.
     pub fn action(probe: &ComponentProbe) -> Action {
-        match probe {
-            ComponentProbe::Service(service) => Action::ServiceRunning(service::ServiceRunningParams {
-                name: service.name.clone(),
-                manager: service.manager.clone(),
-                ready: None,
-            }),
-            ComponentProbe::Process(selector) => Action::ProcessRunning(ProcessRunningParams {
-                program: selector.program.clone(),
-                arguments_contain: selector.arguments_contain.clone(),
-                user: selector.user.clone(),
-                running: true,
-            }),
-            ComponentProbe::Tcp(port) => Action::WaitTcp(wait::WaitTcpParams {
-                host: port.host.clone(),
-                port: port.port,
-                closed: false,
-                every: UNUSED_POLL_INTERVAL,
-            }),
-            ComponentProbe::Http(page) => Action::WaitHttp(wait::WaitHttpParams {
-                url: page.url.clone(),
-                status: page.status,
-                body_contains: page.body_contains.clone(),
-                ca_file: page.ca_file.clone(),
-                verify: page.verify,
-                every: UNUSED_POLL_INTERVAL,
-            }),
-            // Include the user and environment, so that the policy checks them as it does for a runbook step.
-            ComponentProbe::Command(command) => Action::ExecRun(exec::ExecRunParams {
-                argv: command.argv.clone(),
-                environment: command.environment.clone(),
-                user: command.user.clone(),
-                directory: command.directory.clone(),
-                stdin: None,
-                exit_codes: Vec::new(),
-                expect: None,
-                creates: None,
-                unless: None,
-                repeatable: true,
-            }),
-            ComponentProbe::Sql(query) => Action::SqlQuery(query.clone()),
-        }
+        baton_model::policy::probe_action(probe)
     }
 
     /// Runs one health check, which finishes by the context's deadline. A component that has not responded by then is
@@ -174,6 +139,7 @@ impl HealthProbe {
             (Ok(()), HealthProbeKind::Program(program)) => program.check(context).await,
             (Ok(()), HealthProbeKind::Endpoint(endpoint)) => endpoint.check(context).await,
             (Ok(()), HealthProbeKind::Query(query)) => query::check(query, context).await,
+            (Ok(()), HealthProbeKind::VirtualIp(ip)) => virtual_ip::check(*ip, context).await,
         };
         let result = match result {
             ProbeResult::Unhealthy(text) if is_out_of_files(&text) => ProbeResult::Unknown(text),
@@ -197,16 +163,13 @@ impl HealthProbe {
         match &mut self.kind {
             HealthProbeKind::Service(service) => service.changed().await,
             HealthProbeKind::Process(process) => process.changed().await,
-            HealthProbeKind::Program(_) | HealthProbeKind::Endpoint(_) | HealthProbeKind::Query(_) => {
-                std::future::pending().await
-            }
+            HealthProbeKind::Program(_)
+            | HealthProbeKind::Endpoint(_)
+            | HealthProbeKind::Query(_)
+            | HealthProbeKind::VirtualIp(_) => std::future::pending().await,
         }
     }
 }
-
-/// A placeholder for the poll interval that the `wait.*` actions require. Probes reuse the parameters of those actions,
-/// but never poll.
-const UNUSED_POLL_INTERVAL: baton_model::time::TimeSpan = baton_model::time::TimeSpan(500);
 
 #[cfg(test)]
 mod tests;

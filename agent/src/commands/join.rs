@@ -16,9 +16,11 @@ use baton_platform::{
 
 use crate::config::AgentConfig;
 
-/// The default policy for a new host, which denies everything.
-const POLICY: &str =
-    "# Agent policy: everything is denied by default. The sample policy.toml explains every key.\nprobes = true\n";
+/// The default policy for a new host, which denies every change.
+const POLICY: &str = "# Agent policy: everything is denied by default. The sample policy.toml explains every key.\n\
+                      probes = true\n\
+                      # Lets admins inspect this host with \"baton init\".\n\
+                      discovery = true\n";
 
 /// Joins this host to the cluster and returns a summary for the operator.
 pub async fn join(config: &Path, line: Option<String>) -> Result<String> {
@@ -104,6 +106,7 @@ mod tests {
         assert_eq!(read.secrets.directory, Some("/etc/baton/secrets".into()));
         let policy = Policy::parse(Path::new("policy.toml"), POLICY).expect("a policy");
         assert!(policy.applies_to_probes() && policy.warnings().is_empty());
+        assert_eq!(policy.check_discovery(), Ok(()));
     }
 
     #[test]

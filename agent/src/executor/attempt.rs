@@ -185,6 +185,7 @@ impl TaskAttempt {
             Err(fault) => return TaskAttemptResult::failure(refused_or_failed(&fault), fault),
         };
         let (repeatable, repeatable_without_check) = (host_action.repeatable(), host_action.repeatable_without_check());
+        let acts_anyway = host_action.acts_when_in_place() && !self.superseded && !context.is_cancelled();
         if self.interrupted {
             match decide::recover(
                 &observation,
@@ -195,6 +196,7 @@ impl TaskAttempt {
                 CrashRecoveryDecision::Act => {
                     context.output().line("The agent restarted during this task. Running the task again.")
                 }
+                CrashRecoveryDecision::InPlace if acts_anyway => {}
                 CrashRecoveryDecision::InPlace => {
                     let note = observation_text(&observation);
                     let text = format!("interrupted by an agent restart; already in the desired state: {note}");
@@ -211,6 +213,7 @@ impl TaskAttempt {
         } else {
             match decide::begin(&observation, repeatable, repeatable_without_check, self.cancel.is_cancelled()) {
                 TaskStartDecision::Act => {}
+                TaskStartDecision::InPlace if acts_anyway => {}
                 TaskStartDecision::InPlace => {
                     let result = TaskAttemptResult::success(TaskOutcome::Unchanged, observation_text(&observation));
                     return with_result_data(host_action, context, result).await;

@@ -8,6 +8,7 @@ use baton_model::{
     outcome::Fault,
     time::TimeSpan,
 };
+use baton_platform::address::HostPort;
 use baton_proto::v1 as pb;
 use baton_wire::agent as wire;
 use tokio::sync::{mpsc, oneshot};
@@ -77,6 +78,13 @@ pub enum ExecutorRequest {
         kind: ReadOnlyQueryKind,
         request: u64,
         action: Box<Result<Action, Fault>>,
+        timeout: TimeSpan,
+    },
+    /// A request to inspect this host for `baton init`. `address` is the address of the coordinator that sent it.
+    Discover {
+        from: String,
+        address: HostPort,
+        request: u64,
         timeout: TimeSpan,
     },
 }

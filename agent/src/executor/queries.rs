@@ -1,16 +1,17 @@
-//! Handles read-only queries from coordinators: dry runs, and requests to run a read-only action. The response is lost
-//! if the session closes first.
+//! Handles read-only queries from coordinators: dry runs, discovery, and requests to run a read-only action. The
+//! response is lost if the session closes first.
 
 use baton_model::{
     action::{Action, is_read_only},
     outcome::{DryRunObservation, Fault},
     time::TimeSpan,
 };
+use baton_platform::address::HostPort;
 use baton_proto::v1::{self as pb, from_agent::Message as Up};
 use baton_wire::agent as wire;
 
 use super::TaskExecutor;
-use crate::{runner::ActionRunner, state::shared_state::SharedHostState};
+use crate::{discovery, runner::ActionRunner, state::shared_state::SharedHostState};
 
 /// The kind of read-only query that a coordinator sends about an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,19 +68,40 @@ impl TaskExecutor {
         action: Result<Action, Fault>,
         timeout: TimeSpan,
     ) {
-        let Some(up) = self.sessions.get(&from).cloned() else { return };
-        if self.observing.len() >= self.options.observations_max {
-            let fault = Fault::new("BTN-0438", "too many concurrent dry runs on this agent", "Retry the plan shortly.");
-            return self.send(&from, kind.error_response(request, fault));
-        }
         let (performer, host_state) = (self.options.runner.clone(), self.options.host_state.clone());
-        self.observations += 1;
-        self.observing.spawn(self.observations, async move {
-            let response = match action {
+        self.spawn_query(&from, kind, request, async move {
+            match action {
                 Ok(action) => kind.execute(request, &performer, &host_state, &action, timeout).await,
                 Err(fault) => kind.error_response(request, fault),
-            };
-            let _ = up.send(pb::FromAgent { message: Some(response) }).await;
+            }
+        });
+    }
+
+    /// Starts inspecting this host for `baton init`.
+    pub(super) fn start_discovery(&mut self, from: &str, coordinator: HostPort, request: u64, timeout: TimeSpan) {
+        let runner = self.options.runner.clone();
+        self.spawn_query(from, ReadOnlyQueryKind::Sample, request, async move {
+            let found = discovery::discover(&runner, &coordinator, timeout.to_std()).await;
+            Up::Sampled(wire::sampled(request, &found.map(|found| serde_json::json!(found))))
+        });
+    }
+
+    fn spawn_query(
+        &mut self,
+        from: &str,
+        kind: ReadOnlyQueryKind,
+        request: u64,
+        response: impl Future<Output = Up> + Send + 'static,
+    ) {
+        let Some(up) = self.sessions.get(from).cloned() else { return };
+        if self.observing.len() >= self.options.observations_max {
+            let fault = Fault::new("BTN-0438", "too many concurrent dry runs on this agent", "Retry the plan shortly.");
+            return self.send(from, kind.error_response(request, fault));
+        }
+        self.observations += 1;
+        self.observing.spawn(self.observations, async move {
+            let message = Some(response.await);
+            let _ = up.send(pb::FromAgent { message }).await;
         });
     }
 }

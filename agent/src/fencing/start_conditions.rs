@@ -15,12 +15,7 @@ use std::{
     time::Duration,
 };
 
-use baton_model::{
-    action::{Action, pg::PgServer, service::ServiceManagerSpec},
-    assignment::{AssignedComponent, HostRole},
-    group::ComponentProbe,
-    outcome::Fault,
-};
+use baton_model::{action::pg::PgServer, assignment::HostRole, outcome::Fault, policy::systemd_services};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -133,29 +128,10 @@ fn role_bound_services(assigned: &StoredRoleAssignments) -> Vec<PrimaryOnlyServi
                 may_serve_stopped,
                 server: server.clone(),
             };
-            all.extend(services_of(watched).into_iter().map(bound));
+            all.extend(systemd_services(watched).into_iter().map(bound));
         }
     }
     all
-}
-
-/// Returns the service names that appear in the component's stop action and health probe.
-fn services_of(watched: &AssignedComponent) -> BTreeSet<String> {
-    let stop = watched.stop.as_ref().and_then(|stop| Action::parse(&stop.action, &stop.params).ok());
-    let stopped = match stop {
-        Some(Action::ServiceStop(stop)) => Some((stop.name, stop.manager)),
-        Some(Action::PgStop(stop)) => Some((stop.server.service(), ServiceManagerSpec::Auto)),
-        _ => None,
-    };
-    let probed = match &watched.probe {
-        Ok(ComponentProbe::Service(probe)) => Some((probe.name.clone(), probe.manager.clone())),
-        _ => None,
-    };
-    let named = stopped.into_iter().chain(probed);
-    named
-        .filter(|(_, manager)| matches!(manager, ServiceManagerSpec::Auto | ServiceManagerSpec::Systemd))
-        .map(|(name, _)| name)
-        .collect()
 }
 
 impl StartConditionReconciler<'_> {

@@ -67,7 +67,7 @@ struct AgentProcessArgs {
 
 /// A policy that allows everything.
 pub fn policy() -> Policy {
-    let all = "services=['*']\npaths=['/**']\nprograms=['/**','/usr/bin/slon']\nusers=['*']\nsecrets=['*']\ncmdlets=['*']\ndatabases=['*']\npostgres=['*']";
+    let all = "services=['*']\npaths=['/**']\nprograms=['/**','/usr/bin/slon']\nusers=['*']\nsecrets=['*']\ncmdlets=['*']\nurls=['http://127.0.0.1:*/**']\ndns_names=['*']\ndatabases=['*']\npostgres=['*']\nvirtual_ips=['*']";
     Policy::parse(Path::new("policy.toml"), all).expect("a policy")
 }
 

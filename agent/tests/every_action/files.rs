@@ -20,6 +20,7 @@ use super::{
 
 rows! {
     file_properties_edit_is_idempotent("file.properties");
+    file_edit_is_idempotent("file.edit");
     file_line_edit_is_idempotent("file.line");
     file_replace_is_idempotent("file.replace");
     file_template_is_idempotent("file.template");
@@ -79,6 +80,11 @@ async fn test_file_edit(action: &'static str, params: impl Fn(&FileFixture) -> V
 async fn file_properties_edit_is_idempotent(action: &'static str) {
     let params = |fixture: &FileFixture| json!({ "path": fixture.path("a"), "set": { "new": "x" }, "remove_from_list": { "db.hosts": ["10.0.0.1"] }, "unset": ["other"] });
     test_file_edit(action, params, "a").await;
+}
+
+async fn file_edit_is_idempotent(action: &'static str) {
+    let params = |fixture: &FileFixture| json!({ "path": fixture.path("b"), "format": "ini", "set": { "/db/port": 1 }, "unset": ["/another"], "create": true });
+    test_file_edit(action, params, "b").await;
 }
 
 async fn file_line_edit_is_idempotent(action: &'static str) {

@@ -44,8 +44,10 @@ macro_rules! rows {
 mod action;
 mod agent;
 mod cycle;
+mod dns;
 mod files;
 mod groups;
+mod http;
 mod agent_process;
 mod logical;
 mod pg;
@@ -56,6 +58,7 @@ mod services;
 mod shipping;
 mod slony;
 mod sql;
+mod virtual_ip;
 mod waits;
 
 use std::{collections::BTreeSet, future::Future, sync::Mutex, thread};
@@ -63,8 +66,10 @@ use std::{collections::BTreeSet, future::Future, sync::Mutex, thread};
 /// The names of all actions that have a test case.
 fn tested_action_names() -> Vec<&'static str> {
     [
+        dns::ROWS,
         files::ROWS,
         groups::ROWS,
+        http::ROWS,
         logical::ROWS,
         pg::ROWS,
         programs::ROWS,
@@ -72,6 +77,7 @@ fn tested_action_names() -> Vec<&'static str> {
         shipping::ROWS,
         slony::ROWS,
         sql::ROWS,
+        virtual_ip::ROWS,
         waits::ROWS,
     ]
     .concat()

@@ -9,7 +9,8 @@ use std::{
 };
 
 use async_trait::async_trait;
-use baton_model::time::TimeSpan;
+use baton_agent::executor::failpoints::Failpoint;
+use baton_model::{outcome::TaskOutcome, time::TimeSpan};
 use serde_json::{Value, json};
 
 use super::{
@@ -23,6 +24,7 @@ rows! {
     service_start_is_idempotent("service.start");
     service_stop_is_idempotent("service.stop");
     service_restart_is_not_retried_after_crash("service.restart");
+    service_reload_is_repeated_after_crash("service.reload");
     service_running_check_is_read_only("service.running");
     service_stopped_check_is_read_only("service.stopped");
     process_stop_is_idempotent("process.stop");
@@ -38,6 +40,7 @@ running() { [ -s $p ] && grep -q '^State:.[^Z]' /proc/$(cat $p)/status 2>/dev/nu
 case $1 in
 start) running && exit 0; echo start >> $d/asked; setsid sleep 1000 >/dev/null 2>&1 & echo $! > $p ;;
 stop) running || exit 0; echo stop >> $d/asked; kill $(cat $p); while running; do sleep 0.01; done; rm -f $p ;;
+reload) echo reload >> $d/asked ;;
 status) running || exit 3; echo is running ;;
 esac
 exit 0
@@ -144,6 +147,17 @@ async fn service_restart_is_not_retried_after_crash(action: &'static str) {
     };
     run_cycle(&service.agent(), &case).await;
     assert!(service.is_running());
+}
+
+async fn service_reload_is_repeated_after_crash(action: &'static str) {
+    let service = SysvServiceFixture::new("reload", true);
+    let (agent, kind) = (service.agent(), ActionEffectKind::Unobservable);
+    let case = ActionTestCase { action, params: service.params(), kind, system: &service, setup_steps: Vec::new() };
+    for (point, total) in [(Failpoint::Started, 1), (Failpoint::Acted, 3), (Failpoint::Finished, 4)] {
+        agent.next_run();
+        let report = agent.perform_with_crash("1", &case, point).await;
+        assert_eq!((report.outcome, service.effects()), (TaskOutcome::Changed, Some(total)), "{point:?}: {report:?}");
+    }
 }
 
 async fn service_running_check_is_read_only(action: &'static str) {

@@ -26,6 +26,7 @@ use super::{
 rows! {
     wait_tcp_fails_when_port_is_closed("wait.tcp");
     wait_http_fails_when_server_is_down("wait.http");
+    wait_log_fails_when_line_is_missing("wait.log");
     waiting_for_command_fails_when_command_keeps_failing("wait.until");
     exec_check_fails_on_unexpected_output("exec.check");
     pause_fails_when_step_timeout_is_shorter_than_pause("wait.pause");
@@ -130,6 +131,15 @@ async fn waiting_for_command_fails_when_command_keeps_failing(action: &'static s
     let params =
         json!({ "argv": ["/bin/sh", "-c", format!("test -e '{}'", fixture.mark().display())], "every": "100ms" });
     run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, SHORT, &fixture)).await;
+}
+
+async fn wait_log_fails_when_line_is_missing(action: &'static str) {
+    let (agent, fixture) = (CrashableAgent::new(), MarkerFileFixture(tempfile::tempdir().expect("a directory")));
+    fs::write(fixture.mark(), "starting\n").expect("written");
+    let end = agent.perform("0", action, &json!({ "path": fixture.mark() })).await;
+    fs::write(fixture.mark(), "starting\nstarted\n").expect("written");
+    let params = json!({ "path": fixture.mark(), "matches": "started", "since": end.data["offset"] });
+    run_cycle(&agent, &ActionTestCase::checks(action, params, TimeSpan(300), &fixture)).await;
 }
 
 async fn exec_check_fails_on_unexpected_output(action: &'static str) {

@@ -39,7 +39,7 @@ async fn act(host: &VirtualHost, verb: &str, name: &str) -> Result<String, Strin
 }
 
 /// Waits for the system bus, which may respond shortly after its socket appears.
-async fn wait_for_bus(host: &VirtualHost) {
+pub async fn wait_for_bus(host: &VirtualHost) {
     let answers = async {
         while service("stopped", "trial.target").observe(&host.context()).await.is_err() {
             tokio::time::sleep(Duration::from_millis(50)).await;

@@ -1,14 +1,30 @@
 //! `baton apply`: creates or updates groups, access rules and notification channels.
 
-use std::path::PathBuf;
+use std::{collections::BTreeMap, path::PathBuf};
 
-use baton_model::view::ApplyResultView;
+use baton_model::{
+    diagnostic::ConfigDiagnostic,
+    group::Group,
+    ids::GroupName,
+    lint::{normalize_path, resolve_runbook_path},
+    parse::parse_group,
+    view::{AppliedGroupChange, ApplyResultView},
+};
 use baton_proto::v1::{ApplyRequest, SourceFile};
 use clap::Args;
+use serde::Serialize;
+use serde_json::Value;
 
-use super::{CliSession, check};
+use super::{CliSession, check, files::fetch_stored_files};
 use crate::{
-    exit::CliExitStatus, failure::CliError, output::groups, products::unsafe_copy_warnings, values::OutputFormat,
+    client::CoordinatorClient,
+    diff::{self, GroupDiff, NewGroupFiles},
+    exit::CliExitStatus,
+    failure::{CliError, code},
+    files::LoadedConfigFiles,
+    output::{self, groups},
+    products::warnings::edited_copy_notes,
+    values::OutputFormat,
 };
 
 /// Create or update groups, access rules or notification channels
@@ -19,41 +35,130 @@ pub struct ApplyArgs {
     /// The reason, for the audit trail
     #[arg(short, long, default_value = "", hide_default_value = true)]
     reason: String,
-    /// Show what would change without applying it
+    /// Show the keys and steps that would change, without applying them
     #[arg(long)]
     dry_run: bool,
 }
 
+/// The JSON output: the coordinators' response, and what the CLI adds to it.
+#[derive(Serialize)]
+struct ApplyOutput<'a> {
+    #[serde(flatten)]
+    view: &'a ApplyResultView,
+    /// Set for a dry run. False if the coordinators are too old to send the stored files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    diff_available: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    diffs: Option<&'a [GroupDiff]>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<Value>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<Value>,
+}
+
+/// A group file that is sent to the coordinators.
+struct SentGroupFile<'a> {
+    path: &'a str,
+    text: &'a str,
+    group: Group,
+}
+
+type SentGroupFiles<'a> = BTreeMap<GroupName, SentGroupFile<'a>>;
+
 impl ApplyArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
-        let loaded_files = check::load_valid_files(session, &self.files, "nothing was applied")?;
-        for warning in unsafe_copy_warnings(&loaded_files.files) {
-            session.print_message(format!("warning: {warning}"))?;
-        }
+        let (loaded, warnings) = check::load_with_warnings(session, &self.files, "nothing was applied")?;
         let mut client = session.client()?;
         let request = ApplyRequest {
             request_id: client.request_id(),
-            files: loaded_files.files.iter().cloned().map(|(path, text)| SourceFile { path, text }).collect(),
+            files: loaded.files.iter().cloned().map(|(path, text)| SourceFile { path, text }).collect(),
             reason: self.reason.clone(),
             dry_run: self.dry_run,
         };
         let mut view: ApplyResultView = client.apply(request).await?;
+        let sent = find_group_files(&loaded);
+        let unreported = warnings.into_iter().filter(|warning| !is_reported(warning, &view.changes, &sent));
+        let (warnings, notes) = (check::complete_warnings(&loaded, unreported.collect()), edited_copy_notes(&loaded));
         for change in &mut view.changes {
-            change.warnings = loaded_files.locate_formatted(&change.warnings);
+            change.warnings = loaded.locate_formatted(&change.warnings);
         }
-        session.print_result(&view, || groups::applied(&view, &session.style))?;
+        let diffs = if self.dry_run { fetch_diffs(&mut client, &view.changes, &sent, &loaded).await? } else { None };
+        let document = ApplyOutput {
+            view: &view,
+            diff_available: self.dry_run.then_some(diffs.is_some()),
+            diffs: diffs.as_deref(),
+            warnings: check::diagnostics_json(&warnings),
+            notes: check::diagnostics_json(&notes),
+        };
+        session.print_result(&document, || {
+            let diffs = diffs.iter().flatten().map(|diff| output::diff::render(diff, &session.style));
+            groups::applied(&view, &session.style) + &diffs.collect::<String>()
+        })?;
         // JSON output already includes the warnings.
-        for change in view.changes.iter().filter(|_| session.format == OutputFormat::Table) {
-            for warning in &change.warnings {
-                session.print_message(format!("{}: {warning}.", change.group))?;
+        if session.format == OutputFormat::Table {
+            check::print_warnings(session, &warnings, &notes)?;
+            for change in &view.changes {
+                for warning in &change.warnings {
+                    session.print_message(format!("{}: {warning}.", change.group))?;
+                }
             }
         }
         for warning in view.notices.iter().flat_map(|notices| &notices.warnings) {
             session.print_message(format!("{warning}."))?;
         }
         if self.dry_run {
+            if diffs.is_none() {
+                session.print_message("No diff is available, because the coordinators run an older version.")?;
+            }
             session.print_message("Dry run: nothing was changed.")?;
         }
         Ok(CliExitStatus::Done)
     }
+}
+
+fn find_group_files(loaded: &LoadedConfigFiles) -> SentGroupFiles<'_> {
+    let groups = loaded.files.iter().filter_map(|(path, text)| {
+        let group = parse_group(path, text).ok()?;
+        Some((group.name.clone(), SentGroupFile { path, text, group }))
+    });
+    groups.collect()
+}
+
+/// Whether the coordinators returned this warning too. Their version may word it differently, so only its position and
+/// code are compared. Some of their warnings about a group file have no position.
+fn is_reported(warning: &ConfigDiagnostic, changes: &[AppliedGroupChange], sent: &SentGroupFiles<'_>) -> bool {
+    let ConfigDiagnostic { file, line, column, code, .. } = warning;
+    let prefix = format!("{file}:{line}:{column}: {code} ");
+    changes.iter().any(|change| {
+        let is_in_group_file = sent.get(&change.group).is_some_and(|sent| sent.path == file);
+        change.warnings.iter().any(|text| text.starts_with(&prefix) || (is_in_group_file && text.starts_with(code)))
+    })
+}
+
+/// Compares each changed group with its stored files. Returns `None` if the coordinators are too old to send them.
+async fn fetch_diffs(
+    client: &mut CoordinatorClient,
+    changes: &[AppliedGroupChange],
+    sent: &SentGroupFiles<'_>,
+    loaded: &LoadedConfigFiles,
+) -> Result<Option<Vec<GroupDiff>>, CliError> {
+    let texts: BTreeMap<String, &str> =
+        loaded.files.iter().map(|(path, text)| (normalize_path(path), text.as_str())).collect();
+    let changed = changes.iter().filter(|change| change.change == "changed");
+    let mut diffs = Vec::new();
+    for SentGroupFile { path, text, group } in changed.filter_map(|change| sent.get(&change.group)) {
+        let Some(stored) = fetch_stored_files(client, &group.name).await? else { return Ok(None) };
+        let runbooks = group.runbooks.iter().filter_map(|(name, file)| {
+            let resolved = if file.starts_with('/') { normalize_path(file) } else { resolve_runbook_path(path, file) };
+            Some((name.to_string(), *texts.get(&resolved)?))
+        });
+        let new = NewGroupFiles { group_file: text, runbooks: runbooks.collect(), products: loaded.products_of(path) };
+        diffs.push(diff::compare(&stored, &new).map_err(|errors| {
+            let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
+            let message = format!("cannot compare with the stored files of {}: {}.", group.name, errors.join("; "));
+            let remedy = "Nothing was changed. The new files are valid, and can be applied without --dry-run.";
+            CliError::new(CliExitStatus::Failed, code::INVALID_RESPONSE, message, remedy)
+        })?);
+    }
+    Ok(Some(diffs))
 }

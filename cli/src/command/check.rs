@@ -6,7 +6,7 @@ use baton_model::{
     diagnostic::{ConfigDiagnostic, sort_and_limit},
     lint::{check_fencing, check_stop_verification, check_values, check_warnings},
 };
-use baton_planner::{expand::unused_variable_warnings, validate};
+use baton_planner::{expand::unused_variable_warnings, validate::validate_files};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ use crate::{
     failure::{CliError, code},
     files,
     output::text,
-    products::unsafe_copy_warnings,
+    products::warnings::{check_local_files, edited_copy_notes},
     terminal::StdOutputStream,
     values::OutputFormat,
 };
@@ -33,25 +33,12 @@ pub struct CheckConfigArgs {
 impl CheckConfigArgs {
     pub fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut loaded = files::load_files(&self.files)?;
-        // Report fencing problems only as warnings. Such a problem is an error only if it is new, and an offline check
-        // cannot compare the files with the group's current configuration.
-        let mut warnings = check_fencing(&loaded.files);
-        warnings.extend(check_stop_verification(&loaded.files));
-        warnings.extend(check_warnings(&loaded.files));
-        warnings.extend(check_values(&loaded.files));
-        warnings.extend(unsafe_copy_warnings(&loaded.files));
-        // Validate the files further only if they loaded without errors, because a file with errors cannot be planned.
-        if loaded.diagnostics.is_empty() {
-            let mut errors = Vec::new();
-            for finding in validate::validate_files(&loaded.files) {
-                if finding.is_fatal { &mut errors } else { &mut warnings }.push(finding.diagnostic);
-            }
-            loaded.diagnostics = loaded.locate(errors);
-        }
-        warnings.extend(loaded.files.iter().flat_map(|(path, _)| unused_variable_warnings(path, &loaded.files)));
-        let warnings = loaded.locate(warnings);
-        loaded.diagnostics = sort_and_limit(std::mem::take(&mut loaded.diagnostics));
-        print_diagnostics(session, &loaded, &warnings)?;
+        let (errors, mut warnings) = plan_runbooks(&loaded);
+        warnings.extend(lint_files(&loaded.files));
+        let warnings = complete_warnings(&loaded, warnings);
+        let errors = loaded.locate(errors);
+        loaded.diagnostics = sort_and_limit([std::mem::take(&mut loaded.diagnostics), errors].concat());
+        print_diagnostics(session, &loaded, &warnings, &edited_copy_notes(&loaded))?;
         if !loaded.diagnostics.is_empty() {
             return Ok(CliExitStatus::Usage);
         }
@@ -62,6 +49,34 @@ impl CheckConfigArgs {
     }
 }
 
+/// Plans every runbook, and returns the errors and the warnings. Files that loaded with errors cannot be planned.
+fn plan_runbooks(loaded: &files::LoadedConfigFiles) -> (Vec<ConfigDiagnostic>, Vec<ConfigDiagnostic>) {
+    let (mut errors, mut warnings) = (Vec::new(), Vec::new());
+    if loaded.diagnostics.is_empty() {
+        for finding in validate_files(&loaded.files) {
+            if finding.is_fatal { &mut errors } else { &mut warnings }.push(finding.diagnostic);
+        }
+    }
+    (errors, warnings)
+}
+
+/// Returns the warnings that need no planning.
+fn lint_files(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
+    // Report fencing problems only as warnings. Such a problem is an error only if it is new, and an offline check
+    // cannot compare the files with the group's current configuration.
+    let mut warnings = check_fencing(files);
+    warnings.extend(check_stop_verification(files));
+    warnings.extend(check_warnings(files));
+    warnings.extend(check_values(files));
+    warnings.extend(files.iter().flat_map(|(path, _)| unused_variable_warnings(path, files)));
+    warnings
+}
+
+/// Maps warnings about expanded files to the lines that the user wrote, and adds those about unsafe versions and copies.
+pub fn complete_warnings(loaded: &files::LoadedConfigFiles, warnings: Vec<ConfigDiagnostic>) -> Vec<ConfigDiagnostic> {
+    sort_and_limit([loaded.locate(warnings), check_local_files(loaded)].concat())
+}
+
 /// Loads the files and fails if they are invalid. `consequence` is appended to the error message, and says what did not
 /// happen, such as "nothing was expanded".
 pub fn load_valid_files(
@@ -69,19 +84,27 @@ pub fn load_valid_files(
     paths: &[PathBuf],
     consequence: &str,
 ) -> Result<files::LoadedConfigFiles, CliError> {
+    load_with_warnings(session, paths, consequence).map(|(loaded, _)| loaded)
+}
+
+/// Like [`load_valid_files`], but also returns the warnings, to be passed to [`complete_warnings`].
+pub fn load_with_warnings(
+    session: &CliSession,
+    paths: &[PathBuf],
+    consequence: &str,
+) -> Result<(files::LoadedConfigFiles, Vec<ConfigDiagnostic>), CliError> {
     let mut loaded = files::load_files(paths)?;
-    // Validate generated (expanded) files here, so that errors point to the lines that the user wrote. The coordinators
-    // validate them too, but see only the generated text.
-    if loaded.diagnostics.is_empty() && loaded.files.iter().any(|(path, _)| loaded.is_expanded(path)) {
-        let fatal = validate::validate_files(&loaded.files).into_iter().filter(|finding| finding.is_fatal);
-        let errors = fatal.map(|finding| finding.diagnostic).filter(|error| loaded.is_expanded(&error.file));
-        loaded.diagnostics = loaded.locate(errors.collect());
-    }
+    let (mut errors, mut warnings) = plan_runbooks(&loaded);
+    // Reject generated (expanded) files here, so that errors point to the lines that the user wrote. Plain files are
+    // left to the coordinators, which tolerate an error that the stored group already has.
+    errors.retain(|error| loaded.is_expanded(&error.file));
+    loaded.diagnostics.extend(loaded.locate(errors));
     if loaded.diagnostics.is_empty() {
-        return Ok(loaded);
+        warnings.extend(lint_files(&loaded.files));
+        return Ok((loaded, warnings));
     }
     // Print the diagnostics to stdout, as `baton check` does. The returned error reports only the overall outcome.
-    print_diagnostics(session, &loaded, &[])?;
+    print_diagnostics(session, &loaded, &[], &[])?;
     let errors = text::count(loaded.diagnostics.len(), "error");
     let message = format!("the configuration files have {errors}; {consequence}.");
     Err(CliError::new(CliExitStatus::Usage, code::FILES, message, "Fix the files and try again."))
@@ -92,24 +115,37 @@ fn print_diagnostics(
     session: &CliSession,
     loaded: &files::LoadedConfigFiles,
     warnings: &[ConfigDiagnostic],
+    notes: &[ConfigDiagnostic],
 ) -> Result<(), CliError> {
     match session.format {
         OutputFormat::Table => {
             let lines = loaded.diagnostics.iter().map(|diagnostic| text::printable(&format!("{diagnostic}\n")));
             StdOutputStream::Stdout.write(lines.collect::<String>().as_bytes())?;
-            warnings.iter().try_for_each(|warning| session.print_message(format!("warning: {warning}")))
+            print_warnings(session, warnings, notes)
         }
         OutputFormat::Json => {
             let files: Vec<&str> = loaded.files.iter().map(|(path, _)| path.as_str()).collect();
             let diagnostics = diagnostics_json(&loaded.diagnostics);
-            session.print_json(
-                &json!({ "files": files, "diagnostics": diagnostics, "warnings": diagnostics_json(warnings) }),
-            )
+            let mut document =
+                json!({ "files": files, "diagnostics": diagnostics, "warnings": diagnostics_json(warnings) });
+            if !notes.is_empty() {
+                document["notes"] = diagnostics_json(notes).into();
+            }
+            session.print_json(&document)
         }
     }
 }
 
-fn diagnostics_json(diagnostics: &[ConfigDiagnostic]) -> Vec<Value> {
+pub fn print_warnings(
+    session: &CliSession,
+    warnings: &[ConfigDiagnostic],
+    notes: &[ConfigDiagnostic],
+) -> Result<(), CliError> {
+    warnings.iter().try_for_each(|warning| session.print_message(format!("warning: {warning}")))?;
+    notes.iter().try_for_each(|note| session.print_message(format!("note: {note}")))
+}
+
+pub fn diagnostics_json(diagnostics: &[ConfigDiagnostic]) -> Vec<Value> {
     let each = diagnostics.iter().map(|diagnostic| {
         json!({
             "file": diagnostic.file,

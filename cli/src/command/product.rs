@@ -58,14 +58,22 @@ impl ProductArgs {
                 session.print_result(&described, || products::show(&described, &session.style))?;
             }
             ProductSubcommand::Export { product, to } => {
-                write_new_files(session, to, find(product)?.files.iter().copied())?;
+                let product = find(product)?;
+                let origin = format!(
+                    "# Keep this line, so that warnings about the original also apply to the copy.\ncopy_of: {}\n",
+                    product.id
+                );
+                let suffix = |name: &str| if name == "product.yaml" { origin.as_str() } else { "" };
+                let files: Vec<_> =
+                    product.files.iter().map(|(name, text)| (*name, [*text, suffix(name)].concat())).collect();
+                write_new_files(session, to, files.iter().map(|(name, text)| (*name, text.as_str())))?;
             }
         }
         Ok(CliExitStatus::Done)
     }
 }
 
-fn find(written: &str) -> Result<BuiltInProduct, CliError> {
+pub fn find(written: &str) -> Result<BuiltInProduct, CliError> {
     let name = |product: &BuiltInProduct| product.id.split('@').next().unwrap_or_default();
     BUILT_IN.iter().rfind(|product| product.id == written || name(product) == written).copied().ok_or_else(|| {
         let remedy = match closest_name(written, BUILT_IN.iter().flat_map(|product| [product.id, name(product)])) {
@@ -76,7 +84,7 @@ fn find(written: &str) -> Result<BuiltInProduct, CliError> {
     })
 }
 
-fn describe(product: BuiltInProduct) -> Result<Value, CliError> {
+pub fn describe(product: BuiltInProduct) -> Result<Value, CliError> {
     let mut described = describe_product(product).map_err(|errors| {
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
         let message = format!("the built-in product {} is invalid: {}.", product.id, errors.join("; "));

@@ -1,14 +1,25 @@
 //! `baton status`: shows active alerts and the primary of each group.
 
+use baton_encoding::join_truncated;
 use baton_model::{
     alert,
     ids::GroupName,
     view::{GroupView, SystemStatusView},
 };
 use clap::Args;
+use serde::Serialize;
 
 use super::CliSession;
-use crate::{exit::CliExitStatus, failure::CliError, output::groups};
+use crate::{
+    exit::CliExitStatus,
+    failure::CliError,
+    output::groups,
+    products::warnings::{StoredGroupWarning, UpgradeWarning, check_stored_groups},
+    values::OutputFormat,
+};
+
+/// Maximum number of groups named in one warning; the rest are counted.
+const NAMED_GROUPS_MAX: usize = 8;
 
 /// Show alerts and each group's primary, or the details of one group
 #[derive(Debug, Args)]
@@ -25,14 +36,42 @@ impl StatusArgs {
                 let SystemStatusView { cluster, groups, .. } = client.get("status", "").await?;
                 // Compute the alerts here, because older coordinators do not send them.
                 let view = SystemStatusView::new(cluster, groups);
-                session.print_result(&view, || groups::status(&view, &session.style))?;
+                print_status(session, &view, &view.groups, || groups::status(&view, &session.style))?;
             }
             Some(group) => {
                 let mut view: GroupView = client.get("group", group.as_str()).await?;
                 view.matters = alert::group_alerts(&view);
-                session.print_result(&view, || groups::group(&view, &session.style))?;
+                print_status(session, &view, std::slice::from_ref(&view), || groups::group(&view, &session.style))?;
             }
         }
         Ok(CliExitStatus::Done)
     }
+}
+
+#[derive(Serialize)]
+struct StatusOutput<'a, T> {
+    #[serde(flatten)]
+    view: &'a T,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    upgrade_warnings: Vec<StoredGroupWarning>,
+}
+
+/// Prints the status, and warns about unsafe versions and copies. These warnings are not alerts: they depend on the
+/// version of this CLI, and the coordinators send no notifications about them.
+fn print_status<T: Serialize>(
+    session: &CliSession,
+    view: &T,
+    groups: &[GroupView],
+    render: impl FnOnce() -> String,
+) -> Result<(), CliError> {
+    let output = StatusOutput { view, upgrade_warnings: check_stored_groups(groups) };
+    session.print_result(&output, render)?;
+    if session.format == OutputFormat::Table {
+        for StoredGroupWarning { groups, warning: UpgradeWarning { code, message, remedy } } in &output.upgrade_warnings
+        {
+            let groups = join_truncated(groups, NAMED_GROUPS_MAX);
+            session.print_message(format!("warning: {groups}: {code} {message}; {remedy}"))?;
+        }
+    }
+    Ok(())
 }

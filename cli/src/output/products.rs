@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::{
+    diff::changelog_entry,
     style::{OutputStyle, TextColor},
     table::TextTable,
 };
@@ -43,6 +44,13 @@ pub fn show(product: &Value, style: &OutputStyle) -> String {
         let names: Vec<String> = items(key).map(format_value).collect();
         sections.extend((!names.is_empty()).then(|| format!("{label}: {}\n", names.join(", "))));
     }
+    let changelog = items("changelog").map(|entry| {
+        let (version, summary) = (format!("version {}", entry["version"]), format_value(&entry["summary"]));
+        let is_safety_fix = entry["earlier_versions_unsafe"] == true;
+        changelog_entry(2, &version, &summary, is_safety_fix, entry["after_upgrade"].as_str(), style)
+    });
+    let changelog: String = changelog.collect();
+    sections.extend((!changelog.is_empty()).then(|| format!("Changelog:\n{changelog}")));
     sections.extend(items("examples").map(|example| format!("Example:\n{}", format_value(example))));
     sections.join("\n")
 }

@@ -1,28 +1,28 @@
-//! Warns about unedited copies of released runbooks that lack later safety fixes.
+//! Recognizes unedited copies of released runbooks that lack later safety fixes.
 
-use baton_model::{diagnostic::ConfigDiagnostic, digest::Digest};
+use baton_model::digest::Digest;
+
+use super::{latest_version, warnings::UpgradeWarning};
 
 const UNSAFE_COPY: &str = "BTN-0023";
 /// The runbooks from earlier releases that lack later safety fixes. All of them move the primary role or overwrite a
 /// database. Each line holds one version's SHA-256 digest and its path under `deploy/runbooks`.
 const UNSAFE_RUNBOOKS: &str = include_str!("unsafe_runbooks.txt");
 
-pub fn unsafe_copy_warnings(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
-    files.iter().filter_map(|(path, text)| check_file(path, text, UNSAFE_RUNBOOKS)).collect()
+/// Warns if the file with this [`Digest::of_text`] is an unsafe copy. `subject` names the file in the message.
+pub fn check_copy(subject: &str, digest: &Digest) -> Option<UpgradeWarning> {
+    let original = find_original(digest, UNSAFE_RUNBOOKS)?;
+    let product = latest_version(original.split_once('/')?.0)?.id;
+    Some(UpgradeWarning {
+        code: UNSAFE_COPY,
+        message: format!("{subject} is a copy of {original} from an earlier release, which lacks later safety fixes"),
+        remedy: format!("replace the copied runbooks with \"use: {product}\" in the group file"),
+    })
 }
 
-fn check_file(path: &str, text: &str, unsafe_runbooks: &str) -> Option<ConfigDiagnostic> {
-    let digest = Digest::of_bytes(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").as_bytes());
-    let original = unsafe_runbooks.lines().find_map(|line| line.strip_prefix(digest.0.as_str()))?.trim();
-    let (product, _) = original.split_once('/')?;
-    Some(ConfigDiagnostic {
-        file: path.to_owned(),
-        line: 1,
-        column: 1,
-        code: UNSAFE_COPY,
-        message: format!("this is a copy of {original} from an earlier release, which lacks later safety fixes"),
-        remedy: format!("replace the copied runbooks with \"use: {product}@1\" in the group file"),
-    })
+fn find_original<'a>(digest: &Digest, unsafe_runbooks: &'a str) -> Option<&'a str> {
+    let mut entries = unsafe_runbooks.lines().filter_map(|line| line.split_once(' '));
+    entries.find(|(listed, _)| *listed == digest.0).map(|(_, original)| original)
 }
 
 #[cfg(test)]
@@ -32,8 +32,16 @@ mod tests {
     #[test]
     fn copy_of_unsafe_released_runbook_is_detected_despite_crlf() {
         let list = format!("{} postgresql/force.yaml\n", Digest::of_bytes(b"runbook: force\n").0);
-        let warning = check_file("ours.yaml", "\u{feff}runbook: force\r\n", &list).unwrap();
-        assert!(warning.message.contains("postgresql/force.yaml") && warning.remedy.contains("use: postgresql@1"));
-        assert_eq!(check_file("ours.yaml", "runbook: other\n", &list), None);
+        let find = |text: &str| find_original(&Digest::of_text(text), &list);
+        assert_eq!(find("\u{feff}runbook: force\r\n"), Some("postgresql/force.yaml"));
+        assert_eq!(find("runbook: other\n"), None);
+    }
+
+    #[test]
+    fn every_unsafe_runbook_has_a_built_in_replacement() {
+        for (digest, original) in UNSAFE_RUNBOOKS.lines().map(|line| line.split_once(' ').unwrap()) {
+            let warning = check_copy("this", &Digest(digest.to_owned())).expect(original);
+            assert!(warning.remedy.contains(&format!("use: {}@", original.split_once('/').unwrap().0)));
+        }
     }
 }

@@ -104,6 +104,7 @@ pub fn group_view() -> GroupView {
         rollback: None,
         skipped_hosts: Vec::new(),
         synchronous_off_since: None,
+        runbook_digests: Default::default(),
         runbooks: vec![RunbookView {
             name: "switchover".parse().unwrap(),
             kind: RunbookKind::Planned,

@@ -14,6 +14,7 @@ use baton_model::{
     audit::AuditChainHead,
     data_loss::DataLossEstimate,
     digest::Digest,
+    discovery::DiscoveryResponse,
     outcome::Fault,
     time::Moment,
     view::{AuditExportPage, ClusterView, MembershipChangeView, PlanView, RunView, SystemStatusView},
@@ -67,6 +68,8 @@ pub struct MockCoordinatorState {
     pub changes: Vec<ClusterRequest>,
     /// If set, the mock stops being the leader after a membership change.
     pub restarts: bool,
+    /// Whether an applied group is reported as changed instead of created.
+    pub group_exists: bool,
     /// The warnings returned when a group is applied.
     pub warnings: Vec<String>,
     /// The scripted response to commands such as `baton auto` or `baton lost`. If it is `None`, the mock responds with
@@ -84,6 +87,8 @@ pub struct MockCoordinatorState {
     pub audit: Vec<String>,
     /// The number of lines that the mock omits from the start of `audit`, to simulate lost audit lines.
     pub audit_lines_lost: usize,
+    /// What the agents have found for `baton init`, by host.
+    pub discoveries: BTreeMap<String, DiscoveryResponse>,
     /// The bytes sent as a backup, which need not be valid.
     pub backup: Vec<u8>,
 }
@@ -236,7 +241,8 @@ impl Operator for MockOperatorApi {
         self.with(|script| {
             script.applied.push(request.into_inner());
             let change = serde_json::json!({
-                "group": "pom", "change": "created", "revision": 1, "runbooks": ["switchover"],
+                "group": "pom", "change": if script.group_exists { "changed" } else { "created" },
+                "revision": 1, "runbooks": ["switchover"],
                 "warnings": script.warnings,
             });
             Ok(ApplyReply { document: json(&serde_json::json!({"changes": [change]})) })
@@ -307,6 +313,9 @@ impl Operator for MockOperatorApi {
                     let next = (from + lines.len()) as u64;
                     return Ok(Document { json: json(&AuditExportPage { head, lines, next }) });
                 }
+                // Respond as coordinators of earlier releases do.
+                "files" => return Err(to_status(&Fault::new("BTN-0149", "unknown document kind \"files\".", ""))),
+                "discovery" => return Ok(Document { json: json(&script.discoveries[&name]) }),
                 "notices" => return Ok(Document { json: json(&crate::rendering::notices_view()) }),
                 "quarter" => return Ok(Document { json: json(&crate::clusters::quarter_view()) }),
                 _ => {}

@@ -111,3 +111,16 @@ fn apply_command_reports_line_of_invalid_hook_without_contacting_coordinators() 
     assert!(refused.stdout.lines().all(|line| line.starts_with("orders.yaml:12:49: BTN-0014 ")), "{}", refused.stdout);
     assert!(refused.stderr.contains("nothing was applied"), "{}", refused.stderr);
 }
+
+#[test]
+fn editor_schema_lists_the_settings_of_a_product() {
+    let directory = directory_with("");
+    let schema = json(&directory, &["schema", "group", "--use", "postgresql@1", "--use", "pgbouncer"]);
+    let vars = &schema["properties"]["vars"];
+    assert_eq!((&vars["required"][0], &vars["properties"]["port"]["type"]), (&"version".into(), &"integer".into()));
+    assert_eq!(vars["properties"]["pgbouncer"]["additionalProperties"], false);
+    assert!(schema["$defs"]["Host"]["properties"]["vars"]["properties"]["local_server"].is_object());
+    assert!(schema["properties"]["hooks"]["properties"]["fence"].is_object());
+    assert!(schema["$defs"]["Step"]["properties"]["include"].is_object());
+    run(directory.path(), &["schema", "runbook", "--use", "postgresql@1"]).expect(2);
+}

@@ -10,7 +10,10 @@ use baton_model::{
     yaml::{self, YamlNode},
 };
 
+mod cause;
+mod changelog;
 mod defaults;
+mod editor_schema;
 mod group;
 mod hooks;
 mod output;
@@ -24,7 +27,9 @@ mod substitute;
 mod tree;
 mod variables;
 
-pub use output::ExpandedFiles;
+pub use changelog::{ChangelogEntry, ProductHistory, ProductLabel, ProductVersion};
+pub use editor_schema::{group_editor_schema, runbook_editor_schema};
+pub use output::{ExpandedFiles, extract_original, locate_all};
 pub use product::{BuiltInProduct, describe_product};
 pub use variables::unused_variable_warnings;
 

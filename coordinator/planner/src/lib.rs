@@ -17,6 +17,7 @@ pub mod adoption;
 pub mod catch_up;
 pub mod prediction;
 pub mod validate;
+pub mod policy;
 pub mod expand;
 
 use baton_model::{action::loses_data, group::Group, outcome::Fault, plan::ExecutionPlan, runbook::Runbook};

@@ -25,6 +25,7 @@ mod direction;
 mod file;
 mod agent_config;
 mod scenario;
+mod virtual_ip;
 
 pub use direction::has_target;
 use direction::{directions, host_classes};

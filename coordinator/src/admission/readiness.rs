@@ -31,7 +31,7 @@ const MAX_TARGETS: usize = 12;
 /// The maximum number of characters of a host's response to quote in a "not ready" message.
 const MAX_QUOTED_CHARS: usize = 300;
 /// Actions whose dry run only queries the service manager.
-const SERVICE_ACTIONS: [&str; 3] = ["service.restart", "service.start", "service.stop"];
+const SERVICE_ACTIONS: [&str; 4] = ["service.reload", "service.restart", "service.start", "service.stop"];
 /// The maximum number of configuration differences to list in a "not ready" message.
 const MAX_LISTED_DIFFERENCES: usize = 3;
 

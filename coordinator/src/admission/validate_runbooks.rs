@@ -112,6 +112,12 @@ fn requires_level_7(root: &YamlNode) -> bool {
     };
     let is_new = |entry: &YamlEntry| match entry.key.as_str() {
         "overwrites_data" | "depends_on_earlier_steps" | "pg.logical.state" => true,
+        "dns.record" => true,
+        "http.request" | "service.reload" | "wait.log" => true,
+        "wait.http" => ["headers", "expect"].iter().any(|key| entry.node.entry(key).is_some()),
+        "net.virtual_ip" => true,
+        "probe" => entry.node.entry("virtual_ip").is_some(),
+        "file.edit" => true,
         "on_failure" => entry.node.text() == Some("rollback"),
         _ => false,
     };

@@ -54,6 +54,7 @@ use crate::{
     peers::{discovery::PeerAnnouncements, reachability::ReachabilityPoller},
     proposer::{RaftProposer, scoped_request_id},
     state::{definitions, replica::StateReplica},
+    triggers::scheduler,
     views,
 };
 
@@ -216,7 +217,11 @@ impl Operator for OperatorApi {
                 let id = (!request.request_id.is_empty()).then(|| format!("{}/{number}", request.request_id));
                 let request_key = id.as_ref().map(|id| scoped_request_id(&actor, id));
                 let proposal = Proposal { author: author.clone(), request: request_key, command };
+                let before = state.groups.get(&group.name).filter(|stored| stored.booking.is_some()).cloned();
                 let (change, revision) = try_definition(&mut state, &proposal)?;
+                if let Some((before, after)) = before.zip(state.groups.get(&group.name)) {
+                    warnings.extend(scheduler::definition_change_warning(&group.name, &before, after));
+                }
                 updates.push(GroupDefinitionUpdate { id, command: proposal.command });
                 warnings.extend(similar_name_warning(&group.name, &state).filter(|_| change == "created"));
                 warnings.extend(predates_recovery_warning(&group.name, &state).filter(|_| change == "created"));
@@ -359,7 +364,12 @@ impl Operator for OperatorApi {
     }
 
     async fn get(&self, request: Request<GetRequest>) -> GrpcResult<Document> {
-        let actor = self.caller(&request, OperatorApiCall::View.required_role())?;
+        let call = match request.get_ref().kind.as_str() {
+            "files" => OperatorApiCall::Files,
+            "discovery" => OperatorApiCall::Discover,
+            _ => OperatorApiCall::View,
+        };
+        let actor = self.caller(&request, call.required_role())?;
         let request = request.into_inner();
         self.read_barrier().await?;
         let json = match request.kind.as_str() {
@@ -374,6 +384,11 @@ impl Operator for OperatorApi {
                 self.recovery().check_hosts().await;
                 self.group(&group).await?
             }
+            "files" => {
+                let group = parse_name(&request.name)?;
+                self.authorize(&actor, OperatorApiCall::Files, AuthorizationTarget::group(&group))?;
+                self.group_files(&group).await?
+            }
             "status" => self.status(&self.visible_groups(&actor)).await?,
             "audit" => {
                 self.authorize(&actor, OperatorApiCall::Audit, AuthorizationTarget::default())?;
@@ -383,9 +398,13 @@ impl Operator for OperatorApi {
                 self.authorize(&actor, OperatorApiCall::Notices, AuthorizationTarget::default())?;
                 self.notices()?
             }
+            "discovery" => {
+                self.authorize(&actor, OperatorApiCall::Discover, AuthorizationTarget::default())?;
+                document(&self.discover(&parse_name(&request.name)?).await)?
+            }
             "quarter" => self.quarterly_report(&actor, &request.name).await?,
             other => {
-                let known = "Valid kinds: run, group, status, audit, notices, quarter.";
+                let known = "Valid kinds: run, group, discovery, files, status, audit, notices, quarter.";
                 return Err(error_status("BTN-0149", format!("unknown document kind {other:?}."), known));
             }
         };

@@ -12,6 +12,7 @@ use baton_engine::{
 use baton_model::{
     assignment::GROUPS_MAX,
     diagnostic::ConfigDiagnostic,
+    digest::Digest,
     group::{AutomaticFailoverSetting, FailoverPolicyMode, Group, GroupConfigIssue},
     ids::{Epoch, GroupName, HostName, RunbookName},
     lint::{self, ConfigFileKind, detect_file_kind, normalize_path},
@@ -192,6 +193,11 @@ fn resolve_relative(file: &str, path: &str) -> String {
 /// The parsed group file. Cached, so that it is parsed only once.
 pub fn group_of(group: &state::Group) -> Result<Arc<Group>, Fault> {
     parsed::of(&group.definition).group()
+}
+
+/// The digest of each stored runbook's text. Cached, because every status request includes them.
+pub fn runbook_digests(group: &state::Group) -> BTreeMap<RunbookName, Digest> {
+    parsed::of(&group.definition).runbook_digests().clone()
 }
 
 /// Returns the group for display, and an error for each of its files that this version cannot parse. An unparsable file

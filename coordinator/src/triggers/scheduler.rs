@@ -380,6 +380,25 @@ pub fn failback_blocker(
     })
 }
 
+/// Warns if a change to the group's files would keep its scheduled run from starting.
+pub fn definition_change_warning(name: &GroupName, before: &state::Group, after: &state::Group) -> Option<String> {
+    // An outdated drill is replaced automatically.
+    let is_pending = |scheduled: &&ScheduledRun| scheduled.missed.is_none() && !is_outdated(after, scheduled);
+    let scheduled = after.booking.as_ref().filter(is_pending).filter(|_| before.revision != after.revision)?;
+    let blocker = replan(name, after, scheduled, scheduled.at).err()?;
+    if replan(name, before, scheduled, scheduled.at).err().as_ref() == Some(&blocker) {
+        return None;
+    }
+    let (ScheduledRunBlocker::Temporary(reason) | ScheduledRunBlocker::Permanent(reason)) = blocker;
+    Some(format!(
+        "BTN-0207 with these files, the run of {} that is scheduled for {} will not start: {}; after applying them, run \
+         \"baton schedule cancel {name}\" and schedule it again",
+        scheduled.runbook,
+        scheduled.at.utc(),
+        reason.trim_end_matches('.')
+    ))
+}
+
 fn temporarily_blocked(fault: &Fault) -> ScheduledRunBlocker {
     ScheduledRunBlocker::Temporary(fault.to_string())
 }

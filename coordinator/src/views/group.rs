@@ -132,6 +132,7 @@ pub fn view(
         skipped_hosts: skipped_hosts(group),
         synchronous_off_since: voided_proof_time(&group.facts).filter(|since| *since >= group.primary_since),
         runbooks: runbooks.collect(),
+        runbook_digests: definitions::runbook_digests(group),
         limits: restrictions(automatic.as_ref(), group),
         warnings,
         dual_active: health::dual_active(&components, &group.primary),

@@ -9,20 +9,26 @@ use serde_json::Value;
 
 use crate::time::TimeSpan;
 
+pub mod dns;
 pub mod exec;
 pub mod file;
 pub mod host;
+pub mod http;
 pub mod mssql;
 pub mod pg;
 pub mod process;
 pub mod service;
 pub mod slony;
 pub mod sql;
+pub mod virtual_ip;
 pub mod wait;
+pub mod wait_log;
 mod validate;
 mod coerce;
 
 pub(crate) use coerce::coerce_scalars;
+pub use coerce::schema_alternatives;
+pub use validate::InvalidActionParams;
 pub(crate) use validate::is_absolute;
 
 macro_rules! actions {
@@ -110,12 +116,16 @@ actions! {
     ServiceStart(service::ServiceStartParams) = "service.start", TimeSpan::from_secs(300), Mutating, "Starts a service and waits until it is running and, if `ready` is set, ready.";
     ServiceStop(service::ServiceStopParams) = "service.stop", TimeSpan::from_secs(300), Mutating, "Stops a service and waits until it has stopped.";
     ServiceRestart(service::ServiceRestartParams) = "service.restart", TimeSpan::from_secs(300), Mutating, "Restarts a service. The effect cannot be checked, so it is never repeated after a crash.";
+    ServiceReload(service::ServiceReloadParams) = "service.reload", TimeSpan::from_secs(300), Mutating, "Makes a running service reread its configuration and, if `ready` is set, waits until it is ready.";
     ServiceRunning(service::ServiceRunningParams) = "service.running", MINUTE, ReadOnly, "Changes nothing: fails unless the service is running.";
     ServiceStopped(service::ServiceStoppedParams) = "service.stopped", MINUTE, ReadOnly, "Changes nothing: fails unless the service is stopped.";
     ProcessStop(process::ProcessStopParams) = "process.stop", MINUTE, Mutating, "Stops processes with SIGTERM, then SIGKILL after a grace period, and waits until they exit. Stops their watchdogs first.";
     ProcessRunning(process::ProcessRunningParams) = "process.running", MINUTE, ReadOnly, "Changes nothing: fails unless a matching process is running (or unless none is).";
     HostRoom(host::HostResourcesParams) = "host.room", MINUTE, ReadOnly, "Changes nothing: fails unless free disk space, free memory and load are within the given limits.";
+    NetVirtualIp(virtual_ip::VirtualIpParams) = "net.virtual_ip", MINUTE, Mutating, "Assigns a virtual IP address and announces it, unless another machine has it. With `absent`, removes it.";
+    DnsRecord(dns::DnsRecordParams) = "dns.record", MINUTE, Mutating, "Sets the DNS records of one name and type with a signed dynamic update.";
     FileProperties(file::FilePropertiesParams) = "file.properties", MINUTE, Mutating, "Edits keys in a .properties file, preserving comments, order, spacing and line endings.";
+    FileEdit(file::edit::FileEditParams) = "file.edit", MINUTE, Mutating, "Edits values in a JSON, YAML, XML or INI file, preserving the rest of the file.";
     FileLine(file::FileLineParams) = "file.line", MINUTE, Mutating, "Ensures that a line is present in, or absent from, a text file.";
     FileReplace(file::FileReplaceParams) = "file.replace", MINUTE, Mutating, "Replaces text in a file.";
     FileTemplate(file::FileTemplateParams) = "file.template", MINUTE, Mutating, "Writes a whole file.";
@@ -127,6 +137,7 @@ actions! {
     ExecCheck(exec::ExecCheckParams) = "exec.check", MINUTE, ReadOnly, "Changes nothing: runs a read-only command and fails unless its result is as expected.";
     ExecPowershell(exec::ExecPowershellParams) = "exec.powershell", TimeSpan::from_secs(600), Mutating, "Runs a PowerShell cmdlet, passing its parameters as data. Set `get` and `expect` so that its effect \
      can be checked.";
+    HttpRequest(http::HttpRequestParams) = "http.request", MINUTE, Mutating, "Sends an HTTP request. Set `unless` or `repeatable`, otherwise its outcome is unknown after a crash.";
     SqlExec(sql::SqlExecParams) = "sql.exec", MINUTE, Mutating, "Executes statements with bound parameters, in one transaction.";
     SqlQuery(sql::SqlQueryParams) = "sql.query", MINUTE, ReadOnly, "Changes nothing: runs a query and checks its rows against `expect`.";
     SlonyState(slony::SlonyStateParams) = "slony.state", MINUTE, ReadOnly, "Changes nothing: reads origin, sets, subscriptions, triggers and lag of each database.";
@@ -183,6 +194,7 @@ actions! {
     MssqlLogShippingSecondary(mssql::LogShippingSecondaryParams) = "mssql.log_shipping.secondary", TimeSpan::from_secs(300), Mutating, "Makes a restoring database a log shipping secondary.";
     WaitTcp(wait::WaitTcpParams) = "wait.tcp", TimeSpan::from_secs(300), ReadOnly, "Changes nothing: waits until a TCP port is open (or closed).";
     WaitHttp(wait::WaitHttpParams) = "wait.http", TimeSpan::from_secs(300), ReadOnly, "Changes nothing: waits for an HTTP response.";
+    WaitLog(wait_log::WaitLogParams) = "wait.log", TimeSpan::from_secs(300), ReadOnly, "Changes nothing: waits for a new line in a log file or in a systemd unit's journal.";
     WaitUntil(wait::WaitUntilParams) = "wait.until", TimeSpan::from_secs(300), ReadOnly, "Changes nothing: repeats a read-only command until its result is as expected.";
     WaitPause(wait::WaitPauseParams) = "wait.pause", TimeSpan::from_secs(3600), ReadOnly, "Changes nothing: waits for a fixed time.";
 }

@@ -17,6 +17,11 @@ impl Digest {
         Self(to_hex(&sha2::Sha256::digest(bytes)))
     }
 
+    /// The digest of a text file. It does not depend on a byte order mark or on CRLF line endings.
+    pub fn of_text(text: &str) -> Self {
+        Self::of_bytes(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").as_bytes())
+    }
+
     /// The digest of a value's JSON. Replicated types hold ordered maps only, so the text is canonical.
     pub fn of<T: Serialize>(value: &T) -> Self {
         Self::of_bytes(&serde_json::to_vec(value).expect("model types have string keys and no failing serializers"))

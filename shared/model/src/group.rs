@@ -179,11 +179,14 @@ impl fmt::Display for HostNameList {
 impl Group {
     /// Returns the component whose health is used to measure downtime. This is `objective.served_by`, if set. Otherwise
     /// it is chosen from the components that do not run on shared hosts. Components without `alert_when` come first,
-    /// then primary-only (`exclusive`) ones, then name order decides.
+    /// then primary-only (`exclusive`) ones, then name order decides. A virtual IP comes after the others, because it
+    /// stays assigned while the service is down.
     pub fn served_by(&self) -> Option<&ComponentName> {
         let of_members = self.components.iter().filter(|(_, component)| !self.roles.contains_key(&component.on));
         let default = of_members
-            .min_by_key(|(_, component)| (component.alert_when.is_some(), !component.exclusive))
+            .min_by_key(|(_, component)| {
+                (component.probe.get("virtual_ip").is_some(), component.alert_when.is_some(), !component.exclusive)
+            })
             .map(|(name, _)| name);
         self.objective.as_ref().map(|objective| &objective.served_by).or(default)
     }

@@ -29,7 +29,7 @@ mod sample;
 mod schema_check;
 mod step;
 
-pub use defaults::merge_params;
+pub use defaults::{merge_params, merge_runbook_defaults};
 use names::CrossFileReferences;
 pub use names::ROOTS;
 

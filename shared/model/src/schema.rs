@@ -95,7 +95,7 @@ pub fn group_schema() -> Value {
     }
     if let Some(component) = schema.pointer_mut("/$defs/Component/properties") {
         component["probe"] = probe;
-        let stops = ["service.stop", "process.stop", "exec.run", "pg.stop"];
+        let stops = ["service.stop", "process.stop", "exec.run", "pg.stop", "net.virtual_ip"];
         let stops: Map<String, Value> = action::catalogue()
             .iter()
             .filter(|entry| stops.contains(&entry.name))

@@ -21,11 +21,13 @@ use crate::{
     time::{Moment, TimeSpan},
 };
 
+mod files;
 mod group;
 mod notifications;
 mod quarter;
 mod display;
 
+pub use files::{GroupFilesView, StoredFileView};
 pub use group::{
     AgentInterventionView, AutoFailoverView, ComponentView, ConfigDriftView, ExpectedDowntimeReason,
     FailoverDecisionView, FailoverDisarmedView, GroupView, HostResources, HostView, LastPrimaryChangeView, LeaseView,

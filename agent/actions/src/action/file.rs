@@ -27,6 +27,7 @@ mod original;
 pub mod properties;
 mod replace;
 mod restore;
+pub mod structured;
 
 pub use original::FileSnapshot;
 pub use restore::{FileBackupAction, FileRestoreAction};
@@ -48,6 +49,8 @@ pub struct DesiredFileState {
     /// Mode and owner, used only if the file does not exist yet.
     pub new_file: NewFileOptions,
     pub hidden: DiffRedactions,
+    /// The old and the new text to show in the diff, if the edit has already decoded them and hidden values in them.
+    pub diff_texts: Option<(String, String)>,
     /// A summary of the edit for the operator.
     pub summary: String,
     /// Explains to the operator why no change is needed, if that is not obvious.
@@ -146,8 +149,11 @@ fn observe<E: FileEdit>(
     if worker.originals.is_dry_run() {
         worker.check_writable(&path)?;
     }
-    let old = encoding::to_display_utf8(original.bytes.as_deref().unwrap_or_default());
-    let new = encoding::to_display_utf8(&desired.bytes);
+    let (old, new) = match &desired.diff_texts {
+        Some((old, new)) => (old.as_bytes(), new.as_bytes()),
+        None => (original.bytes.as_deref().unwrap_or_default(), desired.bytes.as_slice()),
+    };
+    let (old, new) = (encoding::to_display_utf8(old), encoding::to_display_utf8(new));
     let mut change = diff::unified_diff(&path, &old, &new, &desired.hidden, &worker.redactor);
     if !original.exists() && desired.new_file.is_private() {
         change.push_str("; the file is new and readable only by its owner (mode 0600)");
@@ -231,6 +237,9 @@ pub mod bind {
     pub fn properties(parameters: &parameters::FilePropertiesParams) -> Result<Box<dyn HostAction>, Fault> {
         edits::check_properties(parameters)?;
         Ok(Box::new(FileEditAction(parameters.clone())))
+    }
+    pub fn edit(parameters: &parameters::edit::FileEditParams) -> Result<Box<dyn HostAction>, Fault> {
+        Ok(Box::new(FileEditAction(structured::StructuredFileEdit::new(parameters)?)))
     }
     pub fn line(parameters: &parameters::FileLineParams) -> Result<Box<dyn HostAction>, Fault> {
         Ok(Box::new(FileEditAction(line::FileLineEdit::new(parameters)?)))

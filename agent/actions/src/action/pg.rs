@@ -17,6 +17,7 @@ use crate::host::{
 
 mod archive;
 mod conflict;
+mod discover;
 mod follow;
 mod wal_end;
 mod logical;
@@ -32,6 +33,7 @@ mod synchronous;
 mod torn_record;
 mod upstream;
 
+pub use discover::discover_servers;
 use proof::NoDataLossProof;
 pub use start_stop::kill;
 

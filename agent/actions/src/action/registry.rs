@@ -2,7 +2,7 @@
 
 use baton_model::{action::Action, outcome::Fault};
 
-use super::{HostAction, exec, file, mssql, powershell, service, sql, wait};
+use super::{HostAction, exec, file, http, mssql, powershell, service, sql, wait};
 use crate::host::supported_actions;
 
 /// Creates the `HostAction` that executes an `Action` from a runbook. Invalid parameters (an empty selector, a relative
@@ -13,12 +13,16 @@ pub fn bind(action: &Action) -> Result<Box<dyn HostAction>, Fault> {
         Action::ServiceStart(params) => service::bind::start(params),
         Action::ServiceStop(params) => service::bind::stop(params),
         Action::ServiceRestart(params) => service::bind::restart(params),
+        Action::ServiceReload(params) => service::reload::bind(params),
         Action::ServiceRunning(params) => service::bind::running(params),
         Action::ServiceStopped(params) => service::bind::stopped(params),
         Action::ProcessStop(params) => from_params(params),
         Action::ProcessRunning(params) => from_params(params),
         Action::HostRoom(params) => from_params(params),
+        Action::NetVirtualIp(params) => super::virtual_ip::bind(params),
+        Action::DnsRecord(params) => super::dns::bind(params),
         Action::FileProperties(params) => file::bind::properties(params),
+        Action::FileEdit(params) => file::bind::edit(params),
         Action::FileLine(params) => file::bind::line(params),
         Action::FileReplace(params) => file::bind::replace(params),
         Action::FileTemplate(params) => file::bind::template(params),
@@ -29,6 +33,7 @@ pub fn bind(action: &Action) -> Result<Box<dyn HostAction>, Fault> {
         Action::ExecRun(params) => from_params(params),
         Action::ExecCheck(params) => exec::check::bind(params),
         Action::ExecPowershell(params) => powershell::bind(params),
+        Action::HttpRequest(params) => http::bind(params),
         Action::SqlExec(params) => sql::bind::exec(params),
         Action::SqlQuery(params) => sql::bind::query(params),
         Action::SlonyState(params) => from_params(params),
@@ -79,6 +84,7 @@ pub fn bind(action: &Action) -> Result<Box<dyn HostAction>, Fault> {
         Action::MssqlLogShippingSecondary(params) => from_params(params),
         Action::WaitTcp(params) => wait::bind::tcp(params),
         Action::WaitHttp(params) => wait::bind::http(params),
+        Action::WaitLog(params) => wait::log::bind(params),
         Action::WaitUntil(params) => wait::bind::until(params),
         Action::WaitPause(params) => wait::bind::pause(params),
     }

@@ -20,6 +20,8 @@ use crate::host::{
     services::{self, ManagedServiceState, ServiceManager, ServiceStartOutcome},
 };
 
+pub mod reload;
+
 /// Interval between polls of a service's state while it starts. While it stops, the interval starts shorter and grows
 /// to this value.
 const STATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -36,7 +38,7 @@ enum DesiredServiceState {
     Restarted,
 }
 
-/// Implements all five `service.*` actions.
+/// Implements the `service.*` actions, except `service.reload`.
 struct ServiceAction {
     name: String,
     manager: ServiceManagerSpec,
@@ -74,6 +76,16 @@ fn validate_and_build(
     desired: DesiredServiceState,
     check: bool,
 ) -> Result<Box<dyn HostAction>, Fault> {
+    Ok(Box::new(validate(name, manager, ready, desired, check)?))
+}
+
+fn validate(
+    name: &str,
+    manager: &ServiceManagerSpec,
+    ready: Option<&ServiceReadiness>,
+    desired: DesiredServiceState,
+    check: bool,
+) -> Result<ServiceAction, Fault> {
     let others = ready.into_iter().flat_map(|ready| ready.services.iter().map(String::as_str));
     if let Some(name) = std::iter::once(name).chain(others).find(|name| is_invalid_service_name(name)) {
         return Err(Fault::new(
@@ -104,13 +116,13 @@ fn validate_and_build(
         Some(ReadinessProbe::Command(command)) => super::exec::check_argv(name, &command.argv)?,
         Some(ReadinessProbe::Tcp(_)) | None => {}
     }
-    Ok(Box::new(ServiceAction {
+    Ok(ServiceAction {
         name: name.to_owned(),
         manager: manager.clone(),
         ready: ready.cloned(),
         desired,
         is_check_only: check,
-    }))
+    })
 }
 
 fn is_invalid_service_name(name: &str) -> bool {

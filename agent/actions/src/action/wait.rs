@@ -15,10 +15,13 @@ use super::exec::check::{CheckCommandOutcome, ExecCheckAction};
 use super::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 pub mod http;
+pub mod log;
 mod pause;
 pub mod probe;
+mod response;
 
 use probe::ProbeOutcome;
+use response::HttpResponseCheck;
 
 /// Minimum poll interval, even if the runbook sets a shorter one.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
@@ -38,10 +41,12 @@ pub mod bind {
     pub fn http(parameters: &WaitHttpParams) -> Result<Box<dyn HostAction>, Fault> {
         let probe = parameters.probe();
         super::http::check(&probe)?;
-        Ok(Box::new(WaitAction {
-            condition: WaitCondition::Probe(ReadinessProbe::Http(probe), ExpectedProbeResult::Success),
-            every: parameters.every,
-        }))
+        let condition = if parameters.headers.is_empty() && parameters.expect.is_none() {
+            WaitCondition::Probe(ReadinessProbe::Http(probe), ExpectedProbeResult::Success)
+        } else {
+            WaitCondition::Response(Box::new(HttpResponseCheck::new(parameters)?))
+        };
+        Ok(Box::new(WaitAction { condition, every: parameters.every }))
     }
     pub fn until(parameters: &WaitUntilParams) -> Result<Box<dyn HostAction>, Fault> {
         let program = ExecCheckAction::new("wait.until", parameters.check())?;
@@ -62,6 +67,7 @@ enum ExpectedProbeResult {
 enum WaitCondition {
     Probe(ReadinessProbe, ExpectedProbeResult),
     Program(Box<ExecCheckAction>),
+    Response(Box<HttpResponseCheck>),
 }
 
 impl WaitCondition {
@@ -69,6 +75,7 @@ impl WaitCondition {
         match self {
             WaitCondition::Probe(probe, _) => probe::describe_probe(probe),
             WaitCondition::Program(program) => program.describe(),
+            WaitCondition::Response(check) => check.request.url.clone(),
         }
     }
 
@@ -87,6 +94,7 @@ impl WaitCondition {
                     | ProbeOutcome::NotRun(detail),
                 ) => Err(detail),
             },
+            WaitCondition::Response(check) => check.run_once(context).await.map(|detail| (detail, Value::Null)),
             WaitCondition::Program(program) => match program.run_once(context).await {
                 CheckCommandOutcome::Expected { description: detail, data } => Ok((detail, data)),
                 CheckCommandOutcome::Unexpected(detail) => Err(detail),
@@ -113,7 +121,7 @@ impl HostAction for WaitAction {
     fn program_path(&self) -> Option<&str> {
         match &self.condition {
             WaitCondition::Program(program) => program.program_path(),
-            WaitCondition::Probe(..) => None,
+            WaitCondition::Probe(..) | WaitCondition::Response(_) => None,
         }
     }
 

@@ -16,6 +16,11 @@ pub async fn resolves_to_this_host(host: &str, port: u16) -> Option<bool> {
     Some(found.any(|address| is_own(address.ip(), source_address(address))))
 }
 
+/// The local address from which this host would reach another host, or `None` if there is no route or no such name.
+pub async fn source_address_to(host: &str, port: u16) -> Option<IpAddr> {
+    timeout(DNS_TIMEOUT, lookup_host((host, port))).await.ok()?.ok()?.find_map(source_address)
+}
+
 /// The local address from which this host would reach `address`. Nothing is sent.
 fn source_address(address: SocketAddr) -> Option<IpAddr> {
     let unspecified = match address {

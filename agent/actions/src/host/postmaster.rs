@@ -32,7 +32,7 @@ pub use lsn::Lsn;
 pub use settings::PgSetting;
 
 /// The directory under which Debian's tools keep each PostgreSQL cluster's configuration, for example in `15/main`.
-const DEBIAN_CONFIG_ROOT: &str = "/etc/postgresql";
+pub const DEBIAN_CONFIG_ROOT: &str = "/etc/postgresql";
 /// Server executable names: PostgreSQL's current and former name, and those of EDB Postgres Advanced Server.
 pub const SERVER_PROGRAM_NAMES: [&str; 4] = ["postgres", "postmaster", "edb-postgres", "edb-postmaster"];
 /// Directories where packages install the programs of a specific version.

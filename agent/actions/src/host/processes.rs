@@ -32,7 +32,7 @@ pub use matcher::{ProcessMatcher, ProcessSelectorError};
 pub use rustix::process::Pid;
 #[cfg(windows)]
 pub use table::enable_debug_privilege;
-pub use table::{now_ticks, unit_of};
+pub use table::{now_ticks, unit_of, working_directory};
 #[cfg(unix)]
 pub use tree::{ProcessTree, session, signal_session};
 
@@ -114,7 +114,7 @@ impl ProcessInfo {
     pub fn executed_files(&self, enter: PathAccessHook<'_>) -> Vec<PathBuf> {
         let executable = self.executable().map(PathBuf::from);
         // A relative path starts at the process's working directory; `join` leaves an absolute one as it is.
-        let cwd = || table::working_directory(self.pid).unwrap_or_default();
+        let cwd = || working_directory(self.pid).unwrap_or_default();
         let script = self.script().map(|script| cwd().join(script)).filter(|script| script.is_absolute());
         let script = script.and_then(|script| real_path(&script, enter).ok()).filter(|script| {
             // If no file exists at this path, the argument was not a script, so leave it out. On any other error keep
@@ -125,7 +125,8 @@ impl ProcessInfo {
         executable.into_iter().chain(script).collect()
     }
 
-    fn executable(&self) -> Option<&str> {
+    /// The path of the executable, if it is readable.
+    pub fn executable(&self) -> Option<&str> {
         let executable = self.executable.as_deref().and_then(Path::to_str)?;
         // Linux appends " (deleted)" if the executable was replaced while the program ran, for example by an upgrade.
         Some(executable.strip_suffix(" (deleted)").unwrap_or(executable))
@@ -133,7 +134,7 @@ impl ProcessInfo {
 
     /// Whether this process runs `program`. If `program` is a path, `resolved_path` is that path with symlinks
     /// resolved.
-    fn is_program(&self, program: &str, resolved_path: Option<&Path>) -> bool {
+    pub fn is_program(&self, program: &str, resolved_path: Option<&Path>) -> bool {
         let executable = self.executable();
         let named = [executable, self.arguments.first().map(String::as_str), self.script()];
         let by_path = paths::has_directory(program);

@@ -84,6 +84,13 @@ pub enum ServiceStartOutcome {
     Completed(String),
 }
 
+/// A message in the systemd journal.
+pub struct JournalEntry {
+    /// The position of this entry.
+    pub cursor: String,
+    pub message: String,
+}
+
 #[async_trait]
 pub trait ServiceManager: Send + Sync {
     async fn state(&self, name: &str, context: &ActionContext) -> Result<ManagedServiceState, Fault>;
@@ -100,6 +107,14 @@ pub trait ServiceManager: Send + Sync {
     async fn start(&self, name: &str, context: &ActionContext) -> Result<ServiceStartOutcome, ActionFailure>;
     /// Returns when the manager has finished the stop, with a note for the operator if there is one.
     async fn stop(&self, name: &str, context: &ActionContext) -> Result<Option<String>, ActionFailure>;
+    /// Fails if the manager knows that the service has no reload operation.
+    async fn check_reloadable(&self, name: &str, _context: &ActionContext) -> Result<(), Fault> {
+        Err(reload_unsupported_error(name, MANAGER_CANNOT_RELOAD))
+    }
+    /// Returns when the manager has finished the reload.
+    async fn reload_service(&self, name: &str, _context: &ActionContext) -> Result<(), ActionFailure> {
+        Err(reload_unsupported_error(name, MANAGER_CANNOT_RELOAD).into())
+    }
     /// Processes that still run although the service is stopped; empty if the manager knows of none.
     async fn leftover_processes(&self, _name: &str, _context: &ActionContext) -> Result<Vec<String>, Fault> {
         Ok(Vec::new())
@@ -118,6 +133,17 @@ pub trait ServiceManager: Send + Sync {
     async fn changes(&self, _name: &str, _context: &ActionContext) -> Result<Option<ServiceStateChangeStream>, Fault> {
         Ok(None)
     }
+}
+
+/// The error code for a reload that was attempted and failed.
+pub const RELOAD_FAILED: &str = "BTN-0539";
+/// The error code for a service that is stopped or has no reload operation.
+pub const CANNOT_RELOAD: &str = "BTN-0540";
+const MANAGER_CANNOT_RELOAD: &str = "its service manager has no reload operation";
+
+fn reload_unsupported_error(name: &str, reason: &str) -> Fault {
+    let remedy = "Use service.restart, or run the service's own reload command with exec.run.";
+    Fault::new(CANNOT_RELOAD, format!("cannot reload service {name}: {reason}."), remedy)
 }
 
 /// The error code for a service that cannot be killed because its manager does not track its processes. Only the

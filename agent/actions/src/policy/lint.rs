@@ -17,8 +17,10 @@ pub(super) fn lint_policy(file: &PolicyFile, source: &ConfigSource) -> Vec<Strin
         ("secrets", &file.secrets),
         ("environment", &file.environment),
         ("cmdlets", &file.cmdlets),
+        ("dns_names", &file.dns_names),
         ("start_conditions", &file.start_conditions),
         ("postgres", &file.postgres),
+        ("virtual_ips", &file.virtual_ips),
     ];
     let entries = lists.iter().flat_map(|(key, list)| list.iter().enumerate().map(move |entry| (*key, entry)));
     let warnings = entries.filter_map(|(key, (number, entry))| {
@@ -57,6 +59,8 @@ fn lint_entry(key: &str, entry: &str) -> Option<String> {
         "allows nothing: write only the variable's name"
     } else if key == "environment" && entry.contains(['*', '?', '[']) {
         "allows nothing, because patterns are not supported here: list each variable by its full name"
+    } else if key == "virtual_ips" && entry.contains(['*', '?', '[']) && entry.contains('/') {
+        "allows nothing: write a pattern without the prefix length"
     } else if key == "postgres" && !entry.contains(['/', '*', '?', '[']) {
         "allows nothing: write the server as the runbook does, as in 15/main, or its data directory"
     } else if key == "postgres" && entry.starts_with('/') && !entry.contains(", /") {

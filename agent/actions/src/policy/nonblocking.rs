@@ -65,7 +65,11 @@ impl Policy {
             | PolicyRequirement::User(_)
             | PolicyRequirement::Secret(_)
             | PolicyRequirement::Variable(_)
+            | PolicyRequirement::WindowsVariable(_)
             | PolicyRequirement::Cmdlet(_)
+            | PolicyRequirement::Url(_)
+            | PolicyRequirement::VirtualIp(_)
+            | PolicyRequirement::DnsName(_)
             | PolicyRequirement::Postgres(_) => false,
         }
     }

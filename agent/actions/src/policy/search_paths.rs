@@ -21,9 +21,6 @@ use crate::host::{
     users::{self, OsUser},
 };
 
-/// The environment variables that are allowed without a policy entry if the directories they name are safe.
-pub(super) const DIRECTORY_VARIABLES: &[&str] = &["HOME", "PATH"];
-
 impl Policy {
     /// Checks that the directories in a program's `PATH` or `HOME` are safe. `user` is the user that the program runs
     /// as, if that is not the agent's own.

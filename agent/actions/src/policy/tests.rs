@@ -58,7 +58,8 @@ fn policy_denial_error_shows_which_entry_to_add() {
 #[test]
 fn adding_policy_line_suggested_in_error_grants_access() {
     type PolicyCheckFn = fn(&Policy) -> Result<(), Fault>;
-    let checks: [PolicyCheckFn; 13] = [
+    let checks: [PolicyCheckFn; 14] = [
+        |policy| policy.check_url("https://[::1]:8443/pools/web?state=drain"),
         |policy| policy.check_service("POM[1]"),
         |policy| policy.check_service(r"srv-db\x2d1.mount"),
         |policy| policy.check_path("/etc/hosts").map(drop),
@@ -81,6 +82,37 @@ fn adding_policy_line_suggested_in_error_grants_access() {
         let line = &fault.remedy[key..end];
         assert!(check(&policy(line)).is_ok(), "{line} of: {fault}");
     }
+}
+
+#[test]
+fn dns_names_match_regardless_of_case_and_final_dot() {
+    let policy = policy("dns_names = ['*.DB.example.test.']");
+    let check = |name: &str| {
+        let params = serde_json::json!({
+            "server": "127.0.0.1", "zone": "example.test", "name": name, "values": [], "expected_values": [],
+            "key": { "name": "baton", "secret": "" },
+        });
+        let action = baton_model::action::Action::parse("dns.record", &params).expect("parameters");
+        policy.check(&policy_requirements(&action))
+    };
+    assert_eq!((check("orders.db.example.test"), check("Orders.db.EXAMPLE.test.")), (Ok(()), Ok(())));
+    let fault = check("WWW.example.test.").expect_err("the name is not listed");
+    assert!(fault.code == "BTN-0591" && fault.is_refusal() && fault.is_permanent_refusal(), "{fault}");
+    assert!(fault.remedy.contains(r#"dns_names = ["www.example.test"]"#), "{fault}");
+}
+
+#[test]
+fn virtual_ips_allow_only_listed_addresses_in_any_notation() {
+    let policy = policy("virtual_ips = ['10.0.0.10/24', 'FD00:0::10', '10.0.1.*']");
+    let check = |address: &str| {
+        let action = baton_model::action::Action::parse("net.virtual_ip", &serde_json::json!({ "address": address }));
+        policy.check(&policy_requirements(&action.expect("an action")))
+    };
+    for address in ["10.0.0.10/32", "fd00::0010/64", "10.0.1.7/24"] {
+        assert_eq!(check(address), Ok(()), "{address}");
+    }
+    let fault = check("10.0.0.11/24").expect_err("not listed");
+    assert!(fault.is_refusal() && fault.remedy.contains("virtual_ips = [\"10.0.0.11\"]"), "{fault}");
 }
 
 #[test]

@@ -21,6 +21,7 @@ const LONGER_TIMEOUTS: [(u64, &[&str]); 6] = [
             "service.start",
             "service.stop",
             "service.restart",
+            "service.reload",
             "slony.init",
             "slony.join",
             "slony.caught_up",

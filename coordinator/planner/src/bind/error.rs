@@ -29,7 +29,7 @@ impl StepResolutionError {
         Self::in_step(step, error.to_string(), error.expression())
     }
 
-    pub(super) fn build_fault(self, runbook: &Runbook) -> Fault {
+    pub(crate) fn build_fault(self, runbook: &Runbook) -> Fault {
         match self {
             Self::Runbook(fault) => fault,
             Self::Step { line, name, message, remedy, .. } => Fault::new(

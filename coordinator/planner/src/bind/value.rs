@@ -107,7 +107,7 @@ pub(crate) fn render_expectations(
     deferred: &BTreeSet<String>,
 ) -> Result<Value, ExpressionError> {
     let mut params = params.clone();
-    for pointer in ["/expect", "/sql/expect", "/command/stopped"] {
+    for pointer in ["/expect", "/sql/expect", "/unless/expect", "/command/stopped"] {
         if let Some(Value::String(text)) = params.pointer_mut(pointer) {
             *text = escape_quoted_values(text, scope, deferred)?;
         }

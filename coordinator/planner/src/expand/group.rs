@@ -1,15 +1,16 @@
 //! Expands a group file: merges its products into it, and expands all of its runbooks.
 
 use baton_model::{
-    diagnostic::code,
+    diagnostic::{closest_name, code},
     expression::ExpressionScope,
     lint::resolve_runbook_path,
-    yaml::{YamlEntry, YamlNode},
+    yaml::{SourcePosition, YamlEntry, YamlNode},
 };
 use serde_json::json;
 
 use super::{
     ExpansionFileSources,
+    cause::SettingIndex,
     hooks::{HookSteps, SITE_OWNER},
     output::{ExpandedFiles, format_header},
     product::{LoadedProduct, PRODUCT_KEYS, SourceDirectory, load_products},
@@ -27,7 +28,15 @@ pub const EXPANSION_KEYS: [&str; 5] = ["use", "hooks", "let", "defaults", "block
 const NAMED_SECTIONS: [&str; 6] = ["components", "samples", "alike", "connections", "windows", "runbooks"];
 
 pub fn needs_expansion(root: &YamlNode) -> bool {
-    EXPANSION_KEYS.iter().any(|key| root.entry(key).is_some())
+    EXPANSION_KEYS.iter().any(|key| root.entry(key).is_some()) || find_misspelled_key(root).is_some()
+}
+
+/// Finds a key such as `uses`, and the key that was meant. The checks of a plain file could not suggest it, because they
+/// do not know [`EXPANSION_KEYS`].
+fn find_misspelled_key(root: &YamlNode) -> Option<(&YamlEntry, &'static str)> {
+    root.entries()
+        .iter()
+        .find_map(|entry| Some((entry, closest_name(&entry.key, EXPANSION_KEYS).filter(|meant| *meant != entry.key)?)))
 }
 
 /// One input to the merged group file: a product, or the user's own group file. Includes the names and defaults that
@@ -45,6 +54,9 @@ pub fn expand(
     text: &str,
     inputs: ExpansionFileSources<'_>,
 ) -> ExpandResult<ExpandedFiles> {
+    if let Some((YamlEntry { key, at, .. }, meant)) = find_misspelled_key(site) {
+        return Err(error(*at, code::UNKNOWN_KEY, format!("unknown key {key:?}"), format!("did you mean {meant:?}?")));
+    }
     let path = sources.user_paths().next().unwrap_or_default().to_owned();
     let beside_site = SourceDirectory::Beside(path.clone());
     let products = load_products(&path, site, sources, inputs)?;
@@ -54,7 +66,8 @@ pub fn expand(
         reads.add(&beside_site.parse(tree::text_of(&own.node, "a runbook path")?, own.node.at, sources, inputs)?);
     }
     let mut expansion = ExpandedFiles::new(site.at);
-    expansion.record_settings(tree::entries_of(site, "vars")?);
+    expansion.products = products.iter().map(|product| product.history.clone()).collect();
+    expansion.record_settings(SettingIndex::new(site, &products));
     let site = if products.is_empty() { site.clone() } else { settings::resolve(site, &products, &reads)? };
     let vars = site.get("vars").map_or_else(|| json!({}), |vars| settings::unescape(&vars.to_json()));
     let outer = FileScope::with_variables(ExpressionScope::from([("vars".to_owned(), vars)]));
@@ -68,7 +81,7 @@ pub fn expand(
         hooks.add(&file, &scope, owner)?;
         parts.push(GroupDefinitionSource { definition: expand_definition(&file, &site, &scope)?, scope, directory });
     }
-    let mut group = merge_definitions(&parts, &products)?;
+    let mut group = merge_definitions(&parts, &products, site.get("use").map_or(site.at, |used| used.at))?;
 
     let (mut paths, mut runbooks) = (Vec::new(), Vec::new());
     for listed in tree::entries_of(&group, "runbooks")? {
@@ -177,7 +190,11 @@ fn expand_connections(connections: &YamlNode, site: &YamlNode) -> ExpandResult<Y
 }
 
 /// Merges the products in `use` order, and then the group file, which is the last of `parts`.
-fn merge_definitions(parts: &[GroupDefinitionSource], products: &[LoadedProduct]) -> ExpandResult<YamlNode> {
+fn merge_definitions(
+    parts: &[GroupDefinitionSource],
+    products: &[LoadedProduct],
+    used_at: SourcePosition,
+) -> ExpandResult<YamlNode> {
     let (of_products, site) = (&parts[..products.len()], &parts[products.len()].definition);
     let mut merged = tree::map(site.at, Vec::new());
     for part in of_products {
@@ -212,8 +229,8 @@ fn merge_definitions(parts: &[GroupDefinitionSource], products: &[LoadedProduct]
                 "remove \"product\"",
             ));
         }
-        let ids: Vec<&str> = products.iter().map(|product| product.id.as_str()).collect();
-        entries.insert(entries.len().min(1), tree::entry("product", tree::string(site.at, ids.join(", "))));
+        let labels: Vec<String> = products.iter().map(|product| product.history.label.to_string()).collect();
+        entries.insert(entries.len().min(1), tree::entry("product", tree::string(used_at, labels.join(", "))));
     }
     Ok(tree::map(site.at, entries))
 }

@@ -18,14 +18,14 @@ pub const SITE_OWNER: &str = "site";
 
 /// A point in a runbook at which hook steps run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum HookPoint {
+pub enum HookPoint {
     Precheck,
     BeforeStop,
     Fence,
     AfterPromote,
 }
 
-const HOOK_POINTS: [(&str, HookPoint); 4] = [
+pub const HOOK_POINTS: [(&str, HookPoint); 4] = [
     ("precheck", HookPoint::Precheck),
     ("before_stop", HookPoint::BeforeStop),
     ("fence", HookPoint::Fence),
@@ -259,11 +259,12 @@ fn retarget_to_primary(step: &YamlNode, point: HookPoint) -> ExpandResult<Option
 /// failure of a fencing step halts the run.
 fn tolerate_failed_hosts(step: &YamlNode, point: HookPoint) -> ExpandResult<YamlNode> {
     let Some(on) = step.get("on") else { return Ok(step.clone()) };
-    let is_on_old_primary = tree::strings(on).iter().all(|(selector, _)| selector.starts_with("old."));
+    let is_only_on = |side: &str| tree::strings(on).iter().all(|(selector, _)| selector.starts_with(side));
     let options = match point {
         HookPoint::Precheck if step.entry("refuse").is_some() => json!({ "unreachable": "skip" }),
         HookPoint::Precheck | HookPoint::BeforeStop => json!({ "unreachable": "skip", "on_failure": "continue" }),
-        HookPoint::Fence if is_on_old_primary => json!({ "unreachable": "skip" }),
+        HookPoint::Fence if is_only_on("old.") => json!({ "unreachable": "skip" }),
+        HookPoint::AfterPromote if !is_only_on("new.") => json!({ "unreachable": "skip" }),
         HookPoint::Fence | HookPoint::AfterPromote => return Ok(step.clone()),
     };
     inherit(step, &tree::from_json(step.at, &options))

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::{
     ExpansionFileSources,
+    changelog::ProductHistory,
     group::EXPANSION_KEYS,
     settings::describe_settings,
     source::{ExpandResult, SourceFiles, error, unknown_name},
@@ -24,7 +25,8 @@ use super::{
 
 const MANIFEST: &str = "product.yaml";
 /// The keys of `product.yaml` that describe the product and do not become part of the group.
-pub const PRODUCT_KEYS: [&str; 4] = ["product", "version", "description", "settings"];
+pub const PRODUCT_KEYS: [&str; 7] =
+    ["product", "version", "description", "requires", "settings", "changelog", "copy_of"];
 /// The keys that a product cannot set, because they describe a specific installation.
 const SITE_KEYS: [&str; 7] = ["group", "use", "primary", "members", "roles", "hosts", "vars"];
 
@@ -80,6 +82,7 @@ pub struct LoadedProduct {
     /// The parsed `product.yaml`.
     pub manifest: YamlNode,
     pub directory: SourceDirectory,
+    pub history: ProductHistory,
 }
 
 /// Loads the products under the `use` key of the group file at `path`.
@@ -101,6 +104,14 @@ pub fn load_products(
             let message = format!("product {} is used twice", product.name);
             return Err(error(reference.at, code::CONTRADICTION, message, "remove one of them"));
         }
+        for required in tree::items_of(&product.manifest, "requires")? {
+            let name = tree::text_of(required, "a product under \"requires\"")?;
+            if products.iter().all(|earlier| earlier.name != name) {
+                let message = format!("{} requires the product {name}", product.id);
+                let remedy = format!("list {name} before it under \"use\"");
+                return Err(error(reference.at, code::CONTRADICTION, message, remedy));
+            }
+        }
         products.push(product);
     }
     Ok(products)
@@ -121,12 +132,7 @@ fn load_product(
         SourceDirectory::BuiltIn(product)
     };
     let manifest = directory.parse(MANIFEST, reference.at, sources, inputs)?;
-    let name = manifest.get("product").and_then(YamlNode::text);
-    let version = manifest.get("version").and_then(|version| version.to_json().as_u64());
-    let (Some(name), Some(version)) = (name, version) else {
-        let remedy = "start the file with product: NAME and version: NUMBER";
-        return Err(error(manifest.at, code::MISSING_KEY, "the product has no name or no version", remedy));
-    };
+    let history = ProductHistory::read(&manifest)?;
     if let Some(entry) = SITE_KEYS.iter().find_map(|key| manifest.entry(key)) {
         let remedy = "move it to the group file; a product declares its variables under \"settings\"";
         return Err(error(
@@ -140,7 +146,8 @@ fn load_product(
     let group_keys = schema["properties"].as_object().into_iter().flat_map(|keys| keys.keys()).map(String::as_str);
     let known: Vec<&str> = PRODUCT_KEYS.into_iter().chain(EXPANSION_KEYS).chain(group_keys).collect();
     tree::check_keys(&manifest, &known, MANIFEST)?;
-    Ok(LoadedProduct { name: name.to_owned(), id: format!("{name}@{version}"), manifest, directory })
+    let (name, id) = (history.label.product.name.clone(), history.label.product.to_string());
+    Ok(LoadedProduct { name, id, manifest, directory, history })
 }
 
 fn find_built_in(written: &str, at: SourcePosition, built_in: &[BuiltInProduct]) -> ExpandResult<BuiltInProduct> {
@@ -193,6 +200,14 @@ fn describe(product: BuiltInProduct, sources: &mut SourceFiles) -> ExpandResult<
         files.iter().flat_map(|(_, root)| tree::strings(root)).filter_map(|(text, _)| StringTemplate::parse(text).ok());
     let secrets: BTreeSet<String> =
         templates.flat_map(|template| template.secrets().map(str::to_owned).collect::<Vec<_>>()).collect();
+    let changelog = ProductHistory::read(manifest)?.changelog.into_iter().map(|entry| {
+        json!({
+            "version": entry.version,
+            "summary": entry.summary,
+            "earlier_versions_unsafe": entry.earlier_versions_unsafe,
+            "after_upgrade": entry.after_upgrade,
+        })
+    });
     Ok(json!({
         "product": product.id,
         "description": description(Some(manifest)).unwrap_or_default(),
@@ -200,5 +215,6 @@ fn describe(product: BuiltInProduct, sources: &mut SourceFiles) -> ExpandResult<
         "runbooks": runbooks.collect::<Vec<_>>(),
         "hooks": tree::entries_of(manifest, "hooks")?.iter().map(|hook| hook.key.as_str()).collect::<Vec<_>>(),
         "secrets": secrets,
+        "changelog": changelog.collect::<Vec<_>>(),
     }))
 }

@@ -24,6 +24,8 @@ const DECLARATION_KEYS: [&str; 8] = ["type", "required", "default", "choices", "
 const TYPES: [&str; 6] = ["string", "integer", "boolean", "list", "choice", "any"];
 /// A setting declared with `on: members` is set separately for each member. Any other value of `on` names a host role.
 const ON_MEMBERS: &str = "members";
+/// In the list of a product's settings, this stands for each key of a `map_of` setting.
+pub const ANY_KEY: &str = "NAME";
 
 /// Returns the group file with defaults filled into the `vars` of the group, its members and its hosts. `reads` lists
 /// the variables that the user's own steps read. No product needs to declare those.
@@ -301,7 +303,7 @@ pub fn describe_settings(manifest: &YamlNode) -> ExpandResult<Vec<Value>> {
             describe(&format!("{name}.{}", inner.key), &inner.node, on, rows);
         }
         if let Some(item) = declaration.get("map_of") {
-            describe(&format!("{name}.NAME"), item, on, rows);
+            describe(&format!("{name}.{ANY_KEY}"), item, on, rows);
         }
     }
     let mut rows = Vec::new();

@@ -118,6 +118,10 @@ impl SourceFiles {
         if is_same_file { format!("line {line}") } else { format!("line {line} of {}", file.label) }
     }
 
+    pub fn is_built_in(&self, at: SourcePosition) -> bool {
+        self.resolve(at).0.is_built_in
+    }
+
     pub fn user_paths(&self) -> impl Iterator<Item = &str> {
         self.files.iter().filter(|file| !file.is_built_in).map(|file| file.path.as_str())
     }

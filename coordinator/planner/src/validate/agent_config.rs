@@ -82,6 +82,7 @@ fn validate_component(
     scope: &ExpressionScope,
 ) -> Result<(), AgentConfigValidationError> {
     reject_invalid(assign::resolve_probe(group, component, scope)?.find_invalid_params(), "probe")?;
+    reject_invalid(super::virtual_ip::find_conflict(group, component, scope), "probe")?;
     let Some(stop) = assign::resolve_stop(group, component, scope).transpose()? else { return Ok(()) };
     reject_invalid(find_invalid_param(&stop.action, &stop.params), "stop")
 }

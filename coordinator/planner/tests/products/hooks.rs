@@ -132,3 +132,15 @@ fn hook_error_is_reported_once_in_the_group_file() {
         );
     }
 }
+
+#[test]
+fn failover_skips_unreachable_application_hosts_after_promotion() {
+    let group = format!("{SITE}use: postgresql@1\nvars: {{ version: 15 }}\n{}", HOOKS.replace("only: planned, ", ""));
+    let expansion = expand(&[("orders.yaml", &group)]).expect("valid");
+    let policy = |runbook: &str| {
+        let steps = expanded_file(&expansion, runbook)["steps"].take();
+        let step = steps.as_array().expect("steps").iter().find(|step| step["name"] == "H planned");
+        step.expect("the hook step")["unreachable"].clone()
+    };
+    assert_eq!([policy("failover"), policy("switchover")], [json!("skip"), Value::Null]);
+}

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use baton_model::{diagnostic::ConfigDiagnostic, lint::check_files};
 use baton_planner::{
-    expand::{BuiltInProduct, ExpandedFiles, ExpansionFileSources, expand_group},
+    expand::{BuiltInProduct, ExpandedFiles, ExpansionFileSources, expand_group, locate_all},
     validate::validate_files,
 };
 
@@ -12,7 +12,9 @@ mod equivalence;
 mod hooks;
 mod language;
 mod properties;
+mod repetition;
 mod settings;
+mod virtual_ip;
 
 fn repository_path(path: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
@@ -57,8 +59,7 @@ fn expand(files: &[(&str, &str)]) -> Result<ExpandedFiles, String> {
         let fatal = validate_files(&expansion.files).into_iter().filter(|finding| finding.is_fatal);
         errors.extend(fatal.map(|finding| finding.diagnostic));
     }
-    let located = errors.iter().map(|error| expansion.locate(error).expect("the error is in an expanded file"));
-    match baton_model::diagnostic::sort_and_limit(located.collect()) {
+    match locate_all(std::slice::from_ref(&expansion), errors) {
         errors if errors.is_empty() => Ok(expansion),
         errors => Err(format(errors)),
     }

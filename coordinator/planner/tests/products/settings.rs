@@ -80,6 +80,8 @@ fn product_errors_report_their_position_in_the_group_file() {
             "8:6: BTN-0007 unknown product \"postgres@1\" (a directory starts with ./); did you mean \"postgresql@1\"?",
         ),
         ("use: postgresql@1", "8:1: BTN-0004 the setting vars.version is required; it is the major version"),
+        ("uses: postgresql@1", "8:1: BTN-0003 unknown key \"uses\"; did you mean \"use\"?"),
+        ("use: [pgbouncer@1, postgresql@1]", "8:7: BTN-0009 pgbouncer@1 requires the product postgresql"),
         ("use: ./missing", "8:6: BTN-0007 cannot read missing/product.yaml"),
         (
             "use: postgresql@1\nvars: { version: 15 }\nrunbooks: { pach: null }",
@@ -103,4 +105,12 @@ fn line_endings_and_directory_do_not_change_the_expanded_text() {
         texts("orders.yaml", &group),
         texts("a/b/orders.yaml", &format!("\u{feff}{}", group.replace('\n', "\r\n")))
     );
+}
+
+/// The product's steps read `local_server`, whose default is `server`.
+#[test]
+fn invalid_setting_is_reported_once_at_its_own_line() {
+    let group = format!("{SITE}use: postgresql@1\nvars:\n  version: 15\n  server: {{ dta: /srv/pg }}");
+    let errors = expand(&[("orders.yaml", &group)]).expect_err("invalid");
+    assert!(errors.starts_with("orders.yaml:11:11: ") && errors.lines().count() == 1, "{errors}");
 }

@@ -97,6 +97,18 @@ fn newer_runbook_syntax_requires_upgraded_coordinators() {
     let run = |keys: &str| format!("  - {{ on: new.database, exec.run: {{ argv: [/bin/x]{keys} }} }}\n");
     assert_eq!((level("", &run("")), level("", &run(", expect: output == '1'"))), (None, Some(FeatureLevel(5))));
     assert_eq!(level("", "  - { on: new.database, pg.state: { server: 15/main } }\n"), Some(FeatureLevel(5)));
+    let step_level = |action: &str| level("", &format!("  - {{ on: new.database, {action} }}\n"));
+    assert_eq!(step_level("wait.http: { url: 'http://h/' }"), None);
+    for action in [
+        "wait.http: { url: 'http://h/', expect: json.ready }",
+        "wait.http: { url: 'http://h/', headers: { Accept: text/plain } }",
+        "http.request: { method: POST, url: 'http://h/' }",
+        "service.reload: { name: nginx }",
+        "wait.log: { unit: nginx }",
+        "dns.record: { server: ns, zone: z, name: z, values: [], expected_values: [], key: { name: k, secret: s } }",
+    ] {
+        assert_eq!(step_level(action), Some(FeatureLevel(7)), "{action}");
+    }
     let probed = UNFENCED.replace("service: { name: db }", "command: { argv: [/bin/x], stopped: exit_code == 3 }");
     assert_eq!(of_group(&probed), Some(FeatureLevel(5)));
     for setting in
@@ -104,6 +116,20 @@ fn newer_runbook_syntax_requires_upgraded_coordinators() {
     {
         assert_eq!(of_group(&format!("{UNFENCED}{setting}\n")), Some(FeatureLevel(5)), "{setting}");
     }
+}
+
+#[test]
+fn virtual_ip_step_or_probe_requires_level_7() {
+    let level = |group: &str, step: &str| {
+        let runbook = format!("runbook: failover\nsteps:\n{step}  - role.transfer: {{}}\n");
+        let mut definition = GroupDefinition::clone(&stored(UNFENCED, &runbook).1.definition);
+        definition.source.text = group.to_owned();
+        required_level(&definition)
+    };
+    let step = "  - { on: new.database, net.virtual_ip: { address: 10.0.0.10/24 } }\n";
+    assert_eq!(level(UNFENCED, step), Some(FeatureLevel(7)));
+    assert_eq!(level("components: { ip: { probe: { virtual_ip: {} } } }", ""), Some(FeatureLevel(7)));
+    assert_eq!(level("vars: { virtual_ip: 10.0.0.10/24 }", ""), None);
 }
 
 #[test]

@@ -61,6 +61,8 @@ Plan                           +++++-++
 Plan: hosts are asked          -++++-+-
 Get: audit                     ++++--++
 Get: notices                   ++++--++
+Get: discovery                 ---+--+-
+Get: files                     ---+--+-
 Start                          -++++-+-
 Start: loss is accepted        -++++---
 Act: book                      -++++-+-
@@ -120,6 +122,8 @@ async fn try_call(client: &mut TestOperatorClient, channel: &Channel, call: Oper
         }
         OperatorApiCall::Audit => vec![client.get(get("audit", "1")).await.err()],
         OperatorApiCall::Notices => vec![client.get(get("notices", "")).await.err()],
+        OperatorApiCall::Discover => vec![client.get(get("discovery", "db1")).await.err()],
+        OperatorApiCall::Files => vec![client.get(get("files", "shop")).await.err()],
         OperatorApiCall::Start => {
             vec![client.start(StartRequest { plan: Some(plan_request("failover")), ..Default::default() }).await.err()]
         }

@@ -10,6 +10,7 @@ use std::{
 
 use baton_engine::command::GroupDefinition;
 use baton_model::{
+    digest::Digest,
     group::Group,
     ids::RunbookName,
     outcome::Fault,
@@ -30,6 +31,7 @@ pub(super) struct ParsedDefinition {
     definition: Arc<GroupDefinition>,
     group: OnceLock<Result<Arc<Group>, Fault>>,
     runbooks: BTreeMap<RunbookName, OnceLock<Result<Arc<Runbook>, Fault>>>,
+    runbook_digests: OnceLock<BTreeMap<RunbookName, Digest>>,
 }
 
 pub(super) fn of(definition: &Arc<GroupDefinition>) -> Arc<ParsedDefinition> {
@@ -46,13 +48,24 @@ impl ParsedDefinitionCache {
         // Evict definitions that only the cache still references.
         cache.retain(|_, parsed| Arc::strong_count(&parsed.definition) > 1);
         let runbooks = definition.runbooks.keys().map(|name| (name.clone(), OnceLock::new())).collect();
-        let parsed = Arc::new(ParsedDefinition { definition: definition.clone(), group: OnceLock::new(), runbooks });
+        let parsed = Arc::new(ParsedDefinition {
+            definition: definition.clone(),
+            group: OnceLock::new(),
+            runbooks,
+            runbook_digests: OnceLock::new(),
+        });
         cache.insert(address, parsed.clone());
         parsed
     }
 }
 
 impl ParsedDefinition {
+    pub fn runbook_digests(&self) -> &BTreeMap<RunbookName, Digest> {
+        let runbooks = self.definition.runbooks.iter();
+        self.runbook_digests
+            .get_or_init(|| runbooks.map(|(name, source)| (name.clone(), Digest::of_text(&source.text))).collect())
+    }
+
     pub fn group(&self) -> Result<Arc<Group>, Fault> {
         let read = || {
             #[cfg(test)]

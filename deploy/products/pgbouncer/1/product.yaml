@@ -1,11 +1,14 @@
-# PgBouncer does not look for the primary, so each move rewrites its entry. It runs on the hosts of the role "pgbouncer".
+# PgBouncer does not look for the primary, so each move rewrites its entry, unless that names a virtual IP. It runs on the
+# hosts of the role "pgbouncer".
 product: pgbouncer
 version: 1
-description: Pause PgBouncer during a move, and point it to the new primary (use after postgresql)
+description: Pause PgBouncer during a move, and point it to the new primary
+requires: [postgresql]
 settings:
   pgbouncer:
     fields:
       database: { default: "${group.name}", description: "the entry under [databases], which is rewritten with only host and port" }
+      rewrite: { type: boolean, default: true, description: "false if the entry names a virtual IP; list virtual-ip before pgbouncer" }
       config: { default: /etc/pgbouncer/pgbouncer.ini, description: the file that contains the entry }
       port: { type: integer, default: 6432, description: the port of the admin console }
       socket_dir: { default: /var/run/postgresql, description: the directory of PgBouncer's socket }
@@ -31,6 +34,7 @@ hooks:
           expect: exit_code == 0 || stderr.matches('not paused|No such file|Connection refused')
   after_promote:
     - name: Point PgBouncer at the new primary
+      when: vars.pgbouncer.rewrite
       on: pgbouncer
       unreachable: skip
       file.line:

@@ -112,3 +112,8 @@ blocks:
           standbys: >-
             ${group.members.map(name, group.members[name].database.name).filter(name, name != new.database.name
             && !(name in servers && servers[name] != null && has(servers[name].delay_ms) && servers[name].delay_ms > 0))}
+changelog:
+  1:
+    summary: Unlike the runbooks of earlier releases, a failover does not rely on synchronous replication from before a promotion.
+    earlier_versions_unsafe: true
+    after_upgrade: if you use synchronous replication, run "baton run GROUP synchronous"

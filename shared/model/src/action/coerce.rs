@@ -35,7 +35,7 @@ pub(crate) fn coerce_scalars(root: &Value, schema: &Value, value: &Value) -> Val
 }
 
 /// Flattens a schema into its alternatives, resolving references.
-fn schema_alternatives<'a>(root: &'a Value, schema: &'a Value) -> Vec<&'a Value> {
+pub fn schema_alternatives<'a>(root: &'a Value, schema: &'a Value) -> Vec<&'a Value> {
     let (mut pending, mut found) = (vec![schema], Vec::new());
     while let Some(schema) = pending.pop() {
         let alternatives = schema["anyOf"].as_array().or_else(|| schema["oneOf"].as_array());

@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::text::TextWithSecrets;
 
+pub mod edit;
+pub mod key_path;
+
 /// Edits a Java `.properties` file. Requires at least one of `set`, `unset`, `remove_from_list` and `add_to_list`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -80,6 +80,16 @@ pub struct ServiceRestartParams {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+pub struct ServiceReloadParams {
+    pub name: String,
+    #[serde(default)]
+    pub manager: ServiceManagerSpec,
+    #[serde(default)]
+    pub ready: Option<ServiceReadiness>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct ServiceRunningParams {
     pub name: String,
     #[serde(default)]

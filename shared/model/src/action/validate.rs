@@ -11,6 +11,7 @@ use super::{
     process::ProcessSelector,
     service::{ServiceManagerSpec, ServiceReadiness},
     sql::{Connection, DatabaseKind, SqlTlsMode},
+    virtual_ip::CidrAddress,
     wait::{HttpProbe, ReadinessProbe},
 };
 use crate::{
@@ -35,6 +36,8 @@ impl Action {
             Action::ExecCheck(check) => check.expect.as_deref(),
             Action::ExecPowershell(shell) => shell.expect.as_deref(),
             Action::WaitUntil(until) => until.expect.as_deref(),
+            Action::WaitHttp(wait) => wait.expect.as_deref(),
+            Action::HttpRequest(request) => request.expect.as_deref(),
             Action::FileDigest(digest) => digest.expect.as_deref(),
             Action::SqlQuery(query) => query.expect.as_deref(),
             Action::PgState(state) => state.expect.as_deref(),
@@ -55,6 +58,7 @@ impl Action {
                     .then(|| (format!("{name} specifies no edit"), "add set, unset, add_to_list or remove_from_list"));
                 no_edits.or_else(|| check_path(name, &edits.path))
             }
+            Action::FileEdit(edit) => check_path(name, &edit.path).or_else(|| edit.parse_targets().err()),
             Action::FileLine(line) => check_path(name, &line.path).or_else(|| check_regex(line.matching.as_deref()?)),
             Action::FileReplace(replace) => check_path(name, &replace.path),
             Action::FileTemplate(template) => {
@@ -72,7 +76,13 @@ impl Action {
             Action::ExecCheck(check) => check_program(name, &check.argv),
             Action::ExecPowershell(shell) => check_program(name, std::slice::from_ref(&shell.shell)),
             Action::WaitUntil(until) => check_program(name, &until.argv),
-            Action::WaitHttp(params) => check_http_probe(&params.probe()),
+            Action::WaitHttp(params) => check_http_probe(&params.probe()).or_else(|| params.find_invalid_headers()),
+            Action::WaitLog(params) => params.find_invalid_params(),
+            Action::HttpRequest(params) => params.find_invalid_params(),
+            Action::ServiceReload(reload) if matches!(reload.manager, ServiceManagerSpec::Commands { .. }) => {
+                Some((format!("{name} cannot use manager.commands"), "run the reload command with exec.run"))
+            }
+            Action::ServiceReload(reload) => check_service(name, &reload.manager, reload.ready.as_ref()),
             Action::ServiceStart(start) => check_service(name, &start.manager, start.ready.as_ref()),
             Action::ServiceStop(stop) => check_service(name, &stop.manager, None),
             Action::ServiceRestart(restart) => check_service(name, &restart.manager, restart.ready.as_ref()),
@@ -85,6 +95,8 @@ impl Action {
                 (None, Some(_)) => Some((format!("{name} sets \"free\" without a path"), "add path")),
                 (at, _) => check_path(name, at.as_deref()?),
             },
+            Action::DnsRecord(record) => record.find_invalid_params(),
+            Action::NetVirtualIp(params) => CidrAddress::parse_virtual(&params.address).err(),
             Action::SqlExec(exec) => check_connection(&exec.connection),
             Action::SqlQuery(query) => check_connection(&query.connection),
             Action::PgLogicalState(state) if state.connection.kind != DatabaseKind::Postgres => {
@@ -111,6 +123,7 @@ impl ComponentProbe {
             ComponentProbe::Service(probe) => check_service("the probe", &probe.manager, None),
             ComponentProbe::Process(selector) => check_process_selector("the probe", selector),
             ComponentProbe::Tcp(_) => None,
+            ComponentProbe::VirtualIp(probe) => CidrAddress::parse_virtual(&probe.address).err(),
             ComponentProbe::Http(probe) => check_http_probe(probe),
             ComponentProbe::Command(command) => check_program("the probe", &command.argv)
                 .or_else(|| invalid_expression("stopped", command.stopped.as_deref()?)),
@@ -121,7 +134,7 @@ impl ComponentProbe {
     }
 }
 
-fn invalid_expression(key: &str, text: &str) -> Option<InvalidActionParams> {
+pub(super) fn invalid_expression(key: &str, text: &str) -> Option<InvalidActionParams> {
     let error = Expression::parse(text).err()?;
     Some((format!("{key}: {error}"), "write a CEL expression, and compare with =="))
 }
@@ -141,7 +154,7 @@ pub(crate) fn is_absolute(path: &str) -> bool {
     path.starts_with('/') || path.starts_with(r"\\") || has_drive
 }
 
-fn check_path(context: &str, path: &str) -> Option<InvalidActionParams> {
+pub(super) fn check_path(context: &str, path: &str) -> Option<InvalidActionParams> {
     (!is_absolute(path)).then(|| (format!("{context}: file {path:?} is not an absolute path"), USE_ABSOLUTE_PATH))
 }
 

@@ -7,7 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{text::TextWithSecrets, time::TimeSpan};
 
-use super::exec::{CommandSpec, ExecCheckParams};
+use super::{
+    InvalidActionParams,
+    exec::{CommandSpec, ExecCheckParams},
+    http::{self, HttpHeaders},
+};
 
 /// A check that the agent runs: a TCP connection, an HTTP request or a command.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -88,11 +92,34 @@ pub struct WaitHttpParams {
     /// For HTTPS: set to `false` to skip certificate verification.
     #[serde(default = "default_true", skip_serializing_if = "is_true")]
     pub verify: bool,
+    /// Request headers. With them, the host's policy must list the URL.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: HttpHeaders,
+    /// A CEL expression over `status`, `body` (text) and `json` that must be true. If it uses `status`, the status need
+    /// not be 200.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expect: Option<String>,
     #[serde(default = "default_interval")]
     pub every: TimeSpan,
 }
 
 impl WaitHttpParams {
+    pub fn has_default_status(&self) -> bool {
+        self.status == default_status()
+    }
+
+    /// Finds a reason why the headers cannot be sent to the URL.
+    pub fn find_invalid_headers(&self) -> Option<InvalidActionParams> {
+        if self.headers.is_empty() {
+            return None;
+        }
+        match http::parse_request_url(&self.url) {
+            Ok(url) => http::check_headers(&self.headers)
+                .or_else(|| http::check_secret_transport(&url, self.verify, self.headers.values())),
+            Err(invalid) => Some(invalid),
+        }
+    }
+
     /// The probe that is repeated.
     pub fn probe(&self) -> HttpProbe {
         HttpProbe {

@@ -13,6 +13,7 @@ use crate::{
         process::ProcessSelector,
         service::ServiceManagerSpec,
         sql::SqlQueryParams,
+        virtual_ip::VirtualIpProbe,
         wait::{HttpProbe, TcpProbe},
     },
     ids::HostRole,
@@ -49,8 +50,8 @@ pub struct MonitoredComponent {
     #[serde(default = "checks")]
     #[schemars(range(min = 1, max = 100))]
     pub checks: u32,
-    /// The action that stops the component: service.stop, process.stop, exec.run or pg.stop. Default: stop the probed
-    /// service or process.
+    /// The action that stops the component: service.stop, process.stop, exec.run, pg.stop or net.virtual_ip. Default:
+    /// stop the probed service or process, or remove the probed virtual IP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Value>")]
     pub stop: Option<BTreeMap<String, Value>>,
@@ -102,6 +103,11 @@ impl MonitoredComponent {
                 }
                 Some(("process.stop".to_owned(), params))
             }
+            "virtual_ip" => {
+                let mut params = params.clone();
+                params.as_object_mut()?.insert("absent".to_owned(), json!(true));
+                Some(("net.virtual_ip".to_owned(), params))
+            }
             _ => None,
         }
     }
@@ -121,6 +127,8 @@ pub enum ComponentProbe {
     Command(CommandProbe),
     /// Healthy while the query returns the expected result.
     Sql(SqlQueryParams),
+    /// Healthy while the host has the IP address.
+    VirtualIp(VirtualIpProbe),
 }
 
 impl ComponentProbe {

@@ -25,10 +25,10 @@ const EVERY_MIN: TimeSpan = TimeSpan(100);
 const EVERY_MAX: TimeSpan = TimeSpan::from_secs(3600);
 /// The actions that an agent may use to stop a component without a command from the coordinator. Each of them can
 /// verify that the component has stopped.
-const STOP_ACTIONS: [&str; 4] = ["service.stop", "process.stop", "exec.run", "pg.stop"];
-/// The probe kinds that name a service or process, so that Baton can stop the component without an explicit `stop`
-/// action.
-const STOPPABLE_PROBE_KINDS: [&str; 2] = ["service", "process"];
+const STOP_ACTIONS: [&str; 5] = ["service.stop", "process.stop", "exec.run", "pg.stop", "net.virtual_ip"];
+/// The probe kinds that name a service, process or address, so that Baton can stop the component without an explicit
+/// `stop` action.
+const STOPPABLE_PROBE_KINDS: [&str; 3] = ["service", "process", "virtual_ip"];
 
 pub(super) fn read(
     components: &YamlNode,
@@ -100,6 +100,12 @@ fn read_component(
         let action = read_single_action(stop, &format!("stop of {label}"), &permitted, root, uses, faults);
         if let Some(expect) = stop.node.get("exec.run").and_then(|run| run.get("expect")) {
             COMMAND_VARIABLES.check(expect, "expect", faults);
+        }
+        if let Some(params) = stop.node.get("net.virtual_ip")
+            && params.get("absent").is_none_or(|absent| absent.to_json() != true)
+        {
+            let message = format!("the stop action of {label} would assign the virtual IP instead of removing it");
+            faults.add(params.at, code::CONTRADICTION, message, "add absent: true");
         }
         if let Value::Object(fields) = &mut decoded {
             fields.insert("stop".to_owned(), action);

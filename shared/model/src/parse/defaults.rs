@@ -10,6 +10,11 @@ use crate::{
     yaml::{YamlContent, YamlEntry, YamlNode},
 };
 
+/// Returns the runbook with its valid defaults merged into its steps. Parsing the runbook reports the invalid ones.
+pub fn merge_runbook_defaults(root: &YamlNode) -> YamlNode {
+    apply_defaults(root, &mut DiagnosticSink::new("")).unwrap_or_else(|| root.clone())
+}
+
 /// The runbook with its defaults merged into its steps; `None` if it has no defaults.
 pub(super) fn apply_defaults(root: &YamlNode, faults: &mut DiagnosticSink<'_>) -> Option<YamlNode> {
     let defaults = root.entry("defaults").filter(|defaults| !defaults.node.is_null())?;

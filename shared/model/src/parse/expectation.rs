@@ -27,6 +27,10 @@ impl HostExpressionVariables {
                 usage_hint: "examples: role == 'standby', size(standbys)",
             }),
             "exec.run" | "exec.check" | "wait.until" => Some(COMMAND_VARIABLES),
+            "http.request" | "wait.http" => Some(Self {
+                names: &["status", "body", "json"],
+                usage_hint: "examples: status == 204, body.contains('ready'), json.role == 'primary'",
+            }),
             _ => None,
         }
     }

@@ -101,7 +101,8 @@ impl<'a> SchemaValidator<'a, '_, '_> {
     fn template(&mut self, node: &YamlNode, text: &str, resolved: &ResolvedSchema<'a>, label: &str) -> Value {
         self.warn_stray_characters(node);
         let accepts_string = self.accepts_string(resolved);
-        let whole = self.strings.check_template(text, node.at, label, resolved.name == "Text", self.faults);
+        let accepts_secret = matches!(resolved.name, "Text" | "FileEditValue");
+        let whole = self.strings.check_template(text, node.at, label, accepts_secret, self.faults);
         if whole == Some(false) && !accepts_string {
             let expected = self.expected(resolved);
             let remedy = "use a single ${…} with no surrounding text";

@@ -250,6 +250,12 @@ impl StepParser<'_, '_> {
         {
             over.check(expect, "expect", self.faults);
         }
+        let unless_expect = entry.node.get("unless").and_then(|unless| unless.get("expect"));
+        if let (Some(expect), Some(over)) = (unless_expect, HostExpressionVariables::for_action(&entry.key))
+            && entry.key == "http.request"
+        {
+            over.check(expect, "unless.expect", self.faults);
+        }
         // Validate the parameters fully only if all their values are known now. Templates are not resolved until later.
         // Neither are connection names, because they refer to the group file.
         let named = |value: Option<&Value>| value.is_some_and(Value::is_string);

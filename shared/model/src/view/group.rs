@@ -11,6 +11,7 @@ use crate::{
     assignment::ComponentHealth,
     author::ChangeAuthor,
     config_drift::ConfigDrift,
+    digest::Digest,
     ended_run::RunResultCounts,
     group::RecoveryObjective,
     ids::{ComponentName, Epoch, GroupName, HostName, HostRole, MemberName, RunId, RunbookName, SampleName},
@@ -51,6 +52,9 @@ pub struct GroupView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub synchronous_off_since: Option<Moment>,
     pub runbooks: Vec<RunbookView>,
+    /// The [`Digest::of_text`] of each stored runbook, by which the CLI recognizes copies that are known to be unsafe.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub runbook_digests: BTreeMap<RunbookName, Digest>,
     /// Conditions that restrict a switchover or failover, such as an old primary that has not rejoined or a failover
     /// that no operator has reviewed. Empty for a healthy group.
     pub limits: Vec<String>,

@@ -4,8 +4,11 @@
 mod clients;
 mod group;
 mod host;
+mod init;
 mod moves;
 mod packages;
+mod pgbouncer;
+mod pooled_clients;
 mod postgresql;
 mod record;
 mod service;

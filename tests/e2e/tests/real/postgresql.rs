@@ -22,7 +22,7 @@ const CONFIG_DIRECTORY: &str = "/etc/postgresql/15/main";
 
 /// Settings for a small PostgreSQL server without fsync. Dynamic shared memory uses files in the data directory,
 /// because `/dev/shm` is shared with the real machine.
-const CONFIGURATION: &str = "
+pub const CONFIGURATION: &str = "
 listen_addresses = '*'
 dynamic_shared_memory_type = mmap
 shared_buffers = 8MB

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use baton_agent::{
     action::{
-        file::{escapes, properties::PropertiesDocument},
+        file::{escapes, properties::PropertiesDocument, structured::StructuredFileEdit},
         mssql::chain::SqlServerLsn,
         powershell::reply::PowershellReply,
     },
@@ -32,6 +32,12 @@ pub(super) const ALL: &[FuzzTarget] = &[
         corpus: property_files,
         feed: properties,
     },
+    FuzzTarget {
+        name: "file-edit",
+        description: "parsing and editing of JSON, YAML, XML and INI files",
+        corpus: structured_files,
+        feed: structured_file,
+    },
     FuzzTarget { name: "reply", description: "shell replies and LSNs", corpus: replies, feed: reply },
     FuzzTarget { name: "action", description: "actions and their parameters", corpus: actions, feed: action },
     FuzzTarget {
@@ -42,6 +48,34 @@ pub(super) const ALL: &[FuzzTarget] = &[
     },
     FuzzTarget { name: "redaction", description: "redaction of secrets in output", corpus: outputs, feed: redacted },
 ];
+
+fn structured_files() -> Vec<Vec<u8>> {
+    [
+        "{\"a\": {\"b\": \"x\", // c\n \"c\": [1, null], /* é */ \"e\": {},}}",
+        "# é\na:\n  b: 'x' # c\n  c: |\n    text\n  e: &e [1, {f: }]\ng:\n- *e\n- ? h\n  : !t i\n",
+        "<?xml version='1.0' encoding='latin1'?>\n<a k='>'>\n <b><![CDATA[x]]></b> <!-- c -->\n <c/>\n</a>",
+        "\u{feff}top=1\r\n[a] ; c\r\nb = \"x\" ; c\r\nc: 1\r\ne = 1 \\\r\n  2\r\nflag",
+    ]
+    .map(|text| text.as_bytes().to_vec())
+    .to_vec()
+}
+
+fn structured_file(case: &[u8]) -> u64 {
+    let values = [Secret::new("new <&> value".to_owned()), Secret::new("1".to_owned())];
+    combine_shapes(["json", "yaml", "xml", "ini"].map(|format| {
+        let set = json!({ "/a/b": values[0].expose(), "/a/d": 1 });
+        let params = json!({ "path": "/f", "format": format, "set": set, "unset": ["/a/c"], "create": true });
+        let edit = StructuredFileEdit::new(&serde_json::from_value(params).expect("parameters")).expect("key paths");
+        match edit.apply(case, &values) {
+            Ok(edited) => {
+                let again = edit.apply(&edited.bytes, &values).expect("an edited file can be edited again");
+                assert_eq!(again.bytes, edited.bytes, "a repeated edit changes nothing");
+                shape(&edited.summary)
+            }
+            Err(fault) => shape(&fault.message),
+        }
+    }))
+}
 
 fn property_files() -> Vec<Vec<u8>> {
     [

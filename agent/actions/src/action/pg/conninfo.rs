@@ -135,7 +135,12 @@ async fn read_primary_conninfo(server: &LocalPgServer, context: &ActionContext) 
 
 /// Returns the `application_name` in a connection string.
 pub(super) fn application_name(conninfo: &str) -> Option<String> {
-    parameter_value(&parse_conninfo(conninfo)?, "application_name").map(str::to_owned)
+    conninfo_value(conninfo, "application_name")
+}
+
+/// Returns one parameter of a connection string.
+pub(super) fn conninfo_value(conninfo: &str, name: &str) -> Option<String> {
+    parameter_value(&parse_conninfo(conninfo)?, name).map(str::to_owned)
 }
 
 /// Returns the name under which the primary lists a standby: the `application_name` in `conninfo`, else `cluster_name`,

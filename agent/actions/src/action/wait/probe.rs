@@ -14,7 +14,7 @@ use super::http;
 use crate::action::ActionContext;
 use crate::host::program::{OutputCaptureMode, ProgramError, ProgramSpec, line};
 
-const NETWORK_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const NETWORK_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The outcome of a probe, with a description for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]

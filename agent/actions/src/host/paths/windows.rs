@@ -5,7 +5,7 @@ use std::{
     path::{Component, Path, Prefix},
 };
 
-use baton_model::digest::Digest;
+use baton_model::{digest::Digest, policy::environment};
 
 pub const SEPARATORS: [char; 2] = ['\\', '/'];
 pub(super) const CASE_SENSITIVE: bool = false;
@@ -21,21 +21,6 @@ const DIGEST_CHARS: usize = 12;
 const DEVICES: [&str; 6] = ["AUX", "CON", "CONIN$", "CONOUT$", "NUL", "PRN"];
 /// Prefixes that form a reserved Windows device name when followed by a digit, such as `COM1`.
 const NUMBERED_DEVICES: [&str; 2] = ["COM", "LPT"];
-/// Windows-specific environment variables that affect which code a program runs. Case-insensitive.
-const CODE_LOADING_VARIABLES: [&str; 12] = [
-    "COMSPEC",
-    "CORECLR_PROFILER",
-    "COR_PROFILER",
-    "HOMEDRIVE",
-    "HOMEPATH",
-    "PATH",
-    "PATHEXT",
-    "PSMODULEPATH",
-    "SYSTEMDRIVE",
-    "SYSTEMROOT",
-    "USERPROFILE",
-    "WINDIR",
-];
 
 /// Whether a path, or a pattern of paths, is absolute.
 pub fn is_absolute(text: &str) -> bool {
@@ -99,5 +84,5 @@ pub fn program_name(name: &str) -> &str {
 
 /// Whether a platform-specific environment variable affects which code a program runs.
 pub fn affects_code_loading(name: &str) -> bool {
-    CODE_LOADING_VARIABLES.iter().any(|known| known.eq_ignore_ascii_case(name))
+    environment::is_sensitive_on_windows(name)
 }

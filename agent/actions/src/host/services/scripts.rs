@@ -158,7 +158,11 @@ fn check_exit_status(
     if output.is_success() {
         return Ok(());
     }
-    let code = if verb == "start" { "BTN-0503" } else { "BTN-0504" };
+    let code = match verb {
+        "start" => "BTN-0503",
+        "reload" => super::RELOAD_FAILED,
+        _ => "BTN-0504",
+    };
     Err(ActionFailure::Failed(Fault::new(
         code,
         format!("service command {label} ended with {}{}", output.format_status(), output.last_line_suffix(context)),
@@ -295,6 +299,13 @@ impl ServiceManager for SysvServiceManager {
     async fn stop(&self, name: &str, context: &ActionContext) -> Result<Option<String>, ActionFailure> {
         let stopped = self.run_script(name, "stop", context).await;
         ignore_already_stopped(stopped, self.state(name, context).await)
+    }
+    /// Only running the script shows whether it supports `reload`.
+    async fn check_reloadable(&self, _: &str, _: &ActionContext) -> Result<(), Fault> {
+        Ok(())
+    }
+    async fn reload_service(&self, name: &str, context: &ActionContext) -> Result<(), ActionFailure> {
+        self.run_script(name, "reload", context).await
     }
     async fn kill(&self, name: &str, _: &ActionContext) -> Result<(), Fault> {
         // If systemd is not responding, a service without an init script may still exist as a systemd unit, so report

@@ -24,7 +24,9 @@ mod bus;
 mod cgroup;
 mod changes;
 mod jobs;
+mod journal;
 mod parts;
+mod reload;
 mod startup;
 
 use bus::{ManagerProxy, ServiceProxy, UnitProxy, bus_failure, call_systemd, empty_if_unsupported, systemd_error_name};
@@ -390,6 +392,14 @@ impl ServiceManager for SystemdManager {
         }
         let note = || format!("{} did not stop in time, and systemd killed the remaining processes", forced.join(", "));
         Ok((!forced.is_empty()).then(note))
+    }
+
+    async fn check_reloadable(&self, name: &str, context: &ActionContext) -> Result<(), Fault> {
+        self.reloadable_units(name, context).await.map(drop)
+    }
+
+    async fn reload_service(&self, name: &str, context: &ActionContext) -> Result<(), ActionFailure> {
+        self.reload_units(name, context).await
     }
 
     /// With `KillMode=process` or `none`, a stopped unit may have left processes behind.

@@ -1,9 +1,13 @@
-//! Rejects the actions that Windows does not support: managing PostgreSQL servers through their files, and starting or
-//! stopping Slony's slon daemons.
+//! Rejects the actions that Windows does not support: managing PostgreSQL servers through their files, starting or
+//! stopping Slony's slon daemons, and virtual IPs.
 
 use baton_model::outcome::Fault;
 
 pub fn check(action: &str) -> Result<(), Fault> {
+    if action == "net.virtual_ip" {
+        let message = "action net.virtual_ip requires a Linux host, but this host runs Windows.";
+        return Err(Fault::new("BTN-0562", message, "Move clients with dns.record or a load balancer instead."));
+    }
     if !action.starts_with("pg.") && !["slony.start", "slony.stop"].contains(&action) {
         return Ok(());
     }

@@ -129,7 +129,10 @@ fn probes_other_group(watched: &AssignedComponent, others: &[(ComponentKey, Comp
 /// Whether the probe's address points to this host. A virtual IP or load balancer points to the current primary.
 async fn probe_targets_this_host(probe: &ComponentProbe) -> bool {
     let (host, port) = match probe {
-        ComponentProbe::Service(_) | ComponentProbe::Process(_) | ComponentProbe::Command(_) => return true,
+        ComponentProbe::Service(_)
+        | ComponentProbe::Process(_)
+        | ComponentProbe::Command(_)
+        | ComponentProbe::VirtualIp(_) => return true,
         ComponentProbe::Tcp(port) => (port.host.clone(), port.port),
         ComponentProbe::Http(page) => match ParsedHttpUrl::parse(&page.url) {
             Ok(target) => (target.host, target.port),

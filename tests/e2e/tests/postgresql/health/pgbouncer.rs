@@ -29,8 +29,8 @@ fn recipe(manual: &str) -> Vec<&str> {
     blocks.map(|block| block.split_once('\n').map_or(block, |(_language, code)| code)).collect()
 }
 
-/// Starts PgBouncer and its agent. Changes the group to use Baton's built-in product definitions instead of copies of
-/// the runbooks. Returns the PgBouncer process and the client connection settings.
+/// Starts PgBouncer and its agent. Adds the PgBouncer product to the group. Returns the PgBouncer process and the client
+/// connection settings.
 fn install(cluster: &mut PostgresTestCluster) -> Result<(TestChildProcess, Config)> {
     let home = cluster.directory.path().canonicalize()?.join("pgbouncer");
     let (primary, directory) = (cluster.server(0).clone(), home.display().to_string());

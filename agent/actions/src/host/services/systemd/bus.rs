@@ -28,6 +28,7 @@ pub(super) trait Manager {
     #[zbus(name = "StopUnit", no_reply)]
     fn queue_stop(&self, name: &str, mode: &str) -> zbus::Result<()>;
     fn restart_unit(&self, name: &str, mode: &str) -> zbus::Result<OwnedObjectPath>;
+    fn reload_unit(&self, name: &str, mode: &str) -> zbus::Result<OwnedObjectPath>;
     fn kill_unit(&self, name: &str, who: &str, signal: i32) -> zbus::Result<()>;
     fn get_unit_processes(&self, name: &str) -> zbus::Result<Vec<(String, u32, String)>>;
     /// Reloads all unit files, like `systemctl daemon-reload`.
@@ -54,6 +55,8 @@ pub(super) trait Unit {
     fn load_state(&self) -> zbus::Result<String>;
     #[zbus(property)]
     fn unit_file_state(&self) -> zbus::Result<String>;
+    #[zbus(property)]
+    fn can_reload(&self) -> zbus::Result<bool>;
     /// The file from which the unit was generated, such as an init script.
     #[zbus(property)]
     fn source_path(&self) -> zbus::Result<String>;

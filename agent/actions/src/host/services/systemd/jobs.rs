@@ -1,4 +1,4 @@
-//! Submits systemd start, stop and restart jobs and waits for their results.
+//! Submits systemd start, stop, restart and reload jobs and waits for their results.
 //!
 //! A finished job does not prove that the service is running, so the unit's state is checked too. If the service exited
 //! immediately or was never started, the error gives the reason.
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     action::{ActionContext, ActionFailure},
-    host::services::{ManagedServiceState, ServiceStartOutcome},
+    host::services::{ManagedServiceState, RELOAD_FAILED, ServiceStartOutcome},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +23,7 @@ pub(super) enum SystemdJobKind {
     Start,
     Stop,
     Restart,
+    Reload,
 }
 
 impl SystemdJobKind {
@@ -31,11 +32,16 @@ impl SystemdJobKind {
             SystemdJobKind::Start => "start",
             SystemdJobKind::Stop => "stop",
             SystemdJobKind::Restart => "restart",
+            SystemdJobKind::Reload => "reload",
         }
     }
 
     fn code(self) -> &'static str {
-        if self == SystemdJobKind::Stop { "BTN-0504" } else { "BTN-0503" }
+        match self {
+            SystemdJobKind::Start | SystemdJobKind::Restart => "BTN-0503",
+            SystemdJobKind::Stop => "BTN-0504",
+            SystemdJobKind::Reload => RELOAD_FAILED,
+        }
     }
 }
 
@@ -50,7 +56,7 @@ impl SystemdManager {
     ) -> Result<(), ActionFailure> {
         let operation = format!("{} {name}", job.verb());
         let unit = self.unit(name).await?;
-        if job != SystemdJobKind::Stop {
+        if matches!(job, SystemdJobKind::Start | SystemdJobKind::Restart) {
             self.wait_for_permit(&unit, name, context).await?;
         }
         self.subscribe().await?;
@@ -66,6 +72,8 @@ impl SystemdManager {
             SystemdJobKind::Start => call_systemd(&operation, self.manager.start_unit(&full, "replace")).await?,
             SystemdJobKind::Stop => call_systemd(&operation, self.manager.stop_unit(&full, "replace")).await?,
             SystemdJobKind::Restart => call_systemd(&operation, self.manager.restart_unit(&full, "replace")).await?,
+            // A reload must not replace a pending stop.
+            SystemdJobKind::Reload => call_systemd(&operation, self.manager.reload_unit(&full, "fail")).await?,
         };
         let mut poll = tokio::time::interval(Duration::from_secs(1));
         poll.tick().await;
@@ -80,7 +88,8 @@ impl SystemdManager {
                     }
                     None => return Err(ActionFailure::UnknownOutcome(bus_failure(&operation, "the bus closed the connection"))),
                 },
-                _ = poll.tick() => {
+                // A unit stays active after a failed reload, so only the signal has that job's result.
+                _ = poll.tick(), if job != SystemdJobKind::Reload => {
                     let (id, current) = call_systemd(&operation, unit.job()).await.map_err(ActionFailure::UnknownOutcome)?;
                     if id == 0 || current != job_path {
                         // The job has ended, but its completion signal was not received. The caller finds out whether

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use baton_model::outcome::Fault;
 
-use super::{ManagedServiceState, ServiceManager, ServiceStartOutcome};
+use super::{JournalEntry, ManagedServiceState, ServiceManager, ServiceStartOutcome};
 use crate::{
     action::{ActionContext, ActionFailure},
     host::start_condition::StartPermitKey,
@@ -28,6 +28,14 @@ impl SystemdManager {
     }
 
     pub async fn reload(&self) -> Result<(), Fault> {
+        match *self {}
+    }
+
+    pub async fn journal_end(&self, _: &str, _: &ActionContext) -> Result<Option<String>, Fault> {
+        match *self {}
+    }
+
+    pub async fn journal_after(&self, _: &str, _: Option<&str>, _: &ActionContext) -> Result<Vec<JournalEntry>, Fault> {
         match *self {}
     }
 

@@ -4,7 +4,8 @@
 //! the policy. If an action discovers more resources at run time, such as the executable behind a name, it checks those
 //! itself.
 
-use baton_model::{
+use super::environment;
+use crate::{
     action::{
         Action,
         exec::{CommandSpec, ExecCheckParams},
@@ -13,12 +14,11 @@ use baton_model::{
         service::{ServiceManagerSpec, ServiceReadiness},
         slony::SlonyServer,
         sql::Connection,
+        virtual_ip::CidrAddress,
         wait::ReadinessProbe,
     },
     text::{TextSegment, TextWithSecrets},
 };
-
-use super::{environment, search_paths};
 
 /// One resource that an action needs the policy to allow.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,6 +38,8 @@ pub enum PolicyRequirement {
     Secret(String),
     /// An environment variable that affects which code the program runs.
     Variable(String),
+    /// An environment variable that affects which code the program runs, but only on Windows.
+    WindowsVariable(String),
     /// A program's `PATH` or `HOME` variable. It needs a policy entry only if an untrusted user could write to one of
     /// its directories. `user` is the user that the program runs as; `None` means the agent's user.
     SearchPath {
@@ -52,8 +54,14 @@ pub enum PolicyRequirement {
     },
     /// A PowerShell cmdlet.
     Cmdlet(String),
+    /// A URL that a request with a method, body or headers from the runbook is sent to.
+    Url(String),
+    /// A DNS name whose records the action changes, in lower case and without the final dot.
+    DnsName(String),
     /// A PostgreSQL server with everything that belongs to it: its files, processes, user and programs.
     Postgres(String),
+    /// An IP address that the action assigns or removes, without its prefix length.
+    VirtualIp(String),
 }
 
 /// Returns the action's policy requirements, in the order of its parameters.
@@ -63,6 +71,7 @@ pub fn policy_requirements(action: &Action) -> Vec<PolicyRequirement> {
         Action::ServiceStart(p) => list.service(&p.name, &p.manager, p.ready.as_ref()),
         Action::ServiceStop(p) => list.service(&p.name, &p.manager, None),
         Action::ServiceRestart(p) => list.service(&p.name, &p.manager, p.ready.as_ref()),
+        Action::ServiceReload(p) => list.service(&p.name, &p.manager, p.ready.as_ref()),
         Action::ServiceRunning(p) => list.service(&p.name, &p.manager, p.ready.as_ref()),
         Action::ServiceStopped(p) => list.service(&p.name, &p.manager, None),
         Action::ProcessStop(p) => {
@@ -73,9 +82,18 @@ pub fn policy_requirements(action: &Action) -> Vec<PolicyRequirement> {
         Action::ProcessRunning(_) => {}
         // Querying free space opens no file.
         Action::HostRoom(_) => {}
+        Action::NetVirtualIp(p) => list.0.push(PolicyRequirement::VirtualIp(CidrAddress::policy_entry(&p.address))),
+        Action::DnsRecord(p) => {
+            list.0.push(PolicyRequirement::DnsName(crate::action::dns::normalize_dns_name(&p.name)));
+            list.text(&p.key.secret);
+        }
         Action::FileProperties(p) => {
             list.path(&p.path);
             p.set.values().for_each(|text| list.text(text));
+        }
+        Action::FileEdit(p) => {
+            list.path(&p.path);
+            p.set.values().filter_map(|value| value.text()).for_each(|text| list.text(text));
         }
         Action::FileLine(p) => list.path(&p.path),
         Action::FileReplace(p) => list.path(&p.path),
@@ -97,6 +115,12 @@ pub fn policy_requirements(action: &Action) -> Vec<PolicyRequirement> {
             p.creates.iter().for_each(|path| list.path(path));
         }
         Action::ExecCheck(p) => list.check(p),
+        Action::HttpRequest(p) => {
+            list.0.push(PolicyRequirement::Url(p.url.clone()));
+            list.0.extend(p.unless.iter().map(|unless| PolicyRequirement::Url(unless.url.clone())));
+            p.headers.values().chain(&p.body).for_each(|text| list.text(text));
+            p.ca_file.iter().for_each(|path| list.path(path));
+        }
         Action::SqlExec(p) => list.connection(&p.connection),
         Action::SqlQuery(p) => list.connection(&p.connection),
         Action::SlonyState(p) => list.servers(&[Some(&p.server)], &p.databases),
@@ -173,7 +197,16 @@ pub fn policy_requirements(action: &Action) -> Vec<PolicyRequirement> {
         Action::MssqlLogShippingSecondary(p) => list.database(&p.connection, &p.database),
         // Probing a port or URL needs no permission on this host, but the CA file is read.
         Action::WaitTcp(_) => {}
-        Action::WaitHttp(p) => p.ca_file.iter().for_each(|path| list.path(path)),
+        Action::WaitHttp(p) => {
+            // Headers can carry a secret or a login, so they may be sent only to listed URLs.
+            list.0.extend((!p.headers.is_empty()).then(|| PolicyRequirement::Url(p.url.clone())));
+            p.headers.values().for_each(|text| list.text(text));
+            p.ca_file.iter().for_each(|path| list.path(path));
+        }
+        Action::WaitLog(p) => {
+            p.path.iter().for_each(|path| list.path(path));
+            list.0.extend(p.unit.clone().map(PolicyRequirement::Service));
+        }
         Action::WaitUntil(p) => list.check(&p.check()),
         Action::WaitPause(_) => {}
     }
@@ -287,12 +320,13 @@ fn variable(name: &str, text: &TextWithSecrets, user: Option<&str>) -> Option<Po
         // `PATH` and `HOME` need no policy entry if their directories are safe. The directories cannot be checked if
         // the value contains a secret, or if the variable's name contains `=`. In those cases the policy must list the
         // variable.
-        Some(value) if search_paths::DIRECTORY_VARIABLES.contains(&name) => PolicyRequirement::SearchPath {
+        Some(value) if environment::DIRECTORY_VARIABLES.contains(&name) => PolicyRequirement::SearchPath {
             variable: name.to_owned(),
             value: value.to_owned(),
             user: user.map(str::to_owned),
         },
         _ if environment::is_sensitive(seen) => PolicyRequirement::Variable(seen.to_owned()),
+        _ if environment::is_sensitive_on_windows(seen) => PolicyRequirement::WindowsVariable(seen.to_owned()),
         _ => return None,
     })
 }

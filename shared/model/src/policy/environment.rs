@@ -7,7 +7,8 @@
 //! Most of them are also removed by sudo. The rest are newer than sudo's list, or belong to tools that admin scripts
 //! call. Variables that only a particular script interprets are not listed.
 
-use crate::host::paths;
+/// The environment variables that are allowed without a policy entry if the directories they name are safe.
+pub const DIRECTORY_VARIABLES: &[&str] = &["HOME", "PATH"];
 
 const SENSITIVE_NAMES: &[&str] = &[
     "BASHOPTS",
@@ -65,12 +66,31 @@ const SENSITIVE_PREFIXES: &[&str] = &["BASH_FUNC_", "KRB5_CONFIG", "LD_", "LUA_"
 /// Commonly used Python environment variables that do not affect which code runs.
 const HARMLESS: &[&str] =
     &["PYTHONDONTWRITEBYTECODE", "PYTHONHASHSEED", "PYTHONIOENCODING", "PYTHONUNBUFFERED", "PYTHONUTF8"];
+/// Windows-specific environment variables that affect which code a program runs. Case-insensitive.
+const WINDOWS_NAMES: [&str; 12] = [
+    "COMSPEC",
+    "CORECLR_PROFILER",
+    "COR_PROFILER",
+    "HOMEDRIVE",
+    "HOMEPATH",
+    "PATH",
+    "PATHEXT",
+    "PSMODULEPATH",
+    "SYSTEMDRIVE",
+    "SYSTEMROOT",
+    "USERPROFILE",
+    "WINDIR",
+];
 
-/// Whether a variable of this name needs an entry in the policy.
+/// Whether a variable of this name needs an entry in the policy on every operating system.
 pub fn is_sensitive(name: &str) -> bool {
-    paths::affects_code_loading(name)
-        || SENSITIVE_NAMES.contains(&name)
+    SENSITIVE_NAMES.contains(&name)
         || (SENSITIVE_PREFIXES.iter().any(|beginning| name.starts_with(beginning)) && !HARMLESS.contains(&name))
+}
+
+/// Whether a variable of this name needs an entry in the policy of a Windows host, in addition to those above.
+pub fn is_sensitive_on_windows(name: &str) -> bool {
+    WINDOWS_NAMES.iter().any(|known| known.eq_ignore_ascii_case(name))
 }
 
 /// Returns the name as the program sees it: environment entries are split at the first `=`.

@@ -1,0 +1,48 @@
+//! Checks that the built-in products state each piece of logic once.
+
+use std::collections::BTreeSet;
+
+use baton_model::{
+    expression::{StringTemplate, TemplatePart},
+    yaml,
+};
+use serde_json::Value;
+
+use crate::shipped_products;
+
+/// The keys whose value is an expression even without `${…}`.
+const EXPRESSION_KEYS: [&str; 5] = ["when", "for", "expect", "overwrites_data", "primary"];
+
+fn collect_expressions(key: &str, value: &Value, found: &mut Vec<String>) {
+    match value {
+        Value::Object(fields) => fields.iter().for_each(|(key, field)| collect_expressions(key, field, found)),
+        Value::Array(items) => items.iter().for_each(|item| collect_expressions(key, item, found)),
+        Value::String(text) if text.contains("${") => {
+            for part in StringTemplate::parse(text).expect("a template").parts {
+                if let TemplatePart::Expression(expression) = part {
+                    found.push(expression.source().to_owned());
+                }
+            }
+        }
+        Value::String(text) if EXPRESSION_KEYS.contains(&key) => found.push(text.clone()),
+        _ => {}
+    }
+}
+
+/// A lookup or a single comparison, such as `lost == null`, is clearer than a name for it, and may be repeated.
+#[test]
+fn no_product_repeats_a_compound_expression() {
+    let is_compound = |source: &&String| {
+        ["&&", "||", " ? ", ".map(", ".filter(", ".all(", ".exists("].iter().any(|operator| source.contains(operator))
+    };
+    for product in shipped_products() {
+        let mut expressions = Vec::new();
+        for (name, text) in product.files.iter().filter(|(name, _)| name.ends_with(".yaml")) {
+            collect_expressions("", &yaml::parse(name, text).expect("valid YAML").to_json(), &mut expressions);
+        }
+        let mut seen = BTreeSet::new();
+        for source in expressions.iter().filter(is_compound) {
+            assert!(seen.insert(source.split_whitespace().collect::<String>()), "{} repeats {source}", product.id);
+        }
+    }
+}
