@@ -96,24 +96,19 @@ async fn interrupted_persistent_chat_failover_and_failback_are_rolled_back() {
 
     // Chat servers may be active at a different site from the database only if the link between the sites has low
     // latency. The group file declares such a link with the variable named `near`.
-    let files = chat.fleet.directory().join("files");
-    let text = fs::read_to_string(files.join("group.yaml")).expect("the group");
-    let apply = |name: &str, text: &str| {
-        fs::write(files.join(name), text).expect("written");
-        let path = files.join(name).display().to_string();
-        chat.cluster.json(&["apply", &path, "--reason", "a test"]).expect("applied");
-    };
+    let original = fs::read_to_string(chat.group_file.path()).expect("the group");
     let servers = format!("active_servers={},{}", new.chat()[0], dead.chat()[0]);
     let plan = || chat.cluster.baton(&["plan", GROUP, "failover", "-i", &servers]).expect("run baton");
     let refused = plan();
     assert!(String::from_utf8_lossy(&refused.stderr).contains("BTN-0139"), "Atlanta is not near: {refused:?}");
-    apply("near.yaml", &text.replace("vars:\n  pool", "vars:\n  near: { dallas: [atlanta] }\n  pool"));
+    chat.group_file.apply_overrides(&chat.cluster, "vars: { near: { dallas: [atlanta] } }").expect("applied");
     let planned = plan();
     assert!(
         String::from_utf8_lossy(&planned.stdout).contains("Set the active servers"),
         "Atlanta is near: {planned:?}"
     );
-    apply("group.yaml", &text);
+    chat.group_file.write(&original).expect("written");
+    chat.group_file.apply(&chat.cluster, "a test").expect("applied");
 
     // Make the backup file share unavailable, as if its site had been lost. Before the run changes anything, it must
     // show which backups are missing and ask the operator to decide.

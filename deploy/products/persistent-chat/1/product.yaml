@@ -11,7 +11,7 @@ settings:
   database: { default: mgc, description: the chat database }
   compliance_database: { default: mgccomp, description: the compliance database }
   sql_instance: { description: "the name of a named instance, such as RTC" }
-  sql_port: { type: integer, default: 1433, description: the SQL Server port that failover checks }
+  sql_port: { type: integer, default: 1433, description: the port of every SQL Server }
   chat_port: { type: integer, default: 5041, description: the chat server port }
   shell: { default: 'C:\Windows\System32\WindowsPowerShell\v1.0\powershell.exe', description: the path of PowerShell }
   modules: { type: list, default: [SkypeForBusiness], description: "[Lync] for Lync Server 2013" }
@@ -27,7 +27,16 @@ defaults:
   mssql.log_shipping.*: { every: "${vars.every}", retention: "${vars.retention}" }
   exec.powershell: { shell: "${vars.shell}", modules: "${vars.modules}" }
 connections:
-  sql: { kind: sqlserver, host: "${host.name}", database: master, user: baton, password: "${secret('sql')}", tls: verify, server_name: "${host.vars.instance}" }
+  sql:
+    kind: sqlserver
+    host: "${host.name}"
+    # The default port is left unset.
+    port: "${vars.sql_port == 1433 ? null : vars.sql_port}"
+    database: master
+    user: baton
+    password: "${secret('sql')}"
+    tls: verify
+    server_name: "${host.vars.instance}"
 components:
   database:
     on: database

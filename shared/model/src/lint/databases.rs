@@ -210,6 +210,8 @@ impl DatabaseUsageLinter<'_> {
         for entry in definition.entries() {
             let reason = match (entry.key.as_str(), kind, tls) {
                 ("server_name" | "certificate_name", DatabaseKind::Postgres, _) => "it applies only to SQL Server",
+                // The expression may be null, as when a product's optional setting is not set.
+                ("ca_file", ..) if entry.node.text().is_some_and(|text| text.starts_with("${")) => continue,
                 ("ca_file" | "certificate_name", _, Some("off")) => "the connection has tls: off",
                 ("ca_file" | "certificate_name", _, Some("trust")) => "tls: trust accepts any certificate",
                 _ => continue,
@@ -291,6 +293,7 @@ mod tests {
             ("host: \"${host.address}\", password: x", ""),
             ("host: /run/postgresql, password: x", ""),
             ("kind: sqlserver, host: db1, password: x, tls: verify, certificate_name: db, server_name: DB1", ""),
+            ("kind: sqlserver, host: db1, tls: trust, ca_file: \"${vars.ca_file}\"", ""),
             ("host: db1, password: x", "BTN-0727"),
             ("host: db1, password: x, tls: off", "BTN-0727"),
             ("kind: sqlserver, host: db1, password: x", "BTN-0727"),

@@ -5,7 +5,6 @@
 //! files.
 
 use std::{
-    fs,
     path::Path,
     time::{Duration, Instant},
 };
@@ -82,7 +81,8 @@ pub async fn build(
     let mut lab = HorizonInstallation::build(directory, installed, helper, binaries, size, |_| {}).await?;
     let group = lab.group(organization);
     if runbook == "switchover" {
-        disable_rollback(&lab, organization)?;
+        // The crash tests retry a failed step and then compare the final state with the baseline run.
+        lab.group_file(organization).disable_rollback(&lab.cluster, "switchover.yaml")?;
     } else {
         let a = lab.world.appliance(organization, PositionInAppliancePair::A).clone();
         lab.world.crash(&a, &[])?;
@@ -104,15 +104,6 @@ pub async fn build(
     let mut horizon = HorizonDaasFixture { lab, runbook, organization, journals: [0, 0] };
     horizon.reset_counters(runbook)?;
     Ok(Box::new(horizon))
-}
-
-/// Disables automatic rollback, because the crash tests retry a failed step and then compare the final state with the
-/// baseline run.
-fn disable_rollback(lab: &HorizonInstallation, organization: HorizonOrganization) -> Result<()> {
-    let group = lab.group_file(organization);
-    let runbook = group.with_file_name("switchover.yaml");
-    fs::write(&runbook, fs::read_to_string(&runbook)?.replace("on_failure: rollback", "on_failure: halt"))?;
-    lab.cluster.json(&["apply", &group.display().to_string(), "--reason", "halt instead of rolling back"]).map(drop)
 }
 
 /// Boots the crashed Horizon server (appliance) with all its services, and starts its Baton agent.

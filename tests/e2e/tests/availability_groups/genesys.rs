@@ -82,8 +82,10 @@ fn abort_switchback_at(lab: &GenesysInstallation, name: &str) {
 /// within seconds.
 async fn install_with_load(directory: &Path) -> GenesysInstallation {
     let lab = install(directory).await;
-    lab.edit("group.yaml", "every: 1s", "every: 1s, max_lag: 4s").expect("a lower threshold");
-    lab.edit("group.yaml", "tls: trust", "tls: trust, connect_timeout: 3s").expect("a shorter timeout");
+    let thresholds = "
+        samples: { ag: { max_lag: 4s } }
+        connections: { node1: { connect_timeout: 3s }, node2: { connect_timeout: 3s } }";
+    lab.group_file.apply_overrides(&lab.cluster, thresholds).expect("lower thresholds");
     lab.genesys.instances.control().set_load("logs1", 5).expect("a load");
     lab
 }

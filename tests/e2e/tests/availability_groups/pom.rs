@@ -26,7 +26,7 @@ async fn install(directory: &Path) -> AvayaPomLab {
     let setting =
         AvayaPomLabOptions { timing: SimulationTimings::quick(), warm_up_ms: 5, ..AvayaPomLabOptions::default() };
     let pom = AvayaPomLab::build(directory, helper, binaries, &setting, |_| {}).await.expect("an installation");
-    pom.edit("group.yaml", "every: 10s", "every: 1s").expect("a faster sample");
+    pom.group_file.apply_overrides(&pom.cluster, "samples: { ag: { every: 1s } }").expect("a faster sample");
     pom
 }
 
@@ -52,8 +52,13 @@ async fn assert_serving(pom: &AvayaPomLab, primary: &str) {
 async fn unhealthy_secondary_shows_in_status_and_blocks_switchover() {
     let directory = tempfile::tempdir().expect("a directory");
     let pom = install(directory.path()).await;
-    pom.edit("group.yaml", "every: 1s", "every: 1s\n    max_lag: 4s").expect("a lower threshold");
-    pom.edit("group.yaml", "tls: trust", "tls: trust, connect_timeout: 3s").expect("a shorter timeout");
+    let thresholds = "
+        samples: { ag: { max_lag: 4s } }
+        connections:
+          pomdb1: { connect_timeout: 3s }
+          pomdb2: { connect_timeout: 3s }
+          pomdb3: { connect_timeout: 3s }";
+    pom.group_file.apply_overrides(&pom.cluster, thresholds).expect("lower thresholds");
     shorten_session_timeout(pom.instances.control());
     pom.instances.control().set_load(DATABASE, 5).expect("a load");
     let operator = GroupCliRunner { cluster: &pom.cluster, group: GROUP };
@@ -99,10 +104,13 @@ async fn failed_switchover_restarts_avaya_pom() {
 
     // Add a step that fails after the SQL Server failover. The rollback must then move the database back to db1, which
     // suspends data movement on db2.
-    let transfer = "  - role.transfer: {}\n";
-    let failing = "  - name: Fail after the failover\n    on: new.database\n    mssql.ag.role: \
-                   { group: POM, connection: \"${host.vars.connection}\", is: secondary }\n";
-    pom.edit("switchover.yaml", transfer, &format!("{failing}{transfer}")).expect("a failing step");
+    let failing = r#"
+        hooks:
+          fence:
+            - name: Fail after the failover
+              on: new.database
+              mssql.ag.role: { group: POM, connection: "${host.vars.connection}", is: secondary }"#;
+    pom.group_file.apply_overrides(&pom.cluster, failing).expect("a failing step");
     operator.run_to(&SWITCHOVER, "rolled back");
     assert_serving(&pom, "POMDB1").await;
     operator.wait_for_assessment("db2", "not_ready", "suspended");

@@ -21,8 +21,7 @@ pub const RUN_TIMEOUT: Duration = Duration::from_secs(180);
 pub async fn pom(directory: &Path, suspends: bool) -> AvayaPomLab {
     let helper = horizon::find_lab_binary().expect("cargo builds baton-lab before this test");
     let binaries = BatonBinaries::locate().expect("the programs");
-    let setting =
-        AvayaPomLabOptions { suspends, timing: world::SimulationTimings::quick(), warm_up_ms: 5, window: None };
+    let setting = AvayaPomLabOptions { suspends, timing: world::SimulationTimings::quick(), warm_up_ms: 5 };
     AvayaPomLab::build(directory, helper, binaries, &setting, |_| {}).await.expect("build the test environment")
 }
 

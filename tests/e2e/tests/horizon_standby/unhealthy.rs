@@ -1,8 +1,6 @@
 //! Injects faults into the Slony subscriber of a Horizon DaaS pair, and checks the status, the refusals and a forced
 //! failover. Automatic failover is not tested, because Horizon DaaS does not use it.
 
-use std::fs;
-
 use baton_lab::{
     horizon::HorizonOrganization,
     processes::{ProcessInfo, kill_until_gone, signal},
@@ -175,9 +173,8 @@ impl SlonySubscriberFault {
 async fn build_lab() -> HorizonTestEnvironment {
     let lab = HorizonTestEnvironment::build(false).await;
     let file = lab.installation.group_file(HorizonOrganization::Provider);
-    let group = fs::read_to_string(&file).expect("the group");
-    fs::write(&file, group.replace("    every: 2s\n", "    every: 1s\n    max_lag: 3s\n")).expect("written");
-    lab.installation.cluster.json(&["apply", &file.display().to_string(), "--reason", "test"]).expect("applied");
+    let faster = "samples: { replication: { every: 1s, max_lag: 3s } }";
+    file.apply_overrides(&lab.installation.cluster, faster).expect("applied");
     // Kill the slon watchdog scripts, which would otherwise restart a slon daemon that the test has stopped.
     for appliance in [PRIMARY, STANDBY] {
         let is_watchdog = |process: &ProcessInfo| process.command.iter().any(|word| word.ends_with("/slon_watchdog"));

@@ -12,6 +12,7 @@ use baton_lab::{
 use serde_json::Value;
 use tokio::{runtime::Runtime, task::JoinHandle};
 
+mod copied_runbooks;
 mod failover;
 mod pgbouncer;
 mod rollback;
@@ -48,12 +49,6 @@ fn member(server: usize) -> String {
     format!("a{}", server + 1)
 }
 
-/// Replaces `from` with `to`. Panics if `from` is absent.
-fn replace(text: &str, from: &str, to: &str) -> String {
-    assert!(text.contains(from), "{from:?} is not in:\n{text}");
-    text.replace(from, to)
-}
-
 /// Runs a test on a new cluster, and prints the cluster's state if it fails.
 fn with_cluster(standbys: u8, test: impl FnOnce(&mut PostgresTestCluster) -> Result<()>) {
     if !rustix::process::geteuid().is_root() {
@@ -85,7 +80,7 @@ impl PostgresTestCluster {
         })?;
         let lab = PostgresServersWithBaton::take_over(world, directory.path(), BatonBinaries::locate()?, |_| {})?;
         let cluster = Self { lab, runtime, directory };
-        cluster.apply("observe", |_, text| text)?;
+        cluster.apply("observe")?;
         cluster.sql(0, "CREATE TABLE orders (id serial); INSERT INTO orders DEFAULT VALUES")?;
         for server in 0..=usize::from(standbys) {
             // Let a standby query block WAL replay indefinitely, so that a recovery conflict lasts until the test ends
@@ -96,17 +91,21 @@ impl PostgresTestCluster {
         Ok(cluster)
     }
 
-    /// Applies the PostgreSQL group file and runbooks that ship with Baton, with two changes. The replication status is
-    /// polled more often. The lease is longer, so that it does not expire on a busy machine.
-    fn apply(&self, mode: &str, edit: impl Fn(&str, String) -> String) -> Result<()> {
-        self.lab.apply_edited(mode, "test", |file, mut text| {
-            if file == "group.yaml" {
-                text = replace(&text, "  replication:\n", "  replication:\n    every: 1s\n    max_lag: 3s\n");
-                text = replace(&text, "lasts: 3s", "lasts: 10s");
-                text = replace(&text, "grace: 3s", "grace: 2500ms");
-            }
-            edit(file, text)
-        })
+    /// Writes the lab's group file, with two changes. The replication status is polled more often. The lease is longer,
+    /// so that it does not expire on a busy machine.
+    fn write_group(&self, mode: &str) -> Result<()> {
+        self.lab.write_group(mode)?;
+        self.lab.group_file.merge(
+            "
+            samples: { replication: { every: 1s, max_lag: 3s } }
+            lease: { lasts: 10s }
+            automatic: { grace: 2500ms }",
+        )
+    }
+
+    fn apply(&self, mode: &str) -> Result<()> {
+        self.write_group(mode)?;
+        self.lab.group_file.apply(&self.lab.cluster, "test")
     }
 
     fn server(&self, server: usize) -> &PostgresServer {

@@ -1,7 +1,7 @@
 //! Installs Baton on the simulated Horizon DaaS. Starts an agent on every appliance (a Horizon virtual machine),
 //! applies the configuration of the failover groups, and runs test clients that write to the databases.
 //!
-//! The tests use the sample files that ship with Baton, as a customer would: only names and addresses are filled in.
+//! The group files use the built-in product `horizon-daas@1`, as a customer's would.
 
 use std::{
     collections::BTreeMap,
@@ -19,6 +19,7 @@ use tokio::{
 
 use crate::{
     cluster::{BatonBinaries, TestAgentConfig, TestBatonCluster},
+    group_file::LabGroupFile,
     horizon::{
         ApplianceDatabase, HorizonAppliance, HorizonBuildOptions, HorizonOrganization, LoopbackAddressRange,
         PositionInAppliancePair, SimulatedHorizon, appliance::ApplianceService, application,
@@ -26,19 +27,6 @@ use crate::{
     ledger::{CommitLedger, LedgerWriter, LedgerWriterConfig, writer},
     packages::DatabaseBinaries,
 };
-
-/// The file name and contents of each Horizon DaaS runbook that ships with Baton.
-const SHIPPED_RUNBOOKS: &[(&str, &str)] = &[
-    ("enable-writes.yaml", include_str!("../../../../deploy/runbooks/horizon-daas/enable-writes.yaml")),
-    ("promote-provider.yaml", include_str!("../../../../deploy/runbooks/horizon-daas/promote-provider.yaml")),
-    ("promote-tenant.yaml", include_str!("../../../../deploy/runbooks/horizon-daas/promote-tenant.yaml")),
-    ("rejoin.yaml", include_str!("../../../../deploy/runbooks/horizon-daas/rejoin.yaml")),
-    ("switchover.yaml", include_str!("../../../../deploy/runbooks/horizon-daas/switchover.yaml")),
-];
-
-/// Baton's sample configuration file for the failover group of a Horizon DaaS service provider. The tests copy two of
-/// its sections: `components`, and `samples`, which defines the replication status checks.
-const SHIPPED_GROUP: &str = include_str!("../../../../deploy/runbooks/horizon-daas/group-provider.yaml");
 
 /// A script that ships with Baton. It wraps the vendor's `av-setup` script, so that `av-setup` runs only once per
 /// failover.
@@ -100,16 +88,17 @@ impl HorizonInstallation {
         }
         let ledger = CommitLedger::open(&directory.join("ledger.jsonl"))?;
         let installation = Self { cluster, world, ledger, files: directory.join("files") };
-        installation.write_files()?;
+        for organization in installation.organizations() {
+            installation.group_file(organization).write(&installation.group_text(organization))?;
+        }
         for appliance in &appliances {
             installation.set_primary(appliance.organization, PositionInAppliancePair::A)?;
         }
         let names: Vec<&str> = appliances.iter().map(|appliance| appliance.name.as_str()).collect();
         installation.cluster.wait_for_agents(&names, AGENT_CONNECT_TIMEOUT)?;
-        report_progress("applying the groups");
+        report_progress("applying the groups, which use horizon-daas@1");
         for organization in installation.organizations() {
-            let path = installation.group_file(organization);
-            installation.cluster.json(&["apply", &path.display().to_string(), "--reason", "initial lab setup"])?;
+            installation.group_file(organization).apply(&installation.cluster, "initial lab setup")?;
         }
         Ok(installation)
     }
@@ -122,87 +111,59 @@ impl HorizonInstallation {
         organizations
     }
 
-    /// Returns the path of the configuration file that was applied for this organisation's failover group. The group's
-    /// runbooks are in the same directory.
-    pub fn group_file(&self, organization: HorizonOrganization) -> PathBuf {
-        self.files.join(match organization {
-            HorizonOrganization::Provider => "group-provider.yaml",
-            HorizonOrganization::Tenant => "group-tenant.yaml",
-        })
+    /// Returns the file of an organisation's group.
+    pub fn group_file(&self, organization: HorizonOrganization) -> LabGroupFile {
+        LabGroupFile::new(self.files.join(format!("{}.yaml", self.group(organization))))
     }
 
-    fn write_files(&self) -> Result<()> {
-        fs::create_dir_all(&self.files)?;
-        for (name, text) in SHIPPED_RUNBOOKS {
-            fs::write(self.files.join(name), text)?;
-        }
-        for organization in self.organizations() {
-            fs::write(self.group_file(organization), self.group_text(organization))?;
-        }
-        Ok(())
-    }
-
-    /// Returns the YAML of an organisation's group file: the shipped example with the names and addresses of the
-    /// simulated appliances.
     fn group_text(&self, organization: HorizonOrganization) -> String {
-        let (group, databases, av, promote) = match organization {
-            HorizonOrganization::Provider => ("desktone-provider", "[fdb]", "fdb", "promote-provider.yaml"),
-            HorizonOrganization::Tenant => ("desktone-org1001", "[fdb, edb, avdb]", "avdb", "promote-tenant.yaml"),
+        let pair = |organization| {
+            [PositionInAppliancePair::A, PositionInAppliancePair::B]
+                .map(|side| self.world.appliance(organization, side))
         };
+        let [a, b] = pair(organization);
+        let mut hosts = host_entry(a) + &host_entry(b);
         // Configure the two groups differently, to test both ways of calling the vendor's `av-setup` script. The
         // service provider's group uses the wrapper `av-setup-once`, which lets a runbook resume automatically after a
         // crash. The tenant's group calls `av-setup` directly, like most installations.
         //
         // The service provider's group also has a health check whose URL responds with a redirect.
-        let own_vars = match organization {
-            HorizonOrganization::Provider => {
-                "  av_setup: /usr/local/lib/baton/av-setup-once\n  av_setup_done: /var/lib/baton/av-setup.done\n  \
-                 pages: { dtService: { scheme: http, port: 8080, path: /console, status: 302 } }\n"
+        let (roles, own_vars) = match organization {
+            HorizonOrganization::Provider => (
+                String::new(),
+                "kind: provider
+  av_setup: /usr/local/lib/baton/av-setup-once
+  av_setup_done: /var/lib/baton/av-setup.done
+  pages: { dtService: { scheme: http, port: 8080, path: /console, status: 302 } }",
+            ),
+            HorizonOrganization::Tenant => {
+                let provider = pair(HorizonOrganization::Provider);
+                hosts.extend(provider.map(|host| format!("\n  {}: {{ address: {} }}", host.name, host.address)));
+                (format!("\nroles: {{ provider: {:?} }}", provider.map(|host| &host.name)), "kind: tenant")
             }
-            HorizonOrganization::Tenant => "  provider_hosts: [sp-a, sp-b]\n",
         };
-        let of = |side| self.world.appliance(organization, side);
-        let (a, b) = (of(PositionInAppliancePair::A), of(PositionInAppliancePair::B));
-        let mut hosts = String::new();
-        for appliance in [a, b] {
-            hosts += &format!(
-                "  {}:\n    address: {}\n    vars:\n      root: {:?}\n      only: {:?}\n      slon_scripts:\n",
-                appliance.name,
-                appliance.address,
-                appliance.root,
-                appliance.root.display().to_string() + "/",
-            );
-            for database in appliance.databases() {
-                hosts += &format!("        {}: {:?}\n", database.name(), appliance.slon_script(*database));
-            }
-            hosts += &format!("      watchdog_scripts: {{ slon_watchdog: {:?} }}\n", appliance.watchdog_script());
-        }
-        let mut roles = String::new();
-        if organization == HorizonOrganization::Tenant {
-            let provider = |side| self.world.appliance(HorizonOrganization::Provider, side);
-            let (one, two) = (provider(PositionInAppliancePair::A), provider(PositionInAppliancePair::B));
-            roles = format!("roles:\n  provider: [{}, {}]\n", one.name, two.name);
-            for appliance in [one, two] {
-                hosts += &format!("  {}: {{ address: {} }}\n", appliance.name, appliance.address);
-            }
-        }
-        let port = a.database_port;
-        let ports: Vec<String> =
-            ApplianceService::ALL.iter().map(|service| format!("{}: {}", service.name(), service.port())).collect();
-        let connection = format!(
-            "{{ host: \"${{host.address}}\", port: {port}, database: fdb, user: slony, password: \"${{secret('slony')}}\" }}"
-        );
-        let monitoring = monitoring();
+        let ports = ApplianceService::ALL.map(|service| format!("{}: {}", service.name(), service.port()));
         format!(
-            "group: {group}\ndescription: appliances of the lab\nproduct: horizon-daas\nprimary: a\nmembers:\n  \
-             a: {{ site: dc1, hosts: {{ appliance: {} }} }}\n  b: {{ site: dc1, hosts: {{ appliance: {} }} }}\n{roles}hosts:\n{hosts}vars:\n  \
-             databases: {databases}\n  av_database: {av}\n  port: {port}\n  watchdogs: [slon_watchdog]\n{own_vars}  \
-             ports: {{ {} }}\nconnections:\n  fdb: {connection}\n  provider: {connection}\n{monitoring}\
-             runbooks:\n  failover: enable-writes.yaml\n  promote: {promote}\n  rejoin: rejoin.yaml\n  switchover: switchover.yaml\n\
-             automatic: {{ manual_only: \"the vendor's procedure requires an operator's decision\" }}\n",
-            a.name,
-            b.name,
-            ports.join(", ")
+            "group: {group}
+description: appliances of the lab
+use: horizon-daas@1
+primary: a
+members:
+  a: {{ site: dc1, hosts: {{ appliance: {a} }} }}
+  b: {{ site: dc1, hosts: {{ appliance: {b} }} }}{roles}
+hosts:{hosts}
+vars:
+  {own_vars}
+  port: {port}
+  watchdogs: [slon_watchdog]
+  ports: {{ {ports} }}
+samples: {{ replication: {{ every: 2s }} }}
+",
+            group = self.group(organization),
+            a = a.name,
+            b = b.name,
+            port = a.database_port,
+            ports = ports.join(", "),
         )
     }
 
@@ -294,11 +255,24 @@ impl HorizonInstallation {
     }
 }
 
-/// Returns the monitoring sections of the sample group configuration: `components`, and `samples` (the replication
-/// status checks). The replication check interval is reduced to 2 s.
-fn monitoring() -> String {
-    let position = |key| SHIPPED_GROUP.find(key).expect("the shipped group has this key") + 1;
-    SHIPPED_GROUP[position("\nsamples:")..position("\nrunbooks:")].replacen("every: 10s", "every: 2s", 1)
+/// Returns an appliance's entry under `hosts`. The appliances share a machine, so each has its own root directory.
+fn host_entry(appliance: &HorizonAppliance) -> String {
+    let script = |database: &ApplianceDatabase| format!("{}: {:?}", database.name(), appliance.slon_script(*database));
+    format!(
+        r#"
+  {name}:
+    address: {address}
+    vars:
+      root: "{root}"
+      only: "{root}/"
+      slon_scripts: {{ {scripts} }}
+      watchdog_scripts: {{ slon_watchdog: {watchdog:?} }}"#,
+        name = appliance.name,
+        address = appliance.address,
+        root = appliance.root.display(),
+        scripts = appliance.databases().iter().map(script).collect::<Vec<_>>().join(", "),
+        watchdog = appliance.watchdog_script(),
+    )
 }
 
 /// Returns the name under which the test clients record their commits to a database, such as `sp/fdb`.

@@ -3,9 +3,11 @@
 //! It provides everything other than Baton: other vendors' databases and services, and fault injection. It verifies
 //! results independently, without relying on Baton's own reports.
 
+pub mod bind;
 pub mod cluster;
 pub mod data_mover;
 pub mod genesys;
+pub mod group_file;
 pub mod horizon;
 pub mod installation;
 pub mod ledger;

@@ -2,7 +2,7 @@
 //! share, and two SQL Server instances that replicate the chat database `mgc` by log shipping. A fake PowerShell stands
 //! in for Lync's management commands, and stores the chat pool's topology.
 //!
-//! The sample files that ship with Baton are used as a customer would use them: only names and addresses are filled in.
+//! The group file uses the built-in product `persistent-chat@1`, as a customer's would.
 //! Tests read results from the simulated SQL Server's state and the fake PowerShell's call log, never from Baton's
 //! reports.
 
@@ -21,6 +21,7 @@ use crate::{
         BatonBinaries, TestBatonCluster,
         windows::{self, WineServer},
     },
+    group_file::LabGroupFile,
     horizon::LoopbackAddressRange,
     machine::{ServiceDependency, SimulatedMachineFleet, SimulatedServiceDefinition, TestAgentPolicy},
     sqlserver::{
@@ -46,15 +47,6 @@ pub const CHAT_PORT: u16 = 5041;
 pub const CHAT: &str = "rtcchat";
 const USER: &str = "sa";
 const PASSWORD: &str = "Secret-of-the-lab-1";
-
-/// The shipped runbooks.
-const SHIPPED: [(&str, &str); 2] = [
-    ("failover.yaml", include_str!("../../../../deploy/runbooks/persistent-chat/failover.yaml")),
-    ("failback.yaml", include_str!("../../../../deploy/runbooks/persistent-chat/failback.yaml")),
-];
-/// Baton's sample configuration file for this failover group. The tests copy two of its sections: `components`, and
-/// `samples`, which defines the replication status checks.
-const SHIPPED_GROUP: &str = include_str!("../../../../deploy/runbooks/persistent-chat/group.yaml");
 
 /// Timeout for agents to connect and for services to start.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -128,6 +120,7 @@ pub struct PersistentChatLab {
     pub cluster: TestBatonCluster,
     pub fleet: SimulatedMachineFleet,
     pub instances: SqlServerInstances,
+    pub group_file: LabGroupFile,
     directory: PathBuf,
     wine: Option<WineServer>,
 }
@@ -171,12 +164,13 @@ impl PersistentChatLab {
             let setting = fleet.agent_config(&host, &agent_policy(&directory))?;
             cluster.add_agent(fleet.registry(), &host, &setting)?;
         }
-        let installation = Self { cluster, fleet, instances, directory, wine };
+        let group_file = LabGroupFile::new(directory.join("files/group.yaml"));
+        let installation = Self { cluster, fleet, instances, group_file, directory, wine };
         installation.wait_for_agents(&PersistentChatSite::BOTH)?;
         installation.wine.as_ref().map_or(Ok(()), WineServer::forget_last_service)?;
-        progress("applying the group");
-        let group = installation.write_files()?;
-        installation.cluster.json(&["apply", &group.display().to_string(), "--reason", "the lab's first day"])?;
+        progress("applying the group, which uses persistent-chat@1");
+        installation.group_file.write(&installation.group_text())?;
+        installation.group_file.apply(&installation.cluster, "the lab's first day")?;
         Ok(installation)
     }
 
@@ -243,21 +237,7 @@ impl PersistentChatLab {
 
     /// Makes a failed step of the failback halt the run instead of rolling it back, for tests that retry every step.
     pub fn disable_rollback(&self) -> Result<()> {
-        let group = self.write_files()?;
-        let failback = group.with_file_name("failback.yaml");
-        fs::write(&failback, fs::read_to_string(&failback)?.replace("\non_failure: rollback\n", "\n"))?;
-        self.cluster.json(&["apply", &group.display().to_string(), "--reason", "retry instead of rollback"]).map(drop)
-    }
-
-    fn write_files(&self) -> Result<PathBuf> {
-        let files = self.directory.join("files");
-        fs::create_dir_all(&files)?;
-        for (name, text) in SHIPPED {
-            fs::write(files.join(name), text)?;
-        }
-        let group = files.join("group.yaml");
-        fs::write(&group, self.group_text())?;
-        Ok(group)
+        self.group_file.disable_rollback(&self.cluster, "failback.yaml")
     }
 
     /// Formats a path for the hosts' operating system.
@@ -265,55 +245,46 @@ impl PersistentChatLab {
         host_path(path, self.wine.as_ref())
     }
 
-    /// Returns the shipped example group file with this environment's names and addresses filled in.
     fn group_text(&self) -> String {
-        let mut text = format!(
-            "group: {GROUP}\ndescription: the lab's pool\nproduct: persistent-chat\nprimary: atlanta\nmembers:\n"
-        );
+        let address = |machine: &str| self.fleet.machine(machine).address;
+        let (mut members, mut hosts) = (String::new(), String::new());
         for site in PersistentChatSite::BOTH {
-            let [one, two] = site.chat();
-            text += &format!(
-                "  {0}: {{ site: {0}, hosts: {{ database: {1}, mirror: {2}, chat: [{one}, {two}], tools: {3} }} }}\n",
-                site.name(),
-                site.database(),
-                site.mirror(),
-                site.tools()
+            let (name, database, mirror, tools) = (site.name(), site.database(), site.mirror(), site.tools());
+            members += &format!(
+                "\n  {name}: {{ site: {name}, hosts: {{ database: {database}, mirror: {mirror}, chat: {:?}, \
+                 tools: {tools} }} }}",
+                site.chat()
             );
+            let received = self.host_path(&self.copy_destination(site));
+            let vars = format!("{{ instance: {}, received: {received:?} }}", site.instance());
+            hosts += &format!("\n  {database}: {{ address: {}, vars: {vars} }}", address(&database));
+            hosts += &format!("\n  {mirror}: {{ address: {} }}", address(&database));
+            hosts.extend(site.chat().map(|chat| format!("\n  {chat}: {{ address: {} }}", address(&chat))));
         }
-        text += "hosts:\n";
-        for site in PersistentChatSite::BOTH {
-            text += &format!(
-                "  {}: {{ address: {}, vars: {{ instance: {}, received: {:?} }} }}\n  {}: {{ address: {} }}\n",
-                site.database(),
-                self.fleet.machine(&site.database()).address,
-                site.instance(),
-                self.host_path(&self.copy_destination(site)),
-                site.mirror(),
-                self.fleet.machine(&site.database()).address,
-            );
-            for chat in site.chat() {
-                text += &format!("  {chat}: {{ address: {} }}\n", self.fleet.machine(&chat).address);
-            }
-        }
-        text += &monitoring();
-        let separator = if self.wine.is_some() { r"'\'" } else { "/" };
-        text + &format!(
-            "vars:\n  pool: {POOL}\n  share: {:?}\n  separator: {separator}\n  every: 15m\n  retention: 72h\n  mirror_share: {:?}\n  shell: {:?}\n  \
-             modules: [SkypeForBusiness]\n  chat_port: {CHAT_PORT}\nconnections:\n  sql: {{ kind: sqlserver, host: \"${{host.address}}\", database: master, \
-             user: {USER}, password: \"${{secret('sql')}}\", tls: trust, server_name: \"${{host.vars.instance}}\" }}\nrunbooks:\n  failover: failover.yaml\n  \
-             failback: failback.yaml\nautomatic: {{ manual_only: \"the vendor's failover is designed to be a manual process\" }}\n",
-            self.host_path(&self.share()),
-            self.host_path(&self.directory.join("mirroring")),
-            self.host_path(&self.topology().shell()),
+        // The connection is overridden because the hosts' names do not resolve, and the certificates are self-signed.
+        format!(
+            r#"group: {GROUP}
+description: the lab's pool
+use: persistent-chat@1
+primary: atlanta
+members:{members}
+hosts:{hosts}
+vars:
+  pool: {POOL}
+  share: {share:?}
+  separator: '{separator}'
+  default_mirror_share: {mirror_share:?}
+  shell: {shell:?}
+connections: {{ sql: {{ host: "${{host.address}}", user: {USER}, tls: trust }} }}
+components: {{ database: {{ every: 1s }} }}
+samples: {{ log-shipping: {{ every: 1s }} }}
+"#,
+            share = self.host_path(&self.share()),
+            separator = if self.wine.is_some() { '\\' } else { '/' },
+            mirror_share = self.host_path(&self.directory.join("mirroring")),
+            shell = self.host_path(&self.topology().shell()),
         )
     }
-}
-
-/// Returns the monitoring sections of the sample group configuration: `components`, and `samples` (the replication
-/// status checks). They are changed to poll every second.
-fn monitoring() -> String {
-    let lines = SHIPPED_GROUP.lines().skip_while(|line| *line != "components:").take_while(|line| *line != "runbooks:");
-    lines.map(|line| line.replace("every: 30s", "every: 1s") + "\n").collect()
 }
 
 fn host_path(path: &Path, wine: Option<&WineServer>) -> String {

@@ -1,8 +1,7 @@
 //! A simulated Avaya POM (Proactive Outreach Manager) deployment with Baton installed. It has three SQL Server replicas
 //! (one in a remote data centre), a primary POM server and two auxiliary POM servers.
 //!
-//! The sample files that ship with Baton are used as a customer would use them: only names, addresses and a maintenance
-//! window are filled in.
+//! The group file uses the built-in product `avaya-pom@1`, as a customer's would.
 //!
 //! **From Avaya's documentation**: POM Manager has ten services. The director service, both manager services and the
 //! rule server run on every POM server. POM connects to its database only through the availability group's listener.
@@ -15,16 +14,16 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
     net::SocketAddr,
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::Result;
 
 use crate::{
     cluster::{BatonBinaries, TestBatonCluster},
+    group_file::LabGroupFile,
     horizon::LoopbackAddressRange,
     machine::{ServiceDependency, SimulatedMachineFleet, SimulatedServiceDefinition, TestAgentPolicy},
     sqlserver::{
@@ -38,16 +37,6 @@ use crate::{
         },
     },
 };
-
-/// The shipped runbooks.
-const SHIPPED: &[(&str, &str)] = &[
-    ("switchover.yaml", include_str!("../../../../deploy/runbooks/avaya-pom/switchover.yaml")),
-    ("resume-data-movement.yaml", include_str!("../../../../deploy/runbooks/avaya-pom/resume-data-movement.yaml")),
-    ("stop.yaml", include_str!("../../../../deploy/runbooks/avaya-pom/stop.yaml")),
-    ("start.yaml", include_str!("../../../../deploy/runbooks/avaya-pom/start.yaml")),
-];
-/// The example group file for Avaya POM that ships with Baton.
-const GROUP_FILE: &str = include_str!("../../../../deploy/runbooks/avaya-pom/group.yaml");
 
 /// The name of the Baton group that manages the Avaya POM deployment.
 pub const GROUP: &str = "pom";
@@ -65,8 +54,6 @@ pub const POM_SERVERS: [(&str, u8); 3] = [("pom1", 4), ("pom2", 5), ("pom3", 6)]
 /// The last octet of the IP address of the availability group's listener. Connections to the listener always reach the
 /// current primary.
 const LISTENER: u8 = 7;
-/// The listener's name in the sample group.
-const LISTENER_NAME: &str = "pom-listener.example.org";
 const PRIMARY_SERVICES: [&str; 10] = [
     "pom-campaign-director",
     "pom-campaign-manager",
@@ -94,14 +81,11 @@ pub struct AvayaPomLabOptions {
     pub timing: SimulationTimings,
     /// How long each of POM's services takes to start.
     pub warm_up_ms: u64,
-    /// YAML lines that replace the maintenance window in the sample group file. If `None`, the window opens in three
-    /// hours.
-    pub window: Option<String>,
 }
 
 impl Default for AvayaPomLabOptions {
     fn default() -> Self {
-        Self { suspends: true, timing: SimulationTimings::default(), warm_up_ms: 120, window: None }
+        Self { suspends: true, timing: SimulationTimings::default(), warm_up_ms: 120 }
     }
 }
 
@@ -112,7 +96,7 @@ pub struct AvayaPomLab {
     pub cluster: TestBatonCluster,
     pub fleet: SimulatedMachineFleet,
     pub instances: SqlServerInstances,
-    files: PathBuf,
+    pub group_file: LabGroupFile,
     password: String,
 }
 
@@ -160,32 +144,22 @@ impl AvayaPomLab {
         for (machine, _) in POM_SERVERS {
             fleet.service(machine, SERVICE, "start").await?;
         }
-        let pom = Self { cluster, fleet, instances, files: directory.join("files"), password };
+        let group_file = LabGroupFile::new(directory.join("files/group.yaml"));
+        let pom = Self { cluster, fleet, instances, group_file, password };
         sqlserver::writer::prepare(&pom.database(0)).await?;
         for (machine, _) in POM_SERVERS {
             pom.fleet.wait_until_healthy(machine, PORT, HEALTH_TIMEOUT).await?;
         }
         pom.cluster.wait_for_agents(&machines(), AGENT_CONNECT_TIMEOUT)?;
-        pom.write_files(options)?;
-        progress("applying the group from the shipped sample files");
-        pom.apply("the lab's first day")?;
+        progress("applying the group, which uses avaya-pom@1");
+        pom.group_file.write(&pom.group_text())?;
+        pom.group_file.apply(&pom.cluster, "the lab's first day")?;
         Ok(pom)
-    }
-
-    fn apply(&self, reason: &str) -> Result<()> {
-        let group = self.files.join("group.yaml").display().to_string();
-        self.cluster.json(&["apply", &group, "--reason", reason]).map(drop)
-    }
-
-    /// Replaces text in the group file or a runbook, and applies the group.
-    pub fn edit(&self, file: &str, from: &str, to: &str) -> Result<()> {
-        sqlserver::replace_in_file(&self.files.join(file), from, to)?;
-        self.apply("an edit")
     }
 
     /// Makes a failed switchover halt instead of rolling back, for tests that retry it.
     pub fn disable_rollback(&self) -> Result<()> {
-        self.edit("switchover.yaml", "on_failure: rollback", "on_failure: halt")
+        self.group_file.disable_rollback(&self.cluster, "switchover.yaml")
     }
 
     /// Returns the connection settings for the Avaya POM database on one server, using POM's own login.
@@ -206,40 +180,45 @@ impl AvayaPomLab {
         )
     }
 
-    fn write_files(&self, options: &AvayaPomLabOptions) -> Result<()> {
-        fs::create_dir_all(&self.files)?;
-        for (name, text) in SHIPPED {
-            fs::write(self.files.join(name), text)?;
+    /// Returns the group file. Its maintenance window opens in three hours.
+    fn group_text(&self) -> String {
+        let address = |machine: &str| self.fleet.machine(machine).address;
+        let (mut hosts, mut connections) = (String::new(), String::new());
+        for (machine, instance, _) in SERVERS {
+            hosts += &format!("\n  {machine}: {{ address: {}, vars: {{ instance: {instance} }} }}", address(machine));
+            // The simulated SQL Server instances use self-signed certificates.
+            connections += &format!("\n  {machine}: {{ tls: trust }}");
         }
-        let mut text = GROUP_FILE.to_owned();
-        // Replace the sample file's addresses and host names with the addresses of the simulated machines.
-        let addresses = [("10.1.0.11", "pomdb3"), ("10.0.0.11", "pomdb1"), ("10.0.0.12", "pomdb2")];
-        let names =
-            [("pomdb1.example.org", "pomdb1"), ("pomdb2.example.org", "pomdb2"), ("pomdb3.example.org", "pomdb3")];
-        let servers = [("10.0.0.21", "pom1"), ("10.0.0.22", "pom2"), ("10.0.0.23", "pom3")];
-        let machines = addresses.into_iter().chain(names).chain(servers);
-        let machines = machines.map(|(sample, machine)| (sample, self.fleet.machine(machine).address));
-        for (sample, address) in machines.chain([(LISTENER_NAME, self.fleet.network().address(LISTENER))]) {
-            ensure!(text.contains(sample), "the sample group file does not contain {sample}");
-            text = text.replace(sample, &address.to_string());
+        for (machine, _) in POM_SERVERS {
+            hosts += &format!("\n  {machine}: {{ address: {} }}", address(machine));
         }
-        // Skip certificate verification, because the simulated SQL Server instances use self-signed certificates.
-        text = text.replace("tls: verify", "tls: trust");
-        let window = text
-            .lines()
-            .find(|line| line.trim_start().starts_with("maintenance:"))
-            .context("the sample group file has no maintenance window")?;
-        let replacement = options.window.clone().unwrap_or_else(future_window);
-        text = text.replace(&window.to_owned(), &replacement);
-        fs::write(self.files.join("group.yaml"), text).context("write the group")
+        let in_hours = |hours| (jiff::Timestamp::now() + jiff::SignedDuration::from_hours(hours)).strftime("%H:%M");
+        format!(
+            r#"group: {GROUP}
+description: Avaya Proactive Outreach Manager
+use: avaya-pom@1
+primary: db1
+members:
+  db1: {{ site: east, hosts: {{ database: pomdb1 }} }}
+  db2: {{ site: east, hosts: {{ database: pomdb2 }} }}
+  db3: {{ site: west, hosts: {{ database: pomdb3 }} }}
+roles: {{ pom-primary: [pom1], pom-aux: [pom2, pom3] }}
+hosts:{hosts}
+vars:
+  ag: {AVAILABILITY_GROUP}
+  listener: {{ host: {listener} }}
+  login: pom
+  primary_services: {PRIMARY_SERVICES:?}
+  aux_services: {AUX_SERVICES:?}
+connections:{connections}
+windows:
+  maintenance: {{ from: "{from}", to: "{to}", time_zone: Etc/UTC }}
+"#,
+            listener = listener(&self.fleet).ip(),
+            from = in_hours(3),
+            to = in_hours(5),
+        )
     }
-}
-
-/// A maintenance window that opens in three hours.
-fn future_window() -> String {
-    let at =
-        |hours: i64| (jiff::Timestamp::now() + jiff::SignedDuration::from_hours(hours)).strftime("%H:%M").to_string();
-    format!("  maintenance: {{ from: \"{}\", to: \"{}\", time_zone: Etc/UTC }}", at(3), at(5))
 }
 
 /// Every machine's name.

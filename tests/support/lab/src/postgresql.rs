@@ -1,17 +1,13 @@
-//! A test environment for PostgreSQL streaming replication: real servers, the shipped runbooks, and continuously
+//! A test environment for PostgreSQL streaming replication: real servers, the built-in product, and continuously
 //! writing clients. For comparison, it can also perform the same switchover with a plain script instead of Baton.
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
 use anyhow::{Result, ensure};
 
 use crate::{
     cluster::{BatonBinaries, TestAgentConfig, TestBatonCluster},
+    group_file::LabGroupFile,
     horizon::LoopbackAddressRange,
     packages::DatabaseBinaries,
     processes::TestProcessRegistry,
@@ -25,26 +21,13 @@ pub use writer::{ObservedOutage, PostgresWriteClients};
 
 /// The name of the Baton group that manages the PostgreSQL servers.
 pub const NAME: &str = "orders";
-/// The host names from the shipped group file, in the same order as their group members.
+/// The host names, in the same order as their group members.
 pub const HOSTS: [&str; 2] = ["pg1", "pg2"];
 pub const MEMBERS: [&str; 2] = ["a1", "a2"];
 /// How long a primary may keep running without a lease renewal from the coordinators.
 pub const LEASE: Duration = Duration::from_secs(3);
 const AGENT_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 const PROMOTE: &str = "SELECT pg_promote(true, 60)";
-
-const GROUP_FILE: &str = include_str!("../../../../deploy/runbooks/postgresql/group.yaml");
-const RUNBOOKS: [(&str, &str); 9] = [
-    ("switchover.yaml", include_str!("../../../../deploy/runbooks/postgresql/switchover.yaml")),
-    ("switch-site.yaml", include_str!("../../../../deploy/runbooks/postgresql/switch-site.yaml")),
-    ("failover.yaml", include_str!("../../../../deploy/runbooks/postgresql/failover.yaml")),
-    ("force.yaml", include_str!("../../../../deploy/runbooks/postgresql/force.yaml")),
-    ("rejoin.yaml", include_str!("../../../../deploy/runbooks/postgresql/rejoin.yaml")),
-    ("return.yaml", include_str!("../../../../deploy/runbooks/postgresql/return.yaml")),
-    ("start.yaml", include_str!("../../../../deploy/runbooks/postgresql/start.yaml")),
-    ("synchronous.yaml", include_str!("../../../../deploy/runbooks/postgresql/synchronous.yaml")),
-    ("patch.yaml", include_str!("../../../../deploy/runbooks/postgresql/patch.yaml")),
-];
 
 /// A running PostgreSQL primary and its standbys, each on its own loopback address, without Baton.
 pub struct PostgresTestServers {
@@ -117,7 +100,7 @@ pub struct PostgresServersWithBaton {
     // PostgreSQL servers do.
     pub cluster: TestBatonCluster,
     pub world: PostgresTestServers,
-    files: PathBuf,
+    pub group_file: LabGroupFile,
 }
 
 impl Drop for PostgresTestServers {
@@ -158,8 +141,8 @@ impl PostgresServersWithBaton {
         }
         let hosts: Vec<&str> = world.servers.iter().map(|server| server.name.as_str()).collect();
         cluster.wait_for_agents(&hosts, AGENT_CONNECT_TIMEOUT)?;
-        let installation = Self { cluster, world, files: directory.join("files") };
-        progress("applying the group from the shipped sample files");
+        let installation = Self { cluster, world, group_file: LabGroupFile::new(directory.join("files/group.yaml")) };
+        progress("applying the group, which uses postgresql@1");
         installation.apply("observe", "the lab's first day")?;
         let after: Vec<Option<i32>> = installation.world.servers.iter().map(PostgresServer::postmaster).collect();
         ensure!(
@@ -169,58 +152,40 @@ impl PostgresServersWithBaton {
         Ok(installation)
     }
 
-    /// Writes and applies the group and its runbooks. `mode` is the automatic failover mode.
+    /// Writes and applies the group file. `mode` is the automatic failover mode.
     pub fn apply(&self, mode: &str, reason: &str) -> Result<()> {
-        self.apply_edited(mode, reason, |_, text| text)
+        self.write_group(mode)?;
+        self.group_file.apply(&self.cluster, reason)
     }
 
-    /// Like [`Self::apply`], but `edit` gets the name and the text of each file, and returns the text to apply.
-    pub fn apply_edited(&self, mode: &str, reason: &str, edit: impl Fn(&str, String) -> String) -> Result<()> {
-        fs::create_dir_all(&self.files)?;
-        for (name, text) in RUNBOOKS {
-            // Make the runbooks read the `server` variable from each host instead of from the group. Both test servers
-            // run on one machine, so they need different data directories.
-            fs::write(self.files.join(name), edit(name, text.replace("${vars.server}", "${host.vars.server}")))?;
-        }
-        let path = self.files.join("group.yaml");
-        fs::write(&path, edit("group.yaml", self.group_text(mode)?))?;
-        self.cluster.json(&["apply", &path.display().to_string(), "--reason", reason]).map(drop)
-    }
-
-    /// Returns the YAML of the shipped group file, with this test environment's names, addresses and timings filled in.
-    fn group_text(&self, mode: &str) -> Result<String> {
-        let mut text = GROUP_FILE.to_owned();
-        let mut replace = |sample: &str, replacement: &str| -> Result<()> {
-            ensure!(text.contains(sample), "the sample group file does not contain {sample:?}");
-            text = text.replace(sample, replacement);
-            Ok(())
-        };
-        let host = |server: &PostgresServer| {
+    /// Writes the group file without applying it. `mode` is the automatic failover mode.
+    pub fn write_group(&self, mode: &str) -> Result<()> {
+        let (mut members, mut hosts) = (String::new(), String::new());
+        for (server, number) in self.world.servers.iter().zip(1..) {
+            let (name, site) = (&server.name, if number == 1 { "east" } else { "west" });
+            members += &format!("\n  a{number}: {{ site: {site}, hosts: {{ database: {name} }} }}");
+            // The servers share a machine, so each has its own data directory.
             let location = format!("{{ data: {:?}, service: {} }}", server.data(), server.service());
-            format!("{}: {{ address: {}, vars: {{ server: {location} }} }}", server.name, server.address)
-        };
-        for (server, sample) in self.world.servers.iter().zip(["10.0.0.11", "10.0.0.12"]) {
-            replace(&format!("{}: {{ address: {sample} }}", server.name), &host(server))?;
+            hosts += &format!("\n  {name}: {{ address: {}, vars: {{ local_server: {location} }} }}", server.address);
         }
-        for (server, number) in self.world.servers.iter().zip(1..).skip(HOSTS.len()) {
-            let member = format!("a{number}: {{ site: west, hosts: {{ database: {} }} }}", server.name);
-            replace("\nhosts:\n", &format!("\n  {member}\nhosts:\n  {}\n", host(server)))?;
-        }
-        if self.world.servers.len() > HOSTS.len() {
-            replace("  runbook: failover\n", "  runbook: failover\n  to: a2\n")?;
-        }
-        replace("  server: 15/main\n", "")?;
-        replace("${vars.server}", "${host.vars.server}")?;
-        replace("postgresql/15/main", "\"${host.vars.server.data}\"")?;
-        replace("port: 5432", &format!("port: {}", self.world.servers[0].port))?;
-        replace("replicator: repl", "replicator: postgres")?;
-        replace("every: 1s", "every: 200ms")?;
+        let target = if self.world.servers.len() > HOSTS.len() { ", to: a2" } else { "" };
         // Use a short `stop_within`, the time that a server gets to stop before it is killed. That time adds to the
         // clients' downtime, and killing a server whose lease has expired loses no data.
-        let lease = format!("lease: {{ lasts: {}s, stop_within: 100ms }}", LEASE.as_secs());
-        replace("lease: { lasts: 5s, stop_within: 2s }", &lease)?;
-        replace("mode: observe\n", &format!("mode: {mode}\n  grace: 3s\n  cooldown: 1s\n"))?;
-        Ok(text)
+        self.group_file.write(&format!(
+            r#"group: {NAME}
+use: postgresql@1
+primary: a1
+members:{members}
+hosts:{hosts}
+vars: {{ version: 15, port: {port}, replicator: postgres }}
+components:
+  writes: {{ every: 200ms, probe: {{ process: {{ arguments_contain: "${{host.vars.local_server.data}}" }} }} }}
+lease: {{ lasts: {lease}s, stop_within: 100ms }}
+automatic: {{ mode: {mode}, grace: 3s, cooldown: 1s{target} }}
+"#,
+            port = self.world.servers[0].port,
+            lease = LEASE.as_secs(),
+        ))
     }
 
     /// Simulates a power failure of a host: kills its server and its agent together.

@@ -72,13 +72,6 @@ pub fn at(machine: &crate::machine::SimulatedMachine) -> SocketAddr {
     machine.at(PORT)
 }
 
-/// Replaces every occurrence of `from`. It is an error if there is none.
-pub(crate) fn replace_in_file(path: &Path, from: &str, to: &str) -> Result<()> {
-    let text = std::fs::read_to_string(path)?;
-    anyhow::ensure!(text.contains(from), "{} does not contain {from:?}", path.display());
-    Ok(std::fs::write(path, text.replace(from, to))?)
-}
-
 fn unix_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)

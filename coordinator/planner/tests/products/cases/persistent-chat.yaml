@@ -20,9 +20,10 @@ variants:
         modules: [Lync]
         near: { dallas: [atlanta] }
     short: { vars: { default_mirror_share: '\\files\mirroring' } }
-    # The plain group file does not take the database name from vars.
+    # The plain group file does not take the database name or the port from vars.
     plain:
       vars: { mirror_share: '\\files\mirroring' }
+      connections: { sql: { port: 1444 } }
       components: { database: { probe: { sql: { sql: SELECT state_desc FROM sys.databases WHERE name = 'chat' } } } }
       samples: { log-shipping: { action: { mssql.log_shipping.state: { database: chat } } } }
   # Neither data centre has a mirror.

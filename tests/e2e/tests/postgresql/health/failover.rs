@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use baton_lab::{cluster::poll_until, postgresql::NAME};
 use serde_json::Value;
 
-use super::{PostgresTestCluster, TIMEOUT, replace, with_cluster};
+use super::{PostgresTestCluster, TIMEOUT, with_cluster};
 
 fn replace_hung_primary(cluster: &PostgresTestCluster, old: usize, new: usize) -> Result<()> {
     cluster.wait_until_ready(new)?;
@@ -24,10 +24,11 @@ fn replace_hung_primary(cluster: &PostgresTestCluster, old: usize, new: usize) -
 #[test]
 fn hung_primary_is_killed_and_replaced() {
     with_cluster(1, |cluster| {
-        cluster.apply("on", |file, text| match file {
-            "group.yaml" => replace(&replace(&text, "every: 2s", "every: 200ms"), "-t, \"3\"", "-t, \"2\""),
-            _ => text,
-        })?;
+        let (file, baton) = (&cluster.lab.group_file, &cluster.lab.cluster);
+        cluster.write_group("on")?;
+        // An override would replace the whole command, and the product's own probe would not be tested.
+        file.edit_product(baton, "product.yaml", r#"-t, "3""#, r#"-t, "2""#)?;
+        file.apply_overrides(baton, "components: { answers: { every: 200ms } }")?;
         replace_hung_primary(cluster, 0, 1)?;
         cluster.run("synchronous", &[])?.expect(0, &[])?;
         replace_hung_primary(cluster, 1, 0)
@@ -94,7 +95,7 @@ fn failover_refuses_promotion_after_synchronous_replication_was_disabled() {
         cluster.wait_for_alert("synchronous", true)?;
         cluster.wait_for_alert("commits-blocked", false)?;
 
-        cluster.apply("on", |_, text| text)?;
+        cluster.apply("on")?;
         cluster.lab.crash(0)?;
         cluster.server(1).boot()?;
         cluster.wait_for_member(1, "running standby", |replication| replication["role"] == "standby")?;

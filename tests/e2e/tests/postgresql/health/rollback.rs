@@ -4,28 +4,28 @@
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::cluster::poll_until;
 
-use super::{PostgresTestCluster, TIMEOUT, replace, with_cluster};
+use super::{PostgresTestCluster, TIMEOUT, with_cluster};
 
 /// Applies the runbooks with an added `confirm` step as a breakpoint, so that a test can inject its fault after all
 /// checks have passed.
 fn apply_with_breakpoints(cluster: &PostgresTestCluster) -> Result<()> {
-    cluster.apply("observe", |file, text| {
-        let break_before = |step: &str| replace(&text, step, &format!("  - confirm: Continue\n{step}"));
-        match file {
-            "switchover.yaml" => break_before("  - name: Stop the old primary").replace("timeout: 10s", "timeout: 3s"),
-            "failover.yaml" => break_before("  - name: Stop the old primary"),
-            "patch.yaml" => break_before("  - name: Read the WAL position").replace("timeout: 30s", "timeout: 3s"),
-            "group.yaml" => {
-                // Remove the `automatic` section, because an automatic failover cannot use a runbook that waits for a
-                // confirmation.
-                let automatic = text.find("\nautomatic:").zip(text.find("\nrunbooks:")).expect("both keys");
-                let text = [&text[..automatic.0], &text[automatic.1..]].concat();
-                let install = "/usr/bin/apt-get, install, -y, --only-upgrade, postgresql-15";
-                replace(&text, install, "/usr/lib/postgresql/15/bin/pg_isready, --version")
-            }
-            _ => text,
-        }
-    })
+    let (file, baton) = (&cluster.lab.group_file, &cluster.lab.cluster);
+    cluster.write_group("observe")?;
+    // The `before_stop` hook would be too late in `patch`.
+    for (runbook, step) in [
+        ("switchover.yaml", "  - include: switch_over"),
+        ("failover.yaml", "  - name: Stop the old primary"),
+        ("patch.yaml", "  - name: Read the WAL position"),
+    ] {
+        file.edit_product(baton, runbook, step, &format!("  - confirm: Continue\n{step}"))?;
+    }
+    file.edit_product(baton, "product.yaml", "timeout: 10s, pg.ready", "timeout: 3s, pg.ready")?;
+    file.edit_product(baton, "patch.yaml", "timeout: 30s", "timeout: 3s")?;
+    // Remove the `automatic` section, because an automatic failover cannot use a runbook that waits for a confirmation.
+    file.apply_overrides(
+        baton,
+        "{ automatic: null, vars: { patch: [/usr/lib/postgresql/15/bin/pg_isready, --version] } }",
+    )
 }
 
 /// Runs a runbook, and calls `fault` while the run waits at the added `confirm` step. The run must then fail with

@@ -137,7 +137,7 @@ fn force_failover_and_rejoin(cluster: &PostgresTestCluster, primary: usize, stan
 #[test]
 fn unhealthy_standby_is_reported_and_causes_no_outage() {
     with_cluster(1, |cluster| {
-        cluster.apply("on", |_, text| text)?;
+        cluster.apply("on")?;
         let mut primary = 0;
         for case in CASES {
             println!("{:?}", case.0);

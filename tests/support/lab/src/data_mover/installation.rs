@@ -1,12 +1,10 @@
 //! Installs Baton on the simulated Teradata Data Mover: starts an agent on every machine, applies the failover group's
 //! configuration file, and provides a client that submits jobs.
 //!
-//! The tests use the sample configuration and runbooks that ship with Baton, as a customer would: only names, addresses
-//! and timings are filled in.
+//! The group file uses the built-in product `teradata-data-mover@1`, as a customer's would.
 
 use std::{
     collections::BTreeMap,
-    fs,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -16,25 +14,17 @@ use serde_json::Value;
 
 use super::{
     DataMoverJobClient, DataMoverSite, SimulatedDataMover,
-    repository::{DATABASE, PUBLICATION, SUBSCRIPTION, USER},
-    side::{AGENT_PROPERTIES, COPIES, PROPERTIES},
+    repository::{DATABASE, PUBLICATION, SUBSCRIPTION},
+    side::{AGENT, AGENT_PROPERTIES, BROKER, COPIES, DAEMON, DSA, PROPERTIES, REST, SYNC},
 };
 use crate::{
     cluster::{BatonBinaries, TestBatonCluster, poll_until},
+    group_file::LabGroupFile,
     horizon::LoopbackAddressRange,
     machine::TestAgentPolicy,
     packages::DatabaseBinaries,
     story::command,
 };
-
-/// The Data Mover runbooks that ship with Baton, as pairs of file name and content.
-const SHIPPED_RUNBOOKS: [(&str, &str); 3] = [
-    ("configure.yaml", include_str!("../../../../../deploy/runbooks/teradata-data-mover/configure.yaml")),
-    ("failover.yaml", include_str!("../../../../../deploy/runbooks/teradata-data-mover/failover.yaml")),
-    ("switchback.yaml", include_str!("../../../../../deploy/runbooks/teradata-data-mover/switchback.yaml")),
-];
-/// The sample Data Mover group file that ships with Baton.
-const GROUP_FILE: &str = include_str!("../../../../../deploy/runbooks/teradata-data-mover/group.yaml");
 
 /// The name of the Baton group that manages Data Mover.
 pub const NAME: &str = "dm";
@@ -42,7 +32,7 @@ pub const ACCEPT_DATA_LOSS: &str = "--accept-data-loss=dm";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(60);
 const AGENT_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The settings in which the test's Data Mover group differs from the sample group file that ships with Baton.
+/// The product's timings and failover mode that a test overrides.
 #[derive(Debug, Clone)]
 pub struct DataMoverGroupOptions {
     /// The automatic failover mode: `off`, `observe` or `on`.
@@ -75,7 +65,7 @@ pub struct DataMoverInstallation {
     pub cluster: TestBatonCluster,
     pub data_mover: SimulatedDataMover,
     programs: DatabaseBinaries,
-    files: PathBuf,
+    group_file: LabGroupFile,
     options: DataMoverGroupOptions,
 }
 
@@ -105,42 +95,33 @@ impl DataMoverInstallation {
                 &world.fleet.agent_config(machine, &agent_policy(&world, &programs))?,
             )?;
         }
-        let (files, options) = (directory.join("files"), options.clone());
-        let installation = Self { cluster, data_mover: world, programs, files, options };
+        let (group_file, options) = (LabGroupFile::new(directory.join("files/group.yaml")), options.clone());
+        let installation = Self { cluster, data_mover: world, programs, group_file, options };
         installation.cluster.wait_for_agents(&machines, AGENT_CONNECT_TIMEOUT)?;
-        report_progress("applying the group from the shipped sample files");
-        // Start with automatic failover off. No service is running yet, and Baton would treat that as a failure of the
-        // primary.
-        installation.write_files(&DataMoverGroupOptions { automatic: "off", ..installation.options.clone() })?;
-        installation.apply("initial lab setup")?;
+        report_progress("applying the group, which uses teradata-data-mover@1");
+        installation.group_file.write(&installation.group_text())?;
+        installation.group_file.apply(&installation.cluster, "initial lab setup")?;
         Ok(installation)
     }
 
     /// Switches automatic failover to the mode in the test's options, and runs `baton apply`. Automatic failover is off
     /// during setup.
     pub fn arm(&self) -> Result<()> {
-        self.write_files(&self.options)?;
-        self.apply("configuration complete")
+        self.group_file.merge(&format!("automatic: {{ mode: {} }}", self.options.automatic))?;
+        self.group_file.apply(&self.cluster, "configuration complete")
     }
 
     /// Makes a failed switchback halt instead of rolling back, for tests that retry it.
     pub fn disable_rollback(&self) -> Result<()> {
-        let path = self.files.join("switchback.yaml");
-        fs::write(&path, fs::read_to_string(&path)?.replace("on_failure: rollback", "on_failure: halt"))?;
-        self.apply("retry instead of rollback")
-    }
-
-    /// Runs `baton apply` on the group file.
-    pub fn apply(&self, reason: &str) -> Result<()> {
-        let path = self.files.join("group.yaml");
-        self.cluster.json(&["apply", &path.display().to_string(), "--reason", reason]).map(drop)
+        self.group_file.disable_rollback(&self.cluster, "switchback.yaml")
     }
 
     /// Starts a client that submits jobs to both the primary and the secondary Data Mover server. Its history is also
     /// written to a file next to the group file.
     pub fn start_client(&self) -> Result<DataMoverJobClient> {
         let services = DataMoverSite::BOTH.map(|side| self.data_mover.rest(side));
-        DataMoverJobClient::start(&services, Duration::from_millis(25), &self.files.join("acknowledged.jsonl"))
+        let history = self.group_file.path().with_file_name("acknowledged.jsonl");
+        DataMoverJobClient::start(&services, Duration::from_millis(25), &history)
     }
 
     /// Simulates a power failure of all primary or all secondary Data Mover machines, including their Baton agents.
@@ -203,87 +184,75 @@ impl DataMoverInstallation {
         &self.programs
     }
 
-    /// Writes the group and the runbooks.
-    fn write_files(&self, options: &DataMoverGroupOptions) -> Result<()> {
-        fs::create_dir_all(&self.files)?;
-        for (name, text) in SHIPPED_RUNBOOKS {
-            fs::write(self.files.join(name), text)?;
-        }
-        fs::write(self.files.join("group.yaml"), self.group_text(options)?).context("write the group")
-    }
-
-    /// Returns the shipped group file with this environment's names, addresses and timings.
-    fn group_text(&self, options: &DataMoverGroupOptions) -> Result<String> {
-        let mut text = GROUP_FILE.to_owned();
-        let mut replace = |sample: &str, replacement: &str| -> Result<()> {
-            ensure!(text.contains(sample), "the sample group has no {sample:?}");
-            text = text.replace(sample, replacement);
-            Ok(())
-        };
-        for side in DataMoverSite::BOTH {
-            for name in side.machines() {
-                let machine = self.data_mover.fleet.machine(name);
-                let settings = if name == side.server() { PROPERTIES } else { AGENT_PROPERTIES };
-                let vars = format!(
-                    ", vars: {{ daemon_properties: {:?}, settings: {:?}, copies: {:?}, process: \"machine-service {} \" }} }}",
-                    machine.path(PROPERTIES),
-                    machine.path(settings),
-                    machine.path(COPIES),
-                    machine.root.display()
-                );
-                let sample = GROUP_FILE.lines().find(|line| line.starts_with(&format!("  {name}: {{ address: ")));
-                let sample = sample.with_context(|| format!("the sample group has no {name}"))?;
-                replace(sample, &format!("  {name}: {{ address: {}{vars}", machine.address))?;
-            }
-        }
-        // Do not share the Data Mover agents between the primary and secondary sites. The tests can then detect any
-        // component that starts at the wrong site.
-        replace("shared_agents: true", "shared_agents: false")?;
-        replace("  agents:\n    on: agent\n", "  agents:\n    on: agent\n    exclusive: true\n")?;
-        // Add the path of the daemon's properties file to the group's variables. That file holds the epoch, a counter
-        // of primary changes. The daemon includes the epoch in its responses, so that the tests can detect split brain.
-        let copies = "  copies: /var/lib/baton/data-mover\n";
-        replace(copies, &format!("{copies}  daemon_properties: {PROPERTIES}\n"))?;
-        let port = self.data_mover.repository(DataMoverSite::Primary).address.port();
-        replace("repository: 5432", &format!("repository: {port}"))?;
-        replace("port: 5432", &format!("port: {port}"))?;
-        replace("tls: verify, ca_file: /etc/baton/repository-ca.pem", "tls: off")?;
-        replace("sslmode: verify-ca", "sslmode: disable")?;
-        for program in ["pg_dump", "pg_restore"] {
-            replace(&format!("/usr/bin/{program}"), &self.programs.postgres_binary(program).display().to_string())?;
-        }
-        ensure!(
-            GROUP_FILE.contains(&format!("database: {DATABASE}, user: {USER}")),
-            "the sample group has an unexpected repository database or user"
-        );
-        let replication = format!("subscription: {SUBSCRIPTION}, slot: {SUBSCRIPTION}, publication: {PUBLICATION}");
-        ensure!(GROUP_FILE.contains(&replication), "the sample group has unexpected replication names");
+    /// Returns the group file. Besides the test's options, it changes these defaults of the product:
+    ///
+    /// - Automatic failover is off. No service is running yet, and Baton would treat that as a failure of the primary.
+    /// - The sites do not share their Data Mover agents, so that tests detect any component that starts at the wrong site.
+    /// - The runbooks record the epoch in `daemon_properties`. The daemon includes it in its responses, so that tests can
+    ///   detect split brain.
+    /// - Replication is sampled every 2 seconds. That is also each sample's timeout, so it must suit a busy machine.
+    fn group_text(&self) -> String {
+        let machines = DataMoverSite::BOTH.iter().flat_map(|side| side.machines().map(|name| (*side, name)));
+        let hosts: String = machines.map(|(side, name)| self.host_entry(side, name)).collect();
+        let DataMoverGroupOptions { lease_duration, probe_interval, max_lag, .. } = &self.options;
+        let timing = format!("every: {probe_interval}, timeout: 2s");
         // Make the health probes look for processes instead of running scripts. Scripts that run twice a second on
         // eight machines would saturate the CPU.
-        let components = ["daemon", "agent", "dsa"].map(|service| (service, "components"));
-        for (service, manager) in components.into_iter().chain([("sync", "sync")]) {
-            replace(
-                &format!(
-                    "probe: {{ service: {{ name: \"${{vars.services.{service}}}\", manager: \"${{vars.managers.{manager}}}\" }} }}\n"
-                ),
-                &format!(
-                    "probe: {{ process: {{ program: baton-lab, arguments_contain: \"${{host.vars.process}}${{vars.services.{service}}}\" }} }}\n    \
-                     stop: {{ service.stop: {{ name: \"${{vars.services.{service}}}\" }} }}\n"
-                ),
-            )?;
-        }
-        let probe_timing = format!("    every: {}\n    timeout: 2s\n", options.probe_interval);
-        replace("    exclusive: true\n", &format!("    exclusive: true\n{probe_timing}"))?;
-        replace("  repository:\n    on: repository\n", &format!("  repository:\n    on: repository\n{probe_timing}"))?;
-        // Check the replication status every 2 seconds. This interval is also the timeout of each check, so it must be
-        // long enough for a busy machine.
-        replace("    every: 10s\n", &format!("    every: 2s\n    max_lag: {}\n", options.max_lag))?;
-        replace("mode: observe\n", &format!("mode: {}\n", options.automatic))?;
-        replace("for: 30s", "for: 1s")?;
-        replace("grace: 1m", "grace: 1s")?;
-        replace("cooldown: 10m", "cooldown: 1s")?;
-        replace("lasts: 15s, stop_within: 15s", &format!("lasts: {}, stop_within: 2s", options.lease_duration))?;
-        Ok(text)
+        let process_probes = [("daemon", DAEMON), ("agents", AGENT), ("dsa", DSA), ("sync", SYNC)];
+        let process_probes = process_probes.map(|(component, service)| {
+            format!(
+                r#"
+  {component}: {{ {timing}, stop: {{ service.stop: {{ name: {service} }} }},
+    probe: {{ service: null, process: {{ program: baton-lab, arguments_contain: "${{host.vars.process}}{service}" }} }} }}"#
+            )
+        });
+        format!(
+            "group: {NAME}
+use: teradata-data-mover@1
+primary: primary
+members:
+  primary: {{ site: east, hosts: {{ daemon: dm1, rest: dm1, repository: dm1, activemq: dm1, agent: [dma1, dma2, dma3] }} }}
+  secondary: {{ site: west, hosts: {{ daemon: dm2, rest: dm2, repository: dm2, activemq: dm2, agent: [dmb1, dmb2, dmb3] }} }}
+hosts:{hosts}
+vars:
+  services: {{ daemon: {DAEMON}, rest: {REST}, agent: {AGENT}, activemq: {BROKER}, dsa: {DSA}, sync: {SYNC} }}
+  replication: {{ subscription: {SUBSCRIPTION}, slot: {SUBSCRIPTION}, publication: {PUBLICATION} }}
+  shared_agents: false
+  daemon_properties: {PROPERTIES}
+  ports: {{ repository: {port} }}
+  repository: {{ sslmode: disable }}
+  programs: {{ pg_dump: {pg_dump:?}, pg_restore: {pg_restore:?} }}
+connections:
+  repository: {{ tls: off, ca_file: null }}
+  replication: {{ tls: off, ca_file: null }}
+components:
+  rest: {{ {timing} }}
+  repository: {{ {timing} }}
+  activemq: {{ {timing} }}{process_probes}
+samples: {{ replication: {{ every: 2s, max_lag: {max_lag} }} }}
+automatic: {{ mode: off, to: secondary, for: 1s, grace: 1s, cooldown: 1s }}
+lease: {{ lasts: {lease_duration}, stop_within: 2s }}
+",
+            port = self.data_mover.repository(DataMoverSite::Primary).address.port(),
+            pg_dump = self.programs.postgres_binary("pg_dump"),
+            pg_restore = self.programs.postgres_binary("pg_restore"),
+            process_probes = process_probes.concat(),
+        )
+    }
+
+    /// Returns a machine's entry under `hosts`. The simulated machines share a file system, so each has its own paths.
+    fn host_entry(&self, side: DataMoverSite, name: &str) -> String {
+        let machine = self.data_mover.fleet.machine(name);
+        let paths = if name == side.server() {
+            let (properties, copies) = (machine.path(PROPERTIES), machine.path(COPIES));
+            format!(
+                "local_daemon_properties: {properties:?}, local_daemon_settings: {properties:?}, local_copies: {copies:?}"
+            )
+        } else {
+            format!("local_agent_settings: {:?}", machine.path(AGENT_PROPERTIES))
+        };
+        let (address, root) = (machine.address, machine.root.display());
+        format!("\n  {name}: {{ address: {address}, vars: {{ {paths}, process: \"machine-service {root} \" }} }}")
     }
 }
 

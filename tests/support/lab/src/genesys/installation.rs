@@ -1,11 +1,10 @@
 //! Installs Baton on the simulated Genesys Framework: starts an agent on every machine, applies the group file, and
 //! provides a client that writes to each database.
 //!
-//! Baton's shipped group file is used as a customer would use it: only names and addresses are filled in.
+//! The group file uses the built-in product `genesys-framework@1`, as a customer's would.
 
 use std::{
     collections::BTreeMap,
-    fs,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -22,19 +21,11 @@ use super::{
 };
 use crate::{
     cluster::{BatonBinaries, TestBatonCluster},
+    group_file::LabGroupFile,
     horizon::LoopbackAddressRange,
     machine::TestAgentPolicy,
     sqlserver::{self, SqlServerWriter, writer},
 };
-
-/// The Genesys runbooks that ship with Baton, as pairs of file name and content.
-const SHIPPED_RUNBOOKS: &[(&str, &str)] = &[
-    ("start.yaml", include_str!("../../../../../deploy/runbooks/genesys-framework/start.yaml")),
-    ("failover.yaml", include_str!("../../../../../deploy/runbooks/genesys-framework/failover.yaml")),
-    ("switchback.yaml", include_str!("../../../../../deploy/runbooks/genesys-framework/switchback.yaml")),
-    ("reseed.yaml", include_str!("../../../../../deploy/runbooks/genesys-framework/reseed.yaml")),
-    ("add-database.yaml", include_str!("../../../../../deploy/runbooks/genesys-framework/add-database.yaml")),
-];
 
 /// The name of the Baton group that manages Genesys Framework.
 pub const NAME: &str = "framework";
@@ -48,7 +39,7 @@ pub struct GenesysInstallation {
     // simulated Genesys Framework does.
     pub cluster: TestBatonCluster,
     pub genesys: SimulatedGenesys,
-    files: PathBuf,
+    pub group_file: LabGroupFile,
 }
 
 impl GenesysInstallation {
@@ -74,112 +65,91 @@ impl GenesysInstallation {
         for machine in &machines {
             cluster.add_agent(registry, machine, &world.fleet.agent_config(machine, &agent_policy())?)?;
         }
-        let installation = Self { cluster, genesys: world, files: directory.join("files") };
-        installation.write_files()?;
+        let group_file = LabGroupFile::new(directory.join("files/group.yaml"));
+        let installation = Self { cluster, genesys: world, group_file };
         let names: Vec<&str> = machines.iter().map(String::as_str).collect();
         installation.cluster.wait_for_agents(&names, AGENT_CONNECT_TIMEOUT)?;
-        report_progress("applying the group");
-        installation.apply("initial lab setup")?;
+        report_progress("applying the group, which uses genesys-framework@1");
+        installation.group_file.write(&installation.group_text())?;
+        installation.group_file.apply(&installation.cluster, "initial lab setup")?;
         Ok(installation)
-    }
-
-    /// Runs `baton apply` on the group file.
-    pub fn apply(&self, reason: &str) -> Result<()> {
-        let path = self.files.join("group.yaml");
-        self.cluster.json(&["apply", &path.display().to_string(), "--reason", reason]).map(drop)
-    }
-
-    /// Replaces text in the group file or a runbook, and applies the group.
-    pub fn edit(&self, file: &str, from: &str, to: &str) -> Result<()> {
-        sqlserver::replace_in_file(&self.files.join(file), from, to)?;
-        self.apply("an edit")
     }
 
     /// Makes a failed switchback halt instead of rolling back, for tests that retry it.
     pub fn disable_rollback(&self) -> Result<()> {
-        self.edit("switchback.yaml", "on_failure: rollback", "on_failure: halt")
+        self.group_file.disable_rollback(&self.cluster, "switchback.yaml")
     }
 
-    fn write_files(&self) -> Result<()> {
-        fs::create_dir_all(&self.files)?;
-        for (name, text) in SHIPPED_RUNBOOKS {
-            fs::write(self.files.join(name), text)?;
-        }
-        self.write_group(&DATABASES)
-    }
-
-    /// Writes the group's file with these databases.
-    pub fn write_group(&self, databases: &[&str]) -> Result<()> {
-        Ok(fs::write(self.files.join("group.yaml"), self.group_text(databases))?)
-    }
-
-    /// Returns the shipped group file with this environment's names and addresses.
-    fn group_text(&self, databases: &[&str]) -> String {
+    fn group_text(&self) -> String {
         let (mut members, mut hosts, mut connections) = (String::new(), String::new(), String::new());
         for site in GenesysSite::BOTH {
-            let (name, node, conf) = (site.name(), site.node(), site.conf());
+            let (name, node, conf, backup) = (site.name(), site.node(), site.conf(), site.backup());
             members += &format!(
-                "  {name}: {{ site: {name}, hosts: {{ database: {node}, config: {conf}, config-backup: {}, scs: {conf}, message-server: {conf} }} }}\n",
-                site.backup()
+                "\n  {name}: {{ site: {name}, hosts: {{ database: {node}, config: {conf}, config-backup: {backup}, \
+                 scs: {conf}, message-server: {conf} }} }}"
             );
-            for machine in site.machines() {
-                let machine = self.genesys.fleet.machine(&machine);
-                let vars = match machine.name == node {
-                    true => format!(
-                        "connection: {node}, instance: {}, backups: \"{}/\"",
-                        site.instance(),
-                        machine.path("/var/backup").display()
-                    ),
-                    false => {
-                        let path = |program: &str| machine.path("/bin").join(program).display().to_string();
-                        [("proxy_connected", "proxy-connected"), ("point_name", "point-name"), ("lookup", "look-up")]
-                            .map(|(key, program)| format!("{key}: {:?}", path(program)))
-                            .join(", ")
-                            + &format!(", process: \"machine-service {} \"", machine.root.display())
-                    }
-                };
-                hosts += &format!(
-                    "  {}: {{ address: {}, site: {name}, vars: {{ {vars} }} }}\n",
-                    machine.name, machine.address
-                );
+            for host in site.machines() {
+                let (address, vars) = (self.genesys.fleet.machine(&host).address, self.host_vars(site, &host));
+                hosts += &format!("\n  {host}: {{ address: {address}, site: {name}, vars: {{ {vars} }} }}");
             }
-            connections += &format!(
-                "  {node}: {{ kind: sqlserver, host: {}, database: master, user: sa, password: \"${{secret('sql')}}\", tls: trust, server_name: {} }}\n",
-                self.genesys.fleet.machine(&node).address,
-                site.instance()
-            );
+            // The simulated SQL Server instances use self-signed certificates.
+            connections += &format!("\n  {node}: {{ tls: trust }}");
         }
-        let both = |machine: fn(GenesysSite) -> String| GenesysSite::BOTH.map(machine).join(", ");
-        let components = COMPONENTS.map(|(name, _)| name).join(", ");
-        let exclusive =
-            [("config", CONFIG), ("config-backup", CONFIG_BACKUP), ("scs", SCS), ("message-server", MESSAGE)];
-        let exclusive = exclusive.map(|(role, service)| {
-            format!(
-                "  {service}: {{ on: {role}, exclusive: true, probe: {{ process: {{ program: baton-lab, arguments_contain: \"${{host.vars.process}}{service}\" }} }}, \
-                 stop: {{ service.stop: {{ name: {service}, manager: sysv }} }} }}\n"
-            )
+        // All simulated services run the same program, so the probes tell them apart by their arguments.
+        let probes = [CONFIG, CONFIG_BACKUP, SCS, MESSAGE].map(|service| {
+            let process = format!("{{ arguments_contain: \"${{host.vars.process}}{service}\" }}");
+            format!("\n  {service}: {{ probe: {{ process: {process} }} }}")
         });
+        let both = |machine: fn(GenesysSite) -> String| GenesysSite::BOTH.map(machine).join(", ");
         format!(
-            "group: {NAME}\ndescription: Framework of the lab\nproduct: genesys-framework\nprimary: site1\nmembers:\n{members}roles:\n  \
-             site-scs: [{apps}]\n  config-proxy: [{apps}, {backups}]\n  components: [{apps}]\nhosts:\n{hosts}vars:\n  ag: {GROUP}\n  \
-             databases: [{}]\n  logins: [sa]\n  share: \"{}/\"\n  services: {{ sql: {}, config: {CONFIG}, config-backup: {CONFIG_BACKUP}, scs: {SCS}, \
-             message-server: {MESSAGE}, site-scs: {SITE_SCS}, config-proxy: {PROXY} }}\n  components: [{components}]\n  \
-             managers: {{ sql: sysv, site: sysv, controlled: sysv }}\n  ports: {{ sql: {}, config: {CONFIG_PORT}, scs: {SCS_PORT}, \
-             message-server: {MESSAGE_PORT}, config-proxy: {PROXY_PORT} }}\n  \
-             proxy_connected: /usr/local/lib/baton/proxy-connected\n  \
-             names: {{ config: {CONFIG_NAME}, config-backup: {CONFIG_BACKUP_NAME} }}\n  \
-             point_name: /usr/local/lib/baton/point-name\ncomponents:\n{exclusive}connections:\n{connections}samples:\n  \
-             ag: {{ on: database, every: 1s, action: {{ mssql.ag.sample: {{ group: \"${{vars.ag}}\", connection: \"${{host.vars.connection}}\" }} }} }}\n\
-             runbooks: {{ start: start.yaml, failover: failover.yaml, switchback: switchback.yaml, reseed: reseed.yaml, add-database: add-database.yaml }}\n\
-             automatic: {{ manual_only: \"the vendor's procedure requires an operator's decision\" }}\n",
-            databases.join(", "),
-            self.genesys.share.display(),
-            sqlserver::SERVICE,
-            sqlserver::PORT,
-            exclusive = exclusive.concat(),
+            r#"group: {NAME}
+description: Framework of the lab
+use: genesys-framework@1
+primary: site1
+members:{members}
+roles: {{ site-scs: [{apps}], config-proxy: [{apps}, {backups}], components: [{apps}] }}
+hosts:{hosts}
+vars:
+  ag: {GROUP}
+  databases: {DATABASES:?}
+  logins: [sa]
+  sql_user: sa
+  share: "{share}/"
+  services: {{ sql: {sql}, config: {CONFIG}, config-backup: {CONFIG_BACKUP}, scs: {SCS}, message-server: {MESSAGE},
+    site-scs: {SITE_SCS}, config-proxy: {PROXY} }}
+  programs: {{ config: baton-lab, scs: baton-lab, message-server: baton-lab }}
+  components: {components:?}
+  managers: {{ sql: sysv, site: sysv, controlled: sysv }}
+  ports: {{ config: {CONFIG_PORT}, scs: {SCS_PORT}, message-server: {MESSAGE_PORT}, config-proxy: {PROXY_PORT} }}
+  names: {{ config: {CONFIG_NAME}, config-backup: {CONFIG_BACKUP_NAME} }}
+  point_name: /usr/local/lib/baton/point-name
+connections:{connections}
+components:{probes}
+samples: {{ ag: {{ every: 1s }} }}
+"#,
             apps = both(GenesysSite::apps),
             backups = both(GenesysSite::backup),
+            share = self.genesys.share.display(),
+            sql = sqlserver::SERVICE,
+            components = COMPONENTS.map(|(name, _)| name),
+            probes = probes.concat(),
         )
+    }
+
+    /// Returns the entries of a host's `vars`. The simulated machines share a file system, so each has its own paths.
+    fn host_vars(&self, site: GenesysSite, host: &str) -> String {
+        let machine = self.genesys.fleet.machine(host);
+        if host == site.node() {
+            let (instance, backups) = (site.instance(), machine.path("/var/backup"));
+            return format!("dns_name: {}, instance: {instance}, backups: \"{}/\"", machine.address, backups.display());
+        }
+        let program = |name: &str| machine.path("/bin").join(name);
+        let programs = if host == site.conf() {
+            format!("local_point_name: {:?}", program("point-name"))
+        } else {
+            format!("local_lookup: {:?}, local_proxy_connected: {:?}", program("look-up"), program("proxy-connected"))
+        };
+        format!("{programs}, process: \"machine-service {} \"", machine.root.display())
     }
 
     /// Starts a client for each database. Each writes to whichever node is writable.

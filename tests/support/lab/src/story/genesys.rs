@@ -252,8 +252,7 @@ async fn add_database(
     actual_state::check_replication(lab, reporter, &[ADDED_DATABASE], GenesysSite::Two).await?;
     let mut all = DATABASES.to_vec();
     all.push(ADDED_DATABASE);
-    lab.write_group(&all)?;
-    lab.apply("the new database is one of them")?;
+    lab.group_file.apply_overrides(&lab.cluster, &format!("vars: {{ databases: {all:?} }}"))?;
     run(&lab.cluster, reporter, show, &["run", NAME, "start", "--reason", "a look at the new database"])?;
     Ok(())
 }
