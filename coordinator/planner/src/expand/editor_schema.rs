@@ -28,6 +28,10 @@ pub fn runbook_editor_schema() -> Value {
     step["properties"]["with"] = json!({ "type": "object", "description": "The parameters of the included block." });
     step["properties"]["only"] =
         json!({ "enum": ["planned", "forced"], "description": "In a hook: the kind of runbook that runs this step." });
+    for pointer in ["/anyOf/0/properties", "/anyOf/1/items/properties"] {
+        let undo_actions = step["properties"]["undo"].pointer_mut(pointer).and_then(Value::as_object_mut);
+        undo_actions.into_iter().flat_map(Map::values_mut).for_each(allow_named_value);
+    }
     for value in step["properties"].as_object_mut().into_iter().flat_map(Map::values_mut) {
         allow_named_value(value);
     }

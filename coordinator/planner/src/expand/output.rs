@@ -92,8 +92,7 @@ impl ExpandedFiles {
     pub fn locate(&self, diagnostic: &ConfigDiagnostic) -> Option<ConfigDiagnostic> {
         let (index, at) = self.find_origin(diagnostic)?;
         let ConfigDiagnostic { line, code, message, remedy, .. } = diagnostic.clone();
-        let written = self.files[index].1.lines().nth((line as usize).saturating_sub(1)).unwrap_or_default();
-        let cause = self.settings.likely_cause(&message, written);
+        let cause = self.settings.likely_cause(&message, &value_at_line(&self.files[index].1, line));
         let [message, remedy] = [message, remedy].map(|text| self.restore_source_terms(index, &text, at));
         Some(self.sources.diagnostic(ExpansionError { at, code, message, remedy }, cause))
     }
@@ -128,6 +127,14 @@ impl ExpandedFiles {
         }
         restored
     }
+}
+
+/// Returns a line of YAML text, together with the more deeply indented lines below it.
+fn value_at_line(text: &str, line: u32) -> String {
+    let indent = |line: &str| line.len() - line.trim_start().len();
+    let mut lines = text.lines().skip((line as usize).saturating_sub(1));
+    let first = lines.next().unwrap_or_default();
+    lines.take_while(|inner| indent(inner) > indent(first)).fold(first.to_owned(), |value, inner| value + inner)
 }
 
 /// Moves diagnostics about expanded files to the lines that the user wrote. One bad setting can break dozens of a
