@@ -83,6 +83,8 @@ pub fn write_new_files<'a>(
         written.push(path.display().to_string());
     }
     session.print_result(&json!({ "files": written }), || {
-        text::printable(&format!("Wrote {} to {}.\n", text::count(written.len(), "file"), directory.display()))
+        let is_current = directory == Path::new(".");
+        let place = if is_current { "the current directory".to_owned() } else { directory.display().to_string() };
+        text::printable(&format!("Wrote {} to {place}.\n", text::count(written.len(), "file")))
     })
 }

@@ -125,7 +125,7 @@ impl InitGroupArgs {
         };
         let (file, policy) = (path(&format!("{group}.yaml")), path("policy/HOST.toml"));
         let mut steps = match blanks {
-            0 => vec![format!("Review {file}, and the policies in {}.", path("policy"))],
+            0 => vec![format!("Review {file} and {policy}.")],
             _ => vec![
                 format!("Fill in the empty values in {file}, and run: baton check {file}"),
                 format!("For each host, run: baton policy {file} --host HOST"),

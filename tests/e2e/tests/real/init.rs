@@ -32,6 +32,7 @@ const UNIT: &str = "postgresql@15-shop";
 /// The primary is listed last, so that choosing the first host would fail.
 const PRIMARY: &str = HOSTS[1];
 const STANDBY: &str = HOSTS[0];
+const INIT: [&str; 6] = ["init", "postgresql", "--group", "orders", STANDBY, PRIMARY];
 
 /// The hosts, and the operator's working directory.
 struct PostgresSite<'a> {
@@ -121,17 +122,38 @@ impl PostgresSite<'_> {
         })
     }
 
+    /// Repeats a command until its output contains `text` that many times.
+    fn wait_for_output(&self, arguments: &[&str], text: &str, count: usize) -> Result<()> {
+        poll_until(TIMEOUT, &format!("{text:?} in the output of baton {}", arguments.join(" ")), || {
+            let output = format_output(&self.run(arguments)?);
+            ensure!(output.matches(text).count() == count, "{output}");
+            Ok(())
+        })
+    }
+
+    /// Temporarily runs a second server, without Debian's tools, and a script named `patroni` on the standby's host.
+    fn check_other_programs_are_reported(&self) -> Result<()> {
+        let (bin, data) = ("/usr/lib/postgresql/15/bin", "/var/lib/postgresql/other");
+        self.run_as_postgres(STANDBY, &[&format!("{bin}/initdb"), "--no-sync", "--wal-segsize=1", data])?;
+        self.append(STANDBY, &format!("{data}/postgresql.conf"), &format!("{CONFIGURATION}port = 5600\n"))?;
+        let server = ["systemd-run", "--unit=other", "--uid=postgres", &format!("{bin}/postgres"), "-D", data];
+        self.world.hosts[STANDBY].write("/opt/patroni", "sleep infinity\n")?;
+        self.world.run_on_host(STANDBY, &["systemd-run", "--unit=patroni", "/bin/sh", "/opt/patroni"])?;
+        self.world.run_on_host(STANDBY, &server)?;
+        self.wait_for_output(&INIT, "runs several PostgreSQL servers", 1)?;
+        self.wait_for_output(&INIT, &format!("{STANDBY}: PostgreSQL 15 in {data} on port 5600, primary"), 1)?;
+        let selected = [&INIT[..], &["--set", "cluster=shop"]].concat();
+        self.wait_for_output(&selected, &format!("patroni is running on {STANDBY}"), 1)?;
+        self.world.run_on_host(STANDBY, &["systemctl", "stop", "other", "patroni"]).map(drop)
+    }
+
     /// Runs `baton init`, first with policies from before the `discovery` key, then with the policy of a new agent.
     fn init(&self) -> Result<()> {
-        let init = ["init", "postgresql", "--group", "orders", STANDBY, PRIMARY];
-        poll_until(TIMEOUT, "a refusal that names the missing policy line", || {
-            let refused = format_output(&self.run(&init)?);
-            ensure!(refused.matches("discovery = true").count() == HOSTS.len(), "{refused}");
-            Ok(())
-        })?;
+        self.wait_for_output(&INIT, "discovery = true", HOSTS.len())?;
         ensure!(fs::read_dir(&self.directory)?.next().is_none(), "a refused init wrote a file");
         HOSTS.iter().try_for_each(|host| self.install_policy(host, "probes = true\ndiscovery = true\n"))?;
-        self.baton(&init)?;
+        self.check_other_programs_are_reported()?;
+        self.baton(&INIT)?;
         let file = read(&self.directory.join("orders.yaml"))?;
         println!("{file}");
         ensure!(!file.contains(PASSWORD), "the group file contains the password");
@@ -163,11 +185,7 @@ fn generated_group_and_policies_support_switchover_failover_and_rejoin() {
             site.install_policy(host, &policy)?;
         }
         // The generated policies do not allow discovery, so its refusal shows that both agents have loaded them.
-        poll_until(TIMEOUT, "the reload of both policies", || {
-            let refused = format_output(&site.run(&["init", "postgresql", "--group", "orders", STANDBY, PRIMARY])?);
-            ensure!(refused.matches("BTN-0413").count() == HOSTS.len(), "{refused}");
-            Ok(())
-        })?;
+        site.wait_for_output(&INIT, "BTN-0413", HOSTS.len())?;
         site.baton(&["apply", "orders.yaml", "--reason", "first definition"])?;
 
         site.baton(&["switchover", "orders", "--yes", "--reason", "a test"])?;
