@@ -134,6 +134,7 @@ impl PostgresSite<'_> {
     /// Temporarily runs a second server, without Debian's tools, and a script named `patroni` on the standby's host.
     fn check_other_programs_are_reported(&self) -> Result<()> {
         let (bin, data) = ("/usr/lib/postgresql/15/bin", "/var/lib/postgresql/other");
+        self.world.run_on_host(STANDBY, &["install", "-d", "-o", "postgres", data])?;
         self.run_as_postgres(STANDBY, &[&format!("{bin}/initdb"), "--no-sync", "--wal-segsize=1", data])?;
         self.append(STANDBY, &format!("{data}/postgresql.conf"), &format!("{CONFIGURATION}port = 5600\n"))?;
         let server = ["systemd-run", "--unit=other", "--uid=postgres", &format!("{bin}/postgres"), "-D", data];
