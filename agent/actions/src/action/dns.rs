@@ -251,10 +251,13 @@ impl HostAction for DnsRecordAction {
             Ok(response) => self.check_update_response(&connection, response.metadata.response_code)?,
             // The server may have applied the update. The executor would detect that too, but without the result that
             // an undo needs.
-            Err(fault) => match self.read(context).await {
-                Ok((_, now)) if self.is_in_place(&now) => context.progress(&fault.message, None),
-                Ok(_) | Err(_) => return Err(ActionFailure::UnknownOutcome(fault)),
-            },
+            Err(fault) => {
+                drop(connection);
+                if !self.read(context).await.is_ok_and(|(_, now)| self.is_in_place(&now)) {
+                    return Err(ActionFailure::UnknownOutcome(fault));
+                }
+                context.progress(&fault.message, None);
+            }
         }
         Ok(ActionSuccess { data, ..ActionSuccess::new(self.describe_change(&existing)) })
     }

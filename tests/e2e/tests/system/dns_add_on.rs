@@ -23,8 +23,9 @@ fn dns_name_follows_the_primary_in_planned_and_forced_moves() {
         world.cluster.add_agent(&world.registry, host, &agent).expect("an agent");
     }
     world.wait_for_agents(&["db1", "db2"]);
-    world.write("switchover.yaml", "runbook: switchover\nsteps:\n  - role.transfer: {}\n");
-    world.write("failover.yaml", "runbook: failover\nkind: forced\nsteps:\n  - role.transfer: {}\n");
+    let steps = "steps:\n  - role.transfer: { detach_old: false }\n";
+    world.write("switchover.yaml", &format!("runbook: switchover\n{steps}"));
+    world.write("failover.yaml", &format!("runbook: failover\nkind: forced\n{steps}"));
     let port = bind.port;
     let group = format!(
         "group: orders
