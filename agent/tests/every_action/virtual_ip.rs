@@ -91,7 +91,7 @@ async fn own_address_of_host_is_never_removed() {
 }
 
 #[tokio::test]
-async fn manually_added_address_is_removed_whatever_its_prefix_length() {
+async fn manually_added_address_is_removed_with_any_prefix_length() {
     let Some(segment) = NetworkSegment::create().await else { return };
     let before = segment.host_addresses();
     for added in ["10.0.0.10/24", "10.0.0.10/32", "fd00::10/128"] {

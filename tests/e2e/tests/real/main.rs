@@ -13,4 +13,5 @@ mod postgresql;
 mod record;
 mod service;
 mod systems;
+mod virtual_ip;
 mod world;

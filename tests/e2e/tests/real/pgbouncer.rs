@@ -28,7 +28,7 @@ const SECTION: &str = "PgBouncer with a virtual IP";
 const PLANNED_MOVES: usize = 20;
 const TIMEOUT: Duration = Duration::from_secs(120);
 const APPLICATION_HOST: &str = OUTSIDE;
-const VIRTUAL_IP: &str = "10.77.0.100";
+pub const VIRTUAL_IP: &str = "10.77.0.100";
 const PASSWORD: &str = "test-password";
 
 /// Dynamic shared memory uses files in the data directory, because `/dev/shm` is shared with the real machine.
@@ -66,7 +66,7 @@ fn manual_block(section: &str, language: &str) -> Result<String> {
 }
 
 /// Replaces the manual's host names and addresses with those of the test network.
-fn localize(text: &str) -> String {
+pub fn localize(text: &str) -> String {
     let hosts = [("pg1", "10.0.0.11", HOSTS[0]), ("pg2", "10.0.0.12", HOSTS[1]), ("app1", "10.0.0.21", OUTSIDE)];
     hosts.iter().fold(text.replace("10.0.0.10", VIRTUAL_IP), |text, (name, ip, node)| {
         text.replace(name, node).replace(ip, &address(node).to_string())
@@ -82,7 +82,7 @@ fn sql(host: &VirtualHost, database: &str, statement: &str) -> Result<String> {
 }
 
 /// Creates a primary on the first host and a streaming standby on the second, with Debian's tools.
-fn install_databases(world: &VirtualHostTestEnvironment) -> Result<()> {
+pub fn install_databases(world: &VirtualHostTestEnvironment) -> Result<()> {
     let policy = DATABASE_POLICY.to_owned() + &localize(&manual_block(SECTION, "toml")?);
     for host in HOSTS.map(|name| &world.hosts[name]) {
         host.run(240, &["pg_createcluster", "--port=5432", "15", "main", "--", "--no-sync", "--wal-segsize=1"])?;
@@ -126,11 +126,11 @@ fn install_application_host(world: &mut VirtualHostTestEnvironment) -> Result<()
     Ok(())
 }
 
-fn run(world: &VirtualHostTestEnvironment, runbook: &str) -> Result<()> {
+pub fn run(world: &VirtualHostTestEnvironment, runbook: &str) -> Result<()> {
     world.run_cli(&["run", "orders", runbook, "--yes", "--reason", "a test"])
 }
 
-fn wait_for_standby(world: &VirtualHostTestEnvironment, standby: usize) -> Result<()> {
+pub fn wait_for_standby(world: &VirtualHostTestEnvironment, standby: usize) -> Result<()> {
     poll_until(TIMEOUT, "ready standby", || {
         let status = world.cluster.json(&["status", "orders"])?;
         ensure!(status["members"][standby]["replication"]["assessment"] == "ready", "{}", status["members"]);
@@ -138,7 +138,7 @@ fn wait_for_standby(world: &VirtualHostTestEnvironment, standby: usize) -> Resul
     })
 }
 
-fn has_virtual_ip(world: &VirtualHostTestEnvironment, host: &str) -> Result<bool> {
+pub fn has_virtual_ip(world: &VirtualHostTestEnvironment, host: &str) -> Result<bool> {
     Ok(world.run_on_host(host, &["ip", "-oneline", "address"])?.contains(&format!(" {VIRTUAL_IP}/")))
 }
 
