@@ -1,6 +1,6 @@
 //! Adds and removes comma-separated entries between brackets: JSON objects and arrays, and YAML's flow style.
 
-use super::layout::{CommentSyntax, INDENT_STEP, LINE_BREAKS, Splice, indentation, skip_blanks, starts_line};
+use super::layout::{BLANKS, CommentSyntax, INDENT_STEP, LINE_BREAKS, Splice, indentation, skip_blanks, starts_line};
 use super::tree::{DocumentNode, NodeKind};
 
 /// Writes a value on one line. `quote` writes keys and strings.
@@ -33,7 +33,7 @@ pub fn insert(text: &str, comments: CommentSyntax, parent: &DocumentNode, entry:
             false => vec![Splice::insert(inside, entry)],
         };
     };
-    if !starts_line(text, last.start) {
+    if !starts_line(text, last.start) || !text[last.end..parent.value.end].contains(LINE_BREAKS) {
         return vec![Splice::insert(last.end, format!(", {entry}"))];
     }
     let indent = indentation(text, last.start);
@@ -46,13 +46,21 @@ pub fn insert(text: &str, comments: CommentSyntax, parent: &DocumentNode, entry:
 /// Removes an entry and one comma.
 pub fn remove(text: &str, comments: CommentSyntax, parent: &DocumentNode, index: usize) -> Vec<Splice> {
     let mut range = parent.children[index].entry.clone();
-    let comma_before = || comma_after(text, comments, parent.children[index.checked_sub(1)?].entry.end);
+    let previous = parent.children[..index].last();
+    let before = previous.and_then(|previous| comma_after(text, comments, previous.entry.end));
     let mut splices = Vec::new();
-    match comma_after(text, comments, range.end).or_else(comma_before) {
-        Some(comma) if comma == skip_blanks(text, range.end) => range.end = skip_blanks(text, comma + 1),
-        Some(comma) if range.start == skip_blanks(text, comma + 1) => range.start = comma,
-        Some(comma) => splices.push(Splice::remove(comma..comma + 1)),
-        None => {}
+    match (before, comma_after(text, comments, range.end)) {
+        (_, Some(comma)) if comma == skip_blanks(text, range.end) => {
+            // Remove the blanks on one side only, so that no line ends in blanks and a comment keeps its distance.
+            let ends_line = comments.end_of_blank_rest(text, comma + 1).is_some();
+            range = match (index > 0 || ends_line) && !starts_line(text, range.start) {
+                true => text[..range.start].trim_end_matches(BLANKS).len()..comma + 1,
+                false => range.start..skip_blanks(text, comma + 1),
+            };
+        }
+        (Some(comma), _) if range.start == skip_blanks(text, comma + 1) => range.start = comma,
+        (_, Some(comma)) | (Some(comma), None) => splices.push(Splice::remove(comma..comma + 1)),
+        (None, None) => {}
     }
     splices.push(match comments.fills_lines(text, &range) {
         true => Splice::remove_lines(text, range),

@@ -84,8 +84,12 @@ impl DocumentSyntax for IniSyntax {
 
     fn insert(&self, text: &str, parent: &DocumentNode, new: &DocumentNode) -> Result<Vec<Splice>, DocumentError> {
         let all_keys = parent.children.iter().flat_map(keys).chain(keys(parent));
-        let example = all_keys.filter(|key| key.kind == NodeKind::String && !key.text.is_empty()).last();
-        let separator = example.map_or(" = ", |key| &text[key.entry.start + key.name.len()..key.value.start]);
+        let separators = all_keys
+            .filter(|key| !key.text.is_empty())
+            .map(|key| &text[key.entry.start + key.name.len()..key.value.start]);
+        // Other uses of a colon would be ambiguous before a value that contains an equals sign.
+        let separator =
+            separators.filter(|found| found.contains('=') || found.starts_with(": ")).last().unwrap_or(" = ");
         let key = new.children.first().unwrap_or(new);
         check_value(&key.text, None)?;
         let line = format!("{}{separator}{}", key.name, key.text);
@@ -182,7 +186,7 @@ fn check_value(value: &str, old_quote: Option<char>) -> Result<(), DocumentError
         "the value is in quotes in the file, and the new value contains the same quotation mark"
     } else if value.trim() != value || find_comment(value).is_some() {
         "an INI value needs quotes if it starts or ends with a space, or if a word in it starts with \";\" or \"#\""
-    } else if value.ends_with(" \\") || value.ends_with(",\\") {
+    } else if value == "\\" || value.ends_with(" \\") || value.ends_with(",\\") {
         "the backslash at the end of the value would continue it on the next line"
     } else {
         return Ok(());

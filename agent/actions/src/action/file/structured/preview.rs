@@ -1,6 +1,6 @@
 //! Hides values in the diff of `file.edit`. They are found by position, because escaping changes their text.
 
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 use baton_model::action::file::key_path::KeyPath;
 
@@ -32,7 +32,7 @@ impl MaskedDocument {
 
     /// Returns the text with a placeholder for each hidden value. A value that `original` lacks is marked as changed.
     pub fn render(&self, original: &Self) -> String {
-        let known: std::collections::BTreeSet<&String> = original.values.iter().map(|(_, value)| value).collect();
+        let known: BTreeSet<&String> = original.values.iter().map(|(_, value)| value).collect();
         let (mut masked, mut copied) = (String::with_capacity(self.text.len()), 0);
         for (range, value) in &self.values {
             // A value can be listed twice: as a secret and as a password.

@@ -120,6 +120,16 @@ impl DocumentNode {
                 if found.is_empty() && self.has_merge_key(format) {
                     return refuse("the mapping may inherit the key through a merge key (<<)");
                 }
+                if found.is_empty() && format == EditedFileFormat::Ini {
+                    let is_prefix = |name: &str| name.trim_end().eq_ignore_ascii_case(&step.name);
+                    let mut keys = self.children.iter().filter(|child| child.is_single_value());
+                    if let Some(key) =
+                        keys.find(|key| key.name.split_once(':').is_some_and(|(name, _)| is_prefix(name)))
+                    {
+                        let reason = "some programs end the key at the colon, and others at the equals sign";
+                        return Err(DocumentError::layout(text, key.entry.start, reason));
+                    }
+                }
                 Ok(found)
             }
         }

@@ -96,7 +96,7 @@ fn quote_in_block(text: &str) -> String {
 }
 
 fn quote_in_flow(text: &str) -> String {
-    if text.contains([':', ',']) { double_quote(text) } else { quote_in_block(text) }
+    if text.contains([':', ',', ' ']) { double_quote(text) } else { quote_in_block(text) }
 }
 
 fn single_quote(text: &str) -> String {

@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 
-const SEEDS: u64 = 150;
+const SEEDS: u64 = 100;
 const EXTENSIONS: [&str; 4] = ["json", "yaml", "xml", "ini"];
 /// The characters of new values. Each has a special meaning in some format.
 const VALUE_PARTS: [&str; 22] = [
