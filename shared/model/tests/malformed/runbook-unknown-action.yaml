@@ -5,6 +5,6 @@ steps:
   - on: pom
     slony.dropp: { databases: [fdb] }
   - on: pom
-    file.transform: { path: /etc/pom.conf }
+    file.checksum: { path: /etc/pom.conf }
   - on: pom
     reboot: now
