@@ -33,6 +33,8 @@ impl RunbookStepResolver<'_> {
                 params = Action::normalize_params(&action.name, params)
                     .map_err(|error| StepResolutionError::in_step(step, format!("on {host}: {error}"), &action.name))?;
                 self.validate_params(step, action, &params)?;
+            } else if let Some(known) = without_log_offset(action, &params) {
+                self.validate_params(step, action, &known)?;
             }
             let deferred = rendered.deferred;
             tasks.push(PlannedTask { host: host.clone(), action: action.name.clone(), params, deferred });
@@ -169,4 +171,15 @@ fn is_endpoint(text: &str) -> bool {
         && host.len() <= 255
         && port.bytes().all(|byte| byte.is_ascii_digit())
         && port.parse::<u16>().is_ok_and(|port| port > 0)
+}
+
+/// Returns the parameters of a `wait.log` step with an empty `since`, unless others are also known only at run time.
+/// `since` always comes from an earlier step, and would otherwise hide an invalid pattern until the step runs.
+fn without_log_offset(action: &ActionDefinition, params: &Value) -> Option<Value> {
+    if action.name != "wait.log" {
+        return None;
+    }
+    let mut known = params.clone();
+    *known.get_mut("since")? = Value::from("");
+    (!known.to_string().contains("${")).then_some(known)
 }

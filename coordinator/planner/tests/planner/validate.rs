@@ -391,3 +391,17 @@ fn sample_templates_are_valid_for_every_switchover_direction() {
         assert_eq!(validate_directory(&samples.join(product)), 1, "{product}");
     }
 }
+
+#[test]
+fn log_pattern_is_validated_although_its_offset_is_unknown() {
+    let findings = |pattern: &str| {
+        let wait = format!("{{ unit: app, since: \"${{log.offset}}\", matches: \"{pattern}\" }}");
+        let steps = format!(
+            "  - {{ on: lone, wait.log: {{ unit: app }}, register: log }}\n  - {{ on: lone, wait.log: {wait} }}\n"
+        );
+        lines(&validate(GROUP, &format!("runbook: move\nsteps:\n{steps}  - role.transfer: {{}}\n"))).join("\n")
+    };
+    assert!(findings("(").contains("is not a valid regular expression"), "{}", findings("("));
+    assert_eq!(findings("started"), "");
+    assert_eq!(findings("(${log.offset})"), "");
+}
