@@ -6,7 +6,7 @@ use baton_model::{
     action::http::ParsedHttpUrl,
     ids::{GroupName, HostName},
 };
-use baton_planner::policy::{HostOperation, display_placeholders, has_placeholder};
+use baton_planner::policy::{HostOperation, display_placeholders, has_placeholder, replace_epochs};
 use glob::Pattern;
 
 use super::permission::{Permission, PolicyKey, is_below, list_permissions};
@@ -114,14 +114,15 @@ impl PolicyDocument {
 
     fn entries(&self, permission: &Permission, is_windows: bool) -> Vec<PolicyEntry> {
         let entry = |key, pattern: String| {
+            let pattern = allow_any_epoch(key, &pattern);
             let open_question = has_placeholder(&pattern).then_some(KNOWN_IN_RUN);
             PolicyEntry { key, pattern, open_question }
         };
-        let open = |key, pattern: String, question| PolicyEntry { key, pattern, open_question: Some(question) };
+        let open = |key, pattern, question| PolicyEntry { open_question: Some(question), ..entry(key, pattern) };
         // The agent rejects a whole policy file for one entry that is not an absolute path or a valid pattern.
         let file = |key, pattern: String| {
             let is_absolute = if is_windows { is_windows_path(&pattern) } else { pattern.starts_with('/') };
-            if has_placeholder(&pattern) || (is_absolute && Pattern::new(&pattern).is_ok()) {
+            if has_placeholder(&pattern) || (is_absolute && Pattern::new(&allow_any_epoch(key, &pattern)).is_ok()) {
                 entry(key, normalize(&pattern, is_windows))
             } else {
                 open(key, pattern, "This is not a valid absolute path on this host")
@@ -193,6 +194,11 @@ fn format_list(key: PolicyKey, patterns: &BTreeSet<String>, is_windows: bool) ->
         format!("    {},{note}\n", quote(pattern))
     });
     format!("{note}{} = [\n{}]\n", key.name(), lines.collect::<String>())
+}
+
+/// Every move of the primary role changes the epoch, which runbooks use in file names.
+fn allow_any_epoch(key: PolicyKey, pattern: &str) -> String {
+    replace_epochs(pattern, if key == PolicyKey::Urls { "*" } else { "[0-9]*" })
 }
 
 fn any_directory(is_windows: bool) -> &'static str {

@@ -130,7 +130,9 @@ fn values_known_only_during_run_are_listed_as_comments() {
   command: { type: list, required: true }
 steps:
   - { on: app, file.backup: { path: "/srv/${host.name}/${input.file}" } }
-  - { on: app, file.backup: { path: "/srv/epoch-${group.epoch}" } }
+  - { on: app, file.backup: { path: "/srv/${group.epoch + 1}.dump" } }
+  - { on: app, file.backup: { path: "${has(facts.found) ? facts.found.path : '/srv/first'}" } }
+  - { on: app, host.room: { path: /srv, free: "${input.port}GiB" } }
   - { on: app, exec.run: { argv: "${input.command}", user: shop } }
   - on: old.app
     sql.query: { connection: { host: db, port: "${input.port}", database: d, user: u, password: "${secret('db')}" }, sql: select 1 }
@@ -140,10 +142,11 @@ steps:
     );
     let policy = policy(&directory, "web1");
     let granted = ["paths", "users", "secrets", "programs", "databases", "services"].map(|key| entries(&policy, key));
-    assert_eq!(granted.concat(), ["/srv/web1/usual", "shop", "db"], "{policy}");
+    assert_eq!(granted.concat(), ["/srv/[0-9]*.dump", "/srv/first", "/srv/web1/usual", "shop", "db"], "{policy}");
+    assert!(!policy.contains("cannot be determined"), "{policy}");
     for comment in [
         r#"paths = ["/srv/web1/<input.file>"]"#,
-        r#"paths = ["/srv/epoch-<group.epoch>"]"#,
+        r#"paths = ["<has(facts.found) ? facts.found.path : '/srv/first'>"]"#,
         r#"programs = ["<input.command>"]"#,
         r#"databases = ["db:<port>/d"]"#,
         r#"services = ["elsewhere"]"#,

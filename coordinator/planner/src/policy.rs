@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use baton_model::{
     action::Action,
     group::Group,
-    ids::{Epoch, HostName, MemberName, RunbookName},
+    ids::{HostName, MemberName, RunbookName},
     outcome::Fault,
     runbook::Runbook,
 };
@@ -20,8 +20,9 @@ mod monitoring;
 mod placeholder;
 mod scenario;
 mod steps;
+mod tasks;
 
-pub use placeholder::{display_placeholders, has_placeholder};
+pub use placeholder::{display_placeholders, has_placeholder, replace_epochs};
 
 /// Something that a host may be asked to do.
 #[derive(Debug, Clone, PartialEq)]
@@ -73,8 +74,9 @@ pub fn list_operations(group: &Group, runbooks: &[(&RunbookName, Runbook)]) -> R
     for (name, runbook) in runbooks {
         let origin = format!("runbook {name}");
         let (mut is_plannable, mut first_error) = (false, None);
+        let mut lister = steps::RunbookOperationLister::new(group, name, runbook);
         for scenario in scenario::list_scenarios(group, name, runbook)? {
-            match steps::list_operations(group, name, runbook, &scenario) {
+            match lister.list_operations(&scenario) {
                 // The runbook's own rules reject this scenario.
                 Ok(None) => {}
                 Ok(Some(found)) => {
@@ -96,7 +98,7 @@ pub fn list_operations(group: &Group, runbooks: &[(&RunbookName, Runbook)]) -> R
 fn state_with_primary(primary: &MemberName) -> GroupPlanningState {
     GroupPlanningState {
         primary: primary.clone(),
-        epoch: Epoch(1),
+        epoch: placeholder::EPOCH,
         revision: 1,
         facts: BTreeMap::new(),
         member_statuses: BTreeMap::new(),

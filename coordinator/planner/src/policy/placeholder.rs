@@ -7,13 +7,26 @@ use std::collections::BTreeSet;
 
 use baton_model::{
     action::schema_alternatives,
-    expression::{ExpressionError, ExpressionScope, StringTemplate, TemplatePart, render},
+    expression::{Expression, ExpressionError, ExpressionScope, StringTemplate, TemplatePart, render},
+    ids::Epoch,
     schema,
 };
 use serde_json::{Map, Value, json};
 
 const START: char = '\u{e000}';
 const END: char = '\u{e001}';
+
+/// The placeholder of `group.epoch`. It is a number, so that expressions can compute with it.
+pub(super) const EPOCH: Epoch = Epoch(4_738_291_650_500);
+/// The digits that are the same in [`EPOCH`] and in nearby numbers, such as `group.epoch + 1`.
+const EPOCH_PREFIX: &str = "4738291650";
+
+/// Replaces each number that was derived from the group's epoch.
+pub fn replace_epochs(text: &str, replacement: &str) -> String {
+    let mut parts = text.split(EPOCH_PREFIX);
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |text, part| text + replacement + part.trim_start_matches(|c: char| c.is_ascii_digit()))
+}
 
 /// Whether a part of the text is known only during a run.
 pub fn has_placeholder(text: &str) -> bool {
@@ -25,31 +38,31 @@ pub fn display_placeholders(text: &str) -> String {
     text.replace(START, "<").replace(END, ">")
 }
 
-/// Renders the parameters of a deferred task. Expressions that read one of `deferred` become placeholders.
+/// Renders the parameters of a deferred task. Unknown expressions become placeholders.
 pub(super) fn render_params(
     action: &str,
     params: &Value,
     scope: &ExpressionScope,
-    deferred: &BTreeSet<String>,
+    is_unknown: &dyn Fn(&Expression) -> bool,
 ) -> Result<Value, ExpressionError> {
-    let params = render(&insert_placeholders(params, deferred)?, scope, &BTreeSet::new())?.value;
+    let params = render(&insert_placeholders(params, is_unknown)?, scope, &BTreeSet::new())?.value;
     let schema = schema::actions().iter().find(|entry| entry.name == action).map(|entry| entry.schema.as_value());
     Ok(schema.and_then(|schema| fit_to_schema(schema, schema, &params)).unwrap_or(params))
 }
 
-fn insert_placeholders(value: &Value, deferred: &BTreeSet<String>) -> Result<Value, ExpressionError> {
+fn insert_placeholders(value: &Value, is_unknown: &dyn Fn(&Expression) -> bool) -> Result<Value, ExpressionError> {
     let escape = |text: &str| text.replace("${", "$${");
     let format_part = |part: &TemplatePart| match part {
         TemplatePart::Text(text) => escape(text),
         TemplatePart::Secret(name) => format!("${{secret({})}}", json!(name)),
-        TemplatePart::Expression(one) if one.reads(deferred) => format!("{START}{}{END}", escape(one.source())),
+        TemplatePart::Expression(one) if is_unknown(one) => format!("{START}{}{END}", escape(one.source())),
         TemplatePart::Expression(one) => format!("${{{one}}}"),
     };
     match value {
         Value::String(text) => Ok(Value::String(StringTemplate::parse(text)?.parts.iter().map(format_part).collect())),
-        Value::Array(items) => items.iter().map(|item| insert_placeholders(item, deferred)).collect(),
+        Value::Array(items) => items.iter().map(|item| insert_placeholders(item, is_unknown)).collect(),
         Value::Object(fields) => {
-            fields.iter().map(|(key, field)| Ok((key.clone(), insert_placeholders(field, deferred)?))).collect()
+            fields.iter().map(|(key, field)| Ok((key.clone(), insert_placeholders(field, is_unknown)?))).collect()
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => Ok(value.clone()),
     }
@@ -92,7 +105,10 @@ fn build_placeholder(root: &Value, variant: &Value, placeholder: &Value) -> Opti
     // The type of an optional value is a list, in which "null" comes last.
     match variant["type"].as_str().or(variant["type"][0].as_str()) {
         None => Some(placeholder.clone()),
-        Some("string") => variant.get("pattern").is_none().then(|| placeholder.clone()),
+        Some("string") => {
+            let has_own_syntax = variant.get("pattern").is_some() || *variant == root["$defs"]["Size"];
+            (!has_own_syntax).then(|| placeholder.clone())
+        }
         Some("integer" | "number") => Some(json!(0)),
         Some("boolean") => Some(json!(false)),
         Some("array") => Some(fit_to_schema(root, &variant["items"], placeholder).into_iter().collect()),

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::validate::has_target;
 
-/// Maximum number of scenarios of one runbook. Planning this many takes about a minute.
+/// Maximum number of scenarios of one runbook. It limits the time and memory that planning takes.
 const SCENARIOS_MAX: usize = 50_000;
 
 #[derive(Clone)]
@@ -43,16 +43,20 @@ pub(super) fn list_scenarios<'a>(
             }
         }
     }
-    for (input_name, input) in &runbook.inputs {
-        let values = input_values(group, input, selects_host(runbook, input_name));
-        if scenarios.len() * values.len() > SCENARIOS_MAX {
-            let message = format!(
-                "cannot compute the policies of group {}: runbook {name} has more than {SCENARIOS_MAX} combinations \
-                 of primary, target and inputs.",
-                group.name
-            );
-            return Err(Fault::new("BTN-0829", message, "Split it into runbooks with fewer inputs."));
-        }
+    let inputs: Vec<(&str, Vec<Option<Value>>)> = runbook
+        .inputs
+        .iter()
+        .map(|(name, input)| (name.as_str(), input_values(group, input, selects_host(runbook, name))))
+        .collect();
+    if inputs.iter().fold(scenarios.len(), |count, (_, values)| count.saturating_mul(values.len())) > SCENARIOS_MAX {
+        let message = format!(
+            "cannot compute the policies of group {}: runbook {name} has more than {SCENARIOS_MAX} combinations of \
+             primary, target and inputs.",
+            group.name
+        );
+        return Err(Fault::new("BTN-0829", message, "Split it into runbooks with fewer inputs."));
+    }
+    for (input_name, values) in inputs {
         let mut combined = Vec::new();
         for scenario in &scenarios {
             for value in &values {

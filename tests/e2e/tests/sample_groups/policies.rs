@@ -57,9 +57,9 @@ fn input_combinations(group: &Group, runbook: &Runbook) -> Vec<BTreeMap<String, 
             RunbookInputType::Boolean => vec!["true".to_owned(), "false".to_owned()],
             RunbookInputType::Choice => input.choices.clone(),
             RunbookInputType::Member => members.collect(),
-            RunbookInputType::String if input.default.is_none() => {
-                members.chain(group.all_hosts().map(ToString::to_string)).collect()
-            }
+            RunbookInputType::String if name == "member" => members.collect(),
+            RunbookInputType::String if name == "provider" => vec!["sp-a".to_owned(), "sp-b".to_owned()],
+            RunbookInputType::List if input.required => vec![group.vars[name].to_string()],
             _ => continue,
         };
         let with_value = |others: &BTreeMap<String, String>, value: &String| {
@@ -77,12 +77,14 @@ fn collect_checks(files: &[(String, String)]) -> BTreeMap<HostName, HostChecks> 
     let mut checks: BTreeMap<HostName, HostChecks> = BTreeMap::new();
     let parse =
         |action: &str, params| Action::parse(action, &params).unwrap_or_else(|error| panic!("{error}: {params}"));
+    let mut outcomes = BTreeMap::new();
     for primary in group.members.keys() {
         let state = GroupPlanningState {
             primary: primary.clone(),
             epoch: Epoch(7),
             revision: 1,
-            facts: BTreeMap::new(),
+            // Horizon DaaS promotes only after a failover has stored this fact.
+            facts: BTreeMap::from([("evidence".to_owned(), serde_json::json!({}))]),
             member_statuses: BTreeMap::new(),
         };
         for (host, assignment) in assign::assignments(&group, &state, |_| HostRole::Standby) {
@@ -110,8 +112,12 @@ fn collect_checks(files: &[(String, String)]) -> BTreeMap<HostName, HostChecks> 
             let path = resolve_runbook_path(path, file);
             let (_, text) = files.iter().find(|(other, _)| normalize_path(other) == path).expect("the runbook's file");
             let runbook = parse_runbook(&path, text).expect("a runbook");
-            let to = group.members.keys().find(|member| *member != primary).filter(|_| runbook.has_transfer());
-            for inputs in input_combinations(&group, &runbook) {
+            let others = group.members.keys().filter(|member| *member != primary);
+            let targets: Vec<_> = if runbook.has_transfer() { others.map(Some).collect() } else { vec![None] };
+            let combinations = input_combinations(&group, &runbook);
+            for (to, inputs) in
+                targets.iter().flat_map(|to| combinations.iter().map(move |inputs| (*to, inputs.clone())))
+            {
                 let request = PlanRequest {
                     runbook: name.clone(),
                     to: to.cloned(),
@@ -120,13 +126,17 @@ fn collect_checks(files: &[(String, String)]) -> BTreeMap<HostName, HostChecks> 
                     overrides: runbook
                         .guards()
                         .into_iter()
+                        .chain(["window"])
                         .map(|guard| (guard.to_owned(), "test".to_owned()))
                         .collect(),
                     accepted_data_loss: true,
                     now: Moment(0),
                 };
                 // The planner refuses some inputs, such as rejoining the primary.
-                let Ok(plan) = baton_planner::plan(&group, &runbook, &state, &request) else { continue };
+                let planned = baton_planner::plan(&group, &runbook, &state, &request);
+                let outcome = outcomes.entry(name).or_insert_with(|| planned.clone().map(drop));
+                let Ok(plan) = planned else { continue };
+                *outcome = Ok(());
                 for step in plan.steps() {
                     let own = if let StepOperation::Act { tasks } = &step.work { tasks.as_slice() } else { &[] };
                     for task in own.iter().chain(&step.undo) {
@@ -139,6 +149,7 @@ fn collect_checks(files: &[(String, String)]) -> BTreeMap<HostName, HostChecks> 
             }
         }
     }
+    assert!(outcomes.values().all(Result::is_ok), "a runbook was never planned: {outcomes:?}");
     checks
 }
 

@@ -1,0 +1,72 @@
+//! Turns planned tasks into operations, with placeholders for the values that the planner deferred.
+
+use std::collections::BTreeSet;
+
+use baton_model::{
+    expression::{Expression, ExpressionScope},
+    ids::HostName,
+    plan::{PlanStep, PlannedTask, StepOperation},
+    runbook::Runbook,
+};
+use serde_json::Value;
+
+use super::{HostOperation, placeholder};
+
+pub(super) struct TaskOperationBuilder {
+    /// The scenario's variables. There are no facts, and every step result is null.
+    scope: ExpressionScope,
+    /// The inputs that can have any value.
+    typed: BTreeSet<String>,
+    /// The facts and the results of steps.
+    results: BTreeSet<String>,
+}
+
+impl TaskOperationBuilder {
+    pub(super) fn new(runbook: &Runbook, mut scope: ExpressionScope, typed: BTreeSet<String>) -> Self {
+        let mut results: BTreeSet<String> = runbook.all_steps().filter_map(|step| step.register.clone()).collect();
+        scope.extend(results.iter().map(|name| (name.clone(), Value::Null)));
+        results.insert("facts".to_owned());
+        Self { scope, typed, results }
+    }
+
+    pub(super) fn build(&mut self, steps: &[PlanStep]) -> Vec<(HostName, HostOperation)> {
+        let mut found = Vec::new();
+        for step in steps {
+            let own = match &step.work {
+                StepOperation::Act { tasks } => tasks.as_slice(),
+                _ => &[],
+            };
+            for task in own.iter().chain(&step.undo) {
+                found.extend(self.build_task(step, task).into_iter().map(|operation| (task.host.clone(), operation)));
+            }
+        }
+        found
+    }
+
+    fn build_task(&mut self, step: &PlanStep, task: &PlannedTask) -> Vec<HostOperation> {
+        if !task.deferred {
+            return vec![HostOperation::from_params(&task.action, &task.params)];
+        }
+        let host = self.scope.get("hosts").and_then(|hosts| hosts.get(task.host.as_str())).cloned();
+        self.scope.insert("host".to_owned(), host.unwrap_or_default());
+        self.scope.insert("item".to_owned(), step.item.clone().unwrap_or_default());
+        let mut typed = self.typed.clone();
+        typed.extend(step.item.is_none().then(|| "item".to_owned()));
+        let render = |is_unknown: &dyn Fn(&Expression) -> bool| match placeholder::render_params(
+            &task.action,
+            &task.params,
+            &self.scope,
+            is_unknown,
+        ) {
+            Ok(params) => HostOperation::from_params(&task.action, &params),
+            Err(error) => HostOperation::Unresolved(format!("{}: {error}", task.action)),
+        };
+        let with_any_result = render(&|one| one.reads(&typed) || one.reads(&self.results));
+        // An expression such as `has(facts.path) ? facts.path : vars.path` has a fallback that is known offline.
+        let has_fallback = |one: &Expression| one.evaluate(&self.scope).is_ok_and(|value| !value.is_null());
+        match render(&|one| one.reads(&typed) || (one.reads(&self.results) && !has_fallback(one))) {
+            with_fallbacks @ HostOperation::Action(_) => vec![with_any_result, with_fallbacks],
+            _ => vec![with_any_result],
+        }
+    }
+}
