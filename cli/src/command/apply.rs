@@ -148,10 +148,10 @@ async fn fetch_diffs(
     let mut diffs = Vec::new();
     for SentGroupFile { path, text, group } in changed.filter_map(|change| sent.get(&change.group)) {
         let Some(stored) = fetch_stored_files(client, &group.name).await? else { return Ok(None) };
-        let runbooks = group.runbooks.iter().filter_map(|(name, file)| {
-            let resolved = if file.starts_with('/') { normalize_path(file) } else { resolve_runbook_path(path, file) };
-            Some((name.to_string(), *texts.get(&resolved)?))
-        });
+        let runbooks = group
+            .runbooks
+            .iter()
+            .filter_map(|(name, file)| Some((name.to_string(), *texts.get(&resolve_runbook_path(path, file))?)));
         let new = NewGroupFiles { group_file: text, runbooks: runbooks.collect(), products: loaded.products_of(path) };
         diffs.push(diff::compare(&stored, &new).map_err(|errors| {
             let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();

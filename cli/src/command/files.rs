@@ -26,8 +26,7 @@ use crate::{
     products::BUILT_IN,
 };
 
-const ABSOLUTE_PATH: &str = "BTN-0026";
-const INCOMPLETE_ORIGINAL: &str = "BTN-0027";
+const INCOMPLETE_ORIGINAL: &str = "BTN-0026";
 const FILES_UNSUPPORTED: &str = "BTN-0208";
 
 /// Print the stored group file and runbooks of a group
@@ -50,7 +49,7 @@ impl GroupFilesArgs {
             let message = format!("cannot read the files of {}: the coordinators run an older version.", self.group);
             CliError::new(CliExitStatus::Refused, FILES_UNSUPPORTED, message, "Upgrade the coordinators.")
         })?;
-        let (files, warnings) = if self.original { recover_original(&stored) } else { lay_out(&stored)? };
+        let (files, warnings) = if self.original { recover_original(&stored) } else { (lay_out(&stored)?, Vec::new()) };
         if let Some(directory) = &self.to {
             write_new_files(session, directory, files.iter().map(|(path, text)| (path.as_str(), text.as_str())))?;
         } else {
@@ -85,8 +84,8 @@ fn group_file_name(stored: &GroupFilesView) -> String {
     name.map_or_else(|| format!("{}.yaml", stored.group), |name| name.to_string_lossy().into_owned())
 }
 
-/// Gives each file a relative path at which `baton apply` finds it, the group file first. Also returns warnings.
-fn lay_out(stored: &GroupFilesView) -> Result<(ConfigFileContents, Vec<String>), CliError> {
+/// Gives each file a relative path at which `baton apply` finds it, the group file first.
+fn lay_out(stored: &GroupFilesView) -> Result<ConfigFileContents, CliError> {
     let root = yaml::parse(&stored.group_file.path, &stored.group_file.text).map_err(|errors| {
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
         let message = format!("cannot parse the stored group file: {}.", errors.join("; "));
@@ -94,24 +93,16 @@ fn lay_out(stored: &GroupFilesView) -> Result<(ConfigFileContents, Vec<String>),
     })?;
     let runbooks = stored.runbooks.iter().map(|(name, file)| {
         let written = root.get("runbooks").and_then(|listed| listed.get(name.as_str())?.scalar());
-        (name, written.map_or_else(|| format!("{name}.yaml"), |path| normalize_path(&path.raw)), &file.text)
+        (written.map_or_else(|| format!("{name}.yaml"), |path| normalize_path(&path.raw)), &file.text)
     });
     let runbooks: Vec<_> = runbooks.collect();
     // If runbooks are above the group file's directory, put the group file deep enough for them to stay inside.
-    let depth = runbooks.iter().map(|(_, path, _)| path.split('/').take_while(|part| *part == "..").count()).max();
+    let depth = runbooks.iter().map(|(path, _)| path.split('/').take_while(|part| *part == "..").count()).max();
     let group_path = format!("{}{}", "group/".repeat(depth.unwrap_or(0)), group_file_name(stored));
-    let (mut files, mut warnings) = (BTreeSet::new(), Vec::new());
-    for (name, written, text) in runbooks {
-        let path = resolve_runbook_path(&group_path, written.trim_start_matches('/'));
-        if written.starts_with('/') {
-            warnings.push(format!(
-                "{ABSOLUTE_PATH} the group file names runbook {name} by the absolute path {written}; to apply the \
-                 stored runbook, copy {path} there"
-            ));
-        }
-        files.insert((path, text.clone()));
-    }
-    Ok(([(group_path, stored.group_file.text.clone())].into_iter().chain(files).collect(), warnings))
+    // Several runbook names may share one file.
+    let files: BTreeSet<_> =
+        runbooks.into_iter().map(|(path, text)| (resolve_runbook_path(&group_path, &path), text.clone())).collect();
+    Ok([(group_path, stored.group_file.text.clone())].into_iter().chain(files).collect())
 }
 
 /// Returns the group file as the user wrote it, and a warning if it alone does not expand to the stored files.

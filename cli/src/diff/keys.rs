@@ -19,15 +19,17 @@ pub struct KeyChange {
     pub new: Option<Value>,
 }
 
-/// Returns the differences, ordered by key. Nested mappings are compared key by key, and lists as a whole.
+/// Returns the differences, ordered by key. Nested mappings are compared key by key. So are lists of equally many
+/// mappings, such as `undo`, with the item numbers as keys. Other lists are compared as a whole.
 pub fn compare(old: &Mapping, new: &Mapping) -> Vec<KeyChange> {
     let keys: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let changes = keys.into_iter().flat_map(|key| match (old.get(key), new.get(key)) {
         (old, new) if old == new => Vec::new(),
-        (Some(Value::Object(old)), Some(Value::Object(new))) => {
-            let mut inner = compare(old, new);
-            inner.iter_mut().for_each(|change| change.path.insert(0, key.clone()));
-            inner
+        (Some(Value::Object(old)), Some(Value::Object(new))) => compare_under(key, old, new),
+        (Some(Value::Array(old)), Some(Value::Array(new)))
+            if old.len() == new.len() && old.iter().chain(new).all(Value::is_object) =>
+        {
+            compare_under(key, &number_items(old), &number_items(new))
         }
         (old, new) => {
             let [old, new] = [old, new].map(|value| value.map(|value| mask_passwords(key, value)));
@@ -35,6 +37,16 @@ pub fn compare(old: &Mapping, new: &Mapping) -> Vec<KeyChange> {
         }
     });
     changes.collect()
+}
+
+fn compare_under(key: &str, old: &Mapping, new: &Mapping) -> Vec<KeyChange> {
+    let mut changes = compare(old, new);
+    changes.iter_mut().for_each(|change| change.path.insert(0, key.to_owned()));
+    changes
+}
+
+fn number_items(items: &[Value]) -> Mapping {
+    items.iter().enumerate().map(|(index, item)| ((index + 1).to_string(), item.clone())).collect()
 }
 
 /// Masks passwords that are written into a file. A reference such as `${secret('db')}` is not a password.

@@ -6,7 +6,7 @@ use baton_model::{
     yaml,
 };
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use similar::{Algorithm, DiffTag, capture_diff_slices};
 
 use super::{
@@ -66,13 +66,17 @@ impl RunbookContent {
     pub fn read(path: &str, text: &str) -> Result<Self, Vec<ConfigDiagnostic>> {
         let root = merge_runbook_defaults(&yaml::parse(path, text)?).to_json();
         let (mut prechecks, mut steps) = (number_steps(&root["prechecks"], "p"), number_steps(&root["steps"], ""));
-        // Use the names that plans show. A stored runbook that this version rejects can still be compared without them.
+        let mut settings = without(&root, &["defaults", "prechecks", "steps"]);
+        // Use the parser's step names, its conditions (which may be written with or without `${…}`) and its kind (which
+        // has a default). A stored runbook that this version rejects can still be compared as it is written.
         if let Ok(runbook) = parse_runbook(path, text) {
+            settings.insert("kind".to_owned(), json!(runbook.kind));
             for (step, parsed) in prechecks.iter_mut().chain(&mut steps).zip(runbook.all_steps()) {
                 step.name.clone_from(&parsed.name);
+                step.keys.extend(parsed.when.as_deref().map(|when| ("when".to_owned(), when.trim().into())));
             }
         }
-        Ok(Self { settings: without(&root, &["defaults", "prechecks", "steps"]), prechecks, steps })
+        Ok(Self { settings, prechecks, steps })
     }
 }
 

@@ -39,6 +39,22 @@ fn comments_layout_paths_and_defaults_are_not_differences() {
 }
 
 #[test]
+fn optional_braces_and_default_kind_are_not_differences() {
+    let book = |when: &str| runbook(&[&STOP.replace("name: Stop,", &format!("name: Stop, when: {when:?},")), TRANSFER]);
+    let explicit = book("${vars.port > 0}").replace("steps:", "kind: planned\nsteps:");
+    let lines = diff((GROUP, &book("vars.port > 0")), (GROUP, &explicit));
+    assert_eq!(lines, ["Only comments, layout or file paths differ."]);
+}
+
+#[test]
+fn change_in_list_of_undo_actions_names_the_item() {
+    let undo = "undo: [{ service.start: { name: db } }, { service.start: { name: app } }], on:";
+    let old = STOP.replace("on:", undo);
+    let expected = ["~ step 1: Stop", "undo.2.service.start.name: app -> web"];
+    assert_eq!(diff_steps(&[&old], &[&old.replace("app", "web")]), expected);
+}
+
+#[test]
 fn inserted_step_does_not_make_later_steps_differ() {
     let expected = ["+ step 1: Stop", "on: old.db", "service.stop: {name: db}"];
     assert_eq!(diff_steps(&[TRANSFER, START], &[STOP, TRANSFER, START]), expected);

@@ -49,10 +49,8 @@ fn stored_files_are_read_back_and_apply_unchanged() {
     world.baton(&["files", "bank"]).assert_error(4, "BTN-0110", &["bank"]);
     world.baton_as("otto", OperatorRole::Operator, &["files", "shop"]).assert_refused("BTN-0305", &["admin"]);
 
-    world.write("shop.yaml", &format!("{SHOP}runbooks: {{ work: {:?} }}\n", world.path("work.yaml")));
+    world.write("shop.yaml", &format!("{SHOP}runbooks: {{ work: work.yaml }}\n"));
     assert!(baton(&world, &["apply", "shop.yaml", "--dry-run"]).stdout.contains("Only comments, layout or file paths"));
-    baton(&world, &["apply", "shop.yaml"]);
-    assert!(baton(&world, &["files", "shop", "--to", "absolute"]).stderr.contains("BTN-0026"));
 }
 
 #[test]
@@ -104,7 +102,7 @@ fn dry_run_of_new_version_shows_changelog_steps_and_scheduled_run() {
     assert!(baton(&world, &["apply", "shop.yaml"]).stderr.contains("shop.yaml:7:6: BTN-0024"));
     let warning = &world.json(&["status"])["upgrade_warnings"][0];
     assert_eq!((&warning["code"], &warning["groups"]), (&json!("BTN-0024"), &json!(["shop"])));
-    assert!(baton(&world, &["files", "shop", "--original"]).stderr.contains("BTN-0027"));
+    assert!(baton(&world, &["files", "shop", "--original"]).stderr.contains("BTN-0026"));
     let tomorrow = Moment((SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs() + 86_400) * 1000).utc();
     baton(&world, &["run", "shop", "work", "--yes", "--reason", "a test", "--at", tomorrow.trim_end_matches(" UTC")]);
 
