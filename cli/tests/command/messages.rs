@@ -12,7 +12,12 @@ use clap::Parser as _;
 const SOURCES: [&str; 6] = ["shared", "coordinator", "agent", "cli/src", "cli/console/src", "deploy"];
 /// Strings that start with `baton` but are not complete command lines, so the test does not parse them. They are
 /// command names used in a sentence, prefixes that code matches on, or fixed prefixes of cryptographically signed data.
-const MENTIONED: [&str; 16] = [
+const MENTIONED: [&str; 21] = [
+    "baton ca invite",
+    "baton check",
+    "baton policy",
+    "baton init",
+    "baton apply {file} --reason ",
     "baton ca issue",
     "baton cluster force-quorum",
     "baton expand",

@@ -19,12 +19,22 @@ struct SecretToRedact {
     placeholder: String,
 }
 
+/// Encodes text as most web servers do when they quote a request in a URL or an error page.
+fn percent_encode(text: &str) -> String {
+    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    text.bytes().map(encode).collect()
+}
+
 impl SecretRedactor {
     /// Registers a secret value, so that it is replaced by `[secret NAME]` from now on. Its JSON-escaped and
-    /// Rust-escaped forms are replaced too. An empty value is ignored.
+    /// percent-encoded forms are replaced too. An empty value is ignored.
     pub fn remember(&self, name: &str, value: &Secret) {
         let escaped = Zeroizing::new(Value::String(value.expose().to_owned()).to_string());
-        let forms = [value.expose(), &escaped[1..escaped.len() - 1]];
+        let encoded = Zeroizing::new(percent_encode(value.expose()));
+        let forms = [value.expose(), &escaped[1..escaped.len() - 1], &encoded];
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         for form in forms {
             if !form.is_empty() && !known.iter().any(|k| k.value.as_slice() == form.as_bytes()) {
@@ -141,6 +151,7 @@ mod tests {
     fn secrets_are_redacted_in_escaped_text_and_json() {
         let redactor = redactor(&[("p", "a\"b\nc"), ("n", "4711")]);
         assert_eq!(redactor.redact(r#"said "a\"b\nc" and"#), r#"said "[secret p]" and"#);
+        assert_eq!(redactor.redact("?token=a%22b%0Ac"), "?token=[secret p]");
         let clean = redactor.redact_value(serde_json::json!({ "x": ["a\"b\nc", 4711], "4711": 12 }));
         assert_eq!(clean, serde_json::json!({ "x": ["[secret p]", "[secret n]"], "[secret n]": 12 }));
     }

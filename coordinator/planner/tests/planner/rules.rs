@@ -80,8 +80,7 @@ fn rejection_of_failover_target_in_other_site_lists_the_candidates() {
         none,
         format!(
             "BTN-0134 no member of pom can become primary: db1 (ineligible: it is already primary (epoch \
-             4)), db2 (ineligible: it is detached since pom-3 (paused)), {ineligible}, {unsited}. Bring a member \
-             back with its rejoin runbook, or choose one with --to."
+             4)), db2 (ineligible: it is detached since pom-3 (paused)), {ineligible}, {unsited}. Run the rejoin runbook to bring a member back, or choose a member with --to."
         )
     );
 }
@@ -105,7 +104,7 @@ fn overriding_runbook_rule_requires_its_name_and_a_reason() {
     assert!(plan_outcome(&guarded, to(&[("other-site", "the east is flooded")])).contains("moves from db1 to db3 "));
     assert_eq!(
         plan_outcome(&guarded, to(&[("other-site", " ")])),
-        "BTN-0138 overriding other-site requires a reason. Override a safety check with --override GUARD=REASON."
+        "BTN-0138 overriding other-site requires a reason. Override a safety check with --override GUARD=REASON, where GUARD is the name of the check."
     );
     // Each runbook defines its own `--override` names, so a runbook that does not define `other-site` rejects it.
     assert_eq!(

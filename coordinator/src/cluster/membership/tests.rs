@@ -111,7 +111,7 @@ fn reducing_fault_tolerance_requires_explicit_confirmation_flag() {
     let mut cluster = membership(3, &[]);
     assert!(preview_text(&cluster, &remove(&["c3"], 0)).contains(
         "BTN-0196 this change reduces the number of tolerated coordinator failures from 1 to 0. To \
-             accept that, pass --down-to 2."
+             accept that, pass --down-to 2 (the number of coordinators that remain)."
     ));
     assert!(preview_text(&cluster, &remove(&["c3"], 2)).starts_with("c3 is removed. Changes from (voters: 3"));
     // A member that is down adds nothing to the fault tolerance.

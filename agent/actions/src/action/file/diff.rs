@@ -19,6 +19,8 @@ pub struct DiffRedactions {
     /// Whether to hide the whole diff. If the new content contains a secret, the old content may contain an earlier
     /// value of that secret.
     pub whole_file: bool,
+    /// Whether to leave out the unchanged lines, which may contain secrets that other steps have written.
+    pub omit_context: bool,
 }
 
 /// Renders a unified diff of `old` and `new`, with secrets and passwords redacted.
@@ -48,7 +50,8 @@ pub fn unified_diff(path: &Path, old: &[u8], new: &[u8], hidden: &DiffRedactions
     let (clean_old, clean_new) = (clean(old), clean(new));
     let diff = TextDiff::from_lines(clean_old.as_str(), clean_new.as_str());
     let label = name.to_string();
-    let mut text = diff.unified_diff().context_radius(2).header(&label, &label).to_string();
+    let mut text =
+        diff.unified_diff().context_radius(if hidden.omit_context { 0 } else { 2 }).header(&label, &label).to_string();
     if text.len() > BYTES_MAX {
         text.truncate(text.floor_char_boundary(BYTES_MAX));
         text.push_str("\n… truncated\n");
@@ -71,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn diff_redacts_passwords_in_context_lines() {
+    fn diff_redacts_passwords_in_omit_context() {
         let old = "db.password=hunter2\nhost=a\nAPI_TOKEN : abc\nmail.pwd=\n";
         let new = "db.password=hunter2\nhost=b\nAPI_TOKEN : abc\nmail.pwd=\n";
         let text = unified_diff(

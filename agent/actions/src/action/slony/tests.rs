@@ -77,7 +77,7 @@ async fn slony_actions_reject_invalid_parameters() {
             let mut bad_server = params[key].clone();
             bad_server["address"] = json!("no address");
             let bad_server = rejection_message(name, changed(key, bad_server)).await;
-            assert!(bad_server.starts_with("BTN-0730 the address \"no address\""), "{name}, {key}: {bad_server}");
+            assert!(bad_server.starts_with("BTN-0730 address \"no address\""), "{name}, {key}: {bad_server}");
         }
         if params.get("primary").is_some() {
             let wrong_direction = rejection_message(name, changed("primary", json!("B"))).await;

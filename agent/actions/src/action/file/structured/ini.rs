@@ -184,8 +184,9 @@ fn check_value(value: &str, old_quote: Option<char>) -> Result<(), DocumentError
         return Ok(());
     } else if old_quote.is_some() {
         "the value is in quotes in the file, and the new value contains the same quotation mark"
-    } else if value.trim() != value || find_comment(value).is_some() {
-        "an INI value needs quotes if it starts or ends with a space, or if a word in it starts with \";\" or \"#\""
+    } else if value.trim() != value || find_comment(value).is_some() || value.contains('#') {
+        // MySQL starts a comment at any unquoted `#`.
+        "an INI value needs quotes if it starts or ends with a space, contains \"#\", or has a word that starts with \";\""
     } else if value == "\\" || value.ends_with(" \\") || value.ends_with(",\\") {
         "the backslash at the end of the value would continue it on the next line"
     } else {

@@ -50,7 +50,7 @@ impl MaskedDocument {
         let values =
             secret_keys.iter().filter_map(|key| editor.find(key)).map(|node| node.text.trim_matches(['"', '\'']));
         let values = values.filter(|value| value.len() >= SEARCHED_BYTES_MIN).map(str::to_owned).collect();
-        DiffRedactions { values, whole_file: false }
+        DiffRedactions { values, whole_file: false, omit_context: true }
     }
 }
 

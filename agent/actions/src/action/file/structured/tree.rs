@@ -140,9 +140,10 @@ impl DocumentNode {
     }
 
     fn matches(&self, step: &KeyPathStep, format: EditedFileFormat) -> bool {
-        // Most programs ignore case in INI files, and would see `Host` and `host` as duplicates.
+        // Most programs ignore case in INI files, and would see `Host` and `host` as duplicates. MySQL also
+        // treats `read-only` as `read_only`.
         let has_name = match format {
-            EditedFileFormat::Ini => self.name.eq_ignore_ascii_case(&step.name),
+            EditedFileFormat::Ini => self.name.replace('-', "_").eq_ignore_ascii_case(&step.name.replace('-', "_")),
             _ => self.name == step.name,
         };
         let passes = |(name, value): &(String, String)| {

@@ -71,3 +71,11 @@ async fn encoding_error_quotes_no_character_of_a_secret() {
     let fault = action("file.edit", params).observe(&fixture.context("1", TIMEOUT)).await.unwrap_err();
     assert!(fault.code == "BTN-0529" && !fault.message.contains('ß'), "{fault:?}");
 }
+
+#[tokio::test]
+async fn diff_omits_unchanged_lines_that_may_hold_secrets() {
+    let fixture = ActionTestFixture::new();
+    let path = fixture.file("a.yaml", "conn: hunter2\nhost: a\n");
+    let change = diff(&fixture, json!({ "path": path, "set": { "/host": "b" } })).await;
+    assert!(change.contains("+host: b") && !change.contains("hunter2"), "{change}");
+}

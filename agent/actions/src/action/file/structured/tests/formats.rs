@@ -160,6 +160,7 @@ fn unsafe_xml_edits_are_refused() {
 
 #[test]
 fn ini_edits_keep_comments_and_layout() {
+    assert_edits("ini", &[("[s]\nread-only = 1\n", unset("/s/read_only"), "[s]\n")]);
     assert_edits(
         "ini",
         &[
@@ -192,6 +193,7 @@ fn unsafe_ini_edits_are_refused() {
             ("k = 1\n  n = 2\n", set("/k", 2), "BTN-0588", "multi-line"),
             ("k = 1 \\\nn = 2\n", unset("/n"), "BTN-0588", "multi-line"),
             ("k = 1\n", set("/k", "x\nn = 2"), "BTN-0589", "line break"),
+            ("k = 1\n", set("/k", "x#y"), "BTN-0589", "needs quotes"),
             ("k = 1\n", set("/k", "x #y"), "BTN-0589", "needs quotes"),
             ("k = \"1\"\n", set("/k", "x\"y"), "BTN-0589", "quotation mark"),
             ("k = 1\n", create("/a=b", 2), "BTN-0590", "more than this key"),
