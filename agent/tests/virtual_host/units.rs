@@ -472,7 +472,7 @@ async fn stop_unit_processes() {
     };
     let refused = end("47001", Some(task.clone())).await;
     assert!(refused.contains("BTN-0520") && refused.contains("refusing to terminate"), "{refused}");
-    assert!(refused.contains("service.stop with the name always.service"), "{refused}");
+    assert!(refused.contains(r#"service.stop with "name: always.service""#), "{refused}");
     assert_eq!(end("47002", Some(task.clone())).await, "", "SIGTERM does not trigger Restart=on-failure");
     let killed = end("47003", Some(task)).await;
     assert!(

@@ -110,7 +110,8 @@ fn overriding_runbook_rule_requires_its_name_and_a_reason() {
     assert_eq!(
         plan_outcome(&same_site_runbook(), to(&[("other-site", "hurry")])),
         "BTN-0138 cannot override unknown safety check \"other-site\" (valid checks: window, detached, \
-         lease, moved, standby, moves). Override a safety check with --override GUARD=REASON."
+         lease, moved, standby, moves). Override a safety check with --override GUARD=REASON, where GUARD is \
+         the name of the check."
     );
 }
 
