@@ -1,6 +1,6 @@
-//! Tests the add-on `dns@1` against a real BIND server.
+//! Tests the add-on `dns@1`, and the manual's example of `dns.record`, against a real BIND server.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fs};
 
 use baton_lab::{
     bind::{ADDRESS, BindTestServer, KEY_SECRET, ZONE},
@@ -9,10 +9,10 @@ use baton_lab::{
 use baton_system_tests::TestInstallation;
 
 const NAME: &str = "orders.example.test";
+const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/actions.md");
 
-#[test]
-fn dns_name_follows_the_primary_in_planned_and_forced_moves() {
-    let bind = BindTestServer::start(&[]).expect("BIND starts");
+/// Starts an installation whose hosts `db1` and `db2` may change `NAME`.
+fn start_installation() -> TestInstallation {
     let mut world = TestInstallation::start(&[]);
     let agent = TestAgentConfig {
         policy: format!("probes = true\nsecrets = ['dns_key']\ndns_names = ['{NAME}']\n"),
@@ -23,6 +23,12 @@ fn dns_name_follows_the_primary_in_planned_and_forced_moves() {
         world.cluster.add_agent(&world.registry, host, &agent).expect("an agent");
     }
     world.wait_for_agents(&["db1", "db2"]);
+    world
+}
+
+#[test]
+fn dns_name_follows_the_primary_in_planned_and_forced_moves() {
+    let (bind, world) = (BindTestServer::start(&[]).expect("BIND starts"), start_installation());
     let steps = "steps:\n  - role.transfer: { detach_old: false }\n";
     world.write("switchover.yaml", &format!("runbook: switchover\n{steps}"));
     world.write("failover.yaml", &format!("runbook: failover\nkind: forced\n{steps}"));
@@ -49,4 +55,33 @@ runbooks: {{ switchover: switchover.yaml, failover: failover.yaml }}
     bind.update(&format!("add {NAME} 5 A 192.0.2.99")).expect("another owner's update");
     let plan = world.baton(&["plan", "orders", "switchover"]);
     assert!(plan.stdout.contains("BTN-0595") && plan.stdout.contains("192.0.2.99"), "{plan:?}");
+}
+
+#[test]
+fn abort_restores_the_record_in_the_example_of_the_manual() {
+    let bind = BindTestServer::start(&["orders 60 A 10.0.0.21"]).expect("BIND starts");
+    let world = start_installation();
+    let manual = fs::read_to_string(MANUAL).expect("the manual");
+    let example = manual.split("set the previous values:\n\n").nth(1).and_then(|text| text.split("\n\n").next());
+    let example: String = example.expect("the example").lines().map(|line| format!("{}\n", &line[4..])).collect();
+    let example = example.replace("10.0.0.53", &format!("{ADDRESS}\n    port: {}", bind.port));
+    let example = example.replace("shop.example.com", NAME).replace("example.com", ZONE);
+    world.write("maintenance.yaml", &format!("runbook: maintenance\n{example}  - confirm: Continue\n"));
+    let group = "group: orders
+primary: a1
+members: { a1: { hosts: { app: db1 } }, a2: { hosts: { app: db2 } } }
+hosts: { db1: { address: 127.0.0.1 }, db2: { address: 127.0.0.2 } }
+runbooks: { maintenance: maintenance.yaml }
+";
+    world.write("orders.yaml", group);
+    world.apply("orders");
+
+    let run = world.start_run(&["run", "orders", "maintenance"]);
+    world.wait_for_run(&run, "has changed the record", |view| {
+        view["steps"][0]["tasks"][0]["summary"].as_str().is_some_and(|summary| summary.contains("-> 10.0.0.99"))
+    });
+    assert_eq!(bind.dig(NAME, "A").expect("an answer"), ["60 A 10.0.0.99"]);
+    assert_eq!(world.baton(&["abort", &run, "--reason", "a test"]).code, 0);
+    world.wait_for_end(&run, "rolled back");
+    assert_eq!(bind.dig(NAME, "A").expect("an answer"), ["60 A 10.0.0.21"]);
 }
