@@ -1,5 +1,6 @@
 //! Keeps exclusive components (services that may run only on the primary) stopped on all other hosts.
 
+pub mod failsafe;
 pub mod start_conditions;
 pub mod start_permits;
 pub mod stray_processes;

@@ -18,8 +18,8 @@ use baton_agent::{
     config::{AgentConfig, AgentShutdownBehavior},
     executor::{self, TaskExecutor, failpoints},
     fencing::{
-        start_conditions, start_permits::StartPermitFiles, stray_processes::ProbeBasedStrayProcessDetector, supervisor,
-        watchdog::Watchdog,
+        failsafe, start_conditions, start_permits::StartPermitFiles, stray_processes::ProbeBasedStrayProcessDetector,
+        supervisor, watchdog::Watchdog,
     },
     host::{HostServiceEnvironment, file_permissions, resources::HostResourceGauge},
     http::{metrics::AgentMetrics, status::HttpStatusSource},
@@ -287,6 +287,7 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
     );
     tasks.spawn("start conditions", start_conditions::maintain(options.clone(), permits.clone(), stop.clone()));
     tasks.spawn("restart status", restart_check::maintain_status_file(host_state.clone(), state.clone(), stop.clone()));
+    tasks.spawn("failsafe mode", failsafe::maintain(host_state.clone(), runner.clone(), stop.clone()));
     let (executor, handle) = TaskExecutor::new(options, journal);
     let guard = supervisor::FencingSupervisorOptions {
         host_name: host_name.clone(),

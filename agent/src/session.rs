@@ -272,8 +272,9 @@ impl CoordinatorSession<'_> {
         let mut last_received = Instant::now();
         let mut last_heartbeat: Option<Instant> = None;
         loop {
+            let fast_period = self.options.host_state.fast_heartbeat_period();
             let period = heartbeats::period(
-                requested_period,
+                fast_period.map_or(requested_period, |period| period.to_std().min(requested_period)),
                 self.options.host_state.shortest_lease(),
                 self.options.host_state.awaits_renewal(),
             );

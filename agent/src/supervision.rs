@@ -79,6 +79,8 @@ mod tests {
             lease: Some(Lease { lasts, stop_within: TimeSpan(1_000) }),
             components: vec![crate::test_support::exclusive_component()],
             forced: false,
+            fast_detection: None,
+            failsafe_standbys: Default::default(),
         };
         let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
         let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list: vec![assignment] });

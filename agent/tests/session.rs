@@ -124,6 +124,8 @@ async fn task_delayed_by_system_suspend_runs_only_after_being_resent() {
             lease,
             components,
             forced: false,
+            fast_detection: None,
+            failsafe_standbys: Default::default(),
         }],
     )
     .await;

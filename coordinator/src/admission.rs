@@ -12,7 +12,7 @@ use baton_engine::{
 };
 use baton_log::RaftLog;
 use baton_model::{
-    ids::MemberName,
+    ids::{HostName, MemberName},
     plan::{ExecutionPlan, PlanStep, RunbookKind, UnreachableHostPolicy},
     replication::{MemberReplicationStatus, StandbyProblem},
     view::TaskDryRunResult,
@@ -20,7 +20,7 @@ use baton_model::{
 use tokio::time::Instant;
 
 use crate::{
-    agents::sessions::AgentSessionRegistry,
+    agents::{sessions::AgentSessionRegistry, silence},
     monitoring::sampler::{HostStatusSampler, REFRESH_TIMEOUT},
     state::replica::StateReplica,
 };
@@ -33,6 +33,8 @@ pub mod readiness_task;
 pub mod role_drift;
 pub mod validate_runbooks;
 pub mod automatic_plan;
+pub mod permanent_slots;
+pub mod unattended_promotion;
 
 pub use decision::{RunAdmissionDecision, RunTrigger};
 use decision::{RunAdmissionEvidence, decide, needs_ready_target};
@@ -92,6 +94,12 @@ impl RunAdmissionChecker<'_> {
         let group = &plan.group;
         let is_failover = plan.kind == RunbookKind::Forced && plan.transfer_stage().is_some();
         let is_primary = |member: &MemberName| *member == plan.old;
+        // A silent host would only use up the timeout.
+        let is_primary_silent = self.log.with(|replica| {
+            let group = replica.state.groups.get(group)?;
+            Some(silence::is_silent(group, self.sessions, group.definition.replication.as_ref()?.hosts.get(&plan.old)?))
+        });
+        let is_responsive_primary = |member: &MemberName| is_primary(member) && is_primary_silent != Some(true);
         if !is_failover || plan.loses_data {
             if plan.loses_data || plan.transfer_stage().is_some() || plan.steps().any(|step| step.overwrite.is_some()) {
                 self.sampler.refresh(group).await;
@@ -102,13 +110,20 @@ impl RunAdmissionChecker<'_> {
         } else {
             tokio::join!(
                 self.sampler.refresh_members(group, |member| !is_primary(member), REFRESH_TIMEOUT),
-                self.sampler.refresh_members(group, is_primary, FAILED_PRIMARY_TIMEOUT),
+                self.sampler.refresh_members(group, is_responsive_primary, FAILED_PRIMARY_TIMEOUT),
             );
         }
         // If the target has a problem, the primary's state is needed too, because the primary may be the cause.
         if is_failover && self.target(plan).is_some_and(|target| target.problem.is_some()) {
-            self.sampler.refresh_members(group, is_primary, FAILED_PRIMARY_TIMEOUT).await;
+            self.sampler.refresh_members(group, is_responsive_primary, FAILED_PRIMARY_TIMEOUT).await;
         }
+    }
+
+    fn is_connected(&self, plan: &ExecutionPlan, host: &HostName) -> bool {
+        self.log.with(|replica| match replica.state.groups.get(&plan.group) {
+            Some(group) => silence::is_responsive(group, self.sessions, host),
+            None => self.sessions.session_of(host).is_some(),
+        })
     }
 
     fn target(&self, plan: &ExecutionPlan) -> Option<MemberReplicationStatus> {
@@ -145,19 +160,30 @@ impl RunAdmissionChecker<'_> {
             .filter(|step| step.unreachable == UnreachableHostPolicy::Fail)
             .flat_map(PlanStep::tasks);
         let mut target_hosts = required.map(|task| &task.host).filter(|host| plan.member_of(host) == plan.new);
-        let unreachable_target_host = target_hosts.find(|host| self.sessions.session_of(host).is_none()).cloned();
+        let unreachable_target_host = target_hosts.find(|host| !self.is_connected(plan, host)).cloned();
         let can_stop_old_primary = plan.steps().flat_map(PlanStep::tasks).any(|task| {
             let is_on_old = plan.member_of(&task.host).as_ref() == Some(&plan.old);
-            task.action == "pg.stop" && is_on_old && self.sessions.session_of(&task.host).is_some()
+            ["pg.stop", baton_model::action::replica::STOP].contains(&task.action.as_str())
+                && is_on_old
+                && self.is_connected(plan, &task.host)
         });
+        let is_managed = self.log.with(|replica| {
+            replica.state.groups.get(&plan.group).is_some_and(|group| group.definition.replication.is_some())
+        });
+        let samples = is_managed.then(|| self.sampler.samples(&plan.group));
         self.log.with(|replica| {
             let state = &replica.state;
+            let unattended_obstacle = state.groups.get(&plan.group).and_then(|group| {
+                let is_connected = |host: &_| silence::is_responsive(group, self.sessions, host);
+                unattended_promotion::obstacle(group, plan.new.as_ref()?, samples.as_ref()?, is_connected)
+            });
             let may_hold_writes =
                 |member: &&MemberName| may_hold_unreplicated_writes(state, plan, member, replication.get(*member));
             let members = state.groups.get(&plan.group).into_iter().flat_map(|group| &group.definition.members);
             let with_unreplicated_writes: BTreeSet<MemberName> = members.filter(may_hold_writes).cloned().collect();
             let unreachable_lease_holders = state.groups.get(&plan.group).and_then(|group| {
-                let holders = assign::lease_holders(group).filter(|host| self.sessions.session_of(host).is_none());
+                let holders =
+                    assign::lease_holders(group).filter(|host| !silence::is_responsive(group, self.sessions, host));
                 let holders: Vec<_> = holders.cloned().collect();
                 assign::max_lease_validity(group).filter(|_| !holders.is_empty()).map(|validity| (holders, validity))
             });
@@ -175,6 +201,9 @@ impl RunAdmissionChecker<'_> {
                 unreachable_target_host,
                 unreachable_lease_holders,
                 can_stop_old_primary,
+                unattended_obstacle,
+                slots_refusal: (state.groups.get(&plan.group).zip(samples.as_ref()))
+                    .and_then(|(group, samples)| permanent_slots::refusal(group, plan, samples)),
                 observations,
                 replication: replication.clone(),
             }
@@ -202,5 +231,7 @@ fn may_hold_unreplicated_writes(
             is_broken && state.promoting_run(&plan.group).is_some_and(|run| run.plan.may_lose_writes())
         }
     };
-    *member != plan.old && (by_history || replication.is_some_and(|standby| standby.has_own_writes))
+    let is_flagged =
+        state.groups.get(&plan.group).is_some_and(|group| group.replication.possibly_diverged.contains(member));
+    *member != plan.old && (by_history || is_flagged || replication.is_some_and(|standby| standby.has_own_writes))
 }

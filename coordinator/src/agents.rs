@@ -2,3 +2,4 @@
 
 pub mod role_confirmation;
 pub mod sessions;
+pub mod silence;

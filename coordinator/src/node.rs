@@ -67,7 +67,8 @@ use crate::{
         revocation,
     },
     triggers::{
-        automatic_failover::AutomaticFailoverMonitor,
+        automatic_failover::{AutomaticFailoverMonitor, HostLossMonitor},
+        repairs::RepairMonitor,
         scheduler::{RunScheduler, SchedulerTask},
     },
 };
@@ -192,7 +193,15 @@ pub async fn run<L: ConnectionListener>(
         drift_checker.clone(),
     );
     leader_tasks.start(lease_renewal_task);
+    leader_tasks.start(HostLossMonitor(automatic_failover.clone()));
     leader_tasks.start(automatic_failover);
+    leader_tasks.start(RepairMonitor {
+        log: log.clone(),
+        proposer: proposer.clone(),
+        reachability: reachability.clone(),
+        sampler: sampler.clone(),
+        sessions: sessions.clone(),
+    });
     let leader_transfer = LeaderTransferTask {
         log: log.clone(),
         sessions: sessions.clone(),

@@ -2,6 +2,7 @@
 //! and not cached.
 
 pub mod schedule;
+mod self_healing;
 pub mod cluster;
 mod expected_down;
 pub mod group;

@@ -26,8 +26,10 @@ use crate::{
     ledger::{AcceptedLeader, StoredRoleAssignments},
 };
 
+mod failsafe;
 mod permission;
 
+pub use failsafe::FailsafeHeartbeat;
 pub use permission::ComponentStartPermission;
 
 pub type ComponentKey = (GroupName, ComponentName);
@@ -329,6 +331,16 @@ impl HostState {
 
     pub fn shortest_lease(&self) -> Option<TimeSpan> {
         shortest_lease(&self.assigned.list)
+    }
+
+    /// The shortest heartbeat period that a group on this host needs for fast failure detection.
+    pub fn fast_heartbeat_period(&self) -> Option<TimeSpan> {
+        self.assigned.list.iter().filter_map(|assignment| Some(assignment.fast_detection?.heartbeat_period())).min()
+    }
+
+    /// Whether a quorum-confirmed leader has answered a heartbeat that was sent less than `max_age` ago.
+    pub fn has_leader_contact(&self, max_age: TimeSpan, now_ms: u64) -> bool {
+        self.freshness.has_recent_contact(max_age, now_ms)
     }
 
     /// Whether this host is assigned as primary of a group and still needs a renewal to serve.

@@ -48,6 +48,8 @@ struct GroupLease {
     epoch: Epoch,
     /// False until the first renewal. Until then there is no lease, only a short grace period.
     renewed: bool,
+    /// True if the standbys last extended the lease in failsafe mode, and the leader has not renewed it since.
+    extended: bool,
     until_ms: u64,
 }
 
@@ -61,8 +63,12 @@ impl LeaseTable {
             of(group).is_some_and(|assignment| is_leased(assignment) && assignment.epoch == term.epoch)
         });
         for assignment in list.iter().filter(|assignment| is_leased(assignment)) {
-            let first =
-                GroupLease { epoch: assignment.epoch, renewed: false, until_ms: now_ms + FIRST_MESSAGE_TIMEOUT.0 };
+            let first = GroupLease {
+                epoch: assignment.epoch,
+                renewed: false,
+                extended: false,
+                until_ms: now_ms + FIRST_MESSAGE_TIMEOUT.0,
+            };
             self.terms.entry(assignment.group.clone()).or_insert(first);
         }
     }
@@ -92,8 +98,31 @@ impl LeaseTable {
         // was sent.
         let until_ms = sent_ms + renewal.lasts.0.min(lease.lasts.0);
         let until_ms = if term.renewed { until_ms.max(term.until_ms) } else { until_ms };
-        *term = GroupLease { epoch, renewed: true, until_ms };
+        *term = GroupLease { epoch, renewed: true, extended: false, until_ms };
         true
+    }
+
+    /// Extends the lease for a heartbeat record that was begun at `begun_ms` and that all failsafe standbys have
+    /// flushed. Unlike a renewal, it never revives an expired lease.
+    pub(crate) fn extend(&mut self, assignment: &RoleAssignment, begun_ms: u64, now_ms: u64) -> bool {
+        let Some(lease) = assignment.lease.filter(|_| begun_ms >= self.invalidated_ms) else { return false };
+        let Some(term) = self.terms.get_mut(&assignment.group).filter(|term| now_ms < term.until_ms) else {
+            return false;
+        };
+        let until_ms = begun_ms + lease.lasts.0;
+        if !term.renewed || until_ms > term.until_ms {
+            *term = GroupLease { epoch: term.epoch, renewed: true, extended: true, until_ms };
+        }
+        true
+    }
+
+    pub(crate) fn is_extended(&self, group: &GroupName) -> bool {
+        self.terms.get(group).is_some_and(|term| term.renewed && term.extended)
+    }
+
+    /// The remaining time of the lease, or of the grace period before the first renewal.
+    pub(crate) fn time_to_stop(&self, group: &GroupName, now_ms: u64) -> Option<TimeSpan> {
+        self.terms.get(group).map(|term| TimeSpan(term.until_ms.saturating_sub(now_ms)))
     }
 
     /// The remaining time of the lease; zero if none is held.

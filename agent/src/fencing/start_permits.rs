@@ -208,6 +208,8 @@ mod tests {
             lease: None,
             components: vec![AssignedComponent { stop: Some(stop), ..crate::test_support::exclusive_component() }],
             forced: false,
+            fast_detection: None,
+            failsafe_standbys: Default::default(),
         };
         let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list: vec![assignment] });
         let journal = JournalContents { assigned, ..JournalContents::default() };

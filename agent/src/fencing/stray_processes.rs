@@ -147,6 +147,8 @@ mod tests {
             lease: None,
             components: vec![watched],
             forced: false,
+            fast_detection: None,
+            failsafe_standbys: Default::default(),
         };
         let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 1, list: vec![assignment] });
         let host_state = SharedHostState::new(

@@ -84,9 +84,21 @@ impl HostRoleProvider for HttpStatusSource {
             }
             let lease_report =
                 state.lease_reports(now_ms).into_iter().find(|lease_report| lease_report.group == assignment.group)?;
-            Some(role_status(assignment, lease_report.lease_left.0, || {
+            let mut status = role_status(assignment, lease_report.lease_left.0, || {
                 self.unconfirmed_reason(assignment, confirmed_ms, now_ms)
-            }))
+            });
+            // With quorum fencing, another member may become primary while this host's lease is still valid.
+            if let Some(detection) = assignment.fast_detection
+                && detection.needs_leader_contact
+                && status.primary
+                && is_leased(assignment)
+                && !state.has_leader_contact(detection.unreachable_after, now_ms)
+                && state.heartbeat_age(&assignment.group, now_ms).is_none_or(|age| age >= detection.unreachable_after)
+            {
+                status.why_not = Some(format!("no leader has confirmed the role for {}", detection.unreachable_after));
+                (status.primary, status.in_doubt) = (false, true);
+            }
+            Some(status)
         })
     }
 
@@ -175,8 +187,18 @@ mod tests {
             clock.advance_ms(100_000);
             let group = "g".parse().expect("a name");
             let (epoch, index, member, part) = (Epoch(1), 1, None, HostRole::Primary);
-            let assignment =
-                RoleAssignment { group, epoch, index, member, part, lease, components: Vec::new(), forced: false };
+            let assignment = RoleAssignment {
+                group,
+                epoch,
+                index,
+                member,
+                part,
+                lease,
+                components: Vec::new(),
+                forced: false,
+                fast_detection: None,
+                failsafe_standbys: Default::default(),
+            };
             let assigned = Arc::new(StoredRoleAssignments { generation: 1, index, list: vec![assignment] });
             let host_state = SharedHostState::new(
                 Arc::new(clock.clone()),

@@ -20,7 +20,8 @@ use tokio::sync::{Notify, watch};
 use crate::{
     assignments::{ComponentHostResources, units_of_other_groups},
     host_state::{
-        ComponentKey, ComponentSupervisorAction, DesiredWatchdogState, HostState, RequiredComponentStop, WatchdogStatus,
+        ComponentKey, ComponentSupervisorAction, DesiredWatchdogState, FailsafeHeartbeat, HostState,
+        RequiredComponentStop, WatchdogStatus,
     },
     ledger::{AcceptedLeader, JournalContents, StoredRoleAssignments},
     state::counters::AgentCounters,
@@ -156,6 +157,13 @@ impl SharedHostState {
         }
     }
 
+    /// Extends the lease after all failsafe standbys have flushed a heartbeat record. Returns whether it counted.
+    pub fn confirm_heartbeat(&self, heartbeat: &FailsafeHeartbeat) -> bool {
+        let is_extended = self.change(|state, now_ms| state.confirm_heartbeat(heartbeat, now_ms));
+        self.0.wake.notify_one();
+        is_extended
+    }
+
     /// Records that the coordinators have confirmed this host's role in these groups.
     ///
     /// This does not wake the fencing supervisor, which sees the change on its next tick. The short delay affects only
@@ -204,6 +212,10 @@ impl SharedHostState {
 
     pub fn shortest_lease(&self) -> Option<TimeSpan> {
         self.with_state(|state, _| state.shortest_lease())
+    }
+
+    pub fn fast_heartbeat_period(&self) -> Option<TimeSpan> {
+        self.with_state(|state, _| state.fast_heartbeat_period())
     }
 
     pub fn awaits_renewal(&self) -> bool {
@@ -354,6 +366,8 @@ mod tests {
             lease,
             components: vec![crate::test_support::exclusive_component()],
             forced: false,
+            fast_detection: None,
+            failsafe_standbys: Default::default(),
         };
         let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
         let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list: vec![assignment] });

@@ -51,6 +51,7 @@ mod http;
 mod agent_process;
 mod logical;
 mod pg;
+mod replica;
 mod snapshot;
 mod programs;
 mod case;
@@ -74,6 +75,7 @@ fn tested_action_names() -> Vec<&'static str> {
         logical::ROWS,
         pg::ROWS,
         programs::ROWS,
+        replica::ROWS,
         services::ROWS,
         shipping::ROWS,
         slony::ROWS,

@@ -31,22 +31,32 @@ rows! {
     side by side;
     pg_promote_and_follow_are_idempotent("pg.promote", "pg.force_promote", "pg.follow");
     pg_stop_and_start_are_idempotent("pg.stop", "pg.start");
+    pg_sync_slots_is_idempotent("pg.sync_slots");
     pg_checks_and_synchronous_replication_are_idempotent("pg.state", "pg.ready", "pg.synchronous");
 }
 
 const SHORT: TimeSpan = TimeSpan::from_secs(10);
 
-struct PostgresPairFixture {
-    home: tempfile::TempDir,
-    a: PostgresServer,
-    b: PostgresServer,
+pub struct PostgresPairFixture {
+    pub home: tempfile::TempDir,
+    pub a: PostgresServer,
+    pub b: PostgresServer,
+    /// Further standbys of `a`. They are not part of snapshots or of the initial state.
+    pub extra_standbys: Vec<PostgresServer>,
+    /// Whether `b` streams in the initial state, if both servers are running.
+    pub is_replicating: bool,
     /// Whether each server is running in the initial state.
     initially_running: [bool; 2],
 }
 
 impl PostgresPairFixture {
     /// Starts two PostgreSQL servers: the primary `a`, and a streaming standby whose application name is `b`.
-    async fn new() -> Self {
+    pub async fn new() -> Self {
+        Self::with_extra_standbys(&[]).await
+    }
+
+    /// Like [`Self::new`], with further standbys that have these names and addresses.
+    pub async fn with_extra_standbys(extra: &[(&str, &str)]) -> Self {
         let home = tempfile::Builder::new().prefix("baton-pg-").tempdir().expect("a directory");
         fs::set_permissions(home.path(), fs::Permissions::from_mode(0o755)).expect("permissions");
         let mut programs: Vec<PathBuf> =
@@ -56,12 +66,13 @@ impl PostgresPairFixture {
             let port = TcpListener::bind((address, 0)).and_then(|socket| socket.local_addr()).expect("a port").port();
             (name.to_owned(), address.to_owned(), port)
         };
-        let endpoints = [("a", "127.0.22.1"), ("b", "127.0.22.2")].map(endpoint).into();
+        let endpoints = [("a", "127.0.22.1"), ("b", "127.0.22.2")].iter().chain(extra).copied().map(endpoint).collect();
         let programs = programs.pop().expect("PostgreSQL's server programs are installed");
         let built = servers::build(home.path(), &PostgresServerOptions { programs, endpoints, fsync: false }).await;
         let mut built = built.unwrap_or_else(|error| panic!("{error:?}")).into_iter();
         let (Some(a), Some(b)) = (built.next(), built.next()) else { panic!("two servers") };
-        let mut pair = Self { home, a, b, initially_running: [true, true] };
+        let mut pair =
+            Self { home, a, b, extra_standbys: built.collect(), is_replicating: true, initially_running: [true, true] };
         pair.a.run("CREATE TABLE t (n int); INSERT INTO t SELECT generate_series(1, 100)").await.expect("a table");
         pair.a.wait_for_standbys(1).await.expect("the standby has replayed the table");
         pair.save_initial_state();
@@ -73,14 +84,14 @@ impl PostgresPairFixture {
         [&self.a, &self.b]
     }
 
-    fn agent(&self) -> CrashableAgent {
+    pub fn agent(&self) -> CrashableAgent {
         let mut agent = CrashableAgent::new();
         agent.init_scripts = Some(self.home.path().canonicalize().expect("real").join("init.d"));
         agent
     }
 
     /// Saves the servers' current state as the initial state.
-    fn save_initial_state(&mut self) {
+    pub fn save_initial_state(&mut self) {
         self.initially_running = self.both().map(|server| server.postmaster().is_some());
         for server in self.both() {
             if server.postmaster().is_some() {
@@ -131,7 +142,7 @@ impl SystemUnderTest for PostgresPairFixture {
             copy(&server.home.join("beginning"), &server.data());
         }
         self.start();
-        if self.initially_running == [true, true] {
+        if self.is_replicating && self.initially_running == [true, true] {
             self.a.wait_for_standbys(1).await.expect("the standby is streaming again");
         }
     }
@@ -144,7 +155,7 @@ impl SystemUnderTest for PostgresPairFixture {
 
 impl Drop for PostgresPairFixture {
     fn drop(&mut self) {
-        self.both().into_iter().for_each(|server| drop(server.stop_immediately()));
+        self.both().into_iter().chain(&self.extra_standbys).for_each(|server| drop(server.stop_immediately()));
     }
 }
 
@@ -197,6 +208,41 @@ async fn pg_stop_and_start_are_idempotent(stop: &'static str, start: &'static st
         !pair.a.is_writable().await.expect("the server responds"),
         "the server accepts writes past the reported end of WAL: {found:?}"
     );
+}
+
+/// The replication slots of a standby.
+struct StandbySlots<'a>(&'a PostgresServer);
+
+#[async_trait]
+impl SystemUnderTest for StandbySlots<'_> {
+    async fn snapshot(&self, _kept: &Path) -> String {
+        let sql =
+            "SELECT coalesce(string_agg(concat(slot_name, ' ', restart_lsn), ', '), '') FROM pg_replication_slots";
+        self.0.client().await.expect("the standby responds").query_one(sql, &[]).await.expect("a row").get(0)
+    }
+
+    async fn undo(&self) {
+        self.0.run("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots").await.expect("dropped");
+    }
+}
+
+async fn pg_sync_slots_is_idempotent(sync_slots: &'static str) {
+    let pair = PostgresPairFixture::new().await;
+    let agent = pair.agent();
+    pair.a.run("SELECT pg_create_physical_replication_slot('barman', true)").await.expect("a slot");
+    agent.next_run();
+    let on_primary = json!({ "server": pair.a.location(), "permanent": ["barman"], "standbys": ["b"] });
+    let read = agent.perform("0", sync_slots, &on_primary).await;
+    assert_eq!(read.data["member_slots"], json!([]), "only logical slots need member slots: {read:?}");
+    let (copy, slots) =
+        (json!({ "server": pair.b.location(), "permanent": ["barman"], "primary": read.data }), StandbySlots(&pair.b));
+    run_cycle(&agent, &ActionTestCase::changes(sync_slots, copy.clone(), ActionUndoMethod::RestoreFixture, &slots))
+        .await;
+
+    agent.prepare("pg.force_promote", &json!({ "server": pair.b.location(), "accept_data_loss": true })).await;
+    agent.next_run();
+    let late = agent.perform("1", sync_slots, &copy).await;
+    assert!(late.fault.as_ref().is_some_and(|fault| fault.code == "BTN-0837"), "copied after a promotion: {late:?}");
 }
 
 async fn pg_checks_and_synchronous_replication_are_idempotent(
@@ -325,6 +371,8 @@ async fn diverged_primary_is_rewound_using_archive(follow: &str) {
     let params = json!({ "server": pair.a.location(), "name": "a", "upstream": upstream, "at_worst": "rewind" });
     let rewound = agent.perform("1", follow, &params).await;
     assert_eq!(rewound.data["how"], "after a rewind", "{rewound:?}");
+    let saved = glob::glob(&format!("{}.diverged-wal/1-*/{needed}", pair.a.data().display())).expect("a pattern");
+    assert_eq!(saved.count(), 1, "the diverged WAL was not saved: {rewound:?}");
     let settings = fs::read_to_string(pair.a.data().join("postgresql.auto.conf")).expect("read");
     assert!(settings.contains(&fetch), "it has its archive again: {settings}");
     assert!(settings.contains("keepalives_idle=''7''"), "it has lost an option of its connection: {settings}");

@@ -116,7 +116,18 @@ pub fn assignment(
     components: Vec<AssignedComponent>,
 ) -> RoleAssignment {
     let (group, member) = ("g".parse().expect("a name"), "m".parse().ok());
-    RoleAssignment { group, epoch: Epoch(3), index, member, part, lease, components, forced: false }
+    RoleAssignment {
+        group,
+        epoch: Epoch(3),
+        index,
+        member,
+        part,
+        lease,
+        components,
+        forced: false,
+        fast_detection: None,
+        failsafe_standbys: Default::default(),
+    }
 }
 
 /// A lease with a generous stop timeout, so that no component is killed for being slow.

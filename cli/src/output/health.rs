@@ -3,6 +3,7 @@
 
 use baton_model::{
     assignment::ComponentHealth,
+    group::FencingMode,
     view::{AutoFailoverView, ComponentView, GroupView},
 };
 
@@ -13,7 +14,7 @@ use super::{
     text, time,
 };
 
-/// Summarizes the lease and automatic failover in one line each.
+/// Summarizes the lease, the synchronous standby set, automatic failover and the repairs in one line each.
 pub fn lines(view: &GroupView, style: &OutputStyle) -> String {
     let mut output = String::new();
     let mut line = |paint: TextColor, message: String| {
@@ -32,9 +33,24 @@ pub fn lines(view: &GroupView, style: &OutputStyle) -> String {
         let paint = if held { TextColor::Plain } else { TextColor::Warn };
         line(paint, format!("lease of {}: {}", lease.lasts, holders.join(", ")));
     }
+    if let Some(replication) = &view.replication {
+        let is_degraded = replication.required_acks < replication.configured_acks || replication.blocks_commits();
+        let paint = if is_degraded { TextColor::Warn } else { TextColor::Plain };
+        let fencing = if replication.fencing == FencingMode::Quorum { "; quorum fencing" } else { "" };
+        let failsafe = if replication.failsafe_mode { "; failsafe mode" } else { "" };
+        line(paint, format!("synchronous: {}{fencing}{failsafe}", replication.describe_set()));
+        if !replication.possibly_diverged.is_empty() {
+            let members: Vec<&str> = replication.possibly_diverged.iter().map(|member| member.as_str()).collect();
+            line(TextColor::Warn, format!("possibly diverged: {}", members.join(", ")));
+        }
+    }
     if let Some(automatic) = &view.automatic {
         let paused = if automatic.paused.is_some() { " (paused)" } else { "" };
         line(TextColor::Plain, format!("automatic failover mode: {}{paused}{}", automatic.mode, condition(automatic)));
+        if !view.repairs.is_empty() {
+            let names: Vec<&str> = view.repairs.iter().map(|repair| repair.name.as_str()).collect();
+            line(TextColor::Plain, format!("repairs{paused}: {}", names.join(", ")));
+        }
         // Show the latest automatic failover decision only if it concerns the current primary.
         if let Some(judged) = automatic.judged.last().filter(|judged| judged.at > view.primary_since) {
             let message = format!("{} {}", time::format_datetime(judged.at, &style.zone), text::one_line(&judged.what));

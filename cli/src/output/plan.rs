@@ -182,11 +182,14 @@ impl PlanRenderer<'_> {
                     &format!("point of no return: {new} becomes primary, epoch {epoch}"),
                 ));
                 if *detach_old {
-                    lines.extend(emit(TextColor::Warn, &format_detach(self.plan.old.as_str(), because.as_ref())));
+                    lines.extend(emit(
+                        TextColor::Warn,
+                        &format_detach(self.plan, self.plan.old.as_str(), because.as_ref()),
+                    ));
                 }
             }
             StepOperation::Detach { member, because } => {
-                lines.extend(emit(TextColor::Warn, &format_detach(member.as_str(), Some(because))));
+                lines.extend(emit(TextColor::Warn, &format_detach(self.plan, member.as_str(), Some(because))));
             }
             StepOperation::Rejoin { member } => {
                 lines.extend(emit(TextColor::Plain, &format!("{member} is marked as a healthy standby again")));
@@ -328,13 +331,13 @@ fn unmet_condition_text(step: &PlanStep) -> &'static str {
 
 /// Formats the plan line that says why `member` will be detached. A detached member cannot act as a standby until it
 /// rejoins the group.
-fn format_detach(member: &str, because: Option<&PlanDisplayText>) -> String {
+fn format_detach(plan: &ExecutionPlan, member: &str, because: Option<&PlanDisplayText>) -> String {
     let reason = match because {
         Some(because) if because.deferred => " (reason depends on earlier steps)".to_owned(),
         Some(because) => format!(" ({})", because.text),
         None => String::new(),
     };
-    format!("{member} is detached{reason}: it must rejoin before the role can move again")
+    format!("{member} is detached{reason}: {}", plan.describe_detachment())
 }
 
 /// Summarizes tasks, such as `service.stop on pom1, pom2`.

@@ -104,6 +104,8 @@ pub fn group_view() -> GroupView {
         rollback: None,
         skipped_hosts: Vec::new(),
         synchronous_off_since: None,
+        replication: None,
+        repairs: Vec::new(),
         runbook_digests: Default::default(),
         runbooks: vec![RunbookView {
             name: "switchover".parse().unwrap(),

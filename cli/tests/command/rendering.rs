@@ -451,3 +451,23 @@ fn lost_rows_render_as_tables() {
     ];
     insta::assert_snapshot!("lost_rows", lost_rows::tables(&lost, &style()));
 }
+
+#[test]
+fn group_status_shows_synchronous_standbys_and_diverged_members() {
+    let status = |required_acks: u8, changing: bool, disabled: bool| {
+        let replication = serde_json::json!({
+            "required_acks": required_acks, "standbys": ["pg2", "pg3"], "configured_acks": 1, "changing": changing,
+            "disabled": disabled, "fencing": "lease", "failsafe_mode": false, "possibly_diverged": ["db1"],
+        });
+        let replication = Some(serde_json::from_value(replication).unwrap());
+        groups::group(&with_alerts(GroupView { replication, ..group_view() }), &style())
+    };
+    for (output, line) in [
+        (status(1, false, false), "synchronous: any 1 of pg2, pg3\n"),
+        (status(1, true, false), "synchronous: any 1 of pg2, pg3 (changing)\n"),
+        (status(0, false, true), "synchronous: off (turned off by an operator)\n"),
+        (status(1, false, false), "possibly diverged: db1\n"),
+    ] {
+        assert!(output.contains(line), "{output}");
+    }
+}

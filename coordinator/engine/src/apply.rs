@@ -45,6 +45,7 @@ mod record_dispatch;
 mod record_readiness;
 mod record_sample;
 mod record_outage;
+mod repair;
 mod report_connection_checks;
 mod report_task;
 mod resume_run;
@@ -118,6 +119,9 @@ pub fn apply_with_audit(
     };
     let mut line = None;
     if !matches!(result, ProposalResult::Refused { .. } | ProposalResult::Already) {
+        if let Some(group) = proposal.command.group().and_then(|name| state.groups.get_mut(name)) {
+            group.update_failsafe(position.index);
+        }
         if let Some(before) = before {
             events::record(state, &context, &proposal.command, before);
         }
@@ -153,8 +157,17 @@ fn dispatch(
         LogCommand::RemoveGroup { group } => define_group::remove(state, group),
         LogCommand::DefineAccess { access } => Ok(define_access::define(state, access)),
         LogCommand::StartRun { plan, digest, acceptance, cause } => {
+            let options = start_run::RunStartOptions {
+                acceptance: acceptance.as_deref(),
+                cause: cause.as_deref(),
+                drill: None,
+                repair: None,
+            };
+            start_run::start(state, context, plan, digest, &options)
+        }
+        LogCommand::StartRepair { plan, digest, repair } => {
             let options =
-                start_run::RunStartOptions { acceptance: acceptance.as_deref(), cause: cause.as_deref(), drill: None };
+                start_run::RunStartOptions { acceptance: None, cause: None, drill: None, repair: Some(repair) };
             start_run::start(state, context, plan, digest, &options)
         }
         LogCommand::BookRun { at, inputs, plan } => scheduled_runs::schedule_run(state, context, *at, inputs, plan),
@@ -290,6 +303,7 @@ fn close_run(state: &mut ReplicatedState, id: &RunId) {
     if state.level.has(GatedClusterFeature::RunFollowUp) {
         follow_up::record(state, id);
     }
+    repair::record_end(state, id);
     ended_runs::prune(state, &id.group);
 }
 

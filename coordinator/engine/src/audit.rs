@@ -67,6 +67,7 @@ fn is_audited(proposal: &Proposal) -> bool {
     let is_automatic = matches!(
         proposal.command,
         LogCommand::StartRun { .. }
+            | LogCommand::StartRepair { .. }
             | LogCommand::BookDrill { .. }
             | LogCommand::StartBooked { .. }
             | LogCommand::MissBooking { .. }
@@ -85,6 +86,7 @@ fn is_audited(proposal: &Proposal) -> bool {
 pub(crate) fn group_of(command: &LogCommand) -> Option<&GroupName> {
     match command {
         LogCommand::StartRun { .. }
+        | LogCommand::StartRepair { .. }
         | LogCommand::StartBooked { .. }
         | LogCommand::ConfirmPrimary { .. }
         | LogCommand::ReportTask { .. }
@@ -128,6 +130,15 @@ pub fn describe_command(command: &LogCommand, result: &ProposalResult, level: Fe
                 text!(level, audit_automatic, ", started automatically: {cause}", cause)
             });
             format!("{}, plan {}{lost}{cause}", describe_start(plan, result), digest.short())
+        }
+        LogCommand::StartRepair { plan, digest, repair } => {
+            format!(
+                "{}, plan {}, repair {} of {}",
+                describe_start(plan, result),
+                digest.short(),
+                repair.name,
+                repair.member
+            )
         }
         LogCommand::StartBooked { plan, digest, .. } => {
             text!(

@@ -23,6 +23,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{connection_check::CoordinatorConnectivityReport, level::FeatureLevel, state::DrillFailback};
 
+use crate::state::{RepairRule, RepairTarget, ReplicationRule};
+
 /// One Raft log entry, as written by its proposer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Proposal {
@@ -62,6 +64,9 @@ pub struct GroupDefinition {
     pub automatic: Option<AutomaticFailoverRule>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<GroupLeaseSettings>,
+    /// Set if the group has a `replication` section. Since feature level 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<Box<ReplicationRule>>,
 }
 
 /// The automatic failover settings that the engine needs. They exist only for a group whose automatic failover mode is
@@ -70,6 +75,9 @@ pub struct GroupDefinition {
 pub struct AutomaticFailoverRule {
     pub runbook: RunbookName,
     pub cooldown: TimeSpan,
+    /// The repairs, by name. Since feature level 7.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub repairs: BTreeMap<RunbookName, RepairRule>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -186,6 +194,12 @@ pub enum LogCommand {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         cause: Option<String>,
     },
+    /// Starts a repair. Only a coordinator may do so, and only within the repair's rate limit.
+    StartRepair {
+        plan: Box<ExecutionPlan>,
+        digest: Digest,
+        repair: RepairTarget,
+    },
     /// Schedules the reviewed plan to start at the given time.
     BookRun {
         at: Moment,
@@ -227,7 +241,8 @@ pub enum LogCommand {
         run: RunId,
         evidence: String,
     },
-    /// Cancels an automatic failover before its first step, because the failure that triggered it has cleared.
+    /// Cancels an automatic failover before its first step, because the failure that triggered it has cleared. Also
+    /// ends a repair, or a failover of a group that repairs itself, when a host that it waits for is lost.
     CallOffRun {
         run: RunId,
         why: String,
@@ -512,6 +527,7 @@ impl LogCommand {
             | LogCommand::DisputeGroup { group, .. }
             | LogCommand::ConfirmPrimary { group, .. } => Some(group),
             LogCommand::StartRun { plan, .. }
+            | LogCommand::StartRepair { plan, .. }
             | LogCommand::BookRun { plan, .. }
             | LogCommand::StartBooked { plan, .. } => Some(&plan.group),
             LogCommand::ReportTask { task, .. }

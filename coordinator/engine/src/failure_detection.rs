@@ -113,8 +113,45 @@ pub fn required_duration(
     holds_for: TimeSpan,
     reconnect_time: TimeSpan,
 ) -> TimeSpan {
-    let is_reported = detect_with_evidence(input, reports, RequiredFailureEvidence::Reported).is_some();
-    if is_reported { holds_for } else { holds_for.max(reconnect_time) }
+    if is_reported(input, reports) { holds_for } else { holds_for.max(reconnect_time) }
+}
+
+/// Returns whether the agents' own reports meet the failover condition, without counting unreachable hosts.
+pub fn is_reported(input: &FailureDetectionInput<'_>, reports: &[CoordinatorHealthReport]) -> bool {
+    detect_with_evidence(input, reports, RequiredFailureEvidence::Reported).is_some()
+}
+
+/// The results of the standbys' attempts to log in to the primary. A standby that could not try is in neither set.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct StandbyLogins {
+    pub succeeded: BTreeSet<HostName>,
+    pub failed: BTreeSet<HostName>,
+}
+
+impl StandbyLogins {
+    /// Whether at least one standby tried, and none succeeded.
+    pub fn have_all_failed(&self) -> bool {
+        self.succeeded.is_empty() && !self.failed.is_empty()
+    }
+}
+
+/// Returns a description of the failure if the primary's database host is lost: a majority of coordinators cannot reach
+/// its agent, no standby can log in to it, and the group's failover condition holds.
+///
+/// Such a failure is confirmed at once. The logins rule out an agent that is only restarting.
+pub fn detect_host_loss(
+    input: &FailureDetectionInput<'_>,
+    reports: &[CoordinatorHealthReport],
+    host: &HostName,
+    logins: &StandbyLogins,
+) -> Option<String> {
+    let missing = reports.iter().filter(|report| report.is_warmed_up && !report.connected.contains(host));
+    let missing: BTreeSet<&str> = missing.map(|report| report.coordinator.as_str()).collect();
+    if missing.len() <= input.coordinators / 2 || !logins.have_all_failed() {
+        return None;
+    }
+    let standbys: Vec<&str> = logins.failed.iter().map(HostName::as_str).collect();
+    Some(format!("{}; {} cannot log in to {host}", detect_failure(input, reports)?, standbys.join(" and ")))
 }
 
 fn detect_with_evidence(
@@ -406,6 +443,39 @@ mod tests {
             report_for_all_components("c3", '+', "+++"),
         ];
         assert_eq!(required(&single_report, at_once), reconnect_time);
+    }
+
+    /// Detects the loss of dm1 from one daemon state per responding coordinator, and one login result per standby.
+    fn host_loss(daemons: &str, logins: &[bool]) -> Option<String> {
+        let reports = daemons.chars().zip(["c1", "c2", "c3"]);
+        let reports: Vec<_> = reports.map(|(daemon, name)| report_for_all_components(name, daemon, "+++")).collect();
+        let standbys = |result: bool| {
+            logins.iter().zip(["s1", "s2"]).filter(|(login, _)| **login == result).map(|(_, host)| name(host)).collect()
+        };
+        let logins = StandbyLogins { succeeded: standbys(true), failed: standbys(false) };
+        with_input(3, |input| detect_host_loss(input, &reports, &name("dm1"), &logins))
+    }
+
+    #[test]
+    fn host_is_lost_when_majority_and_standbys_cannot_reach_it() {
+        assert_eq!(
+            host_loss("  ", &[false, false]).as_deref(),
+            Some("daemon on dm1: unreachable (reported by 2 of 3 coordinators); s1 and s2 cannot log in to dm1")
+        );
+        assert!(host_loss(" + ", &[false]).is_some());
+    }
+
+    #[test]
+    fn host_is_not_lost_without_majority_of_coordinators() {
+        assert_eq!(host_loss(" ", &[false, false]), None);
+        assert_eq!(host_loss(" ++", &[false, false]), None);
+        assert_eq!(host_loss(" --", &[false, false]), None, "the agent still reports, so the usual rule applies");
+    }
+
+    #[test]
+    fn host_is_not_lost_unless_every_attempted_login_failed() {
+        assert_eq!(host_loss("   ", &[false, true]), None);
+        assert_eq!(host_loss("   ", &[]), None, "no standby tried");
     }
 
     #[test]

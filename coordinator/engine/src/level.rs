@@ -277,6 +277,15 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(7), "state.groups.*.rollback"),
     (FeatureLevel(7), "state.groups.*.skipped"),
     (FeatureLevel(7), "state.runs.*.rollback_cause"),
+    (FeatureLevel(7), "command[command=start_repair]"),
+    (FeatureLevel(7), "command[command=define_group].definition.replication"),
+    (FeatureLevel(7), "command[command=define_group].definition.automatic.repairs"),
+    (FeatureLevel(7), "state.groups.*.definition.replication"),
+    (FeatureLevel(7), "state.groups.*.definition.automatic.repairs"),
+    (FeatureLevel(7), "state.groups.*.replication"),
+    (FeatureLevel(7), "state.groups.*.repairs"),
+    (FeatureLevel(7), "state.runs.*.repair"),
+    (FeatureLevel(7), "state.runs.*.replication"),
 ];
 
 /// Returns the feature level required to apply this proposal.

@@ -35,16 +35,32 @@ mod rollback;
 mod messages;
 mod scope;
 mod undo;
+mod proof;
+mod synchronous_set;
+mod unattended;
 
 pub(crate) use attempt::{fence, set_task_status};
 pub(crate) use effect::changes_host;
 pub use effect::may_have_changed;
 pub(crate) use results::previous_result;
 pub(crate) use rollback::fence_open_tasks;
+pub(crate) use synchronous_set::{record_replica_report, record_unproven_transfer, weaken_contradicted_set};
+pub(crate) use unattended::abandon;
+pub use unattended::is_unattended;
 pub use undo::{changes_without_undo, left_changes};
 
 /// Advances the run as far as possible without external input.
 pub(crate) fn advance(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAuthor, index: u64) {
+    advance_stages(state, run, author, index);
+    if let RunPhase::Halted { why } | RunPhase::AbortHalted { why } = &run.phase
+        && is_unattended(state, run)
+    {
+        let note = why.clone();
+        abandon(state, run, author, note);
+    }
+}
+
+fn advance_stages(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAuthor, index: u64) {
     loop {
         match run.phase {
             RunPhase::Running => {}
@@ -239,13 +255,25 @@ fn start_step(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep, autho
             StepOperation::Act { tasks } if tasks.is_empty() => {
                 StepStatus::Done { note: text!(state.level, step_without_hosts, "no hosts to run on"), by: None }
             }
-            StepOperation::Act { .. } => match scope::resolve(run, step, state.level) {
+            StepOperation::Act { .. } => match scope::resolve(run, step, state.level)
+                .and_then(|()| synchronous_set::prepare_step(state, run, step))
+            {
                 Ok(()) => StepStatus::Open,
                 Err(reason) => StepStatus::Failed { why: reason },
             },
             // The role transfer is already done, because an operator confirmed the new primary after disaster recovery.
             StepOperation::Transfer { .. } if run.transferred => {
                 StepStatus::Done { note: "the role had moved already".to_owned(), by: None }
+            }
+            // Fail before the old primary is demoted, if the role cannot move anyway.
+            StepOperation::Transfer { .. } if let Err(why) = proof::for_transfer(state, run) => {
+                StepStatus::Failed { why }
+            }
+            StepOperation::Transfer { detach_old, because } if let Some(standbys) = proof::quorum_fence(state, run) => {
+                let names: Vec<&str> = standbys.iter().map(HostName::as_str).collect();
+                run.record_event(author, format!("the old primary is fenced by {}", names.join(", ")));
+                run.replication.fenced_by = standbys;
+                role::transfer(state, run, step, *detach_old, because.as_ref(), author)
             }
             StepOperation::Transfer { detach_old, because } => {
                 let group = state.groups.get(&run.plan.group);

@@ -32,12 +32,18 @@ use crate::{
 pub mod automatic;
 pub mod scheduled_run;
 pub mod notifications;
+pub mod failsafe;
+pub mod repair;
+pub mod replication;
 pub mod run;
 
 pub use automatic::{
     AgentInterventionAlert, AgentInterventionAlerts, AutomaticFailoverLockout, AutomaticFailoverState,
 };
+pub use failsafe::{FailsafeFence, FailsafeStandbys};
 pub use notifications::NotificationState;
+pub use repair::{RepairHistory, RepairRule, RepairTarget};
+pub use replication::{PromotionProof, ReplicationRule, ReplicationState, RunReplicationState, SynchronousSet};
 pub use run::{HistoryEvent, Run, RunPhase, StepState, TaskState, TaskStatus};
 pub use scheduled_run::{DrillFailback, DrillRun, ScheduledRun};
 
@@ -48,6 +54,8 @@ pub const ENDED_RUNS_MAX: usize = 30;
 /// Maximum number of older runs kept per group for later investigation, in addition to `ENDED_RUNS_MAX`. These are runs
 /// that accepted data loss, overrode a safety check, or left files on hosts. Applies since feature level 4.
 pub const EVIDENCE_RUNS_MAX: usize = 30;
+/// Maximum number of finished repairs kept per group, in addition to `ENDED_RUNS_MAX`.
+pub const ENDED_REPAIRS_MAX: usize = 10;
 /// Maximum total number of tasks in a group's finished runs. Above this limit, only the newest run and the runs
 /// retained for investigation are kept.
 pub const ENDED_TASKS_MAX: usize = 100_000;
@@ -220,9 +228,24 @@ pub struct Group {
     /// Steps that were skipped on unreachable hosts, by host. Since feature level 7.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub skipped: BTreeMap<HostName, SkippedHostTasks>,
+    /// The synchronous standby set, if the group has a `replication` section. Since feature level 7.
+    #[serde(default, skip_serializing_if = "ReplicationState::is_default")]
+    pub replication: ReplicationState,
+    /// The recent attempts of each repair, by member. Since feature level 7.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub repairs: BTreeMap<RunbookName, BTreeMap<MemberName, RepairHistory>>,
 }
 
 impl Group {
+    /// Returns the settings of a repair. A group has none unless its automatic mode is `on`.
+    pub fn repair_rule(&self, name: &RunbookName) -> Option<&RepairRule> {
+        self.definition.automatic.as_ref()?.repairs.get(name)
+    }
+
+    pub fn repair_history(&self, repair: &RepairTarget) -> Option<&RepairHistory> {
+        self.repairs.get(&repair.name)?.get(&repair.member)
+    }
+
     /// Returns when a run last moved the primary role successfully. If no record of such a run remains, returns when
     /// the current primary took the role.
     pub fn last_successful_transfer(&self) -> Moment {
@@ -290,6 +313,11 @@ impl ReplicatedState {
     /// Returns the group's unfinished run, if any.
     pub fn open_run(&self, group: &GroupName) -> Option<&Run> {
         self.groups.get(group)?.open_run.as_ref().and_then(|run| self.runs.get(run))
+    }
+
+    /// Returns the group's unfinished run, unless it is a repair. Any other run preempts a repair.
+    pub fn blocking_run(&self, group: &GroupName) -> Option<&Run> {
+        self.open_run(group).filter(|run| run.repair.is_none())
     }
 
     /// Returns the group's runs, ordered by number.

@@ -51,6 +51,8 @@ pub fn assignments(
                     .map(|((name, component), _)| monitored_component(group, name, component, &scope))
                     .collect(),
                 forced: false,
+                fast_detection: group.fast_detection(),
+                failsafe_standbys: Default::default(),
             };
             (host.clone(), assignment)
         })

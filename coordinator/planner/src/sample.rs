@@ -20,7 +20,7 @@ use serde_json::Value;
 use crate::{GroupPlanningState, bind::render_expectations, scope};
 
 /// The actions whose results feed the data-loss estimate.
-const DATA_LOSS_ACTIONS: [&str; 2] = ["mssql.ag.sample", POSTGRESQL_STATE_ACTION];
+const DATA_LOSS_ACTIONS: [&str; 3] = ["mssql.ag.sample", POSTGRESQL_STATE_ACTION, baton_model::action::replica::STATUS];
 const POSTGRESQL_STATE_ACTION: &str = "pg.state";
 
 /// A periodic status query for one host. All of its parameters except secrets are already resolved.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use baton_engine::state::{self, MemberUnavailability};
 use baton_model::{
     group::{AutomaticFailoverSetting, FailoverPolicy, FailoverPolicyMode, Group},
+    ids::MemberName,
     outcome::Fault,
     plan::ExecutionPlan,
     time::Moment,
@@ -16,18 +17,38 @@ use baton_planner::PlanRequest;
 
 use crate::state::definitions;
 
+/// Returns the failover targets to try, best first. `None` leaves the choice to the planner, whose error explains why
+/// no member is eligible.
+pub fn targets(group: &state::Group, definition: &Group, policy: &FailoverPolicy) -> Vec<Option<MemberName>> {
+    let mut members = policy.to.clone();
+    if members.is_empty() {
+        members.extend(definition.members.keys().cloned());
+        members.sort_by_key(|member| definition.site_of(member) != definition.site_of(&group.primary));
+    }
+    let mut eligible: Vec<Option<MemberName>> = members
+        .into_iter()
+        .filter(|member| *member != group.primary && !group.standings.contains_key(member))
+        .map(Some)
+        .collect();
+    if eligible.is_empty() {
+        eligible.push(policy.fixed_target().cloned());
+    }
+    eligible
+}
+
 /// Builds the plan that the automatic failover policy would start now. `evidence` says what has failed and for how
 /// long, and becomes the run's reason.
 pub fn plan(
     group: &state::Group,
     definition: &Group,
     policy: &FailoverPolicy,
+    to: Option<MemberName>,
     evidence: &str,
     now: Moment,
 ) -> Result<ExecutionPlan, Fault> {
     let request = PlanRequest {
         runbook: policy.runbook.clone(),
-        to: policy.to.clone(),
+        to,
         inputs: BTreeMap::new(),
         reason: format!("automatic: {evidence}"),
         overrides: BTreeMap::new(),
@@ -47,7 +68,7 @@ pub fn warning(group: &state::Group, definition: &Group, now: Moment) -> Option<
     let is_explained = group.open_run.is_some()
         || automatic_state.paused.is_some()
         || automatic_state.limited.is_some()
-        || group.standings.values().any(detached);
+        || (definition.replication.is_none() && group.standings.values().any(detached));
     if policy.mode != FailoverPolicyMode::On || is_explained {
         return None;
     }
@@ -63,7 +84,7 @@ pub fn inactive_reason(
     group: &state::Group,
     definition: &Group,
     unproven: Option<String>,
-    refusal: impl FnOnce(&ExecutionPlan) -> Option<Fault>,
+    refusal: impl Fn(&ExecutionPlan) -> Option<Fault>,
     now: Moment,
 ) -> Option<String> {
     let automatic_state = &group.automatic;
@@ -99,20 +120,22 @@ pub fn find_blocker(
     group: &state::Group,
     definition: &Group,
     policy: &FailoverPolicy,
-    refusal: impl FnOnce(&ExecutionPlan) -> Option<Fault>,
+    refusal: impl Fn(&ExecutionPlan) -> Option<Fault>,
     now: Moment,
 ) -> Option<String> {
-    if let Some(to) = policy.to.as_ref().filter(|to| **to == group.primary) {
+    if let Some(to) = policy.fixed_target().filter(|to| **to == group.primary) {
         return Some(format!("its target {to} is already the primary"));
     }
     let message = |fault: Fault| fault.message.trim_end_matches('.').to_owned();
-    match plan(group, definition, policy, "", now) {
+    let blocker = |to| match plan(group, definition, policy, to, "", now) {
         Ok(plan) if plan.loses_data => {
             Some(format!("runbook {} can lose data, which only an operator may accept", policy.runbook))
         }
         Ok(plan) => refusal(&plan).map(message),
         Err(fault) => Some(message(fault)),
-    }
+    };
+    let blockers: Option<Vec<String>> = targets(group, definition, policy).into_iter().map(blocker).collect();
+    blockers?.into_iter().next()
 }
 
 #[cfg(test)]

@@ -52,6 +52,10 @@ pub(super) struct RunAdmissionEvidence<'a> {
     pub unreachable_lease_holders: Option<(Vec<HostName>, TimeSpan)>,
     /// Whether the run can kill a hung primary and read its WAL. This requires a connected agent on the primary's host.
     pub can_stop_old_primary: bool,
+    /// Why the target must not be promoted without an operator, in a group with a `replication` section.
+    pub unattended_obstacle: Option<String>,
+    /// The error, if the target lacks a copy of a permanent replication slot.
+    pub slots_refusal: Option<Fault>,
     /// Dry-run results. Empty if no host was queried.
     pub observations: &'a [TaskDryRunResult],
 }
@@ -121,6 +125,7 @@ pub(super) fn decide(
         Some(target) => decision.blockers.push(target.refusal(plan, trigger)),
         None => decision.blockers.extend(old_primary_refusal(plan, evidence)),
     }
+    decision.blockers.extend(evidence.slots_refusal.clone());
     if let Some(risk) = decision.data_at_risk.first().filter(|_| trigger != RunTrigger::Operator) {
         let message = format!("runbook {} of {} can lose data: {risk}.", plan.runbook, plan.group);
         decision.blockers.push(Fault::new("BTN-0170", message, "Start it manually with --accept-data-loss."));
@@ -169,7 +174,9 @@ fn unreachable_target<'a>(
     plan: &'a ExecutionPlan,
     evidence: &RunAdmissionEvidence<'_>,
 ) -> Option<UnreadyFailoverTarget<'a>> {
-    let reason = format!("the agent on {} is not connected", evidence.unreachable_target_host.as_ref()?);
+    let unreachable =
+        evidence.unreachable_target_host.as_ref().map(|host| format!("the agent on {host} is not connected"));
+    let reason = unreachable.or_else(|| evidence.unattended_obstacle.clone())?;
     Some(UnreadyFailoverTarget {
         member: plan.new.as_ref()?,
         role: ReplicationRole::Unknown,

@@ -116,9 +116,17 @@ fn requires_level_7(root: &YamlNode) -> bool {
         let entries = root.get(section).map_or(&[][..], YamlNode::entries);
         entries.iter().any(|entry| keys.iter().any(|key| entry.node.entry(key).is_some()))
     };
+    let is_new_policy = |policy: &YamlNode| {
+        ["repairs", "unreachable_after"].iter().any(|key| policy.entry(key).is_some())
+            || policy.get("to").is_some_and(|to| !to.items().is_empty())
+    };
+    if root.entry("replication").is_some() || root.get("automatic").is_some_and(is_new_policy) {
+        return true;
+    }
     let is_new = |entry: &YamlEntry| match entry.key.as_str() {
         "overwrites_data" | "depends_on_earlier_steps" | "pg.logical.state" => true,
-        "dns.record" => true,
+        "dns.record" | "pg.sync_slots" => true,
+        key if key.starts_with(baton_model::action::replica::FAMILY_PREFIX) => true,
         "http.request" | "service.reload" | "wait.log" => true,
         "wait.http" => ["headers", "expect"].iter().any(|key| entry.node.entry(key).is_some()),
         "net.virtual_ip" => true,

@@ -392,10 +392,10 @@ impl AgentSessionRegistry {
         let now = Instant::now();
         // Check whether two agents are running under this host name. Do so before replying to the heartbeat, because
         // the reply renews the lease.
-        let is_duplicate = state
-            .incarnations
-            .get_mut(host)
-            .is_some_and(|incarnations| incarnations.record_heartbeat(&session.hello.boot));
+        let is_duplicate = state.incarnations.get_mut(host).is_some_and(|incarnations| {
+            incarnations.last_heartbeat = Some(now);
+            incarnations.record_heartbeat(&session.hello.boot)
+        });
         state.last_reports.record_lease_reports(host, &lease_reports, now);
         let changed = session.lease_reports.len() != lease_reports.len()
             || session.lease_reports.iter().zip(&lease_reports).any(|(old, new)| {
@@ -457,6 +457,16 @@ impl AgentSessionRegistry {
         let state = self.lock();
         let closed = state.incarnations.get(host).and_then(|incarnations| incarnations.closed);
         closed.filter(|_| !state.sessions.contains_key(host)).map(|closed| closed.elapsed())
+    }
+
+    /// When the host's last heartbeat arrived, even if its session has closed since.
+    pub fn last_heartbeat(&self, host: &HostName) -> Option<Instant> {
+        self.lock().incarnations.get(host)?.last_heartbeat
+    }
+
+    /// The time since the host's last heartbeat, or since this coordinator started if there was none.
+    pub fn silent_for(&self, host: &HostName) -> Duration {
+        self.last_heartbeat(host).unwrap_or(self.started).elapsed()
     }
 
     /// Whether two running agents keep taking over this host's session from each other.

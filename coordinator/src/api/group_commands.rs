@@ -94,6 +94,21 @@ impl OperatorApi {
                 ),
             ));
         }
+        // The lost log entries may have made any member primary, with any list of failsafe standbys.
+        let rule = stored.definition.replication.as_ref().filter(|rule| rule.failsafe_mode);
+        let others = rule.into_iter().flat_map(|rule| &rule.hosts).filter(|(other, _)| *other != member);
+        let recorded = stored.replication.failsafe.keys().filter(|_| *member != stored.primary);
+        let mut hosts = others.map(|(_, host)| host).chain(recorded);
+        if let Some(host) = hosts.find(|host| self.sessions.lease_report(host, group).is_none()) {
+            return Err(error_status(
+                "BTN-0294",
+                format!(
+                    "cannot confirm the primary: {host} has not reported on {group}, and failsafe mode may keep it \
+                     running as primary."
+                ),
+                &format!("Check that no primary runs on {host}, then pass --anyway."),
+            ));
+        }
         let term = self.log.leadership().borrow().term;
         let remaining = |host: &HostName| match self.sessions.lease_report(host, group) {
             Some(_) => None,

@@ -14,7 +14,7 @@ use baton_wire::fault::to_status;
 use tonic::{Request, Response, Status};
 
 use crate::{
-    agents::sessions::AgentSessionRegistry,
+    agents::{sessions::AgentSessionRegistry, silence},
     api::views::json,
     blocking,
     notifications::delivery::NotificationSender,
@@ -44,7 +44,7 @@ impl Coordinators for PeerApi {
         let (hosts, seen) = if request.get_ref().clock_only {
             Default::default()
         } else {
-            (self.sessions.hosts(), self.sessions.observations())
+            (silence::reachable_hosts(&self.local.log, &self.sessions), self.sessions.observations())
         };
         Ok(Response::new(ReachedReply {
             hosts: hosts.iter().map(ToString::to_string).collect(),

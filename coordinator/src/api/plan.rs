@@ -137,7 +137,7 @@ impl OperatorApi {
         }
         let busy = self.log.with(|replica| {
             let group = GroupName::new(&*plan_request.group).ok()?;
-            replica.state.open_run(&group).map(|run| group_busy(&group, &run.id, replica.state.level))
+            replica.state.blocking_run(&group).map(|run| group_busy(&group, &run.id, replica.state.level))
         });
         if let Some(busy) = busy {
             return Err(to_status(&busy));

@@ -18,7 +18,7 @@ use baton_log::RaftLog;
 use baton_model::ids::HostName;
 
 use crate::{
-    agents::sessions::AgentSessionRegistry,
+    agents::{sessions::AgentSessionRegistry, silence},
     leader_task::{LeaderTask, LeaderTaskActivation},
     peers::reachability::{ReachabilityPoller, ReachabilitySnapshot},
     state::replica::StateReplica,
@@ -56,7 +56,10 @@ impl LeaderTask for LeaderTransferTask {
         for host in holders.difference(&reached) {
             missing.entry(host.clone()).or_insert_with(Instant::now);
         }
-        let timed_out = missing.values().any(|since| since.elapsed() >= self.disconnect_timeout() + DETECTION_MARGIN);
+        let timed_out = missing.iter().any(|(host, since)| {
+            since.elapsed() >= self.disconnect_timeout() + DETECTION_MARGIN
+                && !silence::may_be_reported_reachable(&self.log, &self.sessions, host)
+        });
         if timed_out && self.last_attempt.is_none_or(|at| at.elapsed() >= RETRY_DELAY) {
             let survey = self.reachability.snapshot().await;
             if let Some(successor) = better_connected_peer(&self.local_name, &holders, &survey) {

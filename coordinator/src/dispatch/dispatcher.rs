@@ -34,7 +34,10 @@ use tokio::{
 
 use super::{peer_checks::PeerCoordinatorChecks, pending_fences::FenceRequestTracker, sent_orders::SentTaskOrders};
 use crate::{
-    agents::sessions::{AgentSessionEvent, AgentSessionRegistry, SessionId},
+    agents::{
+        sessions::{AgentSessionEvent, AgentSessionRegistry, SessionId},
+        silence,
+    },
     leader_task::{LeaderTask, LeaderTaskActivation, LeaderTaskActivationReason},
     leases::{
         assignments::RoleAssignmentSender,
@@ -435,7 +438,10 @@ impl AgentTaskDispatcher {
         let Some(state) = &mut self.term_state else { return unsent };
         for order in orders {
             let host = order.task.host.clone();
-            if self.sessions.session_of(&host).is_none() {
+            // A task that was sent can no longer be skipped, so hold it back from a standby that has missed heartbeats.
+            let is_suspected = unreachable::standby_timeout(&self.log, &order)
+                .is_some_and(|timeout| self.sessions.silent_for(&host) >= silence::suspect_after(timeout));
+            if is_suspected || self.sessions.session_of(&host).is_none() {
                 if order.unreachable == UnreachableHostPolicy::Skip {
                     state.disconnected_since.entry(host).or_insert_with(Instant::now);
                     unsent.disconnected.push(order);

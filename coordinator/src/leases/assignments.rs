@@ -39,7 +39,7 @@ pub struct RoleAssignmentSender {
 
 struct CachedRoleAssignments {
     revision: u64,
-    /// The Raft log index of the group's definition.
+    /// The Raft log index of the group's definition, or of a later change of its failsafe standbys.
     definition_index: u64,
     epoch: Epoch,
     yielding: bool,
@@ -67,6 +67,8 @@ impl CachedRoleAssignments {
             lease: None,
             components: Vec::new(),
             forced: false,
+            fast_detection: None,
+            failsafe_standbys: Default::default(),
         };
         Self {
             revision: removed.revision,
@@ -108,8 +110,11 @@ impl RoleAssignmentSender {
                 .iter()
                 .filter_map(|(name, group)| {
                     let yielding = assign::is_demoting(&replica.state, name);
-                    let now = (group.revision, group.epoch, yielding);
-                    let known = self.cache.get(name).map(|known| (known.revision, known.epoch, known.yielding));
+                    let now = (group.revision, group.epoch, yielding, index_to_confirm(group));
+                    let known = self
+                        .cache
+                        .get(name)
+                        .map(|known| (known.revision, known.epoch, known.yielding, known.definition_index));
                     let forced = yielding
                         && replica.state.open_run(name).is_some_and(|run| run.plan.kind == RunbookKind::Forced);
                     (known != Some(now)).then(|| (name.clone(), group.clone(), yielding, forced))
@@ -135,6 +140,11 @@ impl RoleAssignmentSender {
                     let part = |member: Option<&_>| assign::host_role_with(&group, yielding, member);
                     let mut hosts = blocking::run_now(|| baton_planner::assign::assignments(&parsed, &situation, part));
                     hosts.values_mut().for_each(|host| host.forced = forced && host.part == HostRole::Yielding);
+                    for (host, standbys) in &group.replication.failsafe {
+                        if let Some(assignment) = hosts.get_mut(host) {
+                            assignment.failsafe_standbys = standbys.assigned.clone();
+                        }
+                    }
                     hosts
                 }
                 Err(fault) => {
@@ -143,7 +153,7 @@ impl RoleAssignmentSender {
                     BTreeMap::new()
                 }
             };
-            let (revision, defined, epoch) = (group.revision, group.defined, group.epoch);
+            let (revision, defined, epoch) = (group.revision, index_to_confirm(&group), group.epoch);
             self.replace(
                 &name,
                 Some(CachedRoleAssignments {
@@ -240,6 +250,11 @@ impl RoleAssignmentSender {
     }
 }
 
+/// Returns the Raft log index that the group's agents must confirm in their lease reports.
+fn index_to_confirm(group: &state::Group) -> u64 {
+    group.replication.failsafe.values().map(|standbys| standbys.index).fold(group.defined, u64::max)
+}
+
 /// Finds the removed groups whose hosts have not yet been told to stop managing them, and builds those role
 /// assignments.
 fn newly_removed_groups(
@@ -328,6 +343,8 @@ mod tests {
             lease: None,
             components: Vec::new(),
             forced: false,
+            fast_detection: None,
+            failsafe_standbys: Default::default(),
         };
         let cached = |hosts: BTreeMap<HostName, RoleAssignment>| CachedRoleAssignments {
             revision: 1,
@@ -375,6 +392,8 @@ mod tests {
             lease: None,
             components: Vec::new(),
             forced: false,
+            fast_detection: None,
+            failsafe_standbys: Default::default(),
         };
         let all: Vec<RoleAssignment> = (0..GROUPS_MAX).map(|number| sent(number, HostRole::Standby)).collect();
         assert_eq!(truncate_to_group_limit(&host, all.clone()), all);

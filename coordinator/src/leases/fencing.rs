@@ -27,6 +27,7 @@ use crate::{
     state::replica::StateReplica,
 };
 
+mod failsafe;
 mod pre_transfer_check;
 mod unreachable_host;
 
@@ -58,6 +59,7 @@ pub struct FencingTracker {
     /// Runs that were halted just before the role transfer, each with the log index at which the transfer began
     /// waiting.
     halted: HashMap<RunId, u64>,
+    replication_stops: failsafe::ReplicationStops,
 }
 
 impl Default for FencingTracker {
@@ -70,6 +72,7 @@ impl Default for FencingTracker {
             forget_proposed: HashMap::new(),
             still_running: HashMap::new(),
             halted: HashMap::new(),
+            replication_stops: failsafe::ReplicationStops::default(),
         }
     }
 }
@@ -115,6 +118,8 @@ impl FencingTracker {
     ) -> Vec<LogCommand> {
         // Process new reports first, because the other decisions depend on them.
         let mut commands = self.holder_records(context, leases, settled);
+        failsafe::record_confirmations(context, &commands);
+        self.replication_stops.observe(context);
         commands.extend(self.forget_removed_leases(context));
         commands.extend(self.transfer_commands(context, leases));
         commands
@@ -129,7 +134,8 @@ impl FencingTracker {
     ) -> Vec<LogCommand> {
         context.log.with(|replica| {
             let mut commands = Vec::new();
-            for (name, group) in replica.state.groups.iter().filter(|(_, group)| group.definition.lease.is_some()) {
+            let is_leased = |group: &Group| group.definition.lease.is_some() || !group.replication.failsafe.is_empty();
+            for (name, group) in replica.state.groups.iter().filter(|(_, group)| is_leased(group)) {
                 let awaited = leases.iter().find(|due| due.run.group == *name);
                 for host in assign::lease_holders(group) {
                     let report = context
@@ -204,7 +210,10 @@ impl FencingTracker {
             let is_safe = report.is_safe() || has_no_exclusive_components(group, host, report);
             let honors_lease =
                 reported && is_safe && !report.lease_report.untried && report.lease_report.index >= group.defined;
-            let due = honors_lease && !holds && should_propose(&mut self.record_proposed, (holder, true));
+            let failsafe = group.replication.failsafe.get(host).filter(|standbys| standbys.earlier.is_some());
+            let confirms_standbys = failsafe.is_some_and(|standbys| report.lease_report.index >= standbys.index);
+            let is_news = !holds || confirms_standbys;
+            let due = honors_lease && is_news && should_propose(&mut self.record_proposed, (holder, true));
             let index = level_supported.then_some(report.lease_report.index);
             return due.then(|| LogCommand::RecordHolding { group: name, host: host.clone(), epoch, index });
         };
@@ -227,7 +236,8 @@ impl FencingTracker {
             let state = &replica.state;
             let dropped = state.groups.iter().filter(|(_, group)| {
                 let idle = state.level.has(GatedClusterFeature::LeaseAcknowledgement) && group.open_run.is_none();
-                idle && group.definition.lease.is_none() && group.lease_before.is_some()
+                let is_removed = group.definition.lease.is_none() && group.lease_before.is_some();
+                idle && is_removed && group.replication.failsafe.is_empty()
             });
             dropped
                 .map(|(name, group)| (name.clone(), group.defined, assign::lease_holders(group).cloned().collect()))

@@ -303,7 +303,7 @@ impl HostStatusSampler {
         response
     }
 
-    fn group_queries(&self, group: &GroupName) -> Arc<Vec<HostStatusQuery>> {
+    pub fn group_queries(&self, group: &GroupName) -> Arc<Vec<HostStatusQuery>> {
         self.query_cache.get(Some(group)).pop().map(|(_, questions)| questions).unwrap_or_default()
     }
 

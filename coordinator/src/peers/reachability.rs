@@ -19,12 +19,13 @@ use baton_model::{
 use baton_platform::{clock::Clock, tls::ReloadableTlsIdentity};
 use baton_proto::v1::{ReachedReply, ReachedRequest, TryConnectionsRequest, coordinators_client::CoordinatorsClient};
 use baton_wire::{assignment, length::COMPONENT_REPORTS_BYTES_MAX};
-use futures::future::join_all;
+use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::clients::{PeerClient, PeerClients};
 use crate::{
-    agents::sessions::AgentSessionRegistry,
+    agents::{sessions::AgentSessionRegistry, silence},
     peers::{
         clocks::{ClockReading, PeerClocks},
         feature_levels::MemberFeatureLevels,
@@ -37,6 +38,8 @@ use crate::{
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout during a failover for a peer that did not respond to the last request.
 const UNRESPONSIVE_PEER_TIMEOUT: Duration = Duration::from_millis(100);
+/// The pause between requests to a peer while the leader waits for a majority to agree.
+const REPOLL_INTERVAL: Duration = Duration::from_millis(25);
 /// How often the peers' clocks are read.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The clock poll interval until a majority has responded.
@@ -87,6 +90,23 @@ pub struct ReachabilitySnapshot {
 }
 
 impl ReachabilitySnapshot {
+    /// Replaces a voter's report.
+    fn record(
+        &mut self,
+        coordinator: &str,
+        hosts: BTreeSet<HostName>,
+        observations: BTreeMap<HostName, Vec<ComponentProbeResult>>,
+        is_warmed_up: bool,
+    ) {
+        self.connected_hosts.insert(coordinator.to_owned(), hosts);
+        self.observations.insert(coordinator.to_owned(), observations);
+        if is_warmed_up {
+            self.warmed_up.insert(coordinator.to_owned());
+        } else {
+            self.warmed_up.remove(coordinator);
+        }
+    }
+
     pub fn reached_by(&self, host: &HostName) -> Vec<String> {
         self.connected_hosts.iter().filter(|(_, hosts)| hosts.contains(host)).map(|(name, _)| name.clone()).collect()
     }
@@ -267,6 +287,43 @@ impl ReachabilityPoller {
         self.snapshot_with_timeout(UNRESPONSIVE_PEER_TIMEOUT).await
     }
 
+    /// Polls the voters repeatedly, and returns as soon as their responses satisfy `is_conclusive`. A lost coordinator
+    /// therefore causes no delay. After `timeout`, it returns once a majority has responded, or has failed to.
+    ///
+    /// The snapshot contains only the reachable hosts and their component health.
+    pub async fn poll_until(
+        &self,
+        timeout: Duration,
+        is_conclusive: impl Fn(&ReachabilitySnapshot) -> bool,
+    ) -> ReachabilitySnapshot {
+        let poll = |peer: PeerClient, delay: Duration| async move {
+            tokio::time::sleep(delay).await;
+            (query_reached_hosts(peer.clone(), ReachedRequest::default()).await, peer)
+        };
+        let voters = self.peer_clients().into_iter().filter(|peer| peer.is_voter);
+        let mut requests: FuturesUnordered<_> = voters.map(|peer| poll(peer, Duration::ZERO)).collect();
+        let mut survey = ReachabilitySnapshot { coordinators: self.voters(), ..ReachabilitySnapshot::default() };
+        let started = Instant::now();
+        loop {
+            let (hosts, health) = (silence::reachable_hosts(&self.log, &self.sessions), self.sessions.observations());
+            survey.record(&self.local_name, hosts, (*health).clone(), self.sessions.is_warmed_up());
+            let has_majority = survey.connected_hosts.len() > survey.coordinators / 2;
+            let limit = if has_majority { timeout } else { timeout.max(PEER_TIMEOUT) };
+            if is_conclusive(&survey) || started.elapsed() >= limit {
+                return survey;
+            }
+            tokio::select! {
+                Some((reply, peer)) = requests.next() => {
+                    if let Some(reply) = reply {
+                        survey.record(&peer.name, parse_hosts(&reply), parse_observations(&reply), reply.settled);
+                    }
+                    requests.push(poll(peer, REPOLL_INTERVAL));
+                }
+                () = tokio::time::sleep(REPOLL_INTERVAL) => {}
+            }
+        }
+    }
+
     /// Whether the peer's state has diverged from this leader's: the peer has applied different Raft log entries, or
     /// entries that the leader does not have.
     async fn has_diverged(&self, reply: &ReachedReply) -> bool {
@@ -296,18 +353,12 @@ impl ReachabilityPoller {
             }
         }
         let parsed = replies.into_iter().map(|(peer, reply)| {
-            let hosts = reply.hosts.into_iter().filter_map(|host| HostName::new(host).ok()).collect();
-            let observations = reply.seen.into_iter().filter_map(|(host, observations)| {
-                Some((
-                    HostName::new(host).ok()?,
-                    assignment::parse_component_reports("ReachedReply", &observations).ok()?,
-                ))
-            });
+            let (hosts, observations) = (parse_hosts(&reply), parse_observations(&reply));
             // A coordinator that runs Baton's first release does not report its feature level (Raft log format
             // version). Assume the lowest level.
             let level = FeatureLevel(reply.level).max(FeatureLevel::FIRST);
             let expiry = certificate_expiry(reply.certificate_ends_unix_s);
-            (peer, hosts, Moment(reply.now_unix_ms), observations.collect(), reply.settled, level, expiry)
+            (peer, hosts, Moment(reply.now_unix_ms), observations, reply.settled, level, expiry)
         });
         let mut connected_hosts: BTreeMap<String, BTreeSet<HostName>> = BTreeMap::new();
         let mut learner_hosts = BTreeMap::new();
@@ -335,7 +386,7 @@ impl ReachabilityPoller {
             connected_hosts.insert(name, hosts);
         }
         clocks.insert(self.local_name.clone(), Moment(self.clock.now_unix_ms()));
-        connected_hosts.insert(self.local_name.clone(), self.sessions.hosts().into_iter().collect());
+        connected_hosts.insert(self.local_name.clone(), silence::reachable_hosts(&self.log, &self.sessions));
         observations.insert(self.local_name.clone(), (*self.sessions.observations()).clone());
         if self.sessions.is_warmed_up() {
             warmed_up.insert(self.local_name.clone());
@@ -356,6 +407,17 @@ impl ReachabilityPoller {
             coordinators: self.voters(),
         }
     }
+}
+
+fn parse_hosts(reply: &ReachedReply) -> BTreeSet<HostName> {
+    reply.hosts.iter().filter_map(|host| HostName::new(host.as_str()).ok()).collect()
+}
+
+fn parse_observations(reply: &ReachedReply) -> BTreeMap<HostName, Vec<ComponentProbeResult>> {
+    let observations = reply.seen.iter().filter_map(|(host, reports)| {
+        Some((HostName::new(host.as_str()).ok()?, assignment::parse_component_reports("ReachedReply", reports).ok()?))
+    });
+    observations.collect()
 }
 
 /// Asks a peer which hosts it reaches. `None` if it does not respond.

@@ -73,6 +73,7 @@ pub fn read(
             source: file.clone(),
             runbooks,
             automatic: automatic_of(&group),
+            replication: replication_of(&group).map(Box::new),
             lease: group
                 .lease
                 .map(|lease| GroupLeaseSettings { lease, holders: baton_planner::assign::lease_holders(&group) }),
@@ -152,10 +153,30 @@ pub fn accepts_two_primaries(group: &Group) -> bool {
 fn automatic_of(group: &Group) -> Option<AutomaticFailoverRule> {
     match &group.automatic {
         Some(AutomaticFailoverSetting::Policy(policy)) if policy.mode == FailoverPolicyMode::On => {
-            Some(AutomaticFailoverRule { runbook: policy.runbook.clone(), cooldown: policy.cooldown })
+            let repairs = policy.repairs.iter().map(|(name, repair)| {
+                let runbook = repair.runbook.as_ref().unwrap_or(name).clone();
+                (name.clone(), state::RepairRule { runbook, priority: repair.priority, rate_limit: repair.rate_limit })
+            });
+            Some(AutomaticFailoverRule {
+                runbook: policy.runbook.clone(),
+                cooldown: policy.cooldown,
+                repairs: repairs.collect(),
+            })
         }
         _ => None,
     }
+}
+
+fn replication_of(group: &Group) -> Option<state::ReplicationRule> {
+    let replication = group.replication.as_ref()?;
+    let host_of = |member| group.hosts_of(member, &replication.on).first().cloned();
+    Some(state::ReplicationRule {
+        hosts: group.members.keys().filter_map(|member| Some((member.clone(), host_of(member)?))).collect(),
+        synchronous: replication.synchronous.clone(),
+        fencing: replication.fencing,
+        failsafe_mode: replication.failsafe_mode,
+        unreachable_after: group.fast_detection().map(|detection| detection.unreachable_after),
+    })
 }
 
 /// Resolves `path` against the directory of `file`.

@@ -191,7 +191,7 @@ mod tests {
         let Some(AutomaticFailoverSetting::Policy(policy)) = &group.automatic else { panic!("it has a policy") };
         for index in 2..5 {
             let stored = &replica.state.groups[&group.name];
-            let plan = automatic_plan::plan(stored, &group, policy, "", Moment(1)).expect("a plan");
+            let plan = automatic_plan::plan(stored, &group, policy, None, "", Moment(1)).expect("a plan");
             let digest = plan.digest();
             let command = LogCommand::StartRun { plan: Box::new(plan), digest, acceptance: None, cause: None };
             let author =

@@ -15,14 +15,14 @@ use baton_engine::{
     command::{LogCommand, ProposalResult},
     failure_detection::{
         FailureDetectionInput, FailureDetectionPollTimer, FailureDetectionResult, FailureDetector, detect_failure,
-        is_suspected, required_duration,
+        is_reported, is_suspected, required_duration,
     },
     state::{self, RunPhase},
 };
 use baton_log::RaftLog;
 use baton_model::{
     group::{AutomaticFailoverSetting, FailoverPolicy, FailoverPolicyMode, Group},
-    ids::{ComponentName, GroupName, HostName, MemberName, RunId},
+    ids::{ComponentName, GroupName, HostName, RunId},
     outcome::Fault,
     plan::ExecutionPlan,
     time::{Moment, TimeSpan},
@@ -41,6 +41,10 @@ use crate::{
     proposer::{ProposalError, RaftProposer},
     state::{definitions, replica::StateReplica},
 };
+
+mod host_loss;
+
+pub use host_loss::HostLossMonitor;
 
 /// Interval for polling the coordinators while a group is monitored and no failure is suspected.
 const POLL_INTERVAL: TimeSpan = TimeSpan(250);
@@ -73,6 +77,8 @@ struct FailoverMonitorState {
     watched: BTreeMap<GroupName, GroupFailureDetector>,
     /// Groups for which a run is being started.
     starting: BTreeSet<GroupName>,
+    /// Groups whose primary's host is being checked by [`HostLossMonitor`].
+    checking_host: BTreeSet<GroupName>,
     /// Runs whose failure condition is being rechecked.
     rechecking: BTreeSet<RunId>,
 }
@@ -95,6 +101,13 @@ struct MonitoredFailoverPolicy {
     group: Arc<Group>,
     policy: FailoverPolicy,
     hosts: BTreeMap<ComponentName, Vec<HostName>>,
+}
+
+impl MonitoredFailoverPolicy {
+    fn detection_input<'a>(&'a self, group: &'a GroupName, survey: &ReachabilitySnapshot) -> FailureDetectionInput<'a> {
+        let (condition, hosts) = (&self.policy.condition, &self.hosts);
+        FailureDetectionInput { group, condition, hosts, coordinators: survey.coordinators }
+    }
 }
 
 impl LeaderTask for AutomaticFailoverMonitor {
@@ -210,12 +223,7 @@ impl AutomaticFailoverMonitor {
         let reports = survey.reports();
         let (mut due_in, mut suspected): (Option<TimeSpan>, bool) = (None, false);
         for (name, monitored) in watched {
-            let query = FailureDetectionInput {
-                group: &name,
-                condition: &monitored.policy.condition,
-                hosts: &monitored.hosts,
-                coordinators: survey.coordinators,
-            };
+            let query = monitored.detection_input(&name, &survey);
             let verdict = detect_failure(&query, &reports);
             let policy = &monitored.policy;
             let holds_for = if verdict.is_some() {
@@ -245,9 +253,11 @@ impl AutomaticFailoverMonitor {
             {
                 // Spawn a task, so that a slow host in one group does not block the other groups.
                 let automatic_failover = self.clone();
-                let held_for = now.since(since);
+                let (held_for, is_reported) = (now.since(since), is_reported(&query, &reports));
                 spawn_child(async move {
-                    automatic_failover.handle_failure(&name, &monitored, &description, held_for).await;
+                    if is_reported || !automatic_failover.is_held_by_failsafe(&name, &monitored, &description).await {
+                        automatic_failover.handle_failure(&name, &monitored, &description, held_for).await;
+                    }
                     automatic_failover.lock().starting.remove(&name);
                 });
             }
@@ -260,8 +270,25 @@ impl AutomaticFailoverMonitor {
     fn suspension_and_epoch(&self, name: &GroupName) -> Option<(bool, u64)> {
         self.log.with(|replica| {
             let group = replica.state.groups.get(name)?;
-            Some((is_failover_suspended(group), group.epoch.0))
+            Some((is_failover_suspended(group) || replica.state.blocking_run(name).is_some(), group.epoch.0))
         })
+    }
+
+    /// Whether an unreachable primary keeps its role, because the group is in failsafe mode and a standby can still log
+    /// in to it.
+    async fn is_held_by_failsafe(&self, name: &GroupName, monitored: &MonitoredFailoverPolicy, failure: &str) -> bool {
+        if !monitored.group.replication.as_ref().is_some_and(|replication| replication.failsafe_mode) {
+            return false;
+        }
+        let logins = self.check_logins(name, host_loss::SLOW_LOGIN_TIMEOUT).await;
+        let Some(standby) = logins.succeeded.first() else { return false };
+        let description = format!(
+            "{}: the group is in failsafe mode, and {standby} can still log in to the primary ({failure})",
+            FailoverDecisionView::BLOCKED_PREFIX
+        );
+        self.retry_soon(name);
+        self.record_decision_once(name, "failsafe", description).await;
+        true
     }
 
     /// Handles a failure condition that has held long enough. Starts the failover runbook or, in observe mode, only
@@ -286,16 +313,9 @@ impl AutomaticFailoverMonitor {
             let description = automatic_plan::describe_observed(&monitored.policy, &evidence, blocker.as_deref());
             return self.record_decision_once(name, blocker.as_deref().unwrap_or("observed"), description).await;
         }
-        let mut waits_for_target = false;
-        let started = match self.plan(name, monitored, &evidence) {
-            Ok(plan) => match self.admission().check_start(&plan, RunTrigger::Automatic).await {
-                decision if decision.blockers.is_empty() => self.start(plan, &evidence).await,
-                decision => {
-                    waits_for_target = decision.unready_target.is_some();
-                    Err(decision.first_blocker())
-                }
-            },
-            Err(fault) => Err(Some(fault)),
+        let (started, waits_for_target) = match self.choose_plan(name, monitored, &evidence).await {
+            Ok(plan) => (self.start(plan, &evidence).await, false),
+            Err((fault, waits_for_target)) => (Err(fault), waits_for_target),
         };
         match started {
             Ok(run) => tracing::warn!(%run, group = %name, "automatic failover started: {evidence}"),
@@ -313,16 +333,32 @@ impl AutomaticFailoverMonitor {
         }
     }
 
-    fn plan(
+    /// Returns the plan for the best target that may be promoted. Otherwise returns the blocker of the best target, and
+    /// whether any target may become ready soon.
+    async fn choose_plan(
         &self,
         name: &GroupName,
         monitored: &MonitoredFailoverPolicy,
         evidence: &str,
-    ) -> Result<ExecutionPlan, Fault> {
-        let now = self.proposer.now();
-        let group =
-            self.log.with(|replica| replica.state.groups.get(name).cloned()).ok_or_else(|| group_not_found(name))?;
-        blocking::run_now(|| automatic_plan::plan(&group, &monitored.group, &monitored.policy, evidence, now))
+    ) -> Result<ExecutionPlan, (Option<Fault>, bool)> {
+        let (definition, policy, now) = (&monitored.group, &monitored.policy, self.proposer.now());
+        let group = self.log.with(|replica| replica.state.groups.get(name).cloned());
+        let group = group.ok_or_else(|| (Some(group_not_found(name)), false))?;
+        let (mut blocker, mut waits_for_target) = (None, false);
+        for to in automatic_plan::targets(&group, definition, policy) {
+            match blocking::run_now(|| automatic_plan::plan(&group, definition, policy, to, evidence, now)) {
+                Ok(plan) => {
+                    let decision = self.admission().check_start(&plan, RunTrigger::Automatic).await;
+                    if decision.blockers.is_empty() {
+                        return Ok(plan);
+                    }
+                    waits_for_target |= decision.unready_target.is_some();
+                    blocker = blocker.or(decision.first_blocker());
+                }
+                Err(fault) => blocker = blocker.or(Some(fault)),
+            }
+        }
+        Err((blocker, waits_for_target))
     }
 
     fn admission(&self) -> RunAdmissionChecker<'_> {
@@ -405,29 +441,27 @@ impl AutomaticFailoverMonitor {
     }
 
     async fn confirm_or_cancel(&self, run: &RunId) {
-        let survey = self.reachability.quick_snapshot().await;
-        let Some((cause, checking, group)) = self.log.with(|replica| {
+        let Some(group) = self.log.with(|replica| replica.state.groups.get(&run.group).cloned()) else { return };
+        let monitored = monitored_policy(&group);
+        let detect = |survey: &ReachabilitySnapshot| {
+            detect_failure(&monitored.as_ref()?.detection_input(&run.group, survey), &survey.reports())
+        };
+        let survey = match monitored.as_ref().and_then(|monitored| monitored.policy.unreachable_after) {
+            Some(_) => self.reachability.poll_until(POLL_INTERVAL.to_std(), |survey| detect(survey).is_some()).await,
+            None => self.reachability.quick_snapshot().await,
+        };
+        let Some((cause, checking, revision)) = self.log.with(|replica| {
             let open = replica.state.runs.get(run)?;
-            let group = replica.state.groups.get(&run.group)?.clone();
-            Some((open.cause.clone(), open.phase == RunPhase::Checking, group))
+            Some((open.cause.clone(), open.phase == RunPhase::Checking, replica.state.groups.get(&run.group)?.revision))
         }) else {
             return;
         };
-        let monitored = monitored_policy(&group);
         // Do not decide until a majority of the coordinators has responded. A missing response does not mean that the
-        // primary is healthy.
-        if !checking || survey.connected_hosts.len() <= survey.coordinators / 2 {
+        // primary is healthy. If the group changed during the poll, the dispatcher requests another recheck.
+        if !checking || revision != group.revision || survey.connected_hosts.len() <= survey.coordinators / 2 {
             return;
         }
-        let verdict = monitored.as_ref().and_then(|monitored| {
-            let query = FailureDetectionInput {
-                group: &run.group,
-                condition: &monitored.policy.condition,
-                hosts: &monitored.hosts,
-                coordinators: survey.coordinators,
-            };
-            detect_failure(&query, &survey.reports())
-        });
+        let verdict = detect(&survey);
         let command = match verdict {
             Some(evidence) => LogCommand::ConfirmCause { run: run.clone(), evidence },
             None => {
@@ -441,13 +475,13 @@ impl AutomaticFailoverMonitor {
     }
 }
 
-/// Whether automatic failover is suspended for the group: it is paused or disabled, or a run is unfinished. After
+/// Whether automatic failover is suspended for the group: it is paused or disabled. After
 /// disaster recovery, it is also suspended until an operator confirms the primary. Otherwise, a failure detected before
 /// the confirmation would start a failover right after it.
 fn is_failover_suspended(group: &state::Group) -> bool {
     let automatic = &group.automatic;
     let is_stopped = automatic.paused.is_some() || automatic.limited.is_some();
-    is_stopped || group.open_run.is_some() || group.unsettled.is_some()
+    is_stopped || group.unsettled.is_some()
 }
 
 /// The group's active automatic failover policy, if any.
@@ -459,8 +493,7 @@ fn monitored_policy(group: &state::Group) -> Option<MonitoredFailoverPolicy> {
     }
     // The policy may name a fixed failover target in `to`. If that member is already primary, there is nothing to
     // monitor, and "baton status" says so.
-    let to: Option<&MemberName> = policy.to.as_ref();
-    if to.is_some_and(|to| *to == group.primary) {
+    if policy.fixed_target() == Some(&group.primary) {
         return None;
     }
     let hosts = baton_planner::assign::hosts_of_components(&definition, &group.primary);

@@ -73,7 +73,7 @@ fn may_stop(action: &str, params: &Value, watched: &AssignedComponent, moves_rol
         // Normally only the component's own service counts. In a run that moves the primary role, stopping any service
         // counts as intentionally stopping this component, because one service may take others down with it.
         "service.stop" | "service.restart" => moves_role || service.is_none_or(|service| params["name"] == service),
-        "process.stop" | "pg.stop" | "pg.follow" | "slony.stop" => true,
+        "process.stop" | "pg.stop" | "replica.stop" | "pg.follow" | "slony.stop" => true,
         _ => moves_role && !is_read_only(action) && !action.starts_with("file."),
     }
 }

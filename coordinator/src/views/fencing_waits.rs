@@ -68,7 +68,10 @@ pub fn pending_transfer(state: &ReplicatedState, run: &Run) -> Option<PendingRol
             exclusive: definition
                 .as_ref()
                 .map_or_else(Vec::new, |definition| exclusive_components_on(definition, host)),
-            fencing_risk: if has_lease { recorded_fencing_risk(group, host) } else { None },
+            fencing_risk: match group.failsafe_fence(host, Some(run)) {
+                state::FailsafeFence::Missing(reason) => Some(reason),
+                _ => recorded_fencing_risk(group, host).filter(|_| has_lease),
+            },
             stop_failure: last_stop_failure(group, host, since),
         });
     let holders = holders.collect();

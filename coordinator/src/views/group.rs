@@ -24,7 +24,7 @@ use crate::{
     agents::sessions::AgentSessionRegistry,
     peers::reachability::ReachabilitySnapshot,
     state::definitions,
-    views::{expected_down, health, run, schedule},
+    views::{expected_down, health, run, schedule, self_healing},
 };
 
 pub fn view(
@@ -106,6 +106,7 @@ pub fn view(
         .chain(fencing_warnings);
     let warnings =
         warnings.chain(at_boot).chain(health::policy_errors(name, &group.definition.hosts, sessions)).collect();
+    let (replication, repairs) = (self_healing::replication(group), self_healing::repairs(group, &runbooks, now));
     let runbooks = runbooks.iter().map(|(runbook_name, runbook)| RunbookView {
         name: (*runbook_name).clone(),
         kind: runbook.kind,
@@ -130,7 +131,11 @@ pub fn view(
         unfinished: state.unresolved_aborted_run(name).map(|run| run::summary(run, now)),
         rollback: group.rollback.clone(),
         skipped_hosts: skipped_hosts(group),
-        synchronous_off_since: voided_proof_time(&group.facts).filter(|since| *since >= group.primary_since),
+        // With a `replication` section, the synchronous standby set replaces the proof in the group's facts.
+        synchronous_off_since: voided_proof_time(&group.facts)
+            .filter(|since| *since >= group.primary_since && replication.is_none()),
+        replication,
+        repairs,
         runbooks: runbooks.collect(),
         runbook_digests: definitions::runbook_digests(group),
         limits: restrictions(automatic.as_ref(), group),
@@ -237,7 +242,7 @@ pub fn disconnected_since(host: &HostName, sessions: &AgentSessionRegistry, now:
 
 /// Lists what blocks the next role transfer, and which members cannot become primary. Monitoring tools read this list.
 fn restrictions(automatic: Option<&AutoFailoverView>, group: &Group) -> Vec<String> {
-    let conditions = group.standings.iter().map(|(member, condition)| describe_restriction(member, condition));
+    let conditions = group.standings.iter().map(|(member, condition)| describe_restriction(group, member, condition));
     // When an automatic failover starts, further automatic failovers are disabled. Do not list this restriction while
     // that failover is still running, because its outcome is not known yet.
     let has_finished = |limited: &&FailoverDisarmedView| group.open_run.as_ref() != Some(&limited.by);
@@ -296,14 +301,13 @@ fn rejoin_arguments(runbook: &Runbook, member: &MemberName, group: &Group) -> Op
 
 /// Builds the status message for a member that is detached (not replicating) or was declared lost, with the time and
 /// cause.
-fn describe_restriction(member: &MemberName, condition: &MemberUnavailability) -> String {
+fn describe_restriction(group: &Group, member: &MemberName, condition: &MemberUnavailability) -> String {
     match condition {
         MemberUnavailability::Detached { by, since, because } => {
             let text = if because.is_empty() { String::new() } else { format!("{because}: ") };
-            format!(
-                "{text}{member} has been detached since {} ({by}); it must rejoin before the role moves again",
-                since.utc()
-            )
+            let blocked =
+                if group.definition.replication.is_some() { "it can take over" } else { "the role moves again" };
+            format!("{text}{member} has been detached since {} ({by}); it must rejoin before {blocked}", since.utc())
         }
         MemberUnavailability::Lost { why: reason, since } => {
             format!("{member} was declared lost at {}: {reason}", since.utc())

@@ -8,7 +8,7 @@ use baton_engine::{
 };
 use baton_model::{
     assignment::ComponentHealth,
-    group::{AutomaticFailoverSetting, FailoverCondition, FailoverPolicyMode, Group},
+    group::{AutomaticFailoverSetting, FailoverCondition, FailoverPolicyMode, FencingMode, Group},
     ids::{ComponentName, GroupName, HostName, MemberName},
     time::TimeSpan,
     view::{
@@ -103,7 +103,9 @@ pub fn outdated_system_warnings(
 /// Returns a warning for each of the primary's hosts that cannot be fenced by lease expiry. If such a host became
 /// unreachable, it would block an automatic failover.
 pub fn fencing_warnings(name: &GroupName, group: &state::Group, sessions: &AgentSessionRegistry) -> Vec<String> {
-    if group.definition.lease.is_none() {
+    let has_quorum_fencing =
+        group.definition.replication.as_ref().is_some_and(|rule| rule.fencing == FencingMode::Quorum);
+    if group.definition.lease.is_none() || (has_quorum_fencing && group.replication.set.required_acks > 0) {
         return Vec::new();
     }
     let reason = |host: &HostName| {

@@ -64,6 +64,7 @@ pub mod http;
 pub mod mssql;
 pub mod pg;
 pub mod process;
+pub mod replica;
 pub mod service;
 pub mod slony;
 pub mod sql;
@@ -212,7 +213,16 @@ actions! {
     PgForcePromote(pg::PgForcePromoteParams) = "pg.force_promote", MINUTE, Mutating;
     PgFollow(pg::PgFollowParams) = "pg.follow", MINUTE, Mutating;
     PgSynchronous(pg::PgSynchronousParams) = "pg.synchronous", MINUTE, Mutating;
+    PgSyncSlots(pg::PgSyncSlotsParams) = "pg.sync_slots", MINUTE, Mutating;
     PgLogicalState(pg::PgLogicalStateParams) = "pg.logical.state", MINUTE, ReadOnly;
+    ReplicaStatus(replica::ReplicaStatusParams) = "replica.status", MINUTE, ReadOnly;
+    ReplicaCheckUpstream(replica::ReplicaCheckUpstreamParams) = "replica.check_upstream", MINUTE, ReadOnly;
+    ReplicaStop(replica::ReplicaStopParams) = "replica.stop", MINUTE, Mutating;
+    ReplicaStopReplication(replica::ReplicaStopReplicationParams) = "replica.stop_replication", MINUTE, Mutating;
+    ReplicaCatchUp(replica::ReplicaCatchUpParams) = "replica.catch_up", MINUTE, Mutating;
+    ReplicaPromote(replica::ReplicaPromoteParams) = "replica.promote", MINUTE, Mutating;
+    ReplicaForcePromote(replica::ReplicaForcePromoteParams) = "replica.force_promote", MINUTE, Mutating;
+    ReplicaSetSynchronous(replica::ReplicaSetSynchronousParams) = "replica.set_synchronous", MINUTE, Mutating;
     MssqlAgSynchronized(mssql::AgSynchronizedParams) = "mssql.ag.synchronized", TimeSpan::from_secs(900), ReadOnly;
     MssqlAgRole(mssql::AgRoleParams) = "mssql.ag.role", TimeSpan::from_secs(120), ReadOnly;
     MssqlAgSample(mssql::AgSampleParams) = "mssql.ag.sample", TimeSpan::from_secs(30), ReadOnly;
@@ -244,7 +254,7 @@ actions! {
 /// Whether an action can lose commits that the old primary acknowledged. Such an action is allowed only in a runbook of
 /// kind `forced`, and an operator must accept the data loss.
 pub fn loses_data(name: &str) -> bool {
-    ["mssql.ag.force_failover", "pg.force_promote"].contains(&name)
+    ["mssql.ag.force_failover", "pg.force_promote", replica::FORCE_PROMOTE].contains(&name)
 }
 
 /// Whether the catalogue marks an action as read-only.

@@ -30,6 +30,7 @@ mod debounce;
 mod readiness;
 mod recovery;
 mod remedy;
+mod repair;
 mod replication;
 
 pub use component::is_serving;
@@ -167,6 +168,7 @@ fn collect_group_alerts(group: &GroupView) -> Vec<Alert> {
     found.extend(rollback(group));
     found.extend(component::health_alerts(group));
     found.extend(replication::alerts(group));
+    found.extend(repair::alerts(group));
     found.extend(host::skipped(group));
     found.extend(automatic_failover_alerts(group));
     found.extend(host::unreachable_hosts(group));
@@ -252,7 +254,9 @@ fn rollback(group: &GroupView) -> Option<Alert> {
 fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
     let Some(automatic) = &group.automatic else { return Vec::new() };
     let paused = automatic.paused.as_ref().map(|paused| {
-        let message = format!("automatic failover is paused by {}: {}", paused.who, paused.why);
+        let subject =
+            if group.repairs.is_empty() { "automatic failover is" } else { "automatic failover and repairs are" };
+        let message = format!("{subject} paused by {}: {}", paused.who, paused.why);
         let alert =
             Alert::for_group(group, "automatic/paused", AlertSeverity::Warning, message).with_since(Some(paused.when));
         alert.with_command(format!("baton auto resume {}", group.name))
@@ -261,8 +265,11 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
     // failover is still running.
     let is_running = |by: &RunId| group.open_run.as_ref().is_some_and(|run| run.id == *by);
     let limited = automatic.limited.as_ref().filter(|limited| !is_running(&limited.by)).map(|limited| {
-        let message = format!("limited: {}", limited.describe());
-        let rearm = group.open_run.is_none().then(|| format!("baton auto rearm {} --reason …", group.name));
+        let (suffix, rearm) = match repair::will_rearm(group) {
+            true => ("; a repair will re-arm it", Some(status_command(group))),
+            false => ("", group.open_run.is_none().then(|| format!("baton auto rearm {} --reason …", group.name))),
+        };
+        let message = format!("limited: {}{suffix}", limited.describe());
         Alert::for_group(group, "automatic/limited", AlertSeverity::Warning, message)
             .with_since(Some(limited.since))
             .with_command(rearm)
@@ -276,7 +283,7 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
         is_watched && view.member.as_ref().is_none_or(|member| *member == group.primary)
     };
     let healthy = group.components.iter().filter(is_relevant).all(|view| view.health == Some(ComponentHealth::Healthy));
-    let missed = automatic.judged.last().filter(|judged| {
+    let missed = automatic.judged.iter().rfind(|judged| !judged.is_about_repair()).filter(|judged| {
         !healthy && judged.at > group.primary_since && judged.what.starts_with(FailoverDecisionView::BLOCKED_PREFIX)
     });
     // Do not alert about a blocked failover if a later automatic failover has already handled the failure.
@@ -300,17 +307,32 @@ fn member_alerts(group: &GroupView) -> Vec<Alert> {
         let because = if member.because.is_empty() { String::new() } else { format!("{}: ", member.because) };
         let by = member.by.as_ref().map_or_else(String::new, |by| format!(" ({by})"));
         let moves = if member.way_back_moves { "; the runbook that rejoins it also moves the role to it" } else { "" };
-        let (consequence, rejoin_command) = match member.follows {
-            true => {
-                let consequence = "; its hosts report that it is replicating again, which must be recorded before the next \
-                 role change";
-                (consequence.to_owned(), Some(adopt_command(group)))
-            }
-            false => (format!(" and must rejoin before the next role change{moves}"), member.way_back.clone()),
+        // With a `replication` section, a detached member does not keep the role from moving to another member.
+        let (blocked, may_have_diverged) = match &group.replication {
+            Some(replication) => ("it can take over", replication.possibly_diverged.contains(&member.name)),
+            None => ("the next role change", false),
+        };
+        let (consequence, rejoin_command) = if may_have_diverged && !member.follows {
+            let consequence = format!(
+                " and may have diverged: it may hold commits that {} lacks; save the data that you need before you \
+                 rejoin it",
+                group.primary
+            );
+            (consequence, member.way_back.clone())
+        } else if repair::will_rejoin(group, &member.name) {
+            ("; a repair will rejoin it".to_owned(), Some(status_command(group)))
+        } else if member.follows {
+            let consequence =
+                format!("; its hosts report that it is replicating again, which must be recorded before {blocked}");
+            (consequence, Some(adopt_command(group)))
+        } else {
+            (format!(" and must rejoin before {blocked}{moves}"), member.way_back.clone())
         };
         let message = format!("limited: {because}{} is detached{by}{consequence}", member.name);
         let rejoin_command = rejoin_command.filter(|_| group.open_run.is_none());
-        Alert::for_group(group, &format!("member/{}", member.name), AlertSeverity::Warning, message).with_since(member.since).with_command(rejoin_command)
+        Alert::for_group(group, &format!("member/{}", member.name), AlertSeverity::Warning, message)
+            .with_since(member.since)
+            .with_command(rejoin_command)
     });
     let mut found: Vec<Alert> = detached.collect();
     if !others.is_empty() && others.iter().all(|member| member.standing == "lost") {

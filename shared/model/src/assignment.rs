@@ -2,6 +2,8 @@
 //! role in one group, such as primary or standby. The agent persists its assignments and follows them even when
 //! disconnected.
 
+use std::collections::BTreeSet;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -9,7 +11,7 @@ use serde_json::Value;
 use crate::{
     fence::FencingToken,
     group::{ComponentProbe, Lease},
-    ids::{ComponentName, Epoch, GroupName, MemberName},
+    ids::{ComponentName, Epoch, GroupName, HostName, MemberName},
     outcome::Fault,
     time::{Moment, TimeSpan},
 };
@@ -48,11 +50,35 @@ pub struct RoleAssignment {
     /// component that is still running after the lease's `stop_within` timeout. Older agents ignore this field.
     #[serde(default, skip_serializing_if = "is_false")]
     pub forced: bool,
+    /// Set if the group sets `automatic.unreachable_after`. Older agents ignore this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fast_detection: Option<FastFailureDetection>,
+    /// In failsafe mode, the standbys that must all flush a heartbeat record for the primary to extend its own lease.
+    /// The record is written to the server of the component that uses `pg.stop`. Older agents ignore this field.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub failsafe_standbys: BTreeSet<HostName>,
     /// The group's lease settings, if any. Standbys receive them too: if the group uses a lease, a standby's agent must
     /// also reject coordinator commands that are too old.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
     pub components: Vec<AssignedComponent>,
+}
+
+/// The agent's settings in a group that sets `automatic.unreachable_after`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FastFailureDetection {
+    pub unreachable_after: TimeSpan,
+    /// Whether the primary role can move before the lease expires. The HTTP endpoints then cannot rely on the lease
+    /// alone.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub needs_leader_contact: bool,
+}
+
+impl FastFailureDetection {
+    /// The heartbeat period. A host is silent once it has missed three heartbeats.
+    pub fn heartbeat_period(self) -> TimeSpan {
+        TimeSpan(self.unreachable_after.0 / 3)
+    }
 }
 
 /// A host's current role in a group.

@@ -24,6 +24,8 @@ mod comparison;
 mod objective;
 mod stop_verification;
 mod ready;
+mod repair;
+mod replication;
 mod sample;
 mod window;
 
@@ -43,6 +45,8 @@ pub use objective::RecoveryObjective;
 pub use ready::{
     READINESS_INTERVAL_MAX, READINESS_INTERVAL_MIN, RunbookReadinessCheckMode, RunbookReadinessCheckSchedule,
 };
+pub use repair::{REPAIR_MEMBER_INPUT, REPAIR_VARIABLES, RepairDefinition, RepairRateLimit};
+pub use replication::{FencingMode, ManagedReplication, SynchronousSettings};
 pub use sample::{HostSampleDefinition, SAMPLE_BYTES_MAX, SAMPLED_HOSTS_MAX};
 pub use window::{DayOfWeek, MaintenanceWindow, TimeOfDay, TimeZoneName};
 
@@ -107,6 +111,9 @@ pub struct Group {
     /// primary-only (`exclusive`) components.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
+    /// Makes the coordinators manage synchronous replication and verify each promotion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<ManagedReplication>,
 }
 
 /// A set of hosts that can hold the group's primary role.

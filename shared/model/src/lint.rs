@@ -14,6 +14,7 @@ use crate::{
 mod databases;
 mod runbook;
 mod drills;
+mod self_healing;
 mod shared_units;
 pub mod position;
 mod takeover;
@@ -139,6 +140,7 @@ pub fn check_files(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
     }
     for (path, group, uses) in &groups {
         check_vars(path, path, group, None, uses, &mut diagnostics);
+        let mut issues = self_healing::check_group(group);
         for (name, file, _) in &uses.runbooks {
             if let Some((runbook_path, runbook, uses)) = runbooks.get(&resolve_runbook_path(path, file)) {
                 let mut faults = DiagnosticSink::new(runbook_path);
@@ -153,8 +155,11 @@ pub fn check_files(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
                     runbook_reference_position(&groups, path, name),
                     &mut diagnostics,
                 );
+                issues.extend(self_healing::check_runbook(group, name, runbook));
             }
         }
+        let text = files.iter().find(|(own, _)| own == path).map_or("", |(_, text)| text);
+        diagnostics.extend(issues.into_iter().map(|issue| to_diagnostic(path, text, issue)));
     }
     sort_and_limit(diagnostics)
 }

@@ -10,6 +10,8 @@ mod availability_group;
 mod expressions;
 mod postgresql;
 mod progress;
+mod replica;
+pub mod slots;
 mod source;
 mod status;
 
@@ -20,5 +22,6 @@ pub use assessment::{
 pub use expressions::{ReplicationStatusExpressions, output_scope};
 pub use postgresql::{void_contradicted_proof, voided_proof_time};
 pub use progress::ReplicationProgress;
+pub use replica::{CommitQuorum, REPLICA_KEY, ReplicaState, ReplicationPosition, StreamPosition};
 pub use source::ReplicationStatusSource;
 pub use status::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus, STATUS_KEY};

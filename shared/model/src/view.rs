@@ -26,6 +26,7 @@ mod group;
 mod notifications;
 mod quarter;
 mod display;
+mod self_healing;
 
 pub use files::{GroupFilesView, StoredFileView};
 pub use group::{
@@ -39,6 +40,7 @@ pub use notifications::{
     LastNotificationDeliveryView, NotificationChannelView, NotificationTestResultView, NotificationsView,
 };
 pub use quarter::{GroupQuarterlyStats, LongestOutage, QuarterlyReportView};
+pub use self_healing::{GroupReplicationView, RepairAttemptsView, RepairView};
 
 /// A plan together with the dry-run results from its hosts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

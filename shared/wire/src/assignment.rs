@@ -186,6 +186,8 @@ mod tests {
             lease: Some(Lease { lasts: TimeSpan::from_secs(5), stop_within: TimeSpan::from_secs(1) }),
             components: vec![watched, invalid_probe],
             forced: false,
+            fast_detection: None,
+            failsafe_standbys: Default::default(),
         };
         let fence = FencingToken { generation: 0, term: 4, index: 17 };
         for is_whole in [true, false] {

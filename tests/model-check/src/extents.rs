@@ -5,6 +5,7 @@ use crate::{
     exploration::{ModelCheckResult, explore},
     lease::{self, LeaseModel},
     orders::{self, ActionEffectDetectability, TaskDispatchModel},
+    standby_set::{StandbySetEventLimits, StandbySetModel, StandbySetModelBounds},
 };
 
 /// A named model-checking configuration with all of Baton's safeguards enabled.
@@ -20,6 +21,7 @@ pub struct NamedModelCheckConfig {
 pub enum ModelCheckBounds {
     Orders(orders::DispatchModelBounds),
     Lease(lease::LeaseModelBounds),
+    StandbySet(StandbySetModelBounds),
 }
 
 impl ModelCheckBounds {
@@ -27,6 +29,7 @@ impl ModelCheckBounds {
         match self {
             ModelCheckBounds::Orders(extent) => explore(TaskDispatchModel::new(extent)),
             ModelCheckBounds::Lease(extent) => explore(LeaseModel::new(extent)),
+            ModelCheckBounds::StandbySet(extent) => explore(StandbySetModel::new(extent)),
         }
     }
 }
@@ -55,6 +58,14 @@ pub const LEASE: lease::LeaseModelBounds = lease::LeaseModelBounds {
     budget: lease::LeaseModelEventLimits { crashes: 0, losses: 1, beats: [2, 1], hangs: 0, retries: 0 },
 };
 
+/// The default bounds of the standby set model. They allow one event of each kind.
+pub const STANDBY_SET: StandbySetModelBounds = StandbySetModelBounds {
+    bug: None,
+    count: 1,
+    after_failover: false,
+    budget: StandbySetEventLimits { commits: 1, set_changes: 1, restores: 1, failovers: 1, call_offs: 1 },
+};
+
 /// Returns all named model-checking configurations.
 pub fn all() -> Vec<NamedModelCheckConfig> {
     let budget = ORDERS.budget;
@@ -62,6 +73,13 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
     let full = |name, extent| NamedModelCheckConfig { name, extent: ModelCheckBounds::Orders(extent), full: true };
     let blind = orders::DispatchModelBounds { actions: ActionEffectDetectability::Blind, ..ORDERS };
     let with_lease = |name, extent, full| NamedModelCheckConfig { name, extent: ModelCheckBounds::Lease(extent), full };
+    let with_set =
+        |name, extent, full| NamedModelCheckConfig { name, extent: ModelCheckBounds::StandbySet(extent), full };
+    // Two failovers with changes of the set, a restore and a call-off all at once need several gigabytes of memory.
+    let two_failovers = |set_changes, restores, call_offs| StandbySetModelBounds {
+        budget: StandbySetEventLimits { commits: 2, set_changes, restores, failovers: 2, call_offs },
+        ..STANDBY_SET
+    };
     vec![
         small(
             "orders-word",
@@ -151,5 +169,10 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
             true,
         ),
         with_lease("lease-late-questions", lease::LeaseModelBounds { late_heartbeats: true, ..LEASE }, true),
+        with_set("standby-set-change", STANDBY_SET, false),
+        with_set("standby-set-rejoin", StandbySetModelBounds { after_failover: true, ..STANDBY_SET }, false),
+        with_set("standby-set-two-acks", StandbySetModelBounds { count: 2, ..STANDBY_SET }, true),
+        with_set("standby-set-failovers-change", two_failovers(1, 0, 0), true),
+        with_set("standby-set-failovers-restore", two_failovers(0, 1, 1), true),
     ]
 }

@@ -13,6 +13,9 @@
 //!
 //! [`lease`] models two hosts and time. It uses the real handling of role assignments, lease renewals and pending role
 //! transfers.
+//!
+//! [`standby_set`] models three database servers with quorum commit. It uses the real handling of the synchronous
+//! standby set, of proofs and of preemption.
 
 pub mod extents;
 
@@ -20,6 +23,7 @@ pub mod procedure;
 
 pub mod orders;
 pub mod lease;
+pub mod standby_set;
 
 pub mod exploration;
 pub mod interned;

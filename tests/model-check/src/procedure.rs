@@ -41,6 +41,7 @@ pub fn member(host: usize) -> MemberName {
 
 pub fn definition(lease: Option<GroupLeaseSettings>) -> GroupDefinition {
     GroupDefinition {
+        replication: None,
         members: [member(0), member(1)].into(),
         first_primary: member(0),
         hosts: [host_name(0), host_name(1)].into(),

@@ -3,9 +3,10 @@
 
 use baton_exploration::{
     exploration::ModelCheckResult,
-    extents::{self, LEASE, ModelCheckBounds, ORDERS},
+    extents::{self, LEASE, ModelCheckBounds, ORDERS, STANDBY_SET},
     lease, orders,
     orders::ActionEffectDetectability,
+    standby_set::{InjectedStandbySetBug, NO_COMMIT_IS_LOST, StandbySetEventLimits, StandbySetModelBounds},
 };
 
 /// Runs the named model check, and asserts that it visits every state and finds no violation. Also asserts that the
@@ -220,4 +221,61 @@ fn skipped_task_can_still_run_if_its_dispatch_is_not_logged() {
     let extent =
         orders::DispatchModelBounds { switch: orders::DisabledDispatchSafeguard::OrderedUnrecorded, budget, ..ORDERS };
     assert_violates(ModelCheckBounds::Orders(extent), &["no task acts after it is known to have finished"]);
+}
+
+#[test]
+fn failover_during_standby_set_change_loses_no_commit() {
+    assert_holds("standby-set-change", &[]);
+}
+
+#[test]
+fn second_failover_after_rejoin_loses_no_commit() {
+    assert_holds("standby-set-rejoin", &[]);
+}
+
+/// Asserts that the bug loses a commit in one failover, with this many changes of the set and restores before it.
+fn assert_loses_commit(bug: InjectedStandbySetBug, after_failover: bool, set_changes: u8, restores: u8) {
+    let budget = StandbySetEventLimits { set_changes, restores, call_offs: 0, ..STANDBY_SET.budget };
+    let bounds = StandbySetModelBounds { bug: Some(bug), after_failover, budget, ..STANDBY_SET };
+    assert_violates(ModelCheckBounds::StandbySet(bounds), &[NO_COMMIT_IS_LOST]);
+}
+
+#[test]
+fn changing_setting_before_weakening_set_loses_commit() {
+    assert_loses_commit(InjectedStandbySetBug::NoWeakening, false, 1, 0);
+}
+
+#[test]
+fn set_without_baseline_loses_commit() {
+    assert_loses_commit(InjectedStandbySetBug::NoBaseline, false, 1, 0);
+}
+
+#[test]
+fn restored_standby_with_same_incarnation_loses_commit() {
+    assert_loses_commit(InjectedStandbySetBug::NoIncarnation, false, 0, 1);
+}
+
+#[test]
+fn reading_incarnation_after_baseline_loses_commit() {
+    assert_loses_commit(InjectedStandbySetBug::IncarnationReadLate, false, 1, 1);
+}
+
+#[test]
+fn reading_position_without_stopping_replication_loses_commit() {
+    assert_loses_commit(InjectedStandbySetBug::ReplicationNotStopped, false, 0, 0);
+}
+
+#[test]
+fn proof_without_quorum_loses_commit() {
+    assert_loses_commit(InjectedStandbySetBug::NoQuorum, false, 0, 0);
+}
+
+#[test]
+fn promotion_without_synchronous_setting_loses_commit() {
+    assert_loses_commit(InjectedStandbySetBug::PromotedWithoutSetting, true, 0, 0);
+}
+
+#[test]
+fn listing_diverged_server_loses_commit() {
+    assert_loses_commit(InjectedStandbySetBug::DivergedServerListed, true, 1, 0);
 }

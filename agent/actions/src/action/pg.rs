@@ -19,21 +19,25 @@ mod archive;
 mod conflict;
 mod discover;
 mod follow;
+mod heartbeat;
 mod wal_end;
 mod logical;
 mod conninfo;
 mod promote;
 mod proof;
 mod ready;
+mod replica;
 mod start_stop;
 mod slots;
 mod standby_end;
 mod state;
+mod sync_slots;
 mod synchronous;
 mod torn_record;
 mod upstream;
 
 pub use discover::discover_servers;
+pub use heartbeat::write_heartbeat;
 use proof::NoDataLossProof;
 pub use start_stop::kill;
 

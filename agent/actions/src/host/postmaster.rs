@@ -25,11 +25,14 @@ mod control;
 mod history;
 mod lsn;
 mod settings;
+mod wal_sources;
+mod slot_files;
 
 pub use control::{PgControlData, PgControlState};
-pub use history::{is_segment, switch_point};
+pub use history::{is_segment, switch_point, timeline_at};
 pub use lsn::Lsn;
 pub use settings::PgSetting;
+pub use slot_files::LogicalSlotFiles;
 
 /// The directory under which Debian's tools keep each PostgreSQL cluster's configuration, for example in `15/main`.
 pub const DEBIAN_CONFIG_ROOT: &str = "/etc/postgresql";
@@ -49,7 +52,7 @@ const PROMOTION_MARKER_FILE: &str = "baton.promoted";
 const MIN_SUPPORTED_VERSION: u32 = 13;
 /// Default names of host-specific files that may be in the data directory: configuration, certificate and key. A base
 /// backup of another server would overwrite them.
-const HOST_SPECIFIC_FILES: [&str; 7] = [
+const HOST_SPECIFIC_FILES: [&str; 8] = [
     "postgresql.conf",
     "postgresql.auto.conf",
     "pg_hba.conf",
@@ -57,6 +60,7 @@ const HOST_SPECIFIC_FILES: [&str; 7] = [
     "postgresql.base.conf",
     "server.crt",
     "server.key",
+    wal_sources::SAVED_SOURCES_FILE,
 ];
 
 /// A PostgreSQL server installed on this host, running or not.

@@ -23,6 +23,8 @@ fn assignment(group: &str, epoch: u64, index: u64) -> RoleAssignment {
         lease: Some(Lease { lasts: TimeSpan(epoch * 1_000), stop_within: TimeSpan(1_000) }),
         components: Vec::new(),
         forced: false,
+        fast_detection: None,
+        failsafe_standbys: Default::default(),
     }
 }
 

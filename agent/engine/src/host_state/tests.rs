@@ -32,6 +32,8 @@ fn assignment(part: HostRole, index: u64) -> RoleAssignment {
         lease: Some(Lease { lasts: LEASE_DURATION, stop_within: STOP_TIMEOUT }),
         components: vec![watched(true)],
         forced: false,
+        fast_detection: None,
+        failsafe_standbys: Default::default(),
     }
 }
 
@@ -382,4 +384,70 @@ fn host_that_has_not_run_self_test_cannot_become_leased_primary() {
     // A host that is already primary passes the check, because it must still be able to hand over its role.
     assert_eq!(code(&of(HostRole::Primary, lease), Some(&group)), None);
     assert_eq!(code(&of(HostRole::Standby, None), Some(&group)), None, "the group has no lease");
+}
+
+fn failsafe_assignment(part: HostRole, standbys: &[&str]) -> RoleAssignment {
+    let failsafe_standbys = standbys.iter().map(|host| host.parse().expect("a name")).collect();
+    RoleAssignment { failsafe_standbys, ..assignment(part, 1) }
+}
+
+/// A primary in failsafe mode whose lease runs from 10 s to 15 s.
+fn failsafe_primary(standbys: &[&str]) -> HostState {
+    let mut state = state(failsafe_assignment(HostRole::Primary, standbys), 10_000);
+    state.on_heartbeat_reply("c1", 2, 10_000, &[renewal(1)], 10_000);
+    state
+}
+
+#[test]
+fn failsafe_heartbeat_extends_lease_from_its_start() {
+    let mut state = failsafe_primary(&["h2"]);
+    assert!(state.due_heartbeats(11_999).is_empty());
+    let heartbeat = state.due_heartbeats(12_000).remove(0);
+    assert!(state.confirm_heartbeat(&heartbeat, 12_500));
+    assert!(state.due_heartbeats(12_999).is_empty());
+    assert_eq!(state.due_heartbeats(13_000).len(), 1);
+    assert_eq!(stop_reason(&state, 16_999), None);
+    assert_eq!(stop_reason(&state, 17_000), Some(ComponentStopReason::LeaseExpired));
+    assert!(state.may_begin(&key().0, Some(16_000), 16_000).is_err(), "tasks still need a leader");
+}
+
+#[test]
+fn primary_without_failsafe_standbys_writes_no_heartbeat() {
+    assert!(failsafe_primary(&[]).due_heartbeats(14_000).is_empty());
+}
+
+#[test]
+fn failsafe_heartbeat_does_not_revive_expired_lease() {
+    let mut state = failsafe_primary(&["h2"]);
+    let heartbeat = state.due_heartbeats(14_000).remove(0);
+    assert!(!state.confirm_heartbeat(&heartbeat, 15_000));
+    assert!(state.due_heartbeats(15_000).is_empty());
+}
+
+#[test]
+fn failsafe_heartbeat_is_void_after_demotion_or_new_standby() {
+    for next in
+        [failsafe_assignment(HostRole::Yielding, &["h2"]), failsafe_assignment(HostRole::Primary, &["h2", "h3"])]
+    {
+        let mut state = failsafe_primary(&["h2"]);
+        let heartbeat = state.due_heartbeats(12_000).remove(0);
+        state.assign(assigned(vec![next]), 12_100, NOW);
+        assert!(!state.confirm_heartbeat(&heartbeat, 12_200));
+    }
+}
+
+#[test]
+fn failsafe_heartbeat_from_before_machine_pause_is_void() {
+    let mut state = failsafe_primary(&["h2"]);
+    let heartbeat = state.due_heartbeats(12_000).remove(0);
+    state.on_machine_pause(12_100);
+    assert!(!state.confirm_heartbeat(&heartbeat, 12_200));
+}
+
+#[test]
+fn restarted_agent_obtains_lease_from_failsafe_heartbeat() {
+    let mut state = state(failsafe_assignment(HostRole::Primary, &["h2"]), 10_000);
+    let heartbeat = state.due_heartbeats(10_000).remove(0);
+    assert!(state.confirm_heartbeat(&heartbeat, 10_200));
+    assert_eq!(state.permission(&key(), 14_000), Some(ComponentStartPermission::Granted));
 }

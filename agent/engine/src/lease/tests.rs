@@ -32,6 +32,8 @@ fn assignment(part: HostRole, epoch: u64, index: u64) -> RoleAssignment {
         lease: Some(Lease { lasts: LEASE_DURATION, stop_within: TimeSpan(1_000) }),
         components: vec![exclusive()],
         forced: false,
+        fast_detection: None,
+        failsafe_standbys: Default::default(),
     }
 }
 

@@ -33,6 +33,8 @@ fn render_metrics() -> String {
         lease: Some(Lease { lasts: TimeSpan(5_000), stop_within: TimeSpan(1_000) }),
         components: vec![exclusive_component()],
         forced: false,
+        fast_detection: None,
+        failsafe_standbys: Default::default(),
     };
     let list = vec![assignment("here", HostRole::Primary), assignment("there", HostRole::Standby)];
     let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };

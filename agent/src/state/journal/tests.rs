@@ -85,6 +85,8 @@ fn assigned(index: u64) -> StoredRoleAssignments {
         lease,
         components,
         forced: false,
+        fast_detection: None,
+        failsafe_standbys: Default::default(),
     };
     StoredRoleAssignments { generation: 1, index, list: vec![of] }
 }

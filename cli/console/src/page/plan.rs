@@ -280,11 +280,11 @@ fn render_step_work(
             let new = plan.new.as_ref().map_or("the target", |new| new.as_str());
             html! {
                 p { "Point of no return: " (new) " becomes primary, in epoch " (plan.epoch.0 + 1) }
-                @if *detach_old { p { (format_detach(plan.old.as_str(), because.as_ref())) } }
+                @if *detach_old { p { (format_detach(plan, plan.old.as_str(), because.as_ref())) } }
             }
         }
         StepOperation::Detach { member, because } => {
-            html! { p.wait { (format_detach(member.as_str(), Some(because))) } }
+            html! { p.wait { (format_detach(plan, member.as_str(), Some(because))) } }
         }
         StepOperation::Rejoin { member } => html! { p { (member) " is marked as a healthy standby again" } },
         StepOperation::Rearm => html! { p { "automatic failover is re-armed" } },
@@ -296,13 +296,13 @@ fn render_step_work(
     }
 }
 
-fn format_detach(member: &str, because: Option<&PlanDisplayText>) -> String {
+fn format_detach(plan: &ExecutionPlan, member: &str, because: Option<&PlanDisplayText>) -> String {
     let reason = match because {
         Some(because) if because.deferred => " (reason depends on earlier steps)".to_owned(),
         Some(because) => format!(" ({})", because.text),
         None => String::new(),
     };
-    format!("{member} is detached{reason}: it must rejoin before the role can move again")
+    format!("{member} is detached{reason}: {}", plan.describe_detachment())
 }
 
 /// Renders the dry-run result of one task.

@@ -137,6 +137,7 @@ pub(super) fn public_alert_text(alert: &Alert, groups: &[GroupView]) -> String {
         },
         "member" => format!("{subject} is detached"),
         "standby" => "no standby can take over".to_owned(),
+        "repair" => "a repair needs an operator".to_owned(),
         "hosts" => "hosts are unreachable".to_owned(),
         "certificates" => "host certificates expire soon".to_owned(),
         "alike" => "configuration drift between hosts".to_owned(),

@@ -58,10 +58,13 @@ pub(super) fn cancel(
         return Ok(ProposalResult::Already);
     }
     with_run(state, id, |state, run| {
-        if run.phase != RunPhase::Checking {
-            return Ok(ProposalResult::Already);
+        match run.phase {
+            RunPhase::Checking => finish_canceled(state, context, run, reason),
+            RunPhase::Running | RunPhase::Aborting if progress::is_unattended(state, run) => {
+                progress::abandon(state, run, context.author, truncate_text(reason));
+            }
+            _ => return Ok(ProposalResult::Already),
         }
-        finish_canceled(state, context, run, reason);
         Ok(ProposalResult::Done)
     })
 }

@@ -103,6 +103,7 @@ fn record_moved_role(
         text!(context.level, detached_by_recovery, "another member was confirmed as primary after disaster recovery");
     let detached = MemberUnavailability::Detached { by, since: context.author.when, because };
     group.standings.insert(old, detached);
+    crate::progress::record_unproven_transfer(group, context.author.when);
     if let Some(run) = run {
         run.transferred = true;
         run.before = GroupStateBeforeRun::default();
@@ -114,7 +115,9 @@ fn record_moved_role(
 /// member is primary. Also refuses to continue a run whose plan assumes a different primary.
 pub(super) fn check_command_allowed(state: &ReplicatedState, command: &LogCommand) -> Result<(), Fault> {
     let (name, run) = match command {
-        LogCommand::StartRun { plan, .. } | LogCommand::StartBooked { plan, .. } => (&plan.group, None),
+        LogCommand::StartRun { plan, .. }
+        | LogCommand::StartRepair { plan, .. }
+        | LogCommand::StartBooked { plan, .. } => (&plan.group, None),
         LogCommand::RemoveGroup { group } => (group, None),
         LogCommand::AbortRun { run } => (&run.group, None),
         LogCommand::ResumeRun { run } | LogCommand::RetryTasks { run, .. } | LogCommand::SkipTasks { run, .. } => {
@@ -124,7 +127,9 @@ pub(super) fn check_command_allowed(state: &ReplicatedState, command: &LogComman
     };
     let Some(group) = state.groups.get(name) else { return Ok(()) };
     let plan = match command {
-        LogCommand::StartRun { plan, .. } | LogCommand::StartBooked { plan, .. } => Some(&**plan),
+        LogCommand::StartRun { plan, .. }
+        | LogCommand::StartRepair { plan, .. }
+        | LogCommand::StartBooked { plan, .. } => Some(&**plan),
         _ => run.map(|run| &*run.plan),
     };
     if let Some(fault) =

@@ -94,6 +94,8 @@ pub(super) fn define(
                 disputed: None,
                 rollback: None,
                 skipped: BTreeMap::new(),
+                replication: Default::default(),
+                repairs: BTreeMap::new(),
             },
         );
         if let Some(group) = state.groups.get_mut(name) {
@@ -162,6 +164,16 @@ pub(super) fn define(
         group.epoch = Epoch(group.epoch.0 + 1);
         group.standings.remove(&group.primary);
     }
+    if definition.replication.is_none() {
+        // An agent stays in failsafe mode until it has received the new definition.
+        let failsafe = std::mem::take(&mut group.replication.failsafe);
+        group.replication = crate::state::ReplicationState { failsafe, ..Default::default() };
+    }
+    group.replication.possibly_diverged.retain(|member| definition.members.contains(member));
+    group.repairs.retain(|repair, members| {
+        members.retain(|member, _| definition.members.contains(member));
+        definition.automatic.as_ref().is_some_and(|rule| rule.repairs.contains_key(repair))
+    });
     group.alerts.heard.retain(|host, _| definition.hosts.contains(host));
     group.standings.retain(|member, _| definition.members.contains(member));
     group.samples.retain(|_, hosts| {

@@ -41,6 +41,10 @@ pub(super) fn record_summary(state: &mut ReplicatedState, id: &RunId) {
         | RunPhase::AbortHalted { .. } => return,
     };
     group.ends.entry(run.plan.runbook.clone()).or_default().count(end);
+    // Frequent repairs would displace the summaries of role transfers and drills.
+    if run.repair.is_some() {
+        return;
+    }
     if group.ended.len() == RUN_SUMMARIES_MAX {
         group.ended.pop_front();
     }
@@ -71,7 +75,15 @@ pub(super) fn prune(state: &mut ReplicatedState, group: &GroupName) {
     let mut override_slots = EVIDENCE_RUNS_MAX / 2;
     let (mut newer, mut tasks, mut bytes) = (0, 0, 0);
     let (mut expired, mut oversized) = (Vec::new(), Vec::new());
+    let mut repairs = 0;
     for run in state.runs_of(group).rev().filter(|run| run.phase.is_finished()) {
+        if run.repair.is_some() {
+            repairs += 1;
+            if repairs > crate::state::ENDED_REPAIRS_MAX && !referenced.contains(&run.id) {
+                expired.push(run.id.clone());
+            }
+            continue;
+        }
         tasks += run.steps.values().map(|step| step.tasks.len()).sum::<usize>();
         let is_recent = newer == 0 || (newer < ENDED_RUNS_MAX && tasks <= ENDED_TASKS_MAX);
         if !is_recent && !referenced.contains(&run.id) {

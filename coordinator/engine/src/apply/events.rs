@@ -153,6 +153,7 @@ fn affected_group(command: &LogCommand) -> Option<&GroupName> {
         | LogCommand::Unbook { .. }
         | LogCommand::MissBooking { .. }
         | LogCommand::StartRun { .. }
+        | LogCommand::StartRepair { .. }
         | LogCommand::BookRun { .. }
         | LogCommand::StartBooked { .. }
         | LogCommand::ReportTask { .. }

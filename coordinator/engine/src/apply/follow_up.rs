@@ -18,6 +18,10 @@ use crate::{
 
 pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
     let Some((run, group)) = state.runs.get(id).zip(state.groups.get_mut(&id.group)) else { return };
+    // A repair neither resolves an earlier rollback nor leaves work for an operator: its condition starts it again.
+    if run.repair.is_some() {
+        return;
+    }
     let at = run.ended.unwrap_or_default();
     if let Some(cause) = &run.rollback_cause {
         group.rollback = Some(RollbackRecord {
@@ -40,7 +44,8 @@ pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
             let member = run.plan.member_of(&host);
             // Do not record skipped steps for a member that must rejoin the group or was declared lost. The rejoin
             // runbook repairs such a member anyway.
-            if member.as_ref().is_some_and(|member| group.standings.contains_key(member)) {
+            if member.as_ref().is_some_and(|member| group.standings.contains_key(member)) || is_repaired(group, &tasks)
+            {
                 continue;
             }
             let work = SkippedHostTasks {
@@ -109,4 +114,10 @@ fn skipped_tasks(run: &Run) -> BTreeMap<HostName, Vec<SkippedTask>> {
         }
     }
     skipped
+}
+
+/// Whether these steps only concern replication that the coordinators manage. Running them later would be wrong.
+fn is_repaired(group: &Group, tasks: &[SkippedTask]) -> bool {
+    group.definition.replication.is_some()
+        && tasks.iter().any(|task| task.action.starts_with(baton_model::action::replica::FAMILY_PREFIX))
 }

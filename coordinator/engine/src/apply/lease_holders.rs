@@ -36,7 +36,7 @@ pub(super) fn confirm_holder(
     if index < group.defined {
         return ProposalResult::Already;
     }
-    let was_unconfirmed = group.doubted.remove(host).is_some();
+    let was_unconfirmed = group.doubted.remove(host).is_some() | group.confirm_failsafe(host, index);
     if group.holding.insert(host.clone()) || was_unconfirmed { ProposalResult::Done } else { ProposalResult::Already }
 }
 
@@ -104,7 +104,8 @@ pub(super) fn forget_old_lease(state: &mut ReplicatedState, name: &GroupName, de
     if group.definition.lease.is_some() || group.defined != defined || group.open_run.is_some() {
         return ProposalResult::Already;
     }
-    if group.lease_before.take().is_none() {
+    // A host that is still in failsafe mode can extend its old lease indefinitely.
+    if !group.replication.failsafe.is_empty() || group.lease_before.take().is_none() {
         return ProposalResult::Already;
     }
     group.holding.clear();

@@ -54,6 +54,10 @@ pub(super) fn recover(
         group.revision = advance(group.revision);
         group.last_run = advance(group.last_run);
         group.unsettled = Some(context.author.when);
+        // The lost log entries may have changed the set.
+        if group.definition.replication.is_some() {
+            group.replication.set.weaken(&Default::default());
+        }
         group.disputed = None;
         // Require every host to acknowledge its lease again. A host that is unaware of the recovery may still get lease
         // renewals from the former coordinators, so it must not count as fenced.
@@ -87,6 +91,10 @@ pub(super) fn dispute(
     }
     group.disputed = Some(evidence.to_owned());
     group.unsettled.get_or_insert(context.author.when);
+    // The lost log entries may have changed the set.
+    if group.definition.replication.is_some() {
+        group.replication.set.weaken(&Default::default());
+    }
     group.revision += 1;
     group.holding.clear();
     record_history(group, level, context, format!("the recorded state is outdated: {evidence}"));

@@ -87,7 +87,9 @@ pub(super) fn report(
             stored.data = previous_data;
         }
         task.report = Some(stored);
-        if !report.outcome.is_success() {
+        if report.outcome.is_success() {
+            progress::record_replica_report(state, run, id, &report.data, context.author.when);
+        } else {
             let reason = report.fault.as_ref().map_or_else(|| report.summary.clone(), ToString::to_string);
             run.record_event(context.author, format!("{id} {}: {reason}", report.outcome.as_str()));
         }

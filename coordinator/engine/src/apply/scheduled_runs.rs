@@ -264,7 +264,7 @@ pub(super) fn start(
         ),
     };
     let drill = scheduled.drill.clone();
-    let options = start_run::RunStartOptions { acceptance: None, cause: None, drill: drill.as_ref() };
+    let options = start_run::RunStartOptions { acceptance: None, cause: None, drill: drill.as_ref(), repair: None };
     let result = start_run::start(state, context, plan, digest, &options)?;
     if let ProposalResult::Started { run } = &result
         && let Some(run) = state.runs.get_mut(run)

@@ -39,6 +39,7 @@ pub(super) struct RunStartOptions<'a> {
     /// Describes the failure that triggered an automatic failover. `None` for other runs.
     pub cause: Option<&'a str>,
     pub drill: Option<&'a DrillRun>,
+    pub repair: Option<&'a crate::state::RepairTarget>,
 }
 
 pub(super) fn start(
@@ -49,7 +50,7 @@ pub(super) fn start(
     options: &RunStartOptions<'_>,
 ) -> Result<ProposalResult, Fault> {
     let group = state.groups.get(&plan.group).ok_or_else(|| group_not_found(&plan.group))?;
-    if let Some(open) = &group.open_run {
+    if let Some(open) = group.open_run.as_ref().filter(|_| !super::repair::can_preempt(state, plan, options.repair)) {
         return Err(group_busy(&plan.group, open, state.level));
     }
     let remedy = format!("Run \"baton plan {} {}\" again and start what it shows.", plan.group, plan.runbook);
@@ -114,6 +115,13 @@ pub(super) fn start(
     if options.cause.is_some() {
         automatic::check_automatic_start(state, context, plan)?;
     }
+    if let Some(repair) = options.repair {
+        super::repair::check_start(state, context, plan, repair)?;
+    }
+    super::repair::preempt(state, context, plan)?;
+    if let Some(repair) = options.repair {
+        super::repair::record_start(state, context, plan, repair);
+    }
     let group = state.groups.get_mut(&plan.group).ok_or_else(|| group_not_found(&plan.group))?;
     group.last_run += 1;
     let id = RunId { group: plan.group.clone(), number: group.last_run };
@@ -138,6 +146,8 @@ pub(super) fn start(
         cause: options.cause.map(truncate_text),
         accepted_loss,
         rollback_cause: None,
+        repair: options.repair.cloned(),
+        replication: Default::default(),
         undo: None,
         mark: context.index,
         history: VecDeque::new(),
@@ -174,7 +184,7 @@ pub(super) fn start(
 /// run is unfinished, or a member has not rejoined. Does not change the state.
 pub fn start_blocker(state: &ReplicatedState, plan: &ExecutionPlan) -> Option<Fault> {
     let group = state.groups.get(&plan.group)?;
-    let busy = group.open_run.as_ref().map(|open| group_busy(&plan.group, open, state.level));
+    let busy = state.blocking_run(&plan.group).map(|open| group_busy(&plan.group, &open.id, state.level));
     confirm_primary::unconfirmed_primary_error(&plan.group, group, state.level)
         .or_else(|| confirm_primary::blocked_by_other_group(state, plan))
         .or(busy)
@@ -320,7 +330,9 @@ fn check_transfer_allowed(state: &ReplicatedState, plan: &ExecutionPlan) -> Resu
         ));
     }
     for (member, status) in &group.standings {
-        let overridden = plan.overrides.contains_key("detached");
+        // With a `replication` section, the transfer requires a proof instead, which no other member can invalidate.
+        let overridden =
+            plan.overrides.contains_key("detached") || (group.definition.replication.is_some() && member != new);
         match status {
             // A former primary that has not rejoined the group normally prevents the run from starting. Allow the run
             // if its plan rejoins that member first and moves the primary role afterwards. If an operator skips the

@@ -17,7 +17,8 @@ pub(super) fn check(state: &ReplicatedState) -> Vec<String> {
         violations.push(format!("too many stored responses: {}", state.requests.len()));
     }
     for name in state.groups.keys() {
-        let ended = state.runs.values().filter(|run| run.id.group == *name && run.phase.is_finished()).count();
+        // Finished repairs have their own limit.
+        let ended = state.runs_of(name).filter(|run| run.phase.is_finished() && run.repair.is_none()).count();
         let evidence = if state.level.has(GatedClusterFeature::EvidenceRuns) { EVIDENCE_RUNS_MAX } else { 0 };
         if ended > ENDED_RUNS_MAX + evidence {
             violations.push(format!("{name}: too many finished runs: {ended}"));

@@ -30,6 +30,14 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<St
         // check, so there is nothing to verify. In newer clusters the override covers only unreachable hosts, and the
         // end of each lease is still recorded.
         let runs = after.runs.values().filter(|run| run.id.group == *name && run.id.number == now.last_run);
+        let has_quorum_fencing = group
+            .definition
+            .replication
+            .as_ref()
+            .is_some_and(|rule| rule.fencing == baton_model::group::FencingMode::Quorum);
+        if has_quorum_fencing && runs.clone().any(|run| !run.replication.fenced_by.is_empty()) {
+            continue;
+        }
         if !before.level.has(GatedClusterFeature::LeaseOverridePerHost)
             && runs.into_iter().any(|run| run.overridden("lease").is_some())
         {

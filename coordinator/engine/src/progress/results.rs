@@ -25,12 +25,13 @@ const RUN_ONCE_ACTIONS: [&str; 3] = ["exec.run", "exec.powershell", "sql.exec"];
 /// Stores the step's result when its stage finishes. Returns `false`, and fails the step, if the result exceeds the
 /// state's limits.
 pub(super) fn store_result(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep, now: Moment) -> bool {
+    let proof = super::synchronous_set::registered_proof(state, run, step);
     let Some(step_state) = run.steps.get_mut(&step.id) else { return true };
     step_state.ended.get_or_insert(now);
     if step.register.is_none() && step.keep.is_none() {
         return true;
     }
-    let result = collect_results(step_state);
+    let result = proof.or_else(|| collect_results(step_state));
     let stored = match (&step.keep, &result) {
         // A skipped step has no result, so the value stored by an earlier run is kept.
         (None, _) | (_, None) => check_size(result.as_ref(), state.level),

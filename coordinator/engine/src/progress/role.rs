@@ -32,6 +32,10 @@ pub(super) fn transfer(
             Ok(because) => because.unwrap_or_default(),
             Err(why) => return StepStatus::Failed { why },
         };
+    let proof = match super::proof::for_transfer(state, run) {
+        Ok(proof) => proof,
+        Err(why) => return StepStatus::Failed { why },
+    };
     let Some(new) = run.plan.new.clone() else {
         return StepStatus::Failed { why: "the plan names no target for the role".to_owned() };
     };
@@ -67,7 +71,7 @@ pub(super) fn transfer(
         // An earlier run took this member out of replication, and it has not rejoined. This run could start only
         // because it had a step to rejoin the member, but that step was skipped. So do not move the primary role, not
         // even to a different member.
-        if !run.plan.overrides.contains_key("detached") {
+        if !run.plan.overrides.contains_key("detached") && (group.definition.replication.is_none() || *member == new) {
             let why = text!(
                 state.level,
                 rejoin_skipped,
@@ -91,6 +95,7 @@ pub(super) fn transfer(
             .standings
             .insert(old.clone(), MemberUnavailability::Detached { by: run.id.clone(), since: author.when, because });
     }
+    super::synchronous_set::record_transfer(group, run, proof, author.when);
     let note = format!("{new} is primary of {} in epoch {}, after {old}", run.plan.group, group.epoch);
     run.transferred = true;
     // Discard the saved member statuses, because an abort no longer restores them once the role has moved.
@@ -168,6 +173,7 @@ pub(super) fn rejoin(state: &mut ReplicatedState, run: &mut Run, member: &Member
     }
     save_member_status(run, group, member, level);
     group.standings.remove(member);
+    group.replication.possibly_diverged.remove(member);
     group.revision += 1;
     StepStatus::Done { note: format!("{member} is a standby again"), by: None }
 }

@@ -31,7 +31,8 @@ const READ_ONLY_ACTIONS_LEVEL_4: [&str; 4] = ["exec.check", "file.digest", "host
 /// Read-only actions added in feature level 5.
 const READ_ONLY_ACTIONS_LEVEL_5: [&str; 2] = ["pg.state", "pg.ready"];
 /// Read-only actions added in feature level 7.
-const READ_ONLY_ACTIONS_LEVEL_7: [&str; 2] = ["pg.logical.state", "wait.log"];
+const READ_ONLY_ACTIONS_LEVEL_7: [&str; 4] =
+    ["pg.logical.state", "wait.log", "replica.status", "replica.check_upstream"];
 /// The error code with which an agent reports that it killed a command and all its child processes. With any other
 /// code, the action may still be running and could take effect during later steps.
 const PROCESS_TREE_KILLED_CODE: &str = baton_model::error_code::PROCESS_TREE_KILLED;

@@ -70,6 +70,12 @@ pub struct Run {
     /// The failure that triggered an automatic rollback. Since feature level 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback_cause: Option<String>,
+    /// Set if a coordinator started the run as a repair. Since feature level 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repair: Option<super::RepairTarget>,
+    /// The results of the run's `replica.*` steps. Since feature level 7.
+    #[serde(default, skip_serializing_if = "super::RunReplicationState::is_default")]
+    pub replication: super::RunReplicationState,
     /// The undo steps that remain; the last in the list runs next. Set during an abort, once all hosts have confirmed
     /// that their tasks have stopped.
     pub undo: Option<Vec<StepId>>,

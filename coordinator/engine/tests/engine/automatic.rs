@@ -18,7 +18,11 @@ use super::fixture::*;
 fn with_automatic_failover() -> EngineFixture {
     let mut fixture = EngineFixture::new();
     let mut definition = definition(&["db1", "db2"]);
-    definition.automatic = Some(AutomaticFailoverRule { runbook: name("move"), cooldown: TimeSpan::from_secs(300) });
+    definition.automatic = Some(AutomaticFailoverRule {
+        repairs: Default::default(),
+        runbook: name("move"),
+        cooldown: TimeSpan::from_secs(300),
+    });
     assert!(matches!(
         fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None }),
         ProposalResult::Defined { .. }

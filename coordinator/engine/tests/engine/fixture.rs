@@ -39,6 +39,7 @@ pub fn operator(who: &str) -> ChangeActor {
 
 pub fn definition(members: &[&str]) -> GroupDefinition {
     GroupDefinition {
+        replication: None,
         members: members.iter().map(|member| name(member)).collect(),
         first_primary: name(members[0]),
         hosts: ["h1", "h2", "h3"].into_iter().map(name).collect(),

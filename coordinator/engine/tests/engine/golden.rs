@@ -146,7 +146,11 @@ fn lease_and_automatic_failover_commands_match_golden_files() {
     let lease = Lease { lasts: TimeSpan::from_secs(10), stop_within: TimeSpan::from_secs(5) };
     let holders = [(name("db1"), [name("h1")].into()), (name("db2"), [name("h2")].into())].into();
     leased.lease = Some(GroupLeaseSettings { lease, holders });
-    leased.automatic = Some(AutomaticFailoverRule { runbook: name("move"), cooldown: TimeSpan::from_secs(600) });
+    leased.automatic = Some(AutomaticFailoverRule {
+        repairs: Default::default(),
+        runbook: name("move"),
+        cooldown: TimeSpan::from_secs(600),
+    });
     let plan = fixture.plan(vec![vec![transfer("1", true)]]);
     let cause = Some("daemon on h1: dead".to_owned());
     let commands = vec![

@@ -24,6 +24,7 @@ use serde_json::{Value, json};
 
 use crate::connection_checks::{probe, report};
 use crate::fixture::{EngineFixture, action_step, definition, group, name, operator, step_with, transfer, undoable};
+use crate::repairs::{coordinator, repair_command, with_repairs};
 use crate::windows::window;
 
 #[derive(Debug, Clone)]
@@ -78,6 +79,12 @@ enum RandomEngineOperation {
     Drill,
     /// Starts the scheduled run.
     StartScheduled(Vec<Vec<RandomStepSpec>>),
+    /// Declares repairs if the group is idle, and starts one.
+    Repair {
+        urgent: bool,
+        specs: Vec<Vec<RandomStepSpec>>,
+    },
+    CallOff,
 }
 
 /// The random parameters from which a step is built.
@@ -137,6 +144,8 @@ fn operation() -> impl Strategy<Value = RandomEngineOperation> {
         1 => Just(RandomEngineOperation::OverrideAlive),
         2 => Just(RandomEngineOperation::Drill),
         2 => prop::collection::vec(prop::collection::vec(step_spec(), 1..3), 0..3).prop_map(RandomEngineOperation::StartScheduled),
+        2 => (any::<bool>(), prop::collection::vec(prop::collection::vec(step_spec(), 1..3), 0..3)).prop_map(|(urgent, specs)| RandomEngineOperation::Repair { urgent, specs }),
+        1 => Just(RandomEngineOperation::CallOff),
     ]
 }
 
@@ -366,6 +375,21 @@ fn apply_operation(fixture: &mut EngineFixture, operation_kind: &RandomEngineOpe
                 let plan = fixture.plan(stages(specs));
                 fixture.propose(LogCommand::StartBooked { booking, digest: plan.digest(), plan: Box::new(plan) });
             }
+        }
+        RandomEngineOperation::Repair { urgent, specs } => {
+            if fixture.state.groups.get(&group()).is_some_and(|group| group.open_run.is_none()) {
+                fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(7) });
+                let definition = with_repairs(definition(&["db1", "db2"]));
+                fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+            }
+            if fixture.state.groups.contains_key(&group()) {
+                let repair = if *urgent { "urgent" } else { "limited" };
+                let command = repair_command(fixture.plan(stages(specs)), repair, "db2");
+                fixture.propose_as(coordinator(), "", None, command);
+            }
+        }
+        RandomEngineOperation::CallOff => {
+            fixture.propose_as(coordinator(), "", None, LogCommand::CallOffRun { run, why: "h1 is lost".to_owned() });
         }
         RandomEngineOperation::Again => {
             let command = LogCommand::ResumeRun { run };

@@ -23,7 +23,7 @@ fn sample(fixture: &mut EngineFixture, sample: &str, host: &str, role: &str) -> 
     fixture.propose(LogCommand::RecordSample { group: group(), sample: name(sample), host: name(host), sampled })
 }
 
-fn data_loss_estimate(fixture: &EngineFixture) -> DataLossEstimate {
+pub fn data_loss_estimate(fixture: &EngineFixture) -> DataLossEstimate {
     let parties = FailoverHosts {
         sampled_hosts: [(name("ag"), vec![name("h1")])].into(),
         old: [name("h1")].into(),

@@ -33,6 +33,10 @@ impl RunbookStepResolver<'_> {
                     .members
                     .keys()
                     .filter(|member| **member != self.group_state.primary && Some(*member) != self.new)
+                    // Repairs bring such a member back, so no run needs to wait for it.
+                    .filter(|member| {
+                        self.group.replication.is_none() || !self.group_state.member_statuses.contains_key(*member)
+                    })
                     .flat_map(|member| self.group.hosts_of(member, role).to_vec())
                     .collect(),
                 HostSelector::Host(name) => match self.evaluate_now(step, &Value::String(name.clone()), "on")? {

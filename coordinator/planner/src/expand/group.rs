@@ -73,10 +73,12 @@ pub fn expand(
     let outer = FileScope::with_variables(ExpressionScope::from([("vars".to_owned(), vars)]));
 
     let (mut hooks, mut parts) = (HookSteps::default(), Vec::new());
-    let of_products = products.iter().map(|product| {
-        (tree::without(&product.manifest, &PRODUCT_KEYS), product.name.as_str(), product.directory.clone())
-    });
-    for (file, owner, directory) in of_products.chain([(site.clone(), SITE_OWNER, beside_site)]) {
+    let mut of_products = Vec::new();
+    for product in &products {
+        let file = tree::without(&apply_cases(&product.manifest, &outer)?, &PRODUCT_KEYS);
+        of_products.push((file, product.name.as_str(), product.directory.clone()));
+    }
+    for (file, owner, directory) in of_products.into_iter().chain([(site.clone(), SITE_OWNER, beside_site)]) {
         let scope = outer.for_file(&file)?;
         hooks.add(&file, &scope, owner)?;
         parts.push(GroupDefinitionSource { definition: expand_definition(&file, &site, &scope)?, scope, directory });
@@ -131,7 +133,7 @@ fn expand_definition(file: &YamlNode, site: &YamlNode, scope: &FileScope) -> Exp
                 let enabled = evaluate_conditions(&node, scope)?;
                 expand_connections(&tree::map_values(&enabled, |entry| apply_cases(&entry.node, scope))?, site)
             }
-            "runbooks" | "automatic" | "lease" => resolve_keys(&node, &keys, &scope.variables),
+            "runbooks" | "automatic" | "lease" | "replication" => resolve_keys(&node, &keys, &scope.variables),
             _ => Ok(node),
         }
     })
@@ -154,7 +156,7 @@ fn evaluate_conditions(section: &YamlNode, scope: &FileScope) -> ExpandResult<Ya
     })
 }
 
-/// Merges into a connection each of its `cases` whose `when` is true. This lets a setting add or remove keys, so that a
+/// Merges into a connection or a product each of its `cases` whose `when` is true. This lets a setting add or remove keys, so that a
 /// group without the setting needs no newer feature level.
 fn apply_cases(connection: &YamlNode, scope: &FileScope) -> ExpandResult<YamlNode> {
     let mut merged = tree::without(connection, &["cases"]);
@@ -234,7 +236,15 @@ fn merge_definitions(
         }
         merged = merge(&merged, &part.definition)?;
     }
+    let manual_only = |group: &YamlNode| Some(group.get("automatic")?.get("manual_only")?.text()?.to_owned());
+    let forbidden = manual_only(&merged);
     let merged = remove_disabled(&merge(&merged, site)?)?;
+    if let Some(reason) = forbidden.filter(|_| merged.get("automatic").is_some_and(|own| own.get("repairs").is_some()))
+    {
+        let at = site.entry("automatic").map_or(site.at, |entry| entry.at);
+        let message = format!("the product allows no automatic repairs: {reason}");
+        return Err(error(at, code::CONTRADICTION, message, "remove \"repairs\""));
+    }
     // Put the keys of the user's group file first, in their original order, because a file's type is recognized by its
     // first key.
     let mut entries = merged.entries().to_vec();

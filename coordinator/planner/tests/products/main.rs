@@ -11,8 +11,10 @@ use baton_planner::{
 mod equivalence;
 mod hooks;
 mod language;
+mod manual;
 mod properties;
 mod repetition;
+mod self_healing;
 mod settings;
 mod virtual_ip;
 

@@ -25,6 +25,8 @@ pub(super) struct AgentBootHistory {
     opened: Option<Instant>,
     /// When the host's last session closed.
     pub closed: Option<Instant>,
+    /// When the last heartbeat arrived, in any session.
+    pub last_heartbeat: Option<Instant>,
     /// The expiry time of the agent's certificate, as last reported.
     pub certificate_expiry: Option<Moment>,
 }

@@ -6,11 +6,18 @@
 use std::time::Duration;
 
 use baton_engine::{command::LogCommand, due::PendingTaskOrder};
-use baton_model::{ids::TaskId, time::TimeSpan};
+use baton_log::RaftLog;
+use baton_model::{ids::TaskId, plan::UnreachableHostPolicy, time::TimeSpan};
 use tokio::time::Instant;
 
 use super::{AgentTaskDispatcher, CompletedDispatcherProposal};
-use crate::leases::fencing::FencingContext;
+use crate::{
+    agents::silence, leases::fencing::FencingContext, peers::reachability::ReachabilitySnapshot,
+    state::replica::StateReplica,
+};
+
+/// Interval between checks while a task waits for a silent standby, and the time allowed for a majority to agree.
+const SILENT_STANDBY_INTERVAL: Duration = Duration::from_millis(50);
 
 impl AgentTaskDispatcher {
     /// Skips the tasks on unreachable hosts, if the runbook step allows that. A host counts as unreachable once a
@@ -32,7 +39,14 @@ impl AgentTaskDispatcher {
             // already been unreachable for long enough is skipped at once.
             let disconnected_for =
                 disconnected_duration(self.sessions.disconnected_for(host), state.disconnected_since.get(host));
-            let remaining = self.unreachable_after.to_std().saturating_sub(disconnected_for);
+            let remaining = match standby_timeout(&self.log, &order) {
+                Some(timeout) => {
+                    // No event signals that heartbeats have resumed, or that another coordinator has missed them.
+                    next = Some(next.map_or(SILENT_STANDBY_INTERVAL, |next| next.min(SILENT_STANDBY_INTERVAL)));
+                    timeout.saturating_sub(self.sessions.silent_for(host))
+                }
+                None => self.unreachable_after.to_std().saturating_sub(disconnected_for),
+            };
             match state.fencing.skip_delay(&context, &order, remaining) {
                 Some(delay) if delay.is_zero() => skippable.push(order),
                 Some(delay) => next = Some(next.map_or(delay, |next| next.min(delay))),
@@ -42,7 +56,14 @@ impl AgentTaskDispatcher {
         if skippable.is_empty() {
             return next;
         }
-        let survey = self.reachability.quick_snapshot().await;
+        let survey = if skippable.iter().all(|order| standby_timeout(&self.log, order).is_some()) {
+            let is_conclusive = |survey: &ReachabilitySnapshot| {
+                skippable.iter().all(|order| survey.unreachable(&order.task.host).is_some())
+            };
+            self.reachability.poll_until(SILENT_STANDBY_INTERVAL, is_conclusive).await
+        } else {
+            self.reachability.quick_snapshot().await
+        };
         for order in skippable {
             let Some(disconnected_coordinators) = survey.unreachable(&order.task.host) else { continue };
             let state = self.term_state.as_mut()?;
@@ -51,9 +72,13 @@ impl AgentTaskDispatcher {
                 self.sessions.disconnected_for(&order.task.host),
                 state.disconnected_since.get(&order.task.host),
             );
-            let absent = TimeSpan(disconnected_for.as_millis() as u64);
+            let (missing, absent) = match standby_timeout(&self.log, &order) {
+                Some(_) => ("heartbeat from", self.sessions.silent_for(&order.task.host)),
+                None => ("session with", disconnected_for),
+            };
+            let absent = TimeSpan(absent.as_millis() as u64);
             let evidence = format!(
-                "the leader has had no session with the host for {absent}, and {} of {} coordinators ({}) \
+                "the leader has had no {missing} the host for {absent}, and {} of {} coordinators ({}) \
                  cannot reach it now",
                 disconnected_coordinators.len(),
                 survey.coordinators,
@@ -87,6 +112,19 @@ impl AgentTaskDispatcher {
             }
         }
     }
+}
+
+/// Returns the group's `automatic.unreachable_after` if it decides when the task is skipped: the step allows skipping,
+/// the task has not been sent, and its host is a standby.
+pub(super) fn standby_timeout(log: &RaftLog<StateReplica>, order: &PendingTaskOrder) -> Option<Duration> {
+    if order.unreachable != UnreachableHostPolicy::Skip || order.dispatched {
+        return None;
+    }
+    log.with(|replica| {
+        let (group, host) = (replica.state.groups.get(&order.task.run.group)?, &order.task.host);
+        let is_primary = group.definition.replication.as_ref()?.hosts.get(&group.primary) == Some(host);
+        silence::timeout(group, host).filter(|_| !is_primary)
+    })
 }
 
 /// Returns how long a host has had no session with this coordinator. For a host that never connected, counts from

@@ -75,6 +75,7 @@ impl FencingFixture {
         let held = hosts.iter().map(|host| name(host)).collect();
         let holders = BTreeMap::from([(name("a"), held), (name("b"), BTreeSet::from([name("h3")]))]);
         let definition = GroupDefinition {
+            replication: None,
             members: [name("a"), name("b")].into(),
             first_primary: name("a"),
             hosts: ["h1", "h2", "h3"].into_iter().map(name).collect(),
@@ -511,4 +512,46 @@ async fn disabled_lease_is_tracked_until_already_granted_leases_expire() {
     fixture.expire_leases();
     assert_eq!(leader.tick(&fixture, None).await, "forgotten");
     assert_eq!(assign::lease_holders(&fixture.group()).count(), 0);
+}
+
+/// Redefines the test group with `h1` as the primary's database host, and `h3` as the standby's.
+async fn set_failsafe_mode(fixture: &FencingFixture, failsafe_mode: bool) {
+    fixture.proposer.require_level(FeatureLevel::SUPPORTED).await.expect("no coordinator runs an older version");
+    let rule = baton_engine::state::ReplicationRule {
+        hosts: [(name("a"), name("h1")), (name("b"), name("h3"))].into(),
+        synchronous: Default::default(),
+        fencing: Default::default(),
+        failsafe_mode,
+        unreachable_after: None,
+    };
+    let definition = GroupDefinition { replication: Some(Box::new(rule)), ..(*fixture.group().definition).clone() };
+    fixture.propose(LogCommand::DefineGroup { group: name("g"), definition, as_before: None }).await;
+}
+
+#[tokio::test]
+async fn failsafe_lease_does_not_expire_while_standbys_replicate() {
+    let fixture = FencingFixture::new().await;
+    set_failsafe_mode(&fixture, true).await;
+    let mut leader = fixture.leader();
+    leader.receive_report("h1", fixture.index(), 5, false);
+    assert_eq!(leader.tick(&fixture, None).await, "h1 holds");
+    leader.disconnect("h1");
+    fixture.expire_leases();
+    assert_eq!(leader.tick(&fixture, Some(&fixture.transfer(&["h1"], &[]))).await, "");
+}
+
+#[tokio::test]
+async fn disabling_failsafe_mode_needs_confirmation_and_one_more_lease() {
+    let fixture = FencingFixture::new().await;
+    set_failsafe_mode(&fixture, true).await;
+    set_failsafe_mode(&fixture, false).await;
+    let mut leader = fixture.leader();
+    fixture.expire_leases();
+    leader.receive_report("h1", fixture.index(), 5, false);
+    assert_eq!(leader.tick(&fixture, None).await, "h1 holds");
+    leader.disconnect("h1");
+    let transfer = fixture.transfer(&["h1"], &[]);
+    assert_eq!(leader.tick(&fixture, Some(&transfer)).await, "", "the agent may have just extended its lease");
+    fixture.expire_leases();
+    assert_eq!(leader.tick(&fixture, Some(&transfer)).await, "h1 has ended");
 }

@@ -91,7 +91,7 @@ impl FencingTracker {
                 .and_then(|report| self.reported_fencing_risk(&(name.clone(), group.epoch, host.clone()), &report));
             reported.or_else(|| recorded_fencing_risk(group, host))
         });
-        if let Some(reason) = doubt {
+        if let Some(reason) = doubt.or_else(|| self.replication_stops.risk(context, name, host)) {
             return Err(format!("the host is unreachable, and {reason}"));
         }
         let remaining =

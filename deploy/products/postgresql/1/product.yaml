@@ -11,6 +11,9 @@ settings:
   program: { default: postgres, description: "the postmaster's program; edb-postgres for EDB" }
   bin_dir: { default: "/usr/lib/postgresql/${vars.version}/bin", description: the directory that contains pg_isready }
   patch: { type: list, default: [/usr/bin/apt-get, install, -y, --only-upgrade, "postgresql-${vars.version}"], description: the command that installs a minor version }
+  self_healing: { type: boolean, default: false, description: "manage synchronous replication, and repair the group if automatic.mode is on" }
+  permanent_slots: { type: list, default: [], description: "with self_healing, the replication slots that survive a move" }
+  replicate_from: { on: database, default: "", description: "with self_healing, the host that this cascading standby replicates from" }
   local_server: { on: database, type: any, default: "${vars.server}", description: "this host's server, if it differs from the others" }
 defaults:
   pg.*: { server: "${host.vars.local_server}" }
@@ -49,7 +52,10 @@ runbooks:
   patch: patch.yaml
 let:
   replication_password: ${secret('replication')}
+  cascade_address: ${group.members.map(name, group.members[name].database).filter(server, server.name == host.vars.replicate_from)[0].address}
+  current_upstream: { host: "${old.database.address}", port: "${vars.port}", user: "${vars.replicator}", password: "${replication_password}" }
   is_primary: role == 'primary'
+  member_is_not_primary: ${input.member.name != group.primary}
   # The group stores two facts. "synchronous" is the desired setting. "waited" is the proof for a failover, and every
   # promotion invalidates it.
   wants_synchronous: "${has(facts.synchronous) && size(facts.synchronous.standbys) > 0}"
@@ -106,6 +112,9 @@ blocks:
         retry: "${retry}"
         pg.synchronous: { standbys: "${standbys}" }
         keep: waited
+  restore_synchronous_after_rejoin:
+    steps:
+      - include: restore_synchronous
   restore_synchronous_after_move:
     steps:
       - include: restore_synchronous
@@ -114,6 +123,119 @@ blocks:
           standbys: >-
             ${group.members.map(name, group.members[name].database.name).filter(name, name != new.database.name
             && !(name in servers && servers[name] != null && has(servers[name].delay_ms) && servers[name].delay_ms > 0))}
+cases:
+  - when: vars.self_healing
+    replication: { on: database }
+    defaults:
+      replica.*: { server: "${host.vars.local_server}" }
+      pg.follow:
+        upstream: { host: "${upstream_address}" }
+    samples:
+      replication: { every: 1s, action: { pg.state: null, replica.status: {} } }
+    automatic:
+      unreachable_after: 2s
+      grace: 10s
+      cooldown: 30s
+      repairs:
+        # An interrupted run can leave the primary's server running as a standby, which passes every probe.
+        start:
+          priority: 60
+          for: 3s
+          rate_limit: 10/1h
+          when: member.is_primary && member.reachable && (member.failed || member.responding && !group.primary_is_up)
+        detach: { priority: 50, for: 500ms, rate_limit: none, when: "member.is_standby && !member.replicating" }
+        synchronous: { priority: 40, for: 200ms, rate_limit: none, runbook: adjust-synchronous, when: "member.is_primary && synchronous.needs_update" }
+        rearm: { priority: 30, for: 1s, rate_limit: none, when: "member.is_primary && group.limited && size(group.standbys) > 0" }
+        rejoin: { priority: 20, for: 3s, rate_limit: 10/1h, when: "member.detached && member.responding && group.primary_is_up && !member.possibly_diverged" }
+        # A member that may have the only copy of some commits keeps its data until an operator decides.
+        repoint:
+          priority: 20
+          for: 3s
+          runbook: rejoin
+          inputs: { at_worst: follow }
+          when: member.detached && member.responding && group.primary_is_up && member.possibly_diverged
+    runbooks:
+      failover: healing-failover.yaml
+      force: healing-force.yaml
+      start: healing-start.yaml
+      synchronous: healing-synchronous.yaml
+      adjust-synchronous: adjust-synchronous.yaml
+      detach: detach.yaml
+      rearm: rearm.yaml
+      return: null
+    let:
+      upstream_address: "${host.vars.replicate_from != '' ? cascade_address : new.database.address}"
+      current_upstream:
+        host: "${host.vars.replicate_from != '' ? cascade_address : old.database.address}"
+    blocks:
+      switch_over:
+        steps:
+          - hook: before_stop
+          - include: move_primary
+          - hook: after_promote
+      move_primary:
+        steps:
+          - { name: Stop the old primary after it has sent all WAL, on: old.database, timeout: 2m, replica.stop: {}, undo: "${start_as_primary}" }
+          - { name: Check that the new primary has received all WAL, on: new.database, timeout: 10s, replica.catch_up: {} }
+          - role.transfer: {}
+          # The first commit needs a synchronous standby, so the standbys follow during the promotion.
+          - together:
+              - { name: Promote the new primary, on: new.database, replica.promote: {} }
+              - { name: Point the other servers to the new primary, on: [old.database, others.database], unreachable: skip, on_failure: continue, pg.follow: {} }
+      read_servers:
+        steps:
+          - { name: Read the state of the servers, on: [old.database, others.database], unreachable: skip, on_failure: continue, timeout: 5s, replica.status: {} }
+      restore_synchronous:
+        steps:
+          - include: read_servers
+          - { name: Update the synchronous standbys, on: old.database, timeout: 30s, replica.set_synchronous: {} }
+      # "others" excludes a member that was detached when the run was planned.
+      restore_synchronous_after_rejoin:
+        steps:
+          - { name: Read the state of the rejoined server, on: input.member.database, timeout: 5s, replica.status: {} }
+          - include: restore_synchronous
+      restore_synchronous_after_move:
+        steps:
+          - { name: Read the state of the servers, on: [new.database, old.database, others.database], unreachable: skip, on_failure: continue, timeout: 5s, replica.status: {} }
+          - { name: Update the synchronous standbys, on: new.database, on_failure: continue, timeout: 30s, replica.set_synchronous: {} }
+  - when: vars.self_healing && size(vars.permanent_slots) > 0
+    replication: { permanent_slots: "${vars.permanent_slots}" }
+    defaults:
+      pg.sync_slots: { permanent: "${vars.permanent_slots}" }
+    automatic:
+      repairs:
+        # The repair can restart a standby, so the standby that it restarted before must be synchronous again.
+        slots: { priority: 10, for: 2s, rate_limit: 60/1h, runbook: copy-slots, when: "member.slots_need_sync && !synchronous.needs_update" }
+    runbooks:
+      slots: slots.yaml
+      copy-slots: copy-slots.yaml
+    blocks:
+      sync_slots:
+        params: [standbys]
+        optional: { primary: old.database, on_failure: halt }
+        steps:
+          - name: Read the permanent replication slots
+            on: "${primary}"
+            on_failure: "${on_failure}"
+            timeout: 10s
+            pg.sync_slots: { standbys: "${group.members.map(name, group.members[name].database.name)}" }
+            register: primary_slots
+          - name: Copy the permanent replication slots
+            when: primary_slots != null
+            on: "${standbys}"
+            on_failure: "${on_failure}"
+            parallel: 1
+            timeout: 5m
+            pg.sync_slots: { primary: "${primary_slots}" }
+      switch_over:
+        steps:
+          - hook: before_stop
+          # A switchover to a standby that lacks a copy is refused before it starts. A stale copy only repeats changes.
+          - { include: sync_slots, with: { standbys: new.database, on_failure: continue } }
+          - include: move_primary
+          - hook: after_promote
+          # The old primary's own slots become copies, and every standby switches to its slot on the new primary.
+          - { include: sync_slots, with: { primary: new.database, standbys: [old.database, others.database], on_failure: continue } }
 changelog:
   1:
     summary: Unlike the runbooks of earlier releases, a failover does not rely on synchronous replication from before a promotion.

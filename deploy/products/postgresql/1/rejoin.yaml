@@ -7,7 +7,7 @@ inputs:
   member: { type: member, required: true, description: the member to rejoin }
   at_worst: { type: choice, choices: [follow, rewind, copy], default: copy, description: "the most invasive method allowed: follow (data unchanged), rewind (pg_rewind) or copy (new base backup)" }
 require:
-  - expect: input.member.name != group.primary
+  - expect: member_is_not_primary
     because: "${input.member.name} is the primary and cannot follow itself"
 steps:
   - name: Stop the rejoining server if it accepts writes
@@ -19,7 +19,7 @@ steps:
     overwrites_data: input.at_worst != 'follow'
     pg.follow:
       at_worst: "${input.at_worst}"
-      upstream: { host: "${old.database.address}", port: "${vars.port}", user: "${vars.replicator}", password: "${replication_password}" }
+      upstream: "${current_upstream}"
   - role.rejoined: { member: "${input.member}" }
   - automatic.rearm: {}
-  - { include: restore_synchronous, on_failure: continue }
+  - { include: restore_synchronous_after_rejoin, on_failure: continue }

@@ -290,6 +290,33 @@ params!(
         pub standbys: Vec<String>,
     }
 );
+params!(
+    /// Keeps copies of the primary's permanent replication slots on a standby, so that they survive a move.
+    ///
+    /// - Registers: on the primary, the state of its slots.
+    /// - Feature level: 7.
+    ///
+    /// Run the action on the primary first, and pass its result to each standby as `primary`. A copy is advanced only
+    /// to the position that its consumer has confirmed. No permanent slot is ever created on a primary.
+    ///
+    /// The first copy of a logical slot **restarts the standby**, which needs `wal_level = logical`. The standby then
+    /// streams through a slot named `baton_HOST`, with `hot_standby_feedback` on. Delayed standbys get no copies. The
+    /// step fails if the standby no longer has the WAL that a consumer needs. Repeat it when the consumer has caught up.
+    ///
+    /// If `max_slot_wal_keep_size` is unlimited, the action sets it. Slots may then retain, in addition to what they
+    /// retain now, a quarter of the WAL volume or half of its free space, whichever is less, and at least 1 GiB.
+    PgSyncSlotsParams {
+        /// The names of up to 16 physical or logical slots. The copies of a slot that is no longer listed, or that the
+        /// primary no longer has, are dropped.
+        pub permanent: Vec<String>,
+        /// On the primary, the names of the standbys that may get a `baton_HOST` slot, as set by `pg.follow`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub standbys: Vec<String>,
+        /// On a standby, the result that this action registered on the primary.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub primary: Option<Value>,
+    }
+);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]

@@ -4,7 +4,7 @@ use super::{Alert, AlertSeverity, remedy::status_command};
 use crate::{
     plan::RunbookKind,
     replication::{MemberReplicationStatus, ReplicationState, StandbyProblem, StandbyPromotionReadiness},
-    view::{GroupView, MemberView, RunSummary},
+    view::{GroupReplicationView, GroupView, MemberView, RunSummary},
 };
 
 const LOG_TRUNCATION_KEY: &str = "log-truncation";
@@ -25,7 +25,8 @@ pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
                 .with_command(status_command(group)),
         )
     });
-    unready.chain(blocked_commits(group)).chain(blocked_log_truncation(group)).chain(synchronous_off(group)).collect()
+    let synchronous = synchronous_off(group).or_else(|| asynchronous_fallback(group));
+    unready.chain(blocked_commits(group)).chain(blocked_log_truncation(group)).chain(synchronous).collect()
 }
 
 pub(super) fn unverified_keys(group: &GroupView) -> impl Iterator<Item = String> {
@@ -64,7 +65,10 @@ fn unready_standbys(group: &GroupView) -> impl Iterator<Item = (&MemberView, &Me
 }
 
 fn blocked_commits(group: &GroupView) -> Option<Alert> {
-    let reason = group.members.iter().find_map(|member| member.replication.as_ref()?.blocked_commits.as_ref())?;
+    let sampled = group.members.iter().find_map(|member| member.replication.as_ref()?.blocked_commits.as_deref());
+    let is_below_minimum = group.replication.as_ref().is_some_and(GroupReplicationView::blocks_commits);
+    let reason =
+        sampled.or(is_below_minimum.then_some("fewer standbys are available than replication.synchronous.min"))?;
     let message = format!(
         "commits on {} are blocked: {reason}; restore the standby, or turn synchronous replication off",
         group.primary
@@ -99,6 +103,22 @@ fn synchronous_off(group: &GroupView) -> Option<Alert> {
     );
     let alert = Alert::for_group(group, "synchronous", AlertSeverity::Warning, message).with_since(Some(since));
     Some(alert.with_command(synchronous_command(group, "")))
+}
+
+/// Returns an alert if the group file asks for synchronous replication, but no standby is recorded as synchronous.
+fn asynchronous_fallback(group: &GroupView) -> Option<Alert> {
+    let replication = group.replication.as_ref()?;
+    if replication.required_acks > 0 || replication.configured_acks == 0 || replication.disabled {
+        return None;
+    }
+    let message = format!(
+        "replication from {} is asynchronous, but should be synchronous: a failover without data loss requires the \
+         primary's host to be reachable",
+        group.primary
+    );
+    let has_standby = group.members.iter().any(|member| member.standing == "standby");
+    let command = if has_standby { synchronous_command(group, "") } else { status_command(group) };
+    Some(Alert::for_group(group, "synchronous", AlertSeverity::Warning, message).with_command(command))
 }
 
 fn synchronous_command(group: &GroupView, arguments: &str) -> String {

@@ -497,3 +497,67 @@ fn detached_replica_that_blocks_log_truncation_raises_alert() {
         assert_eq!(unverified_keys(&group).any(|key| key == "shop/log-truncation"), stays_open, "{state}");
     }
 }
+
+/// The view of a group with a `replication` section and one synchronous standby, with the given fields overridden.
+fn replication(fields: Value) -> Value {
+    let mut view = json!({
+        "required_acks": 1, "standbys": ["db2"], "configured_acks": 1, "changing": false, "disabled": false,
+        "fencing": "lease", "failsafe_mode": false, "possibly_diverged": [],
+    });
+    fields.as_object().expect("fields").iter().for_each(|(name, value)| view[name] = value.clone());
+    view
+}
+
+fn rejoin_repair(attempts: Value) -> Value {
+    json!([{
+        "name": "rejoin", "runbook": "rejoin", "rate_limit": "3/1h", "rejoins": true, "rearms": false,
+        "attempts": { "b": attempts },
+    }])
+}
+
+#[test]
+fn asynchronous_replication_raises_alert_unless_it_is_intended() {
+    for (fields, expected) in [
+        (json!({}), vec![]),
+        (json!({ "required_acks": 0 }), vec!["! shop/synchronous baton status shop"]),
+        (json!({ "required_acks": 0, "disabled": true }), vec![]),
+        (json!({ "required_acks": 0, "configured_acks": 0 }), vec![]),
+        (json!({ "standbys": [] }), vec!["!! shop/commits-blocked baton status shop"]),
+    ] {
+        assert_eq!(
+            alert_summary(&group(json!({ "replication": replication(fields.clone()) }))).0,
+            expected,
+            "{fields}"
+        );
+    }
+}
+
+#[test]
+fn repair_raises_alert_when_exhausted_or_failing_repeatedly() {
+    for (attempts, expected) in [
+        (json!({ "failures": 2 }), ""),
+        (json!({ "failures": 3 }), "repair rejoin of b has failed 3 times in a row"),
+        (json!({ "failures": 0, "exhausted_until": 0 }), "repair rejoin of b has reached its rate limit of 3/1h"),
+    ] {
+        let (_, message) = alert_summary(&group(json!({ "repairs": rejoin_repair(attempts) })));
+        assert_eq!(message.split(',').next(), Some(expected));
+    }
+}
+
+#[test]
+fn detached_member_alert_suggests_rejoin_only_if_no_repair_will() {
+    for (diverged, failures, text, command) in [
+        (json!([]), 0, "a repair will rejoin it", "baton status shop"),
+        (json!([]), 3, "must rejoin before it can take over", "rejoin"),
+        (json!(["b"]), 0, "may have diverged", "rejoin"),
+    ] {
+        let mut view = group(json!({
+            "replication": replication(json!({ "possibly_diverged": diverged })),
+            "repairs": rejoin_repair(json!({ "failures": failures })),
+        }));
+        (view.members[1].standing, view.members[1].way_back) = ("detached".to_owned(), Some("rejoin".to_owned()));
+        let alert = group_alerts(&view).into_iter().find(|alert| alert.key == "shop/member/b").expect("an alert");
+        assert!(alert.says.contains(text), "{}", alert.says);
+        assert_eq!(alert.command.as_deref(), Some(command));
+    }
+}

@@ -1,9 +1,13 @@
 //! The automatic failover policy of a group.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::{FencingMode, Group, RepairDefinition};
 use crate::{
+    assignment::FastFailureDetection,
     ids::{ComponentName, MemberName, RunbookName},
     time::TimeSpan,
 };
@@ -19,6 +23,18 @@ pub enum AutomaticFailoverSetting {
     Policy(FailoverPolicy),
 }
 
+impl Group {
+    /// Returns the settings for fast failure detection, if the group uses it.
+    pub fn fast_detection(&self) -> Option<FastFailureDetection> {
+        let Some(AutomaticFailoverSetting::Policy(policy)) = &self.automatic else { return None };
+        let replication = self.replication.as_ref()?;
+        Some(FastFailureDetection {
+            unreachable_after: policy.unreachable_after?,
+            needs_leader_contact: replication.fencing == FencingMode::Quorum && !replication.failsafe_mode,
+        })
+    }
+}
+
 /// When and how to trigger an automatic failover.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FailoverPolicy {
@@ -27,9 +43,11 @@ pub struct FailoverPolicy {
     /// How long the condition must hold.
     pub holds_for: TimeSpan,
     pub runbook: RunbookName,
-    /// The member to fail over to. May be omitted only in a group of two members, where the target is the member that
-    /// is not primary.
-    pub to: Option<MemberName>,
+    /// The members to fail over to, in order of preference. If it is empty, every standby is a candidate.
+    pub to: Vec<MemberName>,
+    /// How long the primary's agent may be silent before its host counts as lost.
+    pub unreachable_after: Option<TimeSpan>,
+    pub repairs: BTreeMap<RunbookName, RepairDefinition>,
     /// How long failures are ignored after a run of the group finishes or a new leader is elected.
     pub grace: TimeSpan,
     /// Minimum time between two automatic failovers.
@@ -84,6 +102,22 @@ pub enum SplitBrainAcceptance {
     Accepted,
 }
 
+/// A member, or a list of members.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+#[schemars(rename = "Targets")]
+pub enum FailoverTargets {
+    One(MemberName),
+    Many(Vec<MemberName>),
+}
+
+impl FailoverPolicy {
+    /// Returns the only member that the policy can fail over to, if it names exactly one.
+    pub fn fixed_target(&self) -> Option<&MemberName> {
+        self.to.first().filter(|_| self.to.len() == 1)
+    }
+}
+
 /// The `automatic` section of a group file.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -107,9 +141,16 @@ pub struct RawAutomaticFailoverSetting {
     /// The runbook to run, by its name in the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runbook: Option<RunbookName>,
-    /// The member to fail over to.
+    /// The member to fail over to, or a list of members in order of preference.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub to: Option<MemberName>,
+    pub to: Option<FailoverTargets>,
+    /// How long the primary's agent may be silent before its host counts as lost, provided that no standby can log in
+    /// to the primary either. Requires `replication`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreachable_after: Option<TimeSpan>,
+    /// Conditions under which a coordinator starts a runbook that does not move the primary role, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub repairs: BTreeMap<RunbookName, RepairDefinition>,
     /// How long failures are ignored after a run of the group finishes or a new leader is elected. Default: 30s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace: Option<TimeSpan>,
@@ -132,7 +173,11 @@ const COOLDOWN: TimeSpan = TimeSpan::from_secs(600);
 impl TryFrom<RawAutomaticFailoverSetting> for AutomaticFailoverSetting {
     type Error = String;
     fn try_from(file: RawAutomaticFailoverSetting) -> Result<Self, String> {
-        let has_policy = file.mode.is_some() || file.runbook.is_some() || !file.any.is_empty() || !file.all.is_empty();
+        let has_policy = file.mode.is_some()
+            || file.runbook.is_some()
+            || !file.any.is_empty()
+            || !file.all.is_empty()
+            || !file.repairs.is_empty();
         if let Some(reason) = file.manual_only {
             return if has_policy {
                 Err("manual_only cannot be combined with other keys".to_owned())
@@ -150,7 +195,13 @@ impl TryFrom<RawAutomaticFailoverSetting> for AutomaticFailoverSetting {
             condition: FailoverCondition { any: file.any, all: file.all },
             holds_for: file.holds_for.unwrap_or(HOLDS_FOR),
             runbook: file.runbook.ok_or("automatic requires \"runbook\": the runbook to run")?,
-            to: file.to,
+            to: match file.to {
+                None => Vec::new(),
+                Some(FailoverTargets::One(member)) => vec![member],
+                Some(FailoverTargets::Many(members)) => members,
+            },
+            unreachable_after: file.unreachable_after,
+            repairs: file.repairs,
             grace: file.grace.unwrap_or(GRACE),
             cooldown: file.cooldown.unwrap_or(COOLDOWN),
             two_primaries: file.two_primaries,
@@ -169,7 +220,13 @@ impl From<AutomaticFailoverSetting> for RawAutomaticFailoverSetting {
                 all: policy.condition.all,
                 holds_for: Some(policy.holds_for),
                 runbook: Some(policy.runbook),
-                to: policy.to,
+                to: match policy.to.as_slice() {
+                    [] => None,
+                    [member] => Some(FailoverTargets::One(member.clone())),
+                    members => Some(FailoverTargets::Many(members.to_vec())),
+                },
+                unreachable_after: policy.unreachable_after,
+                repairs: policy.repairs,
                 grace: Some(policy.grace),
                 cooldown: Some(policy.cooldown),
                 two_primaries: policy.two_primaries,

@@ -57,7 +57,7 @@ impl Group {
         } else {
             // Check only the members that an automatic failover could move the primary role away from. That excludes
             // the policy's fixed target (`to`).
-            let left = self.members.keys().filter(|member| policy.to.as_ref() != Some(*member));
+            let left = self.members.keys().filter(|member| policy.fixed_target() != Some(*member));
             let unfenced: Vec<&str> =
                 left.filter(|member| !self.has_exclusive(member)).map(MemberName::as_str).collect();
             if unfenced.is_empty() {

@@ -332,11 +332,17 @@ fn check_automatic(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     }
     let members = keys(root, "members");
     check_automatic_spans(node, faults);
+    let repairs = node.get("repairs").map_or(&[][..], YamlNode::entries);
+    for limit in repairs.iter().filter_map(|repair| repair.node.get("rate_limit")) {
+        if let Some(Err(message)) = limit.text().map(str::parse::<crate::group::RepairRateLimit>) {
+            faults.add(limit.at, code::WRONG_VALUE, message, "");
+        }
+    }
     match node.get("to") {
         Some(to) => {
-            if let Some(name) = to.text().filter(|name| !members.contains(name)) {
+            for (name, at) in hosts_in(to).into_iter().filter(|(name, _)| !members.contains(name)) {
                 faults.unknown_name(
-                    to.at,
+                    at,
                     format!("{name:?} is not a member of the group"),
                     name,
                     members.iter().copied(),
@@ -346,7 +352,7 @@ fn check_automatic(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
         }
         // Without a `to` key, the failover target is unambiguous only in a group of two members. A group with no
         // members has already been reported.
-        None if members.len() != 2 && !members.is_empty() => {
+        None if members.len() != 2 && !members.is_empty() && root.entry("replication").is_none() => {
             let message =
                 format!("\"automatic\" does not specify which of the {} members to fail over to", members.len());
             faults.add(automatic.at, code::MISSING_KEY, message, format!("add to: one of {}", format_names(&members)));

@@ -266,7 +266,11 @@ fn reject_data_loss_actions(steps: Option<&YamlNode>, faults: &mut DiagnosticSin
         let undone = undo.into_iter().chain(undo.map_or(&[][..], YamlNode::items)).flat_map(YamlNode::entries);
         for entry in step.entries().iter().chain(undone).filter(|entry| loses_data(&entry.key)) {
             let message = format!("{} can lose data, but the runbook is not forced", entry.key);
-            let planned = if entry.key.starts_with("pg.") { "pg.promote" } else { "mssql.ag.failover" };
+            let planned = match entry.key.split('.').next() {
+                Some("pg") => "pg.promote",
+                Some("replica") => "replica.promote",
+                _ => "mssql.ag.failover",
+            };
             let remedy =
                 format!("move it to a separate runbook with kind: forced, or use {planned} for a planned switchover");
             faults.add(entry.at, code::CONTRADICTION, message, remedy);

@@ -171,7 +171,7 @@ fn result_fields(action: &str) -> &'static [&'static str] {
     match action {
         "sql.query" => &["rows"],
         "exec.check" | "wait.until" => &["output", "exit_code", "lines", "fields"],
-        "pg.state" => &crate::action::pg::EXPECT_FIELDS,
+        "pg.state" | "replica.status" => &crate::action::pg::EXPECT_FIELDS,
         _ => &[],
     }
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{ExecutionPlan, PlanStep, PlannedTask, RunbookKind, StepCondition, StepOperation};
 use crate::{
-    action::is_read_only,
+    action::{is_read_only, replica},
     ids::{HostName, MemberName},
     runbook::ADOPT,
 };
@@ -48,7 +48,7 @@ impl ExecutionPlan {
         }
     }
 
-    /// Whether the plan guarantees that no data is lost. This is true if it promotes with `pg.promote` and runs no
+    /// Whether the plan guarantees that no data is lost. This is true if it promotes with `pg.promote` or `replica.promote` and runs no
     /// other action that can lose data or that changes another database. `pg.promote` refuses to promote a standby that
     /// may lack an acknowledged commit.
     pub fn verifies_no_loss(&self) -> bool {
@@ -56,7 +56,18 @@ impl ExecutionPlan {
         let changes_other_database = |action: &str| {
             ["mssql.", "slony.", "sql."].iter().any(|family| action.starts_with(family)) && !is_read_only(action)
         };
-        !self.loses_data && tasks().any(|action| action == "pg.promote") && !tasks().any(changes_other_database)
+        !self.loses_data
+            && tasks().any(|action| ["pg.promote", replica::PROMOTE].contains(&action))
+            && !tasks().any(changes_other_database)
+    }
+
+    /// Says what follows for a member that this plan detaches. The `replica.*` actions imply a `replication` section,
+    /// with which a detached member does not keep the role from moving to another member.
+    pub fn describe_detachment(&self) -> &'static str {
+        match self.steps().flat_map(PlanStep::tasks).any(|task| task.action.starts_with(replica::FAMILY_PREFIX)) {
+            true => "it must rejoin before it can take over",
+            false => "it must rejoin before the role can move again",
+        }
     }
 
     /// The data that the plan overwrites, as declared by a step or implied by a built-in action.

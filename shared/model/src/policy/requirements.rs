@@ -176,7 +176,19 @@ pub fn policy_requirements(action: &Action) -> Vec<PolicyRequirement> {
             list.postgres(&p.server);
             p.upstream.password.iter().for_each(|text| list.text(text));
         }
+        Action::PgSyncSlots(p) => list.postgres(&p.server),
         Action::PgSynchronous(p) => list.postgres(&p.server),
+        Action::ReplicaStatus(p) => list.postgres(&p.server),
+        Action::ReplicaCheckUpstream(p) => list.postgres(&p.server),
+        Action::ReplicaStop(p) => list.postgres(&p.server),
+        Action::ReplicaStopReplication(p) => list.postgres(&p.server),
+        Action::ReplicaPromote(p) => list.postgres(&p.server),
+        Action::ReplicaForcePromote(p) => list.postgres(&p.server),
+        Action::ReplicaSetSynchronous(p) => list.postgres(&p.server),
+        Action::ReplicaCatchUp(p) => {
+            list.postgres(&p.server);
+            p.upstream.iter().flat_map(|upstream| &upstream.password).for_each(|text| list.text(text));
+        }
         Action::PgLogicalState(p) => list.connection(&p.connection),
         Action::MssqlAgSynchronized(p) => list.group(&p.connection, &p.replicas),
         Action::MssqlAgRole(p) => list.group(&p.connection, &p.replicas),

@@ -42,6 +42,7 @@ struct PgServerState {
     standbys: Vec<WalSender>,
     #[serde(default)]
     slots: Vec<ReplicationSlot>,
+    replica: Option<super::ReplicaState>,
     taken_ms: Option<i64>,
 }
 
@@ -57,6 +58,8 @@ struct ReplicationSlot {
     name: String,
     #[serde(default)]
     logical: bool,
+    #[serde(default)]
+    permanent: bool,
 }
 
 impl PgServerState {
@@ -88,6 +91,9 @@ impl PgServerState {
     }
 
     fn is_synchronous(&self, standby: &str) -> bool {
+        if let Some(quorum) = self.replica.as_ref().and_then(|replica| replica.quorum.as_ref()) {
+            return quorum.required_acks > 0 && quorum.standbys.contains(standby);
+        }
         let is_chosen = |sender: &WalSender| sender.name == standby && sender.sync == "sync";
         self.always_waits_for(standby) || (self.synchronous_standbys().0 > 0 && self.standbys.iter().any(is_chosen))
     }
@@ -104,7 +110,7 @@ pub(super) fn parse_status(host: &HostName, data: &Value, primary: Option<&Value
             ReplicationStatus { role: ReplicationRole::Down, reason, ..ReplicationStatus::default() }
         }
     };
-    let logical_slots = server.slots.iter().filter(|slot| slot.logical).map(|slot| match status.role {
+    let logical_slots = server.slots.iter().filter(|slot| slot.logical && !slot.permanent).map(|slot| match status.role {
         ReplicationRole::Primary => format!(
             "logical replication slot {:?} on {host} does not move with the primary role: its consumer will be cut off",
             slot.name

@@ -40,7 +40,7 @@ impl ReplicationStatusSource {
     /// expressions.
     pub fn of_action(action: &str) -> Option<Self> {
         match action {
-            "pg.state" => Some(Self::PostgreSql),
+            "pg.state" | "replica.status" => Some(Self::PostgreSql),
             "mssql.ag.sample" => Some(Self::AvailabilityGroup),
             "slony.state" | "mssql.log_shipping.state" => Some(Self::Reported { identifies_primary: true }),
             "pg.logical.state" => Some(Self::Reported { identifies_primary: false }),

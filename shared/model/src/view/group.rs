@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ChangeHistoryEntry, RunSummary};
+use super::{ChangeHistoryEntry, GroupReplicationView, RepairView, RunSummary};
 use crate::{
     alert::Alert,
     assignment::ComponentHealth,
@@ -51,6 +51,12 @@ pub struct GroupView {
     /// The time at which monitoring found that synchronous replication was off, although a run had turned it on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub synchronous_off_since: Option<Moment>,
+    /// The synchronous standby set, if the group has a `replication` section.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<GroupReplicationView>,
+    /// The group's repairs, highest priority first. Empty unless the automatic mode is `on`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub repairs: Vec<RepairView>,
     pub runbooks: Vec<RunbookView>,
     /// The [`Digest::of_text`] of each stored runbook, by which the CLI recognizes copies that are known to be unsafe.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -276,6 +282,11 @@ pub struct FailoverDecisionView {
 impl FailoverDecisionView {
     /// The prefix of the message that is recorded when an automatic failover was needed but could not start.
     pub const BLOCKED_PREFIX: &str = "should have failed over and could not";
+
+    /// Whether the decision concerns a repair. Both kinds of decision are stored as text in one list.
+    pub fn is_about_repair(&self) -> bool {
+        self.what.strip_prefix("would have started ").unwrap_or(&self.what).starts_with("repair ")
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

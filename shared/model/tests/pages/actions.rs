@@ -14,7 +14,7 @@ use serde_json::Value;
 
 /// The prefix, page title and module of each family. A type that several families use is described on the first page
 /// that needs it.
-const FAMILIES: [(&str, &str, &str); 13] = [
+const FAMILIES: [(&str, &str, &str); 14] = [
     ("exec", "Commands and PowerShell", "exec"),
     ("service", "Services", "service"),
     ("process", "Processes", "process"),
@@ -26,6 +26,7 @@ const FAMILIES: [(&str, &str, &str); 13] = [
     ("wait", "Waiting", "wait"),
     ("sql", "SQL statements", "sql"),
     ("pg", "PostgreSQL replication", "pg"),
+    ("replica", "Managed replication", "replica"),
     ("mssql", "SQL Server", "mssql"),
     ("slony", "Slony-I", "slony"),
 ];

@@ -3,9 +3,10 @@
 //!
 //! Run them with `tests/long postgresql`. `BATON_MOVES` and `BATON_FAILOVERS` set the number of rounds, and
 //! `BATON_SEED` replays the faults of an earlier run. `tests/long servers` tests each version once. The tests in
-//! `health` are short, and `tests/run` includes them.
+//! `health` are short, and `tests/run` includes them. `tests/long healing` runs those in `healing`.
 
 mod failovers;
+mod healing;
 mod health;
 mod losses;
 mod moves;

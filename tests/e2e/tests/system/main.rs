@@ -25,6 +25,7 @@ mod notifications;
 mod quorum;
 mod real_loss;
 mod recovery;
+mod repairs;
 mod revocation;
 mod rolling;
 mod secrets;

@@ -338,6 +338,8 @@ fn assignment(host: usize, sent_assignment: RoleAssignmentMessage) -> RoleAssign
             false => vec![watched("engine", true), watched("worker", false)],
         },
         forced: false,
+        fast_detection: None,
+        failsafe_standbys: Default::default(),
     }
 }
 

@@ -121,7 +121,8 @@ async fn read_primary_conninfo(server: &LocalPgServer, context: &ActionContext) 
         .filter(|_| is_rewind_leftover)
         .and_then(|saved| LocalPgServer::auto_conf_value_in(&saved, PRIMARY_CONNINFO));
     if let Some(written) = saved.or(written) {
-        return Ok(written);
+        // `replica.stop_replication` clears the setting.
+        return Ok(server.saved_primary_conninfo().filter(|_| written.is_empty()).unwrap_or(written));
     }
     let file = server.configuration();
     let directory = file.as_ref().and_then(|file| file.parent()).unwrap_or(&server.data);
@@ -136,6 +137,12 @@ async fn read_primary_conninfo(server: &LocalPgServer, context: &ActionContext) 
 /// Returns the `application_name` in a connection string.
 pub(super) fn application_name(conninfo: &str) -> Option<String> {
     conninfo_value(conninfo, "application_name")
+}
+
+/// Returns the hosts and ports in the authority of a connection URI, or `None` for the key/value form.
+pub(super) fn uri_hosts(conninfo: &str) -> Option<&str> {
+    let address = ["postgresql://", "postgres://"].into_iter().find_map(|scheme| conninfo.strip_prefix(scheme))?;
+    address.split('/').next()?.rsplit('@').next()?.split('?').next()
 }
 
 /// Returns one parameter of a connection string.

@@ -45,7 +45,9 @@ use crate::{
 };
 
 mod copy;
+mod diverged_wal;
 mod forecast;
+mod resume;
 mod stalled_replay;
 
 use stalled_replay::{WalReplayStallReason, replay_hold};
@@ -59,8 +61,10 @@ const REPORT_MARGIN: Duration = Duration::from_secs(2);
 ///
 /// If the upstream rejects the standby, the WAL receiver restarts at this interval. Baton sees that restart, and so
 /// does not mistake the standby for one that is streaming.
-const WAL_RETRY_INTERVAL: &str = "100ms";
+pub(super) const WAL_RETRY_INTERVAL: &str = "100ms";
 const RECEIVER_STABLE_TIME: Duration = Duration::from_millis(150);
+/// How long after fetching a history file a standby may take to stream on the new timeline.
+const TIMELINE_SWITCH_TIME: Duration = Duration::from_secs(1);
 /// `pg_rewind` prints this text before it changes any file. Most of its precondition checks run before that.
 const REWIND_STARTED_TEXT: &str = "rewinding from last common checkpoint";
 /// `pg_rewind` prints this if the server no longer has the WAL back to the divergence point.
@@ -110,9 +114,46 @@ impl PgFollowContext<'_> {
         Ok(has_wal && second.upstream == first.upstream && second.receiver_pid == first.receiver_pid)
     }
 
-    /// Starts the server as a standby and waits until it streams.
+    /// Like [`Self::is_streaming`], but waits for a standby that is just switching to its promoted upstream's timeline.
+    async fn is_streaming_on_newest_timeline(&self, session: &PgSession) -> Result<bool, Fault> {
+        let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
+        let deadline = Instant::now() + TIMELINE_SWITCH_TIME;
+        while !self.is_streaming(session, self.server.newest_timeline()).await? {
+            let history = self.server.data.join(format!("pg_wal/{:08X}.history", self.server.newest_timeline()));
+            let age = fs::metadata(history).and_then(|file| file.modified()).ok().and_then(|time| time.elapsed().ok());
+            let is_switching = age.is_some_and(|age| age < TIMELINE_SWITCH_TIME) && Instant::now() < deadline;
+            if !is_switching || !backoff.pause(self.context).await {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Starts the server as a standby and waits until it streams. The upstream may be promoted in the meantime.
     async fn join(&self, upstream_identity: &UpstreamServerIdentity) -> Result<StandbyStartOutcome, ActionFailure> {
+        let mut upstream_identity = upstream_identity.clone();
+        loop {
+            if let Some(outcome) = self.join_timeline(&upstream_identity).await? {
+                match outcome {
+                    StandbyStartOutcome::Streaming => self.resume_wal_sources().await?,
+                    StandbyStartOutcome::ReplayHeld(WalReplayStallReason::Delayed) => {
+                        self.resume_delayed_wal_sources().await?;
+                    }
+                    StandbyStartOutcome::ReplayHeld(_) | StandbyStartOutcome::Impossible(_) => {}
+                }
+                return Ok(outcome);
+            }
+            upstream_identity = identify_system(self.server, &self.login, self.context).await?;
+        }
+    }
+
+    /// Returns `None` if the upstream has moved to a later timeline than that of `upstream_identity`.
+    async fn join_timeline(
+        &self,
+        upstream_identity: &UpstreamServerIdentity,
+    ) -> Result<Option<StandbyStartOutcome>, ActionFailure> {
         let (server, context) = (self.server, self.context);
+        let known_timeline = server.newest_timeline().max(upstream_identity.timeline);
         let status = server.inspect(context.lookup_timeout()).await?;
         let own = server.timeline(&status.control);
         let fork = find_fork_point(server, &self.login, upstream_identity, own, context).await?;
@@ -131,6 +172,10 @@ impl PgFollowContext<'_> {
             true => read_confirmed_standby_state(&open_session(server, &status, context).await?).await?,
             false => StandbyReplicationState::default(),
         };
+        // A diverged standby must not connect if the upstream may list it: it would confirm commits that it lacks.
+        if let Some(fork) = fork.filter(|fork| now.replayed > *fork && server.is_replication_stopped()) {
+            return Ok(Some(self.diverged(now.replayed, fork)));
+        }
         // If the upstream changes, clear `primary_slot_name`, because the new upstream has no slot of that name.
         // Otherwise keep it, because an unused slot on the upstream would retain WAL until the disk is full.
         if now.upstream.as_ref() != Some(&self.address()) {
@@ -143,6 +188,9 @@ impl PgFollowContext<'_> {
         let mut before = Lsn::default();
         loop {
             let streams = self.is_streaming(&session, upstream_identity.timeline).await?;
+            if !streams && server.newest_timeline() > known_timeline {
+                return Ok(None);
+            }
             let now = read_standby_state(&session).await?;
             let StandbyReplicationState { replayed, is_paused, .. } = now;
             let ahead = if streams && own == upstream_identity.timeline {
@@ -163,25 +211,22 @@ impl PgFollowContext<'_> {
                 if let Err(fault) = drop_unneeded(server, &self.login, &session, context).await {
                     context.output().line(format!("cannot drop unused replication slots: {fault}"));
                 }
-                return Ok(StandbyStartOutcome::Streaming);
+                return Ok(Some(StandbyStartOutcome::Streaming));
             }
             if replayed != std::mem::replace(&mut before, replayed) {
                 last_progress = Instant::now();
             }
-            // WAL beyond the fork point means that the standby has diverged, but only if it is still on an older
-            // timeline. Once the standby is on the upstream's timeline, that WAL came from the upstream.
-            let is_own = server.timeline(&status.control) < upstream_identity.timeline;
+            // WAL beyond the fork point means that the standby has diverged, but only if it is still on its own
+            // timeline. On any later timeline, that WAL came from the upstream.
+            let is_own = own < upstream_identity.timeline && server.timeline(&status.control) == own;
             if let Some(fork) = fork.filter(|fork| is_own && replayed > *fork) {
-                return Ok(StandbyStartOutcome::Impossible(format!(
-                    "it has local WAL up to {replayed}, but {} diverged at {fork}",
-                    self.address()
-                )));
+                return Ok(Some(self.diverged(replayed, fork)));
             }
             match replay_hold(&session, &now, (own, fork), upstream_identity).await? {
                 // Report delayed replay (`recovery_min_apply_delay`) only once the standby has stopped streaming. A
                 // standby that still streams is about to reconnect, or to lose its connection to the old upstream.
                 Some(hold @ WalReplayStallReason::Delayed) if now.upstream.is_none() => {
-                    return Ok(StandbyStartOutcome::ReplayHeld(hold));
+                    return Ok(Some(StandbyStartOutcome::ReplayHeld(hold)));
                 }
                 // Keep waiting if a query blocks replay, because PostgreSQL cancels that query after
                 // `max_standby_streaming_delay`.
@@ -190,12 +235,12 @@ impl PgFollowContext<'_> {
                     last_progress = Instant::now();
                 }
                 Some(hold) if last_progress.elapsed() >= STREAMING_TIMEOUT || context.time_left() <= REPORT_MARGIN => {
-                    return Ok(StandbyStartOutcome::ReplayHeld(hold));
+                    return Ok(Some(StandbyStartOutcome::ReplayHeld(hold)));
                 }
                 Some(_) | None => {}
             }
             if last_progress.elapsed() >= STREAMING_TIMEOUT || !backoff.pause(context).await {
-                return Ok(StandbyStartOutcome::Impossible(match ahead {
+                return Ok(Some(StandbyStartOutcome::Impossible(match ahead {
                     Some(end) => format!(
                         "it has local WAL up to {replayed}, but the WAL of {} ends at {end} on the same timeline",
                         self.address()
@@ -205,9 +250,14 @@ impl PgFollowContext<'_> {
                          is no longer available)",
                         self.address()
                     ),
-                }));
+                })));
             }
         }
+    }
+
+    fn diverged(&self, replayed: Lsn, fork: Lsn) -> StandbyStartOutcome {
+        let upstream = self.address();
+        StandbyStartOutcome::Impossible(format!("it has local WAL up to {replayed}, but {upstream} diverged at {fork}"))
     }
 
     /// Rewinds the server with `pg_rewind`. WAL that only this server has is lost.
@@ -215,6 +265,9 @@ impl PgFollowContext<'_> {
         let (server, context) = (self.server, self.context);
         context.progress(format!("rewinding {} to the point where {} diverged", server.name, self.address()), None);
         let status = stop_standby(server, context).await?;
+        self.save_diverged_wal(&status).await;
+        // Let `pg_rewind` fetch missing WAL from the archive.
+        server.enable_restore_command(&status)?;
         let saved_files = self.save_local_files()?;
         if !matches!(status.control.state, PgControlState::Stopped | PgControlState::StoppedInRecovery) {
             self.replay_local_wal(&status, &saved_files).await?;
@@ -382,6 +435,11 @@ impl HostAction for PgFollowParams {
         let status = server.inspect(context.lookup_timeout()).await?;
         let login = UpstreamConninfo::load(&server, &self.upstream, context).await?;
         let target = PgFollowContext { params: self, login, server: &server, context };
+        // Commits on a new primary wait for this standby, so do not spend time on a connection to the upstream.
+        if context.task().is_some() && server.is_replication_stopped() {
+            let change = format!("make {} a standby of {}: {}", server.name, target.address(), status.describe());
+            return Ok(DryRunObservation::Differs { change });
+        }
         // Read the standby's `application_name`, because synchronous replication identifies a standby only by that
         // name.
         let name = server.auto_conf_value("primary_conninfo").and_then(|conninfo| application_name(&conninfo));
@@ -389,7 +447,7 @@ impl HostAction for PgFollowParams {
         let is_running = status.mode() == PgServerMode::ReadOnly && status.accepts_connections();
         if is_running && is_named {
             let session = open_session(&server, &status, context).await?;
-            if target.is_streaming(&session, server.newest_timeline()).await? {
+            if target.is_streaming_on_newest_timeline(&session).await? {
                 return Ok(DryRunObservation::InPlace {
                     note: format!("{} follows {}", server.name, target.address()),
                 });
@@ -496,7 +554,13 @@ impl HostAction for PgFollowParams {
         Err(Fault::new("BTN-0843", message, remedy).into())
     }
 
-    async fn unchanged_data(&self, _context: &ActionContext) -> Result<Value, Fault> {
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
+        // An earlier attempt may have ended after the standby connected.
+        let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
+        if server.has_saved_wal_sources() {
+            let login = UpstreamConninfo::load(&server, &self.upstream, context).await?;
+            PgFollowContext { params: self, login, server: &server, context }.resume_wal_sources().await?;
+        }
         Ok(json!({ "how": "as it is", "why": "" }))
     }
 

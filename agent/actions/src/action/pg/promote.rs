@@ -31,7 +31,7 @@ use crate::{
 /// standbys yet.
 const SYNCHRONOUS_STANDBY_NAMES: &str = "synchronous_standby_names";
 /// Maximum interval between checks for whether the server accepts writes.
-const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(2);
+pub(super) const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Interval between configuration reloads during a promotion. If the upstream fails at the same moment, PostgreSQL can
 /// ignore the promotion request until its next reconnect attempt; a reload wakes the startup process earlier.
 const RELOAD_INTERVAL: Duration = Duration::from_millis(50);
@@ -43,7 +43,7 @@ const CONFLICT_GRACE: Duration = Duration::from_secs(1);
 ///
 /// PostgreSQL itself would cancel the query only after `max_standby_streaming_delay`, or never. Until then the
 /// promotion cannot finish, and no server accepts writes.
-async fn resolve_conflict(session: &PgSession, since: Instant, context: &ActionContext) -> Instant {
+pub(super) async fn resolve_conflict(session: &PgSession, since: Instant, context: &ActionContext) -> Instant {
     if since.elapsed() < CONFLICT_GRACE {
         return since;
     }
@@ -57,7 +57,10 @@ async fn resolve_conflict(session: &PgSession, since: Instant, context: &ActionC
     Instant::now()
 }
 
-async fn observe_promotion(location: &PgServer, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+pub(super) async fn observe_promotion(
+    location: &PgServer,
+    context: &ActionContext,
+) -> Result<DryRunObservation, Fault> {
     let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
     let status = server.inspect(context.lookup_timeout()).await?;
     let description = format!("{}: {}", server.name, status.describe());
@@ -132,15 +135,26 @@ async fn promote(
     if !context.is_undo() && server.auto_conf_value(SYNCHRONOUS_STANDBY_NAMES).is_some_and(|names| !names.is_empty()) {
         server.write_settings(&status, &[(SYNCHRONOUS_STANDBY_NAMES, "")])?;
     }
+    promote_and_wait(&server, &status, &session, &reason, context).await
+}
+
+/// Requests the promotion, and waits until the server accepts writes. `reason` says why the promotion is safe.
+pub(super) async fn promote_and_wait(
+    server: &LocalPgServer,
+    status: &LocalPgServerStatus,
+    session: &PgSession,
+    reason: &str,
+    context: &ActionContext,
+) -> Result<ActionSuccess, ActionFailure> {
     let started = Instant::now();
-    server.promote(&status)?;
+    server.promote(status)?;
     let (mut backoff, mut last_reload, mut last_conflict_check) =
         (PollBackoff::up_to(PROMOTION_POLL_INTERVAL), started, started);
     while server.control(context.lookup_timeout()).await?.state != PgControlState::InProduction {
-        last_conflict_check = resolve_conflict(&session, last_conflict_check, context).await;
+        last_conflict_check = resolve_conflict(session, last_conflict_check, context).await;
         if last_reload.elapsed() >= RELOAD_INTERVAL {
             last_reload = Instant::now();
-            server.signal(&status, Signal::HUP)?;
+            server.signal(status, Signal::HUP)?;
         }
         if !backoff.pause(context).await {
             let message =
@@ -161,10 +175,10 @@ async fn promote(
     let status = server.inspect(context.lookup_timeout()).await?;
     // Warn about replication slots that remain from when this server was a standby. They were usually created by
     // Patroni. No other runbook step checks this server's slots.
-    let slots = slots::format_slot_warnings(&server.name, &session).await;
+    let slots = slots::format_slot_warnings(&server.name, session).await;
     let timeline = server.timeline(&status.control);
     let summary = format!("promoted {} to timeline {timeline} in {took} ms{slots}", server.name);
-    Ok(ActionSuccess { summary, data: wal_end_json(&server, &status, "primary", None), changed: Some(true) })
+    Ok(ActionSuccess { summary, data: wal_end_json(server, &status, "primary", None), changed: Some(true) })
 }
 
 async fn read_promotion_result(location: &PgServer, context: &ActionContext) -> Result<Value, Fault> {

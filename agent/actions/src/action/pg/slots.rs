@@ -11,10 +11,12 @@ use crate::{
     host::{postgres::PgSession, postmaster::LocalPgServer},
 };
 
-/// Lists inactive physical slots and all logical slots. A slot that was never used has no LSN and retains no WAL.
+/// Lists inactive physical slots and all logical slots, except permanent ones. A slot that was never used has no LSN and
+/// retains no WAL.
 const UNUSED_SLOTS_QUERY: &str = "SELECT slot_name::text, slot_type = 'logical', coalesce(pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery()
     THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) ELSE pg_current_wal_lsn() END, restart_lsn), 0)::int8
-    FROM pg_replication_slots WHERE slot_type = 'logical' OR NOT active ORDER BY 1";
+    FROM pg_replication_slots WHERE (slot_type = 'logical' OR NOT active)
+    AND slot_name <> ALL(string_to_array(coalesce(current_setting('baton.permanent_slots', true), ''), ',')) ORDER BY 1";
 
 /// A slot's name and the bytes of WAL that it retains.
 type UnusedReplicationSlot = (String, i64);

@@ -158,16 +158,24 @@ const HOT_STANDBY_QUERY: &str = "SELECT CASE WHEN source = 'command line' THEN s
     END !~* '^(off?|f|fa|fal|fals|false|no?|0)$' FROM pg_settings WHERE name = 'hot_standby'";
 
 const SLOTS_QUERY: &str = "SELECT slot_name::text, active, coalesce(wal_status, ''), coalesce(pg_wal_lsn_diff($1::text::pg_lsn, restart_lsn), 0)::int8,
-    slot_type = 'logical'
+    slot_type = 'logical',
+    slot_name = ANY(string_to_array(coalesce(current_setting('baton.permanent_slots', true), ''), ','))
     FROM pg_replication_slots ORDER BY 1";
 
-/// Returns the server's state as JSON, a human-readable summary, and warnings about unused and logical replication
-/// slots.
-async fn collect_state(
+/// The query results behind a server's state.
+pub(super) enum ServerReplication {
+    Down,
+    Standby { standby: StandbyReplicationState, senders: Vec<WalSenderState> },
+    Primary { flushed: Lsn, senders: Vec<WalSenderState> },
+}
+
+/// Returns the server's state as JSON, a human-readable summary, warnings about unused and logical replication slots,
+/// and the query results.
+pub(super) async fn collect_state(
     server: &LocalPgServer,
     snapshot: &LocalPgServerStatus,
     context: &ActionContext,
-) -> Result<(Value, String, String), Fault> {
+) -> Result<(Value, String, String, ServerReplication), Fault> {
     let mut data = json!({
         "role": snapshot.role(), "system": snapshot.control.system.to_string(),
         "version": server.version, "timeline": server.timeline(&snapshot.control), "wal": null, "replayed": null,
@@ -176,7 +184,7 @@ async fn collect_state(
         "name": null, "delay_ms": 0, "replay_blocked_by": null, "synchronous_commit": null, "hot_standby": null,
     });
     if snapshot.mode() == PgServerMode::Down {
-        return Ok((data, format!("{}: {}", server.name, snapshot.describe()), String::new()));
+        return Ok((data, format!("{}: {}", server.name, snapshot.describe()), String::new(), ServerReplication::Down));
     }
     let session = open_session(server, snapshot, context).await?;
     let row = session.row(ROLE_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
@@ -186,7 +194,7 @@ async fn collect_state(
     data["delay_ms"] = json!(row.get::<_, i64>(6));
     let hot_standby = session.row(HOT_STANDBY_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
     data["hot_standby"] = json!(hot_standby.get::<_, bool>(0));
-    let (end, summary) = if row.get(0) {
+    let (end, summary, replication) = if row.get(0) {
         let conflict = lasting_conflict(&session).await?.map(|conflict| conflict.to_string());
         let replication = read_confirmed_standby_state(&session).await?;
         let end = replication.received.max(replication.replayed);
@@ -200,7 +208,9 @@ async fn collect_state(
         data["replay_blocked_by"] = json!(conflict);
         let blocked = conflict.map(|conflict| format!("; replay is blocked by {conflict}")).unwrap_or_default();
         let replayed = replication.replayed;
-        (end, format!("{} is a standby at {end}, replayed {replayed}, and follows {upstream}{blocked}", server.name))
+        let summary =
+            format!("{} is a standby at {end}, replayed {replayed}, and follows {upstream}{blocked}", server.name);
+        (end, summary, ServerReplication::Standby { standby: replication, senders: read_wal_senders(&session).await? })
     } else {
         let (end, standbys) = (read_flush_lsn(&session).await?, read_wal_senders(&session).await?);
         let lag_bytes = |standby: &WalSenderState| end.0.saturating_sub(standby.flushed.0);
@@ -216,28 +226,33 @@ async fn collect_state(
                 json!({ "name": standby.name, "address": standby.address, "state": standby.state, "sync": standby.sync, "behind": lag_bytes(standby) })
             })
             .collect();
-        (end, summary)
+        (end, summary, ServerReplication::Primary { flushed: end, senders: standbys })
     };
     data["wal"] = json!(end.0);
     let rows = session.rows(SLOTS_QUERY, &[&end.to_string()]).await.map_err(|error| statement_error(&error))?;
     let slot = |row: &tokio_postgres::Row| {
         let (name, active, status): (String, bool, String) = (row.get(0), row.get(1), row.get(2));
         let (retained_bytes, logical): (i64, bool) = (row.get(3), row.get(4));
-        json!({ "name": name, "active": active, "status": status, "keeps": retained_bytes, "logical": logical })
+        let mut slot =
+            json!({ "name": name, "active": active, "status": status, "keeps": retained_bytes, "logical": logical });
+        if row.get(5) {
+            slot["permanent"] = json!(true);
+        }
+        slot
     };
     data["slots"] = rows.iter().map(slot).collect();
-    let warnings = rows.iter().filter_map(|row| match (row.get(1), row.get(4)) {
+    let warnings = rows.iter().filter(|row| !row.get::<_, bool>(5)).filter_map(|row| match (row.get(1), row.get(4)) {
         (_, true) => Some(slots::logical_warning(&server.name, row.get(0), row.get(3))),
         (false, false) => slots::unused_slot_warning(&server.name, row.get(0), row.get(3)),
         (true, false) => None,
     });
-    Ok((data, summary, warnings.map(|warning| format!("; {warning}")).collect()))
+    Ok((data, summary, warnings.map(|warning| format!("; {warning}")).collect(), replication))
 }
 
 /// Returns the server's state as JSON, a summary, and whether the state satisfies the step's `expect` expression.
 async fn check_state(state: &PgStateParams, context: &ActionContext) -> Result<(Value, String, bool), Fault> {
     let server = LocalPgServer::find(&state.server, context.lookup_timeout()).await?;
-    let (data, summary, slot_warnings) =
+    let (data, summary, slot_warnings, _) =
         collect_state(&server, &server.inspect(context.lookup_timeout()).await?, context).await?;
     let Some(expect) = &state.expect else { return Ok((data, summary + &slot_warnings, true)) };
     let scope = EXPECT_FIELDS.iter().map(|name| ((*name).to_owned(), data[*name].clone())).collect();

@@ -43,7 +43,7 @@ fn format_standby_names(names: &[String]) -> String {
 
 /// Whether two standbys replicate under the same `application_name`, for example after a standby's machine was cloned.
 /// A commit then waits for only one of the two, and Baton cannot tell which.
-fn is_name_shared(name: &str, senders: &[WalSenderState]) -> bool {
+pub(super) fn is_name_shared(name: &str, senders: &[WalSenderState]) -> bool {
     let mut addresses = senders
         .iter()
         .filter(|standby| standby.name == name && standby.state == "streaming")

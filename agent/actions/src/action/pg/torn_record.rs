@@ -20,6 +20,7 @@ const WAL_PAGE_SIZE: u64 = 8_192;
 /// Header size of every page in a WAL segment except the first.
 const PAGE_HEADER: u64 = 24;
 const FIRST_PAGE_HEADER: u64 = 40;
+const RECORD_HEADER: u64 = 24;
 /// The longest WAL record that PostgreSQL will read.
 const RECORD_MAX: u64 = 1 << 30;
 
@@ -37,12 +38,8 @@ impl WalRecordLocation {
         timeline: u32,
         at: Lsn,
     ) -> io::Result<Option<Self>> {
-        let wal_dir = server.data.join("pg_wal");
-        // Ignore files whose size cannot be read, because PostgreSQL may remove old WAL segments at any time.
-        let sizes = server.wal_files().into_iter().filter(|name| is_segment(name));
-        let size = sizes.filter_map(|name| fs::metadata(wal_dir.join(name)).ok()).map(|file| file.len()).max();
-        let Some(size) = size.filter(|size| size.is_power_of_two() && *size > WAL_PAGE_SIZE) else { return Ok(None) };
-        let file = wal_dir.join(format!("{timeline:08X}{:08X}{:08X}", at.0 >> 32, (at.0 & u64::from(u32::MAX)) / size));
+        let Some(size) = segment_size(server) else { return Ok(None) };
+        let file = server.data.join("pg_wal").join(segment_name(timeline, at, size));
         if !fs::symlink_metadata(&file).is_ok_and(|file| file.is_file() && file.len() == size) {
             return Ok(None);
         }
@@ -67,6 +64,37 @@ impl WalRecordLocation {
         segment.write_all(&[0; 4])?;
         segment.sync_all()
     }
+}
+
+pub(super) fn segment_size(server: &LocalPgServer) -> Option<u64> {
+    let wal_dir = server.data.join("pg_wal");
+    // Ignore files whose size cannot be read, because PostgreSQL may remove old WAL segments at any time.
+    let sizes = server.wal_files().into_iter().filter(|name| is_segment(name));
+    let size = sizes.filter_map(|name| fs::metadata(wal_dir.join(name)).ok()).map(|file| file.len()).max();
+    size.filter(|size| size.is_power_of_two() && *size > WAL_PAGE_SIZE)
+}
+
+pub(super) fn segment_name(timeline: u32, at: Lsn, size: u64) -> String {
+    format!("{timeline:08X}{:08X}{:08X}", at.0 >> 32, (at.0 & u64::from(u32::MAX)) / size)
+}
+
+/// Whether the record that follows the LSN `at` ends at or before `end`.
+pub(super) fn has_complete_record(server: &LocalPgServer, timeline: u32, at: Lsn, end: Lsn) -> io::Result<bool> {
+    let size = segment_size(server).ok_or(io::ErrorKind::NotFound)?;
+    let available = record_bytes_before(end.0, size).saturating_sub(record_bytes_before(at.0, size));
+    if available < RECORD_HEADER {
+        return Ok(false);
+    }
+    let mut segment = File::open(server.data.join("pg_wal").join(segment_name(timeline, at, size)))?;
+    let length = u32::from_ne_bytes(read(&mut segment, skip_page_header(at.0 % size))?);
+    Ok(u64::from(length) <= available)
+}
+
+/// How many bytes of WAL before an LSN are not page headers.
+fn record_bytes_before(lsn: u64, size: u64) -> u64 {
+    let per_segment = remaining_capacity(FIRST_PAGE_HEADER, size);
+    let offset = skip_page_header(lsn % size);
+    lsn / size * per_segment + per_segment.saturating_sub(remaining_capacity(offset, size))
 }
 
 fn read<const N: usize>(segment: &mut File, offset: u64) -> io::Result<[u8; N]> {

@@ -120,6 +120,15 @@ pub(super) async fn read_former_slot_name(
     Ok(run_replication_command(server, conninfo, "SHOW primary_slot_name", context).await?.trim().to_owned())
 }
 
+/// Whether the upstream is a standby. PostgreSQL 13 has no `in_hot_standby`.
+pub(super) async fn is_in_recovery(
+    server: &LocalPgServer,
+    conninfo: &UpstreamConninfo<'_>,
+    context: &ActionContext,
+) -> Result<bool, Fault> {
+    Ok(run_replication_command(server, conninfo, "SHOW transaction_read_only", context).await?.trim() == "on")
+}
+
 fn parse_identify_system(response: &str) -> Option<UpstreamServerIdentity> {
     let mut columns = response.trim().split('|');
     Some(UpstreamServerIdentity {

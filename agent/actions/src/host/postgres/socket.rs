@@ -34,12 +34,24 @@ pub struct PgSocketLogin {
 
 impl PgSession {
     pub async fn open_local(login: &PgSocketLogin, limits: &DeadlineAndCancellation) -> Result<Self, PgError> {
-        let connecting: BoxFuture<'_, _> = Box::pin(Self::connect_socket(login, limits));
+        Self::open_local_database(login, DATABASE, limits).await
+    }
+
+    pub async fn open_local_database(
+        login: &PgSocketLogin,
+        database: &str,
+        limits: &DeadlineAndCancellation,
+    ) -> Result<Self, PgError> {
+        let connecting: BoxFuture<'_, _> = Box::pin(Self::connect_socket(login, database, limits));
         connecting.await
     }
 
-    async fn connect_socket(login: &PgSocketLogin, limits: &DeadlineAndCancellation) -> Result<Self, PgError> {
-        let label = format!("{DATABASE} at {} as {}", login.socket.display(), login.user);
+    async fn connect_socket(
+        login: &PgSocketLogin,
+        database: &str,
+        limits: &DeadlineAndCancellation,
+    ) -> Result<Self, PgError> {
+        let label = format!("{database} at {} as {}", login.socket.display(), login.user);
         let failed =
             |reason: String| PgError::Connect { target: label.clone(), reason, insecure: false, refused: false };
         let deadline = limits.deadline.min(Instant::now() + SOCKET_CONNECT_TIMEOUT);
@@ -55,7 +67,7 @@ impl PgSession {
         });
         let stream = stream.map_err(|error| failed(error.to_string()))?;
         let mut config = Config::new();
-        config.user(&login.user).dbname(DATABASE).application_name("baton");
+        config.user(&login.user).dbname(database).application_name("baton");
         let statement_ms = (limits.time_left() + SERVER_GRACE).as_millis().min(i32::MAX as u128);
         config.options(format!("-c statement_timeout={statement_ms}"));
         let connecting = async {

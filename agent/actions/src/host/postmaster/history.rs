@@ -19,6 +19,16 @@ pub fn switch_point(history: &str, timeline: u32) -> Option<Lsn> {
     })
 }
 
+/// Returns the ancestor timeline that contains the record ending at `end`, or `None` if the record is on the history
+/// file's own timeline.
+pub fn timeline_at(history: &str, end: Lsn) -> Option<u32> {
+    history.lines().find_map(|line| {
+        let mut fields = line.split_whitespace();
+        let timeline = fields.next()?.parse().ok()?;
+        (end <= fields.next()?.parse().ok()?).then_some(timeline)
+    })
+}
+
 /// Whether this file in `pg_wal` is a WAL segment.
 pub fn is_segment(name: &str) -> bool {
     name.len() == SEGMENT_NAME_LEN
@@ -61,5 +71,9 @@ mod tests {
         assert_eq!(switch_point(history, 1), Some(Lsn(0x300_0158)));
         assert_eq!(switch_point(history, 2), Some(Lsn(0x500_0060)));
         assert_eq!((switch_point(history, 3), switch_point("", 1)), (None, None));
+        assert_eq!(
+            [0x300_0158, 0x300_0160, 0x500_0068].map(|end| timeline_at(history, Lsn(end))),
+            [Some(1), Some(2), None]
+        );
     }
 }

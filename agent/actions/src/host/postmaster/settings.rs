@@ -51,14 +51,18 @@ fn unquoted(rest: &str) -> String {
 }
 
 /// Returns the text with these settings added or replaced, each appearing once.
-fn with_settings(text: &str, settings: &[PgSetting<'_>]) -> String {
+pub(super) fn with_settings(text: &str, settings: &[PgSetting<'_>]) -> String {
+    let names: Vec<&str> = settings.iter().map(|(name, _)| *name).collect();
+    let added = settings.iter().map(|(name, value)| format!("{name} = {}\n", quoted(value)));
+    without_settings(text, &names) + &added.collect::<String>()
+}
+
+pub(super) fn without_settings(text: &str, names: &[&str]) -> String {
     let is_ours = |line: &&str| {
         let key = line.split(['=', ' ', '\t']).find(|part| !part.is_empty()).unwrap_or_default();
-        settings.iter().any(|(name, _)| *name == key)
+        names.contains(&key)
     };
-    let mut lines: Vec<String> = text.lines().filter(|line| !is_ours(line)).map(str::to_owned).collect();
-    lines.extend(settings.iter().map(|(name, value)| format!("{name} = {}", quoted(value))));
-    lines.join("\n") + "\n"
+    text.lines().filter(|line| !is_ours(line)).flat_map(|line| [line, "\n"]).collect()
 }
 
 impl LocalPgServer {

@@ -8,7 +8,8 @@ pub fn check(action: &str) -> Result<(), Fault> {
         let message = "action net.virtual_ip requires a Linux host, but this host runs Windows.";
         return Err(Fault::new("BTN-0562", message, "Move clients with dns.record or a load balancer instead."));
     }
-    if !action.starts_with("pg.") && !["slony.start", "slony.stop"].contains(&action) {
+    let is_postgres = action.starts_with("pg.") || action.starts_with("replica.");
+    if !is_postgres && !["slony.start", "slony.stop"].contains(&action) {
         return Ok(());
     }
     let message = format!("action {action} requires a Linux host, but this host runs Windows.");

@@ -83,6 +83,8 @@ impl MockComponent {
             lease: Some(Lease { lasts: TimeSpan(5_000), stop_within: STOP_TIMEOUT }),
             components: vec![watched.clone()],
             forced: false,
+            fast_detection: None,
+            failsafe_standbys: Default::default(),
         };
         let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
         let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list: vec![assignment] });

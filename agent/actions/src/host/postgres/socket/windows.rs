@@ -16,6 +16,14 @@ pub struct PgSocketLogin {
 }
 
 impl PgSession {
+    pub async fn open_local_database(
+        login: &PgSocketLogin,
+        _: &str,
+        limits: &DeadlineAndCancellation,
+    ) -> Result<Self, PgError> {
+        Self::open_local(login, limits).await
+    }
+
     pub async fn open_local(login: &PgSocketLogin, _: &DeadlineAndCancellation) -> Result<Self, PgError> {
         let target = format!("{} as {}", login.socket.display(), login.user);
         let reason = "Unix socket connections are not supported on Windows".to_owned();

@@ -1,0 +1,111 @@
+//! Saves the WAL that `pg_rewind` is about to discard, so that an operator can still read it with `pg_waldump`.
+
+use std::{
+    cmp::Reverse,
+    fs::{self, File},
+    io::{self, Read as _},
+    path::{Path, PathBuf},
+};
+
+use super::PgFollowContext;
+use crate::{
+    action::pg::{
+        torn_record::{segment_name, segment_size},
+        upstream::{find_fork_point, identify_system},
+    },
+    host::{
+        ownership,
+        postmaster::{LocalPgServer, LocalPgServerStatus, Lsn},
+    },
+};
+
+/// The WAL of this many rewinds is kept.
+const RETAINED_REWINDS: usize = 3;
+const BYTES_PER_REWIND_MAX: u64 = 1 << 30;
+
+impl PgFollowContext<'_> {
+    /// A failure is only logged: the step allows discarding this WAL, and the group needs its standby back.
+    pub(super) async fn save_diverged_wal(&self, status: &LocalPgServerStatus) {
+        let name = &self.server.name;
+        match self.try_save_diverged_wal(status).await {
+            Ok(Some(note)) => self.context.output().line(format!("saved the diverged WAL of {name} in {note}")),
+            Ok(None) => {}
+            Err(reason) => self.context.output().line(format!("cannot save the diverged WAL of {name}: {reason}")),
+        }
+    }
+
+    async fn try_save_diverged_wal(&self, status: &LocalPgServerStatus) -> Result<Option<String>, String> {
+        let (server, timeline) = (self.server.clone(), self.server.timeline(&status.control));
+        let upstream = identify_system(&server, &self.login, self.context).await.map_err(|fault| fault.message)?;
+        let fork = find_fork_point(&server, &self.login, &upstream, timeline, self.context).await;
+        // If the upstream never had this timeline, all of it has diverged.
+        let fork = fork.map_err(|fault| fault.message)?.unwrap_or_default();
+        let saved = tokio::task::spawn_blocking(move || save(&server, timeline, fork)).await;
+        saved.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(|error| error.to_string())
+    }
+}
+
+/// Copies the segments from `fork` on, and describes where they are.
+fn save(server: &LocalPgServer, timeline: u32, fork: Lsn) -> io::Result<Option<String>> {
+    let (wal, size) = (server.data.join("pg_wal"), segment_size(server).ok_or(io::ErrorKind::NotFound)?);
+    let first = segment_name(timeline, fork, size);
+    // A recycled segment still has the address of its earlier position.
+    let is_written = |name: &String| {
+        first_page_address(&wal.join(name)).is_ok_and(|address| segment_name(timeline, address, size) == *name)
+    };
+    let mut segments: Vec<String> =
+        server.wal_files().into_iter().filter(|name| *name >= first).filter(is_written).collect();
+    if segments.is_empty() {
+        return Ok(None);
+    }
+    segments.sort();
+    let found = segments.len();
+    segments.truncate(usize::try_from(BYTES_PER_REWIND_MAX / size).unwrap_or(usize::MAX));
+
+    let (root, owner) = (server.sibling_path("diverged-wal"), ownership::of(&server.data.metadata()?));
+    let directory = root.join(format!("{timeline}-{:X}-{:08X}", fork.0 >> 32, fork.0 & u64::from(u32::MAX)));
+    if !root.exists() {
+        ownership::create_private_directory(&root, owner)?;
+    }
+    // An earlier attempt may have saved more than is left now.
+    if directory.exists() {
+        return Ok(Some(directory.display().to_string()));
+    }
+    let partial = root.join("partial");
+    if partial.exists() {
+        fs::remove_dir_all(&partial)?;
+    }
+    remove_oldest(&root)?;
+    ownership::create_private_directory(&partial, owner)?;
+    let copied = segments.iter().try_for_each(|name| copy_segment(&wal.join(name), &partial.join(name), owner));
+    if let Err(error) = copied {
+        // The disk may be full, and the rewind needs space.
+        fs::remove_dir_all(&partial)?;
+        return Err(error);
+    }
+    fs::rename(&partial, &directory)?;
+    Ok(Some(format!("{} ({} of {found} segments)", directory.display(), segments.len())))
+}
+
+fn copy_segment(from: &Path, to: &Path, owner: (u32, u32)) -> io::Result<()> {
+    let mut copy = File::create_new(to)?;
+    io::copy(&mut File::open(from)?, &mut copy)?;
+    copy.sync_all()?;
+    ownership::set_owner(to, owner)
+}
+
+/// Reads `xlp_pageaddr` from the header of a segment's first page.
+fn first_page_address(segment: &Path) -> io::Result<Lsn> {
+    let (mut file, mut field) = (File::open(segment)?, [0; 8]);
+    file.read_exact(&mut field)?;
+    file.read_exact(&mut field)?;
+    Ok(Lsn(u64::from_ne_bytes(field)))
+}
+
+/// Makes room for one more directory in `root`.
+fn remove_oldest(root: &Path) -> io::Result<()> {
+    let mut saved: Vec<PathBuf> =
+        fs::read_dir(root)?.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()).collect();
+    saved.sort_by_cached_key(|path| Reverse(path.metadata().and_then(|metadata| metadata.modified()).ok()));
+    saved.iter().skip(RETAINED_REWINDS - 1).try_for_each(fs::remove_dir_all)
+}

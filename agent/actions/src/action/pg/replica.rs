@@ -1,0 +1,142 @@
+//! The `replica.*` actions for PostgreSQL. Their results carry a [`ReplicaState`], from which the coordinators verify
+//! that a promotion loses no acknowledged commit.
+
+use std::{collections::BTreeSet, fs};
+
+use baton_model::{
+    action::pg::PgServer,
+    outcome::Fault,
+    replication::{REPLICA_KEY, ReplicaState, ReplicationPosition, StreamPosition},
+};
+use baton_platform::os;
+use serde_json::{Value, json};
+
+use super::{open_session, state::WalSenderState, synchronous::is_name_shared};
+use crate::{
+    action::{ActionContext, ActionSuccess},
+    host::{
+        postgres::PgSession,
+        postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgServerMode, timeline_at},
+        processes::ProcessHandle,
+    },
+};
+
+mod catch_up;
+mod check_upstream;
+mod promote;
+mod quorum;
+mod status;
+mod stop;
+mod stop_replication;
+
+/// The name of PostgreSQL's only log in a [`ReplicationPosition`].
+const WAL_STREAM: &str = "wal";
+
+/// A running server and a session with it.
+struct ConnectedServer<'a> {
+    server: LocalPgServer,
+    status: LocalPgServerStatus,
+    session: PgSession,
+    context: &'a ActionContext,
+}
+
+impl<'a> ConnectedServer<'a> {
+    /// Connects if `is_expected` accepts the server's status. `role` describes that status for the error message.
+    async fn open(
+        location: &PgServer,
+        role: &str,
+        is_expected: fn(&LocalPgServerStatus) -> bool,
+        context: &'a ActionContext,
+    ) -> Result<Self, Fault> {
+        let (server, status) = inspect(location, context).await?;
+        if !is_expected(&status) {
+            let message = format!("{} is not a running {role}: {}", server.name, status.describe());
+            return Err(Fault::new("BTN-0837", message, "Start the server in that role, then retry the step."));
+        }
+        let session = open_session(&server, &status, context).await?;
+        Ok(Self { server, status, session, context })
+    }
+
+    async fn open_standby(location: &PgServer, context: &'a ActionContext) -> Result<Self, Fault> {
+        Self::open(location, "standby", is_running_standby, context).await
+    }
+
+    fn replay_position(&self, replayed: Lsn) -> ReplicationPosition {
+        replay_position(&self.server, &self.status, replayed)
+    }
+
+    /// Builds the action's result, adding the server's incarnation to `state`.
+    fn report(&self, summary: String, changed: bool, state: ReplicaState) -> Result<ActionSuccess, Fault> {
+        let state = ReplicaState { incarnation: read_incarnation(&self.server, &self.status)?, ..state };
+        Ok(ActionSuccess { summary, data: with_state(json!({}), &state), changed: Some(changed) })
+    }
+}
+
+async fn inspect(location: &PgServer, context: &ActionContext) -> Result<(LocalPgServer, LocalPgServerStatus), Fault> {
+    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
+    let status = server.inspect(context.lookup_timeout()).await?;
+    Ok((server, status))
+}
+
+fn is_running_standby(status: &LocalPgServerStatus) -> bool {
+    status.mode() == PgServerMode::ReadOnly && status.accepts_connections()
+}
+
+/// Identifies the postmaster in `status`. Call this after the queries: it fails if that postmaster has exited, because
+/// their results could then come from its successor.
+fn read_incarnation(server: &LocalPgServer, status: &LocalPgServerStatus) -> Result<Option<String>, Fault> {
+    let Some(postmaster) = status.postmaster() else { return Ok(None) };
+    if matches!(ProcessHandle::open(postmaster), Ok(None)) {
+        let message = format!("{} stopped while its state was being read", server.name);
+        return Err(Fault::new("BTN-0837", message, "Retry the step."));
+    }
+    Ok(Some(format!("{}/{}/{}", os::boot_id(), postmaster.pid, postmaster.started_ticks)))
+}
+
+fn position(status: &LocalPgServerStatus, timeline: u32, lsn: Lsn) -> ReplicationPosition {
+    let wal = StreamPosition { timeline: timeline.into(), offset: lsn.0 };
+    ReplicationPosition { system_id: status.control.system.to_string(), streams: [(WAL_STREAM.to_owned(), wal)].into() }
+}
+
+/// The position of a standby. It may have received WAL of a timeline that its replay has not reached, and `pg_control`
+/// lags until the next restartpoint, so the timeline comes from the history file.
+fn replay_position(server: &LocalPgServer, status: &LocalPgServerStatus, replayed: Lsn) -> ReplicationPosition {
+    let newest = server.timeline(&status.control);
+    let timeline = match fs::read_to_string(server.data.join(format!("pg_wal/{newest:08X}.history"))) {
+        Ok(history) => timeline_at(&history, replayed).unwrap_or(newest),
+        Err(_) => status.control.timeline,
+    };
+    position(status, timeline.max(status.control.timeline), replayed)
+}
+
+/// The standbys that stream from a primary. A name that two servers use identifies neither.
+fn streaming_standbys(senders: &[WalSenderState]) -> BTreeSet<String> {
+    let streaming =
+        senders.iter().filter(|sender| sender.state == "streaming" && !is_name_shared(&sender.name, senders));
+    streaming.map(|sender| sender.name.clone()).collect()
+}
+
+fn format_position(position: &ReplicationPosition) -> String {
+    let wal = position.streams.get(WAL_STREAM);
+    wal.map_or_else(
+        || "an unknown position".to_owned(),
+        |wal| format!("{} on timeline {}", Lsn(wal.offset), wal.timeline),
+    )
+}
+
+fn with_state(mut data: Value, state: &ReplicaState) -> Value {
+    data[REPLICA_KEY] = json!(state);
+    data
+}
+
+/// The result data of a task that was superseded before it could finish. It has no position, so it proves nothing.
+async fn read_unverified_state(location: &PgServer, context: &ActionContext) -> Result<Value, Fault> {
+    let (server, status) = inspect(location, context).await?;
+    let incarnation = read_incarnation(&server, &status)?;
+    Ok(with_state(json!({}), &ReplicaState { is_primary: status.accepts_writes(), incarnation, ..Default::default() }))
+}
+
+fn missing_parameter(name: &str) -> Fault {
+    let message = format!("the parameter {name:?} is missing; the coordinators set it");
+    Fault::new("BTN-0498", message, "Run the step in a group that has a \"replication\" section.")
+}

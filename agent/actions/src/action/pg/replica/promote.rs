@@ -1,0 +1,92 @@
+//! `replica.promote` and `replica.force_promote`: promote a standby with its synchronous setting already in effect.
+
+use async_trait::async_trait;
+use baton_model::{
+    action::{
+        pg::PgServer,
+        replica::{ReplicaForcePromoteParams, ReplicaPromoteParams},
+    },
+    outcome::{DryRunObservation, Fault},
+    replication::{CommitQuorum, ReplicationPosition},
+};
+use serde_json::Value;
+
+use super::{ConnectedServer, format_position, is_running_standby, missing_parameter, read_unverified_state};
+use crate::{
+    action::{
+        ActionContext, ActionFailure, ActionSuccess, HostAction,
+        pg::promote::{observe_promotion, promote_and_wait},
+    },
+    host::postmaster::LocalPgServerStatus,
+};
+
+async fn promote(
+    location: &PgServer,
+    until: Option<&ReplicationPosition>,
+    quorum: Option<&CommitQuorum>,
+    context: &ActionContext,
+) -> Result<ActionSuccess, ActionFailure> {
+    let quorum = quorum.ok_or_else(|| missing_parameter("quorum"))?;
+    let is_running = |status: &LocalPgServerStatus| status.accepts_connections();
+    let target = ConnectedServer::open(location, "standby", is_running, context).await?;
+    let ConnectedServer { server, status, session, .. } = &target;
+    // Once an earlier attempt has requested the promotion, it is too late to check the position.
+    let reason = match until.filter(|_| is_running_standby(status)) {
+        Some(until) => format!("it had replayed WAL up to {}", format_position(&target.wait_for_replay(until).await?)),
+        None => "no position had to be checked".to_owned(),
+    };
+    let changed = target.apply_quorum(quorum).await?;
+    let summary = match status.accepts_writes() {
+        true => format!("{} is already a primary", server.name),
+        false => promote_and_wait(server, status, session, &reason, context).await?.summary,
+    };
+    // A primary does not use `restore_command`, but a later `pg_rewind` may.
+    server.enable_restore_command(status)?;
+    Ok(target.report_primary(&summary, changed || !status.accepts_writes()).await?)
+}
+
+#[async_trait]
+impl HostAction for ReplicaPromoteParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        observe_promotion(&self.server, context).await
+    }
+
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        promote(&self.server, self.until.as_ref(), self.quorum.as_ref(), context).await
+    }
+
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
+        read_unverified_state(&self.server, context).await
+    }
+
+    fn acts_when_in_place(&self) -> bool {
+        true
+    }
+
+    fn repeatable(&self) -> bool {
+        true
+    }
+}
+
+#[async_trait]
+impl HostAction for ReplicaForcePromoteParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        observe_promotion(&self.server, context).await
+    }
+
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        promote(&self.server, None, self.quorum.as_ref(), context).await
+    }
+
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
+        read_unverified_state(&self.server, context).await
+    }
+
+    fn acts_when_in_place(&self) -> bool {
+        true
+    }
+
+    fn repeatable(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,66 @@
+//! Installs a logical replication slot on a stopped standby. Before PostgreSQL 16 a standby cannot create one, and later
+//! versions create it only ahead of the consumer.
+
+use std::{fs, io, path::PathBuf};
+
+use baton_model::outcome::Fault;
+
+use super::{LocalPgServer, Lsn};
+use crate::host::ownership;
+
+/// The offset of `restart_lsn` in a slot's state file, in PostgreSQL 13 to 18.
+const RESTART_LSN_OFFSET: usize = 96;
+
+/// The files that PostgreSQL needs to resume logical decoding at a slot's position.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogicalSlotFiles {
+    /// The contents of `pg_replslot/NAME/state`.
+    pub state: Vec<u8>,
+    /// The serialized snapshot at the slot's `restart_lsn`, if the primary has one. Without it, decoding would skip the
+    /// transactions that commit before it has built another snapshot.
+    pub snapshot: Option<Vec<u8>>,
+}
+
+impl LogicalSlotFiles {
+    /// The position in the state file, which can be older than that in `pg_replication_slots`.
+    pub fn restart_lsn(&self) -> Option<Lsn> {
+        let bytes = self.state.get(RESTART_LSN_OFFSET..)?.first_chunk()?;
+        Some(Lsn(u64::from_ne_bytes(*bytes)))
+    }
+
+    /// The path of the snapshot, relative to the data directory.
+    pub fn snapshot_path(&self) -> Option<String> {
+        let Lsn(position) = self.restart_lsn()?;
+        Some(format!("pg_logical/snapshots/{:X}-{:X}.snap", position >> 32, position & u64::from(u32::MAX)))
+    }
+}
+
+impl LocalPgServer {
+    fn slot_directory(&self, name: &str) -> PathBuf {
+        self.data.join("pg_replslot").join(name)
+    }
+
+    /// Writes the files of a slot. The server must be stopped.
+    pub fn install_logical_slot(&self, name: &str, files: &LogicalSlotFiles) -> Result<(), Fault> {
+        let install = || -> io::Result<()> {
+            if let Some((path, snapshot)) = files.snapshot_path().zip(files.snapshot.as_ref()) {
+                self.write_file(&self.data.join(path), snapshot, 0o600)?;
+            }
+            // PostgreSQL removes a directory with this suffix when it starts, so an interruption leaves nothing behind.
+            let staged = self.slot_directory(&format!("{name}.tmp"));
+            fs::create_dir(&staged)?;
+            ownership::set_owner(&staged, (self.uid, self.gid))?;
+            self.write_file(&staged.join("state"), &files.state, 0o600)?;
+            fs::rename(&staged, self.slot_directory(name))
+        };
+        install().map_err(|error| self.file_access_fault(&error))
+    }
+
+    /// Removes the files of a slot, if there are any. The server must be stopped.
+    pub fn uninstall_slot(&self, name: &str) -> Result<(), Fault> {
+        match fs::remove_dir_all(self.slot_directory(name)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.file_access_fault(&error)),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Admits, preempts and accounts for repairs: runs that a coordinator starts when a declared condition holds.
+
+use baton_model::{
+    author::ChangeActor,
+    ids::RunId,
+    outcome::Fault,
+    plan::{ExecutionPlan, StepOperation},
+};
+
+use super::{LogApplyContext, group_not_found, with_run};
+use crate::{
+    progress,
+    state::{RepairHistory, RepairTarget, ReplicatedState, RunPhase},
+};
+
+/// Whether the group's unfinished run is a repair that must give way to this plan. `repair` is set if the plan is a
+/// repair too.
+pub(super) fn can_preempt(state: &ReplicatedState, plan: &ExecutionPlan, repair: Option<&RepairTarget>) -> bool {
+    let priority = |repair: &RepairTarget| Some(state.groups.get(&plan.group)?.repair_rule(&repair.name)?.priority);
+    let open = state.open_run(&plan.group).and_then(|run| run.repair.as_ref());
+    open.is_some_and(|open| repair.is_none_or(|repair| priority(repair) > priority(open)))
+}
+
+/// Checks the start against the committed state, so that a leader that decided wrongly cannot start a repair.
+pub(super) fn check_start(
+    state: &ReplicatedState,
+    context: &LogApplyContext<'_>,
+    plan: &ExecutionPlan,
+    repair: &RepairTarget,
+) -> Result<(), Fault> {
+    let group = state.groups.get(&plan.group).ok_or_else(|| group_not_found(&plan.group))?;
+    let refuse = |reason: String| {
+        let message = format!("cannot start repair {} of {} for {}: {reason}.", repair.name, plan.group, repair.member);
+        Err(Fault::new(
+            "BTN-0270",
+            message,
+            format!("Run it manually with \"baton run {} {}\".", plan.group, plan.runbook),
+        ))
+    };
+    let Some(rule) = group.repair_rule(&repair.name).filter(|rule| rule.runbook == plan.runbook) else {
+        return refuse("the group file does not enable it".to_owned());
+    };
+    if !matches!(context.author.who, ChangeActor::Coordinator(_)) {
+        return refuse("only a coordinator can start a repair".to_owned());
+    }
+    if !group.definition.members.contains(&repair.member) {
+        return refuse("the group has no such member".to_owned());
+    }
+    if let Some(paused) = &group.automatic.paused {
+        return refuse(format!("{} has paused the group: {}", paused.who, paused.why));
+    }
+    let needs_operator = plan.steps().any(|step| {
+        matches!(
+            step.work,
+            StepOperation::Transfer { .. } | StepOperation::Confirm { .. } | StepOperation::Approval { .. }
+        )
+    });
+    if needs_operator || plan.loses_data || !plan.overrides.is_empty() {
+        return refuse("a repair cannot move the role, lose data, override a check or wait for an operator".to_owned());
+    }
+    let now = context.author.when;
+    match group.repair_history(repair).and_then(|history| history.delayed_until(rule.rate_limit, now)) {
+        Some(until) => refuse(format!("its rate limit or backoff lasts another {}", until.since(now))),
+        None => Ok(()),
+    }
+}
+
+/// Ends the group's unfinished repair, if any, without waiting for its hosts. An agent ends the tasks of an earlier run
+/// before it starts those of a later one.
+pub(super) fn preempt(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    plan: &ExecutionPlan,
+) -> Result<(), Fault> {
+    let Some((id, repair)) = state.open_run(&plan.group).and_then(|run| Some((run.id.clone(), run.repair.clone()?)))
+    else {
+        return Ok(());
+    };
+    let before = history(state, &id, &repair).cloned().unwrap_or_default();
+    with_run(state, &id, |state, run| {
+        progress::abandon(state, run, context.author, format!("preempted by {}", plan.runbook));
+        Ok(())
+    })?;
+    // The repair was not at fault, so the attempt does not count against it.
+    if let Some(history) = history(state, &id, &repair) {
+        *history = before;
+        history.starts.pop_back();
+    }
+    Ok(())
+}
+
+pub(super) fn record_start(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    plan: &ExecutionPlan,
+    repair: &RepairTarget,
+) {
+    let Some(group) = state.groups.get_mut(&plan.group) else { return };
+    let Some(limit) = group.repair_rule(&repair.name).map(|rule| rule.rate_limit) else { return };
+    let history = group.repairs.entry(repair.name.clone()).or_default().entry(repair.member.clone()).or_default();
+    history.record_start(limit, context.author.when);
+}
+
+/// Updates the backoff of a repair whose run has finished.
+pub(super) fn record_end(state: &mut ReplicatedState, id: &RunId) {
+    let Some(run) = state.runs.get(id) else { return };
+    let (has_succeeded, ended) = (run.phase == RunPhase::Succeeded, run.ended.unwrap_or(state.latest));
+    match run.repair.clone().and_then(|repair| history(state, id, &repair)) {
+        Some(history) if has_succeeded => history.failures = 0,
+        Some(history) => history.record_failure(ended),
+        None => {}
+    }
+}
+
+fn history<'s>(state: &'s mut ReplicatedState, run: &RunId, repair: &RepairTarget) -> Option<&'s mut RepairHistory> {
+    state.groups.get_mut(&run.group)?.repairs.get_mut(&repair.name)?.get_mut(&repair.member)
+}

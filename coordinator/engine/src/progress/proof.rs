@@ -1,0 +1,91 @@
+//! Computes the proof that a promotion loses no acknowledged commit, from the synchronous standby set and the final
+//! positions that a run's servers have reported.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use baton_model::{group::FencingMode, ids::HostName, replication::ReplicationPosition, runbook::ADOPT};
+
+use crate::state::{Group, PromotionProof, ReplicatedState, Run};
+
+/// Returns a server that has every acknowledged commit, or the reason why none is known to.
+pub(super) fn find(group: &Group, run: &Run) -> Result<PromotionProof, String> {
+    let rule = group.definition.replication.as_ref().ok_or("the group has no \"replication\" section")?;
+    let (set, replicas) = (&group.replication.set, &run.replication.replicas);
+    let stopped = replicas.iter().filter(|(_, state)| state.is_final);
+    let stopped: BTreeMap<&HostName, &ReplicationPosition> =
+        stopped.filter_map(|(host, state)| Some((host, state.position.as_ref()?))).collect();
+    let target = run.plan.new.as_ref().and_then(|new| rule.hosts.get(new));
+    // Prefer the target among equals, because it then needs no catch-up.
+    let most_advanced = |hosts: &BTreeSet<&HostName>, fenced_by: BTreeSet<HostName>| {
+        let covers_all = |host: &&HostName| hosts.iter().all(|other| stopped[host].covers(stopped[other]));
+        let host = hosts.iter().copied().filter(covers_all).max_by_key(|host| Some(*host) == target)?;
+        let (member, _) = rule.hosts.iter().find(|(_, own)| *own == host)?;
+        let position = stopped[host].clone();
+        set.has_baseline(&position).then(|| PromotionProof {
+            member: member.clone(),
+            host: host.clone(),
+            position,
+            fenced_by,
+        })
+    };
+
+    let counted: BTreeSet<&HostName> =
+        stopped.keys().copied().filter(|host| set.trusts(host, &replicas[*host])).collect();
+    if set.is_intersected_by(counted.len())
+        && let Some(proof) = most_advanced(&counted, counted.iter().copied().cloned().collect())
+    {
+        return Ok(proof);
+    }
+    if rule.hosts.get(&run.plan.old).is_some_and(|old| stopped.contains_key(old)) {
+        let reason = "no stopped server has both the last recorded position and the data of all the others";
+        return most_advanced(&stopped.keys().copied().collect(), BTreeSet::new()).ok_or_else(|| reason.to_owned());
+    }
+    let missing: Vec<&str> = set.standbys.keys().filter(|host| !counted.contains(host)).map(HostName::as_str).collect();
+    let reason = match (set.required_acks, set.is_intersected_by(counted.len())) {
+        (0, _) => "replication was asynchronous".to_owned(),
+        (_, true) => "the synchronous standbys lack the last recorded position, or have diverged".to_owned(),
+        (_, false) if missing.is_empty() => "the group has no synchronous standby".to_owned(),
+        (_, false) => format!("{} has restarted or has not stopped replication", missing.join(" or ")),
+    };
+    Err(format!("the old primary has not reported its final position, and {reason}"))
+}
+
+/// Checks that the role may move to the run's target. Returns `Ok(None)` if it moves without a proof: the group has no
+/// `replication` section, an operator has accepted data loss, or the run only records a move.
+pub(super) fn for_transfer(state: &ReplicatedState, run: &Run) -> Result<Option<PromotionProof>, String> {
+    let Some(group) = state.groups.get(&run.id.group) else { return Ok(None) };
+    let Some((rule, new)) = group.definition.replication.as_ref().zip(run.plan.new.as_ref()) else { return Ok(None) };
+    let reached = rule.hosts.get(new).and_then(|host| run.replication.replicas.get(host)?.position.as_ref());
+    let proof =
+        find(group, run).and_then(|proof| match reached.is_some_and(|reached| reached.covers(&proof.position)) {
+            true => Ok(proof),
+            false => Err(format!("it has not reached the final position of {}", proof.member)),
+        });
+    match proof {
+        Ok(proof) => Ok(Some(proof)),
+        Err(_) if run.plan.loses_data || run.plan.runbook.as_str() == ADOPT => Ok(None),
+        Err(reason) => Err(format!("cannot prove that {new} has every acknowledged commit: {reason}")),
+    }
+}
+
+/// Returns the standbys that keep the old primary from committing, if the group accepts that instead of its lease.
+pub(super) fn quorum_fence(state: &ReplicatedState, run: &Run) -> Option<BTreeSet<HostName>> {
+    let rule = state.groups.get(&run.id.group)?.definition.replication.as_ref()?;
+    let standbys = for_transfer(state, run).ok()??.fenced_by;
+    (rule.fencing == FencingMode::Quorum && !standbys.is_empty()).then_some(standbys)
+}
+
+/// Returns the position from which the current primary may be promoted again after it has run as a standby.
+pub(super) fn for_restart(group: &Group, run: &Run, host: &HostName) -> Result<ReplicationPosition, String> {
+    let replicas = &run.replication.replicas;
+    let own = replicas.get(host).filter(|state| state.is_final).and_then(|state| state.position.clone());
+    let own = own.ok_or_else(|| format!("no earlier replica.stop_replication step reported the position of {host}"))?;
+    if !group.replication.set.has_baseline(&own) {
+        return Err(format!("{host} is behind its last recorded position, so its data may come from an old copy"));
+    }
+    let is_ahead = |position: &ReplicationPosition| !own.covers(position);
+    match replicas.iter().find(|(_, other)| other.is_primary || other.position.as_ref().is_some_and(is_ahead)) {
+        Some((other, _)) => Err(format!("{other} has data that {host} lacks, or accepts writes")),
+        None => Ok(own),
+    }
+}

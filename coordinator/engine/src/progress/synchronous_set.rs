@@ -1,0 +1,183 @@
+//! Keeps a group's synchronous standby set true while runs change the primary's setting.
+//!
+//! The set is weakened before an order is sent, and replaced only when the primary reports the new setting. The engine
+//! computes the parameters of those orders, so no runbook can get the sequence wrong.
+
+use std::collections::BTreeMap;
+
+use baton_model::{
+    action::replica,
+    data_loss::TimestampedHostSample,
+    ids::{HostName, MemberName, TaskId},
+    plan::PlanStep,
+    replication::ReplicaState,
+    time::Moment,
+};
+use serde_json::{Value, json};
+
+use super::proof;
+use crate::state::{Group, PromotionProof, ReplicatedState, ReplicationRule, Run, SynchronousSet};
+
+/// Sets the parameters that the engine decides in the tasks of a step that is about to start.
+pub(super) fn prepare_step(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep) -> Result<(), String> {
+    const PREPARED: [&str; 4] = [replica::CATCH_UP, replica::PROMOTE, replica::FORCE_PROMOTE, replica::SET_SYNCHRONOUS];
+    for (index, task) in step.tasks().iter().enumerate().filter(|(_, task)| PREPARED.contains(&task.action.as_str())) {
+        let group = state.groups.get_mut(&run.id.group).ok_or("the group was removed")?;
+        let rule = group.definition.replication.clone();
+        let rule =
+            rule.ok_or_else(|| format!("{} requires a \"replication\" section in the group file", task.action))?;
+        let Some(mut params) = run.steps.get(&step.id).map(|step| step.tasks[index].params.clone()) else { continue };
+        if !params.is_object() {
+            return Err(format!("the parameters of {} must be a map, not {params}", task.action));
+        }
+        match task.action.as_str() {
+            replica::CATCH_UP => params["until"] = json!(proof::find(group, run)?.position),
+            action if rule.hosts.get(&group.primary) != Some(&task.host) => {
+                return Err(format!("{action} must run on the primary {}, not on {}", group.primary, task.host));
+            }
+            replica::SET_SYNCHRONOUS => {
+                if let Some(enabled) = params["enabled"].as_bool() {
+                    group.replication.is_disabled = !enabled;
+                }
+                let is_usable = |member: &MemberName| !group.standings.contains_key(member);
+                let next = group.replication.desired_set(&rule, &group.primary, is_usable, &run.replication.replicas);
+                let next = next.ok_or("no earlier replica.status step found the primary running")?;
+                params["quorum"] = begin_change(group, run, next);
+            }
+            replica::PROMOTE if !run.transferred => {
+                params["until"] = json!(proof::for_restart(group, run, &task.host)?);
+                let next = set_after_restart(group, &rule, run);
+                params["quorum"] = begin_change(group, run, next);
+            }
+            replica::FORCE_PROMOTE if !run.transferred => {
+                return Err(format!("{} requires an earlier role.transfer step", task.action));
+            }
+            // The role has moved without a proof, so only the promotion's report can supply a baseline.
+            _ if group.replication.set.baseline.is_none() => {
+                let next = group.replication.set_of(&rule, BTreeMap::new());
+                params["quorum"] = begin_change(group, run, next);
+            }
+            action => {
+                params["quorum"] = json!(group.replication.set.quorum());
+                if action == replica::PROMOTE {
+                    params["until"] = json!(group.replication.set.baseline);
+                }
+            }
+        }
+        if let Some(step) = run.steps.get_mut(&step.id) {
+            step.tasks[index].params = params;
+        }
+    }
+    Ok(())
+}
+
+/// Weakens the set so that it holds whether or not the order takes effect. Returns the setting to order.
+fn begin_change(group: &mut Group, run: &mut Run, next: SynchronousSet) -> Value {
+    group.replication.set.weaken(&next);
+    let quorum = json!(next.quorum());
+    run.replication.next_set = Some(next);
+    quorum
+}
+
+/// Returns the set for a primary that is promoted again. If its data came from an old copy, a standby that did not
+/// report may have commits that it lacks.
+fn set_after_restart(group: &mut Group, rule: &ReplicationRule, run: &Run) -> SynchronousSet {
+    let has_reported =
+        |host: &HostName| run.replication.replicas.get(host).is_some_and(|state| state.position.is_some());
+    let (present, absent): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        group.replication.set.standbys.clone().into_iter().partition(|(host, _)| has_reported(host));
+    let absent = rule.hosts.iter().filter(|(_, host)| absent.contains_key(*host));
+    group.replication.possibly_diverged.extend(absent.map(|(member, _)| member.clone()));
+    group.replication.set_of(rule, present)
+}
+
+/// Records the result of a successful task, if it is a `replica.*` action.
+pub(crate) fn record_replica_report(
+    state: &mut ReplicatedState,
+    run: &mut Run,
+    id: &TaskId,
+    data: &Value,
+    now: Moment,
+) {
+    let Some(group) = state.groups.get_mut(&run.id.group) else { return };
+    let Some(rule) = group.definition.replication.as_ref() else { return };
+    let Some(task) = run.task(id).filter(|task| task.action.starts_with(replica::FAMILY_PREFIX)) else { return };
+    let Some(reported) = ReplicaState::from_result(data) else { return };
+    let applies_setting =
+        [replica::SET_SYNCHRONOUS, replica::PROMOTE, replica::FORCE_PROMOTE].contains(&task.action.as_str());
+    let is_in_effect = |next: &mut SynchronousSet| {
+        applies_setting && reported.position.is_some() && reported.quorum == Some(next.quorum())
+    };
+    if let Some(next) = run.replication.next_set.take_if(is_in_effect) {
+        let is_listed =
+            |member: &MemberName| rule.hosts.get(member).is_some_and(|host| next.standbys.contains_key(host));
+        group.replication.possibly_diverged.retain(|member| !is_listed(member));
+        group.replication.set = SynchronousSet { baseline: reported.position.clone(), ..next };
+        group.replication.since = now;
+    }
+    run.replication.replicas.insert(id.host.clone(), reported);
+}
+
+/// Returns the value that a step registers instead of its hosts' results, if it stops a server or its replication.
+pub(super) fn registered_proof(state: &ReplicatedState, run: &Run, step: &PlanStep) -> Option<Value> {
+    step.tasks().iter().find(|task| [replica::STOP, replica::STOP_REPLICATION].contains(&task.action.as_str()))?;
+    Some(json!(proof::find(state.groups.get(&run.id.group)?, run).ok()))
+}
+
+/// Replaces the set after the role has moved to `group.primary`. The promotion then applies it.
+pub(super) fn record_transfer(group: &mut Group, run: &Run, proof: Option<PromotionProof>, now: Moment) {
+    let Some(rule) = group.definition.replication.as_ref() else { return };
+    let Some(proof) = proof else { return record_unproven_transfer(group, now) };
+    let (replication, mut standbys) = (&mut group.replication, BTreeMap::new());
+    match &proof {
+        _ if replication.set.required_acks == 0 => {}
+        // The old primary has shut down and stays a standby, so no server can be ahead of the new primary.
+        proof if proof.fenced_by.is_empty() && !group.standings.contains_key(&run.plan.old) => {
+            standbys = replication.set.standbys.clone();
+            standbys.extend(rule.hosts.get(&run.plan.old).map(|old| (old.clone(), None)));
+        }
+        // A standby that may have diverged could confirm commits that it does not have, so list only the others.
+        proof => {
+            let stopped = run.replication.replicas.iter().filter(|(host, state)| {
+                let is_behind = state.position.as_ref().is_some_and(|position| proof.position.covers(position));
+                state.is_final && is_behind && replication.set.standbys.contains_key(*host)
+            });
+            standbys = stopped.map(|(host, state)| (host.clone(), state.incarnation.clone())).collect();
+        }
+    }
+    standbys.retain(|host, _| {
+        let mut members = rule.hosts.iter().filter(|(_, own)| *own == host).map(|(member, _)| member);
+        members.any(|member| {
+            *member != group.primary && !group.standings.contains_key(member) && rule.synchronous.is_candidate(member)
+        })
+    });
+    replication.possibly_diverged.remove(&group.primary);
+    replication.set = SynchronousSet { baseline: Some(proof.position), ..replication.set_of(rule, standbys) };
+    replication.since = now;
+}
+
+/// Records that the role has moved to `group.primary` without a proof. The set then guarantees nothing: neither the new
+/// primary's setting nor its position is known, and any other member may have commits that it lacks.
+pub(crate) fn record_unproven_transfer(group: &mut Group, now: Moment) {
+    let Some(rule) = group.definition.replication.as_ref() else { return };
+    let replication = &mut group.replication;
+    replication.possibly_diverged.extend(rule.hosts.keys().cloned());
+    replication.possibly_diverged.remove(&group.primary);
+    replication.set = SynchronousSet { is_changing: true, ..SynchronousSet::default() };
+    replication.since = now;
+}
+
+/// Weakens the set if a sample shows that the primary's setting was changed outside Baton.
+pub(crate) fn weaken_contradicted_set(group: &mut Group, host: &HostName, sample: &TimestampedHostSample) {
+    let is_primary =
+        group.definition.replication.as_ref().is_some_and(|rule| rule.hosts.get(&group.primary) == Some(host));
+    if !is_primary || sample.seen <= group.replication.since {
+        return;
+    }
+    let Some(seen) = ReplicaState::from_result(&sample.data).and_then(|state| state.quorum) else { return };
+    let set = &mut group.replication.set;
+    if seen.required_acks < set.required_acks || !seen.standbys.is_subset(&set.quorum().standbys) {
+        // Commits since the change may be on the primary alone, or on servers that Baton does not know.
+        set.weaken(&SynchronousSet::default());
+    }
+}

@@ -1,0 +1,159 @@
+//! A group's synchronous standby set, and the evidence that a promotion loses no acknowledged commit.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use baton_model::{
+    group::{FencingMode, SynchronousSettings},
+    ids::{HostName, MemberName},
+    replication::{CommitQuorum, ReplicaState, ReplicationPosition},
+    time::{Moment, TimeSpan},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The settings of a group's `replication` section that the engine needs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ReplicationRule {
+    /// The database host of each member.
+    pub hosts: BTreeMap<MemberName, HostName>,
+    pub synchronous: SynchronousSettings,
+    pub fencing: FencingMode,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub failsafe_mode: bool,
+    /// How long the agent on one of `hosts` may be silent before the host counts as unreachable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreachable_after: Option<TimeSpan>,
+}
+
+/// The replicated state of a group with a `replication` section.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ReplicationState {
+    pub set: SynchronousSet,
+    /// When `set` took effect. An earlier sample cannot contradict it.
+    pub since: Moment,
+    /// Whether an operator has turned synchronous replication off. Repairs do not turn it on again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_disabled: bool,
+    /// Members that may have commits that the primary lacks, because it was promoted without a proof.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub possibly_diverged: BTreeSet<MemberName>,
+    /// The lease holders that may extend their own lease in failsafe mode.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub failsafe: BTreeMap<HostName, super::FailsafeStandbys>,
+}
+
+impl ReplicationState {
+    /// Returns the set that the primary should have, given the servers' current states. `is_usable` is false for a
+    /// member that is detached or lost. Returns `None` unless the primary is running.
+    pub fn desired_set(
+        &self,
+        rule: &ReplicationRule,
+        primary: &MemberName,
+        is_usable: impl Fn(&MemberName) -> bool,
+        replicas: &BTreeMap<HostName, ReplicaState>,
+    ) -> Option<SynchronousSet> {
+        let downstreams = &replicas.get(rule.hosts.get(primary)?).filter(|state| state.is_primary)?.downstreams;
+        let candidates = rule.hosts.iter().filter(|(member, host)| {
+            is_usable(member) && rule.synchronous.is_candidate(member) && downstreams.contains(host.as_str())
+        });
+        // A standby that is merely connected may have diverged, and could then confirm commits that it does not have.
+        let healthy = candidates.filter_map(|(_, host)| {
+            let state = replicas.get(host).filter(|state| state.is_streaming && !state.is_delayed)?;
+            Some((host.clone(), state.incarnation.clone()))
+        });
+        Some(self.set_of(rule, healthy.collect()))
+    }
+
+    /// Returns the set in which these standbys confirm commits. It has no baseline yet.
+    pub fn set_of(&self, rule: &ReplicationRule, standbys: BTreeMap<HostName, Option<String>>) -> SynchronousSet {
+        match rule.synchronous.required_acks(standbys.len()) {
+            required_acks if required_acks > 0 && !self.is_disabled => {
+                SynchronousSet { required_acks, standbys, ..SynchronousSet::default() }
+            }
+            _ => SynchronousSet::default(),
+        }
+    }
+
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// Every acknowledged commit is at or below `baseline`, or is on at least `required_acks` of the `standbys`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SynchronousSet {
+    /// With 0, only the primary is known to have every commit.
+    pub required_acks: u8,
+    /// Each standby with the incarnation in which it joined the set, if that is known. In another incarnation it may
+    /// have lost commits that it confirmed.
+    pub standbys: BTreeMap<HostName, Option<String>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub baseline: Option<ReplicationPosition>,
+    /// Whether a change has started and has not been reported. The set then holds for the old and the new setting.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_changing: bool,
+}
+
+impl SynchronousSet {
+    /// The setting that the primary must have.
+    pub fn quorum(&self) -> CommitQuorum {
+        CommitQuorum {
+            required_acks: self.required_acks,
+            standbys: self.standbys.keys().map(ToString::to_string).collect(),
+        }
+    }
+
+    /// Makes the set hold both for the current setting and for `other`.
+    pub fn weaken(&mut self, other: &SynchronousSet) {
+        self.required_acks = self.required_acks.min(other.required_acks);
+        for (host, incarnation) in &other.standbys {
+            self.standbys.entry(host.clone()).or_insert_with(|| incarnation.clone());
+        }
+        self.is_changing = true;
+    }
+
+    /// Whether `host` is in the set and has not been restarted since it joined.
+    pub fn trusts(&self, host: &HostName, state: &ReplicaState) -> bool {
+        state.incarnation.is_some() && self.standbys.get(host) == Some(&state.incarnation)
+    }
+
+    /// Whether every quorum that could confirm a commit includes one of `counted` standbys of the set.
+    pub fn is_intersected_by(&self, counted: usize) -> bool {
+        counted > 0 && self.standbys.len().saturating_sub(counted) < usize::from(self.required_acks)
+    }
+
+    /// Whether a server at `position` has the commits from before the set took effect.
+    pub fn has_baseline(&self, position: &ReplicationPosition) -> bool {
+        self.baseline.as_ref().is_none_or(|baseline| position.covers(baseline))
+    }
+}
+
+/// Names a server that has every acknowledged commit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct PromotionProof {
+    pub member: MemberName,
+    pub host: HostName,
+    pub position: ReplicationPosition,
+    /// The standbys whose stopped replication keeps the old primary from committing. Empty if the proof rests on the
+    /// old primary's own log instead.
+    pub fenced_by: BTreeSet<HostName>,
+}
+
+/// What a run has learned about the database servers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RunReplicationState {
+    /// The latest report of each server.
+    pub replicas: BTreeMap<HostName, ReplicaState>,
+    /// The set that takes effect when the primary reports its setting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_set: Option<SynchronousSet>,
+    /// The standbys that fenced the old primary, if the role moved without waiting for its lease.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub fenced_by: BTreeSet<HostName>,
+}
+
+impl RunReplicationState {
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}

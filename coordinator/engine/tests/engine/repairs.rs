@@ -1,0 +1,262 @@
+//! Tests repairs: who may start them and how often, how they are preempted, and that they never wait for an operator.
+
+use baton_engine::{
+    command::{AutomaticFailoverAction, AutomaticFailoverRule, GroupDefinition, LogCommand, ProposalResult},
+    level::{FeatureLevel, required_for_proposal},
+    state::{ENDED_REPAIRS_MAX, ENDED_RUNS_MAX, RepairRule, RepairTarget},
+};
+use baton_model::{
+    author::ChangeActor,
+    ids::RunId,
+    outcome::TaskOutcome::{Changed, Failed, Unknown},
+    plan::{ExecutionPlan, PlanStep, StepOperation},
+    time::TimeSpan,
+};
+
+use crate::fixture::*;
+
+/// Adds three repairs: `urgent` with the highest priority, `routine`, and `limited`, which may start twice an hour.
+pub fn with_repairs(definition: GroupDefinition) -> GroupDefinition {
+    let repairs =
+        [("urgent", 2, "none"), ("routine", 1, "none"), ("limited", 1, "2/1h")].map(|(repair, priority, limit)| {
+            (name(repair), RepairRule { runbook: name("move"), priority, rate_limit: name(limit) })
+        });
+    let rule = AutomaticFailoverRule { runbook: name("move"), cooldown: TimeSpan(0), repairs: repairs.into() };
+    GroupDefinition { automatic: Some(rule), ..definition }
+}
+
+pub fn coordinator() -> ChangeActor {
+    ChangeActor::Coordinator("c1".to_owned())
+}
+
+pub fn repair_command(plan: ExecutionPlan, repair: &str, member: &str) -> LogCommand {
+    let repair = RepairTarget { name: name(repair), member: name(member) };
+    LogCommand::StartRepair { digest: plan.digest(), plan: Box::new(plan), repair }
+}
+
+pub fn started(result: ProposalResult) -> RunId {
+    match result {
+        ProposalResult::Started { run } => run,
+        other => panic!("not started: {other:?}"),
+    }
+}
+
+/// Starts an automatic failover, and confirms its cause.
+pub fn start_failover(fixture: &mut EngineFixture, stages: Vec<Vec<PlanStep>>) -> RunId {
+    let (plan, cause) = (Box::new(fixture.plan(stages)), Some("h1 is unreachable".to_owned()));
+    let start = LogCommand::StartRun { digest: plan.digest(), plan, acceptance: None, cause };
+    let run = started(fixture.propose_as(coordinator(), "", None, start));
+    let confirm = LogCommand::ConfirmCause { run: run.clone(), evidence: "no session".to_owned() };
+    fixture.propose_as(coordinator(), "", None, confirm);
+    run
+}
+
+fn repairing() -> EngineFixture {
+    let mut fixture = EngineFixture::at_level(7);
+    let definition = with_repairs(definition(&["db1", "db2"]));
+    assert_eq!(
+        code(&fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None })),
+        "defined"
+    );
+    fixture
+}
+
+fn one_step() -> Vec<Vec<PlanStep>> {
+    vec![vec![undoable("1", &["h2"])]]
+}
+
+fn try_repair(fixture: &mut EngineFixture, repair: &str, member: &str) -> ProposalResult {
+    let command = repair_command(fixture.plan(one_step()), repair, member);
+    fixture.propose_as(coordinator(), "", None, command)
+}
+
+fn start_repair(fixture: &mut EngineFixture, repair: &str) -> RunId {
+    started(try_repair(fixture, repair, "db2"))
+}
+
+fn complete_repair(fixture: &mut EngineFixture, repair: &str) {
+    let run = start_repair(fixture, repair);
+    fixture.report(&run, "1@h2#1", Changed);
+    assert_eq!(fixture.phase(&run), "succeeded");
+}
+
+#[track_caller]
+fn assert_refused(result: ProposalResult, reason: &str) {
+    assert!(matches!(&result, ProposalResult::Refused { fault } if fault.message.contains(reason)), "{result:?}");
+}
+
+#[test]
+fn only_coordinator_starts_repair() {
+    let mut fixture = repairing();
+    for actor in [operator("anna"), ChangeActor::Agent(name("h1"))] {
+        let command = repair_command(fixture.plan(one_step()), "routine", "db2");
+        assert_refused(fixture.propose_as(actor, "", None, command), "only a coordinator");
+    }
+    complete_repair(&mut fixture, "routine");
+}
+
+#[test]
+fn repair_requires_feature_level_7() {
+    let mut fixture = repairing();
+    complete_repair(&mut fixture, "routine");
+    let levels = fixture.log[2..4].iter().map(|(_, bytes)| {
+        required_for_proposal(&baton_engine::codec::decode_proposal(bytes).expect("the proposal decodes"))
+    });
+    assert_eq!(levels.collect::<Vec<_>>(), [FeatureLevel(7); 2]);
+}
+
+#[test]
+fn undeclared_repair_or_member_is_refused() {
+    let mut fixture = repairing();
+    assert_refused(try_repair(&mut fixture, "other", "db2"), "does not enable it");
+    assert_refused(try_repair(&mut fixture, "routine", "db9"), "no such member");
+}
+
+#[test]
+fn paused_group_starts_no_repair() {
+    let mut fixture = repairing();
+    fixture.propose(LogCommand::SetAutomatic { group: group(), word: AutomaticFailoverAction::Pause });
+    assert_refused(try_repair(&mut fixture, "routine", "db2"), "has paused the group");
+    fixture.propose(LogCommand::SetAutomatic { group: group(), word: AutomaticFailoverAction::Resume });
+    complete_repair(&mut fixture, "routine");
+}
+
+#[test]
+fn repair_cannot_move_role_or_wait_for_operator() {
+    let mut fixture = repairing();
+    let (confirm, approval) =
+        (StepOperation::Confirm { text: "?".into() }, StepOperation::Approval { text: "?".into() });
+    let steps = [transfer("1", false), step_with("1", confirm), step_with("1", approval)];
+    let mut plans = steps.map(|step| fixture.plan(vec![vec![step]])).to_vec();
+    plans.push(ExecutionPlan { overrides: [("lease".into(), "why".into())].into(), ..fixture.plan(one_step()) });
+    for plan in plans {
+        let command = repair_command(plan, "routine", "db2");
+        assert_refused(fixture.propose_as(coordinator(), "", None, command), "a repair cannot");
+    }
+}
+
+#[test]
+fn rate_limit_counts_starts_per_member_within_period() {
+    let mut fixture = repairing();
+    complete_repair(&mut fixture, "limited");
+    fixture.advance_clock(1800);
+    complete_repair(&mut fixture, "limited");
+    fixture.advance_clock(1799);
+    assert_refused(try_repair(&mut fixture, "limited", "db2"), "rate limit");
+    assert_eq!(code(&try_repair(&mut fixture.clone(), "limited", "db1")), "started");
+    fixture.advance_clock(1);
+    complete_repair(&mut fixture, "limited");
+    assert_refused(try_repair(&mut fixture, "limited", "db2"), "rate limit");
+}
+
+#[test]
+fn backoff_grows_with_failures_and_ends_with_success() {
+    let mut fixture = repairing();
+    let fail_and_wait = |fixture: &mut EngineFixture, seconds: u64| {
+        let run = start_repair(fixture, "routine");
+        fixture.report(&run, "1@h2#1", Failed);
+        fixture.advance_clock(seconds - 1);
+        assert_refused(try_repair(fixture, "routine", "db2"), "backoff");
+        fixture.advance_clock(1);
+    };
+    for seconds in [1, 10, 60, 300, 300] {
+        fail_and_wait(&mut fixture, seconds);
+    }
+    complete_repair(&mut fixture, "routine");
+    fail_and_wait(&mut fixture, 1);
+    complete_repair(&mut fixture, "routine");
+}
+
+#[test]
+fn only_higher_priority_preempts_repair() {
+    let mut fixture = repairing();
+    let routine = start_repair(&mut fixture, "routine");
+    assert_eq!(code(&try_repair(&mut fixture, "limited", "db2")), "BTN-0101");
+    let urgent = start_repair(&mut fixture, "urgent");
+    assert_eq!((fixture.phase(&routine), fixture.phase(&urgent)), ("aborted", "running"));
+    assert_eq!(code(&try_repair(&mut fixture, "routine", "db2")), "BTN-0101");
+}
+
+#[test]
+fn repair_never_preempts_operator_run() {
+    let mut fixture = repairing();
+    fixture.start(one_step());
+    assert_eq!(code(&try_repair(&mut fixture, "urgent", "db2")), "BTN-0101");
+}
+
+#[test]
+fn operator_run_preempts_repair_without_waiting_for_hosts() {
+    let mut fixture = repairing();
+    let repair = start_repair(&mut fixture, "urgent");
+    fixture.start(vec![vec![action_step("2", &["h1"])]]);
+    assert_eq!(fixture.halt_reason(&repair), "preempted by move");
+    assert_eq!(fixture.orders(), "2@h1#1");
+    assert!(fixture.due().fences.is_empty());
+    assert_eq!(code(&fixture.report(&repair, "1@h2#1", Changed)), "already");
+}
+
+#[test]
+fn automatic_failover_preempts_repair() {
+    let mut fixture = repairing();
+    let repair = start_repair(&mut fixture, "urgent");
+    let failover = start_failover(&mut fixture, vec![vec![transfer("1", true)]]);
+    assert_eq!((fixture.phase(&repair), fixture.phase(&failover)), ("aborted", "succeeded"));
+}
+
+#[test]
+fn refused_run_does_not_preempt_repair() {
+    let mut fixture = repairing();
+    let repair = start_repair(&mut fixture, "routine");
+    let plan = Box::new(ExecutionPlan { new: Some(name("db1")), ..fixture.plan(vec![vec![transfer("1", false)]]) });
+    let start = LogCommand::StartRun { digest: plan.digest(), plan, acceptance: None, cause: None };
+    assert_eq!(code(&fixture.propose(start)), "BTN-0115");
+    assert_eq!(fixture.phase(&repair), "running");
+}
+
+#[test]
+fn preempted_repair_counts_against_no_limit() {
+    let mut fixture = repairing();
+    for _ in 0..3 {
+        start_repair(&mut fixture, "limited");
+        fixture.start(vec![]);
+    }
+}
+
+#[test]
+fn failed_repair_ends_instead_of_halting() {
+    for outcome in [Failed, Unknown] {
+        let mut fixture = repairing();
+        let run = start_repair(&mut fixture, "routine");
+        fixture.report(&run, "1@h2#1", outcome);
+        assert_eq!((fixture.phase(&run), fixture.orders().as_str()), ("aborted", ""));
+        assert!(fixture.state.open_run(&group()).is_none());
+        assert!(fixture.state.unresolved_aborted_run(&group()).is_none());
+    }
+}
+
+#[test]
+fn call_off_ends_repair_but_not_operator_run() {
+    let mut fixture = repairing();
+    let call_off = |run: &RunId| LogCommand::CallOffRun { run: run.clone(), why: "h2 is unreachable".to_owned() };
+    let repair = start_repair(&mut fixture, "routine");
+    fixture.propose_as(coordinator(), "", None, call_off(&repair));
+    assert_eq!(fixture.halt_reason(&repair), "h2 is unreachable");
+    let run = fixture.start(one_step());
+    assert_eq!(code(&fixture.propose_as(coordinator(), "", None, call_off(&run))), "already");
+}
+
+#[test]
+fn finished_repairs_do_not_displace_other_runs() {
+    let mut fixture = repairing();
+    let first = fixture.start(vec![]);
+    for _ in 1..ENDED_RUNS_MAX {
+        fixture.start(vec![]);
+    }
+    let summaries = fixture.state.groups[&group()].ended.clone();
+    for _ in 0..ENDED_REPAIRS_MAX + 2 {
+        complete_repair(&mut fixture, "routine");
+    }
+    assert!(fixture.state.runs.contains_key(&first));
+    assert_eq!(fixture.state.runs.len(), ENDED_RUNS_MAX + ENDED_REPAIRS_MAX);
+    assert_eq!(fixture.state.groups[&group()].ended, summaries);
+}

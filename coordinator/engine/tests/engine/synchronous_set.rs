@@ -1,0 +1,355 @@
+//! Tests the synchronous standby set, and the proof that a role transfer needs. Member `dbN` runs on host `hN`.
+
+use baton_engine::{
+    command::{GroupDefinition, GroupLeaseSettings, LogCommand},
+    state::ReplicationState,
+};
+use baton_model::{
+    action::replica,
+    data_loss::{DataLossAcceptance, TimestampedHostSample},
+    group::Lease,
+    ids::RunId,
+    outcome::TaskOutcome::{Changed, Failed},
+    plan::{ExecutionPlan, PlanDisplayText, PlanStep, RunbookKind, StepFailurePolicy, StepOperation},
+    time::TimeSpan,
+};
+use serde_json::{Value, json};
+
+use crate::fixture::*;
+use crate::repairs::{start_failover, started, with_repairs};
+use crate::samples::data_loss_estimate;
+
+const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
+
+/// Returns a group with a lease, in which `h2` and `h3` have been the synchronous standbys since offset 100.
+fn replicated(fencing: &str, min: u8) -> EngineFixture {
+    let mut fixture = EngineFixture::at_level(7);
+    let hosts = json!({ "db1": "h1", "db2": "h2", "db3": "h3" });
+    let rule = json!({ "hosts": hosts, "synchronous": { "min": min }, "fencing": fencing });
+    let lease = Lease { lasts: TimeSpan::from_secs(10), stop_within: TimeSpan::from_secs(5) };
+    let definition = GroupDefinition {
+        replication: Some(serde_json::from_value(rule).expect("a valid rule")),
+        lease: Some(GroupLeaseSettings { lease, holders: [(name("db1"), [name("h1")].into())].into() }),
+        ..with_repairs(definition(&["db1", "db2", "db3"]))
+    };
+    assert_eq!(
+        code(&fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None })),
+        "defined"
+    );
+    change_set(&mut fixture, json!({}), &["h2", "h3"]);
+    assert_eq!(recorded_set(&fixture), "1 of h2 h3");
+    fixture
+}
+
+fn replica_step(id: &str, action: &str, hosts: &[&str], params: Value) -> PlanStep {
+    let mut step = action_step(id, hosts);
+    let StepOperation::Act { tasks } = &mut step.work else { panic!("action_step builds an action step") };
+    for task in tasks {
+        (task.action, task.params) = (action.to_owned(), params.clone());
+    }
+    step
+}
+
+/// A step that may fail on any host.
+fn query_step(id: &str, action: &str, hosts: &[&str]) -> PlanStep {
+    PlanStep { on_failure: StepFailurePolicy::Continue, ..replica_step(id, action, hosts, json!({})) }
+}
+
+fn position(offset: u64) -> Value {
+    json!({ "system_id": "1", "streams": { "wal": { "timeline": 1, "offset": offset } } })
+}
+
+fn quorum(required_acks: u8, standbys: &[&str]) -> Value {
+    json!({ "required_acks": required_acks, "standbys": standbys })
+}
+
+fn stopped(offset: u64) -> Option<Value> {
+    Some(json!({ "incarnation": "first", "position": position(offset), "is_final": true }))
+}
+
+fn replication(fixture: &EngineFixture) -> &ReplicationState {
+    &fixture.state.groups[&group()].replication
+}
+
+/// Formats the set, such as `1 of h2 h3`.
+fn recorded_set(fixture: &EngineFixture) -> String {
+    let set = &replication(fixture).set;
+    set.standbys.keys().fold(format!("{} of", set.required_acks), |text, host| format!("{text} {host}"))
+}
+
+fn possibly_diverged(fixture: &EngineFixture) -> Vec<&str> {
+    replication(fixture).possibly_diverged.iter().map(|member| member.as_str()).collect()
+}
+
+/// Answers the host's order with the state of its server, or with a failure.
+fn answer(fixture: &mut EngineFixture, host: &str, state: Option<Value>) {
+    let order = fixture.due().orders.into_iter().find(|order| order.task.host.as_str() == host);
+    let task = order.unwrap_or_else(|| panic!("{host} has no order")).task;
+    let report = fixture.build_report(if state.is_some() { Changed } else { Failed }, json!({ "replica": state }));
+    fixture.propose(LogCommand::ReportTask { task, report: Box::new(report) });
+}
+
+fn ordered(fixture: &EngineFixture, parameter: &str) -> Value {
+    fixture.due().orders[0].params[parameter].clone()
+}
+
+/// Reports that the primary has applied the setting that it was ordered to.
+fn apply_setting(fixture: &mut EngineFixture) {
+    let state = json!({ "is_primary": true, "position": position(100), "quorum": ordered(fixture, "quorum") });
+    let host = fixture.due().orders[0].task.host.clone();
+    answer(fixture, host.as_str(), Some(state));
+}
+
+/// Advances a change of the set until the primary's order is due. The other standbys are connected, but have diverged.
+fn begin_change(fixture: &mut EngineFixture, params: Value, streaming: &[&str]) -> RunId {
+    let primary = fixture.primary().0.replace("db", "h");
+    let set = replica_step("2", replica::SET_SYNCHRONOUS, &[&primary], params);
+    let run = fixture.start(vec![vec![query_step("1", replica::STATUS, &HOSTS)], vec![set]]);
+    for host in HOSTS {
+        let state = match host == primary {
+            true => json!({ "is_primary": true, "downstreams": HOSTS }),
+            false => json!({ "incarnation": "first", "is_streaming": streaming.contains(&host) }),
+        };
+        answer(fixture, host, Some(state));
+    }
+    run
+}
+
+fn change_set(fixture: &mut EngineFixture, params: Value, streaming: &[&str]) {
+    begin_change(fixture, params, streaming);
+    apply_setting(fixture);
+}
+
+fn failover_stages(stopped_hosts: &[&str], promote: &str) -> Vec<Vec<PlanStep>> {
+    vec![
+        vec![query_step("1", replica::STOP_REPLICATION, stopped_hosts)],
+        vec![transfer("2", true)],
+        vec![replica_step("3", promote, &["h2"], json!({}))],
+    ]
+}
+
+/// Starts an operator's failover to `db2`, and answers the orders to stop replication.
+fn fail_over(fixture: &mut EngineFixture, answers: &[(&str, Option<Value>)]) -> RunId {
+    let hosts: Vec<&str> = answers.iter().map(|(host, _)| *host).collect();
+    let run = fixture.start(failover_stages(&hosts, replica::PROMOTE));
+    for (host, state) in answers {
+        answer(fixture, host, state.clone());
+    }
+    run
+}
+
+fn end_lease(fixture: &mut EngineFixture) {
+    let wait = fixture.due().leases.pop().expect("the transfer waits for the lease");
+    let (host, how) = (name("h1"), "it has expired".to_owned());
+    fixture.propose(LogCommand::EndLease { run: wait.run, step: wait.step, index: wait.index, host, how });
+}
+
+/// Forces a failover to `db2` while the other hosts are unreachable. Returns the setting of the promotion.
+fn force(fixture: &mut EngineFixture) -> Value {
+    let plan = fixture.plan(failover_stages(&["h2"], replica::FORCE_PROMOTE));
+    let plan = Box::new(ExecutionPlan { kind: RunbookKind::Forced, loses_data: true, ..plan });
+    let acceptance = Some(Box::new(DataLossAcceptance { typed: "pom".to_owned(), bill: data_loss_estimate(fixture) }));
+    started(fixture.propose(LogCommand::StartRun { digest: plan.digest(), plan, acceptance, cause: None }));
+    answer(fixture, "h2", stopped(100));
+    end_lease(fixture);
+    let setting = ordered(fixture, "quorum");
+    apply_setting(fixture);
+    setting
+}
+
+/// Starts the primary's server again, after it and `h2` have reported these offsets. `h3` is unreachable.
+fn restart_primary(fixture: &mut EngineFixture, own: u64, standby: u64) -> RunId {
+    let run = fixture.start(vec![
+        vec![query_step("1", replica::STOP_REPLICATION, &["h1"]), query_step("2", replica::STATUS, &["h2", "h3"])],
+        vec![replica_step("3", replica::PROMOTE, &["h1"], json!({}))],
+    ]);
+    answer(fixture, "h1", stopped(own));
+    answer(fixture, "h2", Some(json!({ "incarnation": "first", "position": position(standby) })));
+    answer(fixture, "h3", None);
+    run
+}
+
+#[track_caller]
+fn assert_halted(fixture: &EngineFixture, run: &RunId, reason: &str) {
+    assert!(fixture.halt_reason(run).contains(reason), "{}", fixture.halt_reason(run));
+    assert_eq!(fixture.primary().0, "db1");
+}
+
+#[test]
+fn set_is_weakened_before_order_and_replaced_by_report() {
+    let mut fixture = replicated("lease", 0);
+    change_set(&mut fixture, json!({}), &["h2"]);
+    begin_change(&mut fixture, json!({}), &["h3"]);
+    assert_eq!((recorded_set(&fixture).as_str(), ordered(&fixture, "quorum")), ("1 of h2 h3", quorum(1, &["h3"])));
+    apply_setting(&mut fixture);
+    assert_eq!(recorded_set(&fixture), "1 of h3");
+}
+
+#[test]
+fn runbook_cannot_choose_setting() {
+    let mut fixture = replicated("lease", 0);
+    begin_change(&mut fixture, json!({ "quorum": quorum(0, &[]) }), &["h2"]);
+    assert_eq!(ordered(&fixture, "quorum"), quorum(1, &["h2"]));
+}
+
+#[test]
+fn parameters_that_are_no_map_fail_step() {
+    let mut fixture = replicated("lease", 0);
+    let run = begin_change(&mut fixture, json!("on"), &["h2"]);
+    assert_halted(&fixture, &run, "must be a map");
+}
+
+#[test]
+fn synchronous_replication_stays_off_until_operator_enables_it() {
+    let mut fixture = replicated("lease", 1);
+    for params in [json!({ "enabled": false }), json!({})] {
+        change_set(&mut fixture, params, &["h2", "h3"]);
+        assert_eq!(recorded_set(&fixture), "0 of");
+    }
+    change_set(&mut fixture, json!({ "enabled": true }), &["h2", "h3"]);
+    assert_eq!(recorded_set(&fixture), "1 of h2 h3");
+}
+
+#[test]
+fn only_newer_contradicting_sample_of_primary_weakens_set() {
+    let required_acks_after = |host: &str, seconds: u64, setting: Value| {
+        let mut fixture = replicated("lease", 0);
+        fixture.advance_clock(seconds);
+        let sampled = TimestampedHostSample::new(fixture.now, json!({ "replica": { "quorum": setting } }));
+        fixture.propose(LogCommand::RecordSample { group: group(), sample: name("wal"), host: name(host), sampled });
+        replication(&fixture).set.required_acks
+    };
+    assert_eq!(required_acks_after("h1", 1, quorum(0, &[])), 0);
+    assert_eq!(required_acks_after("h1", 1, quorum(1, &["h2", "barman"])), 0);
+    assert_eq!(required_acks_after("h1", 1, quorum(1, &["h2"])), 1);
+    assert_eq!(required_acks_after("h1", 0, quorum(0, &[])), 1);
+    assert_eq!(required_acks_after("h2", 1, quorum(0, &[])), 1);
+}
+
+#[test]
+fn promotion_is_synchronous_from_proven_position() {
+    let mut fixture = replicated("quorum", 0);
+    fail_over(&mut fixture, &[("h2", stopped(120)), ("h3", stopped(110))]);
+    assert_eq!((ordered(&fixture, "quorum"), ordered(&fixture, "until")), (quorum(1, &["h3"]), position(120)));
+    assert!(possibly_diverged(&fixture).is_empty());
+}
+
+#[test]
+fn transfer_without_proof_is_refused() {
+    let restarted = Some(json!({ "incarnation": "second", "position": position(110), "is_final": true }));
+    for (h2, h3, reason) in [
+        (stopped(120), restarted, "h3 has restarted"),
+        (stopped(120), None, "has not stopped replication"),
+        (stopped(110), stopped(120), "has not reached the final position of db3"),
+        (stopped(90), stopped(80), "lack the last recorded position"),
+    ] {
+        let mut fixture = replicated("quorum", 0);
+        let run = fail_over(&mut fixture, &[("h2", h2), ("h3", h3)]);
+        assert_halted(&fixture, &run, reason);
+    }
+}
+
+#[test]
+fn only_quorum_fencing_skips_wait_for_lease() {
+    let answers = [("h2", stopped(120)), ("h3", stopped(110))];
+    let mut fixture = replicated("quorum", 0);
+    let run = fail_over(&mut fixture, &answers);
+    assert_eq!((fixture.primary().0.as_str(), fixture.run(&run).replication.fenced_by.len()), ("db2", 2));
+
+    let mut fixture = replicated("lease", 0);
+    fail_over(&mut fixture, &answers);
+    assert_eq!(fixture.primary().0, "db1");
+    end_lease(&mut fixture);
+    assert_eq!(fixture.primary().0, "db2");
+}
+
+#[test]
+fn proof_from_old_primary_still_waits_for_lease() {
+    let mut fixture = replicated("quorum", 0);
+    fail_over(&mut fixture, &[("h1", stopped(120)), ("h2", stopped(120)), ("h3", None)]);
+    end_lease(&mut fixture);
+    assert_eq!((fixture.primary().0.as_str(), recorded_set(&fixture).as_str()), ("db2", "0 of"));
+}
+
+#[test]
+fn detached_member_leaves_set_and_does_not_block_failover() {
+    let mut fixture = replicated("quorum", 0);
+    let because = PlanDisplayText { text: "it stopped replicating".to_owned(), deferred: false };
+    fixture.start(vec![vec![step_with("1", StepOperation::Detach { member: name("db3"), because })]]);
+    change_set(&mut fixture, json!({}), &["h2", "h3"]);
+    assert_eq!(recorded_set(&fixture), "1 of h2");
+    fail_over(&mut fixture, &[("h2", stopped(120))]);
+    assert_eq!(fixture.primary().0, "db2");
+}
+
+#[test]
+fn automatic_failover_without_proof_ends_and_stays_armed() {
+    let mut fixture = replicated("quorum", 0);
+    let run = start_failover(&mut fixture, failover_stages(&["h2"], replica::PROMOTE));
+    answer(&mut fixture, "h2", stopped(120));
+    assert_eq!(fixture.phase(&run), "aborted");
+    assert!(fixture.state.groups[&group()].automatic.limited.is_none());
+}
+
+#[test]
+fn forced_failover_flags_members_until_they_replicate() {
+    let mut fixture = replicated("quorum", 0);
+    force(&mut fixture);
+    assert_eq!(possibly_diverged(&fixture), ["db1", "db3"]);
+    change_set(&mut fixture, json!({}), &["h3"]);
+    assert_eq!(possibly_diverged(&fixture), ["db1"]);
+    fixture.start(vec![vec![step_with("1", StepOperation::Rejoin { member: name("db1") })]]);
+    assert!(possibly_diverged(&fixture).is_empty());
+}
+
+/// Without a baseline, a lagging standby would count as a proof from the moment that a change adds it to the set.
+#[test]
+fn forced_promotion_with_blocked_commits_records_baseline() {
+    let mut fixture = replicated("lease", 1);
+    assert_eq!(force(&mut fixture), quorum(1, &[]));
+    begin_change(&mut fixture, json!({}), &["h3"]);
+    assert_eq!(recorded_set(&fixture), "1 of h3");
+    assert_eq!(json!(replication(&fixture).set.baseline), position(100));
+}
+
+#[test]
+fn primary_confirmed_after_disaster_recovery_flags_other_members() {
+    let mut fixture = replicated("lease", 1);
+    let generation = fixture.state.generation + 1;
+    fixture.propose(LogCommand::BeginAnew { generation, leap: 100, what: "a backup".to_owned(), provisional: false });
+    fixture.propose(LogCommand::ConfirmPrimary { group: group(), member: name("db2") });
+    assert_eq!((possibly_diverged(&fixture), recorded_set(&fixture).as_str()), (vec!["db1", "db3"], "0 of"));
+}
+
+#[test]
+fn restarted_primary_drops_and_flags_absent_standby() {
+    let mut fixture = replicated("lease", 0);
+    restart_primary(&mut fixture, 120, 110);
+    assert_eq!((ordered(&fixture, "quorum"), possibly_diverged(&fixture)), (quorum(1, &["h2"]), vec!["db3"]));
+}
+
+#[test]
+fn restored_primary_is_not_promoted_again() {
+    for (own, standby, reason) in [(90, 90, "may come from an old copy"), (110, 120, "h2 has data that h1 lacks")] {
+        let mut fixture = replicated("lease", 0);
+        let run = restart_primary(&mut fixture, own, standby);
+        assert_halted(&fixture, &run, reason);
+    }
+}
+
+#[test]
+fn set_follows_count_and_candidates_of_group() {
+    for (synchronous, streaming, expected) in [
+        (json!({ "count": 2 }), &["h2", "h3"][..], "2 of h2 h3"),
+        (json!({ "count": 2 }), &["h3"][..], "1 of h3"),
+        (json!({ "count": 2, "min": 2 }), &["h3"][..], "2 of h3"),
+        (json!({ "candidates": ["db1", "db2"] }), &["h2", "h3"][..], "1 of h2"),
+    ] {
+        let mut fixture = replicated("lease", 0);
+        let definition = &mut fixture.state.groups.get_mut(&group()).expect("the group").definition;
+        let rule = std::sync::Arc::make_mut(definition).replication.as_mut().expect("a rule");
+        rule.synchronous = serde_json::from_value(synchronous).expect("valid settings");
+        change_set(&mut fixture, json!({}), streaming);
+        assert_eq!(recorded_set(&fixture), expected);
+    }
+}

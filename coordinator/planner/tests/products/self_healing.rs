@@ -1,0 +1,67 @@
+//! Tests the `self_healing` setting of `postgresql`, and the checks of `replication` and `automatic.repairs`.
+
+use baton_planner::expand::ExpandedFiles;
+use serde_json::json;
+
+use crate::{SITE, expand, expanded_file};
+
+fn expand_with(products: &str, vars: &str, rest: &str) -> Result<ExpandedFiles, String> {
+    let site = format!("{SITE}use: [{products}]\nvars: {{ version: 15, {vars} }}\n{rest}\n");
+    let bypass = "runbook: own\nsteps:\n  - { on: old.database, pg.synchronous: { server: 15/main, standbys: [] } }\n";
+    expand(&[("orders.yaml", &site), ("own.yaml", bypass)])
+}
+
+fn expand_healing(rest: &str) -> Result<ExpandedFiles, String> {
+    expand_with("postgresql@1", "self_healing: true", rest)
+}
+
+#[test]
+fn group_without_the_setting_has_no_replication_or_repairs() {
+    let expansion =
+        expand_with("postgresql@1", "", "automatic: { mode: on }").unwrap_or_else(|errors| panic!("{errors}"));
+    assert_eq!(expanded_file(&expansion, "").get("replication"), None);
+    assert!(expansion.files.iter().all(|(_, text)| !text.contains("replica.") && !text.contains("repairs")));
+}
+
+#[test]
+fn setting_adds_repairs_and_verified_promotions() {
+    let expansion = expand_healing("automatic: { mode: on }").unwrap_or_else(|errors| panic!("{errors}"));
+    let group = expanded_file(&expansion, "");
+    assert_eq!(group["replication"], json!({ "on": "database" }));
+    for repair in ["start", "detach", "synchronous", "rearm", "rejoin"] {
+        assert!(group["automatic"]["repairs"][repair]["when"].is_string(), "{repair}");
+    }
+    for runbook in ["switchover", "switch-site", "patch", "failover", "start"] {
+        assert!(expanded_file(&expansion, runbook).to_string().contains("replica.promote"), "{runbook}");
+    }
+}
+
+#[test]
+fn virtual_ip_works_with_lease_fencing_only() {
+    let expand = |rest| expand_with("postgresql@1, virtual-ip@1", "self_healing: true, virtual_ip: 10.0.0.10/24", rest);
+    expand("automatic: { mode: on }").unwrap_or_else(|errors| panic!("{errors}"));
+    let errors = expand("replication: { fencing: quorum }").expect_err("quorum fencing cannot fence an address");
+    assert!(errors.contains("component virtual-ip is exclusive too"), "{errors}");
+}
+
+#[test]
+fn invalid_settings_are_refused_at_their_line() {
+    let repair = |keys: &str| format!("automatic: {{ repairs: {{ rejoin: {{ {keys} }} }} }}");
+    for (rest, message) in [
+        (repair("when: member.detatched"), "did you mean \"detached\"?"),
+        (repair("when: memer.detached"), "did you mean \"member\"?"),
+        (repair("rate_limit: 0/1h"), "invalid rate limit"),
+        (repair("runbook: failover"), "moves the primary role"),
+        (repair("runbook: rejion"), "did you mean \"rejoin\"?"),
+        (repair("inputs: { at_wrost: copy }"), "did you mean \"at_worst\"?"),
+        (repair("priorty: 1"), "did you mean \"priority\"?"),
+        ("automatic: { to: [a2, a9] }".to_owned(), "\"a9\" is not a member"),
+        ("automatic: { unreachable_after: 10ms }".to_owned(), "too short"),
+        ("replication: { synchronous: { min: 2, count: 2 } }".to_owned(), "1 standbys can be synchronous"),
+        ("replication: { synchronous: { candidates: [a9] } }".to_owned(), "\"a9\" is not a member"),
+        ("runbooks: { own: own.yaml }".to_owned(), "use replica.set_synchronous"),
+    ] {
+        let errors = expand_healing(&rest).err().unwrap_or_else(|| panic!("{rest} was accepted"));
+        assert!(errors.contains(message) && errors.contains("orders.yaml:"), "{rest}: {errors}");
+    }
+}

@@ -1,0 +1,56 @@
+//! Predicts whether an automatic failover of a group with a `replication` section could promote its target.
+//!
+//! The engine refuses a transfer without a proof anyway. Refusing the start leaves the standbys replicating, and leaves
+//! the group free for the repair that restarts the primary.
+
+use std::collections::BTreeMap;
+
+use baton_engine::state::Group;
+use baton_model::{
+    data_loss::{GroupSamples, HostSamples},
+    ids::{HostName, MemberName},
+    replication::ReplicaState,
+};
+
+/// Returns the state in the latest `replica.status` sample of each host.
+pub fn latest_replicas(samples: &GroupSamples) -> BTreeMap<HostName, ReplicaState> {
+    let hosts = samples.values().flatten();
+    hosts.filter_map(|(host, kept)| Some((host.clone(), ReplicaState::from_result(&kept.latest.data)?))).collect()
+}
+
+/// Whether the host replicates directly from the primary, as far as the log and the primary's last sample show.
+pub fn is_direct_standby(group: &Group, host: &HostName, samples: &GroupSamples) -> bool {
+    let primary = group.definition.replication.as_ref().and_then(|rule| rule.hosts.get(&group.primary));
+    let as_primary = samples.values().filter_map(|hosts| hosts.get(primary?).and_then(HostSamples::primary));
+    let mut as_primary = as_primary.filter_map(|sample| ReplicaState::from_result(&sample.data));
+    group.replication.set.standbys.contains_key(host)
+        || as_primary.any(|primary| primary.downstreams.contains(host.as_str()))
+}
+
+/// Returns the reason why `target` must not be promoted automatically, or why no proof could be obtained.
+pub(super) fn obstacle(
+    group: &Group,
+    target: &MemberName,
+    samples: &GroupSamples,
+    is_connected: impl Fn(&HostName) -> bool,
+) -> Option<String> {
+    let rule = group.definition.replication.as_ref()?;
+    let (old, new, set) = (rule.hosts.get(&group.primary)?, rule.hosts.get(target)?, &group.replication.set);
+    if !rule.synchronous.is_candidate(target) {
+        return Some("it is not listed in replication.synchronous.candidates".to_owned());
+    }
+    if !is_direct_standby(group, new, samples) {
+        return Some("it did not replicate directly from the primary".to_owned());
+    }
+    let replicas = latest_replicas(samples);
+    let counted = rule.hosts.iter().filter(|(member, host)| {
+        let is_trusted = replicas.get(*host).is_some_and(|state| set.trusts(host, state));
+        is_trusted && is_connected(host) && !group.standings.contains_key(*member)
+    });
+    let reason = match set.required_acks {
+        _ if is_connected(old) || set.is_intersected_by(counted.count()) => return None,
+        0 => "replication was asynchronous",
+        _ => "a synchronous standby is unavailable or has restarted",
+    };
+    Some(format!("it may lack acknowledged commits, because {old} is unreachable and {reason}"))
+}

@@ -1,0 +1,316 @@
+//! Starts a group's repairs when their conditions have held long enough, and ends those whose host is lost.
+//!
+//! The engine enforces priorities and rate limits when it applies the start, so they survive a change of leader.
+
+mod conditions;
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use baton_engine::{
+    command::LogCommand,
+    progress,
+    state::{self, RepairTarget, ReplicatedState, TaskStatus},
+};
+use baton_log::RaftLog;
+use baton_model::{
+    expression::Expression,
+    group::{
+        AutomaticFailoverSetting, FailoverPolicy, FailoverPolicyMode, Group, REPAIR_MEMBER_INPUT, RepairDefinition,
+    },
+    ids::{GroupName, HostName},
+    outcome::Fault,
+    plan::{ExecutionPlan, UnreachableHostPolicy},
+};
+use baton_planner::PlanRequest;
+use baton_platform::supervisor::spawn_child;
+use tokio::{
+    sync::oneshot::{self, error::TryRecvError},
+    time::Instant,
+};
+
+use self::conditions::GroupObservations;
+use crate::{
+    admission::{RunAdmissionChecker, RunTrigger},
+    agents::sessions::AgentSessionRegistry,
+    blocking,
+    leader_task::{LeaderTask, LeaderTaskActivation},
+    monitoring::sampler::HostStatusSampler,
+    peers::reachability::{ReachabilityPoller, ReachabilitySnapshot},
+    proposer::{ProposalError, RaftProposer},
+    state::{definitions, replica::StateReplica},
+};
+
+/// The interval between evaluations while any group has repairs.
+const EVALUATION_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a repair that was refused waits before it is tried again.
+const REFUSAL_DELAY: Duration = Duration::from_secs(5);
+/// How long a run waits for a host that a majority cannot reach. An agent that restarts is back sooner.
+const LOST_HOST_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Clone)]
+pub struct RepairMonitor {
+    pub log: RaftLog<StateReplica>,
+    pub proposer: RaftProposer,
+    pub reachability: ReachabilityPoller,
+    pub sampler: HostStatusSampler,
+    pub sessions: AgentSessionRegistry,
+}
+
+/// What this leader remembers about one group.
+#[derive(Default)]
+pub struct GroupRepairState {
+    /// When each condition that holds now began to hold.
+    holding: BTreeMap<RepairTarget, Instant>,
+    /// The repairs whose refusal is in the log already, each with the time of its next attempt.
+    refused: BTreeMap<RepairTarget, Instant>,
+    /// Since when each host has been unreachable.
+    unreachable: BTreeMap<HostName, Instant>,
+    /// The proposal in flight. It yields the repair if that was refused.
+    attempt: Option<oneshot::Receiver<Option<RepairTarget>>>,
+}
+
+impl LeaderTask for RepairMonitor {
+    const NAME: &'static str = "repairs";
+    const INTERVAL: Duration = Duration::from_secs(1);
+    type TermState = BTreeMap<GroupName, GroupRepairState>;
+
+    async fn tick(&mut self, _: LeaderTaskActivation, groups: &mut Self::TermState) -> Duration {
+        let candidates: Vec<state::Group> = self.log.with(|replica| {
+            // Most groups have no repairs, and their files need not be parsed to tell.
+            let groups = replica.state.groups.values();
+            groups.filter(|group| group.definition.source.text.contains("repairs")).cloned().collect()
+        });
+        let monitored: Vec<(state::Group, Arc<Group>)> = candidates
+            .into_iter()
+            .filter_map(|group| {
+                let definition = definitions::group_of(&group).ok()?;
+                active_policy(&definition)?;
+                (group.automatic.paused.is_none() && group.unsettled.is_none()).then_some((group, definition))
+            })
+            .collect();
+        groups.retain(|name, _| monitored.iter().any(|(_, definition)| definition.name == *name));
+        if monitored.is_empty() {
+            return Self::INTERVAL;
+        }
+        let survey = self.reachability.quick_snapshot().await;
+        for (group, definition) in monitored {
+            let memory = groups.entry(definition.name.clone()).or_default();
+            match memory.attempt.as_mut().map(oneshot::Receiver::try_recv) {
+                None | Some(Err(TryRecvError::Empty)) => {}
+                Some(refused) => {
+                    memory.attempt = None;
+                    memory
+                        .refused
+                        .extend(refused.ok().flatten().map(|repair| (repair, Instant::now() + REFUSAL_DELAY)));
+                }
+            }
+            self.check_group(group, definition, &survey, memory);
+        }
+        EVALUATION_INTERVAL
+    }
+}
+
+fn active_policy(definition: &Group) -> Option<&FailoverPolicy> {
+    match definition.automatic.as_ref()? {
+        AutomaticFailoverSetting::Policy(policy) => {
+            Some(policy).filter(|policy| policy.mode != FailoverPolicyMode::Off && !policy.repairs.is_empty())
+        }
+        AutomaticFailoverSetting::ManualOnly(_) => None,
+    }
+}
+
+/// Runs a proposal in the background, so that a slow host in one group does not delay the other groups.
+fn spawn_attempt(
+    attempt: impl Future<Output = Option<RepairTarget>> + Send + 'static,
+) -> oneshot::Receiver<Option<RepairTarget>> {
+    let (sender, receiver) = oneshot::channel();
+    // The receiver is gone if the leader term has ended, and nothing needs the result then.
+    spawn_child(async move { drop(sender.send(attempt.await)) });
+    receiver
+}
+
+/// Keeps the start times of the keys that are still `current`, and starts the others now.
+fn track<K: Ord>(since: &mut BTreeMap<K, Instant>, current: impl IntoIterator<Item = K>) {
+    let now = Instant::now();
+    let with_start = |key| {
+        let start = since.get(&key).copied().unwrap_or(now);
+        (key, start)
+    };
+    *since = current.into_iter().map(with_start).collect();
+}
+
+impl RepairMonitor {
+    fn check_group(
+        &self,
+        group: state::Group,
+        definition: Arc<Group>,
+        survey: &ReachabilitySnapshot,
+        memory: &mut GroupRepairState,
+    ) {
+        let (name, Some(policy)) = (&definition.name, active_policy(&definition)) else { return };
+        track(
+            &mut memory.unreachable,
+            definition.all_hosts().filter(|host| survey.unreachable(host).is_some()).cloned(),
+        );
+        let (is_busy, open_repair) = self.log.with(|replica| {
+            let state = &replica.state;
+            (state.blocking_run(name).is_some(), state.open_run(name).and_then(|run| run.repair.clone()))
+        });
+        let mut holding = if is_busy {
+            BTreeSet::new()
+        } else {
+            self.evaluate(&group, &definition, policy, survey, open_repair.as_ref())
+        };
+        // A repair starts again only if its condition still holds for the whole delay after the run.
+        holding.retain(|repair| Some(repair) != open_repair.as_ref());
+        memory.refused.retain(|repair, _| holding.contains(repair));
+        track(&mut memory.holding, holding);
+        if memory.attempt.is_some() {
+            return;
+        }
+
+        let is_lost =
+            |host: &HostName| memory.unreachable.get(host).is_some_and(|at| at.elapsed() >= LOST_HOST_TIMEOUT);
+        if let Some(command) = self.log.with(|replica| end_stuck_run(&replica.state, name, is_lost)) {
+            let proposer = self.proposer.clone();
+            memory.attempt = Some(spawn_attempt(async move {
+                if let Err(error) = proposer.propose(proposer.local_actor(), "", None, command).await {
+                    tracing::debug!(%error, "failed to end a run whose host is lost; will retry");
+                }
+                None
+            }));
+            return;
+        }
+
+        let priority = |repair: &RepairTarget| policy.repairs.get(&repair.name).map(|rule| rule.priority);
+        let (now, running) = (self.proposer.now(), open_repair.as_ref().and_then(priority));
+        let due = memory.holding.iter().filter(|(repair, since)| {
+            let rule = &policy.repairs[&repair.name];
+            let history = group.repair_history(repair);
+            since.elapsed() >= rule.holds_for.to_std()
+                && priority(repair) > running
+                && history.is_none_or(|history| history.delayed_until(rule.rate_limit, now).is_none())
+                && memory.refused.get(*repair).is_none_or(|retry| *retry <= Instant::now())
+        });
+        let Some((repair, _)) = due.min_by_key(|(repair, _)| Reverse(priority(repair))) else { return };
+        let (monitor, repair, is_recorded) = (self.clone(), repair.clone(), memory.refused.contains_key(repair));
+        memory.attempt = Some(spawn_attempt(async move {
+            let refusal = monitor.start(&group, &definition, &repair).await.err()?;
+            if !is_recorded {
+                monitor.record_decision(&definition.name, refusal).await;
+            }
+            Some(repair)
+        }));
+    }
+
+    /// Returns the repairs whose condition holds now. A condition that reads an unknown value does not hold.
+    fn evaluate(
+        &self,
+        group: &state::Group,
+        definition: &Group,
+        policy: &FailoverPolicy,
+        survey: &ReachabilitySnapshot,
+        open_repair: Option<&RepairTarget>,
+    ) -> BTreeSet<RepairTarget> {
+        let observations = GroupObservations::new(
+            group,
+            definition,
+            policy,
+            survey,
+            &self.sampler,
+            &self.sessions,
+            self.proposer.now(),
+        )
+        .ignoring_standby(open_repair.map(|repair| &repair.member));
+        let mut holding = BTreeSet::new();
+        for member in definition.members.keys() {
+            let scope = observations.scope(member);
+            let holds = |rule: &RepairDefinition| {
+                matches!(Expression::parse(&rule.when).and_then(|condition| condition.holds(&scope)), Ok(true))
+            };
+            let names = policy.repairs.iter().filter(|(_, rule)| holds(rule)).map(|(name, _)| name);
+            holding.extend(names.map(|name| RepairTarget { name: name.clone(), member: member.clone() }));
+        }
+        holding
+    }
+
+    /// Starts the repair. The error describes why it was not started, for the group's list of decisions.
+    async fn start(&self, group: &state::Group, definition: &Group, repair: &RepairTarget) -> Result<(), String> {
+        let RepairTarget { name, member } = repair;
+        let blocked = |fault: Fault| format!("repair {name} of {member} was not started: {fault}");
+        let Some(policy) = active_policy(definition) else { return Ok(()) };
+        let plan =
+            blocking::run_now(|| self.plan(group, definition, &policy.repairs[name], repair)).map_err(blocked)?;
+        if policy.mode != FailoverPolicyMode::On {
+            return Err(format!("would have started repair {name} of {member}: {}", policy.repairs[name].when));
+        }
+        let admission = RunAdmissionChecker { log: &self.log, sampler: &self.sampler, sessions: &self.sessions };
+        if let Some(fault) = admission.check_start(&plan, RunTrigger::Automatic).await.first_blocker() {
+            return Err(blocked(fault));
+        }
+        let reason = plan.reason.clone();
+        let command = LogCommand::StartRepair { digest: plan.digest(), plan: Box::new(plan), repair: repair.clone() };
+        match self.proposer.propose(self.proposer.local_actor(), &reason, None, command).await {
+            Ok(_) => tracing::info!(group = %definition.name, "started {reason}"),
+            // The group has changed since the evaluation. The next evaluation sees that.
+            Err(ProposalError::Refused(fault)) => tracing::info!(group = %definition.name, "{}", blocked(fault)),
+            Err(error) => tracing::debug!(%error, "failed to start a repair; will retry"),
+        }
+        Ok(())
+    }
+
+    fn plan(
+        &self,
+        group: &state::Group,
+        definition: &Group,
+        rule: &RepairDefinition,
+        repair: &RepairTarget,
+    ) -> Result<ExecutionPlan, Fault> {
+        let name = rule.runbook.as_ref().unwrap_or(&repair.name);
+        let runbook = definitions::runbook_of(group, definition.name.as_str(), name)?;
+        let mut inputs = rule.inputs.clone();
+        if runbook.inputs.contains_key(REPAIR_MEMBER_INPUT) {
+            inputs.insert(REPAIR_MEMBER_INPUT.to_owned(), repair.member.to_string());
+        }
+        let request = PlanRequest {
+            runbook: name.clone(),
+            to: None,
+            inputs,
+            reason: format!("repair {} of {}: {}", repair.name, repair.member, rule.when),
+            overrides: BTreeMap::new(),
+            accepted_data_loss: false,
+            now: self.proposer.now(),
+        };
+        baton_planner::plan(definition, &runbook, &definitions::situation_of(group), &request)
+    }
+
+    async fn record_decision(&self, group: &GroupName, decision: String) {
+        tracing::warn!(%group, "{decision}");
+        let command = LogCommand::RecordJudgement { group: group.clone(), what: decision };
+        if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
+            tracing::debug!(%error, "failed to record the repair decision");
+        }
+    }
+}
+
+/// Returns the command that ends the group's unattended run, if it waits for a lost host. The task's timeout may be
+/// hours, during which no other repair and no failover could start.
+fn end_stuck_run(
+    state: &ReplicatedState,
+    group: &GroupName,
+    is_lost: impl Fn(&HostName) -> bool,
+) -> Option<LogCommand> {
+    let run = state.open_run(group).filter(|run| progress::is_unattended(state, run))?;
+    let mut tasks = run.steps.iter().flat_map(|(id, step)| step.tasks.iter().map(move |task| (id, task)));
+    let (_, task) = tasks.find(|(id, task)| {
+        let is_skippable = run.source_step(id).is_some_and(|step| step.unreachable == UnreachableHostPolicy::Skip);
+        let is_open = matches!(task.status, TaskStatus::Due { .. } | TaskStatus::Fencing { .. });
+        is_open && (task.dispatched || !is_skippable) && is_lost(&task.host)
+    })?;
+    Some(LogCommand::CallOffRun { run: run.id.clone(), why: format!("{} is unreachable", task.host) })
+}

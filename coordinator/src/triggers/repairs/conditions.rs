@@ -1,0 +1,202 @@
+//! Computes the variables that the conditions of repairs read. A value that is not known is null.
+
+use std::collections::BTreeMap;
+
+use baton_engine::{
+    failure_detection::{CoordinatorHealthReport, FailureDetectionInput, detect_failure},
+    state::{self, MemberUnavailability},
+};
+use baton_model::{
+    data_loss::GroupSamples,
+    expression::ExpressionScope,
+    group::RepairRateLimit,
+    group::{FailoverCondition, FailoverPolicy, Group},
+    ids::{ComponentName, HostName, MemberName},
+    replication::slots,
+    replication::{MemberReplicationStatus, ReplicaState, ReplicationRole, ReplicationState, StandbyProblem},
+    time::{Moment, TimeSpan},
+};
+use serde_json::json;
+
+use crate::{
+    admission::permanent_slots::latest_slots, admission::unattended_promotion::latest_replicas,
+    agents::sessions::AgentSessionRegistry, monitoring::sampler::HostStatusSampler,
+    peers::reachability::ReachabilitySnapshot,
+};
+
+/// The repair that copies replication slots.
+const SLOTS_REPAIR: &str = "slots";
+/// After this time, a copy is advanced however little it is behind.
+const SLOT_COPY_AGE_MAX: TimeSpan = TimeSpan::from_secs(900);
+
+/// Everything that the leader knows about a group at one moment.
+pub(super) struct GroupObservations<'a> {
+    group: &'a state::Group,
+    definition: &'a Group,
+    policy: &'a FailoverPolicy,
+    survey: &'a ReachabilitySnapshot,
+    sessions: &'a AgentSessionRegistry,
+    reports: Vec<CoordinatorHealthReport>,
+    replication: BTreeMap<MemberName, MemberReplicationStatus>,
+    /// The servers that have answered since the last run.
+    replicas: BTreeMap<HostName, ReplicaState>,
+    samples: GroupSamples,
+    now: Moment,
+}
+
+impl<'a> GroupObservations<'a> {
+    pub fn new(
+        group: &'a state::Group,
+        definition: &'a Group,
+        policy: &'a FailoverPolicy,
+        survey: &'a ReachabilitySnapshot,
+        sampler: &HostStatusSampler,
+        sessions: &'a AgentSessionRegistry,
+        now: Moment,
+    ) -> Self {
+        let replication = sampler.replication(&definition.name);
+        let samples = sampler.samples(&definition.name);
+        let mut replicas = latest_replicas(&samples);
+        replicas.retain(|host, _| {
+            replication.values().any(|member| member.host == *host && member.status.role != ReplicationRole::Unknown)
+        });
+        Self {
+            group,
+            definition,
+            policy,
+            survey,
+            sessions,
+            reports: survey.reports(),
+            replication,
+            replicas,
+            samples,
+            now,
+        }
+    }
+
+    /// Treats the state of a standby as unknown while a repair works on it. The repair may restart the standby, and
+    /// would otherwise be preempted halfway.
+    pub fn ignoring_standby(mut self, member: Option<&MemberName>) -> Self {
+        let standby =
+            member.filter(|member| **member != self.group.primary && !self.group.standings.contains_key(*member));
+        if let Some(status) = standby.and_then(|member| self.replication.remove(member)) {
+            self.replicas.remove(&status.host);
+        }
+        self
+    }
+
+    /// Returns the variables for `member`. [`baton_model::group::REPAIR_VARIABLES`] lists them.
+    pub fn scope(&self, member: &MemberName) -> ExpressionScope {
+        let group = self.group;
+        let is_standby = |member: &MemberName| *member != group.primary && !group.standings.contains_key(member);
+        let standbys: Vec<&MemberName> = self.definition.members.keys().filter(|member| is_standby(member)).collect();
+        let has_failed = |component: &&ComponentName| {
+            self.has_failed(member, &FailoverCondition { any: vec![(*component).clone()], all: Vec::new() })
+        };
+        let member = json!({
+            "name": member,
+            "is_primary": *member == group.primary,
+            "is_standby": is_standby(member),
+            "detached": matches!(group.standings.get(member), Some(MemberUnavailability::Detached { .. })),
+            "reachable": self.is_reachable(member),
+            "responding": self.is_responding(member),
+            "failed": self.has_failed(member, &self.policy.condition),
+            "failed_components": self.definition.components.keys().filter(has_failed).collect::<Vec<_>>(),
+            "replicating": self.is_replicating(member),
+            "possibly_diverged": group.replication.possibly_diverged.contains(member),
+            "slots_need_sync": self.slots_need_sync(member),
+        });
+        let of_group = json!({
+            "name": self.definition.name,
+            "primary": group.primary,
+            "primary_is_up": self.is_primary_up(),
+            "limited": group.automatic.limited.is_some(),
+            "standbys": standbys,
+        });
+        let synchronous = json!({ "needs_update": self.set_needs_update() });
+        [("member", member), ("group", of_group), ("synchronous", synchronous)]
+            .map(|(name, value)| (name.to_owned(), value))
+            .into()
+    }
+
+    /// True if the leader is connected to all of the member's hosts, and false if a majority cannot reach one of them.
+    fn is_reachable(&self, member: &MemberName) -> Option<bool> {
+        let hosts = || self.definition.members[member].hosts.values().flat_map(|hosts| &hosts.0);
+        let is_lost = |host: &HostName| {
+            let missing = self.reports.iter().filter(|report| report.is_warmed_up && !report.connected.contains(host));
+            missing.count() > self.survey.coordinators / 2
+        };
+        match hosts().any(is_lost) {
+            true => Some(false),
+            false => hosts().all(|host| self.sessions.session_of(host).is_some()).then_some(true),
+        }
+    }
+
+    /// Whether the member's replication sample has a result, even if that says that the server is down.
+    fn is_responding(&self, member: &MemberName) -> Option<bool> {
+        let status = self.replication.get(member)?;
+        Some(self.is_reachable(member)? && status.status.role != ReplicationRole::Unknown)
+    }
+
+    fn has_failed(&self, member: &MemberName, condition: &FailoverCondition) -> bool {
+        let hosts = baton_planner::assign::hosts_of_components(self.definition, member);
+        let coordinators = self.survey.coordinators;
+        let input = FailureDetectionInput { group: &self.definition.name, condition, hosts: &hosts, coordinators };
+        detect_failure(&input, &self.reports).is_some()
+    }
+
+    fn is_primary_up(&self) -> bool {
+        let primary = &self.group.primary;
+        let is_sampled_up = self.replication.get(primary).is_none_or(|own| own.status.role == ReplicationRole::Primary);
+        is_sampled_up && self.is_reachable(primary) == Some(true) && !self.has_failed(primary, &self.policy.condition)
+    }
+
+    /// Unknown while the primary is down, because every standby then stops replicating.
+    fn is_replicating(&self, member: &MemberName) -> Option<bool> {
+        let standby = self.replication.get(member).filter(|_| *member != self.group.primary && self.is_primary_up())?;
+        if !self.is_reachable(member)? {
+            return Some(false);
+        }
+        // A delayed standby connects only once it has replayed the WAL that it has.
+        let is_delayed = self.replicas.get(&standby.host).is_some_and(|replica| replica.is_delayed);
+        match (standby.problem, standby.status.state) {
+            (Some(StandbyProblem::NotSampled), _) | (_, ReplicationState::Paused) => None,
+            (_, ReplicationState::Disconnected) => Some(is_delayed),
+            (_, state) => {
+                Some(standby.status.role == ReplicationRole::Standby && state == ReplicationState::Replicating)
+            }
+        }
+    }
+
+    /// Whether a standby's copies of the permanent replication slots are missing or behind.
+    fn slots_need_sync(&self, member: &MemberName) -> Option<bool> {
+        let (group, permanent) = (self.group, &self.definition.replication.as_ref()?.permanent_slots);
+        if permanent.is_empty() || *member == group.primary || group.standings.contains_key(member) {
+            return Some(false);
+        }
+        let standby =
+            latest_slots(group, member, &self.samples).filter(|_| self.is_replicating(member) == Some(true))?;
+        let repair = state::RepairTarget { name: SLOTS_REPAIR.parse().ok()?, member: member.clone() };
+        let last_start = group.repair_history(&repair).and_then(|history| history.starts.back().copied());
+        // Only a repair with a rate limit has start times. Any other would run continuously on a busy server.
+        let repair_is_limited =
+            self.policy.repairs.get(&repair.name).is_some_and(|rule| rule.rate_limit != RepairRateLimit::Unlimited);
+        let is_old = last_start.map_or(repair_is_limited, |start| self.now.since(start) >= SLOT_COPY_AGE_MAX);
+        Some(slots::needs_sync(permanent, &latest_slots(group, &group.primary, &self.samples)?, &standby, is_old))
+    }
+
+    /// Whether the synchronous standby set, or the primary's setting, differs from what the servers allow now.
+    fn set_needs_update(&self) -> Option<bool> {
+        let (group, rule) = (self.group, self.group.definition.replication.as_ref()?);
+        let is_usable = |member: &MemberName| !group.standings.contains_key(member);
+        // A standby that does not answer is detached first, so that the repair does not wait for it.
+        let has_answered = |(member, host)| !is_usable(member) || self.replicas.contains_key::<HostName>(host);
+        if !self.is_primary_up() || !rule.hosts.iter().all(has_answered) {
+            return None;
+        }
+        let desired = group.replication.desired_set(rule, &group.primary, is_usable, &self.replicas)?;
+        let (set, setting) = (&group.replication.set, &self.replicas.get(rule.hosts.get(&group.primary)?)?.quorum);
+        let is_recorded = (set.required_acks, &set.standbys) == (desired.required_acks, &desired.standbys);
+        Some(set.is_changing || !is_recorded || *setting != Some(desired.quorum()))
+    }
+}

@@ -1,0 +1,55 @@
+//! Views of a group's synchronous standby set and of its repairs.
+
+use std::{cmp::Reverse, sync::Arc};
+
+use baton_engine::state::{Group, MemberUnavailability, RepairRule};
+use baton_model::{
+    ids::{MemberName, RunbookName},
+    runbook::{Runbook, StepOperationDefinition},
+    time::Moment,
+    view::{GroupReplicationView, RepairAttemptsView, RepairView},
+};
+
+pub fn replication(group: &Group) -> Option<GroupReplicationView> {
+    let (rule, state) = (group.definition.replication.as_ref()?, &group.replication);
+    let is_lost = |member: &MemberName| matches!(group.standings.get(member), Some(MemberUnavailability::Lost { .. }));
+    let others = || rule.hosts.keys().filter(|member| **member != group.primary && !is_lost(member));
+    let candidates = others().filter(|member| rule.synchronous.is_candidate(member)).count();
+    Some(GroupReplicationView {
+        required_acks: state.set.required_acks,
+        standbys: state.set.standbys.keys().cloned().collect(),
+        configured_acks: rule.synchronous.required_acks(candidates),
+        changing: state.set.is_changing,
+        disabled: state.is_disabled,
+        fencing: rule.fencing,
+        failsafe_mode: rule.failsafe_mode,
+        possibly_diverged: others().filter(|member| state.possibly_diverged.contains(*member)).cloned().collect(),
+    })
+}
+
+pub fn repairs(group: &Group, runbooks: &[(&RunbookName, Arc<Runbook>)], now: Moment) -> Vec<RepairView> {
+    let mut rules: Vec<_> = group.definition.automatic.iter().flat_map(|automatic| &automatic.repairs).collect();
+    rules.sort_by_key(|(_, rule)| Reverse(rule.priority));
+    let view = |(name, rule): (&RunbookName, &RepairRule)| {
+        let runbook = runbooks.iter().find(|(own, _)| **own == rule.runbook);
+        let steps = || runbook.into_iter().flat_map(|(_, runbook)| runbook.all_steps()).map(|step| &step.work);
+        let histories = group.repairs.get(name).into_iter().flatten();
+        let attempts = histories.filter_map(|(member, history)| {
+            let attempts = RepairAttemptsView {
+                failures: history.recent_failures(now),
+                exhausted_until: history.exhausted_until(rule.rate_limit, now),
+            };
+            let is_shown = attempts != RepairAttemptsView::default() && group.definition.members.contains(member);
+            is_shown.then(|| (member.clone(), attempts))
+        });
+        RepairView {
+            name: name.clone(),
+            runbook: rule.runbook.clone(),
+            rate_limit: rule.rate_limit,
+            rejoins: steps().any(|work| matches!(work, StepOperationDefinition::Rejoined { .. })),
+            rearms: steps().any(|work| matches!(work, StepOperationDefinition::Rearm)),
+            attempts: attempts.collect(),
+        }
+    };
+    rules.into_iter().map(view).collect()
+}

@@ -1,0 +1,40 @@
+//! Alerts about repairs that need an operator, and which problems the repairs will resolve without one.
+
+use super::{Alert, AlertSeverity};
+use crate::{
+    ids::MemberName,
+    view::{GroupView, RepairAttemptsView, RepairView},
+};
+
+pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
+    let attempts = group.repairs.iter().flat_map(|repair| repair.attempts.iter().map(move |own| (repair, own)));
+    let alert = |(repair, (member, attempts)): (&RepairView, (&MemberName, &RepairAttemptsView))| {
+        let problem = match attempts.exhausted_until {
+            Some(until) => {
+                format!("has reached its rate limit of {}, and cannot start before {}", repair.rate_limit, until.utc())
+            }
+            None => format!("has failed {} times in a row", attempts.failures),
+        };
+        let message = format!("repair {} of {member} {problem}", repair.name);
+        Alert::for_group(group, &format!("repair/{}/{member}", repair.name), AlertSeverity::Warning, message)
+            .with_command(format!("baton runs {}", group.name))
+    };
+    attempts.filter(|(_, (_, attempts))| attempts.needs_operator()).map(alert).collect()
+}
+
+/// Whether a repair is expected to rejoin this detached member.
+pub(super) fn will_rejoin(group: &GroupView, member: &MemberName) -> bool {
+    will_run(group, member, |repair| repair.rejoins)
+}
+
+/// Whether a repair is expected to re-arm automatic failover.
+pub(super) fn will_rearm(group: &GroupView) -> bool {
+    will_run(group, &group.primary, |repair| repair.rearms)
+}
+
+fn will_run(group: &GroupView, member: &MemberName, is_relevant: impl Fn(&&RepairView) -> bool) -> bool {
+    let is_paused = group.automatic.as_ref().is_some_and(|automatic| automatic.paused.is_some());
+    let is_stuck = |repair: &RepairView| repair.attempts.get(member).is_some_and(RepairAttemptsView::needs_operator);
+    let repairs = || group.repairs.iter().filter(&is_relevant);
+    !is_paused && repairs().next().is_some() && !repairs().any(is_stuck)
+}

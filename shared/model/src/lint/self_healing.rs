@@ -1,0 +1,184 @@
+//! Checks a group's `replication` section and its repairs, against the group and against its runbooks.
+
+use crate::{
+    action::{loses_data, replica},
+    diagnostic::{closest_name, code},
+    expression::Expression,
+    group::{
+        AutomaticFailoverSetting, FailoverPolicy, FencingMode, Group, GroupConfigIssue, ManagedReplication,
+        REPAIR_MEMBER_INPUT, REPAIR_VARIABLES,
+    },
+    runbook::{Runbook, StepOperationDefinition},
+    time::TimeSpan,
+};
+
+/// These actions change the primary or its synchronous standbys without updating the synchronous standby set.
+const UNRECORDED_ACTIONS: [(&str, &str); 3] = [
+    ("pg.promote", replica::PROMOTE),
+    ("pg.force_promote", replica::FORCE_PROMOTE),
+    ("pg.synchronous", replica::SET_SYNCHRONOUS),
+];
+/// With a shorter timeout, a scheduler pause would look like a lost host.
+const UNREACHABLE_AFTER_MIN: TimeSpan = TimeSpan(300);
+
+fn issue(code: &'static str, path: &[&str], message: String, remedy: impl Into<String>) -> GroupConfigIssue {
+    GroupConfigIssue {
+        code,
+        key_path: path.iter().map(|key| (*key).to_owned()).collect(),
+        message,
+        remedy: remedy.into(),
+    }
+}
+
+fn suggest<'a>(name: &str, known: impl Iterator<Item = &'a str> + Clone) -> String {
+    match closest_name(name, known.clone()) {
+        Some(meant) => format!("did you mean {meant:?}?"),
+        None => format!("use one of: {}", known.collect::<Vec<_>>().join(", ")),
+    }
+}
+
+fn policy_of(group: &Group) -> Option<&FailoverPolicy> {
+    match group.automatic.as_ref()? {
+        AutomaticFailoverSetting::Policy(policy) => Some(policy),
+        AutomaticFailoverSetting::ManualOnly(_) => None,
+    }
+}
+
+pub(super) fn check_group(group: &Group) -> Vec<GroupConfigIssue> {
+    let mut issues = group.replication.as_ref().map_or_else(Vec::new, |section| check_replication(group, section));
+    let Some(policy) = policy_of(group) else { return issues };
+    if let Some(timeout) = policy.unreachable_after {
+        let path = ["automatic", "unreachable_after"];
+        if group.replication.is_none() {
+            let message = "\"unreachable_after\" requires a \"replication\" section".to_owned();
+            issues.push(issue(code::CONTRADICTION, &path, message, "remove it"));
+        } else if timeout < UNREACHABLE_AFTER_MIN {
+            let message = format!("\"unreachable_after\" is too short: {timeout}");
+            issues.push(issue(code::WRONG_VALUE, &path, message, format!("use at least {UNREACHABLE_AFTER_MIN}")));
+        }
+    }
+    for (name, repair) in &policy.repairs {
+        let runbook = repair.runbook.as_ref().unwrap_or(name);
+        if !group.runbooks.contains_key(runbook) {
+            let message = format!("repair {name} needs the runbook {runbook}, which the group does not have");
+            let remedy = suggest(runbook.as_str(), group.runbooks.keys().map(|name| name.as_str()));
+            issues.push(issue(code::UNKNOWN_NAME, &["automatic", "repairs", name.as_str()], message, remedy));
+        }
+        issues.extend(check_condition(&repair.when, &["automatic", "repairs", name.as_str(), "when"]));
+    }
+    issues
+}
+
+/// At run time a condition that cannot be evaluated counts as false, so a misspelt name must be found here.
+fn check_condition(text: &str, at: &[&str]) -> Vec<GroupConfigIssue> {
+    let condition = match Expression::parse(text) {
+        Ok(condition) => condition,
+        Err(error) => return vec![issue(code::WRONG_VALUE, at, error.to_string(), "write a CEL expression")],
+    };
+    let unknown = condition.paths().into_iter().filter_map(|path| {
+        let variable = path.first()?;
+        let remedy = match REPAIR_VARIABLES.iter().find(|(name, _)| name == variable) {
+            None => suggest(variable, REPAIR_VARIABLES.iter().map(|(name, _)| *name)),
+            Some((_, fields)) => {
+                suggest(path.get(1).filter(|field| !fields.contains(&field.as_str()))?, fields.iter().copied())
+            }
+        };
+        Some(issue(code::UNKNOWN_NAME, at, format!("a repair's condition cannot read {}", path.join(".")), remedy))
+    });
+    unknown.collect()
+}
+
+fn check_replication(group: &Group, section: &ManagedReplication) -> Vec<GroupConfigIssue> {
+    let (mut issues, role, settings) = (Vec::new(), &section.on, &section.synchronous);
+    for member in group.members.keys().filter(|member| group.hosts_of(member, role).len() != 1) {
+        let message = format!("member {member} must have exactly one host with the role {role}");
+        issues.push(issue(code::CONTRADICTION, &["replication", "on"], message, "make each server a member"));
+    }
+    for member in settings.candidates.iter().filter(|member| !group.members.contains_key(*member)) {
+        let remedy = suggest(member.as_str(), group.members.keys().map(|name| name.as_str()));
+        let message = format!("{:?} is not a member of the group", member.as_str());
+        issues.push(issue(code::UNKNOWN_NAME, &["replication", "synchronous", "candidates"], message, remedy));
+    }
+    if let Err(message) = crate::replication::slots::check_names(&section.permanent_slots) {
+        issues.push(issue(code::WRONG_VALUE, &["replication", "permanent_slots"], message, "correct permanent_slots"));
+    }
+    let standbys = group.members.keys().filter(|member| settings.is_candidate(member)).count().saturating_sub(1);
+    if settings.min > settings.count || usize::from(settings.min) > standbys {
+        let message = format!(
+            "\"min\" is {}, but \"count\" is {} and {standbys} standbys can be synchronous",
+            settings.min, settings.count
+        );
+        issues.push(issue(code::CONTRADICTION, &["replication", "synchronous", "min"], message, "lower \"min\""));
+    }
+    let mut actions =
+        group.samples.values().filter(|sample| sample.on == *role).filter_map(|own| own.action_and_params());
+    if !actions.any(|(action, _)| action == replica::STATUS) {
+        let message = format!("\"replication\" requires a sample with {} on {role}", replica::STATUS);
+        issues.push(issue(
+            code::MISSING_KEY,
+            &["replication"],
+            message,
+            "with postgresql@1, set self_healing: true in vars",
+        ));
+    }
+    let databases = group.components.values().filter(|component| {
+        let is_database = component.stop_action().is_some_and(|(action, _)| action == "pg.stop");
+        component.exclusive && component.on == *role && is_database
+    });
+    if section.failsafe_mode && (group.lease.is_none() || databases.count() != 1) {
+        let message = "failsafe mode requires a lease, and one exclusive component that uses pg.stop".to_owned();
+        issues.push(issue(code::CONTRADICTION, &["replication", "failsafe_mode"], message, "add them, or turn it off"));
+    }
+    let mut others = group.components.iter().filter(|(_, component)| {
+        component.exclusive && component.stop_action().is_none_or(|(action, _)| action != "pg.stop")
+    });
+    if let Some((name, _)) = others.next().filter(|_| section.fencing == FencingMode::Quorum) {
+        let message = format!("quorum fencing fences only the database, but component {name} is exclusive too");
+        issues.push(issue(code::CONTRADICTION, &["replication", "fencing"], message, "use fencing: lease"));
+    }
+    issues
+}
+
+/// Checks the runbook that the group lists as `name`.
+pub(super) fn check_runbook(group: &Group, name: &str, runbook: &Runbook) -> Vec<GroupConfigIssue> {
+    let mut issues = Vec::new();
+    for (action, replacement) in UNRECORDED_ACTIONS.into_iter().filter(|_| group.replication.is_some()) {
+        if runbook.all_actions().any(|(_, used)| used.name == action) {
+            let message = format!("runbook {name} uses {action}, which bypasses the \"replication\" section");
+            issues.push(issue(code::CONTRADICTION, &["runbooks", name], message, format!("use {replacement}")));
+        }
+    }
+    let repairs = policy_of(group).into_iter().flat_map(|policy| &policy.repairs);
+    for (repair, rule) in repairs.filter(|(repair, rule)| rule.runbook.as_ref().unwrap_or(repair).as_str() == name) {
+        let at = ["automatic", "repairs", repair.as_str()];
+        let forbidden = runbook.all_steps().find_map(|step| match &step.work {
+            StepOperationDefinition::Transfer { .. } => Some("moves the primary role"),
+            StepOperationDefinition::Confirm(_) | StepOperationDefinition::Approval(_) => Some("waits for an operator"),
+            StepOperationDefinition::Action(action) if loses_data(&action.name) => Some("can lose data"),
+            _ => None,
+        });
+        issues.extend(forbidden.map(|reason| {
+            let message = format!("runbook {name} cannot be a repair, because it {reason}");
+            issue(code::CONTRADICTION, &at, message, "remove that step, or the repair")
+        }));
+        for (input, value) in &rule.inputs {
+            let (message, remedy) = match runbook.inputs.get(input).map(|declared| declared.parse_value(value)) {
+                Some(Ok(_)) => continue,
+                Some(Err(error)) => (format!("input {input}: {error}"), String::new()),
+                None => (
+                    format!("runbook {name} has no input {input:?}"),
+                    suggest(input, runbook.inputs.keys().map(String::as_str)),
+                ),
+            };
+            issues.push(issue(code::WRONG_VALUE, &at, message, remedy));
+        }
+        let required = runbook.inputs.iter().filter(|(_, input)| input.required && input.default.is_none());
+        for (input, _) in
+            required.filter(|(input, _)| *input != REPAIR_MEMBER_INPUT && !rule.inputs.contains_key(*input))
+        {
+            let message = format!("runbook {name} requires the input {input}");
+            issues.push(issue(code::MISSING_KEY, &at, message, format!("add inputs: {{ {input}: VALUE }}")));
+        }
+    }
+    issues
+}

@@ -1,0 +1,85 @@
+//! The database-neutral state that the `replica.*` actions report, from which the coordinators verify a promotion.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The key under which every `replica.*` action puts a [`ReplicaState`] into its result.
+pub const REPLICA_KEY: &str = "replica";
+
+/// A position in a server's transaction log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "Position")]
+pub struct ReplicationPosition {
+    /// The same on all servers that were copied from one another.
+    pub system_id: String,
+    /// The position in each log. PostgreSQL has one, named `wal`.
+    pub streams: BTreeMap<String, StreamPosition>,
+}
+
+/// A position in one log. Positions are ordered by timeline first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StreamPosition {
+    /// Increases with each promotion.
+    pub timeline: u64,
+    /// The offset in the log, such as an LSN in bytes.
+    pub offset: u64,
+}
+
+impl ReplicationPosition {
+    /// Whether a server at this position has everything that a server at `other` has.
+    pub fn covers(&self, other: &Self) -> bool {
+        let is_covered = |(name, position)| self.streams.get::<String>(name).is_some_and(|own| own >= position);
+        self.system_id == other.system_id && other.streams.iter().all(is_covered)
+    }
+}
+
+/// The synchronous replication setting of a primary. Standbys are named after their hosts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "Quorum")]
+pub struct CommitQuorum {
+    /// How many of the standbys confirm each commit. With 0, replication is asynchronous. With more than there are
+    /// standbys, commits block.
+    pub required_acks: u8,
+    /// The standbys that may confirm a commit.
+    pub standbys: BTreeSet<String>,
+}
+
+/// The state of one database server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ReplicaState {
+    /// Whether the server is running and accepts writes.
+    pub is_primary: bool,
+    /// Identifies one start of the server. It changes whenever the server's data could have been replaced by an older
+    /// copy. Unset while the server is down.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub incarnation: Option<String>,
+    /// The position that a primary has flushed, or that a standby has replayed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub position: Option<ReplicationPosition>,
+    /// Whether `position` is the end of the server's log, and the server neither writes nor receives more.
+    pub is_final: bool,
+    /// Whether a standby is streaming from its upstream, and has not diverged from it.
+    pub is_streaming: bool,
+    /// Whether a standby replays with a configured delay.
+    pub is_delayed: bool,
+    /// The standbys that stream directly from this server.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub downstreams: BTreeSet<String>,
+    /// On a primary, the setting that is in effect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quorum: Option<CommitQuorum>,
+}
+
+impl ReplicaState {
+    /// Reads the state from the result of a `replica.*` action.
+    pub fn from_result(data: &Value) -> Option<Self> {
+        Self::deserialize(data.get(REPLICA_KEY)?).ok()
+    }
+}

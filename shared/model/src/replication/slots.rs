@@ -1,0 +1,187 @@
+//! Names PostgreSQL replication slots, and compares a standby's copies of permanent slots with the primary's.
+
+use serde::Deserialize;
+use serde_json::Value;
+
+/// The action that creates and advances the copies.
+pub const SYNC_ACTION: &str = "pg.sync_slots";
+/// The guard that refuses a switchover to a standby without a copy of every permanent slot.
+pub const SLOTS_GUARD: &str = "slots";
+/// Baton creates and drops the slots whose names start with this prefix.
+pub const MANAGED_PREFIX: &str = "baton_";
+/// A copy that is this many bytes behind is advanced, and an unused `baton_HOST` slot is dropped.
+pub const LAG_BYTES_MAX: u64 = 1 << 30;
+/// The state of all permanent slots must fit into the result of one task.
+const PERMANENT_SLOTS_MAX: usize = 16;
+const NAME_BYTES_MAX: usize = 63;
+
+/// Checks a list of permanent slots.
+pub fn check_names(names: &[String]) -> Result<(), String> {
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
+    let is_valid = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(is_allowed);
+    match names.iter().find(|name| !is_valid(name) || name.starts_with(MANAGED_PREFIX)) {
+        Some(name) => Err(format!(
+            "invalid permanent slot {name:?}: expected 1 to {NAME_BYTES_MAX} lower-case letters, digits and \
+             underscores, not starting with {MANAGED_PREFIX}"
+        )),
+        None if names.len() > PERMANENT_SLOTS_MAX => {
+            Err(format!("{} permanent slots are listed, but at most {PERMANENT_SLOTS_MAX} are allowed", names.len()))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the name of the slot through which `standby` streams from the primary.
+pub fn member_slot_name(standby: &str) -> String {
+    let name = standby.to_ascii_lowercase().replace('_', "___").replace('.', "__");
+    let name = format!("{MANAGED_PREFIX}{}", name.replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
+    if name.len() <= NAME_BYTES_MAX {
+        return name;
+    }
+    // Long names may differ only in the part that is cut off.
+    let hash = name.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
+    format!("{name:.55}{hash:08x}")
+}
+
+/// The replication slots in a `pg.state` or `replica.status` result.
+#[derive(Debug, Clone, Deserialize)]
+pub struct SlotsSample {
+    wal: u64,
+    slots: Vec<SampledSlot>,
+    name: Option<String>,
+    #[serde(default)]
+    delay_ms: u64,
+    #[serde(default)]
+    standbys: Vec<SampledStandby>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct SampledStandby {
+    name: String,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct SampledSlot {
+    name: String,
+    active: bool,
+    /// `wal_status`, which is empty if the slot was never used.
+    status: String,
+    keeps: i64,
+    logical: bool,
+    /// Whether the slot was listed as permanent when `pg.sync_slots` last ran on this server.
+    #[serde(default)]
+    permanent: bool,
+}
+
+impl SampledSlot {
+    fn is_lost(&self) -> bool {
+        self.status == "lost"
+    }
+}
+
+impl SlotsSample {
+    /// Returns `None` if the server is down.
+    pub fn from_result(data: &Value) -> Option<Self> {
+        Self::deserialize(data).ok()
+    }
+
+    fn usable(&self, name: &str) -> Option<&SampledSlot> {
+        self.slots.iter().find(|slot| slot.name == name && !slot.is_lost())
+    }
+
+    /// Returns the `restart_lsn` of a slot that retains WAL.
+    fn position(&self, name: &str) -> Option<u64> {
+        let slot = self.usable(name).filter(|slot| !slot.status.is_empty())?;
+        Some(self.wal.saturating_add_signed(slot.keeps.saturating_neg()))
+    }
+}
+
+/// Returns the permanent slots that the primary has, and that would be lost if `standby` were promoted.
+pub fn missing_copies<'a>(permanent: &'a [String], primary: &SlotsSample, standby: &SlotsSample) -> Vec<&'a str> {
+    let is_missing = |name: &&str| {
+        let Some(slot) = primary.usable(name) else { return false };
+        let has_position = primary.position(name).is_none() || standby.position(name).is_some();
+        !standby.usable(name).is_some_and(|copy| copy.logical == slot.logical && has_position)
+    };
+    permanent.iter().map(String::as_str).filter(is_missing).collect()
+}
+
+/// Whether `pg.sync_slots` has work to do for `standby`. If the last run `is_old`, any lag of a copy counts.
+pub fn needs_sync(permanent: &[String], primary: &SlotsSample, standby: &SlotsSample, is_old: bool) -> bool {
+    let is_list_changed = |slot: &SampledSlot| slot.permanent != permanent.contains(&slot.name);
+    let is_unused = |slot: &&SampledSlot| !slot.active;
+    let is_managed = |slot: &SampledSlot| slot.name.starts_with(MANAGED_PREFIX);
+    let is_abandoned = |slot: &SampledSlot| is_managed(slot) && (slot.is_lost() || slot.keeps >= LAG_BYTES_MAX as i64);
+    if primary.slots.iter().chain(&standby.slots).any(is_list_changed)
+        || primary.slots.iter().filter(is_unused).any(is_abandoned)
+    {
+        return true;
+    }
+    let is_delayed = standby.delay_ms > 0;
+    let is_leftover =
+        |slot: &SampledSlot| is_managed(slot) || slot.permanent && (is_delayed || primary.usable(&slot.name).is_none());
+    if standby.slots.iter().filter(is_unused).any(is_leftover) {
+        return true;
+    }
+    let lag_max = if is_old { 1 } else { LAG_BYTES_MAX };
+    let is_behind = |copy: &SampledSlot| {
+        let positions = primary.position(&copy.name).zip(standby.position(&copy.name));
+        copy.permanent && positions.is_some_and(|(own, copied)| own.saturating_sub(copied) >= lag_max)
+    };
+    !is_delayed
+        && (!missing_copies(permanent, primary, standby).is_empty()
+            || standby.slots.iter().filter(is_unused).any(is_behind)
+            || lacks_member_slot(primary, standby))
+}
+
+/// A slot that was never used does not count as lacking: the standby streams through a slot of the operator's.
+fn lacks_member_slot(primary: &SlotsSample, standby: &SlotsSample) -> bool {
+    let is_direct = |name: &&String| primary.standbys.iter().any(|direct| direct.name == **name);
+    let Some(name) = standby.name.as_ref().filter(is_direct) else { return false };
+    primary.slots.iter().any(|slot| slot.permanent && slot.logical && !slot.is_lost())
+        && primary.usable(&member_slot_name(name)).is_none_or(|slot| !slot.active && !slot.status.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Each slot has a name, a `wal_status` and the bytes that it retains.
+    fn sample(slots: &[(&str, &str, u64)]) -> SlotsSample {
+        let slot = |(name, status, keeps): &(&str, &str, u64)| {
+            json!({
+                "name": name, "active": false, "status": status, "keeps": keeps, "logical": false,
+                "permanent": *name == "barman",
+            })
+        };
+        let data = json!({ "wal": 4 * LAG_BYTES_MAX, "slots": slots.iter().map(slot).collect::<Vec<_>>() });
+        SlotsSample::from_result(&data).expect("a sample")
+    }
+
+    #[test]
+    fn missing_lagging_or_leftover_slot_needs_sync() {
+        let (permanent, primary) = (["barman".to_owned()], sample(&[("barman", "reserved", 0)]));
+        for (standby, is_old, expected) in [
+            (sample(&[("barman", "reserved", 0)]), true, false),
+            (sample(&[("barman", "reserved", 100)]), false, false),
+            (sample(&[("barman", "reserved", 100)]), true, true),
+            (sample(&[("barman", "reserved", LAG_BYTES_MAX)]), false, true),
+            (sample(&[("barman", "lost", 0)]), false, true),
+            (sample(&[]), false, true),
+            (sample(&[("barman", "reserved", 0), ("baton_pg2", "reserved", 0)]), false, true),
+        ] {
+            assert_eq!(needs_sync(&permanent, &primary, &standby, is_old), expected, "{standby:?}");
+        }
+        assert!(!needs_sync(&permanent, &sample(&[]), &sample(&[]), true), "the primary has no such slot yet");
+    }
+
+    #[test]
+    fn member_slot_name_is_valid_for_any_host() {
+        assert_eq!(member_slot_name("DB-1.example"), "baton_db_1__example");
+        let long = |last: char| member_slot_name(&format!("{}{last}", "a".repeat(70)));
+        assert_eq!(long('1').len(), NAME_BYTES_MAX);
+        assert_ne!(long('1'), long('2'));
+    }
+}

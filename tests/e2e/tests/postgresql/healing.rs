@@ -1,0 +1,9 @@
+//! Tests of a self-healing group of three PostgreSQL servers. They need root.
+
+mod clients;
+mod detection;
+mod failsafe;
+mod faults;
+mod fixture;
+mod operations;
+mod slots;

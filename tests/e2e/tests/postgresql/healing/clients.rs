@@ -1,0 +1,130 @@
+//! Clients that try to commit on every server all the time, and record each acknowledgement.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicI64, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use anyhow::{Result, ensure};
+use baton_lab::{cluster::poll_until, postgresql::PostgresServer};
+use tokio::{
+    runtime::Runtime,
+    time::{sleep, timeout},
+};
+use tokio_postgres::{Client, SimpleQueryMessage};
+
+const WRITE_INTERVAL: Duration = Duration::from_millis(20);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(50);
+/// After this time without a response, a client continues on a new connection.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The old connection stays open this long, because a late acknowledgement is the most likely one to be wrong.
+const LATE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, Copy)]
+pub struct AcknowledgedCommit {
+    pub id: i64,
+    pub host: usize,
+    pub timeline: u32,
+    pub sent: Instant,
+    pub acknowledged: Instant,
+}
+
+/// The clients run until their runtime is dropped.
+#[derive(Clone, Default)]
+pub struct WriteClients {
+    next_id: Arc<AtomicI64>,
+    /// In the order of acknowledgement.
+    commits: Arc<Mutex<Vec<AcknowledgedCommit>>>,
+}
+
+impl WriteClients {
+    pub fn start(runtime: &Runtime, servers: &[PostgresServer]) -> Self {
+        let clients = Self::default();
+        for (host, server) in servers.iter().enumerate() {
+            runtime.spawn(clients.clone().write_forever(host, server.clone()));
+        }
+        clients
+    }
+
+    async fn write_forever(self, host: usize, server: PostgresServer) {
+        let connect = || async {
+            let client = server.client().await?;
+            // Keep the rejected writes out of a standby's log.
+            client.batch_execute("SET log_min_messages = fatal").await?;
+            anyhow::Ok(Arc::new(client))
+        };
+        loop {
+            if let Ok(Ok(client)) = timeout(RESPONSE_TIMEOUT, connect()).await {
+                while !client.is_closed() {
+                    let commit = timeout(LATE_RESPONSE_TIMEOUT, self.clone().commit(host, client.clone()));
+                    if timeout(RESPONSE_TIMEOUT, tokio::spawn(commit)).await.is_err() {
+                        break;
+                    }
+                    sleep(WRITE_INTERVAL).await;
+                }
+            }
+            sleep(RECONNECT_INTERVAL).await;
+        }
+    }
+
+    async fn commit(self, host: usize, client: Arc<Client>) {
+        let (id, sent) = (self.next_id.fetch_add(1, Ordering::Relaxed), Instant::now());
+        let sql = format!("INSERT INTO commits VALUES ({id}) RETURNING left(pg_walfile_name(pg_current_wal_lsn()), 8)");
+        // A simple query returns only after the commit, whereas a row can arrive before it.
+        let Ok(messages) = client.simple_query(&sql).await else { return };
+        let timeline = messages.iter().find_map(|message| match message {
+            SimpleQueryMessage::Row(row) => u32::from_str_radix(row.get(0)?, 16).ok(),
+            _ => None,
+        });
+        let timeline = timeline.expect("the insert returns the timeline");
+        self.commits().push(AcknowledgedCommit { id, host, timeline, sent, acknowledged: Instant::now() });
+    }
+
+    fn commits(&self) -> MutexGuard<'_, Vec<AcknowledgedCommit>> {
+        self.commits.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn acknowledgements(&self) -> Vec<AcknowledgedCommit> {
+        self.commits().clone()
+    }
+
+    /// Returns the host that has just acknowledged a commit, if any.
+    pub fn current_writer(&self) -> Option<usize> {
+        self.commits().last().filter(|commit| commit.sent.elapsed() < RESPONSE_TIMEOUT).map(|commit| commit.host)
+    }
+
+    /// Waits for the acknowledgement of a commit that was sent after `since`, and returns its host.
+    pub fn wait_for_commit(&self, since: Instant, limit: Duration) -> Result<usize> {
+        poll_until(limit, "acknowledged commit", || {
+            let last = self.commits().last().copied().filter(|commit| commit.sent > since);
+            last.map(|commit| commit.host).ok_or_else(|| anyhow::anyhow!("no server acknowledges commits"))
+        })
+    }
+
+    /// Returns the longest time without an acknowledgement between `since` and now.
+    pub fn longest_outage(&self, since: Instant) -> Duration {
+        let commits = self.commits();
+        let recent = &commits[commits.partition_point(|commit| commit.acknowledged < since)..];
+        let times = recent.iter().map(|commit| commit.acknowledged);
+        let times: Vec<Instant> = [since].into_iter().chain(times).chain([Instant::now()]).collect();
+        times.windows(2).map(|pair| pair[1].saturating_duration_since(pair[0])).max().unwrap_or_default()
+    }
+
+    /// Checks that two servers never acknowledged commits at the same time. Each timeline must have one server, and
+    /// once it has acknowledged a commit, no earlier timeline may acknowledge a commit that was sent afterwards.
+    pub fn check_single_writer(&self) -> Result<()> {
+        let mut first_commits = BTreeMap::new();
+        for commit in self.acknowledgements() {
+            let first = *first_commits.entry(commit.timeline).or_insert(commit);
+            ensure!(first.host == commit.host, "split brain on one timeline: {first:?} and {commit:?}");
+            for (_, newer) in first_commits.range(commit.timeline + 1..) {
+                ensure!(commit.sent < newer.acknowledged, "split brain: {commit:?} was sent after {newer:?}");
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,60 @@
+//! Operator commands and coordinator outages in a self-healing group.
+
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::ensure;
+use baton_lab::cluster::poll_until;
+
+use super::fixture::{HealingOptions, RECOVERY_TIMEOUT, with_group};
+
+#[test]
+fn switchover_and_switchback_keep_both_synchronous_standbys() {
+    with_group(&HealingOptions::default(), |group| {
+        for (member, host) in [("a2", 1), ("a1", 0)] {
+            let started = Instant::now();
+            group.run("switchover", &["--to", member])?;
+            ensure!(group.wait_until_healthy()? == host, "{member} is not the primary");
+            println!("switchover to {member}: write outage {:.2?}", group.clients.longest_outage(started));
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn repair_leaves_disabled_synchronous_replication_off() {
+    with_group(&HealingOptions::default(), |group| {
+        group.run("synchronous", &["-i", "on=false"])?;
+        // The rejoin of this standby ends with an update of the synchronous standbys.
+        group.servers[2].power_off()?;
+        poll_until(RECOVERY_TIMEOUT, "rejoin", || {
+            ensure!(group.query(2, "SELECT status FROM pg_stat_wal_receiver")? == "streaming");
+            ensure!(group.status()?["open_run"].is_null());
+            Ok(())
+        })?;
+        // Leave time for a repair that must not start.
+        thread::sleep(Duration::from_secs(3));
+        let names = group.query(0, "current_setting('synchronous_standby_names')")?;
+        ensure!(names.is_empty(), "synchronous_standby_names is {names}");
+        group.run("synchronous", &[])?;
+        group.wait_until_healthy().map(drop)
+    });
+}
+
+#[test]
+fn writes_resume_after_coordinator_outage_without_failsafe_mode() {
+    with_group(&HealingOptions::default(), |group| {
+        group.kill_coordinators();
+        poll_until(RECOVERY_TIMEOUT, "expiry of the lease", || {
+            ensure!(group.servers[0].postmaster().is_none(), "the primary is running");
+            Ok(())
+        })?;
+        let restarted = Instant::now();
+        group.start_coordinators()?;
+        group.clients.wait_for_commit(restarted, RECOVERY_TIMEOUT)?;
+        println!("writes resumed {:.1?} after the coordinators", restarted.elapsed());
+        group.wait_until_healthy().map(drop)
+    });
+}
