@@ -1,6 +1,8 @@
 //! Invariant: each group has at most one primary per epoch, and each role change raises the epoch by one. Disaster
 //! recovery makes the epoch jump.
 
+use baton_model::ids::RunId;
+
 use crate::state::ReplicatedState;
 
 pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<String> {
@@ -33,15 +35,8 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<St
         if moved && earlier.unsettled.is_none() {
             // In normal operation, only a run's transfer step may change the primary. A group definition or an operator
             // command must not.
-            let by_run = earlier.open_run.as_ref().or(group.open_run.as_ref()).or_else(|| {
-                after
-                    .runs
-                    .values()
-                    .filter(|run| run.id.group == *name && run.id.number == group.last_run)
-                    .map(|run| &run.id)
-                    .next()
-            });
-            let transferred = by_run.and_then(|run| after.runs.get(run)).is_some_and(|run| run.transferred);
+            let had_transferred = |id: &RunId| before.runs.get(id).is_some_and(|run| run.transferred);
+            let transferred = after.runs_of(name).any(|run| run.transferred && !had_transferred(&run.id));
             if !transferred {
                 violations.push(format!("{name}: the role moved without a transfer step"));
             }
