@@ -62,7 +62,7 @@ pub fn may_be_reported_reachable(
 
 /// Returns the timeout of each host whose groups all set one. Reachability is reported per host, so the longest timeout
 /// applies: one group's setting must not make another group fail over sooner.
-fn host_timeouts(state: &ReplicatedState) -> BTreeMap<HostName, Duration> {
+pub fn host_timeouts(state: &ReplicatedState) -> BTreeMap<HostName, Duration> {
     let rules = state.groups.values().filter_map(|group| group.definition.replication.as_ref());
     let hosts = rules.filter(|rule| rule.unreachable_after.is_some()).flat_map(|rule| rule.hosts.values());
     let mut timeouts: BTreeMap<HostName, Duration> = hosts.map(|host| (host.clone(), Duration::ZERO)).collect();

@@ -2,8 +2,8 @@
 //! can.
 //!
 //! Only the leader renews leases. Without a transfer, that primary would stop although it is healthy. No failover would
-//! start either, because a majority of coordinators still reach it. If a majority cannot reach the host, leadership
-//! does not move, and a failover is the right response.
+//! start either, because that needs a majority of coordinators that cannot reach it. If there is such a majority,
+//! leadership does not move, and a failover is the right response.
 //!
 //! The new leader must reach every lease-holding host that the current leader reaches, so that leadership does not
 //! bounce back and forth.
@@ -46,12 +46,12 @@ pub struct LeaderTransferTask {
 impl LeaderTask for LeaderTransferTask {
     const NAME: &'static str = "leadership handover";
     const INTERVAL: Duration = TICK_INTERVAL;
-    /// Maps each disconnected host that holds a lease to the time when it was first seen without a session.
+    /// Maps each disconnected host that holds a lease to the time when it was first seen unreachable.
     type TermState = BTreeMap<HostName, Instant>;
 
     async fn tick(&mut self, _: LeaderTaskActivation, missing: &mut Self::TermState) -> Duration {
         let holders = self.holders();
-        let reached: BTreeSet<HostName> = self.sessions.hosts().into_iter().collect();
+        let reached = silence::reachable_hosts(&self.log, &self.sessions);
         missing.retain(|host, _| holders.contains(host) && !reached.contains(host));
         for host in holders.difference(&reached) {
             missing.entry(host.clone()).or_insert_with(Instant::now);
@@ -61,8 +61,9 @@ impl LeaderTask for LeaderTransferTask {
                 && !silence::may_be_reported_reachable(&self.log, &self.sessions, host)
         });
         if timed_out && self.last_attempt.is_none_or(|at| at.elapsed() >= RETRY_DELAY) {
-            let survey = self.reachability.snapshot().await;
-            if let Some(successor) = better_connected_peer(&self.local_name, &holders, &survey) {
+            let survey = self.reachability.quick_snapshot().await;
+            let timed = self.log.with(|replica| silence::host_timeouts(&replica.state).into_keys().collect());
+            if let Some(successor) = better_connected_peer(&self.local_name, &holders, &timed, &survey) {
                 self.last_attempt = Some(Instant::now());
                 self.transfer_to(&successor).await;
             }
@@ -103,19 +104,26 @@ impl LeaderTransferTask {
 
 /// Finds a coordinator that would be a better leader because it reaches more of the hosts that hold a lease. It must
 /// reach all such hosts that this coordinator reaches, and at least one more. The additional host must be reachable by
-/// a majority of coordinators.
+/// a majority of coordinators, because one coordinator may simply be late in noticing that it is dead.
+///
+/// The hosts in `timed` have an `unreachable_after`, which rules that out. For them it is enough that no majority has
+/// lost them. This matters when a coordinator runs on the primary's host, and is cut off from the leader with it.
 fn better_connected_peer(
     local_name: &str,
     holders: &BTreeSet<HostName>,
+    timed: &BTreeSet<HostName>,
     survey: &ReachabilitySnapshot,
 ) -> Option<String> {
     let holders_in =
         |hosts: &BTreeSet<HostName>| -> BTreeSet<HostName> { hosts.intersection(holders).cloned().collect() };
     let own = holders_in(survey.connected_hosts.get(local_name)?);
-    let majority_reaches = |host: &HostName| survey.reached_by(host).len() > survey.coordinators / 2;
+    let is_alive = |host: &HostName| match timed.contains(host) {
+        true => survey.unreachable(host).is_none(),
+        false => survey.reached_by(host).len() > survey.coordinators / 2,
+    };
     let better = survey.connected_hosts.iter().filter_map(|(name, hosts)| {
         let theirs = holders_in(hosts);
-        let more = theirs.difference(&own).filter(|host| majority_reaches(host)).count();
+        let more = theirs.difference(&own).filter(|host| is_alive(host)).count();
         (theirs.is_superset(&own) && more > 0).then_some((more, name))
     });
     better.max_by(|left, right| left.0.cmp(&right.0).then(right.1.cmp(left.1))).map(|(_, name)| name.clone())
@@ -134,6 +142,7 @@ mod tests {
         better_connected_peer(
             "c1",
             &hosts(holders),
+            &hosts(&["timed"]),
             &ReachabilitySnapshot { connected_hosts: answers, coordinators: 3, ..ReachabilitySnapshot::default() },
         )
     }
@@ -148,6 +157,13 @@ mod tests {
         assert_eq!(successor(&db, &[("c1", &[]), ("c2", &["db1"])]), None, "one of three is no majority");
         // The unreachable host holds no lease, so leadership does not need to move.
         assert_eq!(successor(&[], &[("c1", &[]), ("c2", &["db1"]), ("c3", &["db1"])]), None);
+    }
+
+    #[test]
+    fn one_peer_is_enough_for_a_host_with_unreachable_after() {
+        let db = ["timed"];
+        assert_eq!(successor(&db, &[("c1", &[]), ("c2", &["timed"])]).as_deref(), Some("c2"));
+        assert_eq!(successor(&db, &[("c1", &[]), ("c2", &["timed"]), ("c3", &[])]), None);
     }
 
     #[test]

@@ -23,6 +23,7 @@ lease: { lasts: 15s, stop_within: 2s }
 const OUTAGE_LIMIT: Duration = Duration::from_secs(6);
 /// A coordinator reports no host as unreachable until it has run for this long.
 const WARM_UP: Duration = Duration::from_secs(10);
+const TWO_DEFAULT_LEASES: Duration = Duration::from_secs(10);
 const HTTP_PORT: u16 = 8008;
 
 fn with_tuned_group(test: impl FnOnce(&mut HealingGroup) -> Result<()> + Send) {
@@ -55,6 +56,27 @@ fn lost_primary_host_is_replaced_before_lease_expires() {
 #[test]
 fn primary_lost_with_leader_is_replaced_without_grace_period() {
     with_tuned_group(|group| lose_primary_on(group, group.cluster.leader()?));
+}
+
+/// The coordinator on the primary's host is cut off from the leader too, so only one coordinator vouches for the host.
+#[test]
+fn primary_keeps_its_lease_when_cut_off_from_the_leader() {
+    with_group(&HealingOptions::default(), |group| {
+        thread::sleep(WARM_UP);
+        let leader = group.cluster.leader()?;
+        let primary = (leader + 1) % HOSTS.len();
+        if primary != 0 {
+            group.run("switchover", &["--to", MEMBERS[primary]])?;
+            group.wait_until_healthy()?;
+        }
+        let server_started = group.query(primary, "pg_postmaster_start_time()")?;
+        group.cut(primary, leader)?;
+        thread::sleep(TWO_DEFAULT_LEASES);
+        ensure!(group.query(primary, "pg_postmaster_start_time()")? == server_started, "the primary was restarted");
+        group.end_faults()?;
+        ensure!(group.wait_until_healthy()? == primary, "the primary has moved");
+        Ok(())
+    });
 }
 
 #[test]
