@@ -14,8 +14,7 @@ pub struct BenchmarkResultRow {
     /// The value that this row is compared with, and the name of its source, such as etcd.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub beside: Option<(f64, &'static str)>,
-    /// The median ratio of this row's value to the comparison value (`beside`). Set only if the two were measured
-    /// alternately.
+    /// The ratio of this row's value to the comparison value (`beside`). Set only if the two were measured alternately.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ratio: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -20,27 +20,27 @@ use anyhow::{Context as _, Result};
 use baton_lab::{
     packages::DatabaseBinaries,
     postgresql::{PostgresServer, PostgresTestServers, servers},
-    processes::registry,
 };
 
 use super::{
-    compared_tool::{FailoverTool, OutageEvent},
+    compared_tool::{AUXILIARY_HOST, FailoverTool, OutageEvent, build_servers},
     external_process::{HaToolCommand, HaToolDaemonProcess},
     until, with_logs,
 };
 use crate::installed;
 
+pub const TOOL_NAME: &str = "pg_auto_failover";
 /// The timing settings of the pg_auto_failover monitor: durations in milliseconds, and the number of retries.
 const TIMES: [(&str, u32); 7] = [
     ("health_check_period", 100),
     ("health_check_retry_delay", 100),
     ("health_check_max_retries", 1),
-    ("health_check_timeout", 500),
+    ("health_check_timeout", 250),
     ("node_considered_unhealthy_timeout", 1_000),
     ("primary_demote_timeout", 1_000),
     ("startup_grace_period", 1),
 ];
-/// The time allowed for setting up each server. Setting up the standby includes a base backup of the primary.
+/// The time allowed for setting up each server. Setting up a standby includes a base backup of the primary.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub struct PgAutoFailoverCluster {
@@ -62,12 +62,12 @@ impl PgAutoFailoverCluster {
         };
         let output = HaToolCommand::new(&program, &["--version"]).output()?;
         let version = output.lines().next().unwrap_or_default().trim().to_owned();
-        let world = PostgresTestServers::build(directory, programs).await?;
+        let world = build_servers(directory, programs).await?;
         // Stop the servers, because the pg_auto_failover keepers start them from now on.
         world.servers.iter().try_for_each(|server| server.run_init_script("stop"))?;
-        // Delete the standby's data, because `pg_autoctl` refuses to adopt a server that has run as a standby.
-        fs::remove_dir_all(world.servers[1].data())?;
-        let location = world.network.address(3);
+        // Delete the standbys' data, because `pg_autoctl` refuses to adopt a server that has run as a standby.
+        world.servers[1..].iter().try_for_each(|server| fs::remove_dir_all(server.data()))?;
+        let location = world.network.address(AUXILIARY_HOST);
         let port = TcpListener::bind((location, 0))?.local_addr()?.port();
         let home = directory.join("monitor");
         let uri = format!("postgres://autoctl_node@{location}:{port}/pg_auto_failover?sslmode=prefer");
@@ -106,12 +106,23 @@ impl PgAutoFailoverCluster {
         Ok(cluster)
     }
 
-    /// Starts both keepers. The first server becomes the primary.
+    /// Starts the keepers one by one, so that the node IDs follow the order of the servers. The first is the primary.
     async fn start_all(&mut self) -> Result<()> {
         self.keepers[0].start(&self.world.registry)?;
         until(SETUP_TIMEOUT, "primary", async || self.world.servers[0].is_writable().await).await?;
-        self.keepers[1].start(&self.world.registry)?;
-        until(SETUP_TIMEOUT, "standby", async || self.is_ready(0)).await
+        for host in 1..self.keepers.len() {
+            self.keepers[host].start(&self.world.registry)?;
+            until(SETUP_TIMEOUT, "standby", async || Ok(self.count_healthy_nodes()? > host)).await?;
+        }
+        Ok(())
+    }
+
+    /// The number of nodes that are in a state that the monitor requires for a switchover.
+    fn count_healthy_nodes(&self) -> Result<usize> {
+        let sql = "SELECT count(*) FROM pgautofailover.node WHERE reportedstate = goalstate AND health = 1
+            AND reportedstate IN ('primary', 'secondary')";
+        let output = self.world.servers[0].postgres("psql", &["-X", "-A", "-t", "-d", &self.uri, "-c", sql])?;
+        Ok(output.trim().parse()?)
     }
 }
 
@@ -136,12 +147,12 @@ fn call(program: &Path, args: &[&str], home: &Path) -> HaToolCommand {
 
 impl FailoverTool for PgAutoFailoverCluster {
     fn name(&self) -> &'static str {
-        "pg_auto_failover"
+        TOOL_NAME
     }
 
     fn description(&self) -> String {
         let times: Vec<String> = TIMES.iter().map(|(name, value)| format!("{name} {value}")).collect();
-        format!("{}; {}; synchronous replication", self.version, times.join(", "))
+        format!("{}; {}; number_sync_standbys 1", self.version, times.join(", "))
     }
 
     fn world(&self) -> &PostgresTestServers {
@@ -152,25 +163,21 @@ impl FailoverTool for PgAutoFailoverCluster {
         HaToolCommand::new(&self.program, &["perform", "switchover", "--monitor", &self.uri]).output().map(drop)
     }
 
-    fn crash_host(&mut self, host: usize) -> Result<()> {
+    fn freeze_agent(&mut self, host: usize) {
+        self.keepers[host].freeze();
+    }
+
+    fn kill_agent(&mut self, host: usize) {
         self.keepers[host].kill();
-        self.world.servers[host].power_off()
     }
 
-    fn rejoin_old_primary(&mut self, event: OutageEvent, old: usize, _new: usize) -> Result<()> {
-        if event == OutageEvent::HostLost {
-            registry::clean_up_dead_server(&self.world.servers[old].data());
-        }
-        // The keeper rewinds or re-clones the old primary automatically.
-        self.keepers[old].start(&self.world.registry)
+    fn recover_host(&mut self, _event: OutageEvent, host: usize, _primary: usize) -> Result<()> {
+        // The keeper starts, rewinds or re-clones its server automatically.
+        self.keepers[host].start(&self.world.registry)
     }
 
-    /// Whether both nodes are in the states that the pg_auto_failover monitor requires for a switchover.
     fn is_ready(&self, _primary: usize) -> Result<bool> {
-        let sql = "SELECT count(*) FROM pgautofailover.node WHERE reportedstate = goalstate AND health = 1
-            AND reportedstate IN ('primary', 'secondary')";
-        let output = self.world.servers[0].postgres("psql", &["-X", "-A", "-t", "-d", &self.uri, "-c", sql])?;
-        Ok(output.trim() == "2")
+        Ok(self.count_healthy_nodes()? == self.keepers.len())
     }
 
     fn log_tail(&self) -> String {

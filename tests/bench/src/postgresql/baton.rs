@@ -1,57 +1,102 @@
-//! Benchmark driver for Baton. It uses `baton-lab` to install Baton on a running PostgreSQL primary and standby.
+//! Benchmark driver for Baton. It uses `baton-lab` to install Baton on running PostgreSQL servers, as a self-healing
+//! group. After a failure, the benchmark only boots the host.
 
-use std::{path::Path, time::Duration};
+use std::{
+    ops::Range,
+    path::Path,
+    time::{Duration, Instant, SystemTime},
+};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
 use baton_lab::{
     packages::DatabaseBinaries,
-    postgresql::{LEASE, MEMBERS, NAME, PostgresServersWithBaton, PostgresTestServers},
-    story::{
-        ScenarioReporter,
-        command::{self, RunOutputVerbosity},
-    },
+    postgresql::{NAME, PostgresServersWithBaton, PostgresTestServers},
+    story::command,
 };
+use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{
-    BENCHMARK, FAILOVER_TIMEOUT,
-    compared_tool::{FailoverTool, OutageEvent},
-};
+use super::compared_tool::{FailoverTool, OutageEvent, STANDBYS, build_servers};
 use crate::installation::binaries;
 
-/// How long to wait after a runbook has finished before injecting a failure. With the test configuration, Baton ignores
-/// failures for 3 s after a runbook finishes.
-const GRACE: Duration = Duration::from_secs(4);
+/// Baton's settings, which are merged into the lab's group file. `grace`, `cooldown` and `repairs` only shorten the
+/// time between two rounds.
+const SETTINGS: &str = "
+vars: { self_healing: true }
+replication: { fencing: quorum }
+lease: { lasts: 3s, stop_within: 100ms }
+components:
+  writes: { every: 200ms }
+automatic:
+  mode: on
+  to: [a1, a2, a3]
+  for: 100ms
+  unreachable_after: 750ms
+  grace: 2500ms
+  cooldown: 1s
+  repairs:
+    start: { rate_limit: none }
+    rearm: { for: 200ms }
+    rejoin: { for: 500ms, rate_limit: none }
+    repoint: { for: 500ms, rate_limit: none }
+";
+/// How long after a run the next failure is injected. It must exceed `grace`.
+const QUIET_PERIOD: Duration = Duration::from_secs(3);
+/// A coordinator reports no host as unreachable until it has run for this long.
+const COORDINATOR_WARM_UP: Duration = Duration::from_secs(10);
 
 pub struct BatonBenchmarkDriver {
     lab: PostgresServersWithBaton,
-    printer: ScenarioReporter,
-    /// Whether automatic failover is enabled.
-    auto_failover_enabled: bool,
-    /// The ID of the group's most recent run before the failure was injected. Used to recognize the new failover run.
-    previous_run: Option<String>,
-    /// The ID of the switchover or failover run in the current benchmark round. Its step timings are reported.
-    transfer_run: Option<String>,
+    /// YAML that was merged into the group file after [`SETTINGS`].
+    overrides: Option<String>,
+    started: Instant,
 }
 
 impl BatonBenchmarkDriver {
-    pub async fn start(directory: &Path, programs: &DatabaseBinaries) -> Result<Self> {
+    pub async fn start(directory: &Path, programs: &DatabaseBinaries, overrides: Option<String>) -> Result<Self> {
         let binaries = binaries()?;
-        let world = PostgresTestServers::build(directory, programs).await?;
+        let world = build_servers(directory, programs).await?;
         let lab = PostgresServersWithBaton::take_over(world, directory, binaries, |line| eprintln!("{line}"))?;
-        Ok(Self {
-            lab,
-            printer: ScenarioReporter::new(BENCHMARK),
-            auto_failover_enabled: false,
-            previous_run: None,
-            transfer_run: None,
-        })
+        lab.group_file.merge(SETTINGS)?;
+        overrides.iter().try_for_each(|overrides| lab.group_file.merge(overrides))?;
+        lab.group_file.apply(&lab.cluster, "measured")?;
+        Ok(Self { lab, overrides, started: Instant::now() })
     }
 
-    fn run(&mut self, args: &[&str]) -> Result<String> {
-        let args = [args, &["--reason", "measured"][..]].concat();
-        command::run(&self.lab.cluster, &mut self.printer, RunOutputVerbosity::Quiet, &args)
+    /// The group's recent runs, oldest first.
+    fn runs(&self) -> Result<Vec<Value>> {
+        let mut runs: Vec<Value> = serde_json::from_value(self.lab.cluster.json(&["runs", NAME])?)?;
+        runs.sort_by_key(|run| run["started"]["when"].as_u64());
+        Ok(runs)
     }
+
+    /// Lists when a run started, and when each of its steps began and ended, in milliseconds after `origin`.
+    fn format_run(&self, id: &str, origin: u64) -> Option<String> {
+        let view = self.lab.cluster.json(&["show", id]).ok()?;
+        let offset = |time: &Value| Some(time.as_u64()?.saturating_sub(origin));
+        let format_step = |step: &Value| {
+            let (began, ended) = (offset(&step["began"])?, offset(&step["ended"])?);
+            let is_listed = step["state"] != "skipped";
+            is_listed.then_some(format!(
+                "{began}-{ended} {} ({} ms)",
+                step["name"].as_str()?,
+                ended.saturating_sub(began)
+            ))
+        };
+        let start = format!("{} START OF RUN {}", offset(&view["started"]["when"])?, view["runbook"].as_str()?);
+        let steps = view["steps"].as_array()?.iter().filter_map(format_step);
+        Some([start].into_iter().chain(steps).collect::<Vec<_>>().join("; "))
+    }
+}
+
+fn member_name(host: usize) -> String {
+    format!("a{}", host + 1)
+}
+
+/// Converts a past time to the milliseconds since 1970 that Baton reports.
+fn unix_ms(time: Instant) -> u64 {
+    let wall_clock = SystemTime::now() - time.elapsed();
+    wall_clock.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
 impl FailoverTool for BatonBenchmarkDriver {
@@ -60,75 +105,68 @@ impl FailoverTool for BatonBenchmarkDriver {
     }
 
     fn description(&self) -> String {
-        format!("lease {} s; synchronous replication enabled before host loss", LEASE.as_secs())
+        let lines = SETTINGS.lines().chain(self.overrides.iter().flat_map(|overrides| overrides.lines()));
+        lines.map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>().join(" ")
     }
 
     fn world(&self) -> &PostgresTestServers {
         &self.lab.world
     }
 
-    fn configure_for(&mut self, event: OutageEvent) -> Result<()> {
-        if event != OutageEvent::Switchover && !std::mem::replace(&mut self.auto_failover_enabled, true) {
-            self.lab.apply("on", "measured")?;
-        }
-        // Enable synchronous replication before testing a host failure. Baton needs it to prove that promoting the
-        // standby loses no data.
-        if event == OutageEvent::HostLost { self.run(&["run", NAME, "synchronous"]).map(drop) } else { Ok(()) }
-    }
-
-    fn prepare(&mut self, event: OutageEvent) -> Result<Duration> {
-        self.transfer_run = None;
+    fn grace_left(&self, event: OutageEvent) -> Result<Duration> {
         if event == OutageEvent::Switchover {
             return Ok(Duration::ZERO);
         }
-        self.previous_run = command::newest_run(&self.lab.cluster, NAME)?;
-        Ok(GRACE)
+        let last_end = self.runs()?.iter().filter_map(|run| run["ended"].as_u64()).max().unwrap_or_default();
+        let quiet_for = Duration::from_millis(unix_ms(Instant::now()).saturating_sub(last_end));
+        Ok(QUIET_PERIOD.saturating_sub(quiet_for).max(COORDINATOR_WARM_UP.saturating_sub(self.started.elapsed())))
     }
 
     fn switch_over(&mut self, _old: usize, new: usize) -> Result<()> {
-        self.transfer_run = Some(self.run(&["switchover", NAME, "--to", MEMBERS[new]])?);
+        let arguments = ["switchover", NAME, "--to", &member_name(new), "--yes", "--reason", "measured"];
+        let output = self.lab.cluster.baton(&arguments)?;
+        let text = [output.stdout, output.stderr].concat();
+        ensure!(output.status.success(), "baton switchover: {}: {}", output.status, String::from_utf8_lossy(&text));
         Ok(())
     }
 
-    fn crash_host(&mut self, host: usize) -> Result<()> {
-        self.lab.crash(host)
+    fn freeze_agent(&mut self, host: usize) {
+        self.lab.cluster.signal_agent(&self.lab.world.servers[host].name, Signal::STOP);
     }
 
-    fn complete_failover(&mut self, _new: usize) -> Result<()> {
-        let before = self.previous_run.as_deref();
-        let run = command::wait_for_automatic_run(
-            &self.lab.cluster,
-            &mut self.printer,
-            RunOutputVerbosity::Quiet,
-            NAME,
-            before,
-            FAILOVER_TIMEOUT,
-        )?;
-        self.transfer_run = Some(run);
-        Ok(())
+    fn kill_agent(&mut self, host: usize) {
+        self.lab.cluster.kill_agent(&self.lab.world.servers[host].name);
     }
 
-    fn rejoin_old_primary(&mut self, event: OutageEvent, old: usize, _new: usize) -> Result<()> {
-        if event == OutageEvent::HostLost {
-            self.lab.boot(old)?;
-        }
-        let member = format!("member={}", MEMBERS[old]);
-        self.run(&["run", NAME, "rejoin", "-i", &member]).map(drop)
+    fn recover_host(&mut self, event: OutageEvent, host: usize, _primary: usize) -> Result<()> {
+        if event == OutageEvent::ServerKilled { Ok(()) } else { self.lab.boot(host) }
     }
 
-    fn step_timings(&self) -> Option<String> {
-        let view = self.lab.cluster.json(&["show", self.transfer_run.as_deref()?]).ok()?;
-        let duration_ms = |step: &Value| Some(step["ended"].as_u64()?.saturating_sub(step["began"].as_u64()?));
-        let format_step = |step: &Value| Some(format!("{} ms {}", duration_ms(step)?, step["name"].as_str()?));
-        let steps: Vec<String> = view["steps"].as_array()?.iter().filter_map(format_step).collect();
-        Some(steps.join("; "))
+    fn is_ready(&self, primary: usize) -> Result<bool> {
+        // The exit code of `baton status` is not 0 while the group has an alert.
+        let output = self.lab.cluster.baton(&["status", NAME, "-o", "json"])?;
+        let status = serde_json::from_slice(&output.stdout).context("baton status")?;
+        let group = command::find_group(&status, NAME).context("the group is missing from baton status")?;
+        let set = &group["replication"];
+        let is_synchronous = set["required_acks"] == 1
+            && set["changing"] == false
+            && set["standbys"].as_array().is_some_and(|standbys| standbys.len() == usize::from(STANDBYS));
+        let is_armed = group["open_run"].is_null() && group["automatic"]["limited"].is_null();
+        Ok(group["primary"] == member_name(primary) && is_synchronous && is_armed)
+    }
+
+    fn step_timings(&self, period: Range<Instant>) -> Option<String> {
+        let (period, runs) = (unix_ms(period.start)..unix_ms(period.end), self.runs().ok()?);
+        let runs = runs.iter().filter(|run| run["started"]["when"].as_u64().is_some_and(|at| period.contains(&at)));
+        let runs: Vec<String> = runs.filter_map(|run| self.format_run(run["id"].as_str()?, period.start)).collect();
+        Some(if runs.is_empty() { "no run".to_owned() } else { runs.join("; ") })
     }
 
     fn log_tail(&self) -> String {
-        let status = match self.lab.cluster.baton(&["status", NAME]) {
+        let output = |command: &str| match self.lab.cluster.baton(&[command, NAME]) {
             Ok(output) => String::from_utf8_lossy(&output.stdout).into_owned(),
-            Err(error) => format!("no status: {error}"),
+            Err(error) => format!("baton {command} failed: {error}"),
         };
-        format!("{}\n{status}", self.lab.world.log_tails())
+        format!("{}\n{}\n{}", self.lab.world.log_tails(), output("status"), output("runs"))
     }
 }

@@ -1,20 +1,49 @@
 //! The interface to the HA tools under comparison: Baton, a bare script, and third-party tools. All of them face the
 //! same outages and are measured by the same clients.
 
-use std::time::Duration;
+use std::{
+    ops::Range,
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use anyhow::Result;
-use baton_lab::postgresql::PostgresTestServers;
+use baton_lab::{packages::DatabaseBinaries, postgresql::PostgresTestServers};
+
+pub const STANDBYS: u8 = 2;
+/// The host number of a tool's own server, such as etcd. It follows those of the PostgreSQL servers.
+pub const AUXILIARY_HOST: u8 = STANDBYS + 2;
 
 /// An event that temporarily prevents clients from writing.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum OutageEvent {
-    /// A planned switchover.
+    /// A planned switchover
     Switchover,
-    /// The primary server is killed. Its host and the tool's agent keep running.
+    /// The primary server is killed. Its host and the tool's agent keep running
     ServerKilled,
-    /// The primary's host loses power: the server and the agent die together.
+    /// The primary's host loses power
     HostLost,
+    /// The host of the standby that confirms commits loses power
+    StandbyLost,
+}
+
+impl OutageEvent {
+    pub const ALL: [Self; 4] = [Self::Switchover, Self::ServerKilled, Self::HostLost, Self::StandbyLost];
+}
+
+/// Builds a primary and its standbys.
+pub async fn build_servers(directory: &Path, programs: &DatabaseBinaries) -> Result<PostgresTestServers> {
+    PostgresTestServers::build_with_standbys(directory, programs, STANDBYS).await
+}
+
+/// Makes one standby confirm each commit, whichever server is the primary. For tools that do not manage this setting.
+pub async fn enable_quorum_commit(world: &PostgresTestServers) -> Result<()> {
+    let names: Vec<&str> = world.servers.iter().map(|server| server.name.as_str()).collect();
+    for server in &world.servers {
+        server.run(&format!("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 ({})'", names.join(", "))).await?;
+        server.run("SELECT pg_reload_conf()").await?;
+    }
+    Ok(())
 }
 
 /// An HA tool under test. All calls block. Servers are identified by their index in the test environment.
@@ -27,39 +56,35 @@ pub trait FailoverTool {
 
     fn world(&self) -> &PostgresTestServers;
 
-    /// Configures the tool before a series of benchmark rounds with this kind of outage.
-    fn configure_for(&mut self, _event: OutageEvent) -> Result<()> {
-        Ok(())
-    }
-
-    /// Prepares the tool right before each switchover or failure. Returns how long the benchmark must wait before
-    /// triggering it.
-    fn prepare(&mut self, _event: OutageEvent) -> Result<Duration> {
+    /// How long the benchmark must wait before it triggers the event, because the tool would ignore it.
+    fn grace_left(&self, _event: OutageEvent) -> Result<Duration> {
         Ok(Duration::ZERO)
     }
 
-    /// Switches the primary over to `new` with the tool's own command.
+    /// Switches the primary over with the tool's own command, to `new` if the command takes a target.
     fn switch_over(&mut self, old: usize, new: usize) -> Result<()>;
 
-    /// Kills all processes on a host: the server and the tool's processes.
-    fn crash_host(&mut self, host: usize) -> Result<()>;
+    /// Suspends the tool's processes on a host.
+    fn freeze_agent(&mut self, host: usize);
 
-    /// Completes the failover after an injected failure. For a manual tool, performs the failover steps. For an
-    /// automatic one, waits until it is done.
-    fn complete_failover(&mut self, _new: usize) -> Result<()> {
+    /// Kills the tool's processes on a host.
+    fn kill_agent(&mut self, host: usize);
+
+    /// Replaces the failed primary `old`, if the tool does not detect failures itself.
+    fn fail_over_manually(&mut self, _old: usize) -> Result<()> {
         Ok(())
     }
 
-    /// After a failover, makes the old primary a standby of the new one.
-    fn rejoin_old_primary(&mut self, event: OutageEvent, old: usize, new: usize) -> Result<()>;
+    /// Boots the failed host if it is down, and does what the tool leaves to an operator to make its server a standby.
+    fn recover_host(&mut self, event: OutageEvent, host: usize, primary: usize) -> Result<()>;
 
-    /// Whether the tool considers the pair healthy and ready for a switchover.
+    /// Whether the tool considers all servers healthy, and is ready for the next event.
     fn is_ready(&self, _primary: usize) -> Result<bool> {
         Ok(true)
     }
 
-    /// The duration of each step of the last switchover or failover, if the tool records it.
-    fn step_timings(&self) -> Option<String> {
+    /// Describes the steps of the runs that began during `period`, relative to its start, if the tool records them.
+    fn step_timings(&self, _period: Range<Instant>) -> Option<String> {
         None
     }
 

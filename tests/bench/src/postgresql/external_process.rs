@@ -93,14 +93,26 @@ impl HaToolDaemonProcess {
         Ok(())
     }
 
+    /// Suspends the daemon's whole process group.
+    pub fn freeze(&mut self) {
+        self.signal_group(Signal::STOP);
+    }
+
     /// Kills the daemon's whole process group with SIGKILL.
     pub fn kill(&mut self) {
-        let Some(mut daemon) = self.daemon.take() else { return };
-        if daemon.exit_status().is_none() {
-            let group = Pid::from_raw(daemon.id().pid);
-            // This fails only if the process group has just exited.
-            let _ = group.map(|group| kill_process_group(group, Signal::KILL));
+        self.signal_group(Signal::KILL);
+        if let Some(mut daemon) = self.daemon.take() {
             daemon.kill();
+        }
+    }
+
+    fn signal_group(&mut self, signal: Signal) {
+        if let Some(daemon) = &mut self.daemon
+            && daemon.exit_status().is_none()
+            && let Some(group) = Pid::from_raw(daemon.id().pid)
+        {
+            // This fails only if the process group has just exited.
+            let _ = kill_process_group(group, signal);
         }
     }
 

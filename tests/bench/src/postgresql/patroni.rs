@@ -1,10 +1,10 @@
-//! Benchmark driver for Patroni with etcd. It puts an existing primary and standby under Patroni's control, as
+//! Benchmark driver for Patroni with etcd. It puts an existing primary and its standbys under Patroni's control, as
 //! Patroni's manual describes.
 //!
 //! The timings are the shortest that the manual allows (docs/dynamic_configuration.rst): `ttl` 20, `loop_wait` 1 and
 //! `retry_timeout` 3. `primary_start_timeout` is 0, so Patroni fails over immediately instead of restarting a killed
-//! server. etcd runs as a single node, because that responds faster than three. `synchronous_mode` is off, so a host
-//! failure loses any commits that the standby has not received.
+//! server. etcd runs as a single node, because that responds faster than three. `synchronous_mode` is `quorum`, which
+//! needs Patroni 4.
 
 use std::{
     fs,
@@ -18,17 +18,17 @@ use anyhow::{Result, ensure};
 use baton_lab::{
     packages::DatabaseBinaries,
     postgresql::{PostgresServer, PostgresTestServers, servers},
-    processes::registry,
 };
 use serde_json::json;
 
 use super::{
-    compared_tool::{FailoverTool, OutageEvent},
+    compared_tool::{AUXILIARY_HOST, FailoverTool, OutageEvent, build_servers},
     external_process::{HaToolCommand, HaToolDaemonProcess},
     until, with_logs,
 };
 use crate::installed;
 
+const INSTALL_HINT: &str = "pip install 'patroni[etcd3]' psycopg2-binary; apt-get install etcd-server";
 const ETCD_CLIENT_PORT: u16 = 2379;
 const ETCD_PEER_PORT: u16 = 2380;
 /// The port of Patroni's REST API.
@@ -53,13 +53,15 @@ impl PatroniBenchmarkDriver {
     pub async fn start(directory: &Path, programs: &DatabaseBinaries) -> Result<Self> {
         let found = ["patroni", "patronictl", "etcd"].map(installed::program);
         let [Some(program), Some(control), Some(etcd)] = found else {
-            anyhow::bail!("not installed: apt-get install --no-install-recommends patroni etcd-server");
+            anyhow::bail!("not installed: {INSTALL_HINT}");
         };
         let version = HaToolCommand::new(&program, &["--version"]).output()?.trim().to_owned();
-        let world = PostgresTestServers::build(directory, programs).await?;
+        let major = version.split([' ', '.']).find_map(|part| part.parse::<u32>().ok());
+        ensure!(major >= Some(4), "{version} has no quorum commit: {INSTALL_HINT}");
+        let world = build_servers(directory, programs).await?;
         // Stop the servers, because Patroni starts them from now on.
         world.servers.iter().try_for_each(|server| server.run_init_script("stop"))?;
-        let etcd_address = world.network.address(3).to_string();
+        let etcd_address = world.network.address(AUXILIARY_HOST).to_string();
         let mut etcd =
             HaToolDaemonProcess::new("etcd", "etcd", etcd_command(directory, &etcd, &etcd_address)?, directory);
         etcd.start(&world.registry)?;
@@ -83,11 +85,11 @@ impl PatroniBenchmarkDriver {
         Ok(patroni)
     }
 
-    /// Starts Patroni on both hosts. The second host joins as a replica once the first holds the leader lock.
+    /// Starts Patroni on all hosts. The others join as replicas once the first holds the leader lock.
     async fn start_all(&mut self) -> Result<()> {
         self.agents[0].start(&self.world.registry)?;
         until(STARTUP_TIMEOUT, "primary", async || self.world.servers[0].is_writable().await).await?;
-        self.agents[1].start(&self.world.registry)?;
+        self.agents[1..].iter_mut().try_for_each(|agent| agent.start(&self.world.registry))?;
         until(STARTUP_TIMEOUT, "standby", async || self.is_ready(0)).await
     }
 }
@@ -114,7 +116,7 @@ fn etcd_command(directory: &Path, program: &Path, address: &str) -> Result<HaToo
 fn dynamic_configuration() -> String {
     json!({
         "ttl": TTL, "loop_wait": LOOP_WAIT, "retry_timeout": RETRY_TIMEOUT, "primary_start_timeout": 0,
-        "maximum_lag_on_failover": 1 << 20,
+        "maximum_lag_on_failover": 1 << 20, "synchronous_mode": "quorum", "synchronous_node_count": 1,
         "postgresql": { "use_pg_rewind": true, "parameters": { "max_connections": 50 } },
     })
     .to_string()
@@ -166,7 +168,8 @@ impl FailoverTool for PatroniBenchmarkDriver {
 
     fn description(&self) -> String {
         format!(
-            "{}; ttl {TTL}, loop_wait {LOOP_WAIT}, retry_timeout {RETRY_TIMEOUT}, primary_start_timeout 0; one etcd",
+            "{}; ttl {TTL}, loop_wait {LOOP_WAIT}, retry_timeout {RETRY_TIMEOUT}, primary_start_timeout 0; \
+             synchronous_mode quorum; one etcd",
             self.version
         )
     }
@@ -184,22 +187,26 @@ impl FailoverTool for PatroniBenchmarkDriver {
         Ok(())
     }
 
-    fn crash_host(&mut self, host: usize) -> Result<()> {
-        self.agents[host].kill();
-        self.world.servers[host].power_off()
+    fn freeze_agent(&mut self, host: usize) {
+        self.agents[host].freeze();
     }
 
-    fn rejoin_old_primary(&mut self, event: OutageEvent, old: usize, _new: usize) -> Result<()> {
-        if event == OutageEvent::HostLost {
-            registry::clean_up_dead_server(&self.world.servers[old].data());
-        }
-        // Patroni rewinds the old primary automatically.
-        self.agents[old].start(&self.world.registry)
+    fn kill_agent(&mut self, host: usize) {
+        self.agents[host].kill();
+    }
+
+    fn recover_host(&mut self, _event: OutageEvent, host: usize, _primary: usize) -> Result<()> {
+        // Patroni starts or rewinds its server automatically.
+        self.agents[host].start(&self.world.registry)
     }
 
     fn is_ready(&self, primary: usize) -> Result<bool> {
-        let servers = &self.world.servers;
-        Ok(health_check_passes(&servers[primary], "primary")? && health_check_passes(&servers[1 - primary], "replica")?)
+        for (host, server) in self.world.servers.iter().enumerate() {
+            if !health_check_passes(server, if host == primary { "primary" } else { "quorum" })? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn log_tail(&self) -> String {

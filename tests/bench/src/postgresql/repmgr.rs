@@ -1,9 +1,10 @@
 //! Benchmark driver for repmgr, with a `repmgrd` on each host.
 //!
 //! The timings are the shortest that repmgr accepts (see configdata.c): `monitor_interval_secs` 1, and one immediate
-//! reconnect attempt. repmgr has no quorum and no fencing, so the standby decides alone whether to fail over.
+//! reconnect attempt. The standbys elect the new primary, and nothing fences the old one. repmgr does not manage
+//! synchronous replication, so all servers have the same fixed quorum setting.
 //!
-//! repmgr uses `ssh` to reach the other host. Both hosts are really this machine, so `ssh` is replaced by a script that
+//! repmgr uses `ssh` to reach other hosts. All hosts are really this machine, so `ssh` is replaced by a script that
 //! runs the command locally.
 
 use std::{
@@ -19,7 +20,7 @@ use baton_lab::{
 };
 
 use super::{
-    compared_tool::{FailoverTool, OutageEvent},
+    compared_tool::{FailoverTool, OutageEvent, STANDBYS, build_servers, enable_quorum_commit},
     external_process::{HaToolCommand, HaToolDaemonProcess},
     with_logs,
 };
@@ -63,7 +64,7 @@ impl RepmgrBenchmarkDriver {
         fs::create_dir_all(&bin_directory)?;
         fs::write(bin_directory.join("ssh"), SSH)?;
         fs::set_permissions(bin_directory.join("ssh"), fs::Permissions::from_mode(0o755))?;
-        let world = PostgresTestServers::build(directory, programs).await?;
+        let world = build_servers(directory, programs).await?;
         // Restart the servers with the repmgr library preloaded. `repmgrd` needs it to keep its state in PostgreSQL's
         // shared memory.
         world.servers.iter().try_for_each(|server| server.run_init_script("stop"))?;
@@ -74,7 +75,8 @@ impl RepmgrBenchmarkDriver {
             server.run_init_script("start")?;
         }
         world.servers[0].run("CREATE DATABASE repmgr").await?;
-        world.servers[0].wait_for_standbys(1).await?;
+        world.servers[0].wait_for_standbys(STANDBYS.into()).await?;
+        enable_quorum_commit(&world).await?;
         let mut daemons = Vec::new();
         for (server, number) in world.servers.iter().zip(1..) {
             let file = config_path(directory, server);
@@ -95,7 +97,9 @@ impl RepmgrBenchmarkDriver {
 
     fn register(&mut self) -> Result<()> {
         self.run_repmgr(0, &["primary", "register"])?;
-        self.run_repmgr(1, &["standby", "register", WAIT_SYNC_FLAG])?;
+        for host in 1..self.daemons.len() {
+            self.run_repmgr(host, &["standby", "register", WAIT_SYNC_FLAG])?;
+        }
         self.daemons.iter_mut().try_for_each(|daemon| daemon.start(&self.world.registry))
     }
 
@@ -135,7 +139,7 @@ impl FailoverTool for RepmgrBenchmarkDriver {
 
     fn description(&self) -> String {
         format!(
-            "{}; monitor_interval_secs {MONITOR_INTERVAL_SECS}, reconnect_attempts {RECONNECT_ATTEMPTS}; no ssh login",
+            "{}; monitor_interval_secs {MONITOR_INTERVAL_SECS}, reconnect_attempts {RECONNECT_ATTEMPTS}; ANY 1; no ssh login",
             self.version
         )
     }
@@ -145,22 +149,45 @@ impl FailoverTool for RepmgrBenchmarkDriver {
     }
 
     fn switch_over(&mut self, _old: usize, new: usize) -> Result<()> {
-        self.run_repmgr(new, &["standby", "switchover"])
+        self.run_repmgr(new, &["standby", "switchover", "--siblings-follow"])
     }
 
-    fn crash_host(&mut self, host: usize) -> Result<()> {
+    fn freeze_agent(&mut self, host: usize) {
+        self.daemons[host].freeze();
+    }
+
+    fn kill_agent(&mut self, host: usize) {
         self.daemons[host].kill();
-        self.world.servers[host].power_off()
     }
 
-    /// Rebuilds the old primary from a new base backup. repmgr leaves rejoining to the operator, and this is the most
+    /// Rebuilds an old primary from a new base backup. repmgr leaves rejoining to the operator, and this is the most
     /// reliable method.
-    fn rejoin_old_primary(&mut self, _event: OutageEvent, old: usize, new: usize) -> Result<()> {
+    fn recover_host(&mut self, event: OutageEvent, host: usize, primary: usize) -> Result<()> {
         let servers = &self.world.servers;
-        self.daemons[old].kill();
-        servers[old].copy_from(&servers[new], true)?;
-        self.run_repmgr(old, &["standby", "register", "--force", WAIT_SYNC_FLAG])?;
-        self.daemons[old].start(&self.world.registry)
+        self.daemons[host].kill();
+        match event {
+            OutageEvent::StandbyLost => servers[host].boot()?,
+            _ => servers[host].copy_from(&servers[primary], true)?,
+        }
+        let upstream = format!("--upstream-node-id={}", primary + 1);
+        self.run_repmgr(host, &["standby", "register", "--force", &upstream, WAIT_SYNC_FLAG])?;
+        self.daemons[host].start(&self.world.registry)
+    }
+
+    /// Whether each standby's `repmgrd` monitors the current primary.
+    fn is_ready(&self, primary: usize) -> Result<bool> {
+        let sql = format!(
+            "SELECT repmgr.get_upstream_node_id() = {} AND repmgr.get_upstream_last_seen() BETWEEN 0 AND 1
+                AND NOT repmgr.repmgrd_is_paused()",
+            primary + 1
+        );
+        for (_, server) in self.world.servers.iter().enumerate().filter(|(host, _)| *host != primary) {
+            let target = format!("host={} port={} user=postgres dbname=repmgr", server.address, server.port);
+            if server.postgres("psql", &["-X", "-A", "-t", "-d", &target, "-c", &sql])?.trim() != "t" {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn log_tail(&self) -> String {

@@ -1,14 +1,23 @@
-//! Benchmark driver for a bare script that does only what PostgreSQL requires for a switchover, with no checks.
+//! Benchmark driver for a bare script that does only what PostgreSQL requires, with no checks.
 //!
-//! After an injected failure, the script promotes the standby immediately. No operator is that fast, so the result is a
-//! lower bound on downtime.
+//! One standby confirms each commit, as with the other tools. A new primary therefore commits nothing until a standby
+//! follows it, and a failover must promote the most advanced standby.
+//!
+//! After an injected failure, the script starts immediately. No operator is that fast, so the result is a lower bound on
+//! downtime.
 
-use std::path::Path;
+use std::{fs, path::Path, thread};
 
-use anyhow::Result;
-use baton_lab::{packages::DatabaseBinaries, postgresql::PostgresTestServers};
+use anyhow::{Context as _, Result, anyhow};
+use baton_lab::{
+    packages::DatabaseBinaries,
+    postgresql::{PostgresServer, PostgresTestServers},
+};
 
-use super::compared_tool::{FailoverTool, OutageEvent};
+use super::compared_tool::{FailoverTool, OutageEvent, build_servers, enable_quorum_commit};
+
+pub const TOOL_NAME: &str = "bare script";
+const WAL_POSITION: &str = "SELECT greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0'";
 
 pub struct ShellScriptBenchmarkDriver {
     world: PostgresTestServers,
@@ -16,17 +25,56 @@ pub struct ShellScriptBenchmarkDriver {
 
 impl ShellScriptBenchmarkDriver {
     pub async fn start(directory: &Path, programs: &DatabaseBinaries) -> Result<Self> {
-        Ok(Self { world: PostgresTestServers::build(directory, programs).await? })
+        let world = build_servers(directory, programs).await?;
+        enable_quorum_commit(&world).await?;
+        Ok(Self { world })
     }
+
+    /// Runs a command for every server but `old` at the same time, as a shell does with `&` and `wait`.
+    fn on_standbys<T: Send>(&self, old: usize, command: impl Fn(usize) -> Result<T> + Sync) -> Result<Vec<T>> {
+        let (standbys, command) = ((0..self.world.servers.len()).filter(|host| *host != old), &command);
+        thread::scope(|scope| {
+            let jobs: Vec<_> = standbys.map(|host| scope.spawn(move || command(host))).collect();
+            jobs.into_iter().map(|job| job.join().map_err(|_| anyhow!("a command of the script panicked"))?).collect()
+        })
+    }
+
+    /// Promotes `new`, and points the other standby to it meanwhile.
+    fn promote(&self, old: usize, new: usize) -> Result<()> {
+        let servers = &self.world.servers;
+        let promote_or_follow = |host: usize| {
+            if host == new {
+                return psql(&servers[host], &["SELECT pg_promote(true, 60)"]);
+            }
+            let follow = format!("ALTER SYSTEM SET {}", primary_conninfo(&servers[host], &servers[new]));
+            psql(&servers[host], &[&follow, "SELECT pg_reload_conf()"])
+        };
+        self.on_standbys(old, promote_or_follow).map(drop)
+    }
+}
+
+/// Runs statements with `psql`, and returns their output.
+fn psql(server: &PostgresServer, statements: &[&str]) -> Result<String> {
+    let target = format!("host={} port={} user=postgres dbname=postgres", server.address, server.port);
+    let mut arguments = vec!["-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-d", &target];
+    arguments.extend(statements.iter().flat_map(|statement| ["-c", statement]));
+    server.postgres("psql", &arguments)
+}
+
+fn primary_conninfo(standby: &PostgresServer, primary: &PostgresServer) -> String {
+    let PostgresServer { address, port, .. } = primary;
+    format!("primary_conninfo = 'host={address} port={port} user=postgres application_name={}'", standby.name)
 }
 
 impl FailoverTool for ShellScriptBenchmarkDriver {
     fn name(&self) -> &'static str {
-        "bare script"
+        TOOL_NAME
     }
 
     fn description(&self) -> String {
-        "stop, pg_promote, follow; after a failure only pg_promote, immediately".to_owned()
+        "ANY 1; stop the primary, or compare the standbys immediately after a failure; then pg_promote and repoint the \
+         other standby in parallel"
+            .to_owned()
     }
 
     fn world(&self) -> &PostgresTestServers {
@@ -34,19 +82,33 @@ impl FailoverTool for ShellScriptBenchmarkDriver {
     }
 
     fn switch_over(&mut self, old: usize, new: usize) -> Result<()> {
-        self.world.switch_over_by_script(old, new)
+        let (server, data) = (&self.world.servers[old], self.world.servers[old].data());
+        psql(server, &["CHECKPOINT"])?;
+        server.postgres("pg_ctl", &["-D", &data.display().to_string(), "-m", "fast", "-w", "-s", "stop"])?;
+        self.promote(old, new)?;
+        let file = data.join("postgresql.auto.conf");
+        fs::write(&file, fs::read_to_string(&file)? + &primary_conninfo(server, &self.world.servers[new]) + "\n")?;
+        fs::write(data.join("standby.signal"), "")?;
+        server.run_init_script("start")
     }
 
-    fn crash_host(&mut self, host: usize) -> Result<()> {
-        self.world.servers[host].power_off()
+    fn freeze_agent(&mut self, _host: usize) {}
+
+    fn kill_agent(&mut self, _host: usize) {}
+
+    fn fail_over_manually(&mut self, old: usize) -> Result<()> {
+        let position =
+            |host: usize| Ok((psql(&self.world.servers[host], &[WAL_POSITION])?.trim().parse::<u64>()?, host));
+        let (_, new) = self.on_standbys(old, position)?.into_iter().max().context("there is no standby")?;
+        self.promote(old, new)
     }
 
-    fn complete_failover(&mut self, new: usize) -> Result<()> {
-        self.world.promote(new)
-    }
-
-    fn rejoin_old_primary(&mut self, _event: OutageEvent, old: usize, new: usize) -> Result<()> {
-        self.world.servers[old].copy_from(&self.world.servers[new], true)
+    fn recover_host(&mut self, event: OutageEvent, host: usize, primary: usize) -> Result<()> {
+        let servers = &self.world.servers;
+        match event {
+            OutageEvent::StandbyLost => servers[host].boot(),
+            _ => servers[host].copy_from(&servers[primary], true),
+        }
     }
 
     fn log_tail(&self) -> String {

@@ -44,6 +44,8 @@ pub struct PostgresWriteClients {
 /// The downtime of a switchover or failover, as observed by the clients.
 #[derive(Debug, Clone, Copy)]
 pub struct ObservedOutage {
+    /// When the last write before the outage was acknowledged.
+    pub began: Instant,
     pub duration: Duration,
     /// Writes that the old primary acknowledged after the new one took over. Nonzero means split brain.
     pub overlapping: usize,
@@ -99,7 +101,7 @@ impl PostgresWriteClients {
             anyhow::anyhow!("old primary {} acknowledged no write before the role moved", self.servers[old].name)
         })?;
         let overlapping = of_old().filter(|ack| ack.at > first).count();
-        Ok(ObservedOutage { duration: first - last, overlapping })
+        Ok(ObservedOutage { began: last, duration: first - last, overlapping })
     }
 
     /// Returns the downtime caused by a fault. `since` is the time by which the fault had fully taken effect.
@@ -111,7 +113,17 @@ impl PostgresWriteClients {
         let first = acks.iter().filter(|ack| ack.sent_at > since).min_by_key(|ack| ack.at)?;
         let last = acks.iter().map(|ack| ack.at).filter(|at| *at < first.at).max()?;
         let overlapping = acks.iter().filter(|ack| ack.server != first.server && ack.sent_at > first.at).count();
-        Some(ObservedOutage { duration: first.at - last, overlapping })
+        Some(ObservedOutage { began: last, duration: first.at - last, overlapping })
+    }
+
+    /// Returns the longest interval between two acknowledgements that ended after `since`. This measures a fault that
+    /// leaves the primary in place, and may block commits at any later time.
+    pub fn longest_pause(&self, since: Instant) -> Option<ObservedOutage> {
+        let acks = self.acks();
+        let pauses = acks.iter().zip(acks.iter().skip(1)).filter(|(_, next)| next.at > since);
+        let (last, next) = pauses.max_by_key(|(last, next)| next.at - last.at)?;
+        let overlapping = acks.iter().filter(|ack| ack.server != next.server && ack.sent_at > next.at).count();
+        Some(ObservedOutage { began: last.at, duration: next.at - last.at, overlapping })
     }
 
     /// The writes that this server has acknowledged.
