@@ -214,11 +214,16 @@ fn owner(name: &str) -> Option<PidWithStartTime> {
 
 /// Removes a network namespace and kills its processes, all of which belong to the test.
 fn remove(name: &str) -> Result<()> {
-    if !Path::new(NAMESPACES).join(name).exists() {
+    let file = Path::new(NAMESPACES).join(name);
+    if !file.exists() {
         return Ok(());
     }
     NamespaceProcesses(name.to_owned()).kill()?;
-    ip(&["netns", "del", name]).map(drop)
+    match ip(&["netns", "del", name]) {
+        // Tests that start together all sweep the same leftovers.
+        Err(_) if !file.exists() => Ok(()),
+        removed => removed.map(drop),
+    }
 }
 
 fn ip(arguments: &[&str]) -> Result<String> {
