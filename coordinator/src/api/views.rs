@@ -29,7 +29,7 @@ use super::{
 };
 use crate::authorization::host_access;
 use crate::{
-    admission::role_drift,
+    admission::{permanent_slots, role_drift},
     authorization::{AuthorizationTarget, OperatorApiCall, VisibleGroups},
     blocking,
     cluster::recovery::DisasterRecoveryStatus,
@@ -158,6 +158,9 @@ impl OperatorApi {
         view.warnings.extend(self.log.with(|replica| host_access::warning(&replica.state, access.as_deref(), name)));
         if let Ok(definition) = definitions::group_of(group) {
             view.alike = self.comparer.differences(&definition, &group.primary);
+            if definition.replication.as_ref().is_some_and(|rule| !rule.permanent_slots.is_empty()) {
+                view.warnings.extend(permanent_slots::warnings(group, &self.sampler.samples(name)));
+            }
             if definition.readiness_interval().is_some() {
                 self.readiness.add_readiness(name, group, &mut view.runbooks);
             }

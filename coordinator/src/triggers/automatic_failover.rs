@@ -32,7 +32,7 @@ use baton_platform::{clock::Clock, supervisor::spawn_child};
 use tokio::time::Instant;
 
 use crate::{
-    admission::{RunAdmissionChecker, RunTrigger, automatic_plan},
+    admission::{RunAdmissionChecker, RunTrigger, automatic_plan, permanent_slots},
     agents::sessions::AgentSessionRegistry,
     blocking,
     leader_task::{LeaderTask, LeaderTaskActivation, LeaderTaskActivationReason},
@@ -345,7 +345,8 @@ impl AutomaticFailoverMonitor {
         let group = self.log.with(|replica| replica.state.groups.get(name).cloned());
         let group = group.ok_or_else(|| (Some(group_not_found(name)), false))?;
         let (mut blocker, mut waits_for_target) = (None, false);
-        for to in automatic_plan::targets(&group, definition, policy) {
+        let targets = automatic_plan::targets(&group, definition, policy);
+        for to in permanent_slots::sort_targets(&group, targets, &self.sampler.samples(name)) {
             match blocking::run_now(|| automatic_plan::plan(&group, definition, policy, to, evidence, now)) {
                 Ok(plan) => {
                     let decision = self.admission().check_start(&plan, RunTrigger::Automatic).await;

@@ -32,7 +32,7 @@ pub use control::{PgControlData, PgControlState};
 pub use history::{is_segment, switch_point, timeline_at};
 pub use lsn::Lsn;
 pub use settings::PgSetting;
-pub use slot_files::LogicalSlotFiles;
+pub use slot_files::SlotFiles;
 
 /// The directory under which Debian's tools keep each PostgreSQL cluster's configuration, for example in `15/main`.
 pub const DEBIAN_CONFIG_ROOT: &str = "/etc/postgresql";

@@ -27,4 +27,4 @@ steps:
   - together:
       - { name: Promote the new primary, on: new.database, replica.promote: {} }
       - { name: Point the other standbys to the new primary, on: others.database, unreachable: skip, on_failure: continue, timeout: 10s, pg.follow: {} }
-  - hook: after_promote
+  - include: finish_failover

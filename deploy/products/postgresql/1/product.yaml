@@ -173,6 +173,9 @@ cases:
           - hook: before_stop
           - include: move_primary
           - hook: after_promote
+      finish_failover:
+        steps:
+          - hook: after_promote
       move_primary:
         steps:
           - { name: Stop the old primary after it has sent all WAL, on: old.database, timeout: 2m, replica.stop: {}, undo: "${start_as_primary}" }
@@ -210,9 +213,17 @@ cases:
       slots: slots.yaml
       copy-slots: copy-slots.yaml
     blocks:
+      # The first round makes the standbys report their catalog_xmin. The second verifies that the primary holds it.
       sync_slots:
         params: [standbys]
-        optional: { primary: old.database, on_failure: halt }
+        optional: { primary: old.database, on_failure: halt, unreachable: null }
+        steps:
+          - include: sync_slots_once
+            with: { primary: "${primary}", standbys: "${standbys}", unreachable: "${unreachable}", on_failure: continue, verb: Copy }
+          - include: sync_slots_once
+            with: { primary: "${primary}", standbys: "${standbys}", unreachable: "${unreachable}", on_failure: "${on_failure}", verb: Verify }
+      sync_slots_once:
+        params: [primary, standbys, unreachable, on_failure, verb]
         steps:
           - name: Read the permanent replication slots
             on: "${primary}"
@@ -220,9 +231,10 @@ cases:
             timeout: 10s
             pg.sync_slots: { standbys: "${group.members.map(name, group.members[name].database.name)}" }
             register: primary_slots
-          - name: Copy the permanent replication slots
+          - name: ${verb} the permanent replication slots
             when: primary_slots != null
             on: "${standbys}"
+            unreachable: "${unreachable}"
             on_failure: "${on_failure}"
             parallel: 1
             timeout: 5m
@@ -235,7 +247,12 @@ cases:
           - include: move_primary
           - hook: after_promote
           # The old primary's own slots become copies, and every standby switches to its slot on the new primary.
-          - { include: sync_slots, with: { primary: new.database, standbys: [old.database, others.database], on_failure: continue } }
+          - { include: sync_slots, with: { primary: new.database, standbys: [old.database, others.database], unreachable: skip, on_failure: continue } }
+      # The "slots" repair would wait for the old primary to rejoin, which can take hours.
+      finish_failover:
+        steps:
+          - hook: after_promote
+          - { include: sync_slots, with: { primary: new.database, standbys: others.database, unreachable: skip, on_failure: continue } }
 changelog:
   1:
     summary: Unlike the runbooks of earlier releases, a failover does not rely on synchronous replication from before a promotion.

@@ -299,9 +299,13 @@ params!(
     /// Run the action on the primary first, and pass its result to each standby as `primary`. A copy is advanced only
     /// to the position that its consumer has confirmed. No permanent slot is ever created on a primary.
     ///
-    /// The first copy of a logical slot **restarts the standby**, which needs `wal_level = logical`. The standby then
-    /// streams through a slot named `baton_HOST`, with `hot_standby_feedback` on. Delayed standbys get no copies. The
-    /// step fails if the standby no longer has the WAL that a consumer needs. Repeat it when the consumer has caught up.
+    /// The first copy of a logical slot **restarts the standby**, which needs `wal_level = logical`. So does the copy of
+    /// a physical slot that is older than the standby's last restartpoint. Delayed standbys get no copies. The step
+    /// fails if the standby no longer has the WAL that a consumer needs. Repeat it when the consumer has caught up.
+    ///
+    /// A standby with a logical copy streams through a slot named `baton_HOST`, with `hot_standby_feedback` on. The copy
+    /// is *unverified* until a second pair of steps finds that this slot holds its `catalog_xmin`, and again after
+    /// `pg.follow`. Before PostgreSQL 16, `replica.promote` drops an unverified copy.
     ///
     /// If `max_slot_wal_keep_size` is unlimited, the action sets it. Slots may then retain, in addition to what they
     /// retain now, a quarter of the WAL volume or half of its free space, whichever is less, and at least 1 GiB.

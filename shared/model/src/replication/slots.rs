@@ -71,6 +71,9 @@ struct SampledSlot {
     /// Whether the slot was listed as permanent when `pg.sync_slots` last ran on this server.
     #[serde(default)]
     permanent: bool,
+    /// Whether this is a copy of a logical slot whose catalog rows the primary may not be keeping.
+    #[serde(default)]
+    unverified: bool,
 }
 
 impl SampledSlot {
@@ -96,12 +99,17 @@ impl SlotsSample {
     }
 }
 
-/// Returns the permanent slots that the primary has, and that would be lost if `standby` were promoted.
+/// Returns the permanent slots that a server lacks, or that are invalidated or unverified there.
+pub fn unusable_slots<'a>(permanent: &'a [String], server: &SlotsSample) -> Vec<&'a str> {
+    permanent.iter().map(String::as_str).filter(|name| server.usable(name).is_none_or(|slot| slot.unverified)).collect()
+}
+
+/// Returns the permanent slots that the primary has, and that could be lost if `standby` were promoted.
 pub fn missing_copies<'a>(permanent: &'a [String], primary: &SlotsSample, standby: &SlotsSample) -> Vec<&'a str> {
     let is_missing = |name: &&str| {
         let Some(slot) = primary.usable(name) else { return false };
         let has_position = primary.position(name).is_none() || standby.position(name).is_some();
-        !standby.usable(name).is_some_and(|copy| copy.logical == slot.logical && has_position)
+        !standby.usable(name).is_some_and(|copy| copy.logical == slot.logical && has_position && !copy.unverified)
     };
     permanent.iter().map(String::as_str).filter(is_missing).collect()
 }
@@ -128,18 +136,12 @@ pub fn needs_sync(permanent: &[String], primary: &SlotsSample, standby: &SlotsSa
         let positions = primary.position(&copy.name).zip(standby.position(&copy.name));
         copy.permanent && positions.is_some_and(|(own, copied)| own.saturating_sub(copied) >= lag_max)
     };
+    // A cascading standby has no slot on the primary, so its copies of logical slots stay unverified.
+    let is_direct = primary.standbys.iter().any(|direct| Some(&direct.name) == standby.name.as_ref());
+    let is_repairable = |name: &&str| is_direct || !standby.usable(name).is_some_and(|copy| copy.unverified);
     !is_delayed
-        && (!missing_copies(permanent, primary, standby).is_empty()
-            || standby.slots.iter().filter(is_unused).any(is_behind)
-            || lacks_member_slot(primary, standby))
-}
-
-/// A slot that was never used does not count as lacking: the standby streams through a slot of the operator's.
-fn lacks_member_slot(primary: &SlotsSample, standby: &SlotsSample) -> bool {
-    let is_direct = |name: &&String| primary.standbys.iter().any(|direct| direct.name == **name);
-    let Some(name) = standby.name.as_ref().filter(is_direct) else { return false };
-    primary.slots.iter().any(|slot| slot.permanent && slot.logical && !slot.is_lost())
-        && primary.usable(&member_slot_name(name)).is_none_or(|slot| !slot.active && !slot.status.is_empty())
+        && (missing_copies(permanent, primary, standby).iter().any(is_repairable)
+            || standby.slots.iter().filter(is_unused).any(is_behind))
 }
 
 #[cfg(test)]
@@ -175,6 +177,23 @@ mod tests {
             assert_eq!(needs_sync(&permanent, &primary, &standby, is_old), expected, "{standby:?}");
         }
         assert!(!needs_sync(&permanent, &sample(&[]), &sample(&[]), true), "the primary has no such slot yet");
+    }
+
+    #[test]
+    fn unverified_copy_counts_as_missing() {
+        let server = |name: &str, unverified: bool| {
+            let slot = json!({
+                "name": "cdc", "active": false, "status": "reserved", "keeps": 0, "logical": true, "permanent": true,
+                "unverified": unverified,
+            });
+            let data = json!({ "wal": 100, "name": name, "slots": [slot], "standbys": [{ "name": "direct" }] });
+            SlotsSample::from_result(&data).expect("a sample")
+        };
+        let (permanent, primary) = (["cdc".to_owned()], server("primary", false));
+        assert_eq!(missing_copies(&permanent, &primary, &server("direct", true)), ["cdc"]);
+        assert!(needs_sync(&permanent, &primary, &server("direct", true), false));
+        assert!(!needs_sync(&permanent, &primary, &server("direct", false), false));
+        assert!(!needs_sync(&permanent, &primary, &server("cascading", true), false));
     }
 
     #[test]

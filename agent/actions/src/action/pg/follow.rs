@@ -30,6 +30,7 @@ use super::{
     standby_end::read_standby_wal_end,
     start_stop::{start, stop_standby},
     state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
+    sync_slots::mark_all_unverified,
     torn_record::WalRecordLocation,
     upstream::{
         UpstreamServerIdentity, find_fork_point, identify_system, run_pg_program, run_pg_program_to_exit,
@@ -178,8 +179,10 @@ impl PgFollowContext<'_> {
         }
         // If the upstream changes, clear `primary_slot_name`, because the new upstream has no slot of that name.
         // Otherwise keep it, because an unused slot on the upstream would retain WAL until the disk is full.
+        let unverified = mark_all_unverified(server);
         if now.upstream.as_ref() != Some(&self.address()) {
             settings.push(("primary_slot_name", ""));
+            settings.extend(unverified.iter().map(|(name, value)| (*name, value.as_str())));
         }
         server.write_settings(&status, &settings)?;
         let status = start(server, PgRole::Standby, context).await?;

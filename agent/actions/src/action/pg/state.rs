@@ -159,7 +159,10 @@ const HOT_STANDBY_QUERY: &str = "SELECT CASE WHEN source = 'command line' THEN s
 
 const SLOTS_QUERY: &str = "SELECT slot_name::text, active, coalesce(wal_status, ''), coalesce(pg_wal_lsn_diff($1::text::pg_lsn, restart_lsn), 0)::int8,
     slot_type = 'logical',
-    slot_name = ANY(string_to_array(coalesce(current_setting('baton.permanent_slots', true), ''), ','))
+    slot_name = ANY(string_to_array(coalesce(current_setting('baton.permanent_slots', true), ''), ',')),
+    slot_type = 'logical' AND pg_is_in_recovery()
+    AND (slot_name = ANY(string_to_array(coalesce(current_setting('baton.unverified_slots', true), ''), ','))
+    OR current_setting('hot_standby_feedback') = 'off' OR current_setting('primary_slot_name') = '')
     FROM pg_replication_slots ORDER BY 1";
 
 /// The query results behind a server's state.
@@ -237,6 +240,7 @@ pub(super) async fn collect_state(
             json!({ "name": name, "active": active, "status": status, "keeps": retained_bytes, "logical": logical });
         if row.get(5) {
             slot["permanent"] = json!(true);
+            slot["unverified"] = json!(row.get::<_, bool>(6));
         }
         slot
     };

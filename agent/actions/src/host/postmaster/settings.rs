@@ -83,6 +83,19 @@ impl LocalPgServer {
         }
     }
 
+    /// Puts back a value that [`Self::auto_conf_value`] returned. Takes effect at the next start or reload.
+    pub fn restore_setting(&self, name: &str, value: Option<&str>) -> Result<(), Fault> {
+        let path = self.data.join(AUTO_CONF_FILE);
+        let written = fs::read_to_string(&path).and_then(|text| {
+            let text = match value {
+                Some(value) => with_settings(&text, &[(name, value)]),
+                None => without_settings(&text, &[name]),
+            };
+            self.write_file(&path, text.as_bytes(), 0o600)
+        });
+        written.map_err(|error| self.file_access_fault(&error))
+    }
+
     /// Writes the settings. A running server reloads them immediately, and a stopped one reads them at startup.
     pub fn write_settings(&self, snapshot: &LocalPgServerStatus, settings: &[PgSetting<'_>]) -> Result<(), Fault> {
         let path = self.data.join(AUTO_CONF_FILE);

@@ -1,5 +1,5 @@
-//! Installs a logical replication slot on a stopped standby. Before PostgreSQL 16 a standby cannot create one, and later
-//! versions create it only ahead of the consumer.
+//! Installs a replication slot on a stopped standby. SQL cannot create a slot at a position in the past, where its
+//! consumer is.
 
 use std::{fs, io, path::PathBuf};
 
@@ -11,17 +11,17 @@ use crate::host::ownership;
 /// The offset of `restart_lsn` in a slot's state file, in PostgreSQL 13 to 18.
 const RESTART_LSN_OFFSET: usize = 96;
 
-/// The files that PostgreSQL needs to resume logical decoding at a slot's position.
+/// The files that PostgreSQL needs to resume at a slot's position.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LogicalSlotFiles {
+pub struct SlotFiles {
     /// The contents of `pg_replslot/NAME/state`.
     pub state: Vec<u8>,
-    /// The serialized snapshot at the slot's `restart_lsn`, if the primary has one. Without it, decoding would skip the
-    /// transactions that commit before it has built another snapshot.
+    /// The serialized snapshot at a logical slot's `restart_lsn`, if the primary has one. Without it, decoding would skip
+    /// the transactions that commit before it has built another snapshot.
     pub snapshot: Option<Vec<u8>>,
 }
 
-impl LogicalSlotFiles {
+impl SlotFiles {
     /// The position in the state file, which can be older than that in `pg_replication_slots`.
     pub fn restart_lsn(&self) -> Option<Lsn> {
         let bytes = self.state.get(RESTART_LSN_OFFSET..)?.first_chunk()?;
@@ -41,7 +41,7 @@ impl LocalPgServer {
     }
 
     /// Writes the files of a slot. The server must be stopped.
-    pub fn install_logical_slot(&self, name: &str, files: &LogicalSlotFiles) -> Result<(), Fault> {
+    pub fn install_slot(&self, name: &str, files: &SlotFiles) -> Result<(), Fault> {
         let install = || -> io::Result<()> {
             if let Some((path, snapshot)) = files.snapshot_path().zip(files.snapshot.as_ref()) {
                 self.write_file(&self.data.join(path), snapshot, 0o600)?;

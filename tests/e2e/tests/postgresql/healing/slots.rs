@@ -1,10 +1,11 @@
 //! Permanent replication slots, with a real logical subscriber and `pg_receivewal`.
 
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     env, fs,
     os::unix::fs::{MetadataExt as _, chown},
-    path::PathBuf,
+    path::{Path, PathBuf},
+    process::Command,
 };
 
 use anyhow::{Context as _, Result, ensure};
@@ -13,12 +14,13 @@ use baton_lab::{
     postgresql::{PostgresServer, PostgresServerOptions, servers},
 };
 
-use super::fixture::{HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
+use super::fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, with_group};
 
 const USABLE_SLOTS: &str =
     "SELECT string_agg(slot_name, ' ' ORDER BY slot_name) FROM pg_replication_slots WHERE wal_status <> 'lost'";
-const EVENTS: &str = "SELECT concat(count(*), ' ', sum(id)) FROM events";
-const CREATE_EVENTS: &str = "CREATE TABLE events (id serial PRIMARY KEY)";
+const EVENTS: &str = "SELECT string_agg(e::text, ' ' ORDER BY id) FROM events e";
+const CREATE_EVENTS: &str = "CREATE TABLE events (id serial PRIMARY KEY, payload text DEFAULT md5(random()::text))";
+const NO_REPAIR: &str = "automatic: { repairs: { slots: { for: 1h } } }";
 
 fn options(version: u32, overrides: &str) -> HealingOptions {
     HealingOptions {
@@ -43,6 +45,8 @@ fn wait_for_copies(group: &HealingGroup) -> Result<usize> {
         standbys().try_for_each(|host| {
             let slots = group.query(host, USABLE_SLOTS)?;
             ensure!(slots == "barman cdc", "{} has the slots [{slots}]", HOSTS[host]);
+            let unverified = group.query(host, "current_setting('baton.unverified_slots', true)")?;
+            ensure!(unverified.is_empty(), "{} has the unverified slots [{unverified}]", HOSTS[host]);
             Ok(())
         })
     })?;
@@ -83,39 +87,79 @@ impl SlotConsumers {
         group.runtime.block_on(self.subscriber.run(sql))
     }
 
-    /// Runs both consumers until they have everything that the primary has now, and checks that there is no gap.
-    fn catch_up(&self, group: &HealingGroup, primary: usize) -> Result<()> {
-        self.sql(group, "ALTER SUBSCRIPTION cdc ENABLE")?;
+    /// Waits until the subscriber has exactly the rows that the primary has.
+    fn wait_for_rows(&self, group: &HealingGroup, primary: usize) -> Result<()> {
         let expected = group.query(primary, EVENTS)?;
         poll_until(RECOVERY_TIMEOUT, "subscriber", || {
             let row = group
                 .runtime
                 .block_on(async { anyhow::Ok(self.subscriber.client().await?.query_one(EVENTS, &[]).await?) })?;
-            let found: String = row.get(0);
-            ensure!(found == expected, "it has {found} instead of {expected}; {}", self.subscriber.log_tail());
+            let found: String = row.try_get(0)?;
+            let [own, all] = [&found, &expected].map(|rows| rows.split(' ').count());
+            ensure!(
+                found == expected,
+                "its {own} rows differ from the primary's {all}; {}",
+                self.subscriber.log_tail()
+            );
             Ok(())
-        })?;
-        self.sql(group, "ALTER SUBSCRIPTION cdc DISABLE")?;
+        })
+    }
 
+    /// Runs `pg_receivewal` up to the end of a segment, and compares the archive with the primary's WAL.
+    fn receive_wal(&self, group: &HealingGroup, primary: usize) -> Result<()> {
+        group.sql(primary, "SELECT pg_switch_wal()")?;
         let (end, archive) = (group.query(primary, "pg_current_wal_lsn()")?, self.archive.display().to_string());
+        // Read the segments first, because the primary may recycle them once the slot has advanced.
+        let originals = read_segments(&group.servers[primary].data().join("pg_wal"))?;
+        let before = read_segments(&self.archive)?;
         let arguments =
             ["-D", &archive, "-d", &self.conninfo, "-S", "barman", "--synchronous", "--no-loop", "-E", &end];
         self.subscriber.postgres("pg_receivewal", &arguments)?;
-        // The test writes less than 4 GiB, so the last field of a file's name is its segment number.
-        let names = fs::read_dir(&self.archive)?.flatten().map(|file| file.file_name().to_string_lossy().into_owned());
-        let segments: BTreeSet<u32> =
-            names.filter_map(|name| u32::from_str_radix(name.get(16..24)?, 16).ok()).collect();
-        let (first, last) = segments.first().zip(segments.last()).context("the WAL archive is empty")?;
-        ensure!((*first..=*last).all(|number| segments.contains(&number)), "the archive has a gap: {segments:?}");
+        let segments = read_segments(&self.archive)?;
+        let numbers: Vec<u32> = segments.keys().copied().collect();
+        ensure!(numbers.windows(2).all(|pair| pair[0] + 1 == pair[1]), "the archive has a gap: {numbers:?}");
+        ensure!(segments.len() > before.len(), "no segment was archived after {numbers:?}");
+        for (number, file) in segments.iter().filter(|(number, _)| !before.contains_key(number)) {
+            ensure!(originals.get(number) == Some(file), "segment {} differs from the primary's", file.0);
+        }
         Ok(())
     }
+
+    /// Runs both consumers until they have everything that the primary has now, and stops them again.
+    fn catch_up(&self, group: &HealingGroup, primary: usize) -> Result<()> {
+        self.sql(group, "ALTER SUBSCRIPTION cdc ENABLE")?;
+        self.wait_for_rows(group, primary)?;
+        self.sql(group, "ALTER SUBSCRIPTION cdc DISABLE")?;
+        self.receive_wal(group, primary)
+    }
+}
+
+/// Returns the name and checksum of each complete segment on its latest timeline. The tests write less than 4 GiB, so
+/// the last field of the name is the segment number.
+fn read_segments(directory: &Path) -> Result<BTreeMap<u32, (String, u64)>> {
+    let mut names: Vec<String> =
+        fs::read_dir(directory)?.flatten().map(|file| file.file_name().to_string_lossy().into_owned()).collect();
+    names.retain(|name| name.len() == 24 && name.chars().all(|c| c.is_ascii_hexdigit()));
+    names.sort();
+    let mut segments = BTreeMap::new();
+    for name in names {
+        let output = Command::new("cksum").arg(directory.join(&name)).output()?;
+        // The server may have recycled the file.
+        let text = String::from_utf8_lossy(&output.stdout);
+        let Some((checksum, _)) = text.split_once(' ') else { continue };
+        segments.insert(u32::from_str_radix(&name[16..], 16)?, (name, checksum.parse()?));
+    }
+    Ok(segments)
 }
 
 /// Writes rows that can be decoded only with old catalog rows, and removes everything that no slot retains.
 fn write_and_clean_up(group: &HealingGroup, primary: usize) -> Result<()> {
     for sql in [
         "INSERT INTO events SELECT FROM generate_series(1, 100)",
+        "UPDATE events SET payload = DEFAULT WHERE id % 7 = 0",
+        "DELETE FROM events WHERE id % 31 = 0",
         "ALTER TABLE events ADD COLUMN extra int",
+        "ALTER TABLE events ALTER COLUMN payload SET STATISTICS 50",
         "ALTER TABLE events DROP COLUMN extra",
         "INSERT INTO events SELECT FROM generate_series(1, 100)",
         "SELECT pg_switch_wal()",
@@ -136,53 +180,176 @@ fn write_and_clean_up(group: &HealingGroup, primary: usize) -> Result<()> {
     Ok(())
 }
 
-fn move_twice_while_consumers_are_stopped(version: u32) {
-    with_group(&options(version, ""), |group| {
+/// Cuts the primary's power, and returns its successor. The old primary stays off.
+fn fail_over(group: &mut HealingGroup, primary: usize) -> Result<usize> {
+    group.power_off(primary)?;
+    poll_until(RECOVERY_TIMEOUT, "failover", || {
+        group.clients.current_writer().filter(|&host| host != primary).context("no other server accepts writes")
+    })
+}
+
+fn switch_over(group: &HealingGroup, target: usize) -> Result<()> {
+    group.run("switchover", &["--to", MEMBERS[target]])?;
+    ensure!(wait_for_copies(group)? == target, "{} is not the primary", MEMBERS[target]);
+    Ok(())
+}
+
+fn wait_for_warning(group: &HealingGroup, text: &str) -> Result<()> {
+    poll_until(RECOVERY_TIMEOUT, "warning", || {
+        let warnings = group.status()?["warnings"].to_string();
+        ensure!(warnings.contains(text), "the warnings are {warnings}");
+        Ok(())
+    })
+}
+
+/// Runs a test with both consumers stopped, after the standbys have copied their slots.
+fn with_consumers(
+    version: u32,
+    overrides: &str,
+    test: impl FnOnce(&mut HealingGroup, &SlotConsumers) -> Result<()> + Send,
+) {
+    if version != 15 && env::var_os("BATON_POSTGRESQL").is_none() {
+        return eprintln!("NOT TRIED: run \"tests/long healing\", which sets BATON_POSTGRESQL");
+    }
+    with_group(&options(version, overrides), |group| {
         let consumers = SlotConsumers::start(group, version)?;
+        if overrides == NO_REPAIR {
+            group.run("slots", &[])?;
+        }
         wait_for_copies(group)?;
         write_and_clean_up(group, 0)?;
         consumers.catch_up(group, 0)?;
-
-        write_and_clean_up(group, 0)?;
-        group.run("switchover", &["--to", "a2"])?;
-        ensure!(wait_for_copies(group)? == 1, "a2 is not the primary");
-        write_and_clean_up(group, 1)?;
-
-        group.power_off(1)?;
-        poll_until(RECOVERY_TIMEOUT, "failover", || {
-            group.clients.current_writer().filter(|&host| host != 1).context("no other server accepts writes")
-        })?;
-        group.end_faults()?;
-        let primary = wait_for_copies(group)?;
-        write_and_clean_up(group, primary)?;
-        consumers.catch_up(group, primary)?;
-        (0..HOSTS.len()).try_for_each(|host| {
-            ensure!(group.query(host, "current_setting('max_slot_wal_keep_size')")? != "-1", "WAL is unlimited");
-            Ok(())
-        })
+        test(group, &consumers)
     });
+}
+
+/// The last move is to the server that failed, whose slots `pg_rewind` has removed.
+fn move_while_consumers_are_stopped(group: &mut HealingGroup, consumers: &SlotConsumers) -> Result<()> {
+    write_and_clean_up(group, 0)?;
+    switch_over(group, 1)?;
+    write_and_clean_up(group, 1)?;
+
+    fail_over(group, 1)?;
+    group.end_faults()?;
+    let primary = wait_for_copies(group)?;
+    write_and_clean_up(group, primary)?;
+
+    switch_over(group, 1)?;
+    write_and_clean_up(group, 1)?;
+    consumers.catch_up(group, 1)?;
+    (0..HOSTS.len()).try_for_each(|host| {
+        ensure!(group.query(host, "current_setting('max_slot_wal_keep_size')")? != "-1", "WAL is unlimited");
+        ensure!(group.query(host, "current_setting('wal_keep_size')")? == "0", "wal_keep_size was not restored");
+        Ok(())
+    })
+}
+
+/// The primary's slots advance past the copies, so only the standbys' feedback keeps the catalog rows for those.
+fn move_while_consumers_run(group: &mut HealingGroup, consumers: &SlotConsumers) -> Result<()> {
+    let write_and_consume = |group: &HealingGroup, primary| {
+        write_and_clean_up(group, primary)?;
+        consumers.wait_for_rows(group, primary)?;
+        consumers.receive_wal(group, primary)
+    };
+    consumers.sql(group, "ALTER SUBSCRIPTION cdc ENABLE")?;
+    write_and_consume(group, 0)?;
+    switch_over(group, 1)?;
+    write_and_consume(group, 1)?;
+    write_and_consume(group, 1)?;
+
+    let primary = fail_over(group, 1)?;
+    consumers.wait_for_rows(group, primary)?;
+    group.end_faults()?;
+    ensure!(wait_for_copies(group)? == primary, "the primary has changed again");
+    write_and_consume(group, primary)
 }
 
 #[test]
 fn consumers_resume_after_two_moves_on_version_15() {
-    move_twice_while_consumers_are_stopped(15);
+    with_consumers(15, "", move_while_consumers_run);
 }
 
 #[test]
 fn consumers_resume_after_two_moves_on_version_18() {
-    match env::var_os("BATON_POSTGRESQL") {
-        Some(_) => move_twice_while_consumers_are_stopped(18),
-        None => eprintln!("NOT TRIED: run \"tests/long servers\", which sets BATON_POSTGRESQL"),
-    }
+    with_consumers(18, "", move_while_consumers_run);
+}
+
+#[test]
+fn stopped_consumers_resume_after_three_moves_on_version_15() {
+    with_consumers(15, "", move_while_consumers_are_stopped);
+}
+
+#[test]
+fn stopped_consumers_resume_after_three_moves_on_version_18() {
+    with_consumers(18, "", move_while_consumers_are_stopped);
+}
+
+/// Replaces a standby's data directory, through a rejoin that finds an interrupted rewind.
+fn rebuild(group: &HealingGroup, host: usize) -> Result<()> {
+    let server = &group.servers[host];
+    let marker = server.data().with_extension("rewinding");
+    fs::write(&marker, "")?;
+    server.stop_immediately()?;
+    poll_until(RECOVERY_TIMEOUT, "base backup", || {
+        ensure!(!marker.exists() && group.query(host, "pg_is_in_recovery()")? == "true");
+        Ok(())
+    })?;
+    group.wait_until_healthy().map(drop)
+}
+
+#[test]
+fn failover_avoids_rebuilt_standby_until_it_has_copies() {
+    with_consumers(15, NO_REPAIR, |group, consumers| {
+        write_and_clean_up(group, 0)?;
+        rebuild(group, 1)?;
+        let failure = group.run("slots", &[]).err().context("the slots were copied without their WAL")?;
+        ensure!(failure.to_string().contains("needs WAL that this standby no longer has"), "{failure}");
+        group.wait_until_healthy()?;
+
+        ensure!(fail_over(group, 0)? == 2, "the standby without copies was promoted");
+        group.end_faults()?;
+        group.wait_until_healthy()?;
+        // A logical slot releases its WAL in steps.
+        for _ in 0..2 {
+            write_and_clean_up(group, 2)?;
+            consumers.catch_up(group, 2)?;
+        }
+        group.sql(2, "CHECKPOINT")?;
+        group.run("slots", &[])?;
+        wait_for_copies(group)?;
+        write_and_clean_up(group, 2)?;
+        switch_over(group, 1)?;
+        consumers.catch_up(group, 1)
+    });
+}
+
+#[test]
+fn promotion_drops_unverified_copy_and_warns() {
+    with_consumers(15, NO_REPAIR, |group, _| {
+        // After a rejoin, the standby streams without its slot.
+        group.servers[1].stop_immediately()?;
+        poll_until(RECOVERY_TIMEOUT, "rejoin", || {
+            ensure!(group.query(1, "current_setting('primary_slot_name')")?.is_empty());
+            Ok(())
+        })?;
+        group.wait_until_healthy()?;
+        let refusal = group.run("switchover", &["--to", "a2"]).err().context("the switchover was not refused")?;
+        ensure!(refusal.to_string().contains("no usable copy of the permanent slot cdc"), "{refusal}");
+
+        group.run("failover", &["--to", "a2"])?;
+        let slots = group.query(1, USABLE_SLOTS)?;
+        ensure!(slots == "barman", "the new primary has the slots [{slots}]");
+        wait_for_warning(group, "permanent slot cdc is missing or invalidated on the primary, a2")
+    });
 }
 
 #[test]
 fn switchover_is_refused_until_target_has_the_slots() {
-    with_group(&options(15, "automatic: { repairs: { slots: { for: 1h } } }"), |group| {
+    with_group(&options(15, NO_REPAIR), |group| {
         group.sql(0, "SELECT pg_create_physical_replication_slot('barman', true)")?;
         group.sql(0, "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")?;
         let refusal = group.run("switchover", &["--to", "a2"]).err().context("the switchover was not refused")?;
-        ensure!(refusal.to_string().contains("no copy of the permanent slot barman, cdc"), "{refusal}");
+        ensure!(refusal.to_string().contains("no usable copy of the permanent slot barman, cdc"), "{refusal}");
         group.run("slots", &[])?;
         wait_for_copies(group)?;
 
@@ -200,6 +367,6 @@ fn switchover_is_refused_until_target_has_the_slots() {
             let slots = group.query(host, USABLE_SLOTS)?;
             ensure!(slots.is_empty(), "{} still has the slots [{slots}]", HOSTS[host]);
         }
-        Ok(())
+        wait_for_warning(group, "permanent slot barman is missing")
     });
 }

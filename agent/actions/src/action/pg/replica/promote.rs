@@ -15,7 +15,10 @@ use super::{ConnectedServer, format_position, is_running_standby, missing_parame
 use crate::{
     action::{
         ActionContext, ActionFailure, ActionSuccess, HostAction,
-        pg::promote::{observe_promotion, promote_and_wait},
+        pg::{
+            promote::{observe_promotion, promote_and_wait},
+            sync_slots::drop_unverified_copies,
+        },
     },
     host::postmaster::LocalPgServerStatus,
 };
@@ -35,6 +38,7 @@ async fn promote(
         Some(until) => format!("it had replayed WAL up to {}", format_position(&target.wait_for_replay(until).await?)),
         None => "no position had to be checked".to_owned(),
     };
+    drop_unverified_copies(server, status, session, context).await?;
     let changed = target.apply_quorum(quorum).await?;
     let summary = match status.accepts_writes() {
         true => format!("{} is already a primary", server.name),

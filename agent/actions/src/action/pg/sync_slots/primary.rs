@@ -7,7 +7,7 @@ use baton_model::{
 };
 
 use super::{PrimarySlots, ReplicationSlot, SlotServer};
-use crate::{action::pg::state::read_wal_senders, host::postmaster::LogicalSlotFiles};
+use crate::{action::pg::state::read_wal_senders, host::postmaster::SlotFiles};
 
 /// The `baton_HOST` slots to drop, and then to create.
 struct MemberSlotChanges {
@@ -66,21 +66,24 @@ pub(super) async fn prepare(local: &SlotServer<'_>) -> Result<(), Fault> {
 }
 
 pub(super) async fn export(local: &SlotServer<'_>) -> Result<PrimarySlots, Fault> {
+    let in_use = local.slots().await?.into_iter().filter(|slot| slot.logical.is_none() && slot.is_in_use);
+    let catalog_xmins = in_use.filter_map(|slot| Some((slot.name, slot.catalog_xmin?))).collect();
     let (mut slots, mut member_slots) = (local.slots().await?, connected_member_slots(local).await?);
     member_slots.retain(|name| slots.iter().any(|slot| slot.name == *name && !slot.is_lost));
     slots.retain(|slot| is_exported(local, slot));
     for name in local.params.permanent.iter().filter(|name| slots.iter().all(|slot| slot.name != **name)) {
         local.context.output().line(format!("permanent slot {name} does not exist, or has been invalidated"));
     }
-    for slot in slots.iter_mut().filter(|slot| slot.logical.is_some()) {
+    for slot in slots.iter_mut().filter(|slot| !slot.holds_xmin) {
         let Some(state) = read_file(local, &format!("pg_replslot/{}/state", slot.name)).await? else { continue };
-        let files = LogicalSlotFiles { state, snapshot: None };
-        if let Some(path) = files.snapshot_path() {
+        let files = SlotFiles { state, snapshot: None };
+        if let Some(path) = files.snapshot_path().filter(|_| slot.logical.is_some()) {
             slot.snapshot = read_file(local, &path).await?.map(|bytes| STANDARD.encode(bytes));
         }
         slot.state = Some(STANDARD.encode(files.state));
     }
-    Ok(PrimarySlots { system: local.status.control.system.to_string(), slots, member_slots })
+    let (system, timeline) = (local.status.control.system.to_string(), local.server.timeline(&local.status.control));
+    Ok(PrimarySlots { system, timeline, slots, member_slots, catalog_xmins })
 }
 
 async fn read_file(local: &SlotServer<'_>, path: &str) -> Result<Option<Vec<u8>>, Fault> {

@@ -26,7 +26,8 @@ const KEEP_SIZE_BYTES_MIN: u64 = 1 << 30;
 const SLOTS_QUERY: &str = "SELECT slot_name::text, (restart_lsn - '0/0')::int8, (confirmed_flush_lsn - '0/0')::int8,
     database::text, plugin::text, coalesce((to_jsonb(s) ->> 'two_phase')::bool, false),
     active OR coalesce((to_jsonb(s) ->> 'synced')::bool AND pg_is_in_recovery(), false),
-    coalesce(wal_status = 'lost', false), slot_type = 'physical' AND (xmin IS NOT NULL OR catalog_xmin IS NOT NULL)
+    coalesce(wal_status = 'lost', false), slot_type = 'physical' AND (xmin IS NOT NULL OR catalog_xmin IS NOT NULL),
+    catalog_xmin::text::int8
     FROM pg_replication_slots s WHERE NOT temporary AND (slot_type = 'physical' OR confirmed_flush_lsn IS NOT NULL)
     ORDER BY 1";
 
@@ -45,7 +46,7 @@ pub(super) struct ReplicationSlot {
     /// The position that the consumer has confirmed.
     pub confirmed: Option<u64>,
     pub logical: Option<LogicalDecoding>,
-    /// The files of a logical slot on the primary, in Base64.
+    /// The files of the slot on the primary, in Base64.
     pub state: Option<String>,
     pub snapshot: Option<String>,
     /// Whether a consumer, or PostgreSQL's own slot synchronization, owns the slot.
@@ -56,6 +57,8 @@ pub(super) struct ReplicationSlot {
     /// Whether a physical slot holds back `VACUUM`.
     #[serde(skip)]
     pub holds_xmin: bool,
+    #[serde(skip)]
+    pub catalog_xmin: Option<u32>,
 }
 
 impl ReplicationSlot {
@@ -72,6 +75,7 @@ impl ReplicationSlot {
             is_in_use: row.get(6),
             is_lost: row.get(7),
             holds_xmin: row.get(8),
+            catalog_xmin: row.get::<_, Option<i64>>(9).and_then(|xid| u32::try_from(xid).ok()),
         }
     }
 }

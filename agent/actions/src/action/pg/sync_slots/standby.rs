@@ -6,11 +6,11 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use baton_model::{
     action::pg::PgRole,
     outcome::Fault,
-    replication::slots::{MANAGED_PREFIX, member_slot_name},
+    replication::slots::{LAG_BYTES_MAX, MANAGED_PREFIX, member_slot_name},
 };
 use tokio::time::Instant;
 
-use super::{PrimarySlots, ReplicationSlot, SlotServer, server::PERMANENT_SETTING};
+use super::{PrimarySlots, ReplicationSlot, SlotServer, server::PERMANENT_SETTING, unverified::UNVERIFIED_SETTING};
 use crate::{
     action::{
         ActionFailure, PollBackoff,
@@ -25,13 +25,15 @@ use crate::{
     },
     host::{
         postgres::PgSession,
-        postmaster::{LogicalSlotFiles, Lsn, PgServerMode, is_segment},
+        postmaster::{Lsn, PgServerMode, SlotFiles, is_segment},
+        processes::Signal,
     },
 };
 
 /// Retains the standby's WAL while a copy is missing, so that a consumer can catch up with the oldest WAL here.
 const HOLD_SLOT: &str = "baton__hold";
 const SLOT_NAME_SETTING: &str = "primary_slot_name";
+const WAL_KEEP_SETTING: &str = "wal_keep_size";
 const FEEDBACK_SETTING: &str = "hot_standby_feedback";
 /// How long the standby may take to reconnect, or to replay the WAL that a consumer has confirmed.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,7 +43,7 @@ const WAL_IS_GONE: &str = "its consumer needs WAL that this standby no longer ha
 struct StandbySlotChanges<'a> {
     drop: Vec<String>,
     create: Vec<&'a ReplicationSlot>,
-    /// The slots whose copies are behind, including those to create.
+    /// The slots whose copies are behind or unverified, including those to create.
     advance: Vec<&'a ReplicationSlot>,
     settings: Vec<(&'static str, String)>,
 }
@@ -73,8 +75,12 @@ async fn plan<'a>(local: &SlotServer<'_>, primary: &'a PrimarySlots) -> Result<S
     let copy_of = |slot: &ReplicationSlot| kept.iter().find(|copy| copy.name == slot.name);
     let create: Vec<_> = wanted.iter().filter(|slot| copy_of(slot).is_none()).collect();
     dropped.retain(|slot| slot.name != HOLD_SLOT || slot.is_lost || create.is_empty());
+    let unverified = unverified_copies(local).await?;
     let is_behind = |slot: &&ReplicationSlot| {
-        slot.confirmed.is_some() && copy_of(slot).is_none_or(|copy| !copy.is_in_use && copy.confirmed < slot.confirmed)
+        let is_stale = |copy: &ReplicationSlot| {
+            copy.confirmed < slot.confirmed || copy.logical.is_some() && unverified.contains(&copy.name)
+        };
+        slot.confirmed.is_some() && copy_of(slot).is_none_or(|copy| !copy.is_in_use && is_stale(copy))
     };
     Ok(StandbySlotChanges {
         drop: dropped.into_iter().map(|slot| slot.name).collect(),
@@ -82,6 +88,10 @@ async fn plan<'a>(local: &SlotServer<'_>, primary: &'a PrimarySlots) -> Result<S
         advance: wanted.iter().filter(is_behind).collect(),
         settings: plan_feedback(local, primary, wanted.iter().any(|slot| slot.logical.is_some())).await?,
     })
+}
+
+async fn unverified_copies(local: &SlotServer<'_>) -> Result<Vec<String>, Fault> {
+    Ok(local.setting(UNVERIFIED_SETTING).await?.split_terminator(',').map(str::to_owned).collect())
 }
 
 /// Returns the settings to change, so that the primary keeps the catalog rows that the copies of logical slots need.
@@ -96,13 +106,17 @@ async fn plan_feedback(
     if has_logical && local.setting(FEEDBACK_SETTING).await? != "on" {
         settings.push((FEEDBACK_SETTING, "on".to_owned()));
     }
-    let name = standby_name(&local.setting("primary_conninfo").await?, &local.setting("cluster_name").await?);
-    let wanted = Some(member_slot_name(&name)).filter(|slot| has_logical && primary.member_slots.contains(slot));
+    let wanted = Some(own_member_slot(local).await?).filter(|slot| has_logical && primary.member_slots.contains(slot));
     let (current, wanted) = (local.setting(SLOT_NAME_SETTING).await?, wanted.unwrap_or_default());
     if current != wanted && (current.is_empty() || current.starts_with(MANAGED_PREFIX)) {
         settings.push((SLOT_NAME_SETTING, wanted));
     }
     Ok(settings)
+}
+
+async fn own_member_slot(local: &SlotServer<'_>) -> Result<String, Fault> {
+    let name = standby_name(&local.setting("primary_conninfo").await?, &local.setting("cluster_name").await?);
+    Ok(member_slot_name(&name))
 }
 
 pub(super) async fn pending_changes(local: &SlotServer<'_>, primary: &PrimarySlots) -> Result<Vec<String>, Fault> {
@@ -121,6 +135,14 @@ pub(super) async fn synchronize(mut local: SlotServer<'_>, primary: &PrimarySlot
         local.drop_slot(name).await?;
     }
     local.configure().await?;
+    // What the primary has reported says nothing about a copy, or a connection, that is newer than the report.
+    let is_new = |slot: &&ReplicationSlot| !changes.settings.is_empty() || changes.create.contains(slot);
+    let new: Vec<&str> =
+        primary.slots.iter().filter(|slot| slot.logical.is_some()).filter(is_new).map(|slot| &*slot.name).collect();
+    let mut unverified = unverified_copies(&local).await?;
+    unverified.retain(|name| !new.contains(&name.as_str()));
+    unverified.extend(new.iter().map(|name| (*name).to_owned()));
+    local.set(UNVERIFIED_SETTING, &unverified.join(",")).await?;
     for (name, value) in &changes.settings {
         local.set(name, value).await?;
     }
@@ -130,28 +152,67 @@ pub(super) async fn synchronize(mut local: SlotServer<'_>, primary: &PrimarySlot
     let (mut obstacles, mut to_install) = (Vec::new(), Vec::new());
     for slot in changes.create {
         let hold = hold_wal(&local).await?;
-        let obstacle = match slot.logical {
-            None => create_physical(&local, slot, hold).await?.err(),
-            Some(_) => check_logical(&local, slot).await?.map(|files| to_install.push((slot, files))).err(),
-        };
-        obstacles.extend(obstacle.map(|reason| format!("{}: {reason}", slot.name)));
+        if slot.logical.is_none() && create_physical(&local, slot, hold).await? {
+            continue;
+        }
+        match check_files(&local, slot).await? {
+            Ok(files) => to_install.push((slot, files)),
+            Err(reason) => obstacles.push(format!("{}: {reason}", slot.name)),
+        }
     }
     if !to_install.is_empty() {
-        local = install_logical(local, &to_install).await?;
+        local = install(local, &to_install).await?;
     }
     let remaining = plan(&local, primary).await?;
     for name in &remaining.drop {
         local.drop_slot(name).await?;
     }
-    for slot in remaining.advance.iter().filter(|slot| !remaining.create.contains(slot)) {
+    let advanced: Vec<_> = remaining.advance.iter().copied().filter(|slot| !remaining.create.contains(slot)).collect();
+    for slot in &advanced {
         advance(&local, slot).await?;
     }
-    if remaining.create.is_empty() {
+    let verifiable: Vec<&str> = advanced.iter().map(|slot| &*slot.name).filter(|name| !new.contains(name)).collect();
+    obstacles.extend(verify(&local, primary, &verifiable).await?);
+    if remaining.create.is_empty() && obstacles.is_empty() {
         return Ok(());
     }
     let message = format!("cannot copy every permanent slot to {}: {}", local.server.name, obstacles.join("; "));
     let remedy = "Fix the problem, or let the consumer catch up. Then run the \"slots\" runbook.";
     Err(Fault::new("BTN-0835", message, remedy).into())
+}
+
+/// Marks those of the `advanced` copies as verified whose `catalog_xmin` the primary holds, and describes the others.
+///
+/// A copy that has reached the position of the primary's slot needs only catalog rows that this slot was keeping. From
+/// then on, the standby's own slot on the primary keeps them.
+async fn verify(local: &SlotServer<'_>, primary: &PrimarySlots, advanced: &[&str]) -> Result<Vec<String>, Fault> {
+    let (unverified, upstream_slot) = (unverified_copies(local).await?, local.setting(SLOT_NAME_SETTING).await?);
+    let is_direct = primary.member_slots.contains(&own_member_slot(local).await?)
+        && primary.timeline == local.server.timeline(&local.status.control);
+    let held = primary.catalog_xmins.get(&upstream_slot).filter(|_| is_direct);
+    let (mut remaining, mut obstacles) = (Vec::new(), Vec::new());
+    let copies = local.slots().await?;
+    for copy in copies.iter().filter(|copy| copy.logical.is_some() && unverified.contains(&copy.name)) {
+        let is_held = held.zip(copy.catalog_xmin).is_some_and(|(held, needed)| !xid_precedes(needed, *held));
+        // PostgreSQL's own synchronization keeps a slot that is in use current.
+        match (advanced.contains(&copy.name.as_str()) || copy.is_in_use, is_held) {
+            (true, true) => {
+                local.context.output().line(format!("verified the copy of replication slot {}", copy.name));
+                continue;
+            }
+            (true, false) if is_direct => obstacles
+                .push(format!("{}: slot {upstream_slot} on the primary does not hold its catalog_xmin yet", copy.name)),
+            _ => {}
+        }
+        remaining.push(copy.name.as_str());
+    }
+    local.set(UNVERIFIED_SETTING, &remaining.join(",")).await?;
+    Ok(obstacles)
+}
+
+/// Compares transaction ids, which wrap around.
+fn xid_precedes(one: u32, other: u32) -> bool {
+    one.wrapping_sub(other) > u32::MAX / 2
 }
 
 /// Waits until the standby streams with its current settings, and has replayed its WAL up to `position`.
@@ -191,42 +252,35 @@ async fn segment_bytes(local: &SlotServer<'_>) -> Result<u64, Fault> {
     Ok(row.get::<_, i64>(0).unsigned_abs().max(1))
 }
 
-/// The inner error says why the slot cannot be copied yet.
-async fn create_physical(
-    local: &SlotServer<'_>,
-    slot: &ReplicationSlot,
-    hold: u64,
-) -> Result<Result<(), &'static str>, Fault> {
+/// Creates the copy without a restart, unless the slot is older than `hold`. Returns whether it did.
+async fn create_physical(local: &SlotServer<'_>, slot: &ReplicationSlot, hold: u64) -> Result<bool, Fault> {
     let segment = segment_bytes(local).await?;
     match slot.restart {
         None => local.query("SELECT pg_create_physical_replication_slot($1)", &[&slot.name]).await?,
         // A slot retains whole segments.
-        Some(restart) if restart / segment < hold / segment => return Ok(Err(WAL_IS_GONE)),
+        Some(restart) if restart / segment < hold / segment => return Ok(false),
         Some(_) => local.query("SELECT pg_copy_physical_replication_slot($1, $2)", &[&HOLD_SLOT, &slot.name]).await?,
     };
     local.context.output().line(format!("copied replication slot {}", slot.name));
-    Ok(Ok(()))
+    Ok(true)
 }
 
 /// Returns the files to install. The inner error says why the slot cannot be copied yet.
-async fn check_logical(
-    local: &SlotServer<'_>,
-    slot: &ReplicationSlot,
-) -> Result<Result<LogicalSlotFiles, &'static str>, Fault> {
+async fn check_files(local: &SlotServer<'_>, slot: &ReplicationSlot) -> Result<Result<SlotFiles, &'static str>, Fault> {
     let decode = |text: &Option<String>| text.as_ref().map(|text| STANDARD.decode(text)).transpose();
     let (Ok(Some(state)), Ok(snapshot)) = (decode(&slot.state), decode(&slot.snapshot)) else {
         return Ok(Err("its state file could not be read on the primary"));
     };
-    let files = LogicalSlotFiles { state, snapshot };
+    let files = SlotFiles { state, snapshot };
     // PostgreSQL would refuse to start.
-    if local.setting("wal_level").await? != "logical" {
+    if slot.logical.is_some() && local.setting("wal_level").await? != "logical" {
         return Ok(Err("wal_level must be logical on the standby too"));
     }
     Ok(if has_wal(local, &files, segment_bytes(local).await?) { Ok(files) } else { Err(WAL_IS_GONE) })
 }
 
 /// Whether `pg_wal` reaches back to the slot's position.
-fn has_wal(local: &SlotServer<'_>, files: &LogicalSlotFiles, segment_bytes: u64) -> bool {
+fn has_wal(local: &SlotServer<'_>, files: &SlotFiles, segment_bytes: u64) -> bool {
     let start_of = |name: &String| {
         let field = |range| u64::from_str_radix(name.get(range)?, 16).ok();
         Some((field(8..16)? << 32) + field(16..24)? * segment_bytes)
@@ -236,26 +290,27 @@ fn has_wal(local: &SlotServer<'_>, files: &LogicalSlotFiles, segment_bytes: u64)
 }
 
 /// Restarts the standby with the copies, because PostgreSQL reads slot files only when it starts.
-async fn install_logical<'a>(
+async fn install<'a>(
     local: SlotServer<'a>,
-    slots: &[(&ReplicationSlot, LogicalSlotFiles)],
+    slots: &[(&ReplicationSlot, SlotFiles)],
 ) -> Result<SlotServer<'a>, ActionFailure> {
     let (server, context, segment) = (&local.server, local.context, segment_bytes(&local).await?);
     let sql = "SELECT current_setting('max_replication_slots')::int8 - count(*) FROM pg_replication_slots";
     if local.query_row(sql, &[]).await?.get::<_, i64>(0).unsigned_abs() < slots.len() as u64 {
-        let message = format!("cannot copy {} logical slots to {}: too few slots are free", slots.len(), server.name);
+        let message = format!("cannot copy {} slots to {}: too few slots are free", slots.len(), server.name);
         return Err(Fault::new("BTN-0835", message, "Increase max_replication_slots.").into());
     }
     if server.inspect(context.lookup_timeout()).await?.mode() != PgServerMode::ReadOnly {
         return Err(local.wrong_role("a standby").into());
     }
-    context.progress(format!("restarting {} to load logical replication slots", server.name), None);
-    stop_standby(server, context).await?;
-    // The restartpoint of the shutdown may have removed WAL.
+    context.progress(format!("restarting {} to load replication slots", server.name), None);
+    let oldest = slots.iter().filter_map(|(_, files)| files.restart_lsn()).min().unwrap_or_default();
+    stop_keeping_wal(&local, oldest).await?;
+    // A restartpoint that was already running may have removed WAL.
     let mut usable = slots.iter().filter(|(_, files)| has_wal(&local, files, segment));
     let installed = usable.try_for_each(|(slot, files)| {
         context.output().line(format!("copied replication slot {}, which needs a restart", slot.name));
-        server.install_logical_slot(&slot.name, files)
+        server.install_slot(&slot.name, files)
     });
     if let Err(failure) = start(server, PgRole::Standby, context).await {
         // A standby without the copies is better than none.
@@ -268,11 +323,33 @@ async fn install_logical<'a>(
     installed?;
     let restarted = SlotServer::connect(local.params, context).await?;
     wait_for_wal(&restarted, slots.iter().filter_map(|(slot, _)| slot.confirmed).max().unwrap_or(0)).await?;
+    // A reload makes the standby send its feedback now, instead of after `wal_receiver_status_interval`.
+    restarted.server.signal(&restarted.status, Signal::HUP)?;
     Ok(restarted)
 }
 
+/// Stops the standby. The restartpoint of the shutdown would otherwise remove WAL that no slot retains yet.
+async fn stop_keeping_wal(local: &SlotServer<'_>, oldest: Lsn) -> Result<(), ActionFailure> {
+    let megabytes = (local.wal_end().await?.saturating_sub(oldest.0) + LAG_BYTES_MAX) >> 20;
+    let sql = "SELECT setting::int8 FROM pg_settings WHERE name = $1";
+    let current = local.query_row(sql, &[&WAL_KEEP_SETTING]).await?.get::<_, i64>(0).unsigned_abs();
+    let before = local.server.auto_conf_value(WAL_KEEP_SETTING);
+    let stop = async {
+        if current < megabytes {
+            local.set(WAL_KEEP_SETTING, &format!("{megabytes}MB")).await?;
+        }
+        stop_standby(&local.server, local.context).await
+    };
+    let stopped = stop.await;
+    local.server.restore_setting(WAL_KEEP_SETTING, before.as_deref())?;
+    stopped.map(drop)
+}
+
 async fn advance(local: &SlotServer<'_>, slot: &ReplicationSlot) -> Result<(), Fault> {
-    let sql = "SELECT pg_replication_slot_advance($1, $2::text::pg_lsn)";
+    // The slot of a former primary can be ahead, and still needs its `catalog_xmin` advanced.
+    let sql =
+        "SELECT pg_replication_slot_advance(slot_name, greatest($2::text::pg_lsn, confirmed_flush_lsn, restart_lsn))
+        FROM pg_replication_slots WHERE slot_name = $1";
     let position = Lsn(slot.confirmed.unwrap_or_default()).to_string();
     let Some((decoding, login)) = slot.logical.as_ref().zip(local.server.socket_login(&local.status)) else {
         return local.query(sql, &[&slot.name, &position]).await.map(drop);
