@@ -304,6 +304,9 @@ fn failover_avoids_rebuilt_standby_until_it_has_copies() {
         rebuild(group, 1)?;
         let failure = group.run("slots", &[]).err().context("the slots were copied without their WAL")?;
         ensure!(failure.to_string().contains("needs WAL that this standby no longer has"), "{failure}");
+        let halted = group.status()?["open_run"]["id"].as_str().context("the run has not halted")?.to_owned();
+        let aborted = group.cluster.baton(&["abort", &halted, "--reason", "test"])?;
+        ensure!(aborted.status.success(), "cannot abort {halted}: {aborted:?}");
         group.wait_until_healthy()?;
 
         ensure!(fail_over(group, 0)? == 2, "the standby without copies was promoted");
