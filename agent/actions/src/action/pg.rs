@@ -26,6 +26,7 @@ mod conninfo;
 mod promote;
 mod proof;
 mod ready;
+mod recovery_limits;
 mod replica;
 mod start_stop;
 mod slots;

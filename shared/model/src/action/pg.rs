@@ -274,6 +274,10 @@ params!(
         /// The most destructive method that may be used if the server cannot follow the upstream as it is.
         #[serde(default)]
         pub at_worst: PgRejoinMethod,
+        /// Makes the step safe to repeat without an operator. A server whose configuration keeps it from starting is
+        /// not rebuilt (BTN-0846), and base backups are limited (BTN-0847). Default: `false`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub limit_rebuilds: bool,
     }
 );
 params!(

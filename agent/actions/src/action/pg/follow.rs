@@ -18,7 +18,6 @@ use baton_model::{
     action::pg::{PgFollowParams, PgRejoinMethod, PgRole},
     outcome::{DryRunObservation, Fault},
 };
-use baton_platform::atomic_file::{self, AtomicWriteOptions};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -27,29 +26,27 @@ use super::{
     conninfo::{UpstreamConninfo, application_name},
     open_session,
     slots::drop_unneeded,
-    standby_end::read_standby_wal_end,
-    start_stop::{start, stop_standby},
+    start_stop::start,
     state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
     sync_slots::mark_all_unverified,
-    torn_record::WalRecordLocation,
-    upstream::{
-        UpstreamServerIdentity, find_fork_point, identify_system, run_pg_program, run_pg_program_to_exit,
-        successful_output,
-    },
+    upstream::{UpstreamServerIdentity, find_fork_point, identify_system},
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff, context::is_valid_file_name},
     host::{
         postgres::PgSession,
-        postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgControlState, PgServerMode, PgSetting},
+        postmaster::{LocalPgServer, Lsn, PgServerMode},
     },
 };
 
 mod copy;
+mod copy_limits;
 mod diverged_wal;
 mod forecast;
 mod resume;
+mod rewind;
 mod stalled_replay;
+mod start_failure;
 
 use stalled_replay::{WalReplayStallReason, replay_hold};
 
@@ -66,15 +63,6 @@ pub(super) const WAL_RETRY_INTERVAL: &str = "100ms";
 const RECEIVER_STABLE_TIME: Duration = Duration::from_millis(150);
 /// How long after fetching a history file a standby may take to stream on the new timeline.
 const TIMELINE_SWITCH_TIME: Duration = Duration::from_secs(1);
-/// `pg_rewind` prints this text before it changes any file. Most of its precondition checks run before that.
-const REWIND_STARTED_TEXT: &str = "rewinding from last common checkpoint";
-/// `pg_rewind` prints this if the server no longer has the WAL back to the divergence point.
-const MISSING_WAL_TEXT: &str = "could not find previous WAL record";
-/// The first version whose `pg_rewind` supports `--config-file`.
-const REWIND_CONFIG_FILE_VERSION: u32 = 15;
-/// With these settings a standby replays only its local WAL.
-const LOCAL_REPLAY_SETTINGS: [PgSetting<'static>; 3] =
-    [("primary_conninfo", ""), ("restore_command", ""), ("recovery_target_timeline", "current")];
 
 /// A local PostgreSQL server, together with the upstream server from which `pg.follow` should make it replicate.
 struct PgFollowContext<'a> {
@@ -92,6 +80,8 @@ enum StandbyStartOutcome {
     ReplayHeld(WalReplayStallReason),
     /// The standby cannot replicate from the upstream with its current data. The string gives the reason.
     Impossible(String),
+    /// The server does not start for a reason that other data would not cure.
+    Misconfigured(Fault),
 }
 
 impl PgFollowContext<'_> {
@@ -136,11 +126,16 @@ impl PgFollowContext<'_> {
         loop {
             if let Some(outcome) = self.join_timeline(&upstream_identity).await? {
                 match outcome {
-                    StandbyStartOutcome::Streaming => self.resume_wal_sources().await?,
+                    StandbyStartOutcome::Streaming => {
+                        copy_limits::forget_attempts(self.server);
+                        self.resume_wal_sources().await?;
+                    }
                     StandbyStartOutcome::ReplayHeld(WalReplayStallReason::Delayed) => {
                         self.resume_delayed_wal_sources().await?;
                     }
-                    StandbyStartOutcome::ReplayHeld(_) | StandbyStartOutcome::Impossible(_) => {}
+                    StandbyStartOutcome::ReplayHeld(_)
+                    | StandbyStartOutcome::Impossible(_)
+                    | StandbyStartOutcome::Misconfigured(_) => {}
                 }
                 return Ok(outcome);
             }
@@ -148,7 +143,8 @@ impl PgFollowContext<'_> {
         }
     }
 
-    /// Returns `None` if the upstream has moved to a later timeline than that of `upstream_identity`.
+    /// Returns `None` if the upstream has left the timeline of `upstream_identity`, or the standby has reached a timeline
+    /// that is not yet the upstream's.
     async fn join_timeline(
         &self,
         upstream_identity: &UpstreamServerIdentity,
@@ -185,13 +181,26 @@ impl PgFollowContext<'_> {
             settings.extend(unverified.iter().map(|(name, value)| (*name, value.as_str())));
         }
         server.write_settings(&status, &settings)?;
-        let status = start(server, PgRole::Standby, context).await?;
-        let session = open_session(server, &status, context).await?;
+        let last_start = self.last_start();
+        let started = async {
+            let status = start(server, PgRole::Standby, context).await?;
+            Ok((open_session(server, &status, context).await?, status))
+        };
+        let (session, status) = match started.await {
+            Ok(started) => started,
+            Err(ActionFailure::Failed(fault)) if self.params.limit_rebuilds => {
+                let cause = self.diagnose_start_failure(&fault, last_start).await;
+                return cause.map(|cause| Some(StandbyStartOutcome::Misconfigured(cause))).ok_or(fault.into());
+            }
+            Err(failure) => return Err(failure),
+        };
         let (mut last_progress, mut backoff) = (Instant::now(), PollBackoff::up_to(POLL_INTERVAL_MAX));
         let mut before = Lsn::default();
         loop {
             let streams = self.is_streaming(&session, upstream_identity.timeline).await?;
-            if !streams && server.newest_timeline() > known_timeline {
+            // On a timeline in between, the fork point that decides about divergence is a later one.
+            let is_in_between = || (own + 1..upstream_identity.timeline).contains(&server.timeline(&status.control));
+            if !streams && (server.newest_timeline() > known_timeline || is_in_between()) {
                 return Ok(None);
             }
             let now = read_standby_state(&session).await?;
@@ -262,115 +271,6 @@ impl PgFollowContext<'_> {
         let upstream = self.address();
         StandbyStartOutcome::Impossible(format!("it has local WAL up to {replayed}, but {upstream} diverged at {fork}"))
     }
-
-    /// Rewinds the server with `pg_rewind`. WAL that only this server has is lost.
-    async fn rewind(&self) -> Result<(), ActionFailure> {
-        let (server, context) = (self.server, self.context);
-        context.progress(format!("rewinding {} to the point where {} diverged", server.name, self.address()), None);
-        let status = stop_standby(server, context).await?;
-        self.save_diverged_wal(&status).await;
-        // Let `pg_rewind` fetch missing WAL from the archive.
-        server.enable_restore_command(&status)?;
-        let saved_files = self.save_local_files()?;
-        if !matches!(status.control.state, PgControlState::Stopped | PgControlState::StoppedInRecovery) {
-            self.replay_local_wal(&status, &saved_files).await?;
-        }
-        let (data, source) = (path_text(&server.data), self.login.format_argument("dbname=postgres"));
-        let mut arguments = ["pg_rewind", "-D", &data, "--source-server", &source].map(str::to_owned).to_vec();
-        // Run `pg_rewind --dry-run` first, which finds most problems without changing the data directory.
-        if let Err(fault) = run_pg_program(server, with_dry_run(&arguments), self.login.environment(), context).await {
-            if !fault.message.contains(MISSING_WAL_TEXT) {
-                return Err(fault.into());
-            }
-            arguments.extend(restore_wal_arguments(server));
-            if let Err(archive) =
-                run_pg_program(server, with_dry_run(&arguments), self.login.environment(), context).await
-            {
-                context
-                    .output()
-                    .line(format!("the WAL archive cannot supply the missing WAL either: {}", archive.message));
-                return Err(fault.into());
-            }
-        }
-        let marker = server.rewind_marker_path();
-        atomic_file::write(&marker, b"", &AtomicWriteOptions::default())
-            .map_err(|error| file_error(&marker, &io::Error::other(error)))?;
-        let rewound = run_pg_program_to_exit(server, arguments, self.login.environment(), context).await;
-        server.copy_host_specific_files(&saved_files, &server.data)?;
-        server.set_standby_signal(true)?;
-        if rewound.as_ref().is_ok_and(|exit| is_data_intact(exit.status.code(), &exit.stderr)) {
-            fs::remove_file(&marker).map_err(|error| file_error(&marker, &error))?;
-        }
-        context.output().line(successful_output("pg_rewind", &rewound?)?);
-        Ok(())
-    }
-
-    /// Lets a crashed server replay its local WAL, then shuts it down cleanly. Returns the LSN at which its WAL ends,
-    /// if known.
-    ///
-    /// Crash recovery is not left to `pg_rewind`, because that fails if there is a signal file or if the configuration
-    /// is outside the data directory.
-    ///
-    /// The server is not simply started as a standby of the upstream either. It would refuse to start if the WAL
-    /// archive contains the new timeline and the server's last checkpoint is past the fork point.
-    async fn replay_local_wal(
-        &self,
-        status: &LocalPgServerStatus,
-        saved_files: &Path,
-    ) -> Result<Option<Lsn>, ActionFailure> {
-        let (server, context) = (self.server, self.context);
-        server.write_settings(status, &LOCAL_REPLAY_SETTINGS)?;
-        let end = match start(server, PgRole::Standby, context).await {
-            Ok(status) => read_standby_wal_end(server, &status, context).await.map_err(ActionFailure::from),
-            Err(failure) => Err(failure),
-        };
-        let stopped = stop_standby(server, context).await;
-        server.copy_host_specific_files(saved_files, &server.data)?;
-        end.and_then(|end| stopped.map(|_| end))
-    }
-
-    /// Discards a [partly written WAL record](super::torn_record) at the LSN `fork`, where the upstream's timeline
-    /// branched off from this server's. This applies only to a record that continues in the next WAL segment. Returns
-    /// the server's new status.
-    async fn clear_torn_record(
-        &self,
-        status: LocalPgServerStatus,
-        timeline: u32,
-        fork: Lsn,
-    ) -> Result<LocalPgServerStatus, ActionFailure> {
-        let (server, context) = (self.server, self.context);
-        let unusable = |error: io::Error| file_error(&server.data.join("pg_wal"), &error);
-        let Some(record) = WalRecordLocation::crossing_segment_boundary(server, timeline, fork).map_err(unusable)?
-        else {
-            return Ok(status);
-        };
-        // Stop the standby and replay its local WAL to find out whether the record is complete. If it is, leave it in
-        // place: the server has applied it, so only `pg_rewind` may discard it.
-        let status = stop_standby(server, context).await?;
-        if self.replay_local_wal(&status, &self.save_local_files()?).await? == Some(fork) {
-            record.zero_length().map_err(unusable)?;
-            context.output().line(format!("the WAL of {} ended with a partial record at {fork}", server.name));
-        }
-        Ok(server.inspect(context.lookup_timeout()).await?)
-    }
-
-    /// Saves the server's host-specific files and returns the directory that holds them. Only the first attempt saves
-    /// them, because after a rewind has started, the data directory may contain the upstream's files instead.
-    fn save_local_files(&self) -> Result<PathBuf, Fault> {
-        let server = self.server;
-        let no_directory =
-            || file_error(&server.data, &io::Error::other("no run directory is available to save its local files"));
-        let saved_files = saved_files_directory(self.context).ok_or_else(no_directory)?;
-        if !saved_files.exists() {
-            let new = saved_files.with_extension("new");
-            fs::create_dir_all(&new).map_err(|error| file_error(&new, &error))?;
-            server.copy_host_specific_files(&server.data, &new)?;
-            // Rename the finished directory into place, so that an interrupted attempt never leaves an incomplete set
-            // of saved files.
-            fs::rename(&new, &saved_files).map_err(|error| file_error(&saved_files, &error))?;
-        }
-        Ok(saved_files)
-    }
 }
 
 /// Returns the directory in which the server's host-specific files are saved while `pg_rewind` runs. A retry after an
@@ -385,24 +285,6 @@ pub(super) fn saved_files_directory(context: &ActionContext) -> Option<PathBuf> 
 /// server that is ahead still appears to stream, because it requests a WAL segment that both servers have.
 fn ahead_of_upstream(own: u32, replayed: Lsn, upstream_identity: &UpstreamServerIdentity) -> Option<Lsn> {
     (own == upstream_identity.timeline && replayed > upstream_identity.end).then_some(upstream_identity.end)
-}
-
-/// Adds `--dry-run` to the `pg_rewind` arguments.
-fn with_dry_run(arguments: &[String]) -> Vec<String> {
-    arguments.iter().cloned().chain(["--dry-run".to_owned()]).collect()
-}
-
-/// Arguments that let `pg_rewind` fetch missing WAL with the server's `restore_command`.
-fn restore_wal_arguments(server: &LocalPgServer) -> Vec<String> {
-    let configuration = server.configuration().filter(|_| server.version >= REWIND_CONFIG_FILE_VERSION);
-    let configuration = configuration.map(|file| format!("--config-file={}", file.display()));
-    ["--restore-target-wal".to_owned()].into_iter().chain(configuration).collect()
-}
-
-/// Whether `pg_rewind` has left a consistent data directory: it succeeded, or it failed before it began to write.
-/// `exit_code` is `None` if it was killed, which may have happened at any point.
-fn is_data_intact(exit_code: Option<i32>, stderr: &[u8]) -> bool {
-    exit_code.is_some_and(|code| code == 0 || !String::from_utf8_lossy(stderr).contains(REWIND_STARTED_TEXT))
 }
 
 fn path_text(path: &Path) -> String {
@@ -517,6 +399,9 @@ impl HostAction for PgFollowParams {
             let prepared = match method {
                 PgRejoinMethod::Follow => Ok(()),
                 PgRejoinMethod::Rewind => target.rewind().await,
+                PgRejoinMethod::Copy if self.limit_rebuilds => {
+                    target.copy_within_limits(&upstream_identity, &reason).await
+                }
                 PgRejoinMethod::Copy => target.replace_with_base_backup().await,
             };
             let tried = match prepared {
@@ -538,6 +423,7 @@ impl HostAction for PgFollowParams {
                     return Ok(done(target.describe_hold(&hold)));
                 }
                 Ok(StandbyStartOutcome::ReplayHeld(hold)) => return Err(target.hold_fault(&hold).into()),
+                Ok(StandbyStartOutcome::Misconfigured(fault)) => return Err(fault.into()),
                 Ok(StandbyStartOutcome::Impossible(reason)) => reason,
                 // If the step allows a more invasive method, try that next. For example, `pg_rewind` needs checksums or
                 // `wal_log_hints` and a server that starts, but a base backup needs neither.
@@ -560,6 +446,7 @@ impl HostAction for PgFollowParams {
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
         // An earlier attempt may have ended after the standby connected.
         let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
+        copy_limits::forget_attempts(&server);
         if server.has_saved_wal_sources() {
             let login = UpstreamConninfo::load(&server, &self.upstream, context).await?;
             PgFollowContext { params: self, login, server: &server, context }.resume_wal_sources().await?;
@@ -575,17 +462,6 @@ impl HostAction for PgFollowParams {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// Regression test: `pg_rewind` refused to run on a crashed server that had no checksums. Baton then blocked that
-    /// server from starting, although its data had not changed.
-    #[test]
-    fn data_counts_as_intact_if_pg_rewind_fails_before_writing() {
-        assert!(is_data_intact(Some(1), b"pg_rewind: fatal: target server needs to use either data checksums"));
-        let progress = b"pg_rewind: rewinding from last common checkpoint at 0/2000060 on timeline 1";
-        assert!(is_data_intact(Some(0), progress));
-        assert!(!is_data_intact(Some(1), progress));
-        assert!(!is_data_intact(None, b""));
-    }
 
     /// Regression test: a standby that was ahead of its primary was reported as healthy, although it had commits that
     /// the primary never had.

@@ -157,6 +157,14 @@ const HOT_STANDBY_QUERY: &str = "SELECT CASE WHEN source = 'command line' THEN s
     (SELECT setting FROM pg_file_settings WHERE lower(name) = 'hot_standby' ORDER BY seqno DESC LIMIT 1), boot_val)
     END !~* '^(off?|f|fa|fal|fals|false|no?|0)$' FROM pg_settings WHERE name = 'hot_standby'";
 
+/// Finds an error that makes PostgreSQL ignore a whole reload. An invalid value affects only its own setting.
+const CONFIG_ERROR_QUERY: &str = "SELECT min(concat(error, ' in ', sourcefile, ', line ', sourceline))
+    FROM pg_file_settings WHERE error IS NOT NULL AND (name IS NULL OR error LIKE 'unrecognized%')";
+
+pub(super) async fn read_config_error(session: &PgSession) -> Result<Option<String>, Fault> {
+    Ok(session.row(CONFIG_ERROR_QUERY, &[]).await.map_err(|error| statement_error(&error))?.get(0))
+}
+
 const SLOTS_QUERY: &str = "SELECT slot_name::text, active, coalesce(wal_status, ''), coalesce(pg_wal_lsn_diff($1::text::pg_lsn, restart_lsn), 0)::int8,
     slot_type = 'logical',
     slot_name = ANY(string_to_array(coalesce(current_setting('baton.permanent_slots', true), ''), ',')),
@@ -205,6 +213,14 @@ pub(super) async fn collect_state(
         data["role"] = json!("standby");
         data["last_commit_ms"] = json!(row.get::<_, Option<i64>>(2));
         data["paused"] = json!(replication.is_paused);
+        if let Some(error) = read_config_error(&session).await? {
+            data["config_error"] = json!(error);
+        }
+        if replication.is_paused
+            && let Some(limit) = super::recovery_limits::describe_low_limit(server, &session, context).await
+        {
+            data["low_setting"] = json!(limit);
+        }
         data["replayed"] = json!(replication.replayed.0);
         data["streaming"] = json!(replication.upstream.is_some());
         data["upstream"] = json!(replication.upstream);

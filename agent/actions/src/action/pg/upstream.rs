@@ -110,6 +110,15 @@ pub(super) async fn identify_system(
     })
 }
 
+pub(super) async fn show_setting(
+    server: &LocalPgServer,
+    conninfo: &UpstreamConninfo<'_>,
+    setting: &str,
+    context: &ActionContext,
+) -> Result<String, Fault> {
+    Ok(run_replication_command(server, conninfo, &format!("SHOW {setting}"), context).await?.trim().to_owned())
+}
+
 /// Returns the name of the replication slot that the upstream server used while it was a standby, or an empty string.
 /// PostgreSQL keeps `primary_slot_name` after a promotion.
 pub(super) async fn read_former_slot_name(
@@ -117,7 +126,7 @@ pub(super) async fn read_former_slot_name(
     conninfo: &UpstreamConninfo<'_>,
     context: &ActionContext,
 ) -> Result<String, Fault> {
-    Ok(run_replication_command(server, conninfo, "SHOW primary_slot_name", context).await?.trim().to_owned())
+    show_setting(server, conninfo, "primary_slot_name", context).await
 }
 
 /// Whether the upstream is a standby. PostgreSQL 13 has no `in_hot_standby`.
@@ -126,7 +135,7 @@ pub(super) async fn is_in_recovery(
     conninfo: &UpstreamConninfo<'_>,
     context: &ActionContext,
 ) -> Result<bool, Fault> {
-    Ok(run_replication_command(server, conninfo, "SHOW transaction_read_only", context).await?.trim() == "on")
+    Ok(show_setting(server, conninfo, "transaction_read_only", context).await? == "on")
 }
 
 fn parse_identify_system(response: &str) -> Option<UpstreamServerIdentity> {
