@@ -33,6 +33,7 @@ pub mod automatic;
 pub mod scheduled_run;
 pub mod notifications;
 pub mod failsafe;
+mod preemption;
 pub mod repair;
 pub mod replication;
 pub mod run;
@@ -240,6 +241,18 @@ impl Group {
     /// Returns the settings of a repair. A group has none unless its automatic mode is `on`.
     pub fn repair_rule(&self, name: &RunbookName) -> Option<&RepairRule> {
         self.definition.automatic.as_ref()?.repairs.get(name)
+    }
+
+    /// Forgets the other repairs' attempts to rejoin `member` with the runbook of `run`, which has just rejoined it. A
+    /// repair keeps its own history, so that its rate limit applies to a member that fails again and again.
+    pub(crate) fn forget_rejoin_attempts(&mut self, member: &MemberName, run: &Run) {
+        let rules = self.definition.automatic.iter().flat_map(|automatic| &automatic.repairs);
+        for (name, _) in rules.filter(|(_, rule)| rule.runbook == run.plan.runbook) {
+            let is_own = run.repair.as_ref().is_some_and(|repair| repair.name == *name);
+            if let Some(histories) = self.repairs.get_mut(name).filter(|_| !is_own) {
+                histories.remove(member);
+            }
+        }
     }
 
     pub fn repair_history(&self, repair: &RepairTarget) -> Option<&RepairHistory> {

@@ -7,18 +7,24 @@ use baton_model::{
     plan::{ExecutionPlan, StepOperation},
 };
 
-use super::{LogApplyContext, group_not_found, with_run};
+use super::{LogApplyContext, group_not_found, start_run::RunStartOptions, with_run};
 use crate::{
     progress,
     state::{RepairHistory, RepairTarget, ReplicatedState, RunPhase},
 };
 
-/// Whether the group's unfinished run is a repair that must give way to this plan. `repair` is set if the plan is a
-/// repair too.
-pub(super) fn can_preempt(state: &ReplicatedState, plan: &ExecutionPlan, repair: Option<&RepairTarget>) -> bool {
-    let priority = |repair: &RepairTarget| Some(state.groups.get(&plan.group)?.repair_rule(&repair.name)?.priority);
-    let open = state.open_run(&plan.group).and_then(|run| run.repair.as_ref());
-    open.is_some_and(|open| repair.is_none_or(|repair| priority(repair) > priority(open)))
+/// Whether the group's unfinished run must give way to this plan.
+pub(super) fn can_preempt(
+    state: &ReplicatedState,
+    context: &LogApplyContext<'_>,
+    plan: &ExecutionPlan,
+    options: &RunStartOptions<'_>,
+) -> bool {
+    match options.repair {
+        Some(repair) => state.can_repair_preempt(&plan.group, repair, context.author.when),
+        None if options.cause.is_some() => !state.suspends_automation(&plan.group),
+        None => state.blocking_run(&plan.group).is_none(),
+    }
 }
 
 /// Checks the start against the committed state, so that a leader that decided wrongly cannot start a repair.
@@ -65,26 +71,31 @@ pub(super) fn check_start(
     }
 }
 
-/// Ends the group's unfinished repair, if any, without waiting for its hosts. An agent ends the tasks of an earlier run
+/// Ends the group's unfinished run, if any, without waiting for its hosts. An agent ends the tasks of an earlier run
 /// before it starts those of a later one.
 pub(super) fn preempt(
     state: &mut ReplicatedState,
     context: &LogApplyContext<'_>,
     plan: &ExecutionPlan,
+    by: Option<&RepairTarget>,
 ) -> Result<(), Fault> {
-    let Some((id, repair)) = state.open_run(&plan.group).and_then(|run| Some((run.id.clone(), run.repair.clone()?)))
-    else {
+    let Some((id, repair)) = state.open_run(&plan.group).map(|run| (run.id.clone(), run.repair.clone())) else {
         return Ok(());
     };
-    let before = history(state, &id, &repair).cloned().unwrap_or_default();
+    let before = repair.as_ref().and_then(|repair| history(state, &id, repair).cloned()).unwrap_or_default();
     with_run(state, &id, |state, run| {
         progress::abandon(state, run, context.author, format!("preempted by {}", plan.runbook));
         Ok(())
     })?;
-    // The repair was not at fault, so the attempt does not count against it.
-    if let Some(history) = history(state, &id, &repair) {
+    // The repair was not at fault, so the attempt does not count against it. It keeps its start only if a repair of the
+    // same priority has ended it, because it could otherwise end that one in turn.
+    let priority = |repair: &RepairTarget| Some(state.groups.get(&plan.group)?.repair_rule(&repair.name)?.priority);
+    let is_peer = by.map(priority) == repair.as_ref().map(priority);
+    if let Some(history) = repair.and_then(|repair| history(state, &id, &repair)) {
         *history = before;
-        history.starts.pop_back();
+        if !is_peer {
+            history.starts.pop_back();
+        }
     }
     Ok(())
 }

@@ -50,7 +50,7 @@ pub(super) fn start(
     options: &RunStartOptions<'_>,
 ) -> Result<ProposalResult, Fault> {
     let group = state.groups.get(&plan.group).ok_or_else(|| group_not_found(&plan.group))?;
-    if let Some(open) = group.open_run.as_ref().filter(|_| !super::repair::can_preempt(state, plan, options.repair)) {
+    if let Some(open) = group.open_run.as_ref().filter(|_| !super::repair::can_preempt(state, context, plan, options)) {
         return Err(group_busy(&plan.group, open, state.level));
     }
     let remedy = format!("Run \"baton plan {} {}\" again and start what it shows.", plan.group, plan.runbook);
@@ -118,7 +118,7 @@ pub(super) fn start(
     if let Some(repair) = options.repair {
         super::repair::check_start(state, context, plan, repair)?;
     }
-    super::repair::preempt(state, context, plan)?;
+    super::repair::preempt(state, context, plan, options.repair)?;
     if let Some(repair) = options.repair {
         super::repair::record_start(state, context, plan, repair);
     }
@@ -183,8 +183,17 @@ pub(super) fn start(
 /// Returns the error that starting this plan now would produce for any operator: the primary is unconfirmed, another
 /// run is unfinished, or a member has not rejoined. Does not change the state.
 pub fn start_blocker(state: &ReplicatedState, plan: &ExecutionPlan) -> Option<Fault> {
+    find_blocker(state, plan, state.blocking_run(&plan.group))
+}
+
+/// Like [`start_blocker`], for an automatic failover or a repair.
+pub fn automatic_start_blocker(state: &ReplicatedState, plan: &ExecutionPlan) -> Option<Fault> {
+    find_blocker(state, plan, state.open_run(&plan.group).filter(|_| state.suspends_automation(&plan.group)))
+}
+
+fn find_blocker(state: &ReplicatedState, plan: &ExecutionPlan, blocking_run: Option<&Run>) -> Option<Fault> {
     let group = state.groups.get(&plan.group)?;
-    let busy = state.blocking_run(&plan.group).map(|open| group_busy(&plan.group, &open.id, state.level));
+    let busy = blocking_run.map(|open| group_busy(&plan.group, &open.id, state.level));
     confirm_primary::unconfirmed_primary_error(&plan.group, group, state.level)
         .or_else(|| confirm_primary::blocked_by_other_group(state, plan))
         .or(busy)

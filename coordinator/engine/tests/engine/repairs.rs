@@ -7,7 +7,7 @@ use baton_engine::{
 };
 use baton_model::{
     author::ChangeActor,
-    ids::RunId,
+    ids::{RunId, RunbookName},
     outcome::TaskOutcome::{Changed, Failed, Unknown},
     plan::{ExecutionPlan, PlanStep, StepOperation},
     time::TimeSpan,
@@ -259,4 +259,64 @@ fn finished_repairs_do_not_displace_other_runs() {
     assert!(fixture.state.runs.contains_key(&first));
     assert_eq!(fixture.state.runs.len(), ENDED_RUNS_MAX + ENDED_REPAIRS_MAX);
     assert_eq!(fixture.state.groups[&group()].ended, summaries);
+}
+
+fn rejoin_step(id: &str) -> Vec<PlanStep> {
+    vec![step_with(id, StepOperation::Rejoin { member: name("db2") })]
+}
+
+#[test]
+fn rejoin_by_operator_resets_rate_limit() {
+    let mut fixture = repairing();
+    complete_repair(&mut fixture, "limited");
+    complete_repair(&mut fixture, "limited");
+    fixture.start(vec![rejoin_step("1")]);
+    complete_repair(&mut fixture, "limited");
+}
+
+#[test]
+fn rejoin_by_operator_yields_only_to_failover_and_higher_repair() {
+    let mut fixture = repairing();
+    let mut definition = with_repairs(definition(&["db1", "db2"]));
+    let rule = serde_json::json!({ "hosts": { "db1": "h1", "db2": "h2" }, "synchronous": {}, "fencing": "lease" });
+    definition.replication = Some(serde_json::from_value(rule).expect("a valid rule"));
+    let repairs = &mut definition.automatic.as_mut().expect("a rule").repairs;
+    repairs.get_mut(&name::<RunbookName>("urgent")).expect("a repair").runbook = name("other");
+    definition.runbooks.insert(name("other"), definition.runbooks[&name::<RunbookName>("move")].clone());
+    fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+    let rejoin = fixture.start(vec![vec![action_step("1", &["h2"])], rejoin_step("2")]);
+    for phase in ["running", "halted"] {
+        assert_eq!(fixture.phase(&rejoin), phase);
+        assert_eq!(code(&try_repair(&mut fixture, "routine", "db2")), "BTN-0101");
+        let plan = Box::new(fixture.plan(one_step()));
+        let start = LogCommand::StartRun { digest: plan.digest(), plan, acceptance: None, cause: None };
+        assert_eq!(code(&fixture.propose(start)), "BTN-0101");
+
+        let mut repaired = fixture.clone();
+        let plan = ExecutionPlan { runbook: name("other"), ..repaired.plan(one_step()) };
+        started(repaired.propose_as(coordinator(), "", None, repair_command(plan, "urgent", "db2")));
+        assert_eq!(repaired.halt_reason(&rejoin), "preempted by other");
+        let mut failed_over = fixture.clone();
+        start_failover(&mut failed_over, vec![vec![action_step("1", &["h2"])], vec![transfer("2", true)]]);
+        assert_eq!(failed_over.phase(&rejoin), "aborted");
+        fixture.report(&rejoin, "1@h2#1", Failed);
+    }
+}
+
+#[test]
+fn slow_repair_yields_once_to_another_detached_member() {
+    let mut fixture = EngineFixture::at_level(7);
+    let definition = with_repairs(definition(&["db1", "db2", "db3"]));
+    fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+    for member in ["db2", "db3"] {
+        let because = baton_model::plan::PlanDisplayText { text: "replication stopped".to_owned(), deferred: false };
+        fixture.start(vec![vec![step_with("1", StepOperation::Detach { member: name(member), because })]]);
+    }
+    let slow = start_repair(&mut fixture, "limited");
+    assert_eq!(code(&try_repair(&mut fixture, "limited", "db3")), "BTN-0101");
+    fixture.advance_clock(30);
+    started(try_repair(&mut fixture, "limited", "db3"));
+    assert_eq!(fixture.phase(&slow), "aborted");
+    fixture.advance_clock(30);
+    assert_eq!(code(&try_repair(&mut fixture, "limited", "db2")), "BTN-0101");
 }

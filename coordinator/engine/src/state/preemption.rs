@@ -1,0 +1,65 @@
+//! Decides when a failover or a repair may end the group's unfinished run.
+
+use baton_model::{
+    group::RepairRateLimit,
+    ids::GroupName,
+    plan::StepOperation,
+    time::{Moment, TimeSpan},
+};
+
+use super::{Group, MemberUnavailability, RepairTarget, ReplicatedState};
+
+/// A repair that takes longer than this is probably copying data, which can take hours.
+const SLOW_REPAIR: TimeSpan = TimeSpan::from_secs(30);
+
+impl ReplicatedState {
+    /// Returns the repair that the group's unfinished run performs. A failover or a repair with a higher priority
+    /// preempts such a run.
+    ///
+    /// In a group with a `replication` section, an operator's run counts too if it rejoins a member with the runbook of
+    /// a repair. It may take hours or halt, and the group must survive other failures meanwhile.
+    pub fn open_repair(&self, name: &GroupName) -> Option<RepairTarget> {
+        let (run, definition) = (self.open_run(name)?, &self.groups.get(name)?.definition);
+        if run.repair.is_some() || definition.replication.is_none() || run.plan.transfer_stage().is_some() {
+            return run.repair.clone();
+        }
+        let member = run.plan.steps().find_map(|step| match &step.work {
+            StepOperation::Rejoin { member } => Some(member.clone()),
+            _ => None,
+        })?;
+        let rules = definition.automatic.as_ref()?.repairs.iter().filter(|(_, rule)| rule.runbook == run.plan.runbook);
+        rules.max_by_key(|(_, rule)| rule.priority).map(|(name, _)| RepairTarget { name: name.clone(), member })
+    }
+
+    /// Whether the group's unfinished run keeps failovers and repairs from starting.
+    pub fn suspends_automation(&self, group: &GroupName) -> bool {
+        self.open_run(group).is_some() && self.open_repair(group).is_none()
+    }
+
+    /// Whether `repair` may end the group's unfinished run.
+    pub fn can_repair_preempt(&self, name: &GroupName, repair: &RepairTarget, now: Moment) -> bool {
+        let (Some(group), Some(run), Some(open)) = (self.groups.get(name), self.open_run(name), self.open_repair(name))
+        else {
+            return false;
+        };
+        let priority = |repair: &RepairTarget| group.repair_rule(&repair.name).map(|rule| rule.priority);
+        let is_slow = run.repair.is_some() && now.since(run.started.when) >= SLOW_REPAIR;
+        let is_peer = priority(repair) == priority(&open) && repair.member != open.member;
+        priority(repair) > priority(&open) || (is_peer && is_slow && group.is_first_chance_of_standby(repair))
+    }
+}
+
+impl Group {
+    /// Whether the group has no standby, and `repair` has not been tried since its member was detached. That member may
+    /// need only seconds. Each member gets one such chance, so that two slow repairs do not end each other for ever.
+    fn is_first_chance_of_standby(&self, repair: &RepairTarget) -> bool {
+        let Some(MemberUnavailability::Detached { since, .. }) = self.standings.get(&repair.member) else {
+            return false;
+        };
+        let mut others = self.definition.members.iter().filter(|member| **member != self.primary);
+        // Only a repair with a rate limit has start times.
+        self.repair_rule(&repair.name).is_some_and(|rule| rule.rate_limit != RepairRateLimit::Unlimited)
+            && self.repair_history(repair).and_then(|history| history.starts.back()).is_none_or(|start| start < since)
+            && others.all(|member| self.standings.contains_key(member))
+    }
+}
