@@ -52,7 +52,9 @@ pub fn lines(view: &GroupView, style: &OutputStyle) -> String {
             line(TextColor::Plain, format!("repairs{paused}: {}", names.join(", ")));
         }
         // Show the latest automatic failover decision only if it concerns the current primary.
-        if let Some(judged) = automatic.judged.last().filter(|judged| judged.at > view.primary_since) {
+        // A group that repairs itself and has no alert has overcome the problem.
+        let has_healed = !view.repairs.is_empty() && automatic.mode == "on" && view.matters.is_empty();
+        if let Some(judged) = automatic.judged.last().filter(|judged| judged.at > view.primary_since && !has_healed) {
             let message = format!("{} {}", time::format_datetime(judged.at, &style.zone), text::one_line(&judged.what));
             line(TextColor::Dim, format!("last evaluation: {message}"));
         }

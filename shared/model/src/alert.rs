@@ -288,6 +288,8 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
     });
     // Do not alert about a blocked failover if a later automatic failover has already handled the failure.
     let missed = missed.filter(|judged| automatic.limited.as_ref().is_none_or(|limited| limited.since < judged.at));
+    // A paused group records no decisions, so the last one may concern an earlier failure.
+    let missed = missed.filter(|_| automatic.paused.is_none() || group.repairs.is_empty());
     let missed = missed.map(|judged| {
         let alert = Alert::for_group(
             group,
@@ -309,7 +311,10 @@ fn member_alerts(group: &GroupView) -> Vec<Alert> {
         let moves = if member.way_back_moves { "; the runbook that rejoins it also moves the role to it" } else { "" };
         // With a `replication` section, a detached member does not keep the role from moving to another member.
         let (blocked, may_have_diverged) = match &group.replication {
-            Some(replication) => ("it can take over", replication.possibly_diverged.contains(&member.name)),
+            Some(replication) => {
+                let has_own_writes = member.replication.as_ref().is_some_and(|own| own.has_own_writes);
+                ("it can take over", has_own_writes || replication.possibly_diverged.contains(&member.name))
+            }
             None => ("the next role change", false),
         };
         let (consequence, rejoin_command) = if may_have_diverged && !member.follows {
@@ -319,6 +324,8 @@ fn member_alerts(group: &GroupView) -> Vec<Alert> {
                 group.primary
             );
             (consequence, member.way_back.clone())
+        } else if let Some(obstacle) = repair::rejoin_obstacle(group, member) {
+            (format!("; {obstacle}"), member.way_back.clone())
         } else if repair::will_rejoin(group, &member.name) {
             ("; a repair will rejoin it".to_owned(), Some(status_command(group)))
         } else if member.follows {

@@ -3,4 +3,4 @@ description: Record that a standby does not replicate, so that no run waits for 
 inputs:
   member: { type: member, required: true, description: the member to detach }
 steps:
-  - role.detached: { member: "${input.member}", because: it stopped replicating }
+  - role.detached: { member: "${input.member}", because: replication stopped }

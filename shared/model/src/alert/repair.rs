@@ -3,7 +3,8 @@
 use super::{Alert, AlertSeverity};
 use crate::{
     ids::MemberName,
-    view::{GroupView, RepairAttemptsView, RepairView},
+    replication::StandbyProblem,
+    view::{FailoverDecisionView, GroupView, MemberView, RepairAttemptsView, RepairView},
 };
 
 pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
@@ -25,6 +26,24 @@ pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
 /// Whether a repair is expected to rejoin this detached member.
 pub(super) fn will_rejoin(group: &GroupView, member: &MemberName) -> bool {
     will_run(group, member, |repair| repair.rejoins)
+}
+
+/// Says why no repair can start to rejoin this detached member, although the group has one.
+pub(super) fn rejoin_obstacle(group: &GroupView, member: &MemberView) -> Option<String> {
+    let mut repairs = group.repairs.iter().filter(|repair| repair.rejoins).peekable();
+    repairs.peek().filter(|_| group.open_run.is_none())?;
+    let is_reachable = member.hosts.iter().all(|host| !host.reached_by.is_empty() && host.away_since.is_none());
+    let unreadable = member.replication.as_ref().filter(|own| own.problem == Some(StandbyProblem::NoAnswer));
+    if let Some(own) = unreadable.filter(|_| is_reachable) {
+        return Some(format!("no repair can start: {}", own.status.reason));
+    }
+    let prefixes: Vec<_> =
+        repairs.map(|repair| FailoverDecisionView::refusal_prefix(&repair.name, &member.name)).collect();
+    let decisions = group.automatic.iter().flat_map(|automatic| &automatic.judged);
+    decisions
+        .filter(|decision| Some(decision.at) >= member.since)
+        .rfind(|decision| prefixes.iter().any(|prefix| decision.what.starts_with(prefix)))
+        .map(|decision| decision.what.clone())
 }
 
 /// Whether a repair is expected to re-arm automatic failover.

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::replication::{ReplicationStatus, StandbyProblem};
 
 /// Builds the view of a healthy group, with the given fields overridden.
 fn group(fields: Value) -> GroupView {
@@ -559,5 +560,29 @@ fn detached_member_alert_suggests_rejoin_only_if_no_repair_will() {
         let alert = group_alerts(&view).into_iter().find(|alert| alert.key == "shop/member/b").expect("an alert");
         assert!(alert.says.contains(text), "{}", alert.says);
         assert_eq!(alert.command.as_deref(), Some(command));
+    }
+}
+
+#[test]
+fn detached_member_alert_says_why_no_repair_starts() {
+    let refusal = "repair rejoin of b was not started: BTN-0170";
+    for (refused_at, problem, has_own_writes, text) in [
+        (1000, StandbyProblem::Down, false, "a repair will rejoin it"),
+        (3000, StandbyProblem::Down, false, refusal),
+        (1000, StandbyProblem::NoAnswer, false, "no repair can start: the reason"),
+        (1000, StandbyProblem::Down, true, "may have diverged"),
+    ] {
+        let mut fields = automatic(json!({ "judged": [{ "at": refused_at, "what": refusal }] }));
+        (fields["replication"], fields["repairs"]) = (replication(json!({})), rejoin_repair(json!({ "failures": 0 })));
+        let mut view = group(fields);
+        let status = ReplicationStatus { reason: "the reason".to_owned(), ..ReplicationStatus::default() };
+        let mut status = serde_json::to_value(status).expect("a status");
+        (status["sample"], status["host"]) = (json!("replication"), json!("db2"));
+        (status["problem"], status["has_own_writes"]) = (json!(problem), json!(has_own_writes));
+        let member = &mut view.members[1];
+        (member.standing, member.since) = ("detached".to_owned(), Some(Moment(2000)));
+        member.replication = Some(serde_json::from_value(status).expect("a valid status"));
+        let alert = group_alerts(&view).into_iter().find(|alert| alert.key == "shop/member/b").expect("an alert");
+        assert!(alert.says.contains(text), "{}", alert.says);
     }
 }

@@ -55,6 +55,11 @@ pub(super) fn check_group(group: &Group) -> Vec<GroupConfigIssue> {
         } else if timeout < UNREACHABLE_AFTER_MIN {
             let message = format!("\"unreachable_after\" is too short: {timeout}");
             issues.push(issue(code::WRONG_VALUE, &path, message, format!("use at least {UNREACHABLE_AFTER_MIN}")));
+        } else if let Some(lease) = group.lease.filter(|lease| timeout > lease.lasts) {
+            // The primary would stop itself while its host still counts as reachable, and nothing would replace it.
+            let message = format!("\"unreachable_after\" is {timeout}, but the lease lasts only {}", lease.lasts);
+            let remedy = format!("set automatic.unreachable_after to at most {}, or lengthen the lease", lease.lasts);
+            issues.push(issue(code::CONTRADICTION, &path, message, remedy));
         }
     }
     for (name, repair) in &policy.repairs {
@@ -64,9 +69,22 @@ pub(super) fn check_group(group: &Group) -> Vec<GroupConfigIssue> {
             let remedy = suggest(runbook.as_str(), group.runbooks.keys().map(|name| name.as_str()));
             issues.push(issue(code::UNKNOWN_NAME, &["automatic", "repairs", name.as_str()], message, remedy));
         }
-        issues.extend(check_condition(&repair.when, &["automatic", "repairs", name.as_str(), "when"]));
+        let at = ["automatic", "repairs", name.as_str(), "when"];
+        issues.extend(check_condition(&repair.when, &at));
+        let components = || group.components.keys().map(|name| name.as_str());
+        for component in tested_components(&repair.when).filter(|name| !components().any(|known| known == *name)) {
+            let message = format!("the group has no component {component:?}");
+            issues.push(issue(code::UNKNOWN_NAME, &at, message, suggest(component, components())));
+        }
     }
     issues
+}
+
+/// Returns each NAME of `'NAME' in member.failed_components`.
+fn tested_components(condition: &str) -> impl Iterator<Item = &str> {
+    const QUOTES: [char; 2] = ['\'', '"'];
+    let before = condition.match_indices(" in member.failed_components").map(|(at, _)| condition[..at].trim_end());
+    before.filter_map(|text| Some(text.strip_suffix(QUOTES)?.rsplit_once(QUOTES)?.1))
 }
 
 /// At run time a condition that cannot be evaluated counts as false, so a misspelt name must be found here.

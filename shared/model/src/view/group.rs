@@ -283,6 +283,11 @@ impl FailoverDecisionView {
     /// The prefix of the message that is recorded when an automatic failover was needed but could not start.
     pub const BLOCKED_PREFIX: &str = "should have failed over and could not";
 
+    /// The prefix of the message that is recorded when a repair was due but could not start.
+    pub fn refusal_prefix(repair: &RunbookName, member: &MemberName) -> String {
+        format!("repair {repair} of {member} was not started")
+    }
+
     /// Whether the decision concerns a repair. Both kinds of decision are stored as text in one list.
     pub fn is_about_repair(&self) -> bool {
         self.what.strip_prefix("would have started ").unwrap_or(&self.what).starts_with("repair ")
