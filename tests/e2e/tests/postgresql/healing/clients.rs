@@ -1,7 +1,7 @@
 //! Clients that try to commit on every server all the time, and record each acknowledgement.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicI64, Ordering},
@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use baton_lab::{cluster::poll_until, postgresql::PostgresServer};
 use tokio::{
     runtime::Runtime,
@@ -127,4 +127,39 @@ impl WriteClients {
         }
         Ok(())
     }
+}
+
+/// Checks that every acknowledged commit is among the `stored` ids.
+pub fn check_no_loss(acknowledged: &[AcknowledgedCommit], stored: &BTreeSet<i64>) -> Result<()> {
+    let lost: Vec<_> = acknowledged.iter().filter(|commit| !stored.contains(&commit.id)).collect();
+    if let Some(first) = lost.first() {
+        bail!("{} acknowledged commits are lost; the first is {first:?}", lost.len());
+    }
+    Ok(())
+}
+
+/// Builds a history from each commit's host, timeline, and the milliseconds at which it was sent and acknowledged.
+fn clients_with(commits: &[(usize, u32, u64, u64)]) -> WriteClients {
+    let (clients, start) = (WriteClients::default(), Instant::now());
+    let at = |ms| start + Duration::from_millis(ms);
+    clients.commits().extend(commits.iter().zip(0..).map(|(&(host, timeline, sent, acknowledged), id)| {
+        AcknowledgedCommit { id, host, timeline, sent: at(sent), acknowledged: at(acknowledged) }
+    }));
+    clients
+}
+
+#[test]
+fn checker_detects_two_writers() {
+    let check = |commits| clients_with(commits).check_single_writer();
+    assert!(check(&[(0, 1, 0, 1), (1, 1, 2, 3)]).is_err(), "two servers on one timeline");
+    assert!(check(&[(0, 1, 0, 1), (1, 2, 2, 3), (0, 1, 4, 5)]).is_err(), "the old primary still commits");
+    assert!(check(&[(1, 3, 0, 1), (0, 1, 2, 3)]).is_err(), "an earlier timeline starts to commit");
+    check(&[(0, 1, 0, 1), (1, 2, 3, 4), (0, 1, 2, 5)]).expect("a late response is not a second writer");
+}
+
+#[test]
+fn checker_detects_lost_commit() {
+    let acknowledged = clients_with(&[(0, 1, 0, 1), (0, 1, 2, 3), (1, 2, 4, 5)]).acknowledgements();
+    assert!(check_no_loss(&acknowledged, &[0, 2, 3].into()).is_err());
+    check_no_loss(&acknowledged, &[0, 1, 2, 3].into()).expect("an unacknowledged commit may be stored");
 }

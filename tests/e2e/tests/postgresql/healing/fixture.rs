@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use baton_lab::{
     cluster::{BatonBinaries, PORT, TestAgentConfig, TestBatonCluster, TestClusterNetwork, poll_until},
     group_file::LabGroupFile,
@@ -28,7 +28,7 @@ use baton_system_tests::small_disk::{self, BindMount};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use super::clients::WriteClients;
+use super::clients::{WriteClients, check_no_loss};
 
 pub const HOSTS: [&str; 3] = ["pg1", "pg2", "pg3"];
 pub const MEMBERS: [&str; 3] = ["a1", "a2", "a3"];
@@ -374,6 +374,19 @@ automatic: {{ mode: on }}
         Ok(())
     }
 
+    /// Runs a command that changes the cluster, and returns its output. Fails unless it succeeds.
+    pub fn command(&self, arguments: &[&str]) -> Result<String> {
+        let output = self.cluster.baton(&[arguments, &["--reason", "test"]].concat())?;
+        ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+    }
+
+    /// Merges YAML into the group file, and applies it.
+    pub fn reconfigure(&self, overrides: &str) -> Result<()> {
+        self.group_file.merge(overrides)?;
+        self.group_file.apply(&self.cluster, "test").map(drop)
+    }
+
     /// Waits for one primary with two streaming standbys in its quorum, and for automatic failover to be armed. Then
     /// checks that the primary has every acknowledged commit, and returns its host.
     pub fn wait_until_healthy(&self) -> Result<usize> {
@@ -406,11 +419,7 @@ automatic: {{ mode: on }}
         let acknowledged = self.clients.acknowledgements();
         let stored = self.query(host, "SELECT string_agg(id::text, ' ') FROM commits")?;
         let stored = stored.split_whitespace().map(str::parse).collect::<Result<BTreeSet<i64>, _>>()?;
-        let lost: Vec<_> = acknowledged.iter().filter(|commit| !stored.contains(&commit.id)).collect();
-        if let Some(first) = lost.first() {
-            bail!("{} lacks {} acknowledged commits; the first is {first:?}", HOSTS[host], lost.len());
-        }
-        Ok(())
+        check_no_loss(&acknowledged, &stored).with_context(|| format!("on {}", HOSTS[host]))
     }
 
     fn print_diagnostics(&self) {
