@@ -193,18 +193,20 @@ pub(crate) fn named_window<'a>(
 pub enum MemberUnavailableReason {
     /// The member is detached from replication, but can rejoin as a standby.
     Detached(String),
+    /// The member is detached, but has not left the synchronous standby set. It may have the only copy of a commit.
+    DetachedSynchronous(String),
     Lost(String),
 }
 
 impl MemberUnavailableReason {
     pub fn can_rejoin(&self) -> bool {
-        matches!(self, Self::Detached(_))
+        matches!(self, Self::Detached(_) | Self::DetachedSynchronous(_))
     }
 }
 
 impl std::fmt::Display for MemberUnavailableReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (Self::Detached(description) | Self::Lost(description)) = self;
+        let (Self::Detached(description) | Self::DetachedSynchronous(description) | Self::Lost(description)) = self;
         f.write_str(description)
     }
 }

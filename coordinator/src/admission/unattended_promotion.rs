@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use baton_engine::state::Group;
+use baton_engine::state::{Group, MemberUnavailability};
 use baton_model::{
     data_loss::{GroupSamples, HostSamples},
     ids::{HostName, MemberName},
@@ -27,30 +27,38 @@ pub fn is_direct_standby(group: &Group, host: &HostName, samples: &GroupSamples)
         || as_primary.any(|primary| primary.downstreams.contains(host.as_str()))
 }
 
-/// Returns the reason why `target` must not be promoted automatically, or why no proof could be obtained.
-pub(super) fn obstacle(
+/// Returns the reason why `target` must not be promoted automatically.
+pub(super) fn obstacle(group: &Group, target: &MemberName, samples: &GroupSamples) -> Option<String> {
+    let rule = group.definition.replication.as_ref()?;
+    let new = rule.hosts.get(target)?;
+    if !rule.synchronous.is_candidate(target) {
+        return Some("it is not listed in replication.synchronous.candidates".to_owned());
+    }
+    (!is_direct_standby(group, new, samples)).then(|| "it did not replicate directly from the primary".to_owned())
+}
+
+/// Returns the reason why a failover could obtain no proof, whichever standby is its target.
+pub(super) fn missing_proof(
     group: &Group,
-    target: &MemberName,
     samples: &GroupSamples,
     is_connected: impl Fn(&HostName) -> bool,
 ) -> Option<String> {
     let rule = group.definition.replication.as_ref()?;
-    let (old, new, set) = (rule.hosts.get(&group.primary)?, rule.hosts.get(target)?, &group.replication.set);
-    if !rule.synchronous.is_candidate(target) {
-        return Some("it is not listed in replication.synchronous.candidates".to_owned());
-    }
-    if !is_direct_standby(group, new, samples) {
-        return Some("it did not replicate directly from the primary".to_owned());
-    }
+    let (old, set) = (rule.hosts.get(&group.primary)?, &group.replication.set);
     let replicas = latest_replicas(samples);
     let counted = rule.hosts.iter().filter(|(member, host)| {
-        let is_trusted = replicas.get(*host).is_some_and(|state| set.trusts(host, state));
-        is_trusted && is_connected(host) && !group.standings.contains_key(*member)
+        let is_trusted = replicas.get(*host).is_some_and(|state| set.trusts(host, state) && !state.is_paused);
+        let is_lost = matches!(group.standings.get(*member), Some(MemberUnavailability::Lost { .. }));
+        is_trusted && is_connected(host) && !is_lost
     });
     let reason = match set.required_acks {
-        _ if is_connected(old) || set.is_intersected_by(counted.count()) => return None,
+        _ if set.is_intersected_by(counted.count()) => return None,
+        _ if group.replication.is_primary_outdated => {
+            return Some(format!("it may lack acknowledged commits, and {old} runs on an old copy of its data"));
+        }
+        _ if is_connected(old) => return None,
         0 => "replication was asynchronous",
-        _ => "a synchronous standby is unavailable or has restarted",
+        _ => "a synchronous standby is unavailable, paused or has restarted",
     };
     Some(format!("it may lack acknowledged commits, because {old} is unreachable and {reason}"))
 }

@@ -14,7 +14,7 @@ use baton_model::{
     diagnostic::ConfigDiagnostic,
     digest::Digest,
     group::{AutomaticFailoverSetting, FailoverPolicyMode, Group, GroupConfigIssue},
-    ids::{GroupName, HostName, RunbookName},
+    ids::{GroupName, HostName, MemberName, RunbookName},
     lint::{self, ConfigFileKind, detect_file_kind, normalize_path},
     outcome::Fault,
     parse::parse_group,
@@ -222,24 +222,31 @@ fn skeleton_group(name: &GroupName, group: &state::Group) -> Group {
 
 /// Extracts the parts of a group's replicated state that are needed to build plans and to sample replication status.
 pub fn situation_of(group: &state::Group) -> GroupPlanningState {
-    let standings = group.standings.iter();
+    let status = |(member, condition): (&MemberName, _)| (member.clone(), describe_condition(group, member, condition));
     GroupPlanningState {
         primary: group.primary.clone(),
         epoch: group.epoch,
         revision: group.revision,
         facts: group.facts.clone(),
-        member_statuses: standings.map(|(member, condition)| (member.clone(), describe_condition(condition))).collect(),
+        member_statuses: group.standings.iter().map(status).collect(),
     }
 }
 
 /// Describes why a group member cannot become primary. The text appears in the list of failover candidates in a plan.
-fn describe_condition(condition: &MemberUnavailability) -> baton_planner::MemberUnavailableReason {
-    use baton_planner::MemberUnavailableReason::{Detached, Lost};
+fn describe_condition(
+    group: &state::Group,
+    member: &MemberName,
+    condition: &MemberUnavailability,
+) -> baton_planner::MemberUnavailableReason {
+    use baton_planner::MemberUnavailableReason::{Detached, DetachedSynchronous, Lost};
+    let host = group.definition.replication.as_ref().and_then(|rule| rule.hosts.get(member));
+    let is_synchronous = host.is_some_and(|host| group.replication.set.standbys.contains_key(host));
+    let detached = if is_synchronous { DetachedSynchronous } else { Detached };
     match condition {
         MemberUnavailability::Detached { by, because, .. } if because.is_empty() => {
-            Detached(format!("detached since {by}"))
+            detached(format!("detached since {by}"))
         }
-        MemberUnavailability::Detached { by, because, .. } => Detached(format!("detached since {by} ({because})")),
+        MemberUnavailability::Detached { by, because, .. } => detached(format!("detached since {by} ({because})")),
         MemberUnavailability::Lost { why, .. } => Lost(format!("declared lost ({why})")),
     }
 }

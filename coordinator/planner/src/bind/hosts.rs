@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use baton_model::{
     ids::{HostName, MemberName},
+    plan::RunbookKind,
     runbook::{HostSelector, StepDefinition},
 };
 use serde_json::Value;
 
 use super::{RunbookStepResolver, StepResolutionError, value::value_to_string};
+use crate::MemberUnavailableReason;
 
 /// If a step has at most this many hosts, validation checks all of them. Above that, it checks only representative
 /// hosts.
@@ -33,10 +35,7 @@ impl RunbookStepResolver<'_> {
                     .members
                     .keys()
                     .filter(|member| **member != self.group_state.primary && Some(*member) != self.new)
-                    // Repairs bring such a member back, so no run needs to wait for it.
-                    .filter(|member| {
-                        self.group.replication.is_none() || !self.group_state.member_statuses.contains_key(*member)
-                    })
+                    .filter(|member| self.takes_part(member))
                     .flat_map(|member| self.group.hosts_of(member, role).to_vec())
                     .collect(),
                 HostSelector::Host(name) => match self.evaluate_now(step, &Value::String(name.clone()), "on")? {
@@ -72,6 +71,16 @@ impl RunbookStepResolver<'_> {
             }
         }
         Ok(hosts)
+    }
+
+    /// Whether `others` selects the member. With a `replication` section, repairs bring an unavailable member back, so
+    /// no run waits for it unless a failover needs its position for the proof.
+    fn takes_part(&self, member: &MemberName) -> bool {
+        match self.group_state.member_statuses.get(member).filter(|_| self.group.replication.is_some()) {
+            None => true,
+            Some(MemberUnavailableReason::DetachedSynchronous(_)) => self.runbook.kind == RunbookKind::Forced,
+            Some(MemberUnavailableReason::Detached(_) | MemberUnavailableReason::Lost(_)) => false,
+        }
     }
 
     /// Returns a placeholder for a host that is unknown during validation. Expressions that use it are deferred.
