@@ -3,7 +3,7 @@
 use baton_planner::expand::ExpandedFiles;
 use serde_json::json;
 
-use crate::{SITE, expand, expanded_file};
+use crate::{SITE, expand, expanded_file, repository_path};
 
 fn expand_with(products: &str, vars: &str, rest: &str) -> Result<ExpandedFiles, String> {
     let site = format!("{SITE}use: [{products}]\nvars: {{ version: 15, {vars} }}\n{rest}\n");
@@ -50,6 +50,7 @@ fn invalid_settings_are_refused_at_their_line() {
     for (rest, message) in [
         (repair("when: member.detatched"), "did you mean \"detached\"?"),
         (repair("when: memer.detached"), "did you mean \"member\"?"),
+        (repair("when: \"'answer' in member.failed_components\""), "did you mean \"answers\"?"),
         (repair("rate_limit: 0/1h"), "invalid rate limit"),
         (repair("runbook: failover"), "moves the primary role"),
         (repair("runbook: rejion"), "did you mean \"rejoin\"?"),
@@ -57,11 +58,22 @@ fn invalid_settings_are_refused_at_their_line() {
         (repair("priorty: 1"), "did you mean \"priority\"?"),
         ("automatic: { to: [a2, a9] }".to_owned(), "\"a9\" is not a member"),
         ("automatic: { unreachable_after: 10ms }".to_owned(), "too short"),
+        ("automatic: { unreachable_after: 6s }".to_owned(), "the lease lasts only 5s"),
         ("replication: { synchronous: { min: 2, count: 2 } }".to_owned(), "1 standbys can be synchronous"),
         ("replication: { synchronous: { candidates: [a9] } }".to_owned(), "\"a9\" is not a member"),
         ("runbooks: { own: own.yaml }".to_owned(), "use replica.set_synchronous"),
     ] {
         let errors = expand_healing(&rest).err().unwrap_or_else(|| panic!("{rest} was accepted"));
         assert!(errors.contains(message) && errors.contains("orders.yaml:"), "{rest}: {errors}");
+    }
+}
+
+#[test]
+fn manual_only_product_refuses_repairs() {
+    let example = std::fs::read_to_string(repository_path("deploy/products/avaya-pom/1/example.yaml")).expect("a file");
+    for keys in ["", "manual_only: null, mode: on, any: [database], runbook: failover, "] {
+        let site = format!("{example}automatic: {{ {keys}repairs: {{ failover: {{ when: member.failed }} }} }}\n");
+        let errors = expand(&[("pom.yaml", &site)]).expect_err("the vendor forbids automation");
+        assert!(errors.contains("the product allows no automatic repairs"), "{errors}");
     }
 }
