@@ -23,6 +23,7 @@ rows! {
     side by side;
     promotions_are_idempotent("replica.promote", "replica.force_promote");
     stop_replication_and_catch_up_are_idempotent("replica.stop_replication", "replica.catch_up");
+    resume_replication_is_idempotent("replica.resume_replication");
     primary_actions_and_checks_are_idempotent(
         "replica.stop", "replica.set_synchronous", "replica.status", "replica.check_upstream"
     );
@@ -108,6 +109,14 @@ async fn stop_replication_and_catch_up_are_idempotent(stop_replication: &'static
     fixture.0.is_replicating = false;
     let fetch = params(&fixture.0.b, json!({ "until": until, "upstream": upstream(&fixture.0.a) }));
     run_cycle(&agent, &ActionTestCase::changes(catch_up, fetch, undo(), &fixture)).await;
+}
+
+async fn resume_replication_is_idempotent(resume_replication: &'static str) {
+    let fixture = StandbyFixture(PostgresPairFixture::new().await);
+    let (agent, standby) = (fixture.0.agent(), params(&fixture.0.b, json!({})));
+    agent.prepare("replica.stop_replication", &standby).await;
+    let undo = ActionUndoMethod::Action("replica.stop_replication", standby.clone());
+    run_cycle(&agent, &ActionTestCase::changes(resume_replication, standby, undo, &fixture)).await;
 }
 
 async fn primary_actions_and_checks_are_idempotent(
@@ -249,4 +258,37 @@ async fn standby_with_partial_wal_record_reports_final_position() {
     }
     pair.a.power_off().expect("it ends");
     assert!(state_after(&agent, "replica.stop_replication", &pair.b, json!({})).await.is_final);
+}
+
+/// Regression test: WAL of the timeline in between was mistaken for a divergence from the upstream.
+#[tokio::test]
+async fn standby_follows_across_two_promotions() {
+    let pair = PostgresPairFixture::new().await;
+    let (agent, a, b) = (pair.agent(), &pair.a, &pair.b);
+    // The delay holds the standby on the timeline in between.
+    b.run("ALTER SYSTEM SET recovery_min_apply_delay = '1h'").await.expect("a setting");
+    state_after(&agent, "replica.stop_replication", b, json!({})).await;
+    for _ in 0..2 {
+        state_after(&agent, "replica.stop", a, json!({})).await;
+        perform(&agent, "pg.start", a, json!({ "role": "standby" })).await;
+        state_after(&agent, "replica.promote", a, json!({ "quorum": quorum(0, &[]) })).await;
+    }
+    follow(&agent, b, a).await;
+}
+
+#[tokio::test]
+async fn standby_restarts_after_interrupted_timeline_reservation() {
+    let pair = PostgresPairFixture::new().await;
+    let (agent, a, b) = (pair.agent(), &pair.a, &pair.b);
+    state_after(&agent, "replica.stop_replication", b, json!({})).await;
+    state_after(&agent, "replica.stop", a, json!({})).await;
+    perform(&agent, "pg.start", a, json!({ "role": "standby" })).await;
+    let promoted =
+        state_after(&agent, "replica.promote", a, json!({ "quorum": quorum(0, &[]), "last_timeline": 2 })).await;
+    assert_eq!(promoted.position.expect("a position").timeline(), 3);
+
+    b.stop_immediately().expect("it stops");
+    let reservation = |server: &PostgresServer| server.data().join("pg_wal/00000002.history");
+    fs::copy(reservation(a), reservation(b)).expect("a copy");
+    follow(&agent, b, a).await;
 }

@@ -35,6 +35,7 @@ mod rollback;
 mod messages;
 mod scope;
 mod undo;
+mod outdated_primary;
 mod proof;
 mod synchronous_set;
 mod unattended;
@@ -42,9 +43,12 @@ mod unattended;
 pub(crate) use attempt::{fence, set_task_status};
 pub(crate) use effect::changes_host;
 pub use effect::may_have_changed;
+pub(crate) use outdated_primary::detect_outdated_primary;
 pub(crate) use results::previous_result;
 pub(crate) use rollback::fence_open_tasks;
-pub(crate) use synchronous_set::{record_replica_report, record_unproven_transfer, weaken_contradicted_set};
+pub(crate) use synchronous_set::{
+    clear_disproved_divergence, record_replica_report, record_unproven_transfer, weaken_contradicted_set,
+};
 pub(crate) use unattended::abandon;
 pub use unattended::is_unattended;
 pub use undo::{changes_without_undo, left_changes};

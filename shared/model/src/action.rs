@@ -219,6 +219,7 @@ actions! {
     ReplicaCheckUpstream(replica::ReplicaCheckUpstreamParams) = "replica.check_upstream", MINUTE, ReadOnly;
     ReplicaStop(replica::ReplicaStopParams) = "replica.stop", MINUTE, Mutating;
     ReplicaStopReplication(replica::ReplicaStopReplicationParams) = "replica.stop_replication", MINUTE, Mutating;
+    ReplicaResumeReplication(replica::ReplicaResumeReplicationParams) = "replica.resume_replication", MINUTE, Mutating;
     ReplicaCatchUp(replica::ReplicaCatchUpParams) = "replica.catch_up", MINUTE, Mutating;
     ReplicaPromote(replica::ReplicaPromoteParams) = "replica.promote", MINUTE, Mutating;
     ReplicaForcePromote(replica::ReplicaForcePromoteParams) = "replica.force_promote", MINUTE, Mutating;

@@ -66,6 +66,7 @@ pub fn bind(action: &Action) -> Result<Box<dyn HostAction>, Fault> {
         Action::ReplicaCheckUpstream(params) => from_params(params),
         Action::ReplicaStop(params) => from_params(params),
         Action::ReplicaStopReplication(params) => from_params(params),
+        Action::ReplicaResumeReplication(params) => from_params(params),
         Action::ReplicaCatchUp(params) => from_params(params),
         Action::ReplicaPromote(params) => from_params(params),
         Action::ReplicaForcePromote(params) => from_params(params),

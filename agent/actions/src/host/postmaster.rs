@@ -25,6 +25,7 @@ mod control;
 mod history;
 mod lsn;
 mod settings;
+mod reserved_timelines;
 mod wal_sources;
 mod slot_files;
 
@@ -249,7 +250,8 @@ impl LocalPgServer {
                 "BTN-0830",
                 message,
                 "Set server to a cluster name as pg_lsclusters shows it (such as 15/main), or to a map with \
-                 the keys \"data\" (the data directory) and \"service\".",
+                 the keys \"data\" (the data directory) and \"service\". If a standby's data directory is empty, \
+                 fill it with \"pg_basebackup -R\".",
             )
         })?;
         if server.version < MIN_SUPPORTED_VERSION {

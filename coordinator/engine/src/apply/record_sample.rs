@@ -50,7 +50,9 @@ pub(super) fn record(
     if stored.is_some_and(|stored| stored.latest.seen >= sampled.seen) {
         return Ok(ProposalResult::Already);
     }
+    crate::progress::detect_outdated_primary(group, host, sampled);
     crate::progress::weaken_contradicted_set(group, host, sampled);
+    crate::progress::clear_disproved_divergence(group, host, sampled);
     if level.has(GatedClusterFeature::ReplicationProgress) {
         let mut voided = false;
         for fact in group.facts.values_mut() {

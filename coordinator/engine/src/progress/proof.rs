@@ -36,7 +36,15 @@ pub(super) fn find(group: &Group, run: &Run) -> Result<PromotionProof, String> {
     {
         return Ok(proof);
     }
-    if rule.hosts.get(&run.plan.old).is_some_and(|old| stopped.contains_key(old)) {
+    if let Some((host, old)) = rule.hosts.get(&run.plan.old).and_then(|old| stopped.get_key_value(old)) {
+        super::outdated_primary::require_current_data(group, host)?;
+        // An old primary that is behind a standby runs on an old copy of its data, so its log proves nothing.
+        let present = stopped.keys().filter(|host| set.standbys.contains_key(**host)).count();
+        if !stopped.values().all(|other| old.covers(other)) && !set.is_intersected_by(present) {
+            return Err(
+                "the old primary is behind a standby, and too few synchronous standbys have reported".to_owned()
+            );
+        }
         let reason = "no stopped server has both the last recorded position and the data of all the others";
         return most_advanced(&stopped.keys().copied().collect(), BTreeSet::new()).ok_or_else(|| reason.to_owned());
     }

@@ -10,12 +10,12 @@ use baton_model::{
     data_loss::TimestampedHostSample,
     ids::{HostName, MemberName, TaskId},
     plan::PlanStep,
-    replication::ReplicaState,
+    replication::{ReplicaState, ReplicationPosition},
     time::Moment,
 };
 use serde_json::{Value, json};
 
-use super::proof;
+use super::{outdated_primary, proof};
 use crate::state::{Group, PromotionProof, ReplicatedState, ReplicationRule, Run, SynchronousSet};
 
 /// Sets the parameters that the engine decides in the tasks of a step that is about to start.
@@ -36,6 +36,7 @@ pub(super) fn prepare_step(state: &mut ReplicatedState, run: &mut Run, step: &Pl
                 return Err(format!("{action} must run on the primary {}, not on {}", group.primary, task.host));
             }
             replica::SET_SYNCHRONOUS => {
+                outdated_primary::require_current_data(group, &task.host)?;
                 if let Some(enabled) = params["enabled"].as_bool() {
                     group.replication.is_disabled = !enabled;
                 }
@@ -45,6 +46,7 @@ pub(super) fn prepare_step(state: &mut ReplicatedState, run: &mut Run, step: &Pl
                 params["quorum"] = begin_change(group, run, next);
             }
             replica::PROMOTE if !run.transferred => {
+                outdated_primary::require_current_data(group, &task.host)?;
                 params["until"] = json!(proof::for_restart(group, run, &task.host)?);
                 let next = set_after_restart(group, &rule, run);
                 params["quorum"] = begin_change(group, run, next);
@@ -64,11 +66,22 @@ pub(super) fn prepare_step(state: &mut ReplicatedState, run: &mut Run, step: &Pl
                 }
             }
         }
+        if [replica::PROMOTE, replica::FORCE_PROMOTE].contains(&task.action.as_str()) {
+            params["last_timeline"] = json!(allocate_timeline(group, run, &task.host));
+        }
         if let Some(step) = run.steps.get_mut(&step.id) {
             step.tasks[index].params = params;
         }
     }
     Ok(())
+}
+
+/// Records the timeline that the promotion of `host` will start. Returns the highest one that is already taken.
+fn allocate_timeline(group: &mut Group, run: &Run, host: &HostName) -> u64 {
+    let own = run.replication.replicas.get(host).and_then(|state| state.position.as_ref());
+    let last = own.map(ReplicationPosition::timeline).max(group.replication.last_timeline).unwrap_or(1);
+    group.replication.last_timeline = Some(last + 1);
+    last
 }
 
 /// Weakens the set so that it holds whether or not the order takes effect. Returns the setting to order.
@@ -115,6 +128,8 @@ pub(crate) fn record_replica_report(
         group.replication.set = SynchronousSet { baseline: reported.position.clone(), ..next };
         group.replication.since = now;
     }
+    let timeline = reported.position.as_ref().filter(|_| reported.is_primary).map(ReplicationPosition::timeline);
+    group.replication.last_timeline = group.replication.last_timeline.max(timeline);
     run.replication.replicas.insert(id.host.clone(), reported);
 }
 
@@ -151,6 +166,9 @@ pub(super) fn record_transfer(group: &mut Group, run: &Run, proof: Option<Promot
             *member != group.primary && !group.standings.contains_key(member) && rule.synchronous.is_candidate(member)
         })
     });
+    if std::mem::take(&mut replication.is_primary_outdated) {
+        replication.possibly_diverged.insert(run.plan.old.clone());
+    }
     replication.possibly_diverged.remove(&group.primary);
     replication.set = SynchronousSet { baseline: Some(proof.position), ..replication.set_of(rule, standbys) };
     replication.since = now;
@@ -161,10 +179,24 @@ pub(super) fn record_transfer(group: &mut Group, run: &Run, proof: Option<Promot
 pub(crate) fn record_unproven_transfer(group: &mut Group, now: Moment) {
     let Some(rule) = group.definition.replication.as_ref() else { return };
     let replication = &mut group.replication;
+    replication.is_primary_outdated = false;
     replication.possibly_diverged.extend(rule.hosts.keys().cloned());
     replication.possibly_diverged.remove(&group.primary);
     replication.set = SynchronousSet { is_changing: true, ..SynchronousSet::default() };
     replication.since = now;
+}
+
+/// Clears a member's `possibly_diverged` flag once a sample shows that it has replayed WAL of the current primary. A
+/// delayed or cascading standby never joins the set, which would clear the flag too.
+pub(crate) fn clear_disproved_divergence(group: &mut Group, host: &HostName, sample: &TimestampedHostSample) {
+    let (Some(rule), replication) = (group.definition.replication.as_ref(), &mut group.replication) else { return };
+    // During a change, the baseline may precede the promotion that set the flag.
+    let Some(baseline) = replication.set.baseline.as_ref().filter(|_| !replication.set.is_changing) else { return };
+    let position =
+        ReplicaState::from_result(&sample.data).filter(|state| state.is_streaming).and_then(|own| own.position);
+    if position.is_some_and(|own| own.timeline() == baseline.timeline() && own.covers(baseline)) {
+        replication.possibly_diverged.retain(|member| rule.hosts.get(member) != Some(host));
+    }
 }
 
 /// Weakens the set if a sample shows that the primary's setting was changed outside Baton.

@@ -131,7 +131,8 @@ impl Group {
 fn final_position<'a>(run: &'a Run, host: &HostName) -> Option<&'a ReplicationPosition> {
     let tasks = run.plan.steps().filter_map(|step| run.steps.get(&step.id)).flat_map(|step| &step.tasks);
     // `pg.follow` reports no replica state, so the stored state would still look final.
-    let changes_upstream = |action: &str| [replica::STOP_REPLICATION, "pg.follow"].contains(&action);
+    let changes_upstream =
+        |action: &str| [replica::STOP_REPLICATION, replica::RESUME_REPLICATION, "pg.follow"].contains(&action);
     let last = tasks.filter(|task| task.host == *host && task.attempt > 0 && changes_upstream(&task.action)).last()?;
     let state = run.replication.replicas.get(host).filter(|_| last.action == replica::STOP_REPLICATION)?;
     state.position.as_ref().filter(|_| state.is_final)

@@ -34,9 +34,15 @@ pub struct ReplicationState {
     /// Whether an operator has turned synchronous replication off. Repairs do not turn it on again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_disabled: bool,
+    /// Whether the primary was restarted on an old copy of its data. Only a role transfer or a rejoin clears this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_primary_outdated: bool,
     /// Members that may have commits that the primary lacks, because it was promoted without a proof.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub possibly_diverged: BTreeSet<MemberName>,
+    /// The highest timeline that a promotion may have started, whether or not it was reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_timeline: Option<u64>,
     /// The lease holders that may extend their own lease in failsafe mode.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub failsafe: BTreeMap<HostName, super::FailsafeStandbys>,
@@ -58,7 +64,8 @@ impl ReplicationState {
         });
         // A standby that is merely connected may have diverged, and could then confirm commits that it does not have.
         let healthy = candidates.filter_map(|(_, host)| {
-            let state = replicas.get(host).filter(|state| state.is_streaming && !state.is_delayed)?;
+            let state =
+                replicas.get(host).filter(|state| state.is_streaming && !state.is_delayed && !state.is_paused)?;
             Some((host.clone(), state.incarnation.clone()))
         });
         Some(self.set_of(rule, healthy.collect()))

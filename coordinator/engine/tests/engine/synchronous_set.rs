@@ -353,3 +353,76 @@ fn set_follows_count_and_candidates_of_group() {
         assert_eq!(recorded_set(&fixture), expected);
     }
 }
+
+#[test]
+fn promotion_skips_timeline_of_unreported_promotion() {
+    let mut fixture = replicated("quorum", 0);
+    restart_primary(&mut fixture, 120, 110);
+    assert_eq!(ordered(&fixture, "last_timeline"), 1);
+    let run = fixture.state.groups[&group()].open_run.clone().expect("the promotion is due");
+    answer(&mut fixture, "h1", None);
+    fixture.abort(&run);
+    fail_over(&mut fixture, &[("h2", stopped(120)), ("h3", stopped(110))]);
+    assert_eq!(ordered(&fixture, "last_timeline"), 2);
+}
+
+#[test]
+fn restored_old_primary_is_no_proof_while_standby_is_missing() {
+    let mut fixture = replicated("quorum", 0);
+    let run = fail_over(&mut fixture, &[("h1", stopped(110)), ("h2", stopped(120)), ("h3", None)]);
+    assert_halted(&fixture, &run, "the old primary is behind a standby");
+}
+
+#[test]
+fn sample_past_baseline_clears_possible_divergence() {
+    let mut fixture = replicated("quorum", 0);
+    force(&mut fixture);
+    for (offset, is_streaming, flagged) in [(90, true, 2), (110, false, 2), (110, true, 1)] {
+        fixture.advance_clock(1);
+        let data = json!({ "replica": { "position": position(offset), "is_streaming": is_streaming } });
+        let sampled = TimestampedHostSample::new(fixture.now, data);
+        fixture.propose(LogCommand::RecordSample { group: group(), sample: name("wal"), host: name("h3"), sampled });
+        assert_eq!(possibly_diverged(&fixture).len(), flagged);
+    }
+}
+
+/// Records two samples of the primary: one at offset 200, and then this one.
+fn sample_primary_after_200(fixture: &mut EngineFixture, incarnation: &str, offset: u64) {
+    for (incarnation, offset) in [("first", 200), (incarnation, offset)] {
+        fixture.advance_clock(1);
+        let state = json!({ "is_primary": true, "incarnation": incarnation, "position": position(offset) });
+        let mut sampled = TimestampedHostSample::new(fixture.now, json!({ "replica": state }));
+        sampled.progress.primary = true;
+        fixture.propose(LogCommand::RecordSample { group: group(), sample: name("wal"), host: name("h1"), sampled });
+    }
+}
+
+#[test]
+fn primary_is_outdated_only_if_it_went_back_in_a_restart() {
+    for (incarnation, offset, is_outdated) in [("second", 150, true), ("second", 200, false), ("first", 150, false)] {
+        let mut fixture = replicated("lease", 0);
+        sample_primary_after_200(&mut fixture, incarnation, offset);
+        assert_eq!(replication(&fixture).is_primary_outdated, is_outdated, "{incarnation} at {offset}");
+    }
+}
+
+#[test]
+fn outdated_primary_neither_changes_set_nor_proves_failover() {
+    let outdated = || {
+        let mut fixture = replicated("quorum", 0);
+        sample_primary_after_200(&mut fixture, "second", 150);
+        fixture
+    };
+    let mut fixture = outdated();
+    let run = begin_change(&mut fixture, json!({}), &[]);
+    assert_halted(&fixture, &run, "h1 was restarted on an old copy");
+    assert_eq!(recorded_set(&fixture), "1 of h2 h3");
+
+    let mut fixture = outdated();
+    let run = fail_over(&mut fixture, &[("h1", stopped(160)), ("h2", stopped(160)), ("h3", None)]);
+    assert_halted(&fixture, &run, "h1 was restarted on an old copy");
+
+    let mut fixture = outdated();
+    fail_over(&mut fixture, &[("h2", stopped(200)), ("h3", stopped(200))]);
+    assert_eq!((replication(&fixture).is_primary_outdated, possibly_diverged(&fixture)), (false, vec!["db1"]));
+}

@@ -13,6 +13,7 @@ steps:
     timeout: 30s
     replica.stop_replication: {}
     register: proof
+    undo: { replica.resume_replication: {} }
   - { name: Stop the old primary, when: needs_old_primary, on: old.database, timeout: 10s, replica.stop: { checkpoint: false } }
   - { name: Start the old primary as a standby, when: needs_old_primary, on: old.database, timeout: 1h, pg.start: { role: standby } }
   - { name: Read the final position of the old primary, when: needs_old_primary, on: old.database, timeout: 1h, replica.stop_replication: {}, register: proof }
@@ -20,6 +21,8 @@ steps:
     when: proof != null && proof.member != new.name
     on: new.database
     timeout: 5m
+    # The old primary may still be running, and cannot commit while its standbys are stopped.
+    on_failure: rollback
     replica.catch_up:
       upstream: { host: "${group.members[proof.member].database.address}", port: "${vars.port}", user: "${vars.replicator}", password: "${replication_password}" }
   - role.transfer: {}

@@ -4,7 +4,7 @@ runbook: force
 description: Replace a lost primary, losing the commits that no standby has received
 kind: forced
 steps:
-  - { name: Stop replication on the new primary, on: new.database, timeout: 5m, replica.stop_replication: {} }
+  - { name: Stop replication on the new primary, on: new.database, timeout: 5m, replica.stop_replication: {}, undo: { replica.resume_replication: {} } }
   - role.transfer: {}
   - { name: "Promote the new primary, allowing data loss", on: new.database, replica.force_promote: {} }
   - hook: after_promote

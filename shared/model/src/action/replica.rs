@@ -24,6 +24,7 @@ pub const STATUS: &str = "replica.status";
 pub const CHECK_UPSTREAM: &str = "replica.check_upstream";
 pub const STOP: &str = "replica.stop";
 pub const STOP_REPLICATION: &str = "replica.stop_replication";
+pub const RESUME_REPLICATION: &str = "replica.resume_replication";
 pub const CATCH_UP: &str = "replica.catch_up";
 pub const PROMOTE: &str = "replica.promote";
 pub const FORCE_PROMOTE: &str = "replica.force_promote";
@@ -47,6 +48,8 @@ params!(
     ///
     /// - Registers: the fields of `pg.state`, and `replica`.
     /// - Feature level: 7.
+    ///
+    /// It fails on a PostgreSQL 13 standby that has a `restore_command`, because its replication cannot be stopped.
     ReplicaStatusParams {}
 );
 
@@ -77,9 +80,16 @@ params!(
     /// - Registers: the [proof](replica.md#proofs).
     /// - Feature level: 7.
     ///
-    /// The standby stays disconnected after a restart, until `pg.follow` runs. A delayed standby is disconnected, but
-    /// reports no position.
+    /// The standby stays disconnected after a restart, until `pg.follow` or `replica.resume_replication` runs. A
+    /// delayed standby is disconnected, but reports no position.
     ReplicaStopReplicationParams {}
+);
+
+params!(
+    /// Undoes `replica.stop_replication`: the standby reconnects to its earlier upstream once that is available.
+    ///
+    /// - Feature level: 7.
+    ReplicaResumeReplicationParams {}
 );
 
 params!(
@@ -104,6 +114,9 @@ params!(
     /// Without a `role.transfer` before it, the step restarts the current primary. It then fails if that server is
     /// behind the last recorded position, or behind a standby that the run has queried.
     ReplicaPromoteParams {
+        /// The highest timeline that an earlier promotion may have started. The coordinators set it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub last_timeline: Option<u32>,
         /// The position that the server must have replayed. The coordinators set it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub until: Option<ReplicationPosition>,
@@ -118,6 +131,9 @@ params!(
     ///
     /// - Feature level: 7.
     ReplicaForcePromoteParams {
+        /// The highest timeline that an earlier promotion may have started. The coordinators set it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub last_timeline: Option<u32>,
         /// The synchronous replication setting. The coordinators set it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub quorum: Option<CommitQuorum>,

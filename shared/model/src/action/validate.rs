@@ -116,6 +116,7 @@ impl Action {
             Action::ReplicaCheckUpstream(params) => check_pg_server(name, &params.server),
             Action::ReplicaStop(params) => check_pg_server(name, &params.server),
             Action::ReplicaStopReplication(params) => check_pg_server(name, &params.server),
+            Action::ReplicaResumeReplication(params) => check_pg_server(name, &params.server),
             Action::ReplicaCatchUp(params) => check_pg_server(name, &params.server),
             Action::ReplicaPromote(params) => check_pg_server(name, &params.server),
             Action::ReplicaForcePromote(params) => check_pg_server(name, &params.server),

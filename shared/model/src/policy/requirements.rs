@@ -182,6 +182,7 @@ pub fn policy_requirements(action: &Action) -> Vec<PolicyRequirement> {
         Action::ReplicaCheckUpstream(p) => list.postgres(&p.server),
         Action::ReplicaStop(p) => list.postgres(&p.server),
         Action::ReplicaStopReplication(p) => list.postgres(&p.server),
+        Action::ReplicaResumeReplication(p) => list.postgres(&p.server),
         Action::ReplicaPromote(p) => list.postgres(&p.server),
         Action::ReplicaForcePromote(p) => list.postgres(&p.server),
         Action::ReplicaSetSynchronous(p) => list.postgres(&p.server),

@@ -31,6 +31,11 @@ pub struct StreamPosition {
 }
 
 impl ReplicationPosition {
+    /// The highest timeline of any log.
+    pub fn timeline(&self) -> u64 {
+        self.streams.values().map(|stream| stream.timeline).max().unwrap_or_default()
+    }
+
     /// Whether a server at this position has everything that a server at `other` has.
     pub fn covers(&self, other: &Self) -> bool {
         let is_covered = |(name, position)| self.streams.get::<String>(name).is_some_and(|own| own >= position);
@@ -69,6 +74,12 @@ pub struct ReplicaState {
     pub is_streaming: bool,
     /// Whether a standby replays with a configured delay.
     pub is_delayed: bool,
+    /// Whether a standby's replay is paused. It then cannot report a final position.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
+    /// Whether a delayed standby has replayed all that it has, and does not stream. Until then it need not connect.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_starved: bool,
     /// The standbys that stream directly from this server.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub downstreams: BTreeSet<String>,

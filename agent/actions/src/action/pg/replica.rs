@@ -25,6 +25,7 @@ mod catch_up;
 mod check_upstream;
 mod promote;
 mod quorum;
+mod resume_replication;
 mod status;
 mod stop;
 mod stop_replication;

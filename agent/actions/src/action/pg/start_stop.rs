@@ -472,6 +472,9 @@ pub(super) async fn start(
         status = server.inspect(context.lookup_timeout()).await?;
     }
     server.set_standby_signal(role == PgRole::Standby)?;
+    if status.mode() == PgServerMode::Down {
+        server.release_unused_timelines()?;
+    }
     while status.mode() == PgServerMode::Down && status.has_zombie_postmaster() {
         if !backoff.pause(context).await {
             return Err(state_timeout_failure(server, &status));

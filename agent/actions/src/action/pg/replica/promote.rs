@@ -27,6 +27,7 @@ async fn promote(
     location: &PgServer,
     until: Option<&ReplicationPosition>,
     quorum: Option<&CommitQuorum>,
+    last_timeline: Option<u32>,
     context: &ActionContext,
 ) -> Result<ActionSuccess, ActionFailure> {
     let quorum = quorum.ok_or_else(|| missing_parameter("quorum"))?;
@@ -40,6 +41,9 @@ async fn promote(
     };
     drop_unverified_copies(server, status, session, context).await?;
     let changed = target.apply_quorum(quorum).await?;
+    if let Some(last) = last_timeline.filter(|_| is_running_standby(status)) {
+        server.reserve_timelines(&status.control, last)?;
+    }
     let summary = match status.accepts_writes() {
         true => format!("{} is already a primary", server.name),
         false => promote_and_wait(server, status, session, &reason, context).await?.summary,
@@ -56,7 +60,7 @@ impl HostAction for ReplicaPromoteParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        promote(&self.server, self.until.as_ref(), self.quorum.as_ref(), context).await
+        promote(&self.server, self.until.as_ref(), self.quorum.as_ref(), self.last_timeline, context).await
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
@@ -79,7 +83,7 @@ impl HostAction for ReplicaForcePromoteParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        promote(&self.server, None, self.quorum.as_ref(), context).await
+        promote(&self.server, None, self.quorum.as_ref(), self.last_timeline, context).await
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

@@ -12,13 +12,45 @@ use crate::action::{
     ActionContext, ActionFailure, ActionSuccess, HostAction,
     pg::{
         open_session,
-        state::{ServerReplication, collect_state},
+        state::{ServerReplication, collect_state, read_replay_wait_event},
+        statement_error,
     },
 };
+use crate::host::{postgres::PgSession, postmaster::LocalPgServer};
+
+/// The first version in which a reload applies `restore_command`.
+const RELOADS_RESTORE_COMMAND: u32 = 14;
+
+/// Fails if `replica.stop_replication` could not keep the standby from replaying archived WAL. After a failover, it
+/// could then diverge while it is a synchronous standby.
+async fn check_restore_command(server: &LocalPgServer, session: &PgSession) -> Result<(), Fault> {
+    let row = session.row("SELECT current_setting('restore_command') = ''", &[]).await;
+    if row.map_err(|error| statement_error(&error))?.get(0) {
+        return Ok(());
+    }
+    let message = format!(
+        "{} has a restore_command, which PostgreSQL {} cannot turn off for a failover. Remove it and restart the \
+         standby, or upgrade to {RELOADS_RESTORE_COMMAND} or later",
+        server.name, server.version
+    );
+    Err(Fault::new("BTN-0841", message, ""))
+}
+
+async fn is_waiting_for_wal(session: &PgSession) -> Result<bool, Fault> {
+    Ok(matches!(&*read_replay_wait_event(session).await?, "RecoveryWalStream" | "RecoveryRetrieveRetryInterval"))
+}
 
 async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> Result<ActionSuccess, Fault> {
     let (server, status) = inspect(&params.server, context).await?;
     let (data, summary, warnings, replication) = collect_state(&server, &status, context).await?;
+    // A failover changes this standby's settings by a reload, so it must not rely on the standby.
+    if let Some(error) = data["config_error"].as_str() {
+        let message = format!("{} cannot reload its configuration: {error}. Correct the file", server.name);
+        return Err(Fault::new("BTN-0841", message, ""));
+    }
+    if server.version < RELOADS_RESTORE_COMMAND && matches!(replication, ServerReplication::Standby { .. }) {
+        check_restore_command(&server, &open_session(&server, &status, context).await?).await?;
+    }
     let own_position = |lsn| position(&status, server.timeline(&status.control), lsn);
     let state = match replication {
         ServerReplication::Down => ReplicaState { position: status.wal_end().map(own_position), ..Default::default() },
@@ -28,6 +60,10 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
             is_streaming: standby.upstream.is_some()
                 && standby.upstream_wal_end.is_none_or(|end| end >= standby.replayed),
             is_delayed: standby.delay_ms > 0,
+            is_paused: standby.is_paused,
+            is_starved: standby.delay_ms > 0
+                && standby.upstream.is_none()
+                && is_waiting_for_wal(&open_session(&server, &status, context).await?).await?,
             downstreams: streaming_standbys(&senders),
             ..Default::default()
         },

@@ -1,0 +1,42 @@
+//! `replica.resume_replication`: undoes `replica.stop_replication`. It contacts no server, so an abort can finish while
+//! the primary is down.
+
+use async_trait::async_trait;
+use baton_model::{
+    action::replica::ReplicaResumeReplicationParams,
+    outcome::{DryRunObservation, Fault},
+};
+use serde_json::Value;
+
+use super::{inspect, read_unverified_state};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
+
+#[async_trait]
+impl HostAction for ReplicaResumeReplicationParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let (server, _) = inspect(&self.server, context).await?;
+        Ok(match server.has_saved_wal_sources() {
+            true => DryRunObservation::Differs { change: format!("resume replication on {}", server.name) },
+            false => DryRunObservation::InPlace { note: format!("replication on {} is not stopped", server.name) },
+        })
+    }
+
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        let (server, status) = inspect(&self.server, context).await?;
+        if let Some(conninfo) = server.saved_primary_conninfo() {
+            server.write_settings(&status, &[("primary_conninfo", &conninfo)])?;
+        }
+        server.enable_restore_command(&status)?;
+        server.remove_saved_wal_sources()?;
+        let summary = format!("resumed replication on {}", server.name);
+        Ok(ActionSuccess { summary, data: self.unchanged_data(context).await?, changed: Some(true) })
+    }
+
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
+        read_unverified_state(&self.server, context).await
+    }
+
+    fn repeatable(&self) -> bool {
+        true
+    }
+}
