@@ -59,7 +59,7 @@ impl BatonBenchmarkDriver {
         let lab = PostgresServersWithBaton::take_over(world, directory, binaries, |line| eprintln!("{line}"))?;
         lab.group_file.merge(SETTINGS)?;
         overrides.iter().try_for_each(|overrides| lab.group_file.merge(overrides))?;
-        lab.group_file.apply(&lab.cluster, "measured")?;
+        run_command(&lab, &["apply", &lab.group_file.path().display().to_string(), "--reason", "measured"])?;
         Ok(Self { lab, overrides, started: Instant::now() })
     }
 
@@ -87,6 +87,14 @@ impl BatonBenchmarkDriver {
         let steps = view["steps"].as_array()?.iter().filter_map(format_step);
         Some([start].into_iter().chain(steps).collect::<Vec<_>>().join("; "))
     }
+}
+
+/// Runs `baton`. If it fails, the error includes all of its output.
+fn run_command(lab: &PostgresServersWithBaton, arguments: &[&str]) -> Result<()> {
+    let output = lab.cluster.baton(arguments)?;
+    let text = [output.stdout, output.stderr].concat();
+    ensure!(output.status.success(), "baton {}: {}: {}", arguments[0], output.status, String::from_utf8_lossy(&text));
+    Ok(())
 }
 
 fn member_name(host: usize) -> String {
@@ -123,11 +131,7 @@ impl FailoverTool for BatonBenchmarkDriver {
     }
 
     fn switch_over(&mut self, _old: usize, new: usize) -> Result<()> {
-        let arguments = ["switchover", NAME, "--to", &member_name(new), "--yes", "--reason", "measured"];
-        let output = self.lab.cluster.baton(&arguments)?;
-        let text = [output.stdout, output.stderr].concat();
-        ensure!(output.status.success(), "baton switchover: {}: {}", output.status, String::from_utf8_lossy(&text));
-        Ok(())
+        run_command(&self.lab, &["switchover", NAME, "--to", &member_name(new), "--yes", "--reason", "measured"])
     }
 
     fn freeze_agent(&mut self, host: usize) {
