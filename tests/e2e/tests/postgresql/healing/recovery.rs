@@ -87,8 +87,9 @@ fn standby_with_restore_command_is_refused_on_version_13() {
         group.sql(2, "ALTER SYSTEM SET restore_command = 'false'")?;
         ["stop", "start"].into_iter().try_for_each(|action| group.servers[2].run_init_script(action))?;
         poll_until(RECOVERY_TIMEOUT, "refusal of a3", || {
-            ensure!(group.status()?.to_string().contains("PostgreSQL 13 cannot turn off"));
-            ensure!(group.query(0, "current_setting('synchronous_standby_names')")? == r#"ANY 1 ("pg2")"#);
+            let status = group.status()?;
+            ensure!(status.to_string().contains("PostgreSQL 13 cannot turn off"));
+            ensure!(status["replication"]["standbys"] == serde_json::json!(["pg2"]), "a3 is still synchronous");
             Ok(())
         })?;
         group.power_off(0)?;
