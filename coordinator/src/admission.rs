@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use baton_engine::{
-    apply::start_blocker,
+    apply::{automatic_start_blocker, start_blocker},
     assign,
     state::{MemberUnavailability, ReplicatedState, Run},
 };
@@ -57,7 +57,7 @@ pub struct RunAdmissionChecker<'a> {
 impl RunAdmissionChecker<'_> {
     /// Decides whether the run may start from the cached replication samples, without querying any host.
     pub fn check_cached(&self, plan: &ExecutionPlan, trigger: RunTrigger) -> RunAdmissionDecision {
-        decide(plan, trigger, &self.evidence(plan, &[]))
+        decide(plan, trigger, &self.evidence(plan, trigger, &[]))
     }
 
     /// Decides whether a previewed plan could start. Refreshes the replication samples first. If `dry_run` is true,
@@ -65,25 +65,25 @@ impl RunAdmissionChecker<'_> {
     pub async fn preview(&self, plan: &ExecutionPlan, dry_run: bool) -> (RunAdmissionDecision, Vec<TaskDryRunResult>) {
         let observe = async { if dry_run { dry_run::all_steps(self.sessions, plan).await } else { Vec::new() } };
         let (observations, ()) = tokio::join!(observe, self.refresh(plan, RunTrigger::Operator));
-        (decide(plan, RunTrigger::Operator, &self.evidence(plan, &observations)), observations)
+        (decide(plan, RunTrigger::Operator, &self.evidence(plan, RunTrigger::Operator, &observations)), observations)
     }
 
     /// Decides whether a run may start, immediately before it is started.
     pub async fn check_start(&self, plan: &ExecutionPlan, trigger: RunTrigger) -> RunAdmissionDecision {
-        let known = self.evidence(plan, &[]);
+        let known = self.evidence(plan, trigger, &[]);
         if known.state_refusal.is_some() {
             return decide(plan, trigger, &known);
         }
         let after_transfer = trigger == RunTrigger::Scheduled { must_complete: true };
         let (observations, ()) =
             tokio::join!(dry_run::before_start(self.sessions, plan, after_transfer), self.refresh(plan, trigger));
-        let mut evidence = self.evidence(plan, &observations);
+        let mut evidence = self.evidence(plan, trigger, &observations);
         let must_catch_up = plan.kind == RunbookKind::Planned && needs_ready_target(plan, &evidence);
         if must_catch_up && dry_run::precheck_refusal(plan, &observations).is_none() {
             let caught_up = self.wait_for_catch_up(plan).await;
             evidence = RunAdmissionEvidence {
                 missed_catch_up: (!caught_up).then_some(CATCH_UP_TIMEOUT),
-                ..self.evidence(plan, &observations)
+                ..self.evidence(plan, trigger, &observations)
             };
         }
         decide(plan, trigger, &evidence)
@@ -152,7 +152,12 @@ impl RunAdmissionChecker<'_> {
         }
     }
 
-    fn evidence<'o>(&self, plan: &ExecutionPlan, observations: &'o [TaskDryRunResult]) -> RunAdmissionEvidence<'o> {
+    fn evidence<'o>(
+        &self,
+        plan: &ExecutionPlan,
+        trigger: RunTrigger,
+        observations: &'o [TaskDryRunResult],
+    ) -> RunAdmissionEvidence<'o> {
         let drift = self.sampler.drift(&plan.group);
         let replication = self.sampler.replication(&plan.group);
         let required = plan
@@ -173,9 +178,16 @@ impl RunAdmissionChecker<'_> {
         let samples = is_managed.then(|| self.sampler.samples(&plan.group));
         self.log.with(|replica| {
             let state = &replica.state;
-            let unattended_obstacle = state.groups.get(&plan.group).and_then(|group| {
+            let managed = state.groups.get(&plan.group).zip(samples.as_ref());
+            let unattended_obstacle =
+                managed.and_then(|(group, samples)| unattended_promotion::obstacle(group, plan.new.as_ref()?, samples));
+            let missing_proof = managed.and_then(|(group, samples)| {
                 let is_connected = |host: &_| silence::is_responsive(group, self.sessions, host);
-                unattended_promotion::obstacle(group, plan.new.as_ref()?, samples.as_ref()?, is_connected)
+                unattended_promotion::missing_proof(group, samples, is_connected)
+            });
+            let is_target_paused = managed.and_then(|(group, samples)| {
+                let host = group.definition.replication.as_ref()?.hosts.get(plan.new.as_ref()?)?;
+                Some(unattended_promotion::latest_replicas(samples).get(host)?.is_paused)
             });
             let may_hold_writes =
                 |member: &&MemberName| may_hold_unreplicated_writes(state, plan, member, replication.get(*member));
@@ -188,7 +200,10 @@ impl RunAdmissionChecker<'_> {
                 assign::max_lease_validity(group).filter(|_| !holders.is_empty()).map(|validity| (holders, validity))
             });
             RunAdmissionEvidence {
-                state_refusal: start_blocker(state, plan),
+                state_refusal: match trigger {
+                    RunTrigger::Automatic => automatic_start_blocker(state, plan),
+                    RunTrigger::Operator | RunTrigger::Scheduled { .. } => start_blocker(state, plan),
+                },
                 drift_refusal: drift.as_ref().and_then(|drift| role_drift::drift_refusal(state, drift, plan)),
                 target_has_taken_over: drift
                     .as_ref()
@@ -202,8 +217,11 @@ impl RunAdmissionChecker<'_> {
                 unreachable_lease_holders,
                 can_stop_old_primary,
                 unattended_obstacle,
-                slots_refusal: (state.groups.get(&plan.group).zip(samples.as_ref()))
-                    .and_then(|(group, samples)| permanent_slots::refusal(group, plan, samples)),
+                missing_proof,
+                is_target_paused,
+                is_primary_outdated: (state.groups.get(&plan.group))
+                    .is_some_and(|group| group.replication.is_primary_outdated),
+                slots_refusal: managed.and_then(|(group, samples)| permanent_slots::refusal(group, plan, samples)),
                 observations,
                 replication: replication.clone(),
             }
@@ -218,7 +236,10 @@ fn may_hold_unreplicated_writes(
     member: &MemberName,
     replication: Option<&MemberReplicationStatus>,
 ) -> bool {
-    let is_lossy = |run: Option<&Run>| run.is_none_or(|run| run.plan.may_lose_writes());
+    // A run with `replica.*` steps may have had a proof although it was forced. Otherwise it has flagged the member.
+    let keeps_flags = state.groups.get(&plan.group).is_some_and(|group| group.definition.replication.is_some());
+    let is_covered_by_flag = |run: &Run| keeps_flags && !run.replication.is_default();
+    let is_lossy = |run: Option<&Run>| run.is_none_or(|run| run.plan.may_lose_writes() && !is_covered_by_flag(run));
     let condition = state.groups.get(&plan.group).and_then(|group| group.standings.get(member));
     let by_history = match condition {
         Some(MemberUnavailability::Lost { .. }) => true,
@@ -231,7 +252,8 @@ fn may_hold_unreplicated_writes(
             is_broken && state.promoting_run(&plan.group).is_some_and(|run| run.plan.may_lose_writes())
         }
     };
-    let is_flagged =
-        state.groups.get(&plan.group).is_some_and(|group| group.replication.possibly_diverged.contains(member));
+    let is_flagged = state.groups.get(&plan.group).is_some_and(|group| {
+        group.replication.is_primary_outdated || group.replication.possibly_diverged.contains(member)
+    });
     *member != plan.old && (by_history || is_flagged || replication.is_some_and(|standby| standby.has_own_writes))
 }
