@@ -46,7 +46,7 @@ fn format_standby_names(names: &[String]) -> String {
 pub(super) fn is_name_shared(name: &str, senders: &[WalSenderState]) -> bool {
     let mut addresses = senders
         .iter()
-        .filter(|standby| standby.name == name && standby.state == "streaming")
+        .filter(|standby| standby.name.eq_ignore_ascii_case(name) && standby.state == "streaming")
         .map(|standby| &standby.address);
     let first = addresses.next();
     addresses.any(|address| Some(address) != first)

@@ -30,7 +30,7 @@ use crate::{
 const STANDBY_NAMES: &str = "synchronous_standby_names";
 /// Listed when commits must block. It is not a valid host name, so no standby uses it.
 const PLACEHOLDER: &str = "baton: no standby";
-const RELOAD_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const RELOAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the standbys to flush the reported position. A failover cannot be proven until they have.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -17,6 +17,7 @@ use crate::{
         pg::{
             conninfo::application_name,
             promote::{PROMOTION_POLL_INTERVAL, resolve_conflict},
+            state::read_config_error,
             statement_error,
             torn_record::has_complete_record,
         },
@@ -106,7 +107,30 @@ impl ConnectedServer<'_> {
             settings.push(("synchronous_standby_names", &blocking));
         }
         self.server.write_settings(&self.status, &settings)?;
+        self.wait_until_wal_sources_are_cleared().await?;
         Ok((!conninfo.is_empty() || !restore_command.is_empty(), row.get(3)))
+    }
+
+    /// A server that ignores the reload would reconnect, and confirm commits after it has reported a final position.
+    async fn wait_until_wal_sources_are_cleared(&self) -> Result<(), Fault> {
+        let (started, mut backoff) = (Instant::now(), PollBackoff::up_to(PROMOTION_POLL_INTERVAL));
+        loop {
+            let row = self.session.row(SETTINGS_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
+            if row.get::<_, &str>(0).is_empty() && row.get::<_, &str>(1).is_empty() {
+                return Ok(());
+            }
+            if started.elapsed() >= quorum::RELOAD_TIMEOUT || !backoff.pause(self.context).await {
+                let cause = read_config_error(&self.session).await?;
+                let message = format!(
+                    "cannot stop replication on {}: a reload did not clear primary_conninfo and restore_command{}",
+                    self.server.name,
+                    cause.map(|cause| format!(" ({cause})")).unwrap_or_default()
+                );
+                let remedy = "Correct the configuration files, and check that the server's command line sets neither \
+                    value. Then retry the step.";
+                return Err(Fault::new("BTN-0841", message, remedy));
+            }
+        }
     }
 
     /// Waits until the WAL receiver is gone and replay has ended. Returns `None` if replay is paused or delayed.
