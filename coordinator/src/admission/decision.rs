@@ -54,6 +54,12 @@ pub(super) struct RunAdmissionEvidence<'a> {
     pub can_stop_old_primary: bool,
     /// Why the target must not be promoted without an operator, in a group with a `replication` section.
     pub unattended_obstacle: Option<String>,
+    /// Why a failover could not prove that it loses no commit, in such a group.
+    pub missing_proof: Option<String>,
+    /// Whether the target's replay is paused, and not merely blocked by a query. Known only in such a group.
+    pub is_target_paused: Option<bool>,
+    /// Whether the primary runs on an old copy of its data, so that no standby can replicate from it.
+    pub is_primary_outdated: bool,
     /// The error, if the target lacks a copy of a permanent replication slot.
     pub slots_refusal: Option<Fault>,
     /// Dry-run results. Empty if no host was queried.
@@ -123,7 +129,11 @@ pub(super) fn decide(
             decision.data_at_risk.push(format!("{} is not ready: {}", target.member, target.reason));
         }
         Some(target) => decision.blockers.push(target.refusal(plan, trigger)),
-        None => decision.blockers.extend(old_primary_refusal(plan, evidence)),
+        None => {
+            let unproven = missing_proof_refusal(plan, evidence);
+            decision.blockers.extend(unproven.clone().or_else(|| old_primary_refusal(plan, evidence)));
+            decision.unready_target = unproven;
+        }
     }
     decision.blockers.extend(evidence.slots_refusal.clone());
     if let Some(risk) = decision.data_at_risk.first().filter(|_| trigger != RunTrigger::Operator) {
@@ -200,6 +210,11 @@ fn target_problem<'a>(
     let is_harmless = match problem {
         StandbyProblem::NotSampled => true,
         StandbyProblem::Disconnected => plan.kind == RunbookKind::Forced,
+        // Stopping replication terminates the queries that block replay.
+        StandbyProblem::Paused => plan.kind == RunbookKind::Forced && evidence.is_target_paused == Some(false),
+        StandbyProblem::Broken | StandbyProblem::Stale if evidence.is_primary_outdated => {
+            plan.kind == RunbookKind::Forced
+        }
         // A lagging standby is acceptable if the run itself verifies that no data is lost. This requires that the
         // standby can still get all WAL. Either it has already received the WAL, or the WAL can be read from the
         // stopped primary.
@@ -228,7 +243,6 @@ fn target_problem<'a>(
         StandbyProblem::NoAnswer
         | StandbyProblem::MissingObjects
         | StandbyProblem::Delayed
-        | StandbyProblem::Paused
         | StandbyProblem::Broken => false,
     };
     if is_harmless { None } else { unready(problem, target.status.reason.clone()) }
@@ -239,6 +253,17 @@ fn target_problem<'a>(
 fn is_acceptable_loss(plan: &ExecutionPlan, target: &UnreadyFailoverTarget<'_>) -> bool {
     let can_be_promoted = target.problem != StandbyProblem::Down && target.role != ReplicationRole::Standalone;
     plan.kind == RunbookKind::Forced && !plan.verifies_no_loss() && can_be_promoted
+}
+
+/// Returns an error if a failover would stop replication and then find no proof.
+fn missing_proof_refusal(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>) -> Option<Fault> {
+    let needs_proof = plan.kind == RunbookKind::Forced && !plan.loses_data && needs_ready_target(plan, evidence);
+    let (member, reason) = plan.new.as_ref().zip(evidence.missing_proof.as_ref()).filter(|_| needs_proof)?;
+    Some(Fault::new(
+        "BTN-0262",
+        format!("{member} is not ready to become primary of {}: {reason}.", plan.group),
+        "Nothing was stopped. Bring the missing host back, or use a runbook that accepts data loss, such as \"force\".",
+    ))
 }
 
 /// Returns an error if the old primary could not become a standby after the switchover.

@@ -224,7 +224,7 @@ impl AutomaticFailoverMonitor {
         let (mut due_in, mut suspected): (Option<TimeSpan>, bool) = (None, false);
         for (name, monitored) in watched {
             let query = monitored.detection_input(&name, &survey);
-            let verdict = detect_failure(&query, &reports);
+            let verdict = detect_failure(&query, &reports).or_else(|| self.detect_unusable_primary(&monitored));
             let policy = &monitored.policy;
             let holds_for = if verdict.is_some() {
                 required_duration(&query, &reports, policy.holds_for, self.agent_restart_grace)
@@ -265,12 +265,20 @@ impl AutomaticFailoverMonitor {
         pace.next(due_in, suspected)
     }
 
+    /// Describes a failure that no probe detects: the primary's server runs on an old copy of its data.
+    fn detect_unusable_primary(&self, monitored: &MonitoredFailoverPolicy) -> Option<String> {
+        let name = &monitored.group.name;
+        let is_outdated =
+            self.log.with(|replica| Some(replica.state.groups.get(name)?.replication.is_primary_outdated))?;
+        is_outdated.then(|| "the primary was restarted on an old copy of its data".to_owned())
+    }
+
     /// Returns whether automatic failover is suspended for the group (for example by an open run), and the group's
     /// epoch.
     fn suspension_and_epoch(&self, name: &GroupName) -> Option<(bool, u64)> {
         self.log.with(|replica| {
             let group = replica.state.groups.get(name)?;
-            Some((is_failover_suspended(group) || replica.state.blocking_run(name).is_some(), group.epoch.0))
+            Some((is_failover_suspended(group) || replica.state.suspends_automation(name), group.epoch.0))
         })
     }
 
@@ -445,7 +453,9 @@ impl AutomaticFailoverMonitor {
         let Some(group) = self.log.with(|replica| replica.state.groups.get(&run.group).cloned()) else { return };
         let monitored = monitored_policy(&group);
         let detect = |survey: &ReachabilitySnapshot| {
-            detect_failure(&monitored.as_ref()?.detection_input(&run.group, survey), &survey.reports())
+            let monitored = monitored.as_ref()?;
+            detect_failure(&monitored.detection_input(&run.group, survey), &survey.reports())
+                .or_else(|| self.detect_unusable_primary(monitored))
         };
         let survey = match monitored.as_ref().and_then(|monitored| monitored.policy.unreachable_after) {
             Some(_) => self.reachability.poll_until(POLL_INTERVAL.to_std(), |survey| detect(survey).is_some()).await,

@@ -25,6 +25,7 @@ use baton_model::{
     ids::{GroupName, HostName},
     outcome::Fault,
     plan::{ExecutionPlan, UnreachableHostPolicy},
+    view::FailoverDecisionView,
 };
 use baton_planner::PlanRequest;
 use baton_platform::supervisor::spawn_child;
@@ -159,7 +160,7 @@ impl RepairMonitor {
         );
         let (is_busy, open_repair) = self.log.with(|replica| {
             let state = &replica.state;
-            (state.blocking_run(name).is_some(), state.open_run(name).and_then(|run| run.repair.clone()))
+            (state.suspends_automation(name), state.open_repair(name))
         });
         let mut holding = if is_busy {
             BTreeSet::new()
@@ -188,12 +189,13 @@ impl RepairMonitor {
         }
 
         let priority = |repair: &RepairTarget| policy.repairs.get(&repair.name).map(|rule| rule.priority);
-        let (now, running) = (self.proposer.now(), open_repair.as_ref().and_then(priority));
+        let now = self.proposer.now();
+        let can_preempt = |repair| self.log.with(|replica| replica.state.can_repair_preempt(name, repair, now));
         let due = memory.holding.iter().filter(|(repair, since)| {
             let rule = &policy.repairs[&repair.name];
             let history = group.repair_history(repair);
             since.elapsed() >= rule.holds_for.to_std()
-                && priority(repair) > running
+                && (open_repair.is_none() || can_preempt(*repair))
                 && history.is_none_or(|history| history.delayed_until(rule.rate_limit, now).is_none())
                 && memory.refused.get(*repair).is_none_or(|retry| *retry <= Instant::now())
         });
@@ -242,7 +244,7 @@ impl RepairMonitor {
     /// Starts the repair. The error describes why it was not started, for the group's list of decisions.
     async fn start(&self, group: &state::Group, definition: &Group, repair: &RepairTarget) -> Result<(), String> {
         let RepairTarget { name, member } = repair;
-        let blocked = |fault: Fault| format!("repair {name} of {member} was not started: {fault}");
+        let blocked = |fault: Fault| format!("{}: {fault}", FailoverDecisionView::refusal_prefix(name, member));
         let Some(policy) = active_policy(definition) else { return Ok(()) };
         let plan =
             blocking::run_now(|| self.plan(group, definition, &policy.repairs[name], repair)).map_err(blocked)?;

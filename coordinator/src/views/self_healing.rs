@@ -4,23 +4,31 @@ use std::{cmp::Reverse, sync::Arc};
 
 use baton_engine::state::{Group, MemberUnavailability, RepairRule};
 use baton_model::{
-    ids::{MemberName, RunbookName},
+    ids::{HostName, MemberName, RunbookName},
     runbook::{Runbook, StepOperationDefinition},
     time::Moment,
     view::{GroupReplicationView, RepairAttemptsView, RepairView},
 };
+
+use crate::admission::unattended_promotion::latest_replicas;
 
 pub fn replication(group: &Group) -> Option<GroupReplicationView> {
     let (rule, state) = (group.definition.replication.as_ref()?, &group.replication);
     let is_lost = |member: &MemberName| matches!(group.standings.get(member), Some(MemberUnavailability::Lost { .. }));
     let others = || rule.hosts.keys().filter(|member| **member != group.primary && !is_lost(member));
     let candidates = others().filter(|member| rule.synchronous.is_candidate(member)).count();
+    let replicas = latest_replicas(&group.samples);
+    let has_restarted = |host: &&HostName| {
+        replicas.get(*host).is_some_and(|own| own.incarnation.is_some() && !state.set.trusts(host, own))
+    };
     Some(GroupReplicationView {
+        restarted: state.set.standbys.keys().filter(has_restarted).cloned().collect(),
         required_acks: state.set.required_acks,
         standbys: state.set.standbys.keys().cloned().collect(),
         configured_acks: rule.synchronous.required_acks(candidates),
         changing: state.set.is_changing,
         disabled: state.is_disabled,
+        primary_outdated: state.is_primary_outdated,
         fencing: rule.fencing,
         failsafe_mode: rule.failsafe_mode,
         possibly_diverged: others().filter(|member| state.possibly_diverged.contains(*member)).cloned().collect(),

@@ -173,6 +173,10 @@ pub(super) fn rejoin(state: &mut ReplicatedState, run: &mut Run, member: &Member
     }
     save_member_status(run, group, member, level);
     group.standings.remove(member);
+    if run.repair.is_none() {
+        super::outdated_primary::accept(group);
+    }
+    group.forget_rejoin_attempts(member, run);
     group.replication.possibly_diverged.remove(member);
     group.revision += 1;
     StepStatus::Done { note: format!("{member} is a standby again"), by: None }

@@ -7,13 +7,14 @@
 
 use std::time::Duration;
 
-use baton_engine::{due::PendingLeaseExpiryWait, state::Run};
+use baton_engine::{due::PendingLeaseExpiryWait, progress::is_unattended, state::Run};
 use baton_model::{
     ids::HostName,
     plan::{RunbookKind, StepOperation, UnreachableHostPolicy},
 };
 
 use super::{FencingContext, FencingTracker};
+use crate::agents::silence;
 
 /// An agent that was only restarted reconnects within this time.
 const RECONNECT_GRACE: Duration = Duration::from_secs(10);
@@ -34,6 +35,9 @@ impl FencingTracker {
         context: &FencingContext<'_>,
         due: &PendingLeaseExpiryWait,
     ) -> RoleTransferClearance {
+        if let Some(clearance) = check_unattended_target(context, due) {
+            return clearance;
+        }
         // Do not halt the run a second time: it already halted for a lost host, and an operator has retried it.
         if self.halted.get(&due.run).is_some_and(|index| *index != due.index) {
             return RoleTransferClearance::Clear;
@@ -51,6 +55,26 @@ impl FencingTracker {
         }
         check.unwrap_or(RoleTransferClearance::Clear)
     }
+}
+
+/// Keeps the role from moving to a lost host in a group that repairs itself. That host could never acknowledge its
+/// lease, so no later failover could fence it. Returns `None` if there is no such risk.
+fn check_unattended_target(
+    context: &FencingContext<'_>,
+    due: &PendingLeaseExpiryWait,
+) -> Option<RoleTransferClearance> {
+    context.log.with(|replica| {
+        let run = replica.state.runs.get(&due.run).filter(|run| is_unattended(&replica.state, run))?;
+        let group = replica.state.groups.get(&due.run.group)?;
+        let host = group.definition.replication.as_ref()?.hosts.get(run.plan.new.as_ref()?)?;
+        if silence::is_responsive(group, context.sessions, host) {
+            return None;
+        }
+        Some(match context.sessions.silent_for(host) < RECONNECT_GRACE {
+            true => RoleTransferClearance::Wait,
+            false => RoleTransferClearance::Halt(format!("the role was not transferred: {host} is unreachable")),
+        })
+    })
 }
 
 /// Checks that the hosts needed after the role transfer are still connected. `lost_for` returns how long ago a host

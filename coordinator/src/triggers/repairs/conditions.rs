@@ -109,7 +109,8 @@ impl<'a> GroupObservations<'a> {
         let of_group = json!({
             "name": self.definition.name,
             "primary": group.primary,
-            "primary_is_up": self.is_primary_up(),
+            // An outdated primary can neither be followed nor helped by a restart.
+            "primary_is_up": (!group.replication.is_primary_outdated).then(|| self.is_primary_up()),
             "limited": group.automatic.limited.is_some(),
             "standbys": standbys,
         });
@@ -148,7 +149,11 @@ impl<'a> GroupObservations<'a> {
     fn is_primary_up(&self) -> bool {
         let primary = &self.group.primary;
         let is_sampled_up = self.replication.get(primary).is_none_or(|own| own.status.role == ReplicationRole::Primary);
-        is_sampled_up && self.is_reachable(primary) == Some(true) && !self.has_failed(primary, &self.policy.condition)
+        let has_its_data = !self.group.replication.is_primary_outdated;
+        is_sampled_up
+            && has_its_data
+            && self.is_reachable(primary) == Some(true)
+            && !self.has_failed(primary, &self.policy.condition)
     }
 
     /// Unknown while the primary is down, because every standby then stops replicating.
@@ -158,10 +163,10 @@ impl<'a> GroupObservations<'a> {
             return Some(false);
         }
         // A delayed standby connects only once it has replayed the WAL that it has.
-        let is_delayed = self.replicas.get(&standby.host).is_some_and(|replica| replica.is_delayed);
+        let is_replaying = self.replicas.get(&standby.host).is_some_and(|own| own.is_delayed && !own.is_starved);
         match (standby.problem, standby.status.state) {
             (Some(StandbyProblem::NotSampled), _) | (_, ReplicationState::Paused) => None,
-            (_, ReplicationState::Disconnected) => Some(is_delayed),
+            (_, ReplicationState::Disconnected) => Some(is_replaying),
             (_, state) => {
                 Some(standby.status.role == ReplicationRole::Standby && state == ReplicationState::Replicating)
             }

@@ -130,6 +130,7 @@ cases:
       replica.*: { server: "${host.vars.local_server}" }
       pg.follow:
         upstream: { host: "${upstream_address}" }
+        limit_rebuilds: true
     samples:
       replication: { every: 1s, action: { pg.state: null, replica.status: {} } }
     automatic:
@@ -137,7 +138,7 @@ cases:
       grace: 10s
       cooldown: 30s
       repairs:
-        # An interrupted run can leave the primary's server running as a standby, which passes every probe.
+        # An interrupted run can leave the primary's server running as a standby.
         start:
           priority: 60
           for: 3s

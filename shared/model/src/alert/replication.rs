@@ -17,6 +17,10 @@ pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
     if group.open_run.as_ref().is_some_and(is_moving) {
         return Vec::new();
     }
+    // The other alerts would blame the standbys, and advise turning synchronous replication off.
+    if group.replication.as_ref().is_some_and(|replication| replication.primary_outdated) {
+        return vec![outdated_primary(group)];
+    }
     let unready = unready_standbys(group).filter(|(_, standby)| standby.problem != Some(StandbyProblem::NotSampled));
     let unready = unready.filter_map(|(member, standby)| {
         let message = format!("standby {} is {}: {}", member.name, label(standby)?, standby.status.reason);
@@ -25,8 +29,18 @@ pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
                 .with_command(status_command(group)),
         )
     });
-    let synchronous = synchronous_off(group).or_else(|| asynchronous_fallback(group));
+    let synchronous =
+        synchronous_off(group).or_else(|| asynchronous_fallback(group)).or_else(|| restarted_standby(group));
     unready.chain(blocked_commits(group)).chain(blocked_log_truncation(group)).chain(synchronous).collect()
+}
+
+fn outdated_primary(group: &GroupView) -> Alert {
+    let message = format!(
+        "{} was restarted on an old copy of its data, and lacks commits that its standbys have; fail over, or keep \
+         its data by rejoining each standby with --accept-data-loss",
+        group.primary
+    );
+    Alert::for_group(group, "outdated-primary", AlertSeverity::Critical, message).with_command(status_command(group))
 }
 
 pub(super) fn unverified_keys(group: &GroupView) -> impl Iterator<Item = String> {
@@ -119,6 +133,18 @@ fn asynchronous_fallback(group: &GroupView) -> Option<Alert> {
     let has_standby = group.members.iter().any(|member| member.standing == "standby");
     let command = if has_standby { synchronous_command(group, "") } else { status_command(group) };
     Some(Alert::for_group(group, "synchronous", AlertSeverity::Warning, message).with_command(command))
+}
+
+/// Returns an alert if a synchronous standby has restarted, and no repair will record that.
+fn restarted_standby(group: &GroupView) -> Option<Alert> {
+    let is_paused = group.automatic.as_ref().is_some_and(|automatic| automatic.paused.is_some());
+    let host = group.replication.as_ref()?.restarted.first().filter(|_| is_paused || group.repairs.is_empty())?;
+    let message = format!(
+        "synchronous standby {host} has restarted: until the set is updated, a failover without data loss requires \
+         the primary's host to be reachable"
+    );
+    let alert = Alert::for_group(group, "synchronous", AlertSeverity::Warning, message);
+    Some(alert.with_command(synchronous_command(group, "")))
 }
 
 fn synchronous_command(group: &GroupView, arguments: &str) -> String {

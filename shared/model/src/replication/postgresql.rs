@@ -31,6 +31,8 @@ struct PgServerState {
     name: Option<String>,
     #[serde(default)]
     paused: bool,
+    /// Describes the setting that is too low for replay to continue.
+    low_setting: Option<String>,
     delay_ms: Option<u64>,
     replay_blocked_by: Option<String>,
     /// The value of PostgreSQL's `synchronous_standby_names` setting.
@@ -106,7 +108,11 @@ pub(super) fn parse_status(host: &HostName, data: &Value, primary: Option<&Value
         "primary" => primary_status(&server),
         "standby" => standby_status(host, &server, primary.as_ref()),
         _ => {
-            let reason = format!("PostgreSQL is not running on {host}. Start it");
+            let advice = match primary.filter(|primary| server.timeline > primary.timeline) {
+                Some(_) => format!("It was promoted to timeline {}, so it must be rejoined", server.timeline),
+                None => "Start it".to_owned(),
+            };
+            let reason = format!("PostgreSQL is not running on {host}. {advice}");
             ReplicationStatus { role: ReplicationRole::Down, reason, ..ReplicationStatus::default() }
         }
     };
@@ -137,8 +143,9 @@ fn primary_status(server: &PgServerState) -> ReplicationStatus {
 
 fn standby_status(host: &HostName, server: &PgServerState, primary: Option<&PgServerState>) -> ReplicationStatus {
     let delay = server.delay_ms.filter(|delay| *delay > 0).map(TimeSpan);
-    let is_synchronous =
-        |primary: &PgServerState| primary.is_synchronous(server.name.as_deref().unwrap_or(host.as_str()));
+    // `replica.stop_replication` clears `primary_conninfo`, and with it the standby's name.
+    let name = server.name.as_deref().filter(|_| server.replica.is_none() || server.upstream.is_some());
+    let is_synchronous = |primary: &PgServerState| primary.is_synchronous(name.unwrap_or(host.as_str()));
     let mode = match (delay, primary.map(is_synchronous)) {
         (Some(_), _) => Some(ReplicationMode::Delayed),
         (None, Some(true)) => Some(ReplicationMode::Synchronous),
@@ -147,12 +154,17 @@ fn standby_status(host: &HostName, server: &PgServerState, primary: Option<&PgSe
     };
     let (state, reason) = if let Some(reason) = primary.and_then(|primary| divergence(server, primary)) {
         (ReplicationState::Broken, reason)
+    } else if let Some(setting) = &server.low_setting {
+        (ReplicationState::Paused, format!("WAL replay is paused: {setting}. Raise it and restart the standby"))
     } else if server.paused {
         (ReplicationState::Paused, "WAL replay is paused. To resume it: SELECT pg_wal_replay_resume()".to_owned())
     } else if let Some(blocker) = &server.replay_blocked_by {
         (ReplicationState::Paused, format!("WAL replay is blocked: {blocker}"))
     } else if server.upstream.is_none() {
         (ReplicationState::Disconnected, "it is not streaming WAL".to_owned())
+    } else if let Some(name) = server.name.as_ref().filter(|name| server.replica.is_some() && *name != host.as_str()) {
+        // A group that manages synchronous replication finds its standbys by name.
+        (ReplicationState::Broken, format!("its application_name is {name:?} instead of \"{host}\". Rejoin it"))
     } else {
         let reason = delay.map(|delay| format!("recovery_min_apply_delay is {delay}"));
         (ReplicationState::Replicating, reason.unwrap_or_default())

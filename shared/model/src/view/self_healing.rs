@@ -20,12 +20,18 @@ pub struct GroupReplicationView {
     pub required_acks: u8,
     /// The synchronous standby set.
     pub standbys: Vec<HostName>,
+    /// The members of the set that have restarted since they joined it. They cannot help to prove a failover.
+    #[serde(default)]
+    pub restarted: Vec<HostName>,
     /// The value of `required_acks` when every member that is not lost is healthy.
     pub configured_acks: u8,
     /// Whether a change of the set is unconfirmed. The set then holds for both the old and the new setting.
     pub changing: bool,
     /// Whether an operator has turned synchronous replication off.
     pub disabled: bool,
+    /// Whether the primary was restarted on an old copy of its data.
+    #[serde(default)]
+    pub primary_outdated: bool,
     pub fencing: FencingMode,
     pub failsafe_mode: bool,
     /// Members that may have commits that the primary lacks.

@@ -1,0 +1,190 @@
+//! Changes that an administrator makes to the servers without Baton.
+
+use std::{fs, time::Instant};
+
+use anyhow::{Result, ensure};
+use baton_lab::{cluster::poll_until, postgresql::NAME};
+
+use super::fixture::{HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
+
+/// Pauses the group, and restarts its primary on a backup that lacks the table `newer`.
+fn restart_primary_on_backup(group: &HealingGroup) -> Result<()> {
+    let server = &group.servers[0];
+    let (data, backup) = (server.data(), server.data().with_extension("backup"));
+    let target = backup.display().to_string();
+    server.postgres("pg_basebackup", &["-D", &target, "-h", &server.address, "-U", "postgres", "-c", "fast"])?;
+    group.sql(0, "CREATE TABLE newer (); SELECT pg_switch_wal(); INSERT INTO newer DEFAULT VALUES")?;
+    group.sql(0, "SELECT pg_switch_wal(); INSERT INTO newer DEFAULT VALUES")?;
+    // A switchover plan takes a fresh sample of the primary.
+    group.cluster.baton(&["plan", NAME, "switchover", "--to", "a2"])?;
+    group.command(&["auto", "pause", NAME])?;
+    server.run_init_script("stop")?;
+    fs::rename(&data, data.with_extension("lost"))?;
+    fs::rename(&backup, &data)?;
+    server.run_init_script("start")?;
+    poll_until(RECOVERY_TIMEOUT, "alert", || {
+        ensure!(group.status()?["replication"]["primary_outdated"] == true);
+        Ok(())
+    })
+}
+
+#[test]
+fn primary_running_on_old_copy_is_replaced() {
+    with_group(&HealingOptions::default(), |group| {
+        restart_primary_on_backup(group)?;
+        group.command(&["auto", "resume", NAME])?;
+        let primary = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
+        ensure!(primary != 0, "the restored server acknowledges commits");
+        group.check_commits(primary)?;
+        group.run("rejoin", &["-i", "member=a1", &format!("--accept-data-loss={NAME}")])?;
+        group.wait_until_healthy().map(drop)
+    });
+}
+
+#[test]
+fn operator_can_keep_restored_primary() {
+    with_group(&HealingOptions::default(), |group| {
+        restart_primary_on_backup(group)?;
+        ensure!(group.run("rejoin", &["-i", "member=a2"]).is_err(), "a2 was overwritten without acceptance");
+        for member in ["member=a2", "member=a3"] {
+            group.run("rejoin", &["-i", member, &format!("--accept-data-loss={NAME}")])?;
+        }
+        group.command(&["auto", "resume", NAME])?;
+        poll_until(RECOVERY_TIMEOUT, "synchronous standbys", || {
+            ensure!(group.query(0, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'")? == "2");
+            Ok(())
+        })?;
+        ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 0, "a1 is not the primary");
+        Ok(())
+    });
+}
+
+#[test]
+fn standby_without_application_name_becomes_synchronous() {
+    with_group(&HealingOptions::default(), |group| {
+        let conninfo = format!("host={} user=postgres", group.servers[0].address);
+        let receiver = group.query(2, "SELECT pid FROM pg_stat_wal_receiver")?;
+        group.sql(2, &format!("ALTER SYSTEM SET primary_conninfo = '{conninfo}'"))?;
+        group.sql(2, "SELECT pg_reload_conf()")?;
+        poll_until(RECOVERY_TIMEOUT, "reconnect", || {
+            ensure!(group.query(2, "SELECT pid FROM pg_stat_wal_receiver")? != receiver);
+            Ok(())
+        })?;
+        group.wait_until_healthy().map(drop)
+    });
+}
+
+fn wait_for_standby_names(group: &HealingGroup, names: &str) -> Result<()> {
+    poll_until(RECOVERY_TIMEOUT, names, || {
+        ensure!(group.query(0, "current_setting('synchronous_standby_names')")? == names);
+        ensure!(group.status()?["open_run"].is_null());
+        Ok(())
+    })
+}
+
+#[test]
+fn paused_standby_does_not_prevent_failover() {
+    with_group(&HealingOptions::default(), |group| {
+        group.sql(1, "SELECT pg_wal_replay_pause()")?;
+        wait_for_standby_names(group, r#"ANY 1 ("pg3")"#)?;
+        group.power_off(0)?;
+        ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 2, "a3 is not the primary");
+        group.check_commits(2)
+    });
+}
+
+#[test]
+fn queries_that_block_replay_do_not_prevent_failover() {
+    let server_settings = "max_standby_streaming_delay = -1".to_owned();
+    with_group(&HealingOptions { server_settings, ..HealingOptions::default() }, |group| {
+        group.sql(0, "SET synchronous_commit = remote_apply; CREATE TABLE report ()")?;
+        let mut sessions = Vec::new();
+        for host in [1, 2] {
+            poll_until(RECOVERY_TIMEOUT, "table", || group.query(host, "SELECT count(*) FROM report"))?;
+            let session = group.runtime.block_on(group.servers[host].client())?;
+            group.runtime.block_on(session.batch_execute("BEGIN; SELECT FROM report"))?;
+            sessions.push(session);
+        }
+        group.sql(0, "ALTER TABLE report ADD total int")?;
+        poll_until(RECOVERY_TIMEOUT, "blocked replay", || {
+            ensure!(group.status()?.to_string().contains("WAL replay is blocked"));
+            Ok(())
+        })?;
+        group.power_off(0)?;
+        group.check_commits(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?)
+    });
+}
+
+#[test]
+fn failover_after_unrecorded_standby_restart_is_refused_with_reason() {
+    with_group(&HealingOptions::default(), |group| {
+        group.reconfigure("automatic: { mode: observe }")?;
+        ["stop", "start"].into_iter().try_for_each(|action| group.servers[2].run_init_script(action))?;
+        poll_until(RECOVERY_TIMEOUT, "alert", || {
+            let status = group.cluster.baton(&["status", NAME])?.stdout;
+            ensure!(String::from_utf8_lossy(&status).contains("synchronous standby pg3 has restarted"));
+            Ok(())
+        })?;
+        group.power_off(0)?;
+        poll_until(RECOVERY_TIMEOUT, "refusal", || {
+            let plan = group.cluster.baton(&["plan", NAME, "failover", "--to", "a2"])?;
+            ensure!(String::from_utf8_lossy(&[plan.stdout, plan.stderr].concat()).contains("paused or has restarted"));
+            Ok(())
+        })
+    });
+}
+
+#[test]
+fn role_does_not_move_to_target_that_was_lost_during_the_lease_wait() {
+    with_group(&HealingOptions::with_overrides("automatic: { to: [a2, a3, a1], cooldown: 1s }"), |group| {
+        // The coordinators keep running, because two lost hosts would leave no majority.
+        let lose = |group: &mut HealingGroup, host: usize| {
+            group.cluster.kill_agent(HOSTS[host]);
+            group.servers[host].power_off()
+        };
+        lose(group, 0)?;
+        poll_until(RECOVERY_TIMEOUT, "wait for the lease", || {
+            ensure!(group.query(1, "current_setting('primary_conninfo')")?.is_empty());
+            ensure!(group.status()?["open_run"].to_string().contains("fenced"));
+            Ok(())
+        })?;
+        lose(group, 1)?;
+        poll_until(RECOVERY_TIMEOUT, "end of the failover", || {
+            ensure!(group.status()?["open_run"].is_null());
+            Ok(())
+        })?;
+        group.cluster.start_agent(&group.registry, HOSTS[0])?;
+        group.check_commits(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?)
+    });
+}
+
+fn break_configuration(group: &HealingGroup, host: usize) -> Result<()> {
+    let file = group.servers[host].data().join("postgresql.conf");
+    Ok(fs::write(&file, fs::read_to_string(&file)? + "work_mem = 64 MB\n")?)
+}
+
+#[test]
+fn standby_that_cannot_reload_leaves_the_set() {
+    with_group(&HealingOptions::default(), |group| {
+        break_configuration(group, 2)?;
+        wait_for_standby_names(group, r#"ANY 1 ("pg2")"#)?;
+        ensure!(group.status()?.to_string().contains("cannot reload its configuration: syntax error"));
+        Ok(())
+    });
+}
+
+#[test]
+fn standby_that_ignores_reload_reports_no_final_position() {
+    with_group(&HealingOptions::default(), |group| {
+        group.reconfigure("automatic: { mode: observe }")?;
+        break_configuration(group, 2)?;
+        let run = group.command(&["run", NAME, "failover", "--to", "a2", "--yes", "--detach"])?;
+        let primary = poll_until(RECOVERY_TIMEOUT, "refusal on pg3", || {
+            let shown = group.cluster.baton(&["show", &run, "-o", "json"])?.stdout;
+            ensure!(String::from_utf8_lossy(&shown).contains("a reload did not clear primary_conninfo"));
+            ensure!(group.query(1, "pg_is_in_recovery()")? == "false");
+            Ok(1)
+        })?;
+        group.check_commits(primary)
+    });
+}
