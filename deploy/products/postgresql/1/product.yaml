@@ -171,6 +171,15 @@ cases:
     blocks:
       switch_over:
         steps:
+          # These standbys then need not reconnect during the outage, when the first commit waits for one of them.
+          - name: Point the other standbys to the new primary in advance
+            when: new.database.vars.replicate_from == ''
+            on: others.database
+            unreachable: skip
+            on_failure: continue
+            timeout: 10s
+            pg.follow: {}
+            undo: { pg.follow: { upstream: "${current_upstream}" } }
           - hook: before_stop
           - include: move_primary
           - hook: after_promote
