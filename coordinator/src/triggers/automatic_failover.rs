@@ -457,8 +457,10 @@ impl AutomaticFailoverMonitor {
             detect_failure(&monitored.detection_input(&run.group, survey), &survey.reports())
                 .or_else(|| self.detect_unusable_primary(monitored))
         };
+        let has_majority = |survey: &ReachabilitySnapshot| survey.connected_hosts.len() > survey.coordinators / 2;
+        let is_conclusive = |survey: &ReachabilitySnapshot| has_majority(survey) && detect(survey).is_some();
         let survey = match monitored.as_ref().and_then(|monitored| monitored.policy.unreachable_after) {
-            Some(_) => self.reachability.poll_until(POLL_INTERVAL.to_std(), |survey| detect(survey).is_some()).await,
+            Some(_) => self.reachability.poll_until(POLL_INTERVAL.to_std(), is_conclusive).await,
             None => self.reachability.quick_snapshot().await,
         };
         let Some((cause, checking, revision)) = self.log.with(|replica| {
@@ -469,7 +471,7 @@ impl AutomaticFailoverMonitor {
         };
         // Do not decide until a majority of the coordinators has responded. A missing response does not mean that the
         // primary is healthy. If the group changed during the poll, the dispatcher requests another recheck.
-        if !checking || revision != group.revision || survey.connected_hosts.len() <= survey.coordinators / 2 {
+        if !checking || revision != group.revision || !has_majority(&survey) {
             return;
         }
         let verdict = detect(&survey);
