@@ -572,7 +572,8 @@ fn detached_member_alert_says_why_no_repair_starts() {
         (1000, StandbyProblem::NoAnswer, false, "no repair can start: the reason"),
         (1000, StandbyProblem::Down, true, "may have diverged"),
     ] {
-        let mut fields = automatic(json!({ "judged": [{ "at": refused_at, "what": refusal }] }));
+        let judged = json!([{ "at": refused_at, "what": refusal }]);
+        let mut fields = json!({ "automatic": { "mode": "on", "what": "", "judged": judged } });
         (fields["replication"], fields["repairs"]) = (replication(json!({})), rejoin_repair(json!({ "failures": 0 })));
         let mut view = group(fields);
         let status = ReplicationStatus { reason: "the reason".to_owned(), ..ReplicationStatus::default() };
