@@ -135,7 +135,7 @@ fn failover_after_unrecorded_standby_restart_is_refused_with_reason() {
 }
 
 #[test]
-fn role_does_not_move_to_target_that_was_lost_during_the_lease_wait() {
+fn role_does_not_move_to_target_lost_during_lease_wait() {
     with_group(&HealingOptions::with_overrides("automatic: { to: [a2, a3, a1], cooldown: 1s }"), |group| {
         // The coordinators keep running, because two lost hosts would leave no majority.
         let lose = |group: &mut HealingGroup, host: usize| {
