@@ -159,14 +159,20 @@ fn agent_with_full_disk_reports_error_and_repeats_no_task() {
     let before = world.lines("many");
 
     disk.free();
-    if ended {
-        target.start(&mut world);
-    } else {
+    if !ended {
         let output = world.baton(&["retry", &run]);
         assert_eq!(output.code, 0, "{output:?}");
     }
-    world.wait_for_agents(&HOSTS);
-    world.wait_for_end(&run, "succeeded");
+    // A journal write can also end the agent just after the run has halted.
+    eventually("the run succeeds", || {
+        if target.exit_status(&mut world).is_some() {
+            target.start(&mut world);
+        }
+        match world.summary(&run).is_ok_and(|summary| summary["phase"] == "succeeded") {
+            true => Ok(()),
+            false => Err(target.log(&world)),
+        }
+    });
     let lines = world.read("many");
     let numbers: Vec<usize> = lines.lines().map(|line| line.parse().expect("a number")).collect();
     assert_eq!(numbers, (0..60).collect::<Vec<_>>(), "each line once, {before} of them before the disk was freed");
