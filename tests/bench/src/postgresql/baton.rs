@@ -30,7 +30,7 @@ components:
 automatic:
   mode: on
   to: [a1, a2, a3]
-  for: 100ms
+  for: 1ms
   unreachable_after: 750ms
   grace: 2500ms
   cooldown: 1s
