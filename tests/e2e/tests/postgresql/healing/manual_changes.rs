@@ -36,8 +36,10 @@ fn primary_running_on_old_copy_is_replaced() {
         let primary = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
         ensure!(primary != 0, "the restored server acknowledges commits");
         group.check_commits(primary)?;
-        poll_until(RECOVERY_TIMEOUT, "end of the failover", || {
-            ensure!(group.status()?["open_run"].is_null());
+        // The `rearm` repair would cancel the rejoin.
+        poll_until(RECOVERY_TIMEOUT, "rearmed group", || {
+            let status = group.status()?;
+            ensure!(status["open_run"].is_null() && status["automatic"]["limited"].is_null());
             Ok(())
         })?;
         group.run("rejoin", &["-i", "member=a1", &format!("--accept-data-loss={NAME}")])?;
