@@ -166,6 +166,10 @@ cases:
       return: null
     let:
       upstream_address: "${host.vars.replicate_from != '' ? cascade_address : new.database.address}"
+      # Whether enough synchronous standbys already replicate from the target to confirm its first commit.
+      target_has_quorum: >-
+        ${source != null && target != null && has(source.replica.quorum) && has(target.replica.downstreams)
+        && size(target.replica.downstreams.filter(name, name in source.replica.quorum.standbys)) >= source.replica.quorum.required_acks}
       current_upstream:
         host: "${host.vars.replicate_from != '' ? cascade_address : old.database.address}"
     blocks:
@@ -180,13 +184,22 @@ cases:
             timeout: 10s
             pg.follow: {}
             undo: { pg.follow: { upstream: "${current_upstream}" } }
+          - on_failure: continue
+            timeout: 5s
+            when: size(group.others) > 1
+            together:
+              - { name: Read the synchronous standbys of the old primary, on: old.database, replica.status: {}, register: source }
+              - { name: Read the standbys of the new primary, on: new.database, replica.status: {}, register: target }
           - hook: before_stop
-          - include: move_primary
+          - { include: move_primary, with: { needs_standbys: "${!target_has_quorum}" } }
           - hook: after_promote
+          # Starting the old primary takes longer than the promotion, and clients need not wait for it.
+          - { include: repoint_servers, when: target_has_quorum, on_failure: continue }
       finish_failover:
         steps:
           - hook: after_promote
       move_primary:
+        optional: { needs_standbys: true }
         steps:
           - { name: Stop the old primary after it has sent all WAL, on: old.database, timeout: 2m, replica.stop: {}, undo: "${start_as_primary}" }
           - { name: Check that the new primary has received all WAL, on: new.database, timeout: 10s, replica.catch_up: {} }
@@ -194,7 +207,7 @@ cases:
           # The first commit needs a synchronous standby, so the standbys follow during the promotion.
           - together:
               - { name: Promote the new primary, on: new.database, replica.promote: {} }
-              - { name: Point the other servers to the new primary, on: [old.database, others.database], unreachable: skip, on_failure: continue, pg.follow: {} }
+              - { include: repoint_servers, when: needs_standbys, on_failure: continue }
       read_servers:
         steps:
           - { name: Read the state of the servers, on: [old.database, others.database], unreachable: skip, on_failure: continue, timeout: 5s, replica.status: {} }

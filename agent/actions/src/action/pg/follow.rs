@@ -321,7 +321,7 @@ impl HostAction for PgFollowParams {
         let login = UpstreamConninfo::load(&server, &self.upstream, context).await?;
         let target = PgFollowContext { params: self, login, server: &server, context };
         // Commits on a new primary wait for this standby, so do not spend time on a connection to the upstream.
-        if context.task().is_some() && server.is_replication_stopped() {
+        if context.task().is_some() && (server.is_replication_stopped() || status.mode() == PgServerMode::Down) {
             let change = format!("make {} a standby of {}: {}", server.name, target.address(), status.describe());
             return Ok(DryRunObservation::Differs { change });
         }

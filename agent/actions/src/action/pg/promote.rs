@@ -135,7 +135,16 @@ async fn promote(
     if !context.is_undo() && server.auto_conf_value(SYNCHRONOUS_STANDBY_NAMES).is_some_and(|names| !names.is_empty()) {
         server.write_settings(&status, &[(SYNCHRONOUS_STANDBY_NAMES, "")])?;
     }
-    promote_and_wait(&server, &status, &session, &reason, context).await
+    let promoted = promote_and_wait(&server, &status, &session, &reason, context).await?;
+    checkpoint_new_timeline(&session, context).await;
+    Ok(promoted)
+}
+
+/// Runs a checkpoint so that `pg_control` shows the new timeline; the old value would mislead `pg_rewind`.
+pub(super) async fn checkpoint_new_timeline(session: &PgSession, context: &ActionContext) {
+    if let Err(error) = session.batch("CHECKPOINT").await {
+        context.output().line(format!("checkpoint after the promotion failed: {}", statement_error(&error)));
+    }
 }
 
 /// Requests the promotion, and waits until the server accepts writes. `reason` says why the promotion is safe.
@@ -167,11 +176,6 @@ pub(super) async fn promote_and_wait(
     let took = started.elapsed().as_millis();
     server.clear_promotion_marker();
     context.output().line(format!("promoted {} in {took} ms; {reason}", server.name));
-    // Run a checkpoint so that `pg_control` shows the new timeline; the old value would mislead `pg_rewind`. Clients
-    // can already write at this point.
-    if let Err(error) = session.batch("CHECKPOINT").await {
-        context.output().line(format!("checkpoint after the promotion failed: {}", statement_error(&error)));
-    }
     let status = server.inspect(context.lookup_timeout()).await?;
     // Warn about replication slots that remain from when this server was a standby. They were usually created by
     // Patroni. No other runbook step checks this server's slots.

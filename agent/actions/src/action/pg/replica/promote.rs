@@ -16,7 +16,7 @@ use crate::{
     action::{
         ActionContext, ActionFailure, ActionSuccess, HostAction,
         pg::{
-            promote::{observe_promotion, promote_and_wait},
+            promote::{checkpoint_new_timeline, observe_promotion, promote_and_wait},
             sync_slots::drop_unverified_copies,
         },
     },
@@ -50,7 +50,10 @@ async fn promote(
     };
     // A primary does not use `restore_command`, but a later `pg_rewind` may.
     server.enable_restore_command(status)?;
-    Ok(target.report_primary(&summary, changed || !status.accepts_writes()).await?)
+    // The report waits for a synchronous standby, as the first commit does. An earlier checkpoint would delay both.
+    let report = target.report_primary(&summary, changed || !status.accepts_writes()).await?;
+    checkpoint_new_timeline(session, context).await;
+    Ok(report)
 }
 
 #[async_trait]
