@@ -94,6 +94,7 @@ pub enum BatonSubcommand {
     Runs(ListRunsArgs),
     Show(ShowRunArgs),
     Watch(WatchRunArgs),
+    Pause(run_commands::PauseRunArgs),
     Resume(run_commands::ResumeRunArgs),
     Retry(run_commands::RetryTasksArgs),
     Skip(run_commands::SkipStepArgs),

@@ -11,7 +11,7 @@ use baton_model::{
     error_code,
     ids::{HostName, RunId},
     outcome::Fault,
-    view::{PlanView, RunView},
+    view::{PlanView, RunView, SiteMoveView, SitePlanView},
 };
 use baton_platform::{
     address::HostPort,
@@ -22,7 +22,8 @@ use baton_platform::{
 };
 use baton_proto::v1::{
     ActRequest, ApplyRequest, BackupRequest, ClusterRequest, FileChunk, GetRequest, ListRequest, PlanRequest,
-    ReadTaskFileRequest, StartRequest, WatchReply, WatchRequest, operator_client::OperatorClient,
+    ReadTaskFileRequest, ShownPlan, SitePlanRequest, SiteStartRequest, StartRequest, WatchReply, WatchRequest,
+    operator_client::OperatorClient,
 };
 use baton_wire::length::{REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, check_apply};
 use serde::de::DeserializeOwned;
@@ -181,6 +182,45 @@ impl CoordinatorClient {
         let reply = reply.await?;
         let data_loss = if reply.bill.is_empty() { None } else { Some(parse_document(&reply.bill)?) };
         Ok(StartedRun { run: reply.run.parse().map_err(invalid_response)?, data_loss })
+    }
+
+    pub async fn plan_site(&mut self, request: SitePlanRequest) -> Result<SitePlanView, CliError> {
+        let reply = self.call(CoordinatorRequestKind::Read, |mut stub: OperatorGrpcClient| {
+            let request = request.clone();
+            async move { stub.plan_site(request).await }
+        });
+        parse_document(&reply.await?.json)
+    }
+
+    /// Starts the site move that `shown` describes. `accepted` is the site name, if data loss was accepted.
+    pub async fn start_site(
+        &mut self,
+        plan: SitePlanRequest,
+        shown: &SitePlanView,
+        accepted: &str,
+    ) -> Result<SiteMoveView, CliError> {
+        let plans = shown.groups.iter().map(|group| {
+            let estimate =
+                group.preview.bill.as_ref().map(crate::command::acceptance::serialize_estimate).unwrap_or_default();
+            (
+                group.group.to_string(),
+                ShownPlan { digest: group.preview.digest.0.clone(), data_loss_estimate: estimate.into() },
+            )
+        });
+        let blocked =
+            shown.blocked.iter().map(|(group, fault)| (group.to_string(), format!("{} {}", fault.code, fault.message)));
+        let request = SiteStartRequest {
+            request_id: self.request_id(),
+            plan: Some(plan),
+            shown: plans.collect(),
+            accepted_data_loss: accepted.to_owned(),
+            shown_blocked: blocked.collect(),
+        };
+        let reply = self.call(CoordinatorRequestKind::Write, |mut stub: OperatorGrpcClient| {
+            let request = request.clone();
+            async move { stub.start_site(request).await }
+        });
+        parse_document(&reply.await?.json)
     }
 
     pub async fn act<T: DeserializeOwned>(&mut self, request: ActRequest) -> Result<T, CliError> {

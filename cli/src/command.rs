@@ -27,6 +27,8 @@ pub mod adopt;
 pub mod run;
 pub mod schedule;
 pub mod drill;
+pub mod site_arguments;
+pub mod site_move;
 
 pub mod runs;
 pub mod show;
@@ -151,6 +153,7 @@ pub async fn perform(session: &CliSession, command: BatonSubcommand) -> Result<C
         BatonSubcommand::Runs(command) => command.perform(session).await,
         BatonSubcommand::Show(command) => command.perform(session).await,
         BatonSubcommand::Watch(command) => command.perform(session).await,
+        BatonSubcommand::Pause(command) => command.perform(session).await,
         BatonSubcommand::Resume(command) => command.perform(session).await,
         BatonSubcommand::Retry(command) => command.perform(session).await,
         BatonSubcommand::Skip(command) => command.perform(session).await,

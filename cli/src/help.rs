@@ -15,7 +15,10 @@ use crate::arguments::BatonCliArgs;
 pub const GROUPS: [(&str, &[&str]); 7] = [
     ("Inspect", &["status", "hosts", "runs", "show", "watch", "output", "explain", "lost-rows", "report", "web"]),
     ("Move the primary", &["plan", "switchover", "failover", "adopt", "run", "schedule", "drill", "auto", "lost"]),
-    ("Handle a halted or waiting run", &["retry", "skip", "resume", "abort", "confirm", "approve", "override"]),
+    (
+        "Handle a halted or waiting run",
+        &["retry", "skip", "pause", "resume", "abort", "confirm", "approve", "override"],
+    ),
     (
         "Configure",
         &["init", "check", "apply", "files", "remove", "product", "expand", "policy", "schema", "notifications"],

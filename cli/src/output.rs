@@ -15,6 +15,7 @@ pub mod plan;
 pub mod products;
 pub mod replication;
 pub mod run;
+pub mod site;
 pub mod scheduled_runs;
 pub mod drills;
 pub mod tree;

@@ -2,7 +2,10 @@
 
 use std::{path::PathBuf, str::FromStr, time::Duration};
 
-use baton_model::time::TimeSpan;
+use baton_model::{
+    ids::{RunId, SiteMoveId},
+    time::TimeSpan,
+};
 use baton_platform::address::{AddressError, HostPort};
 use clap::{Args, ValueEnum};
 
@@ -69,6 +72,33 @@ impl FromStr for KeyValueArg {
                 Ok(Self { name: name.trim().to_owned(), value: value.to_owned() })
             }
             _ => Err("expected name=value".to_owned()),
+        }
+    }
+}
+
+/// The ID of a run, such as `pom-17`, or of a site move, such as `site/east-3`.
+#[derive(Debug, Clone)]
+pub enum RunOrSiteMove {
+    Run(RunId),
+    SiteMove(SiteMoveId),
+}
+
+impl FromStr for RunOrSiteMove {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.starts_with(SiteMoveId::PREFIX) {
+            true => SiteMoveId::from_str(text).map(Self::SiteMove).map_err(|error| error.to_string()),
+            false => RunId::from_str(text).map(Self::Run).map_err(|error| error.to_string()),
+        }
+    }
+}
+
+impl std::fmt::Display for RunOrSiteMove {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Run(id) => id.fmt(f),
+            Self::SiteMove(id) => id.fmt(f),
         }
     }
 }

@@ -5,6 +5,7 @@ pub mod operator;
 mod permissions;
 mod apply;
 mod plan;
+mod site_move;
 mod schedule;
 mod group_commands;
 mod group_files;

@@ -102,7 +102,7 @@ pub static PERMISSION_RULES: [PermissionRule; 26] = [
         PermissionScope::Group,
         "`status`, `hosts`, `runs`, `show`, `watch`, `output`, `lost-rows`, `report`",
     ),
-    row(OperatorApiCall::Plan, "Plan", OperatorRole::Viewer, PermissionScope::Group, "`plan`"),
+    row(OperatorApiCall::Plan, "Plan, PlanSite", OperatorRole::Viewer, PermissionScope::Group, "`plan`"),
     row(
         OperatorApiCall::QueryHosts,
         "Plan: with host queries",
@@ -123,7 +123,7 @@ pub static PERMISSION_RULES: [PermissionRule; 26] = [
     ),
     row(
         OperatorApiCall::Start,
-        "Start",
+        "Start, StartSite",
         OperatorRole::Operator,
         PermissionScope::Runbook,
         "`switchover`, `failover`, `adopt`, `run`",
@@ -147,7 +147,7 @@ pub static PERMISSION_RULES: [PermissionRule; 26] = [
         "Act",
         OperatorRole::Operator,
         PermissionScope::Runbook,
-        "`retry`, `skip`, `resume`, `abort`, `override`",
+        "`retry`, `skip`, `pause`, `resume`, `abort`, `override`",
     ),
     row(OperatorApiCall::Automatic, "Act: auto", OperatorRole::Operator, PermissionScope::Group, "`auto`"),
     person_only(row(

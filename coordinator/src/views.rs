@@ -12,6 +12,8 @@ pub mod notifications;
 pub mod plan;
 pub mod quarter;
 pub mod run;
+mod gate;
+pub mod site_move;
 pub mod waits;
 pub mod run_commands;
 

@@ -19,6 +19,7 @@ const SUBJECT_FILES: &[(&str, &str)] = subject_files![
     "failover",
     "leases",
     "schedules",
+    "site-moves",
     "notifications",
     "web-console",
     "configuration",

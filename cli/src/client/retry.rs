@@ -33,6 +33,16 @@ pub fn classify_status(status: &Status) -> CoordinatorRetryDecision {
     if let Some(fault) = from_status(status) {
         return CoordinatorRetryDecision::Final(CliError::from_status(status, fault));
     }
+    if status.code() == Code::Unimplemented && status.message().is_empty() {
+        let message = "the coordinator runs an older version of Baton, which does not support this command.";
+        let remedy = "Upgrade all coordinators: see docs/how-to/upgrade.md.";
+        return CoordinatorRetryDecision::Final(CliError::new(
+            CliExitStatus::Failed,
+            code::COORDINATOR_FAILED,
+            message,
+            remedy,
+        ));
+    }
     let root_cause = sources(status).last().map(ToString::to_string);
     // Only transport errors have a local source error. A status sent by a coordinator has none.
     if root_cause.is_some() || matches!(status.code(), Code::Unavailable | Code::Cancelled | Code::Aborted) {

@@ -81,7 +81,12 @@ impl ApplyArgs {
         };
         let sent = find_group_files(&loaded);
         let stored = fetch_existing_groups(&mut client, &sent).await?;
-        let mut view: ApplyResultView = client.apply(request).await?;
+        let mut view: ApplyResultView = client.apply(request).await.map_err(|mut failure| {
+            // The coordinators report positions in the expanded files.
+            let lines: Vec<String> = failure.fault.message.lines().map(str::to_owned).collect();
+            failure.fault.message = loaded.locate_formatted(&lines).join("\n");
+            failure
+        })?;
         let unreported = warnings.into_iter().filter(|warning| !is_reported(warning, &view.changes, &sent));
         let (warnings, notes) = (check::complete_warnings(&loaded, unreported.collect()), edited_copy_notes(&loaded));
         for change in &mut view.changes {

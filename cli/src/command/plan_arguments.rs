@@ -16,18 +16,18 @@ use crate::{
 pub struct RunbookPlanArgs {
     /// The member to promote; required if there is more than one candidate
     #[arg(long, value_name = "MEMBER")]
-    to: Option<MemberName>,
+    pub(super) to: Option<MemberName>,
     /// Set a runbook input; can be repeated. Separate list items with commas
     #[arg(short, long = "input", value_name = "NAME=VALUE")]
-    inputs: Vec<KeyValueArg>,
+    pub(super) inputs: Vec<KeyValueArg>,
     /// The reason, for the audit trail
     #[arg(short, long, default_value = "", hide_default_value = true)]
-    reason: String,
+    pub(super) reason: String,
     /// Override a safety check for this run, and give a reason; can be repeated. The built-in checks are `window`
     /// (maintenance window), `detached` (a member must rejoin), `lease`, `moved` (primary changed outside Baton) and
     /// `standby` (standby not ready); a runbook can define more
     #[arg(long = "override", value_name = "GUARD=REASON")]
-    overrides: Vec<KeyValueArg>,
+    pub(super) overrides: Vec<KeyValueArg>,
 }
 
 impl RunbookPlanArgs {
@@ -49,7 +49,7 @@ impl RunbookPlanArgs {
 
 /// Collects the `--input` values by name. An input given twice with different values is an error, because it is unclear
 /// whether one or both are meant.
-fn unique_inputs(inputs: &[KeyValueArg]) -> Result<HashMap<String, String>, CliError> {
+pub(super) fn unique_inputs(inputs: &[KeyValueArg]) -> Result<HashMap<String, String>, CliError> {
     let mut values = HashMap::new();
     for KeyValueArg { name, value } in inputs {
         if let Some(before) = values.insert(name.clone(), value.clone())
@@ -64,7 +64,7 @@ fn unique_inputs(inputs: &[KeyValueArg]) -> Result<HashMap<String, String>, CliE
 }
 
 /// Joins the reasons if the same safety check is overridden several times.
-fn merge_overrides(overrides: &[KeyValueArg]) -> HashMap<String, String> {
+pub(super) fn merge_overrides(overrides: &[KeyValueArg]) -> HashMap<String, String> {
     let mut reasons: HashMap<String, String> = HashMap::new();
     for KeyValueArg { name, value } in overrides {
         match reasons.get_mut(name) {

@@ -1,4 +1,4 @@
-//! `baton report`: reports on a single run or on a calendar quarter.
+//! `baton report`: reports on a run, a site move or a calendar quarter.
 
 use std::{fmt::Display, path::PathBuf};
 
@@ -6,22 +6,24 @@ use baton_console::page;
 use baton_model::{
     ids::{GroupName, RunId},
     quarter::CalendarQuarter,
-    view::{GroupView, QuarterlyReportView, RunView},
+    view::{GroupView, QuarterlyReportView, RunView, SiteMoveView},
 };
 use clap::Args;
 
 use super::CliSession;
 use crate::{
+    client::CoordinatorClient,
     exit::CliExitStatus,
     failure::{CliError, code},
     output::quarter,
     terminal::StdOutputStream,
+    values::RunOrSiteMove,
 };
 
 /// Generate an HTML report of a run, or a quarterly summary
 #[derive(Debug, Args)]
 pub struct ReportCommandArgs {
-    /// The run ID, such as pom-17. With --quarter: group names, or none for all groups
+    /// The run ID, such as pom-17, or a site move, such as site/east-3. With --quarter: group names, or none for all groups
     #[arg(value_name = "RUN", required_unless_present = "quarter")]
     named: Vec<String>,
     /// Write the report to this file instead of stdout
@@ -43,11 +45,23 @@ impl ReportCommandArgs {
                 "Specify one run, or use --quarter to report on groups.",
             ));
         };
-        let id: RunId = named.parse().map_err(|error| usage_error(error, "List the runs with \"baton runs\"."))?;
-        let mut client = session.client()?;
-        let run: RunView = client.get("run", &id.to_string()).await?;
-        let group: GroupView = client.get("group", id.group.as_str()).await?;
-        let report = page::report::render_document(&run, &group, &session.style.zone);
+        let id: RunOrSiteMove =
+            named.parse().map_err(|error| usage_error(error, "List the runs with \"baton runs\"."))?;
+        let (mut client, zone) = (session.client()?, &session.style.zone);
+        let report = match id {
+            RunOrSiteMove::Run(id) => {
+                let (run, group) = fetch_run(&mut client, &id).await?;
+                page::report::render_document(&run, &group, zone)
+            }
+            RunOrSiteMove::SiteMove(id) => {
+                let (site_move, mut runs): (SiteMoveView, _) =
+                    (client.get("site-move", &id.to_string()).await?, Vec::new());
+                for group in site_move.groups.iter().filter(|group| group.summary.is_some()) {
+                    runs.push(fetch_run(&mut client, &group.run).await?);
+                }
+                page::report::render_site_document(&site_move, &runs, zone)
+            }
+        };
         match &self.to {
             None => StdOutputStream::Stdout.write(report.as_bytes())?,
             Some(path) => std::fs::write(path, report).map_err(|error| {
@@ -69,6 +83,10 @@ impl ReportCommandArgs {
         session.print_result(&view, || quarter::lines(&view, &session.style))?;
         Ok(CliExitStatus::Done)
     }
+}
+
+async fn fetch_run(client: &mut CoordinatorClient, id: &RunId) -> Result<(RunView, GroupView), CliError> {
+    Ok((client.get("run", &id.to_string()).await?, client.get("group", id.group.as_str()).await?))
 }
 
 fn usage_error(message: impl Display, remedy: &str) -> CliError {

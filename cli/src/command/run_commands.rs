@@ -1,27 +1,31 @@
-//! The commands that control a run: resume, retry, skip, abort, confirm, approve and override.
+//! The commands that control a run: pause, resume, retry, skip, abort, confirm, approve and override.
 //!
 //! They share this file because their requests differ only in the verb. The coordinators decide when each command is
 //! allowed.
 
 use baton_model::{
-    ids::{HostName, RunId},
-    view::RunView,
+    ids::HostName,
+    view::{RunView, SiteMoveView},
 };
 use baton_proto::v1::ActRequest;
 use clap::Args;
 
-use super::{CliSession, watch};
+use super::{CliSession, site_move, watch};
 use crate::{
     exit::CliExitStatus,
     failure::CliError,
-    output::tree::{self, RunTreeRenderInput},
+    output::{
+        site,
+        tree::{self, RunTreeRenderInput},
+    },
+    values::RunOrSiteMove,
 };
 
 /// Arguments shared by all run commands.
 #[derive(Debug, Args)]
 pub struct RunControlArgs {
     /// The run ID, such as pom-17
-    run: RunId,
+    run: RunOrSiteMove,
     /// The reason, for the audit trail
     #[arg(short, long, default_value = "", hide_default_value = true)]
     reason: String,
@@ -49,7 +53,21 @@ pub struct TaskControlArgs {
     host: Option<HostName>,
 }
 
-/// Resume a halted run that is no longer blocked
+/// Pause a run or a site move before its next step
+///
+/// Running tasks finish first. The group stays busy, so it does not fail over automatically.
+#[derive(Debug, Args)]
+pub struct PauseRunArgs {
+    #[command(flatten)]
+    on: RunControlArgs,
+    /// Pause before this step instead of the next one
+    #[arg(long, value_name = "STEP", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    before: Option<String>,
+}
+
+/// Resume a paused run, or a halted run that is no longer blocked
+///
+/// For a site move, such as site/east-3, resumes all of its paused runs.
 #[derive(Debug, Args)]
 pub struct ResumeRunArgs {
     #[command(flatten)]
@@ -72,9 +90,10 @@ pub struct SkipStepArgs {
     on: TaskControlArgs,
 }
 
-/// Abort a run
+/// Abort a run or a site move
 ///
 /// If the primary role has not moved yet, runs the undo actions of the run's steps. If it has moved, nothing is undone.
+/// In a site move, groups that have moved, and the groups that depend on them, finish their runs.
 #[derive(Debug, Args)]
 pub struct AbortRunArgs {
     #[command(flatten)]
@@ -109,6 +128,17 @@ pub struct OverrideSafetyCheckArgs {
 impl OverrideSafetyCheckArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         self.on.send_request(session, ActRequest { guard: self.guard.clone(), ..self.on.request("override") }).await
+    }
+}
+
+impl PauseRunArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
+        let exit = self.on.send(session, "pause", self.before.as_deref().unwrap_or_default(), "").await?;
+        session.print_message(format!(
+            "Services that a run has stopped stay down until \"baton resume {}\".",
+            self.on.run
+        ))?;
+        Ok(exit)
     }
 }
 
@@ -178,9 +208,17 @@ impl RunControlArgs {
     async fn send_request(&self, session: &CliSession, request: ActRequest) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
         let request = ActRequest { request_id: client.request_id(), ..request };
+        let RunOrSiteMove::Run(run) = &self.run else {
+            let view: SiteMoveView = client.act(request).await?;
+            if self.watch {
+                return site_move::follow(session, &mut client, view).await;
+            }
+            session.print_result(&view, || site::render_move(&view, &session.style))?;
+            return Ok(CliExitStatus::Done);
+        };
         let view: RunView = client.act(request).await?;
         if self.watch {
-            return watch::follow(session, &mut client, &self.run).await;
+            return watch::follow(session, &mut client, run).await;
         }
         let frame = RunTreeRenderInput { view: &view, now: view.now, height: None, notice: None };
         session.print_result(&view, || tree::render(&frame, &session.style))?;

@@ -31,22 +31,22 @@ use crate::{
 #[derive(Debug, Clone, Args)]
 pub struct StartRunArgs {
     #[command(flatten)]
-    arguments: RunbookPlanArgs,
+    pub(super) arguments: RunbookPlanArgs,
     /// Start even if the plan predicts that the run will get stuck after the primary role has moved. Needed only with
     /// --yes
     #[arg(long)]
-    anyway: bool,
+    pub(super) anyway: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
-    yes: bool,
+    pub(super) yes: bool,
     /// Accept possible data loss for this run; required if the plan shows a data-loss estimate. Without =GROUP, prompts
     /// for the group name. --yes does not imply this option
     #[arg(long, value_name = "GROUP", num_args = 0..=1, require_equals = true, default_missing_value = "")]
-    accept_data_loss: Option<String>,
+    pub(super) accept_data_loss: Option<String>,
     /// Print the run ID and exit instead of watching. By default the command waits for the run, even while it waits for
     /// a maintenance window
     #[arg(short, long)]
-    detach: bool,
+    pub(super) detach: bool,
 }
 
 /// The CLI command that was used to start a run. `switchover` and `failover` each accept only certain kinds of runbook.
@@ -78,7 +78,7 @@ impl StartRunArgs {
             let consent = acceptance::obtain_consent(&view, self.accept_data_loss.as_deref(), self.yes)?;
             // Typing the group name to accept data loss also confirms the start, so do not prompt a second time.
             if !self.yes && !matches!(consent, DataLossConsent::Typed(_)) {
-                confirm(&view, "Type yes to start it: ")?;
+                confirm(&view.consequence, "Type yes to start it: ")?;
             }
             if self.yes && !self.anyway {
                 check_run_can_complete(&view)?;
@@ -121,7 +121,7 @@ impl StartRunArgs {
             session.print_rendered(&plan::render(&view, &session.stderr_style))?;
         }
         if !self.yes {
-            confirm(&view, "Type yes to schedule it: ")?;
+            confirm(&view.consequence, "Type yes to schedule it: ")?;
         } else if !self.anyway {
             check_run_can_complete(&view)?;
         }
@@ -205,7 +205,7 @@ fn check_runbook_kind(command: RunStartSubcommand, view: &PlanView) -> Result<()
 /// Rejects a run that is predicted to halt after the primary role has moved. Called only if `--yes` was given, because
 /// no operator reviews the plan in that case. Forced failovers are exempt, since a partial failover is better than
 /// none.
-fn check_run_can_complete(view: &PlanView) -> Result<(), CliError> {
+pub(super) fn check_run_can_complete(view: &PlanView) -> Result<(), CliError> {
     let (group, runbook) = (&view.plan.group, &view.plan.runbook);
     let Some(first) = view.fails_after_move.first().filter(|_| view.plan.kind != RunbookKind::Forced) else {
         return Ok(());
@@ -217,10 +217,9 @@ fn check_run_can_complete(view: &PlanView) -> Result<(), CliError> {
 
 /// Asks the operator to confirm the run. The prompt does not say what the run will do, because the plan printed just
 /// above ends with that summary.
-fn confirm(view: &PlanView, prompt: &str) -> Result<(), CliError> {
+pub(super) fn confirm(consequence: &str, prompt: &str) -> Result<(), CliError> {
     if !terminal::is_interactive() {
-        let message =
-            format!("confirmation is required to start this run, but there is no terminal: {}", view.consequence);
+        let message = format!("confirmation is required to start this run, but there is no terminal: {consequence}");
         let remedy = "Nothing was started. Pass --yes in non-interactive use.";
         return Err(CliError::new(CliExitStatus::Refused, code::NOT_CONFIRMED, message, remedy));
     }

@@ -14,7 +14,7 @@ use clap::Args;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::CliSession;
+use super::{CliSession, site_move};
 use crate::{
     client::{CoordinatorClient, parse_document},
     exit::CliExitStatus,
@@ -24,7 +24,7 @@ use crate::{
         tree::{self, RunTreeRenderInput},
     },
     terminal::StdOutputStream,
-    values::OutputFormat,
+    values::{OutputFormat, RunOrSiteMove},
 };
 
 /// The interval between spinner frames.
@@ -37,13 +37,20 @@ const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 /// Ctrl-C stops watching; it never stops the run.
 #[derive(Debug, Args)]
 pub struct WatchRunArgs {
-    /// The run ID, such as pom-17
-    run: RunId,
+    /// The run ID, such as pom-17, or a site move, such as site/east-3
+    run: RunOrSiteMove,
 }
 
 impl WatchRunArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
-        follow(session, &mut session.client()?, &self.run).await
+        let mut client = session.client()?;
+        match &self.run {
+            RunOrSiteMove::Run(id) => follow(session, &mut client, id).await,
+            RunOrSiteMove::SiteMove(id) => {
+                let view = client.get("site-move", &id.to_string()).await?;
+                site_move::follow(session, &mut client, view).await
+            }
+        }
     }
 }
 

@@ -70,10 +70,11 @@ pub(super) fn heading(view: &RunView, now: Moment, style: &OutputStyle) -> Vec<S
     let title = StyledLine::new(0)
         .with(TextColor::Bold, summary.id.to_string())
         .with(TextColor::Plain, format!("  {} of {}{direction}", summary.runbook, summary.group))
-        .right(paint, format!("{}  {:>7}", summary.phase, time::format_duration(lasted)));
+        .right(paint, format!("{}  {:>7}", summary.state(), time::format_duration(lasted)));
     let reason = if view.reason.is_empty() { String::new() } else { format!(": {}", view.reason) };
+    let site_move = summary.site_move.as_ref().map(|id| format!(", as part of {id}")).unwrap_or_default();
     let requested_by = format!(
-        "requested by {} at {}{reason}",
+        "requested by {} at {}{site_move}{reason}",
         summary.started.who,
         time::format_datetime(summary.started.when, &style.zone)
     );

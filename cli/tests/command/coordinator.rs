@@ -258,6 +258,15 @@ impl Operator for MockOperatorApi {
         })
     }
 
+    /// Responds as a released coordinator does.
+    async fn plan_site(&self, _: Request<baton_proto::v1::SitePlanRequest>) -> GrpcResult<Document> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn start_site(&self, _: Request<baton_proto::v1::SiteStartRequest>) -> GrpcResult<Document> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn start(&self, request: Request<StartRequest>) -> GrpcResult<StartReply> {
         self.with(|script| {
             script.starts.push(request.into_inner());

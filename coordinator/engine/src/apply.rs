@@ -33,6 +33,7 @@ mod follow_up;
 mod end_lease;
 mod events;
 mod expire_task;
+mod gate;
 mod lease_holders;
 mod notifications;
 mod open_window;
@@ -51,12 +52,14 @@ mod report_task;
 mod resume_run;
 mod retry_tasks;
 mod revoke;
+mod site_move;
 mod skip_tasks;
 mod skip_unreachable;
 mod start_run;
 
 pub use define_group::group_busy;
 pub use scheduled_runs::check_schedulable;
+pub use site_move::site_move_not_found;
 pub use skip_tasks::{skips_all_hosts, skips_approval, skips_confirmation};
 pub use start_run::{automatic_start_blocker, check_data_loss_accepted, start_blocker};
 
@@ -109,28 +112,32 @@ pub fn apply_with_audit(
     {
         return (result.clone(), None);
     }
-    let group = audit::group_of(&proposal.command);
-    let epoch = audit::epoch(state, group);
+    let groups = proposal.command.groups(state);
+    let epochs: Vec<_> = groups.iter().map(|group| audit::epoch(state, group)).collect();
     let context = LogApplyContext { index: position.index, author: &proposal.author, level: state.level };
-    let before = events::capture(state, &proposal.command);
+    let before: Vec<_> = groups.iter().filter_map(|group| events::capture(state, &proposal.command, group)).collect();
     let result = match dispatch(state, &context, &proposal.command) {
         Ok(result) => result,
         Err(fault) => ProposalResult::Refused { fault },
     };
     let mut line = None;
     if !matches!(result, ProposalResult::Refused { .. } | ProposalResult::Already) {
-        if let Some(group) = proposal.command.group().and_then(|name| state.groups.get_mut(name)) {
-            group.update_failsafe(position.index);
+        for name in &groups {
+            if let Some(group) = state.groups.get_mut(name) {
+                group.update_failsafe(position.index);
+            }
         }
-        if let Some(before) = before {
+        for before in before {
             events::record(state, &context, &proposal.command, before);
         }
         let record = serde_json::to_string(&(&state.audit.digest, position.index, proposal))
             .expect("proposals have string keys and no failing serializers");
         state.audit.entries += 1;
         state.audit.digest = Digest::of_bytes(record.as_bytes());
-        let moved = group.filter(|_| epoch.is_some() && audit::epoch(state, group) != epoch);
-        line = audit::audit_line(state, position.index, proposal, &result, moved);
+        let moved = groups.iter().zip(epochs).filter(|(group, epoch)| {
+            audit::may_move_role(&proposal.command) && epoch.is_some() && audit::epoch(state, group) != *epoch
+        });
+        line = audit::audit_line(state, position.index, proposal, &result, moved.map(|(group, _)| group));
         if let Some(line) = &line {
             state.audit.trail = Some(line.head());
         }
@@ -160,14 +167,12 @@ fn dispatch(
             let options = start_run::RunStartOptions {
                 acceptance: acceptance.as_deref(),
                 cause: cause.as_deref(),
-                drill: None,
-                repair: None,
+                ..Default::default()
             };
             start_run::start(state, context, plan, digest, &options)
         }
         LogCommand::StartRepair { plan, digest, repair } => {
-            let options =
-                start_run::RunStartOptions { acceptance: None, cause: None, drill: None, repair: Some(repair) };
+            let options = start_run::RunStartOptions { repair: Some(repair), ..Default::default() };
             start_run::start(state, context, plan, digest, &options)
         }
         LogCommand::BookRun { at, inputs, plan } => scheduled_runs::schedule_run(state, context, *at, inputs, plan),
@@ -239,6 +244,10 @@ fn dispatch(
         LogCommand::SkipTasks { run, target } => skip_tasks::skip(state, context, run, target),
         LogCommand::ResumeRun { run } => resume_run::resume(state, context, run),
         LogCommand::AbortRun { run } => abort_run::abort(state, context, run),
+        LogCommand::PauseRun { run, before } => gate::pause(state, context, run, before.as_ref()),
+        LogCommand::ResolveGate { run } => gate::resolve(state, context, run),
+        LogCommand::StartSiteMove { start } => site_move::start(state, context, start),
+        LogCommand::ControlSiteMove { id, action } => site_move::control(state, context, id, *action),
         LogCommand::DeclareLost { group, member } => declare_lost::declare(state, context, group, member),
         LogCommand::DefineNotices { source, events } => Ok(notifications::define(state, context, source, *events)),
         LogCommand::NoteMatters { begun, ended, forgotten } => {
@@ -303,6 +312,7 @@ fn close_run(state: &mut ReplicatedState, id: &RunId) {
     if state.level.has(GatedClusterFeature::RunFollowUp) {
         follow_up::record(state, id);
     }
+    site_move::record_end(state, id);
     repair::record_end(state, id);
     ended_runs::prune(state, &id.group);
 }

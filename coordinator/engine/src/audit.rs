@@ -18,7 +18,7 @@ use baton_model::{
 use serde_json::Value;
 
 use crate::{
-    command::{DefinitionSource, LogCommand, Proposal, ProposalResult},
+    command::{DefinitionSource, LogCommand, Proposal, ProposalResult, SiteMoveRun, SiteMoveStart},
     level::{FeatureLevel, GatedClusterFeature},
     state::ReplicatedState,
 };
@@ -29,13 +29,13 @@ const DESCRIPTION_BYTES_MAX: usize = 2 * 1024;
 const REASON_BYTES_MAX: usize = 1024;
 
 /// Builds the audit trail line for a Raft log entry, or returns `None` if the entry is not audited. `state` is the
-/// state after applying the entry. `moved` names the group whose primary the entry changed, if any.
-pub(crate) fn audit_line(
+/// state after applying the entry. `moved` names the groups whose primaries the entry changed.
+pub(crate) fn audit_line<'a>(
     state: &ReplicatedState,
     index: u64,
     proposal: &Proposal,
     result: &ProposalResult,
-    moved: Option<&GroupName>,
+    moved: impl Iterator<Item = &'a GroupName>,
 ) -> Option<AuditRecord> {
     if !state.level.has(GatedClusterFeature::AuditTrail) {
         return None;
@@ -44,7 +44,7 @@ pub(crate) fn audit_line(
     if is_audited(proposal) {
         parts.push(describe_command(&proposal.command, result, state.level));
     }
-    if let Some((name, group)) = moved.and_then(|name| state.groups.get_key_value(name)) {
+    for (name, group) in moved.filter_map(|name| state.groups.get_key_value(name)) {
         parts.push(format!("the role of {name} has moved to {}, epoch {}", group.primary, group.epoch));
     }
     if parts.is_empty() {
@@ -82,38 +82,41 @@ fn is_audited(proposal: &Proposal) -> bool {
     is_automatic || matches!(proposal.author.who, ChangeActor::Operator(_))
 }
 
-/// Returns the group whose primary role the command may move.
-pub(crate) fn group_of(command: &LogCommand) -> Option<&GroupName> {
-    match command {
+pub(crate) fn may_move_role(command: &LogCommand) -> bool {
+    matches!(
+        command,
         LogCommand::StartRun { .. }
-        | LogCommand::StartRepair { .. }
-        | LogCommand::StartBooked { .. }
-        | LogCommand::ConfirmPrimary { .. }
-        | LogCommand::ReportTask { .. }
-        | LogCommand::DeclineTask { .. }
-        | LogCommand::ExpireTask { .. }
-        | LogCommand::SkipUnreachable { .. }
-        | LogCommand::ConfirmCause { .. }
-        | LogCommand::CallOffRun { .. }
-        | LogCommand::EndLease { .. }
-        | LogCommand::ReopenLease { .. }
-        | LogCommand::GiveUpLease { .. }
-        | LogCommand::AcknowledgeFence { .. }
-        | LogCommand::ConfirmStep { .. }
-        | LogCommand::OpenWindow { .. }
-        | LogCommand::ReportSightings { .. }
-        | LogCommand::OverrideGuard { .. }
-        | LogCommand::RetryTasks { .. }
-        | LogCommand::SkipTasks { .. }
-        | LogCommand::ResumeRun { .. }
-        | LogCommand::AbortRun { .. } => command.group(),
-        _ => None,
-    }
+            | LogCommand::StartRepair { .. }
+            | LogCommand::StartBooked { .. }
+            | LogCommand::ConfirmPrimary { .. }
+            | LogCommand::ReportTask { .. }
+            | LogCommand::DeclineTask { .. }
+            | LogCommand::ExpireTask { .. }
+            | LogCommand::SkipUnreachable { .. }
+            | LogCommand::ConfirmCause { .. }
+            | LogCommand::CallOffRun { .. }
+            | LogCommand::EndLease { .. }
+            | LogCommand::ReopenLease { .. }
+            | LogCommand::GiveUpLease { .. }
+            | LogCommand::AcknowledgeFence { .. }
+            | LogCommand::ConfirmStep { .. }
+            | LogCommand::OpenWindow { .. }
+            | LogCommand::ReportSightings { .. }
+            | LogCommand::OverrideGuard { .. }
+            | LogCommand::RetryTasks { .. }
+            | LogCommand::SkipTasks { .. }
+            | LogCommand::ResumeRun { .. }
+            | LogCommand::PauseRun { .. }
+            | LogCommand::ResolveGate { .. }
+            | LogCommand::StartSiteMove { .. }
+            | LogCommand::ControlSiteMove { .. }
+            | LogCommand::AbortRun { .. }
+    )
 }
 
 /// Returns the group's epoch, which increases with each role transfer.
-pub(crate) fn epoch(state: &ReplicatedState, group: Option<&GroupName>) -> Option<Epoch> {
-    state.groups.get(group?).map(|group| group.epoch)
+pub(crate) fn epoch(state: &ReplicatedState, group: &GroupName) -> Option<Epoch> {
+    state.groups.get(group).map(|group| group.epoch)
 }
 
 /// Describes a log command briefly by its name and subject. `result` is the result of applying it.
@@ -140,6 +143,8 @@ pub fn describe_command(command: &LogCommand, result: &ProposalResult, level: Fe
                 repair.member
             )
         }
+        // The line is not truncated, because it is the only one that names these runs.
+        LogCommand::StartSiteMove { start } => return describe_site_move(start, result),
         LogCommand::StartBooked { plan, digest, .. } => {
             text!(
                 level,
@@ -177,6 +182,19 @@ pub fn describe_command(command: &LogCommand, result: &ProposalResult, level: Fe
         short => describe_generic(short),
     };
     truncate_bytes(&description, DESCRIPTION_BYTES_MAX)
+}
+
+fn describe_site_move(start: &SiteMoveStart, result: &ProposalResult) -> String {
+    let id = match result {
+        ProposalResult::SiteMoveStarted { id } => id.to_string(),
+        _ => "site move".to_owned(),
+    };
+    let runs = start.runs.iter().map(|SiteMoveRun { plan, digest, acceptance, .. }| {
+        let loss = if acceptance.is_some() { ", with the loss of data accepted" } else { "" };
+        format!("; {}, plan {}{loss}", describe_start(plan, result), digest.short())
+    });
+    let kind = if start.forced { "failover" } else { "switchover" };
+    format!("start {id}: {kind} from {} to {}{}", start.from, start.to, runs.collect::<String>())
 }
 
 fn describe_start(plan: &ExecutionPlan, result: &ProposalResult) -> String {

@@ -10,7 +10,9 @@ use baton_model::{
     data_loss::{DataLossAcceptance, TimestampedHostSample},
     digest::Digest,
     group::Lease,
-    ids::{ChannelName, Epoch, GroupName, HostName, MemberName, RunId, RunbookName, SampleName, StepId, TaskId},
+    ids::{
+        ChannelName, Epoch, GroupName, HostName, MemberName, RunId, RunbookName, SampleName, SiteMoveId, StepId, TaskId,
+    },
     notifications::NotificationSeverity,
     outage::Outage,
     outcome::{Fault, TaskReport},
@@ -23,7 +25,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{connection_check::CoordinatorConnectivityReport, level::FeatureLevel, state::DrillFailback};
 
-use crate::state::{RepairRule, RepairTarget, ReplicationRule};
+use crate::state::{RepairRule, RepairTarget, ReplicatedState, ReplicationRule};
+
+mod site_move;
+
+pub use site_move::{SiteMoveAction, SiteMoveRun, SiteMoveStart};
 
 /// One Raft log entry, as written by its proposer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -67,6 +73,9 @@ pub struct GroupDefinition {
     /// Set if the group has a `replication` section. Since feature level 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<Box<ReplicationRule>>,
+    /// The groups that this group needs. Since feature level 7.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub depends_on: BTreeSet<GroupName>,
 }
 
 /// The automatic failover settings that the engine needs. They exist only for a group whose automatic failover mode is
@@ -402,12 +411,30 @@ pub enum LogCommand {
         run: RunId,
         target: TaskSelector,
     },
-    /// Resumes a halted run whose cause has been resolved.
+    /// Resumes a paused run, or a halted run whose cause has been resolved.
     ResumeRun {
         run: RunId,
     },
     AbortRun {
         run: RunId,
+    },
+    /// Holds the run before the named step, or else before its next stage.
+    PauseRun {
+        run: RunId,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        before: Option<StepId>,
+    },
+    /// Opens the gate that holds the run if its condition is true, or handles a gate that cannot open.
+    ResolveGate {
+        run: RunId,
+    },
+    /// Starts all runs of a site move, or none.
+    StartSiteMove {
+        start: SiteMoveStart,
+    },
+    ControlSiteMove {
+        id: SiteMoveId,
+        action: SiteMoveAction,
     },
     /// An operator declares a member permanently lost, so that the role can move without it.
     DeclareLost {
@@ -500,12 +527,27 @@ pub enum ProposalResult {
     Started {
         run: RunId,
     },
+    SiteMoveStarted {
+        id: SiteMoveId,
+    },
     Refused {
         fault: Fault,
     },
 }
 
 impl LogCommand {
+    /// Like [`Self::group`], but also returns the groups of a site move.
+    pub fn groups(&self, state: &ReplicatedState) -> Vec<GroupName> {
+        match self {
+            LogCommand::StartSiteMove { start } => start.runs.iter().map(|run| run.plan.group.clone()).collect(),
+            LogCommand::ControlSiteMove { id, .. } => {
+                let groups = state.site_move(id).into_iter().flat_map(|site_move| &site_move.groups);
+                groups.filter(|(_, group)| group.result.is_none()).map(|(name, _)| name.clone()).collect()
+            }
+            command => command.group().cloned().into_iter().collect(),
+        }
+    }
+
     /// Returns the group that the command applies to. `None` if it applies to the whole cluster, or may apply to
     /// several groups.
     pub fn group(&self) -> Option<&GroupName> {
@@ -548,6 +590,8 @@ impl LogCommand {
             | LogCommand::RetryTasks { run, .. }
             | LogCommand::SkipTasks { run, .. }
             | LogCommand::ResumeRun { run, .. }
+            | LogCommand::PauseRun { run, .. }
+            | LogCommand::ResolveGate { run }
             | LogCommand::AbortRun { run, .. } => Some(&run.group),
             LogCommand::DefineAccess { .. }
             | LogCommand::RecordDeeds { .. }
@@ -559,6 +603,8 @@ impl LogCommand {
             | LogCommand::BeginAnew { .. }
             | LogCommand::RaiseLevel { .. }
             | LogCommand::ChangeMembers { .. }
+            | LogCommand::StartSiteMove { .. }
+            | LogCommand::ControlSiteMove { .. }
             | LogCommand::Revoke { .. } => None,
         }
     }

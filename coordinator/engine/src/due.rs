@@ -16,6 +16,7 @@ use crate::state::{
 use crate::{
     assign,
     level::{FeatureLevel, GatedClusterFeature},
+    progress,
 };
 
 /// How long the coordinator waits for a report after the task's own timeout, which the agent enforces.
@@ -65,6 +66,8 @@ pub struct LeaderPendingWork {
     /// Stages (sets of steps that start together) whose maintenance windows are now open. The leader proposes
     /// `OpenWindow` once a majority of the coordinators' clocks agree.
     pub openings: Vec<StageAwaitingMaintenanceWindow>,
+    /// Runs whose gate can open, or has become blocked. The leader proposes `ResolveGate` for each.
+    pub gates: Vec<RunId>,
     /// Automatic failovers whose triggering failure must be checked again. The leader proposes `ConfirmCause` or
     /// `CallOffRun` for each.
     pub rechecks: Vec<RunId>,
@@ -198,6 +201,9 @@ fn collect_run_work(
         if let Some(next) = next.min() {
             wake(work, next);
         }
+    }
+    if progress::pending_gate_decision(state, run).is_some() {
+        work.gates.push(run.id.clone());
     }
     if run.phase == RunPhase::Checking {
         work.rechecks.push(run.id.clone());

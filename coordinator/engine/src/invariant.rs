@@ -4,6 +4,7 @@ use crate::{command::Proposal, state::ReplicatedState};
 
 pub mod fence_index;
 pub mod bounded;
+pub mod gate;
 pub mod monotonic_counters;
 pub mod lease;
 pub mod level;
@@ -31,6 +32,7 @@ pub fn check(before: &ReplicatedState, after: &ReplicatedState, entry: &Proposal
     record("one run at a time", one_run::check(after));
     record("order", order::check(after));
     record("authority", fence_index::check(before, after));
+    record("gate", gate::check(before, after));
     record("window", window::check(before, after));
     record("counting", monotonic_counters::check(before, after));
     record("bounded", bounded::check(after));

@@ -286,6 +286,16 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(7), "state.groups.*.repairs"),
     (FeatureLevel(7), "state.runs.*.repair"),
     (FeatureLevel(7), "state.runs.*.replication"),
+    (FeatureLevel(7), "command[command=pause_run]"),
+    (FeatureLevel(7), "command[command=resolve_gate]"),
+    (FeatureLevel(7), "command[command=start_site_move]"),
+    (FeatureLevel(7), "command[command=control_site_move]"),
+    (FeatureLevel(7), "command[command=define_group].definition.depends_on"),
+    (FeatureLevel(7), "state.groups.*.definition.depends_on"),
+    (FeatureLevel(7), "state.requests.*.1[answer=site_move_started]"),
+    (FeatureLevel(7), "state.runs.*.site_move"),
+    (FeatureLevel(7), "state.runs.*.gates"),
+    (FeatureLevel(7), "state.site_moves"),
 ];
 
 /// Returns the feature level required to apply this proposal.

@@ -28,6 +28,7 @@ use crate::{
 mod attempt;
 mod unknown_outcome;
 mod effect;
+mod gate;
 mod results;
 mod undo_timeout;
 mod role;
@@ -43,6 +44,8 @@ mod unattended;
 pub(crate) use attempt::{fence, set_task_status};
 pub(crate) use effect::changes_host;
 pub use effect::may_have_changed;
+pub(crate) use gate::apply_gate_decision;
+pub use gate::{GateDecision, decide_gate, pending_gate_decision};
 pub(crate) use outdated_primary::detect_outdated_primary;
 pub(crate) use results::previous_result;
 pub(crate) use rollback::fence_open_tasks;
@@ -65,7 +68,7 @@ pub(crate) fn advance(state: &mut ReplicatedState, run: &mut Run, author: &Chang
 }
 
 fn advance_stages(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAuthor, index: u64) {
-    loop {
+    while !gate::wait_at_gate(run, author.when) {
         match run.phase {
             RunPhase::Running => {}
             // An automatic failover does nothing until the coordinators confirm that the triggering failure still
@@ -102,7 +105,7 @@ fn advance_stages(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAut
         // Check whether the run must halt before scheduling more tasks. A halted run does not send tasks, so newly
         // scheduled ones would time out without ever running.
         if let Some(reason) = halt_reason(run, steps, state.level) {
-            if rollback::is_automatic(run, steps, state.level) {
+            if rollback::is_automatic(run, steps, state.level) && state.moved_dependency(run).is_none() {
                 rollback::begin(run, reason, author, index, state.level);
                 continue;
             }
@@ -423,5 +426,6 @@ fn finish_run(run: &mut Run, author: &ChangeAuthor, phase: RunPhase, level: Feat
         },
     );
     run.phase = phase;
+    run.gates.clear();
     run.ended = Some(author.when);
 }

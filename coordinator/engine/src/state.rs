@@ -37,16 +37,20 @@ mod preemption;
 pub mod repair;
 pub mod replication;
 pub mod run;
+pub mod gate;
+pub mod site_move;
 
 pub use automatic::{
     AgentInterventionAlert, AgentInterventionAlerts, AutomaticFailoverLockout, AutomaticFailoverState,
 };
 pub use failsafe::{FailsafeFence, FailsafeStandbys};
+pub use gate::{Gate, GateCondition};
 pub use notifications::NotificationState;
 pub use repair::{RepairHistory, RepairRule, RepairTarget};
 pub use replication::{PromotionProof, ReplicationRule, ReplicationState, RunReplicationState, SynchronousSet};
 pub use run::{HistoryEvent, Run, RunPhase, StepState, TaskState, TaskStatus};
 pub use scheduled_run::{DrillFailback, DrillRun, ScheduledRun};
+pub use site_move::{SiteMove, SiteMoveGroup};
 
 /// Maximum number of results stored for deduplicating retried requests.
 pub const REQUESTS_MAX: usize = 512;
@@ -106,6 +110,9 @@ pub struct ReplicatedState {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub removed: BTreeMap<GroupName, RemovedGroup>,
     pub runs: BTreeMap<RunId, Run>,
+    /// The unfinished and the latest finished site moves, oldest first. Since feature level 7.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub site_moves: Vec<SiteMove>,
     /// The access rules. If unset, certificates alone determine access. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access: Option<Arc<AccessRules>>,

@@ -129,6 +129,7 @@ pub fn unstoppable_components(group: &Group) -> Vec<GroupConfigIssue> {
         revision: 1,
         facts: BTreeMap::new(),
         member_statuses: BTreeMap::new(),
+        dependencies: Default::default(),
     };
     let all = assignments(group, &state, |_| HostRole::Shared);
     let mut found = Vec::new();

@@ -23,7 +23,7 @@ pub mod expand;
 use baton_model::{action::loses_data, group::Group, outcome::Fault, plan::ExecutionPlan, runbook::Runbook};
 use serde_json::Value;
 
-pub use request::{GroupPlanningState, MemberUnavailableReason, PlanRequest};
+pub use request::{DependencyPrimaries, GroupPlanningState, MemberUnavailableReason, PlanRequest};
 
 /// Builds a plan from a runbook and the group's current state.
 pub fn plan(

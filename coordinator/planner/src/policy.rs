@@ -102,5 +102,6 @@ fn state_with_primary(primary: &MemberName) -> GroupPlanningState {
         revision: 1,
         facts: BTreeMap::new(),
         member_statuses: BTreeMap::new(),
+        dependencies: Default::default(),
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use baton_model::{
     group::{Group, MaintenanceWindow},
-    ids::{Epoch, MemberName, RunbookName},
+    ids::{Epoch, GroupName, MemberName, RunbookName},
     outcome::Fault,
     replication::slots::{SLOTS_GUARD, SYNC_ACTION},
     runbook::{BUILT_IN_GUARDS, MOVED_GUARD, Runbook, RunbookInput, RunbookInputType, STANDBY_GUARD},
@@ -32,6 +32,9 @@ pub struct PlanRequest {
     pub now: Moment,
 }
 
+/// The primary of each group in `depends_on`, as [`crate::scope::dependency`] describes it.
+pub type DependencyPrimaries = BTreeMap<GroupName, Value>;
+
 /// The part of a group's replicated state that planning depends on.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GroupPlanningState {
@@ -41,6 +44,7 @@ pub struct GroupPlanningState {
     pub facts: BTreeMap<String, Value>,
     /// Members that are not usable standbys, with their status: `detached` or `lost`.
     pub member_statuses: BTreeMap<MemberName, MemberUnavailableReason>,
+    pub dependencies: DependencyPrimaries,
 }
 
 /// Parses the inputs according to their declared types. Reports all errors at once.

@@ -10,12 +10,13 @@
 //! | `vars` | the runbook's defaults, overridden by the group's variables |
 //! | `input` | the inputs; a member input has the same fields as `old` |
 //! | `facts` | values stored by earlier runs |
+//! | `dependencies` | the primary of each group in `depends_on`, like `new` but without `vars` |
 
 use std::collections::BTreeMap;
 
 use baton_model::{
     expression::ExpressionScope,
-    group::Group,
+    group::{DEPENDENCIES, Group},
     ids::{HostName, MemberName},
     runbook::{Runbook, RunbookInputType},
 };
@@ -47,7 +48,29 @@ pub(crate) fn runbook_scope(
     });
     scope.insert("input".to_owned(), input.collect());
     scope.insert("facts".to_owned(), Value::Object(group_state.facts.clone().into_iter().collect()));
+    if !group.depends_on.is_empty() {
+        scope.insert(DEPENDENCIES.to_owned(), json!(group_state.dependencies));
+    }
     scope
+}
+
+/// Describes the primary of `group` to the groups that depend on it. `old` differs from `new` only in a site move.
+/// Variables are omitted, because the operators of a dependent group may have no access to them.
+pub fn dependency(group: &Group, old: &MemberName, new: &MemberName) -> Value {
+    fn remove_vars(value: &mut Value) {
+        match value {
+            Value::Object(fields) => {
+                fields.remove("vars");
+                fields.values_mut().for_each(remove_vars);
+            }
+            Value::Array(items) => items.iter_mut().for_each(remove_vars),
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+        }
+    }
+    let mut value = member(group, new);
+    value["old"] = member(group, old);
+    remove_vars(&mut value);
+    value
 }
 
 /// Builds the variables that do not depend on the target member: `group` and `vars`.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use baton_engine::state::{self, MemberUnavailability};
+use baton_engine::state::{self, MemberUnavailability, ReplicatedState};
 use baton_model::{
     group::{AutomaticFailoverSetting, FailoverPolicy, FailoverPolicyMode, Group},
     ids::MemberName,
@@ -39,6 +39,7 @@ pub fn targets(group: &state::Group, definition: &Group, policy: &FailoverPolicy
 /// Builds the plan that the automatic failover policy would start now. `evidence` says what has failed and for how
 /// long, and becomes the run's reason.
 pub fn plan(
+    state: &ReplicatedState,
     group: &state::Group,
     definition: &Group,
     policy: &FailoverPolicy,
@@ -56,12 +57,12 @@ pub fn plan(
         now,
     };
     let runbook = definitions::runbook_of(group, definition.name.as_str(), &policy.runbook)?;
-    baton_planner::plan(definition, &runbook, &definitions::situation_of(group), &request)
+    baton_planner::plan(definition, &runbook, &definitions::planning_state(state, group), &request)
 }
 
 /// Returns a warning if automatic failover is enabled but blocked. Returns `None` if the group's status already shows
 /// the cause: for example an unfinished run, a pause by an operator, or a member that must rejoin.
-pub fn warning(group: &state::Group, definition: &Group, now: Moment) -> Option<String> {
+pub fn warning(state: &ReplicatedState, group: &state::Group, definition: &Group, now: Moment) -> Option<String> {
     let Some(AutomaticFailoverSetting::Policy(policy)) = &definition.automatic else { return None };
     let detached = |condition: &MemberUnavailability| matches!(condition, MemberUnavailability::Detached { .. });
     let automatic_state = &group.automatic;
@@ -72,7 +73,7 @@ pub fn warning(group: &state::Group, definition: &Group, now: Moment) -> Option<
     if policy.mode != FailoverPolicyMode::On || is_explained {
         return None;
     }
-    let reason = find_blocker(group, definition, policy, |_| None, now)?;
+    let reason = find_blocker(state, group, definition, policy, |_| None, now)?;
     Some(format!("automatic failover is on, but blocked: {reason}"))
 }
 
@@ -81,6 +82,7 @@ pub fn warning(group: &state::Group, definition: &Group, now: Moment) -> Option<
 /// `unproven` holds the reason, if any, why a failover would be impossible with the primary's host unreachable. The
 /// `refusal` callback checks whether a plan may start, as in [`find_blocker`].
 pub fn inactive_reason(
+    state: &ReplicatedState,
     group: &state::Group,
     definition: &Group,
     unproven: Option<String>,
@@ -102,7 +104,7 @@ pub fn inactive_reason(
         Some(AutomaticFailoverSetting::Policy(policy)) => match policy.mode {
             FailoverPolicyMode::Off => Some("the group file sets mode: off".to_owned()),
             FailoverPolicyMode::Observe => Some("the group file sets mode: observe".to_owned()),
-            FailoverPolicyMode::On => find_blocker(group, definition, policy, refusal, now).or(unproven),
+            FailoverPolicyMode::On => find_blocker(state, group, definition, policy, refusal, now).or(unproven),
         },
     }
 }
@@ -117,6 +119,7 @@ pub fn describe_observed(policy: &FailoverPolicy, evidence: &str, blocker: Optio
 /// Returns the reason why an automatic failover could not start now, if any. The `refusal` callback checks whether the
 /// plan may start.
 pub fn find_blocker(
+    state: &ReplicatedState,
     group: &state::Group,
     definition: &Group,
     policy: &FailoverPolicy,
@@ -127,7 +130,7 @@ pub fn find_blocker(
         return Some(format!("its target {to} is already the primary"));
     }
     let message = |fault: Fault| fault.message.trim_end_matches('.').to_owned();
-    let blocker = |to| match plan(group, definition, policy, to, "", now) {
+    let blocker = |to| match plan(state, group, definition, policy, to, "", now) {
         Ok(plan) if plan.loses_data => {
             Some(format!("runbook {} can lose data, which only an operator may accept", policy.runbook))
         }

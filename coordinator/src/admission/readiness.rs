@@ -110,7 +110,7 @@ pub fn plan(
             accepted_data_loss: runbook.kind == RunbookKind::Forced,
             now,
         };
-        match baton_planner::plan(definition, &runbook, &definitions::situation_of(group), &request) {
+        match baton_planner::plan(definition, &runbook, &definitions::planning_state(state, group), &request) {
             Ok(plan) => {
                 plans += 1;
                 planned.faults.extend(refusal(&plan));

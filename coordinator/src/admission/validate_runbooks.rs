@@ -120,7 +120,9 @@ fn requires_level_7(root: &YamlNode) -> bool {
         ["repairs", "unreachable_after"].iter().any(|key| policy.entry(key).is_some())
             || policy.get("to").is_some_and(|to| !to.items().is_empty())
     };
-    if root.entry("replication").is_some() || root.get("automatic").is_some_and(is_new_policy) {
+    if root.entry("replication").or(root.entry("depends_on")).is_some()
+        || root.get("automatic").is_some_and(is_new_policy)
+    {
         return true;
     }
     let is_new = |entry: &YamlEntry| match entry.key.as_str() {

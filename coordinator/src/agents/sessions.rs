@@ -135,6 +135,7 @@ struct SessionRegistryState {
     observing: PendingRequests<DryRunObservation>,
     sampling: PendingRequests<serde_json::Value>,
     reading: HashMap<u64, (HostName, mpsc::Sender<FilePart>)>,
+    dry_run_slots: HashMap<HostName, Arc<tokio::sync::Semaphore>>,
 }
 
 impl SessionRegistryState {

@@ -239,7 +239,7 @@ mod tests {
         let Some(AutomaticFailoverSetting::Policy(policy)) = &group.automatic else {
             panic!("the group has no automatic failover policy")
         };
-        let plan = automatic_plan::plan(&shop, &group, policy, None, "", Moment(1)).expect("a plan");
+        let plan = automatic_plan::plan(&state, &shop, &group, policy, None, "", Moment(1)).expect("a plan");
         let digest = plan.digest();
         let start =
             proposal_by_operator(LogCommand::StartRun { plan: Box::new(plan), digest, acceptance: None, cause: None });

@@ -150,12 +150,13 @@ impl OperatorApi {
         let mut response = json!({ "done": true });
         let Some(group) = GroupName::new(&*request.group).ok().filter(|_| enables) else { return response };
         let reason = || {
-            let stored = self.log.with(|replica| replica.state.groups.get(&group).cloned())?;
-            let definition = definitions::group_of(&stored).ok()?;
-            let unproven = health::fencing_warnings(&group, &stored, &self.sessions).into_iter().next();
+            let state = self.log.with(|replica| replica.group_with_dependencies(&group));
+            let stored = state.groups.get(&group)?;
+            let definition = definitions::group_of(stored).ok()?;
+            let unproven = health::fencing_warnings(&group, stored, &self.sessions).into_iter().next();
             let refusal =
                 |plan: &ExecutionPlan| self.admission().check_cached(plan, RunTrigger::Automatic).first_blocker();
-            automatic_plan::inactive_reason(&stored, &definition, unproven, refusal, self.proposer.now())
+            automatic_plan::inactive_reason(&state, stored, &definition, unproven, refusal, self.proposer.now())
         };
         if let Some(reason) = reason() {
             response["cannot_act"] = reason.into();

@@ -12,7 +12,7 @@ use baton_engine::{
 use baton_log::RaftLog;
 use baton_model::{
     author::{ChangeActor, ChangeAuthor},
-    ids::{GroupName, HostName, RunId, StepId},
+    ids::{GroupName, HostName, RunId, SiteMoveId, StepId},
     outcome::Fault,
     time::TimeSpan,
     view::{AppliedGroupChange, ApplyResultView, ClusterView},
@@ -20,8 +20,8 @@ use baton_model::{
 use baton_platform::identity::{OperatorRole, require_operator};
 use baton_proto::v1::{
     ActReply, ActRequest, ApplyReply, ApplyRequest, BackupRequest, ClusterRequest, Document, FileChunk, GetRequest,
-    ListRequest, PlanReply, PlanRequest, ReadTaskFileRequest, StartReply, StartRequest, WatchReply, WatchRequest,
-    operator_server::Operator,
+    ListRequest, PlanReply, PlanRequest, ReadTaskFileRequest, SitePlanRequest, SiteStartRequest, StartReply,
+    StartRequest, WatchReply, WatchRequest, operator_server::Operator,
 };
 use baton_wire::fault::to_status;
 use futures::Stream;
@@ -172,6 +172,9 @@ impl Operator for OperatorApi {
         let mut warnings: Vec<Vec<String>> = Vec::new();
         for (group, definition) in &groups {
             self.authorize(&actor, OperatorApiCall::Define, AuthorizationTarget::group(&group.name))?;
+            for dependency in &group.depends_on {
+                self.authorize(&actor, OperatorApiCall::View, AuthorizationTarget::group(dependency))?;
+            }
             check_lease_outlasts_election(group, self.election_max)?;
             let stored = state.groups.get(&group.name);
             let fencing_gaps = definitions::check_fencing_gaps(group, &definition.source, stored)
@@ -179,6 +182,10 @@ impl Operator for OperatorApi {
             let validated = blocking::run_queued(|| validate_runbooks::validate(group, definition, stored)).await;
             let validated = validated.map_err(|refused| invalid_files(&refused))?;
             warnings.push(fencing_gaps.iter().map(ToString::to_string).chain(validated).collect());
+        }
+        let invalid = blocking::run_queued(|| definitions::check_dependencies(&groups, &state)).await;
+        if !invalid.is_empty() {
+            return Err(invalid_files(&invalid));
         }
         if let Some(fault) = definitions::check_groups_per_host(&groups, &state) {
             return Err(to_status(&fault));
@@ -220,7 +227,7 @@ impl Operator for OperatorApi {
                 let before = state.groups.get(&group.name).filter(|stored| stored.booking.is_some()).cloned();
                 let (change, revision) = try_definition(&mut state, &proposal)?;
                 if let Some((before, after)) = before.zip(state.groups.get(&group.name)) {
-                    warnings.extend(scheduler::definition_change_warning(&group.name, &before, after));
+                    warnings.extend(scheduler::definition_change_warning(&state, &group.name, &before, after));
                 }
                 updates.push(GroupDefinitionUpdate { id, command: proposal.command });
                 warnings.extend(similar_name_warning(&group.name, &state).filter(|_| change == "created"));
@@ -257,13 +264,28 @@ impl Operator for OperatorApi {
         let plan_request = request.into_inner();
         self.read_barrier().await?;
         let may_query_hosts = self.authorize_plan(&actor, &plan_request)? && may_query_hosts;
-        Ok(Response::new(PlanReply { document: self.show_plan(&plan_request, may_query_hosts).await? }))
+        Ok(Response::new(PlanReply { document: self.show_plan(&actor, &plan_request, may_query_hosts).await? }))
     }
 
     async fn start(&self, request: Request<StartRequest>) -> GrpcResult<StartReply> {
         let actor = self.caller(&request, OperatorApiCall::Start.required_role())?;
         let request = request.into_inner();
         Ok(Response::new(self.start_plan(actor, request).await?))
+    }
+
+    async fn plan_site(&self, request: Request<SitePlanRequest>) -> GrpcResult<Document> {
+        let actor = self.caller(&request, OperatorApiCall::Plan.required_role())?;
+        let is_operator = self.caller(&request, OperatorApiCall::QueryHosts.required_role()).is_ok();
+        self.read_barrier().await?;
+        let view = self.preview_site_move(&actor, request.get_ref(), is_operator).await?;
+        Ok(Response::new(Document { json: blocking::run_queued(|| document(&view)).await? }))
+    }
+
+    async fn start_site(&self, request: Request<SiteStartRequest>) -> GrpcResult<Document> {
+        let actor = self.caller(&request, OperatorApiCall::Start.required_role())?;
+        self.read_barrier().await?;
+        let id = self.start_site_move(&actor, request.get_ref()).await?;
+        Ok(Response::new(Document { json: self.site_move(&actor, &id)? }))
     }
 
     async fn act(&self, request: Request<ActRequest>) -> GrpcResult<ActReply> {
@@ -277,6 +299,9 @@ impl Operator for OperatorApi {
         self.caller(&request, call.required_role())?;
         self.authorize_act(&actor, call, request.get_ref())?;
         let request = request.into_inner();
+        if request.run.starts_with(SiteMoveId::PREFIX) {
+            return Ok(Response::new(ActReply { document: self.control_site_move(&actor, request).await? }));
+        }
         if request.verb == "notify" {
             return Ok(Response::new(ActReply { document: self.test_channel(&request.guard).await? }));
         }
@@ -295,6 +320,7 @@ impl Operator for OperatorApi {
         let command = match request.verb.as_str() {
             "retry" => LogCommand::RetryTasks { run: run()?, target: target()? },
             "skip" => LogCommand::SkipTasks { run: run()?, target: target()? },
+            "pause" => LogCommand::PauseRun { run: run()?, before: target()?.step },
             "resume" => LogCommand::ResumeRun { run: run()? },
             "abort" => LogCommand::AbortRun { run: run()? },
             "override" => LogCommand::OverrideGuard { run: run()?, guard: request.guard.clone() },
@@ -325,7 +351,7 @@ impl Operator for OperatorApi {
                 return Err(error_status(
                     "BTN-0149",
                     format!("unknown command {other:?}."),
-                    "Valid commands: retry, skip, resume, abort, confirm, approve, override, lost, primary, \
+                    "Valid commands: retry, skip, pause, resume, abort, confirm, approve, override, lost, primary, \
                      auto, remove, revoke, notify, book, unbook, drill.",
                 ));
             }
@@ -389,6 +415,7 @@ impl Operator for OperatorApi {
                 self.authorize(&actor, OperatorApiCall::Files, AuthorizationTarget::group(&group))?;
                 self.group_files(&group).await?
             }
+            "site-move" => self.site_move(&actor, &parse_name(&request.name)?)?,
             "status" => self.status(&self.visible_groups(&actor)).await?,
             "audit" => {
                 self.authorize(&actor, OperatorApiCall::Audit, AuthorizationTarget::default())?;
@@ -404,7 +431,7 @@ impl Operator for OperatorApi {
             }
             "quarter" => self.quarterly_report(&actor, &request.name).await?,
             other => {
-                let known = "Valid kinds: run, group, discovery, files, status, audit, notices, quarter.";
+                let known = "Valid kinds: run, site-move, group, discovery, files, status, audit, notices, quarter.";
                 return Err(error_status("BTN-0149", format!("unknown document kind {other:?}."), known));
             }
         };
@@ -425,13 +452,14 @@ impl Operator for OperatorApi {
                 }
                 self.runs(group.as_ref(), &self.visible_groups(&actor))?
             }
+            "site-moves" => self.site_moves(&actor)?,
             "hosts" => self.hosts(&self.visible_groups(&actor)).await?,
             "members" => json(&self.cluster_view().await),
             other => {
                 return Err(error_status(
                     "BTN-0149",
                     format!("unknown list kind {other:?}."),
-                    "Valid kinds: runs, hosts, members.",
+                    "Valid kinds: runs, site-moves, hosts, members.",
                 ));
             }
         };

@@ -9,14 +9,15 @@ use baton_engine::{
 };
 use baton_model::{
     author::ChangeActor,
-    data_loss::DataLossEstimate,
+    data_loss::{DataLossAcceptance, DataLossEstimate},
     ids::{GroupName, MemberName, RunbookName},
+    outcome::Fault,
     plan::ExecutionPlan,
     runbook::CATCH_UP,
     time::{Moment, TimeSpan},
     view::PlanView,
 };
-use baton_planner::PlanRequest as PlannerRequest;
+use baton_planner::{DependencyPrimaries, PlanRequest as PlannerRequest};
 use baton_proto::v1::{PlanRequest, StartReply, StartRequest};
 use baton_wire::fault::to_status;
 use bytes::Bytes;
@@ -50,6 +51,15 @@ impl OperatorApi {
 
     /// Builds a plan. Slow if the runbook has many steps or hosts.
     pub(super) fn make_plan(&self, plan_request: &PlanRequest) -> Result<ExecutionPlan, Status> {
+        self.make_plan_with(plan_request, DependencyPrimaries::new())
+    }
+
+    /// Builds a plan that assumes the primaries in `moving` for those dependencies, instead of the current ones.
+    pub(super) fn make_plan_with(
+        &self,
+        plan_request: &PlanRequest,
+        moving: DependencyPrimaries,
+    ) -> Result<ExecutionPlan, Status> {
         let group_name: GroupName = parse_name(&plan_request.group)?;
         let runbook: RunbookName = parse_name(&plan_request.runbook)?;
         let to: Option<MemberName> =
@@ -65,31 +75,46 @@ impl OperatorApi {
         };
         self.with_group(&group_name, |group| {
             let definition = definitions::group_of(group)?;
+            let state = self.log.with(|replica| replica.group_with_dependencies(&group_name));
+            let mut planning_state = definitions::planning_state(&state, group);
+            planning_state.dependencies.extend(moving);
             if request.runbook.as_str() == CATCH_UP && !group.definition.runbooks.contains_key(&request.runbook) {
-                return baton_planner::catch_up::plan(
-                    &definition,
-                    &group.skipped,
-                    &definitions::situation_of(group),
-                    &request,
-                );
+                return baton_planner::catch_up::plan(&definition, &group.skipped, &planning_state, &request);
             }
             let observed_roles = || self.observed_roles(&group_name);
             let (runbook, request) = role_drift::resolve_request(group, &definition, request, observed_roles)?;
-            baton_planner::plan(&definition, &runbook, &definitions::situation_of(group), &request)
+            baton_planner::plan(&definition, &runbook, &planning_state, &request)
         })
     }
 
     /// Returns the plan preview as JSON. Hosts are queried only if the request asks for it and `may_query_hosts` is
     /// true. A caller without that permission is a viewer, who does not see passwords that the files contain.
-    pub(super) async fn show_plan(&self, plan_request: &PlanRequest, may_query_hosts: bool) -> Result<Bytes, Status> {
+    pub(super) async fn show_plan(
+        &self,
+        actor: &ChangeActor,
+        plan_request: &PlanRequest,
+        may_query_hosts: bool,
+    ) -> Result<Bytes, Status> {
         if may_query_hosts {
             self.require_adoption_level(plan_request).await?;
             self.refresh_roles_for_adoption(plan_request).await;
         }
         let plan = blocking::run_queued(|| self.make_plan(plan_request)).await?;
         self.check_schedulable(plan_request, &plan)?;
+        let (mut view, _) = self.preview_plan(plan, plan_request.observe, may_query_hosts).await?;
+        view.warnings.extend(self.dependent_warnings(actor, &view.plan, |_| false));
+        blocking::run_queued(|| document(&view)).await
+    }
+
+    /// Returns the preview of a plan, and the first reason why it could not start now.
+    pub(super) async fn preview_plan(
+        &self,
+        plan: ExecutionPlan,
+        observe: bool,
+        may_query_hosts: bool,
+    ) -> Result<(PlanView, Option<Fault>), Status> {
         let (decision, mut observations) = match may_query_hosts {
-            true => self.admission().preview(&plan, plan_request.observe).await,
+            true => self.admission().preview(&plan, observe).await,
             false => (self.admission().check_cached(&plan, RunTrigger::Operator), Vec::new()),
         };
         let estimate = self.estimate_data_loss(&plan, &decision)?;
@@ -98,7 +123,7 @@ impl OperatorApi {
         all_warnings.extend(decision.warnings);
         all_warnings.extend(warnings(&plan, &observations));
         all_warnings.extend(self.role_drift_warning(&plan));
-        if plan_request.observe && !may_query_hosts {
+        if observe && !may_query_hosts {
             all_warnings
                 .push("hosts were not queried for what would change: that requires the operator role".to_owned());
         }
@@ -115,7 +140,7 @@ impl OperatorApi {
             observations,
             warnings: all_warnings,
         };
-        blocking::run_queued(|| document(&view)).await
+        Ok((view, decision.blockers.into_iter().next()))
     }
 
     /// Starts a run of the plan that the operator previewed. Fails if planning again now produces a different plan.
@@ -150,26 +175,30 @@ impl OperatorApi {
             let shown = serde_json::from_slice::<ExecutionPlan>(&request.shown).ok();
             return Err(to_status(&out_of_date(shown.as_ref(), &plan)));
         }
-        let decision = self.admission().check_start(&plan, RunTrigger::Operator).await;
-        if let Some(blocker) = decision.blockers.first() {
-            return Err(to_status(blocker));
-        }
-        let needs_acceptance = plan.loses_data || !decision.data_at_risk.is_empty();
-        let estimate = if needs_acceptance { self.estimate_data_loss(&plan, &decision)? } else { None };
-        let acceptance = match &estimate {
-            None => None,
-            Some(estimate) => {
-                let accepted =
-                    check_data_loss_acceptance(&plan, estimate, &request.accepted_data_loss, &request.shown_bill);
-                Some(Box::new(accepted.map_err(|fault| to_status(&fault))?))
-            }
-        };
-        let estimate = estimate.as_ref().map(json).unwrap_or_default();
+        let acceptance = self.admit(&plan, &request.accepted_data_loss, &request.shown_bill).await?.map(Box::new);
+        let estimate = acceptance.as_ref().map(|acceptance| json(&acceptance.bill)).unwrap_or_default();
         let command = LogCommand::StartRun { plan: Box::new(plan), digest, acceptance, cause: None };
         match self.proposer.propose(actor, &plan_request.reason, id, command).await.map_err(status_of)? {
             ProposalResult::Started { run } => Ok(StartReply { run: run.to_string(), bill: estimate }),
             other => Err(Status::internal(format!("unexpected response to starting a run: {other:?}"))),
         }
+    }
+
+    /// Checks with the hosts that an operator's run may start now. Returns the accepted data loss, if there can be any.
+    pub(super) async fn admit(
+        &self,
+        plan: &ExecutionPlan,
+        typed: &str,
+        shown_estimate: &[u8],
+    ) -> Result<Option<DataLossAcceptance>, Status> {
+        let decision = self.admission().check_start(plan, RunTrigger::Operator).await;
+        if let Some(blocker) = decision.blockers.first() {
+            return Err(to_status(blocker));
+        }
+        let needs_acceptance = plan.loses_data || !decision.data_at_risk.is_empty();
+        let estimate = if needs_acceptance { self.estimate_data_loss(plan, &decision)? } else { None };
+        let acceptance = estimate.map(|estimate| check_data_loss_acceptance(plan, &estimate, typed, shown_estimate));
+        acceptance.transpose().map_err(|fault| to_status(&fault))
     }
 
     /// Estimates how much data a plan would lose, from the hosts' latest replication status.

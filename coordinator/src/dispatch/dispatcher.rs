@@ -18,7 +18,7 @@ use baton_engine::{
 use baton_log::RaftLog;
 use baton_model::{
     fence::{FencingToken, LeaderTerm},
-    ids::{HostName, TaskId},
+    ids::{HostName, RunId, TaskId},
     order::TaskOrder,
     plan::UnreachableHostPolicy,
     time::TimeSpan,
@@ -116,6 +116,8 @@ struct DispatcherTermState {
     skipped: HashMap<TaskId, String>,
     /// Tasks with a proposal in flight, to avoid duplicate proposals.
     proposed: HashSet<TaskId>,
+    /// Runs with a `ResolveGate` proposal in flight.
+    resolving_gates: HashSet<RunId>,
     /// For each disconnected host, when the dispatcher first noticed that it has no session. A host is tracked only if
     /// it has a task that may be skipped.
     disconnected_since: HashMap<HostName, Instant>,
@@ -209,6 +211,7 @@ impl AgentTaskDispatcher {
         let Some(term_state) = &mut self.term_state else { return };
         match settled {
             CompletedDispatcherProposal::Task(task) => drop(term_state.proposed.remove(&task)),
+            CompletedDispatcherProposal::Gate(run) => drop(term_state.resolving_gates.remove(&run)),
             CompletedDispatcherProposal::Fence(request) => term_state.fences.complete(request),
         }
     }
@@ -278,6 +281,7 @@ impl AgentTaskDispatcher {
                 fences: FenceRequestTracker::default(),
                 skipped: HashMap::new(),
                 proposed: HashSet::new(),
+                resolving_gates: HashSet::new(),
                 disconnected_since: HashMap::new(),
                 assigner: RoleAssignmentSender::default(),
                 fencing: FencingTracker::default(),
@@ -294,6 +298,7 @@ impl AgentTaskDispatcher {
         let wake = duties.wake;
         let raises = std::mem::take(&mut duties.fences);
         self.expire_tasks(&duties);
+        self.resolve_gates(std::mem::take(&mut duties.gates));
         for opening in std::mem::take(&mut duties.openings) {
             self.peer_checks.open_window(opening);
         }
@@ -428,6 +433,15 @@ impl AgentTaskDispatcher {
                     command,
                     Some((vec![CompletedDispatcherProposal::Task(task.clone())], self.done_tx.clone())),
                 );
+            }
+        }
+    }
+
+    fn resolve_gates(&mut self, runs: Vec<RunId>) {
+        for run in runs {
+            if self.term_state.as_mut().is_some_and(|state| state.resolving_gates.insert(run.clone())) {
+                let follow_up = (vec![CompletedDispatcherProposal::Gate(run.clone())], self.done_tx.clone());
+                self.propose_detached(LogCommand::ResolveGate { run }, Some(follow_up));
             }
         }
     }

@@ -88,6 +88,7 @@ runbooks: { move: move.yaml }
             revision: 1,
             facts: BTreeMap::new(),
             member_statuses: BTreeMap::new(),
+            dependencies: Default::default(),
         };
         let hosts = hosts_with_no_stricter_requirements(&group(FILE), &group(&FILE.replace(old, new)), &situation);
         hosts.iter().map(HostName::as_str).collect::<Vec<_>>().join(" ")

@@ -13,14 +13,14 @@ use baton_model::{
     assignment::GROUPS_MAX,
     diagnostic::ConfigDiagnostic,
     digest::Digest,
-    group::{AutomaticFailoverSetting, FailoverPolicyMode, Group, GroupConfigIssue},
+    group::{AutomaticFailoverSetting, DependencyGraph, FailoverPolicyMode, Group, GroupConfigIssue},
     ids::{GroupName, HostName, MemberName, RunbookName},
     lint::{self, ConfigFileKind, detect_file_kind, normalize_path},
     outcome::Fault,
     parse::parse_group,
     runbook::Runbook,
 };
-use baton_planner::GroupPlanningState;
+use baton_planner::{DependencyPrimaries, GroupPlanningState};
 use serde_json::{Map, Value, json};
 
 pub(crate) mod parsed;
@@ -77,6 +77,7 @@ pub fn read(
             lease: group
                 .lease
                 .map(|lease| GroupLeaseSettings { lease, holders: baton_planner::assign::lease_holders(&group) }),
+            depends_on: group.depends_on.iter().cloned().collect(),
         };
         groups.push((group, definition));
     }
@@ -220,7 +221,36 @@ fn skeleton_group(name: &GroupName, group: &state::Group) -> Group {
     serde_json::from_value(outline).expect("a minimal group needs only names")
 }
 
-/// Extracts the parts of a group's replicated state that are needed to build plans and to sample replication status.
+/// Describes the current primary of each group that `group` depends on.
+pub fn dependencies_of(state: &ReplicatedState, group: &state::Group) -> DependencyPrimaries {
+    let describe = |name: &GroupName| {
+        let stored = state.groups.get(name)?;
+        let definition = group_of(stored).ok()?;
+        Some((name.clone(), baton_planner::scope::dependency(&definition, &stored.primary, &stored.primary)))
+    };
+    group.definition.depends_on.iter().filter_map(describe).collect()
+}
+
+/// Extracts the state that a plan is built from. `state` must contain the group's dependencies.
+pub fn planning_state(state: &ReplicatedState, group: &state::Group) -> GroupPlanningState {
+    GroupPlanningState { dependencies: dependencies_of(state, group), ..situation_of(group) }
+}
+
+/// Checks the dependencies of new group files against each other and the stored groups.
+pub fn check_dependencies(new: &[(Group, GroupDefinition)], state: &ReplicatedState) -> Vec<ConfigDiagnostic> {
+    if new.iter().all(|(group, _)| group.depends_on.is_empty()) {
+        return Vec::new();
+    }
+    let stored: Vec<Arc<Group>> = state.groups.values().filter_map(|group| group_of(group).ok()).collect();
+    let graph = DependencyGraph::new(stored.iter().map(Arc::as_ref).chain(new.iter().map(|(group, _)| group)));
+    let diagnostics = new.iter().flat_map(|(group, GroupDefinition { source, .. })| {
+        let issues = graph.find_unknown_names(group).into_iter().chain(graph.find_cycle(group));
+        issues.map(|issue| lint::to_diagnostic(&source.path, &source.text, issue))
+    });
+    diagnostics.collect()
+}
+
+/// Like [`planning_state`] without the dependencies, which probes and samples cannot read.
 pub fn situation_of(group: &state::Group) -> GroupPlanningState {
     let status = |(member, condition): (&MemberName, _)| (member.clone(), describe_condition(group, member, condition));
     GroupPlanningState {
@@ -229,6 +259,7 @@ pub fn situation_of(group: &state::Group) -> GroupPlanningState {
         revision: group.revision,
         facts: group.facts.clone(),
         member_statuses: group.standings.iter().map(status).collect(),
+        dependencies: Default::default(),
     }
 }
 

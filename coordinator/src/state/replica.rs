@@ -59,7 +59,7 @@ impl StateReplica {
         ReplicatedState { groups: self.state.groups.clone(), ..self.header_only() }
     }
 
-    /// Copies one group and some of its runs, so that a view can be built outside the Raft log lock.
+    /// Copies one group, its dependencies and some of its runs, so that a view can be built outside the Raft log lock.
     ///
     /// Up to three runs are copied: the unfinished run, the run that disabled automatic failover, and the last
     /// significant run. A run is significant if it moved the primary role or left partial changes.
@@ -70,8 +70,14 @@ impl StateReplica {
         let last = self.state.last_significant_run(name).map(|run| &run.id);
         let relevant = [open, limited, last].into_iter().flatten().filter_map(|id| self.state.runs.get_key_value(id));
         let runs = relevant.map(|(id, run)| (id.clone(), run.clone())).collect();
-        let groups = group.map(|(name, group)| (name.clone(), group.clone())).into_iter().collect();
-        ReplicatedState { groups, runs, ..self.header_only() }
+        ReplicatedState { runs, ..self.group_with_dependencies(name) }
+    }
+
+    /// Copies one group and the groups that it depends on, without their runs.
+    pub fn group_with_dependencies(&self, name: &GroupName) -> ReplicatedState {
+        let dependencies = self.state.groups.get(name).into_iter().flat_map(|group| &group.definition.depends_on);
+        let copy = |name: &GroupName| Some((name.clone(), self.state.groups.get(name)?.clone()));
+        ReplicatedState { groups: dependencies.chain([name]).filter_map(copy).collect(), ..self.header_only() }
     }
 
     /// Copies one run with its group, for use outside the log lock. `None` if there is no such run.
@@ -191,7 +197,8 @@ mod tests {
         let Some(AutomaticFailoverSetting::Policy(policy)) = &group.automatic else { panic!("it has a policy") };
         for index in 2..5 {
             let stored = &replica.state.groups[&group.name];
-            let plan = automatic_plan::plan(stored, &group, policy, None, "", Moment(1)).expect("a plan");
+            let plan =
+                automatic_plan::plan(&replica.state, stored, &group, policy, None, "", Moment(1)).expect("a plan");
             let digest = plan.digest();
             let command = LogCommand::StartRun { plan: Box::new(plan), digest, acceptance: None, cause: None };
             let author =

@@ -311,11 +311,18 @@ impl AutomaticFailoverMonitor {
         let evidence = format!("{description}, for {held_for}");
         if monitored.policy.mode != FailoverPolicyMode::On {
             let now = self.proposer.now();
-            let group = self.log.with(|replica| replica.state.groups.get(name).cloned());
+            let state = self.log.with(|replica| replica.group_with_dependencies(name));
             let refusal =
                 |plan: &ExecutionPlan| self.admission().check_cached(plan, RunTrigger::Automatic).first_blocker();
             let blocker = blocking::run_now(|| {
-                automatic_plan::find_blocker(&group?, &monitored.group, &monitored.policy, refusal, now)
+                automatic_plan::find_blocker(
+                    &state,
+                    state.groups.get(name)?,
+                    &monitored.group,
+                    &monitored.policy,
+                    refusal,
+                    now,
+                )
             });
             self.back_off(name);
             let description = automatic_plan::describe_observed(&monitored.policy, &evidence, blocker.as_deref());
@@ -350,12 +357,12 @@ impl AutomaticFailoverMonitor {
         evidence: &str,
     ) -> Result<ExecutionPlan, (Option<Fault>, bool)> {
         let (definition, policy, now) = (&monitored.group, &monitored.policy, self.proposer.now());
-        let group = self.log.with(|replica| replica.state.groups.get(name).cloned());
-        let group = group.ok_or_else(|| (Some(group_not_found(name)), false))?;
+        let state = self.log.with(|replica| replica.group_with_dependencies(name));
+        let group = state.groups.get(name).ok_or_else(|| (Some(group_not_found(name)), false))?;
         let (mut blocker, mut waits_for_target) = (None, false);
-        let targets = automatic_plan::targets(&group, definition, policy);
-        for to in permanent_slots::sort_targets(&group, targets, &self.sampler.samples(name)) {
-            match blocking::run_now(|| automatic_plan::plan(&group, definition, policy, to, evidence, now)) {
+        let targets = automatic_plan::targets(group, definition, policy);
+        for to in permanent_slots::sort_targets(group, targets, &self.sampler.samples(name)) {
+            match blocking::run_now(|| automatic_plan::plan(&state, group, definition, policy, to, evidence, now)) {
                 Ok(plan) => {
                     let decision = self.admission().check_start(&plan, RunTrigger::Automatic).await;
                     if decision.blockers.is_empty() {

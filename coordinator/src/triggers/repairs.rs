@@ -288,7 +288,8 @@ impl RepairMonitor {
             accepted_data_loss: false,
             now: self.proposer.now(),
         };
-        baton_planner::plan(definition, &runbook, &definitions::situation_of(group), &request)
+        let state = self.log.with(|replica| replica.group_with_dependencies(&definition.name));
+        baton_planner::plan(definition, &runbook, &definitions::planning_state(&state, group), &request)
     }
 
     async fn record_decision(&self, group: &GroupName, decision: String) {

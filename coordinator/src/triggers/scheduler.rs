@@ -181,7 +181,7 @@ impl RunScheduler {
             return Ok(());
         }
         self.check_permission(name, scheduled)?;
-        let plan = blocking::run_now(|| replan(name, group, scheduled, self.proposer.now()))?;
+        let plan = blocking::run_now(|| replan(&state, name, group, scheduled, self.proposer.now()))?;
         let admission = RunAdmissionChecker { log: &self.log, sampler: &self.sampler, sessions: &self.sessions };
         let trigger =
             RunTrigger::Scheduled { must_complete: scheduled.drill.is_some() || requires_completion(scheduled) };
@@ -381,12 +381,17 @@ pub fn failback_blocker(
 }
 
 /// Warns if a change to the group's files would keep its scheduled run from starting.
-pub fn definition_change_warning(name: &GroupName, before: &state::Group, after: &state::Group) -> Option<String> {
+pub fn definition_change_warning(
+    state: &state::ReplicatedState,
+    name: &GroupName,
+    before: &state::Group,
+    after: &state::Group,
+) -> Option<String> {
     // An outdated drill is replaced automatically.
     let is_pending = |scheduled: &&ScheduledRun| scheduled.missed.is_none() && !is_outdated(after, scheduled);
     let scheduled = after.booking.as_ref().filter(is_pending).filter(|_| before.revision != after.revision)?;
-    let blocker = replan(name, after, scheduled, scheduled.at).err()?;
-    if replan(name, before, scheduled, scheduled.at).err().as_ref() == Some(&blocker) {
+    let blocker = replan(state, name, after, scheduled, scheduled.at).err()?;
+    if replan(state, name, before, scheduled, scheduled.at).err().as_ref() == Some(&blocker) {
         return None;
     }
     let (ScheduledRunBlocker::Temporary(reason) | ScheduledRunBlocker::Permanent(reason)) = blocker;
@@ -406,6 +411,7 @@ fn temporarily_blocked(fault: &Fault) -> ScheduledRunBlocker {
 /// Plans a scheduled run again. Fails if the new plan differs from the plan that the operator saw when scheduling the
 /// run.
 fn replan(
+    state: &state::ReplicatedState,
     name: &GroupName,
     group: &state::Group,
     scheduled: &ScheduledRun,
@@ -424,7 +430,7 @@ fn replan(
     let planned = || {
         let definition = definitions::group_of(group)?;
         let runbook = definitions::runbook_of(group, name.as_str(), &request.runbook)?;
-        baton_planner::plan(&definition, &runbook, &definitions::situation_of(group), &request)
+        baton_planner::plan(&definition, &runbook, &definitions::planning_state(state, group), &request)
     };
     let plan = planned().map_err(|fault| temporarily_blocked(&fault))?;
     match shown.and_then(|shown| scheduled_plan_difference(shown, &plan)) {

@@ -43,7 +43,7 @@ pub fn mark(components: &mut [ComponentView], definition: &Group, group: &state:
 /// it may leave a component down for hours.
 fn is_progressing(run: &Run) -> bool {
     let waits = run.steps.values().any(|step| matches!(step.verdict, StepStatus::Waiting | StepStatus::AwaitsWindow));
-    run.phase == RunPhase::Aborting || (run.phase == RunPhase::Running && !waits)
+    run.phase == RunPhase::Aborting || (run.phase == RunPhase::Running && !waits && !super::gate::needs_operator(run))
 }
 
 fn is_stopped_by(run: &Run, view: &ComponentView, watched: &AssignedComponent) -> bool {

@@ -102,7 +102,7 @@ pub fn view(
     let warnings = faults
         .chain(gaps)
         .chain(unproven)
-        .chain(automatic_plan::warning(group, &definition, now))
+        .chain(automatic_plan::warning(state, group, &definition, now))
         .chain(fencing_warnings);
     let warnings =
         warnings.chain(at_boot).chain(health::policy_errors(name, &group.definition.hosts, sessions)).collect();

@@ -16,7 +16,7 @@ use baton_model::{
     view::{ChangeHistoryEntry, RunSummary, RunView, StepDisplayState, StepView, TaskDisplayState, TaskView},
 };
 
-use super::{run_commands::available_commands, waits::RunWaitContext};
+use super::{gate, run_commands::available_commands, waits::RunWaitContext};
 use crate::agents::sessions::AgentSessionRegistry;
 
 /// A role transfer normally takes less than this. The run view shows that it is waiting for the old primary to be
@@ -24,7 +24,9 @@ use crate::agents::sessions::AgentSessionRegistry;
 const TYPICAL_TRANSFER_TIME: TimeSpan = TimeSpan::from_secs(3);
 
 pub fn summary(run: &Run, now: Moment) -> RunSummary {
+    let gate = gate::view(run);
     let reason = match &run.phase {
+        _ if gate.is_some() => gate::describe(run),
         RunPhase::Halted { why: reason } | RunPhase::AbortHalted { why: reason } => reason.clone(),
         RunPhase::Aborted { note } => note.clone(),
         RunPhase::Running => describe_waits(run, now),
@@ -33,7 +35,7 @@ pub fn summary(run: &Run, now: Moment) -> RunSummary {
         RunPhase::Succeeded => String::new(),
     };
     let awaits_operator = is_continuing(run) && run.steps.values().any(|step| step.verdict == StepStatus::Waiting);
-    let waiting = !run.phase.is_finished() && (run.phase.is_halted() || awaits_operator);
+    let waiting = !run.phase.is_finished() && (run.phase.is_halted() || awaits_operator || gate::needs_operator(run));
     RunSummary {
         id: run.id.clone(),
         group: run.plan.group.clone(),
@@ -45,9 +47,12 @@ pub fn summary(run: &Run, now: Moment) -> RunSummary {
         ended: run.ended,
         over: run.phase.is_finished(),
         waiting,
-        since: if waiting { waiting_since(run) } else { None },
+        since: if waiting { gate.map(|gate| gate.since).or_else(|| waiting_since(run)) } else { None },
         changed: !run.phase.is_finished() && may_have_changed(run),
         until_window: !waiting && run.steps.values().any(|state| awaits_window(run, state)),
+        site_move: run.site_move.clone(),
+        gate,
+        pause_before: run.pause().and_then(|pause| gate::first_step(run, pause)).cloned(),
     }
 }
 

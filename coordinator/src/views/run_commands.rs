@@ -8,6 +8,7 @@ use baton_engine::{
 };
 use baton_model::{
     action::is_read_only,
+    group::DEPENDENCIES,
     ids::{HostName, StepId},
     plan::StepOperation,
     view::AvailableRunCommandView,
@@ -37,6 +38,13 @@ pub fn available_commands(run: &Run, level: FeatureLevel) -> Vec<AvailableRunCom
     }
     if run.phase == RunPhase::Running && !run.awaited_windows(&run.plan).is_empty() {
         commands.push(override_command(run, "window", "start now, outside the maintenance window"));
+    }
+    if run.pause().is_some() && !run.phase.is_halted() {
+        commands.push(command_view(run, "resume", None, None, "end the pause and continue"));
+    }
+    if run.current_gate().is_some_and(|gate| !gate.is_pause()) {
+        let description = "continue without waiting: an application may then use a database that is not primary";
+        commands.push(override_command(run, DEPENDENCIES, description));
     }
     commands.extend(abort_command(run));
     commands

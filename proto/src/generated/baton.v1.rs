@@ -1954,15 +1954,87 @@ pub struct StartReply {
     pub bill: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SitePlanRequest {
+    #[prost(string, tag = "1")]
+    pub from: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub to: ::prost::alloc::string::String,
+    /// True for a failover, false for a switchover.
+    #[prost(bool, tag = "3")]
+    pub forced: bool,
+    /// Group names, in which * matches any text. If `only` is empty, every group at the site is included.
+    #[prost(string, repeated, tag = "4")]
+    pub only: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "5")]
+    pub except: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// If several match a group, the later one wins.
+    #[prost(message, repeated, tag = "6")]
+    pub options: ::prost::alloc::vec::Vec<SiteGroupOptions>,
+    #[prost(string, tag = "7")]
+    pub reason: ::prost::alloc::string::String,
+    /// As in PlanRequest.
+    #[prost(bool, tag = "8")]
+    pub observe: bool,
+    #[prost(bool, tag = "9")]
+    pub accept_data_loss: bool,
+}
+/// Fields of PlanRequest, for the groups that match a pattern. Empty fields are ignored.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SiteGroupOptions {
+    #[prost(string, tag = "1")]
+    pub groups: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub runbook: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub to: ::prost::alloc::string::String,
+    #[prost(map = "string, string", tag = "4")]
+    pub inputs: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(map = "string, string", tag = "5")]
+    pub overrides: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SiteStartRequest {
+    #[prost(string, tag = "1")]
+    pub request_id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub plan: ::core::option::Option<SitePlanRequest>,
+    /// group -> the plan that was shown. No other plan is started.
+    #[prost(map = "string, message", tag = "3")]
+    pub shown: ::std::collections::HashMap<::prost::alloc::string::String, ShownPlan>,
+    /// The site name that the operator typed to accept data loss. Empty if data loss is not accepted.
+    #[prost(string, tag = "4")]
+    pub accepted_data_loss: ::prost::alloc::string::String,
+    /// group -> why the preview said that it cannot move. Recorded with a failover.
+    #[prost(map = "string, string", tag = "5")]
+    pub shown_blocked: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShownPlan {
+    #[prost(string, tag = "1")]
+    pub digest: ::prost::alloc::string::String,
+    /// JSON. The group is not started if its current estimate is worse.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub data_loss_estimate: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ActRequest {
     #[prost(string, tag = "1")]
     pub request_id: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub run: ::prost::alloc::string::String,
-    /// retry | skip | resume | abort | confirm | approve | override | lost | primary | auto | remove | revoke | notify | book | unbook | drill
+    /// retry | skip | pause | resume | abort | confirm | approve | override | lost | primary | auto | remove | revoke | notify | book | unbook | drill
     #[prost(string, tag = "3")]
     pub verb: ::prost::alloc::string::String,
-    /// The step, and the host if the command applies to a single task.
+    /// The step, and the host if the command applies to a single task. For `pause`: the step to pause before.
     #[prost(string, tag = "4")]
     pub step: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
@@ -2004,7 +2076,7 @@ pub struct WatchReply {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetRequest {
-    /// run | group | status | audit | notices | quarter | files | discovery
+    /// run | site-move | group | status | audit | notices | quarter | files | discovery
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -2012,7 +2084,7 @@ pub struct GetRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRequest {
-    /// runs | groups | hosts | members | runbooks
+    /// runs | site-moves | groups | hosts | members | runbooks
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -2220,7 +2292,52 @@ pub mod operator_client {
             req.extensions_mut().insert(GrpcMethod::new("baton.v1.Operator", "Start"));
             self.inner.unary(req, path, codec).await
         }
-        /// Sends an operator command to a run: retry, skip, resume, abort, confirm, approve.
+        /// Previews the move of every group whose primary is at one site.
+        pub async fn plan_site(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SitePlanRequest>,
+        ) -> std::result::Result<tonic::Response<super::Document>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/baton.v1.Operator/PlanSite",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("baton.v1.Operator", "PlanSite"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Starts the site move that was shown, and returns its view.
+        pub async fn start_site(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SiteStartRequest>,
+        ) -> std::result::Result<tonic::Response<super::Document>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/baton.v1.Operator/StartSite",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("baton.v1.Operator", "StartSite"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Sends an operator command to a run: retry, skip, pause, resume, abort, confirm, approve. A site move, such as
+        /// site/east-3, accepts pause, resume and abort.
         pub async fn act(
             &mut self,
             request: impl tonic::IntoRequest<super::ActRequest>,
@@ -2393,7 +2510,18 @@ pub mod operator_server {
             &self,
             request: tonic::Request<super::StartRequest>,
         ) -> std::result::Result<tonic::Response<super::StartReply>, tonic::Status>;
-        /// Sends an operator command to a run: retry, skip, resume, abort, confirm, approve.
+        /// Previews the move of every group whose primary is at one site.
+        async fn plan_site(
+            &self,
+            request: tonic::Request<super::SitePlanRequest>,
+        ) -> std::result::Result<tonic::Response<super::Document>, tonic::Status>;
+        /// Starts the site move that was shown, and returns its view.
+        async fn start_site(
+            &self,
+            request: tonic::Request<super::SiteStartRequest>,
+        ) -> std::result::Result<tonic::Response<super::Document>, tonic::Status>;
+        /// Sends an operator command to a run: retry, skip, pause, resume, abort, confirm, approve. A site move, such as
+        /// site/east-3, accepts pause, resume and abort.
         async fn act(
             &self,
             request: tonic::Request<super::ActRequest>,
@@ -2637,6 +2765,94 @@ pub mod operator_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = StartSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/baton.v1.Operator/PlanSite" => {
+                    #[allow(non_camel_case_types)]
+                    struct PlanSiteSvc<T: Operator>(pub Arc<T>);
+                    impl<T: Operator> tonic::server::UnaryService<super::SitePlanRequest>
+                    for PlanSiteSvc<T> {
+                        type Response = super::Document;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SitePlanRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operator>::plan_site(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PlanSiteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/baton.v1.Operator/StartSite" => {
+                    #[allow(non_camel_case_types)]
+                    struct StartSiteSvc<T: Operator>(pub Arc<T>);
+                    impl<
+                        T: Operator,
+                    > tonic::server::UnaryService<super::SiteStartRequest>
+                    for StartSiteSvc<T> {
+                        type Response = super::Document;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SiteStartRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operator>::start_site(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StartSiteSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -11,10 +11,10 @@ use self::remedy::{adopt_command, failover_plan_command, status_command};
 use crate::{
     assignment::ComponentHealth,
     ids::{GroupName, RunId},
-    time::Moment,
+    time::{Moment, TimeSpan},
     view::{
-        ClusterView, ComponentView, FailoverDecisionView, GroupView, MemberView, QuarantineReason, RollbackRecord,
-        SystemStatusView,
+        ClusterView, ComponentView, FailoverDecisionView, GateKind, GroupView, MemberView, QuarantineReason,
+        RollbackRecord, SystemStatusView,
     },
 };
 
@@ -40,6 +40,8 @@ pub use debounce::reminder_interval;
 const NAMED_MAX: usize = 4;
 /// How many words from the start of a warning's message are used to build its alert key.
 const KEY_WORDS: usize = 5;
+/// How long a run may be paused, or wait for other groups, before it raises an alert.
+const GATE_ALERT_DELAY: TimeSpan = TimeSpan::from_secs(300);
 
 /// The text that every split-brain alert message starts with.
 const TWO_ACTIVE: &str = "TWO ACTIVE";
@@ -212,15 +214,18 @@ fn primary_mismatch(group: &GroupView) -> Option<Alert> {
 /// Returns an alert for an open run that will not continue without an operator.
 fn blocked_run(group: &GroupView) -> Option<Alert> {
     let run = group.open_run.as_ref()?;
-    let needs_attention = run.waiting || (run.phase == "running" && !run.why.is_empty());
+    let needs_attention = match run.gate {
+        Some(gate) => gate.kind == GateKind::Blocked || group.now.since(gate.since) >= GATE_ALERT_DELAY,
+        None => run.waiting || (run.phase == "running" && !run.why.is_empty()),
+    };
     let reason = if run.why.is_empty() { String::new() } else { format!(": {}", run.why) };
     // A partly completed run may have left the service down, so the alert is critical. It is only a warning if the run
     // has changed nothing yet, or is waiting for a maintenance window.
     let severity = if run.changed && !run.until_window { AlertSeverity::Critical } else { AlertSeverity::Warning };
-    let message = format!("{} ({}) is {}{reason}", run.id, run.runbook, run.phase);
+    let message = format!("{} ({}) is {}{reason}", run.id, run.runbook, run.state());
     needs_attention.then(|| {
         Alert::for_group(group, "run", severity, message)
-            .with_since(run.since)
+            .with_since(run.gate.map(|gate| gate.since).or(run.since))
             .with_command(format!("baton show {}", run.id))
     })
 }

@@ -11,6 +11,7 @@ pub const NO_SUCH_GROUP: &str = "BTN-0110";
 pub const NO_SUCH_RUN: &str = "BTN-0111";
 pub const TARGET_INELIGIBLE: &str = "BTN-0133";
 pub const NO_ELIGIBLE_TARGET: &str = "BTN-0134";
+pub const AMBIGUOUS_TARGET: &str = "BTN-0135";
 pub const REQUIREMENTS_NOT_MET: &str = "BTN-0139";
 pub const HOST_UNREACHABLE: &str = "BTN-0140";
 pub const HOST_TIMED_OUT: &str = "BTN-0141";
@@ -28,6 +29,7 @@ pub const NO_NOTIFICATIONS: &str = "BTN-0241";
 pub const NO_SUCH_CHANNEL: &str = "BTN-0249";
 pub const CONFIGURATION_DRIFT: &str = "BTN-0261";
 pub const STANDBY_NOT_READY: &str = "BTN-0262";
+pub const INVALID_SITE_REQUEST: &str = "BTN-0271";
 pub const NO_CLIENT_CERTIFICATE: &str = "BTN-0301";
 pub const HOST_ACCESS_DENIED: &str = "BTN-0341";
 pub const STALE_LEADER: &str = "BTN-0431";
@@ -74,7 +76,15 @@ impl ErrorCodeClass {
         match self {
             Self::InvalidFile => matches!(number, Some(0..=99)),
             Self::InvalidRequest => {
-                matches!(code, INVALID_NAME | NO_GROUP_FILE | PLAN_MISSING | UNKNOWN_REQUEST | INVALID_AGENT_MESSAGE)
+                matches!(
+                    code,
+                    INVALID_NAME
+                        | NO_GROUP_FILE
+                        | PLAN_MISSING
+                        | UNKNOWN_REQUEST
+                        | INVALID_AGENT_MESSAGE
+                        | INVALID_SITE_REQUEST
+                )
             }
             Self::NotFound => {
                 matches!(code, NO_SUCH_RUNBOOK | NO_SUCH_GROUP | NO_SUCH_RUN | NO_NOTIFICATIONS | NO_SUCH_CHANNEL)

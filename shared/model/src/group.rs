@@ -17,6 +17,7 @@ use crate::ids::{ComponentName, GroupName, HostName, HostRole, MemberName, Runbo
 
 mod automatic;
 mod component;
+mod dependencies;
 mod drills;
 mod fencing;
 mod lease;
@@ -35,6 +36,7 @@ pub use automatic::{
 };
 pub use comparison::{ConfigDriftCheckDefinition, DriftReportingMode};
 pub use component::{COMPONENTS_MAX, CommandProbe, ComponentProbe, MonitoredComponent, ServiceProbe, jitter};
+pub use dependencies::{DEPENDENCIES, DependencyGraph};
 pub use drills::DrillSchedule;
 pub use fencing::GroupConfigIssue;
 pub use lease::{
@@ -114,6 +116,10 @@ pub struct Group {
     /// Makes the coordinators manage synchronous replication and verify each promotion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<ManagedReplication>,
+    /// The groups that this group needs, such as its database. A site move stops this group before they move and starts
+    /// it afterwards. Steps can read their primaries as `dependencies.GROUP`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub depends_on: Vec<GroupName>,
 }
 
 /// A set of hosts that can hold the group's primary role.

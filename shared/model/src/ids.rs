@@ -175,6 +175,54 @@ impl JsonSchema for RunId {
     }
 }
 
+/// Identifies a site move by the site that it leaves, e.g. `site/east-3`. Numbers are sequential across all sites.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "String", into = "String")]
+#[schemars(with = "String")]
+pub struct SiteMoveId {
+    pub site: SiteName,
+    pub number: u64,
+}
+
+impl SiteMoveId {
+    /// No run ID starts with this, because a group name cannot contain a slash.
+    pub const PREFIX: &str = "site/";
+}
+
+impl fmt::Display for SiteMoveId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&format!("{}{}-{}", Self::PREFIX, self.site, self.number))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a valid site move id: expected site/, a site name, '-' and a number, such as site/east-3")]
+pub struct InvalidSiteMoveId(pub String);
+
+impl FromStr for SiteMoveId {
+    type Err = InvalidSiteMoveId;
+    fn from_str(value: &str) -> Result<Self, InvalidSiteMoveId> {
+        let parse = || {
+            let (site, number) = value.strip_prefix(Self::PREFIX)?.rsplit_once('-')?;
+            Some(Self { site: site.parse().ok()?, number: number.parse().ok()? })
+        };
+        parse().ok_or_else(|| InvalidSiteMoveId(value.to_owned()))
+    }
+}
+
+impl TryFrom<String> for SiteMoveId {
+    type Error = InvalidSiteMoveId;
+    fn try_from(value: String) -> Result<Self, InvalidSiteMoveId> {
+        value.parse()
+    }
+}
+
+impl From<SiteMoveId> for String {
+    fn from(value: SiteMoveId) -> String {
+        value.to_string()
+    }
+}
+
 /// Identifies a step within its plan. Examples: `p1` is a precheck, `4` is an ordinary step, `4.2` is the second step
 /// of a parallel (`together`) block, `5[edb]` is one iteration of a `for` loop, and `4/undo` undoes step 4.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     diagnostic::{ConfigDiagnostic, code, sort_and_limit},
-    group::{Group, GroupConfigIssue},
+    group::{DEPENDENCIES, DependencyGraph, Group, GroupConfigIssue},
     parse::{self, DiagnosticSink, names::CrossFileReferences},
     plan::RunbookKind,
     runbook::{HostSelector, Runbook, StepDefinition, StepOperationDefinition},
@@ -138,9 +138,11 @@ pub fn check_files(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
             }
         }
     }
+    let graph = DependencyGraph::new(groups.iter().map(|(_, group, _)| group));
     for (path, group, uses) in &groups {
         check_vars(path, path, group, None, uses, &mut diagnostics);
         let mut issues = self_healing::check_group(group);
+        issues.extend(graph.find_cycle(group));
         for (name, file, _) in &uses.runbooks {
             if let Some((runbook_path, runbook, uses)) = runbooks.get(&resolve_runbook_path(path, file)) {
                 let mut faults = DiagnosticSink::new(runbook_path);
@@ -315,6 +317,13 @@ fn check_runbook_references(
     uses: &CrossFileReferences,
     faults: &mut DiagnosticSink<'_>,
 ) {
+    // The name is not reserved, because released runbooks may use it for the result of a step.
+    let is_shadowed = runbook.all_steps().any(|step| step.register.as_deref() == Some(DEPENDENCIES));
+    let declared = || group.depends_on.iter().map(|name| name.as_str());
+    for (name, at) in uses.dependencies.iter().filter(|(name, _)| !is_shadowed && !declared().any(|own| own == name)) {
+        let message = format!("group {:?} does not depend on {name:?}", group.name.as_str());
+        faults.unknown_name(*at, message, name, declared(), "add it to \"depends_on\" in the group file");
+    }
     let member_roles: Vec<&str> = group.member_roles().map(|role| role.as_str()).collect();
     let all_roles: Vec<&str> = group.all_roles().into_iter().map(|role| role.as_str()).collect();
     for (selector, at) in &uses.selectors {

@@ -14,7 +14,7 @@ use crate::{
     author::ChangeAuthor,
     data_loss::{DataLossAcceptance, DataLossEstimate},
     digest::Digest,
-    ids::{ComponentName, Epoch, GroupName, HostName, MemberName, RunId, RunbookName, StepId},
+    ids::{ComponentName, Epoch, GroupName, HostName, MemberName, RunId, RunbookName, SiteMoveId, StepId},
     outage::Outage,
     outcome::{DryRunObservation, Fault, TaskAttachment, TaskOutput},
     plan::{ExecutionPlan, PlannedCommandStdin, RunbookKind},
@@ -27,6 +27,7 @@ mod notifications;
 mod quarter;
 mod display;
 mod self_healing;
+mod site;
 
 pub use files::{GroupFilesView, StoredFileView};
 pub use group::{
@@ -41,6 +42,10 @@ pub use notifications::{
 };
 pub use quarter::{GroupQuarterlyStats, LongestOutage, QuarterlyReportView};
 pub use self_healing::{GroupReplicationView, RepairAttemptsView, RepairView};
+pub use site::{
+    GateKind, GateView, SiteMoveGroupView, SiteMovePhase, SiteMoveView, SitePlanGroupView, SitePlanView,
+    site_blocked_error,
+};
 
 /// A plan together with the dry-run results from its hosts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -111,6 +116,15 @@ pub struct RunSummary {
     /// The run is waiting for a maintenance window and resumes automatically when it opens.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub until_window: bool,
+    /// The site move that started the run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site_move: Option<SiteMoveId>,
+    /// Set while the run is paused, or waits for other groups of its site move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gate: Option<GateView>,
+    /// The step before which the run is paused or will pause.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause_before: Option<StepId>,
 }
 
 /// The output of `baton show` and `baton watch`.

@@ -1,6 +1,7 @@
 //! Runs many fake agents in one process. Each has its own certificate and connections, and speaks the agent protocol.
 //!
-//! A fake agent immediately reports every task as completed. Other benchmarks measure the work of the real agent.
+//! A fake agent reports every task as completed: `/bin/sleep SECONDS` after that time, and any other immediately. Other
+//! benchmarks measure the work of the real agent.
 
 use std::{
     fs,
@@ -11,7 +12,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use baton_model::{
-    outcome::{TaskOutcome, TaskReport},
+    outcome::{DryRunObservation, TaskOutcome, TaskReport},
     time::Moment,
 };
 use baton_platform::{
@@ -201,7 +202,7 @@ impl FakeAgent {
                         if let Down::Forget(forget) = &message {
                             unacknowledged.retain(|(finished, _)| finished.task != forget.task);
                         }
-                        if let Some(response) = self.handle(message)? {
+                        if let Some(response) = self.handle(message).await? {
                             if let Up::Finished(finished) = &response {
                                 unacknowledged.push((finished.clone(), Instant::now()));
                             }
@@ -215,7 +216,7 @@ impl FakeAgent {
         }
     }
 
-    fn handle(&self, message: Down) -> Result<Option<Up>> {
+    async fn handle(&self, message: Down) -> Result<Option<Up>> {
         Ok(match message {
             Down::Reign(message) => {
                 let announcement = wire::parse_leader_announcement(message)?;
@@ -231,7 +232,15 @@ impl FakeAgent {
             Down::Execute(message) => {
                 let order = wire::parse_execute(message)?;
                 self.counters.send_modify(|counters| counters.ordered += 1);
+                if order.params["argv"][0] == "/bin/sleep" {
+                    let seconds = order.params["argv"][1].as_str().unwrap_or_default().parse()?;
+                    tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
+                }
                 Some(Up::Finished(wire::finished(&order.task, order.fence, &success_report())))
+            }
+            Down::Observe(message) => {
+                let observation = DryRunObservation::Differs { change: format!("run {}", message.action) };
+                Some(Up::Observed(wire::observed(message.request, &Ok(observation))))
             }
             Down::Forget(_) => {
                 self.counters.send_modify(|counters| counters.forgotten += 1);
@@ -240,7 +249,6 @@ impl FakeAgent {
             Down::Raise(_)
             | Down::Welcome(_)
             | Down::HeartbeatReply(_)
-            | Down::Observe(_)
             | Down::Sample(_)
             | Down::Assign(_)
             | Down::Amend(_)

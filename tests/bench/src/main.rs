@@ -22,6 +22,7 @@ mod page;
 mod postgresql;
 mod probing;
 mod sessions;
+mod site;
 mod size;
 mod stamp;
 mod step;
@@ -72,6 +73,8 @@ enum Benchmark {
     Probing(probing::HealthProbeBenchmarkOptions),
     /// Latency of status, plan and apply with many groups, hosts and steps
     Size(size::ScaleBenchmarkOptions),
+    /// Time to preview and move a site of 200 independent groups, compared with one group
+    Site(site::SiteBenchmarkOptions),
     /// Load time of the `baton web` start page with many groups and hosts, and its cost to the leader
     Page(page::WebPageBenchmarkOptions),
     /// PostgreSQL switchover and failover downtime, compared with a bare script, Patroni, repmgr and pg_auto_failover
@@ -157,6 +160,7 @@ fn all_benchmarks() -> Result<Vec<Benchmark>> {
         Benchmark::Sessions(defaults()?),
         Benchmark::Probing(defaults()?),
         Benchmark::Size(defaults()?),
+        Benchmark::Site(defaults()?),
         Benchmark::Page(defaults()?),
         Benchmark::Failover(defaults()?),
         Benchmark::Postgresql(defaults()?),
@@ -175,6 +179,7 @@ impl Benchmark {
             Benchmark::Failover(_) => "failover",
             Benchmark::Probing(_) => "probing",
             Benchmark::Size(_) => "size",
+            Benchmark::Site(_) => "site",
             Benchmark::Page(_) => "page",
             Benchmark::Postgresql(_) => "postgresql",
             Benchmark::Node(_) | Benchmark::Stamp { .. } => return Ok(()),
@@ -190,6 +195,7 @@ impl Benchmark {
             Benchmark::Failover(options) => failover::run(options, report).await,
             Benchmark::Probing(options) => probing::run(options, directory, report).await,
             Benchmark::Size(options) => size::run(options, directory, report).await,
+            Benchmark::Site(options) => site::run(options, directory, report).await,
             Benchmark::Page(options) => page::run(options, directory, report).await,
             Benchmark::Postgresql(options) => postgresql::run(options, report).await,
             Benchmark::Node(_) | Benchmark::Stamp { .. } => Ok(()),

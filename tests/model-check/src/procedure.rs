@@ -49,6 +49,7 @@ pub fn definition(lease: Option<GroupLeaseSettings>) -> GroupDefinition {
         runbooks: BTreeMap::from([(name::<RunbookName>("move"), runbook())]),
         automatic: None,
         lease,
+        depends_on: Default::default(),
     }
 }
 

@@ -12,7 +12,7 @@ use baton_model::{
     group::RecoveryObjective,
     plan::RunbookKind,
     time::{Moment, TimeSpan, display},
-    view::{GroupView, RunView, StepDisplayState, StepView, TaskView},
+    view::{GroupView, RunView, SiteMoveView, StepDisplayState, StepView, TaskView},
 };
 use jiff::tz::TimeZone;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
@@ -22,46 +22,92 @@ use super::{ICONS_SVG, StatusIcon, is_hidden, render_html, run::is_transfer_step
 /// Renders the report of `run` as a complete HTML document. `group` is the group's current state, which supplies the
 /// alerts that are still active.
 pub fn render_document(run: &RunView, group: &GroupView, zone: &TimeZone) -> String {
-    let summary = &run.summary;
-    let ChangeAuthor { who, when, .. } = &summary.started;
+    render_frame(&run.summary.id.to_string(), run.now, zone, &render_run(run, group, zone), run)
+}
+
+/// Renders the report of a site move: a summary, and then the report of each run that has not been pruned.
+pub fn render_site_document(site_move: &SiteMoveView, runs: &[(RunView, GroupView)], zone: &TimeZone) -> String {
+    let SiteMoveView { started, from, to, .. } = site_move;
+    let body = html! {
+        h1 { @if site_move.forced { "Failover" } @else { "Switchover" } " of site " (from) " to " (to) ": " (site_move.phase.as_str()) }
+        p.soft {
+            "Requested by " (started.who) " at " (format_local_and_utc(started.when, zone))
+            @if let Some(ended) = site_move.ended { ", finished at " (format_local_and_utc(ended, zone)) }
+            @if !started.why.is_empty() { ": " (started.why) }
+        }
+        @if let Some(aborted) = &site_move.aborted { p { "Aborted by " (aborted.who) ": " (aborted.why) } }
+        table {
+            tr { th { "order" } th { "run" } th { "primary" } th { "result" } th { "RTO" } th { "RPO" } }
+            @for group in &site_move.groups {
+                tr {
+                    td { (group.order) } td { (group.run) } td { (group.old) " to " (group.new) } td { (group.state) }
+                    @if let Some((run, view)) = runs.iter().find(|(run, _)| run.summary.id == group.run) {
+                        td { (render_downtime(run, view.objective.as_ref())) }
+                        td { @if run.transferred { (render_data_loss(run, view.objective.as_ref())) } }
+                    } @else {
+                        td colspan="2" { "the run has been pruned" }
+                    }
+                }
+            }
+        }
+        @if !site_move.left_behind.is_empty() {
+            h2 { "Left behind" }
+            dl { @for (group, reason) in &site_move.left_behind { dt { (group) } dd { (reason) } } }
+        }
+        @for (run, group) in runs { section { (render_run(run, group, zone)) } }
+    };
+    let document =
+        serde_json::json!({ "site_move": site_move, "runs": Vec::from_iter(runs.iter().map(|(run, _)| run)) });
+    render_frame(&site_move.id.to_string(), site_move.now, zone, &body, &document)
+}
+
+fn render_frame(id: &str, now: Moment, zone: &TimeZone, body: &Markup, document: &impl serde::Serialize) -> String {
     render_html(html! {
         (DOCTYPE)
         html lang="en" {
             head {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width,initial-scale=1";
-                title { "Report of " (summary.id) }
+                title { "Report of " (id) }
                 style { (PreEscaped(include_str!("../../asset/baton.css"))) (PreEscaped(include_str!("../../asset/report.css"))) }
             }
             body {
                 (ICONS_SVG)
                 main {
-                    div.mast { span { b { "Baton" } ", report of " (summary.id) } span { "as of " (format_local_and_utc(run.now, zone)) } }
-                    h1 { (title(run)) }
-                    p.soft {
-                        "Requested by " (who) " at " (format_local_and_utc(*when, zone))
-                        @if let Some(ended) = summary.ended { ", finished at " (format_local_and_utc(ended, zone)) }
-                        @if !run.reason.is_empty() { ": " (run.reason) }
-                    }
-                    (render_summary(run, group))
-                    (render_decisions(run, zone))
-                    (render_steps(run))
-                    @if let Some(loss) = &run.accepted_loss {
-                        h2 { "Accepted data loss" }
-                        p { (who) " accepted it by typing " code { (loss.typed) } ": " (loss.bill.verdict()) }
-                    }
-                    (render_active_alerts(run, group, zone))
-                    h2 { "Evidence" }
-                    dl {
-                        dt { "plan" } dd { code { (run.digest) } ", identical as displayed and as executed" }
-                        dt { "run" } dd { "this file embeds the output of " code { (format!("baton show {} -o json", summary.id)) } "." }
-                    }
+                    div.mast { span { b { "Baton" } ", report of " (id) } span { "as of " (format_local_and_utc(now, zone)) } }
+                    (body)
                     div.operator { span { "reviewed by" } span { "follow-up actions" } span { "date" } }
                 }
-                script type="application/json" id="document" { (PreEscaped(embedded_json(run))) }
+                script type="application/json" id="document" { (PreEscaped(embedded_json(document))) }
             }
         }
     })
+}
+
+fn render_run(run: &RunView, group: &GroupView, zone: &TimeZone) -> Markup {
+    let summary = &run.summary;
+    let ChangeAuthor { who, when, .. } = &summary.started;
+    html! {
+        h1 { (title(run)) }
+        p.soft {
+            "Requested by " (who) " at " (format_local_and_utc(*when, zone))
+            @if let Some(ended) = summary.ended { ", finished at " (format_local_and_utc(ended, zone)) }
+            @if !run.reason.is_empty() { ": " (run.reason) }
+        }
+        (render_summary(run, group))
+        (render_decisions(run, zone))
+        (render_steps(run))
+        @if let Some(loss) = &run.accepted_loss {
+            h2 { "Accepted data loss" }
+            p { (who) " accepted it by typing " code { (loss.typed) } ": " (loss.bill.verdict()) }
+        }
+        (render_active_alerts(run, group, zone))
+        h2 { "Evidence" }
+        dl {
+            dt { "plan" } dd { code { (run.digest) } ", identical as displayed and as executed" }
+            dt { "run" } dd { "this file embeds the output of " code { (format!("baton show {} -o json", summary.id)) } "." }
+        }
+    }
 }
 
 fn title(run: &RunView) -> String {
@@ -236,8 +282,8 @@ fn render_active_alerts(run: &RunView, group: &GroupView, zone: &TimeZone) -> Ma
 }
 
 /// Serializes the run as JSON that is safe to embed in HTML: `<` and hidden characters become `\u` escapes.
-fn embedded_json(run: &RunView) -> String {
-    let json = serde_json::to_string(run).expect("a run view serializes to JSON");
+fn embedded_json(document: &impl serde::Serialize) -> String {
+    let json = serde_json::to_string(document).expect("a run view serializes to JSON");
     let mut text = String::with_capacity(json.len());
     for c in json.chars() {
         if c == '<' || is_hidden(c) {

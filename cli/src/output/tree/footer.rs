@@ -32,6 +32,11 @@ pub(in crate::output) fn lines(view: &RunView, now: Moment, style: &OutputStyle)
         if view.summary.phase.contains("halted") {
             waits.extend(halt_lines(view, style));
         }
+        if view.summary.gate.is_some() {
+            waits.extend(wrapped(&view.summary.why, TextColor::Warn, style));
+        } else if let Some(step) = &view.summary.pause_before {
+            waits.extend(wrapped(&format!("the run will pause before step {step}"), TextColor::Warn, style));
+        }
         waits.extend(window_wait_lines(view, style));
         waits.extend(transfer_wait_lines(view, now, style));
         waits.extend(disconnected_agent_lines(view, now, style));

@@ -1,13 +1,15 @@
 //! Aborts a run. If the primary role has not moved yet, the undo actions run in reverse order. If it has moved, only
 //! another switchover can move it back.
 
+use std::collections::BTreeSet;
+
 use baton_model::{ids::RunId, outcome::Fault};
 
 use crate::{
     command::ProposalResult,
     level::FeatureLevel,
     progress,
-    state::{ReplicatedState, Run, RunPhase, TaskStatus},
+    state::{Gate, GateCondition, ReplicatedState, Run, RunPhase, TaskStatus},
 };
 
 use super::{LogApplyContext, retry_tasks::run_finished_error, with_run};
@@ -24,19 +26,31 @@ pub(super) fn abort(
         if context.author.why.trim().is_empty() {
             return Err(Fault::new("BTN-0122", format!("aborting {id} needs a reason."), "Give one with --reason."));
         }
-        if run.phase == RunPhase::Aborting {
+        if run.phase == RunPhase::Aborting && run.gates.is_empty() {
             return Ok(ProposalResult::Already);
         }
         if let RunPhase::AbortHalted { .. } = run.phase {
             abandon_undo(run, context.level)?;
-        } else {
+        } else if run.phase != RunPhase::Aborting {
             progress::fence_open_tasks(run, context.author.when, context.index);
+        }
+        run.gates.clear();
+        // A second abort ends the wait for the dependencies.
+        if !run.phase.is_abort() {
+            run.gates.extend(undo_gate(state, run));
         }
         run.phase = RunPhase::Aborting;
         run.record_event(context.author, "abort");
         progress::advance(state, run, context.author, context.index);
         Ok(ProposalResult::Done)
     })
+}
+
+/// In a site move, the undo steps would start an application, so they wait until its databases are back.
+fn undo_gate(state: &ReplicatedState, run: &Run) -> Option<Gate> {
+    let dependencies = state.site_move_of(run)?.dependencies_of(&run.id.group);
+    let runs: BTreeSet<RunId> = dependencies.map(|group| group.run.clone()).collect();
+    (!runs.is_empty() && !run.transferred).then(|| Gate::new(run.stage, GateCondition::DependenciesRestored { runs }))
 }
 
 /// Handles a second abort of the same run by abandoning the remaining undo steps. An operator must then perform them

@@ -225,6 +225,11 @@ pub(super) fn remove(state: &mut ReplicatedState, name: &GroupName) -> Result<Pr
     if let Some(open) = &group.open_run {
         return Err(group_busy(name, open, state.level));
     }
+    if let Some(dependent) = state.dependents_of(name).next() {
+        let message = format!("cannot remove group {name}: group {dependent} depends on it.");
+        let remedy = format!("Remove {dependent} first, or apply its file without {name} in \"depends_on\".");
+        return Err(Fault::new("BTN-0276", message, remedy));
+    }
     if state.removed.len() >= REMOVED_MAX {
         return Err(Fault::new(
             "BTN-0129",

@@ -32,9 +32,12 @@ pub(super) struct GroupStateBeforeLogEntry {
 
 /// Takes a snapshot of the group that `command` may change. Returns `None` if no notification channel subscribes to
 /// events, or if the command changes no group.
-pub(super) fn capture(state: &ReplicatedState, command: &LogCommand) -> Option<GroupStateBeforeLogEntry> {
-    state.notices.as_ref().filter(|notifications| notifications.events)?;
-    let name = affected_group(command)?;
+pub(super) fn capture(
+    state: &ReplicatedState,
+    command: &LogCommand,
+    name: &GroupName,
+) -> Option<GroupStateBeforeLogEntry> {
+    state.notices.as_ref().filter(|notifications| notifications.events && may_cause_events(command))?;
     let group = state.groups.get(name);
     Some(GroupStateBeforeLogEntry {
         group: name.clone(),
@@ -140,39 +143,43 @@ fn author_suffix(author: &ChangeAuthor) -> String {
     format!(", by {}{why}", author.who)
 }
 
-/// Returns the group that a command may change. `None` for commands that only record observations.
-fn affected_group(command: &LogCommand) -> Option<&GroupName> {
-    match command {
+/// False for commands that only record observations.
+fn may_cause_events(command: &LogCommand) -> bool {
+    matches!(
+        command,
         LogCommand::DefineGroup { .. }
-        | LogCommand::RemoveGroup { .. }
-        | LogCommand::SetAutomatic { .. }
-        | LogCommand::DeclareLost { .. }
-        | LogCommand::ConfirmPrimary { .. }
-        | LogCommand::BookDrill { .. }
-        | LogCommand::PutOffDrill { .. }
-        | LogCommand::Unbook { .. }
-        | LogCommand::MissBooking { .. }
-        | LogCommand::StartRun { .. }
-        | LogCommand::StartRepair { .. }
-        | LogCommand::BookRun { .. }
-        | LogCommand::StartBooked { .. }
-        | LogCommand::ReportTask { .. }
-        | LogCommand::DeclineTask { .. }
-        | LogCommand::ExpireTask { .. }
-        | LogCommand::SkipUnreachable { .. }
-        | LogCommand::ConfirmCause { .. }
-        | LogCommand::CallOffRun { .. }
-        | LogCommand::EndLease { .. }
-        | LogCommand::GiveUpLease { .. }
-        | LogCommand::AcknowledgeFence { .. }
-        | LogCommand::ConfirmStep { .. }
-        | LogCommand::OpenWindow { .. }
-        | LogCommand::ReportSightings { .. }
-        | LogCommand::OverrideGuard { .. }
-        | LogCommand::RetryTasks { .. }
-        | LogCommand::SkipTasks { .. }
-        | LogCommand::ResumeRun { .. }
-        | LogCommand::AbortRun { .. } => command.group(),
-        _ => None,
-    }
+            | LogCommand::RemoveGroup { .. }
+            | LogCommand::SetAutomatic { .. }
+            | LogCommand::DeclareLost { .. }
+            | LogCommand::ConfirmPrimary { .. }
+            | LogCommand::BookDrill { .. }
+            | LogCommand::PutOffDrill { .. }
+            | LogCommand::Unbook { .. }
+            | LogCommand::MissBooking { .. }
+            | LogCommand::StartRun { .. }
+            | LogCommand::StartRepair { .. }
+            | LogCommand::BookRun { .. }
+            | LogCommand::StartBooked { .. }
+            | LogCommand::ReportTask { .. }
+            | LogCommand::DeclineTask { .. }
+            | LogCommand::ExpireTask { .. }
+            | LogCommand::SkipUnreachable { .. }
+            | LogCommand::ConfirmCause { .. }
+            | LogCommand::CallOffRun { .. }
+            | LogCommand::EndLease { .. }
+            | LogCommand::GiveUpLease { .. }
+            | LogCommand::AcknowledgeFence { .. }
+            | LogCommand::ConfirmStep { .. }
+            | LogCommand::OpenWindow { .. }
+            | LogCommand::ReportSightings { .. }
+            | LogCommand::OverrideGuard { .. }
+            | LogCommand::RetryTasks { .. }
+            | LogCommand::SkipTasks { .. }
+            | LogCommand::ResumeRun { .. }
+            | LogCommand::PauseRun { .. }
+            | LogCommand::ResolveGate { .. }
+            | LogCommand::StartSiteMove { .. }
+            | LogCommand::ControlSiteMove { .. }
+            | LogCommand::AbortRun { .. }
+    )
 }

@@ -1,7 +1,7 @@
 //! Overrides a safety check of a run in progress. The override applies to that run only, requires a reason and is
 //! recorded.
 
-use baton_model::{ids::RunId, outcome::Fault, plan::StepOperation};
+use baton_model::{group::DEPENDENCIES, ids::RunId, outcome::Fault, plan::StepOperation};
 
 use crate::{
     assign,
@@ -43,7 +43,10 @@ pub(super) fn override_guard(
                 format!("See \"baton show {id}\"."),
             ));
         }
-        if run.overridden(guard).is_some() {
+        // The override opens only the gate that holds the run now. A later gate needs its own.
+        if let Some(gate) = dependency_gate(run).filter(|_| guard == DEPENDENCIES) {
+            run.gates.remove(gate);
+        } else if run.overridden(guard).is_some() {
             return Ok(ProposalResult::Already);
         }
         run.overrides.insert(guard.to_owned(), context.author.why.clone());
@@ -70,5 +73,10 @@ fn overridable_guards(state: &ReplicatedState, run: &Run) -> Vec<String> {
     if state.level.has(GatedClusterFeature::LeaseOverridePerHost) && moves && has_lease_holders {
         guards.push("lease".to_owned());
     }
+    guards.extend(dependency_gate(run).map(|_| DEPENDENCIES.to_owned()));
     guards
+}
+
+fn dependency_gate(run: &Run) -> Option<usize> {
+    run.current_gate_index().filter(|index| !run.gates[*index].is_pause())
 }

@@ -17,6 +17,9 @@ pub(super) fn resume(
     id: &RunId,
 ) -> Result<ProposalResult, Fault> {
     with_run(state, id, |state, run| {
+        if run.pause().is_some() && !run.phase.is_halted() {
+            return Ok(super::gate::end_pause(state, context, run));
+        }
         if !run.phase.is_halted() {
             return Err(not_halted_error(run, "resume"));
         }

@@ -264,7 +264,8 @@ pub(super) fn start(
         ),
     };
     let drill = scheduled.drill.clone();
-    let options = start_run::RunStartOptions { acceptance: None, cause: None, drill: drill.as_ref(), repair: None };
+    let options =
+        start_run::RunStartOptions { acceptance: None, cause: None, drill: drill.as_ref(), ..Default::default() };
     let result = start_run::start(state, context, plan, digest, &options)?;
     if let ProposalResult::Started { run } = &result
         && let Some(run) = state.runs.get_mut(run)

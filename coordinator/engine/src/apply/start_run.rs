@@ -10,7 +10,7 @@ use baton_model::{
     action,
     data_loss::DataLossAcceptance,
     digest::Digest,
-    ids::RunId,
+    ids::{RunId, SiteMoveId},
     outcome::Fault,
     plan::{ExecutionPlan, PlanStep, RunbookKind, StepOperation},
     runbook::{ADOPT, CATCH_UP},
@@ -21,7 +21,7 @@ use crate::{
     level::{FeatureLevel, GatedClusterFeature},
     progress, released_text,
     state::{
-        DrillRun, MemberUnavailability, ReplicatedState, Run, RunPhase, StepState, TaskState, TaskStatus,
+        DrillRun, Gate, MemberUnavailability, ReplicatedState, Run, RunPhase, StepState, TaskState, TaskStatus,
         run::{GroupStateBeforeRun, is_undo},
     },
 };
@@ -34,21 +34,25 @@ use super::{
 mod automatic;
 
 /// The options for starting a run, apart from its plan.
+#[derive(Default)]
 pub(super) struct RunStartOptions<'a> {
     pub acceptance: Option<&'a DataLossAcceptance>,
     /// Describes the failure that triggered an automatic failover. `None` for other runs.
     pub cause: Option<&'a str>,
     pub drill: Option<&'a DrillRun>,
     pub repair: Option<&'a crate::state::RepairTarget>,
+    pub site_move: Option<&'a SiteMoveId>,
+    pub gates: &'a [Gate],
 }
 
-pub(super) fn start(
-    state: &mut ReplicatedState,
+/// Checks that the run can start. Changes nothing.
+pub(super) fn check_start(
+    state: &ReplicatedState,
     context: &LogApplyContext<'_>,
     plan: &ExecutionPlan,
     digest: &Digest,
     options: &RunStartOptions<'_>,
-) -> Result<ProposalResult, Fault> {
+) -> Result<(), Fault> {
     let group = state.groups.get(&plan.group).ok_or_else(|| group_not_found(&plan.group))?;
     if let Some(open) = group.open_run.as_ref().filter(|_| !super::repair::can_preempt(state, context, plan, options)) {
         return Err(group_busy(&plan.group, open, state.level));
@@ -98,16 +102,8 @@ pub(super) fn start(
         None => return stale(format!("group {} no longer has a runbook {}", plan.group, plan.runbook)),
     }
     check_well_formed(plan, context.level)?;
-    let accepted_loss = options
-        .acceptance
-        .filter(|_| plan.loses_data || state.level.has(GatedClusterFeature::AcceptedLossOnAnyRun))
-        .cloned();
     if plan.loses_data {
-        check_data_loss_accepted(
-            plan,
-            accepted_loss.as_ref().map(|acceptance| acceptance.typed.as_str()),
-            context.level,
-        )?;
+        check_data_loss_accepted(plan, options.acceptance.map(|acceptance| acceptance.typed.as_str()), context.level)?;
     }
     if plan.transfer_stage().is_some() {
         check_transfer_allowed(state, plan)?;
@@ -118,6 +114,32 @@ pub(super) fn start(
     if let Some(repair) = options.repair {
         super::repair::check_start(state, context, plan, repair)?;
     }
+    Ok(())
+}
+
+pub(super) fn start(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    plan: &ExecutionPlan,
+    digest: &Digest,
+    options: &RunStartOptions<'_>,
+) -> Result<ProposalResult, Fault> {
+    check_start(state, context, plan, digest, options)?;
+    begin(state, context, plan, digest, options)
+}
+
+/// Starts a run that [`check_start`] has accepted.
+pub(super) fn begin(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    plan: &ExecutionPlan,
+    digest: &Digest,
+    options: &RunStartOptions<'_>,
+) -> Result<ProposalResult, Fault> {
+    let accepted_loss = options
+        .acceptance
+        .filter(|_| plan.loses_data || state.level.has(GatedClusterFeature::AcceptedLossOnAnyRun))
+        .cloned();
     super::repair::preempt(state, context, plan, options.repair)?;
     if let Some(repair) = options.repair {
         super::repair::record_start(state, context, plan, repair);
@@ -148,6 +170,8 @@ pub(super) fn start(
         rollback_cause: None,
         repair: options.repair.cloned(),
         replication: Default::default(),
+        site_move: options.site_move.cloned(),
+        gates: options.gates.to_vec(),
         undo: None,
         mark: context.index,
         history: VecDeque::new(),
@@ -161,6 +185,12 @@ pub(super) fn start(
     }
     for (guard, why) in plan.overrides.iter().filter(|_| state.level.has(GatedClusterFeature::DetailedHistory)) {
         run.record_event(context.author, format!("override of {guard}: {why}"));
+    }
+    if let Some(site_move) = options.site_move {
+        run.record_event(context.author, format!("part of {site_move}"));
+        if let Some(acceptance) = &mut run.accepted_loss {
+            acceptance.typed = site_move.site.to_string();
+        }
     }
     if let Some(DataLossAcceptance { typed, bill: estimate }) = run.accepted_loss.clone() {
         run.record_event(

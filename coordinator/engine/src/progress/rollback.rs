@@ -38,6 +38,7 @@ pub(super) fn begin(run: &mut Run, cause: String, author: &ChangeAuthor, index: 
     run.record_event(author, format!("rolling back: {cause}{suffix}"));
     fence_open_tasks(run, author.when, index);
     run.rollback_cause = Some(cause);
+    run.gates.clear();
     run.phase = RunPhase::Aborting;
 }
 

@@ -9,7 +9,7 @@ use baton_model::{
     author::ChangeAuthor,
     data_loss::DataLossAcceptance,
     digest::Digest,
-    ids::{HostName, MemberName, RunId, StepId, TaskId},
+    ids::{HostName, MemberName, RunId, SiteMoveId, StepId, TaskId},
     outage::Outage,
     outcome::{TaskOutcome, TaskReport},
     plan::{ExecutionPlan, PlanStep, StepMaintenanceWindow},
@@ -76,6 +76,12 @@ pub struct Run {
     /// The results of the run's `replica.*` steps. Since feature level 7.
     #[serde(default, skip_serializing_if = "super::RunReplicationState::is_default")]
     pub replication: super::RunReplicationState,
+    /// The site move that started the run. Since feature level 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site_move: Option<SiteMoveId>,
+    /// The gates that have not opened yet. Since feature level 7.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gates: Vec<super::Gate>,
     /// The undo steps that remain; the last in the list runs next. Set during an abort, once all hosts have confirmed
     /// that their tasks have stopped.
     pub undo: Option<Vec<StepId>>,

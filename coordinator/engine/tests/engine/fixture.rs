@@ -47,6 +47,7 @@ pub fn definition(members: &[&str]) -> GroupDefinition {
         runbooks: BTreeMap::from([(name::<RunbookName>("move"), runbook())]),
         automatic: None,
         lease: None,
+        depends_on: Default::default(),
     }
 }
 fn runbook() -> DefinitionSource {
@@ -334,6 +335,6 @@ pub fn code(result: &ProposalResult) -> &str {
         ProposalResult::Done => "done",
         ProposalResult::Already => "already",
         ProposalResult::Defined { .. } => "defined",
-        ProposalResult::Started { .. } => "started",
+        ProposalResult::Started { .. } | ProposalResult::SiteMoveStarted { .. } => "started",
     }
 }

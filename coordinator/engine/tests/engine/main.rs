@@ -30,4 +30,6 @@ mod transitions;
 mod abort;
 mod vocabulary;
 mod windows;
+mod pause;
+mod site_moves;
 mod fixture;

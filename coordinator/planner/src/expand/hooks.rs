@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use baton_model::{action::loses_data, diagnostic::code, expression::Expression, parse::ROOTS, yaml::YamlNode};
+use baton_model::{
+    action::loses_data, diagnostic::code, expression::Expression, group::DEPENDENCIES, parse::ROOTS, yaml::YamlNode,
+};
 use serde_json::json;
 
 use super::{
@@ -210,7 +212,8 @@ fn isolate(step: &YamlNode, registered: &NamedValues, prefix: &str) -> ExpandRes
     let bare = EXPRESSION_KEYS.iter().filter_map(|key| step.get(key)).filter_map(|node| {
         Some(Expression::parse(node.text()?).ok()?.references().into_iter().map(|name| (name, node.at)))
     });
-    let is_visible = |name: &str| name != "input" && (ROOTS.contains(&name) || names.contains(name));
+    let is_visible =
+        |name: &str| name != "input" && (ROOTS.contains(&name) || name == DEPENDENCIES || names.contains(name));
     if let Some((name, at)) = references(step).into_iter().chain(bare.flatten()).find(|(name, _)| !is_visible(name)) {
         let remedy = "a hook can read group, old, new, host, vars, facts, item, and the results of earlier hook steps";
         return Err(error(at, code::UNKNOWN_NAME, format!("{name:?} is not defined in a hook"), remedy));

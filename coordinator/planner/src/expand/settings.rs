@@ -36,6 +36,7 @@ pub fn resolve(group: &YamlNode, products: &[LoadedProduct], reads: &ReferencedV
     let scope = ExpressionScope::from([
         ("group".to_owned(), json!({ "name": name_of("group"), "primary": name_of("primary") })),
         ("roles".to_owned(), json!(roles)),
+        ("depends_on".to_owned(), Some(name_of("depends_on")).filter(Value::is_array).unwrap_or(json!([]))),
         ("vars".to_owned(), json!({})),
     ]);
     let mut resolver = SettingResolver { scope, errors: Vec::new() };

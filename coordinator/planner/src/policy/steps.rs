@@ -62,7 +62,9 @@ impl<'a> RunbookOperationLister<'a> {
         let mut scope = scope::runbook_scope(group, runbook, &state, scenario.new, &inputs.collect());
         scope.insert("accepted_data_loss".to_owned(), scenario.accepted_data_loss.into());
         let typed = scenario.inputs.iter().filter(|(_, value)| value.is_none());
-        let typed: BTreeSet<String> = typed.map(|(name, _)| format!("input.{name}")).collect();
+        let mut typed: BTreeSet<String> = typed.map(|(name, _)| format!("input.{name}")).collect();
+        // Like an input, the location of another group cannot be known from this group's files.
+        typed.extend(group.depends_on.first().map(|_| baton_model::group::DEPENDENCIES.to_owned()));
         let unknown: BTreeSet<String> = typed.iter().cloned().chain(RUN_STATE.map(str::to_owned)).collect();
         if is_rejected(runbook, &scope, &unknown) {
             return Ok(None);

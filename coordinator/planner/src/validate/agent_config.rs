@@ -27,6 +27,7 @@ pub(super) fn findings(
         revision: 1,
         facts: BTreeMap::new(),
         member_statuses: BTreeMap::new(),
+        dependencies: Default::default(),
     };
     let base = scope::group_scope(group, &situation, group.vars.clone().into_iter().collect());
     let on_hosts = |role: &HostRole, check: &dyn Fn(&ExpressionScope) -> Result<(), AgentConfigValidationError>| {

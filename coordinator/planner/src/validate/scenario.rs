@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use baton_model::{
     diagnostic::code::UNPLANNABLE,
     expression::{Expression, ExpressionScope},
+    group::DEPENDENCIES,
     ids::{Epoch, MemberName},
     plan::PlanStep,
     runbook::{
@@ -125,6 +126,7 @@ impl<'a> ValidationScenario<'a> {
             revision: 1,
             facts: self.known_facts().cloned().unwrap_or_default(),
             member_statuses: BTreeMap::new(),
+            dependencies: Default::default(),
         };
         let request = PlanRequest {
             runbook: self.validator.name.clone(),
@@ -206,6 +208,9 @@ impl<'a> ValidationScenario<'a> {
         let mut unknown = self.inputs(|input| input.kind != RunbookInputType::Member);
         if matches!(self.facts, AssumedStoredResults::Unknown) {
             unknown.insert("facts".to_owned());
+        }
+        if !self.validator.group.depends_on.is_empty() {
+            unknown.insert(DEPENDENCIES.to_owned());
         }
         let known = self.known_facts();
         let facts_from_other_runbooks =

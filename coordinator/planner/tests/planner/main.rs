@@ -104,6 +104,7 @@ fn group_state() -> GroupPlanningState {
         revision: 9,
         facts: BTreeMap::from([("kept".to_owned(), json!(1))]),
         member_statuses: BTreeMap::from([("db3".parse().expect("a name"), unavailable("lost"))]),
+        dependencies: Default::default(),
     }
 }
 fn request() -> PlanRequest {

@@ -174,6 +174,7 @@ fn group_state(primary: &MemberName, facts: Value) -> GroupPlanningState {
         revision: 1,
         facts,
         member_statuses: BTreeMap::new(),
+        dependencies: Default::default(),
     }
 }
 

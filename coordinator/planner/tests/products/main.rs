@@ -9,6 +9,7 @@ use baton_planner::{
 };
 
 mod equivalence;
+mod dependencies;
 mod hooks;
 mod language;
 mod manual;

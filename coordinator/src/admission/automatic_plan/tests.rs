@@ -10,7 +10,10 @@ const FAILOVER: &str = "runbook: failover\nsteps:\n  - role.transfer: {}\n";
 fn warning_and_reason(policy: &str, failover: &str) -> (Option<String>, Option<String>) {
     let file = UNFENCED.replace("mode: on", policy);
     let (definition, group) = stored(&file, failover);
-    (warning(&group, &definition, Moment(1)), inactive_reason(&group, &definition, None, |_| None, Moment(1)))
+    (
+        warning(&Default::default(), &group, &definition, Moment(1)),
+        inactive_reason(&Default::default(), &group, &definition, None, |_| None, Moment(1)),
+    )
 }
 
 #[test]
@@ -21,7 +24,10 @@ fn status_warns_in_advance_when_automatic_failover_is_blocked() {
     assert_eq!(warning_and_reason("mode: on, to: a", FAILOVER), expected("its target a is already the primary"));
     let (definition, group) = stored(UNFENCED, FAILOVER);
     let unproven = Some("db1 cannot stop it".to_owned());
-    assert_eq!(inactive_reason(&group, &definition, unproven.clone(), |_| None, Moment(1)), unproven);
+    assert_eq!(
+        inactive_reason(&Default::default(), &group, &definition, unproven.clone(), |_| None, Moment(1)),
+        unproven
+    );
     let (warning, reason) =
         warning_and_reason("mode: on", "runbook: failover\nwindow: noon\nsteps:\n  - role.transfer: {}\n");
     let reason = reason.expect("the window is closed");
@@ -36,10 +42,10 @@ fn disabled_automatic_failover_reports_reason_without_warning() {
     let file = UNFENCED.replace("automatic: { mode: on, any: [db], runbook: failover }\n", "");
     let (definition, group) = stored(&file, FAILOVER);
     assert_eq!(
-        inactive_reason(&group, &definition, None, |_| None, Moment(1)).as_deref(),
+        inactive_reason(&Default::default(), &group, &definition, None, |_| None, Moment(1)).as_deref(),
         Some("the group file has no automatic section")
     );
-    assert_eq!(warning(&group, &definition, Moment(1)), None);
+    assert_eq!(warning(&Default::default(), &group, &definition, Moment(1)), None);
 }
 
 /// In observe mode, automatic failover only reports what it would do. The report must mention a runbook that cannot be
@@ -50,7 +56,7 @@ fn observe_only_failover_mode_reports_that_runbook_would_be_blocked() {
     let expected = |failover: &str| {
         let (definition, group) = stored(&file, failover);
         let Some(AutomaticFailoverSetting::Policy(policy)) = &definition.automatic else { panic!("a policy") };
-        let blocker = find_blocker(&group, &definition, policy, |_| None, Moment(1));
+        let blocker = find_blocker(&Default::default(), &group, &definition, policy, |_| None, Moment(1));
         describe_observed(policy, "db has failed", blocker.as_deref())
     };
     assert_eq!(expected(FAILOVER), "would have started failover: db has failed");

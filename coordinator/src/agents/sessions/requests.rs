@@ -2,7 +2,7 @@
 //!
 //! The replicated state does not depend on these requests. Every caller gets a timely response or an error.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use baton_model::{
     ids::HostName,
@@ -11,9 +11,13 @@ use baton_model::{
 use baton_proto::v1::{Observe, Sample, to_agent::Message};
 use baton_wire::length::check_to_agent;
 use serde_json::Value;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::{AgentSessionRegistry, FilePart, MAX_QUEUED_FILE_PARTS, PendingRequests, SessionRegistryState};
+
+/// An agent refuses queries beyond its own limit, which the groups of a site move can exceed on a shared host. This
+/// limit per host leaves room for samples.
+const CONCURRENT_DRY_RUNS_MAX: usize = 32;
 
 impl AgentSessionRegistry {
     /// Asks a host what an action would change, without changing anything.
@@ -31,6 +35,9 @@ impl AgentSessionRegistry {
             "Try again. If the problem persists, check the agent on the host.",
         );
         let message = |request| Message::Observe(Observe { request, action, params, timeout_ms });
+        let new_slots = || Arc::new(Semaphore::new(CONCURRENT_DRY_RUNS_MAX));
+        let slots = self.lock().dry_run_slots.entry(host.clone()).or_insert_with(new_slots).clone();
+        let Ok(_slot) = tokio::time::timeout(timeout, slots.acquire()).await else { return Err(timeout_error) };
         self.send_request(host, |inner| &mut inner.observing, message, timeout).await.unwrap_or(Err(timeout_error))
     }
 

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use baton_engine::command::LogCommand;
-use baton_model::ids::TaskId;
+use baton_model::ids::{RunId, TaskId};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::proposer::{ProposalError, RaftProposer};
@@ -16,6 +16,7 @@ const PROPOSAL_RETRY_DELAY: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum CompletedDispatcherProposal {
     Task(TaskId),
+    Gate(RunId),
     /// A proposal to record that a host has acknowledged a fence request. Holds the id of that request.
     Fence(u64),
 }

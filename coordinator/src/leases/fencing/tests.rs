@@ -83,6 +83,7 @@ impl FencingFixture {
             runbooks: BTreeMap::new(),
             automatic: None,
             lease: lease.map(|lease| GroupLeaseSettings { lease, holders }),
+            depends_on: Default::default(),
         };
         self.propose(LogCommand::DefineGroup { group: name("g"), definition, as_before: None }).await;
     }

@@ -56,6 +56,7 @@ fn affected_group(command: &LogCommand) -> Option<&GroupName> {
         | LogCommand::ExpireTask { .. }
         | LogCommand::AcknowledgeFence { .. }
         | LogCommand::EndLease { .. }
+        | LogCommand::ResolveGate { .. }
         | LogCommand::RecordServing { .. }
         | LogCommand::StartRun { .. } => command.group(),
         _ => None,

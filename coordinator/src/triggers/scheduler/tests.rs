@@ -43,15 +43,19 @@ fn changed_plan_permanently_blocks_scheduled_run() {
     let name: GroupName = "shop".parse().expect("a name");
     let (mut group, shown) = planned(UNFENCED, STEPS);
     let scheduled = scheduled_run(shown);
-    assert_eq!(replan(&name, &group, &scheduled, Moment(2_000)).map(|plan| plan.old.to_string()), Ok("a".to_owned()));
+    assert_eq!(
+        replan(&Default::default(), &name, &group, &scheduled, Moment(2_000)).map(|plan| plan.old.to_string()),
+        Ok("a".to_owned())
+    );
     let (edited, _) = planned(UNFENCED, &STEPS.replace("name: db", "name: web"));
-    let refused = replan(&name, &edited, &scheduled, Moment(2_000)).expect_err("another service");
+    let refused = replan(&Default::default(), &name, &edited, &scheduled, Moment(2_000)).expect_err("another service");
     assert_eq!(
         refused,
         ScheduledRunBlocker::Permanent("the plan has changed since the run was scheduled: steps differ: 1".to_owned())
     );
     group.primary = "b".parse().expect("a name");
-    let refused = replan(&name, &group, &scheduled, Moment(2_000)).expect_err("the target is primary already");
+    let refused = replan(&Default::default(), &name, &group, &scheduled, Moment(2_000))
+        .expect_err("the target is primary already");
     assert!(matches!(refused, ScheduledRunBlocker::Temporary(reason) if reason.starts_with("BTN-0133")));
 }
 

@@ -11,10 +11,10 @@ inputs:
 let:
   is_tenant: "${'edb' in vars.databases}"
   promotion: { connection: fdb, failed: "${old.appliance}", promoted: "${new.appliance}" }
-  provider_primary: "host:${input.provider == null ? new.appliance.name : input.provider}"
+  provider_primary: "host:${provider_host == null ? new.appliance.name : provider_host}"
   checked_services: "${vars.services.filter(service, service in vars.pages || service in vars.ports)}"
 require:
-  - expect: "!input.permanent || input.provider != null || !is_tenant"
+  - expect: "!input.permanent || provider_host != null || !is_tenant"
     because: "the capabilities of a tenant's appliances are in the service provider's fdb: specify its primary appliance with -i provider=HOST"
 prechecks:
   - name: Check that the secondary's database is running
@@ -58,12 +58,12 @@ prechecks:
     host.room: { path: "${vars.dumps}", free: "${held.rows[0].bytes}" }
   - include: check_provider
     with: "${promotion}"
-    when: input.permanent && input.provider != null && (is_tenant || input.provider != new.appliance.name)
+    when: input.permanent && provider_host != null && (is_tenant || provider_host != new.appliance.name)
   # The provider's own group has no "provider" role, so "on" cannot refer to it.
   - include: check_provider_not_replaced
     with: "${promotion}"
     on: "host:${item}"
-    for: "${input.permanent ? vars.provider_hosts.filter(name, name != input.provider) : []}"
+    for: "${input.permanent ? vars.provider_hosts.filter(name, name != provider_host) : []}"
   - { include: check_appliance_names, with: "${promotion}", on: "${provider_primary}", when: input.permanent }
 steps:
   - together:

@@ -6,6 +6,7 @@ members:
   a: { site: dc1, hosts: { appliance: ta-a } }
   b: { site: dc1, hosts: { appliance: ta-b } }
 # The capabilities are changed in the fdb of the service provider's primary appliance.
+# With "depends_on: [desktone-provider]", Baton finds that appliance. Otherwise pass it as -i provider=HOST.
 roles: { provider: [sp-a, sp-b] }
 # The names must match the agents' certificates and table appliance in fdb.
 hosts:

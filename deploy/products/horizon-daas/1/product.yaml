@@ -3,6 +3,7 @@ version: 1
 description: VMware Horizon DaaS appliances older than 9.0.0, replicated by Slony-I
 settings:
   kind: { type: choice, choices: [provider, tenant], required: true, description: "the owner of the appliances: provider or tenant" }
+  provider_group: { default: "${vars.kind == 'tenant' && size(depends_on) > 0 ? depends_on[0] : ''}", description: "the provider's group, one of a tenant's depends_on" }
   provider_hosts: { type: list, default: "${vars.kind == 'tenant' ? roles.provider : []}", description: the service provider appliances of a tenant }
   databases: { type: list, default: "${vars.kind == 'tenant' ? ['fdb', 'edb', 'avdb'] : ['fdb']}", description: the replicated databases }
   av_database: { default: "${vars.kind == 'tenant' ? 'avdb' : 'fdb'}", description: the database in the diagnose service's db.jdbc.url }
@@ -44,6 +45,8 @@ settings:
   root: { on: appliance, default: "", description: a prefix for the paths of the properties files and av-setup }
   only: { on: appliance, description: "text in the arguments of this appliance's slons; otherwise every slon on the host is stopped, as the vendor specifies" }
 let:
+  provider_host: ${input.provider}
+  needs_provider_input: true
   slony_password: ${secret('slony')}
   is_pair: ${size(members) == 2}
   answers: rows[0].one == 1
@@ -216,8 +219,8 @@ blocks:
   check_provider:
     params: [connection, failed, promoted]
     steps:
-      - name: Check that ${input.provider} is the provider's primary and knows both appliances
-        on: "host:${input.provider}"
+      - name: Check that ${provider_host} is the provider's primary and knows both appliances
+        on: "host:${provider_host}"
         sql.query:
           connection: "${connection}"
           sql: "${provider_query}"
@@ -230,14 +233,14 @@ blocks:
   check_provider_not_replaced:
     params: [connection, failed, promoted]
     steps:
-      - name: Check that no failover has replaced ${input.provider}
+      - name: Check that no failover has replaced ${provider_host}
         when: "provider_state != null && provider_state.rows[0].role == 'origin' && !provider_state.rows[0].has_peer"
         unreachable: skip
         sql.query:
           connection: "${connection}"
           sql: "${provider_query}"
           params: ["_${vars.cluster}", "${failed.name}", "${promoted.name}", "${host.name}"]
-          expect: "rows[0].role != 'promoted' || '${host.name}' == '${input.provider}'"
+          expect: "rows[0].role != 'promoted' || '${host.name}' == '${provider_host}'"
   move_capabilities:
     params: [connection, failed, promoted]
     steps:
@@ -323,3 +326,8 @@ blocks:
             SELECT a.set_id, a.set_comment, (SELECT last_value FROM _slony.sl_local_node_id) AS local_id,
             CASE WHEN a.set_origin = (SELECT last_value FROM _slony.sl_local_node_id)${space}THEN TRUE ELSE FALSE END AS master_node from _slony.sl_set a;
           expect: "size(rows) == 1 && rows[0].set_id == 1 && rows[0].set_comment == 'All tables and Sequences' && rows[0].local_id == 1 && rows[0].master_node"
+cases:
+  - when: vars.provider_group != ''
+    let:
+      provider_host: "${input.provider != null ? input.provider : dependencies[vars.provider_group].appliance.name}"
+      needs_provider_input: false

@@ -3,7 +3,7 @@
 runbook: promote
 description: Permanently promote the secondary tenant appliance to primary
 inputs:
-  provider: { type: string, required: true, description: "host name of the service provider's primary appliance" }
+  provider: { type: string, required: "${needs_provider_input}", description: "host name of the service provider's primary appliance" }
 require: ["${pair_for_promote}"]
 let:
   promotion: { connection: provider, failed: "${appliance_a}", promoted: "${appliance_b}" }
@@ -17,8 +17,8 @@ steps:
   - { include: stop_slons, with: { title: Stop all slony daemons on all tenant appliances in the organisation, undo: null }, on: appliance, unreachable: skip }
   # "If required, back up the database on the primary appliance and restore it": the failover has an input for that.
   - include: drop_schemas
-  - { include: move_capabilities, with: "${promotion}", on: "host:${input.provider}" }
-  - { include: verify_capabilities, with: { connection: provider }, on: "host:${input.provider}" }
+  - { include: move_capabilities, with: "${promotion}", on: "host:${provider_host}" }
+  - { include: verify_capabilities, with: { connection: provider }, on: "host:${provider_host}" }
   # For a tenant, the vendor clicks "reinit slony" with "Fabric" selected.
   - { include: reinitialise_slony, with: { daemons: "slony daemons of fdb, edb and avdb" }, on: old.appliance }
   - include: verify_master

@@ -587,3 +587,14 @@ fn detached_member_alert_says_why_no_repair_starts() {
         assert!(alert.says.contains(text), "{}", alert.says);
     }
 }
+
+#[test]
+fn run_at_gate_raises_alert_after_five_minutes_unless_blocked() {
+    let alerts = |kind: &str, now: u64| {
+        let mut waiting = run("running", "step 2 waits", kind != "other_groups");
+        waiting["gate"] = json!({ "kind": kind, "since": 1_000 });
+        alert_summary(&group(json!({ "now": now, "open_run": waiting }))).0.len()
+    };
+    assert_eq!(["pause", "other_groups", "blocked"].map(|kind| alerts(kind, 300_999)), [0, 0, 1]);
+    assert_eq!(["pause", "other_groups"].map(|kind| alerts(kind, 301_000)), [1, 1]);
+}

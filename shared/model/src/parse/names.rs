@@ -7,6 +7,7 @@ use super::DiagnosticSink;
 use crate::{
     diagnostic::{ConfigDiagnostic, code},
     expression::{Expression, ExpressionError, RESERVED, StringTemplate},
+    group::DEPENDENCIES,
     runbook::HostSelector,
     yaml::{SourcePosition, YamlNode},
 };
@@ -18,6 +19,7 @@ pub const ROOTS: &[&str] = &["group", "old", "new", "host", "input", "vars", "fa
 #[derive(Debug, Default)]
 pub(crate) struct CrossFileReferences {
     pub(crate) vars: Vec<(String, SourcePosition)>,
+    pub(crate) dependencies: Vec<(String, SourcePosition)>,
     pub(crate) connections: Vec<(String, SourcePosition)>,
     pub(crate) windows: Vec<(String, SourcePosition)>,
     pub(crate) selectors: Vec<(HostSelector, SourcePosition)>,
@@ -160,6 +162,7 @@ impl NamesInScope {
                     faults.unknown_name(at, message, name, self.inputs.iter().map(String::as_str), &fallback_remedy);
                 }
                 ("vars", Some(name)) => uses.vars.push((name.clone(), at)),
+                (DEPENDENCIES, Some(name)) => uses.dependencies.push((name.clone(), at)),
                 _ => {}
             }
         }
@@ -184,7 +187,7 @@ impl NamesInScope {
                 message,
                 "move that step before this one, outside the same \"together\" block",
             );
-        } else if ROOTS.contains(&root) {
+        } else if ROOTS.contains(&root) || root == DEPENDENCIES {
             let message = format!("{}, which is not available here", describe_reference(expression, root));
             faults.add(at, code::UNKNOWN_NAME, message, "use group, old, new or vars");
         } else {

@@ -33,7 +33,8 @@ pub(super) fn read(
         faults.add(entry.at, code::WRONG_VALUE, message, "add - { expect: EXPRESSION, because: TEXT } for each rule");
         return Vec::new();
     };
-    let mut known: BTreeSet<String> = ["input", "facts", "hosts", "members"].map(str::to_owned).into();
+    let mut known: BTreeSet<String> =
+        ["input", "facts", "hosts", "members", crate::group::DEPENDENCIES].map(str::to_owned).into();
     if of_target {
         known.insert("candidate".to_owned());
     }

@@ -65,7 +65,8 @@ pub(super) fn read(
         NamesInScope { inputs: inputs.iter().map(|entry| entry.key.clone()).collect(), ..NamesInScope::default() };
     let names_member = |entry: &&YamlEntry| entry.node.get("type").and_then(YamlNode::text) == Some("member");
     names.members = inputs.iter().filter(names_member).map(|entry| entry.key.clone()).collect();
-    names.known = ["host", "input", "facts", "accepted_data_loss"].map(str::to_owned).into();
+    names.known =
+        ["host", "input", "facts", "accepted_data_loss", crate::group::DEPENDENCIES].map(str::to_owned).into();
     for key in ["prechecks", "steps"] {
         names.later.extend(registered(root.get(key)));
     }

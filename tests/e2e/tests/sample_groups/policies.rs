@@ -86,6 +86,7 @@ fn collect_checks(files: &[(String, String)]) -> BTreeMap<HostName, HostChecks> 
             // Horizon DaaS promotes only after a failover has stored this fact.
             facts: BTreeMap::from([("evidence".to_owned(), serde_json::json!({}))]),
             member_statuses: BTreeMap::new(),
+            dependencies: Default::default(),
         };
         for (host, assignment) in assign::assignments(&group, &state, |_| HostRole::Standby) {
             let checks = checks.entry(host).or_default();

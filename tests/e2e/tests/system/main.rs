@@ -29,6 +29,7 @@ mod repairs;
 mod revocation;
 mod rolling;
 mod secrets;
+mod site_moves;
 mod stale_orders;
 mod unreachable;
 mod upgrades;

@@ -118,6 +118,7 @@ fn runbook(case: &[u8]) -> u64 {
         revision: 1,
         facts: BTreeMap::new(),
         member_statuses: BTreeMap::new(),
+        dependencies: Default::default(),
     };
     let request = PlanRequest {
         runbook: runbook.name.clone(),

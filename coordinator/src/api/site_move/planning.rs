@@ -1,0 +1,273 @@
+//! Plans each group of a site move for its member at the target site, and for the primaries that its dependencies
+//! will have. No host is queried here.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use baton_encoding::join_truncated;
+use baton_engine::{
+    apply::start_blocker,
+    state::{GateCondition, site_move::SITE_MOVE_GROUPS_MAX},
+};
+use baton_model::{
+    action::is_read_only,
+    author::ChangeActor,
+    error_code,
+    ids::{GroupName, MemberName, SiteName},
+    outcome::Fault,
+    plan::{ExecutionPlan, PlanStep, RunbookKind, StepCondition},
+};
+use baton_planner::{DependencyPrimaries, scope};
+use baton_proto::v1::{PlanRequest, SitePlanRequest};
+
+use super::{
+    fault_of,
+    selection::{self, LocatedGroup},
+};
+use crate::{api::operator::OperatorApi, authorization::VisibleGroups, state::definitions};
+
+/// All plans are stored in one log entry.
+const PLAN_BYTES_MAX: usize = 4 << 20;
+const LISTED_NAMES_MAX: usize = 8;
+
+pub struct PlannedGroup {
+    pub request: PlanRequest,
+    pub plan: ExecutionPlan,
+    /// The primary that the plan assumes for each dependency.
+    pub dependencies: BTreeMap<GroupName, MemberName>,
+}
+
+pub struct SitePlan {
+    pub from: SiteName,
+    pub to: SiteName,
+    pub forced: bool,
+    /// Each group follows its dependencies.
+    pub groups: Vec<PlannedGroup>,
+    pub blocked: BTreeMap<GroupName, Fault>,
+    pub excluded: BTreeMap<GroupName, String>,
+    /// Every group of the cluster.
+    pub located: BTreeMap<GroupName, LocatedGroup>,
+    visible: VisibleGroups,
+}
+
+fn cannot_move(message: String, remedy: impl Into<String>) -> Fault {
+    Fault::new("BTN-0273", message, remedy.into())
+}
+
+impl OperatorApi {
+    pub(super) fn plan_site_move(&self, actor: &ChangeActor, request: &SitePlanRequest) -> Result<SitePlan, Fault> {
+        let (state, visible) = (self.log.with(|replica| replica.groups()), self.visible_groups(actor));
+        let (mut located, mut excluded) = (BTreeMap::new(), BTreeMap::new());
+        for (name, stored) in state.groups {
+            match definitions::group_of(&stored) {
+                Ok(definition) => drop(located.insert(name, LocatedGroup { definition, primary: stored.primary })),
+                Err(fault) => excluded.extend(visible.contains(&name).then(|| (name, fault.to_string()))),
+            }
+        }
+        let selected =
+            selection::select(request, &located.iter().filter(|(name, _)| visible.contains(name)).collect())?;
+        check_size(selected.requests.len(), SITE_MOVE_GROUPS_MAX, "groups")?;
+        excluded.extend(selected.excluded);
+        let (from, to, forced) = (selected.from, selected.to, request.forced);
+        let mut site =
+            SitePlan { from, to, forced, groups: Vec::new(), blocked: BTreeMap::new(), excluded, located, visible };
+        for (name, request) in selected.requests {
+            if let Some(reason) = self.describe_earlier_move(&name, &site.to) {
+                site.excluded.insert(name, reason);
+                continue;
+            }
+            match self.plan_group(&site, &name, request) {
+                Ok(group) => site.groups.push(group),
+                Err(fault) => drop(site.blocked.insert(name, fault)),
+            }
+        }
+        let windows = site.groups.iter().map(|group| self.check_windows(&site, group)).collect();
+        site.retain_accepted(windows);
+        let bytes = site.groups.iter().map(|group| crate::api::views::json(&group.plan).len()).sum();
+        check_size(bytes, PLAN_BYTES_MAX, "bytes of plans")?;
+        Ok(site)
+    }
+
+    /// A group that waits for its dependencies in an earlier move to the same site continues when they have moved.
+    fn describe_earlier_move(&self, name: &GroupName, to: &SiteName) -> Option<String> {
+        self.log.with(|replica| {
+            let run = replica.state.open_run(name).filter(|run| !run.phase.is_abort())?;
+            let earlier = replica.state.site_move_of(run).filter(|earlier| earlier.to == *to)?;
+            matches!(run.current_gate()?.condition, GateCondition::DependenciesMoved { .. })
+                .then(|| format!("{} of {} continues when its dependencies have moved", run.id, earlier.id))
+        })
+    }
+
+    fn plan_group(&self, site: &SitePlan, name: &GroupName, request: PlanRequest) -> Result<PlannedGroup, Fault> {
+        let group = &site.located[name].definition;
+        let (mut dependencies, mut primaries) = (BTreeMap::new(), DependencyPrimaries::new());
+        for dependency in &group.depends_on {
+            let (located, primary) = self.future_primary(site, dependency)?;
+            primaries.insert(dependency.clone(), scope::dependency(&located.definition, &located.primary, &primary));
+            dependencies.insert(dependency.clone(), primary);
+        }
+        let is_requested = |member: &&MemberName| request.to.is_empty() || request.to == member.as_str();
+        let candidates = group.members.keys().filter(|member| group.site_of(member) == Some(&site.to));
+        let (mut plans, mut first_fault) = (Vec::new(), None);
+        for member in candidates.filter(is_requested) {
+            match self.make_plan_with(&PlanRequest { to: member.to_string(), ..request.clone() }, primaries.clone()) {
+                Ok(plan) => plans.push(plan),
+                Err(status) => drop(first_fault.get_or_insert_with(|| fault_of(&status))),
+            }
+        }
+        if plans.len() > 1 {
+            let members = join_truncated(plans.iter().flat_map(|plan| &plan.new), LISTED_NAMES_MAX);
+            let message = format!("several members at site {} can become primary: {members}.", site.to);
+            return Err(Fault::new(
+                error_code::AMBIGUOUS_TARGET,
+                message,
+                format!("Choose one with --member {name}=MEMBER."),
+            ));
+        }
+        let choose_runbook = format!("Choose another runbook with --runbook {name}=RUNBOOK.");
+        let plan = plans.pop().ok_or_else(|| match first_fault {
+            Some(fault) if fault.code == error_code::NO_SUCH_RUNBOOK => {
+                Fault { remedy: choose_runbook.clone(), ..fault }
+            }
+            Some(fault) => fault,
+            None if request.to.is_empty() => cannot_move(
+                format!("it has no member at site {}.", site.to),
+                format!("Exclude it with --except {name}."),
+            ),
+            None => cannot_move(format!("it has no member {:?} at site {}.", request.to, site.to), "Correct --member."),
+        })?;
+        if plan.transfer_stage().is_none() || plan.runbook.as_str() == baton_model::runbook::ADOPT {
+            return Err(cannot_move(format!("runbook {} does not move the primary.", plan.runbook), choose_runbook));
+        }
+        if !site.forced && plan.kind == RunbookKind::Forced {
+            let message = format!("runbook {} is forced, so it cannot be part of a switchover.", plan.runbook);
+            return Err(cannot_move(message, choose_runbook));
+        }
+        self.log.with(|replica| start_blocker(&replica.state, &plan)).map_or(Ok(()), Err)?;
+        Ok(PlannedGroup { request, plan, dependencies })
+    }
+
+    /// Returns a dependency, and the member that will be its primary after the move.
+    fn future_primary<'s>(
+        &self,
+        site: &'s SitePlan,
+        name: &GroupName,
+    ) -> Result<(&'s LocatedGroup, MemberName), Fault> {
+        let located = site.located.get(name).filter(|_| !site.blocked.contains_key(name));
+        let located = located.ok_or_else(|| blocked_by(name))?;
+        let moving = self.log.with(|replica| {
+            let run = replica.state.moving_run(name)?;
+            Some((run.id.clone(), run.plan.new.clone().filter(|_| !run.phase.is_abort())))
+        });
+        let target = match moving {
+            Some((_, target)) if site.forced => target,
+            // The group would be stopped, and then wait for a run that may be halted.
+            Some((run, _)) => {
+                let message = format!("it depends on {name}, whose run {run} has not finished.");
+                return Err(cannot_move(message, format!("Watch it with \"baton watch {run}\".")));
+            }
+            None => site.find(name).and_then(|group| group.plan.new.clone()),
+        };
+        Ok((located, target.unwrap_or_else(|| located.primary.clone())))
+    }
+
+    /// A step that waits for its maintenance window would keep related groups down until the window opens.
+    fn check_windows(&self, site: &SitePlan, group: &PlannedGroup) -> Result<(), Fault> {
+        let (plan, now) = (&group.plan, self.proposer.now());
+        let mut windows = plan.steps().filter(is_enabled).filter_map(|step| Some((&step.id, step.window.as_ref()?)));
+        let Some((step, window)) = windows.find(|(_, window)| !window.is_open(now)) else { return Ok(()) };
+        if site.forced || plan.overrides.contains_key("window") || !site.has_related_groups(group) {
+            return Ok(());
+        }
+        let message =
+            format!("related groups would be down while step {step} waits for {}.", window.describe_wait(now));
+        let remedy = format!("Wait for the window, or pass --override {}:window=REASON.", plan.group);
+        Err(Fault::new(error_code::WINDOW_CLOSED, message, remedy))
+    }
+}
+
+fn is_enabled(step: &&PlanStep) -> bool {
+    !matches!(step.condition, StepCondition::Never(_))
+}
+
+fn check_size(size: usize, limit: usize, unit: &str) -> Result<(), Fault> {
+    if size <= limit {
+        return Ok(());
+    }
+    let message = format!("the site move has {size} {unit}, but the limit is {limit}.");
+    Err(Fault::new(error_code::INVALID_SITE_REQUEST, message, "Move the site in several parts, with --only."))
+}
+
+fn blocked_by(dependency: &GroupName) -> Fault {
+    cannot_move(format!("it depends on {dependency}, which cannot move."), "")
+}
+
+impl SitePlan {
+    fn find(&self, name: &GroupName) -> Option<&PlannedGroup> {
+        self.groups.iter().find(|group| group.plan.group == *name)
+    }
+
+    pub fn moving_dependencies(&self, group: &PlannedGroup) -> BTreeSet<GroupName> {
+        group.dependencies.keys().filter(|name| self.find(name).is_some()).cloned().collect()
+    }
+
+    fn has_related_groups(&self, group: &PlannedGroup) -> bool {
+        !self.moving_dependencies(group).is_empty()
+            || self.groups.iter().any(|other| other.dependencies.contains_key(&group.plan.group))
+    }
+
+    /// Takes one result per group. Blocks each group with an error, and the groups that depend on it. Returns the values
+    /// of the groups that remain.
+    pub fn retain_accepted<T>(&mut self, results: Vec<Result<T, Fault>>) -> Vec<T> {
+        let mut values = Vec::new();
+        for (group, result) in std::mem::take(&mut self.groups).into_iter().zip(results) {
+            let blocked = group.dependencies.keys().find(|name| self.blocked.contains_key(*name));
+            match result.and_then(|value| blocked.map(blocked_by).map_or(Ok(value), Err)) {
+                Ok(value) => {
+                    values.push(value);
+                    self.groups.push(group);
+                }
+                Err(fault) => drop(self.blocked.insert(group.plan.group, fault)),
+            }
+        }
+        values
+    }
+
+    /// The warnings that concern the site, and not a single group's plan.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let at_site = self.located.iter().filter(|(_, group)| group.site() == Some(&self.from));
+        if at_site.clone().any(|(name, _)| !self.visible.contains(name)) {
+            warnings.push(format!(
+                "site {} also has groups that the access file hides from you; they do not move",
+                self.from
+            ));
+        }
+        let without_site =
+            self.located.iter().filter(|(name, group)| group.site().is_none() && self.visible.contains(name));
+        let without_site = join_truncated(without_site.map(|(name, _)| name), LISTED_NAMES_MAX);
+        if !without_site.is_empty() {
+            warnings.push(format!("these groups do not move, because their primaries have no site: {without_site}"));
+        }
+        for group in &self.groups {
+            let (plan, name) = (&group.plan, &group.plan.group);
+            for (other, _) in at_site
+                .clone()
+                .filter(|(other, _)| group.dependencies.contains_key(*other) && self.find(other).is_none())
+            {
+                warnings.push(format!(
+                    "{name} depends on {other}, which is at site {} and not part of this move",
+                    self.from
+                ));
+            }
+            let before_transfer = plan.steps().filter(is_enabled).filter(|step| plan.is_before_transfer(step));
+            let stops_nothing = before_transfer.flat_map(PlanStep::tasks).all(|task| is_read_only(&task.action));
+            if !self.forced && stops_nothing && !self.moving_dependencies(group).is_empty() {
+                warnings.push(format!(
+                    "{name} keeps running while its dependencies move: runbook {} stops nothing before role.transfer",
+                    plan.runbook
+                ));
+            }
+        }
+        warnings
+    }
+}

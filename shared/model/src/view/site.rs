@@ -1,0 +1,164 @@
+//! The documents of a site move: its preview and its progress.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use baton_encoding::join_truncated;
+use serde::{Deserialize, Serialize};
+
+use super::{PlanView, RunSummary};
+use crate::{
+    author::ChangeAuthor,
+    ids::{GroupName, MemberName, RunId, RunbookName, SiteMoveId, SiteName},
+    outage::Outage,
+    outcome::Fault,
+    time::{Moment, TimeSpan},
+};
+
+/// The output of `baton plan --from SITE --to SITE`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SitePlanView {
+    pub from: SiteName,
+    pub to: SiteName,
+    pub forced: bool,
+    /// The groups that would move, sorted by `order`.
+    pub groups: Vec<SitePlanGroupView>,
+    /// The groups that cannot move. They prevent a switchover, and a failover leaves them behind.
+    pub blocked: BTreeMap<GroupName, Fault>,
+    /// The groups at the site that are not part of this move, each with the reason.
+    pub excluded: BTreeMap<GroupName, String>,
+    /// Earlier moves from this site that have not finished.
+    pub unfinished: Vec<SiteMoveId>,
+    pub warnings: Vec<String>,
+}
+
+impl SitePlanView {
+    /// The groups for which an operator must accept data loss.
+    pub fn groups_at_risk(&self) -> Vec<&GroupName> {
+        self.groups.iter().filter(|group| group.preview.needs_acceptance()).map(|group| &group.group).collect()
+    }
+
+    /// Returns why this plan cannot start.
+    pub fn start_blocker(&self) -> Option<Fault> {
+        site_blocked_error(&self.from, &self.blocked).filter(|_| !self.forced || self.groups.is_empty())
+    }
+}
+
+/// Builds the error for a site move with groups that cannot move. Returns `None` if there are none.
+pub fn site_blocked_error(from: &SiteName, blocked: &BTreeMap<GroupName, Fault>) -> Option<Fault> {
+    let causes = blocked.iter().map(|(group, cause)| format!("{group} ({})", cause.message.trim_end_matches('.')));
+    let message = format!("these groups cannot leave site {from}: {}.", join_truncated(causes, 4));
+    let remedy = "Nothing was started. Fix the causes, or exclude the groups with --except GROUP.";
+    (!blocked.is_empty()).then(|| Fault::new("BTN-0272", message, remedy))
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SitePlanGroupView {
+    pub group: GroupName,
+    /// 1 for a group that waits for no other, and otherwise one more than the highest of its dependencies.
+    pub order: usize,
+    /// The group's dependencies that move too. It is down until they have moved.
+    pub depends_on: BTreeSet<GroupName>,
+    /// The downtime of the group's last run of this runbook, if it was measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_downtime: Option<TimeSpan>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rto: Option<TimeSpan>,
+    pub preview: PlanView,
+}
+
+/// The output of `baton show` and `baton watch` for a site move.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SiteMoveView {
+    pub id: SiteMoveId,
+    pub from: SiteName,
+    pub to: SiteName,
+    pub forced: bool,
+    pub phase: SiteMovePhase,
+    pub started: ChangeAuthor,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub aborted: Option<ChangeAuthor>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended: Option<Moment>,
+    /// Sorted by `order`. Groups that the caller may not see are omitted.
+    pub groups: Vec<SiteMoveGroupView>,
+    /// The groups that a failover could not move, each with the reason.
+    pub left_behind: BTreeMap<GroupName, String>,
+    pub now: Moment,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SiteMovePhase {
+    Running,
+    /// No run can continue without an operator.
+    Waiting,
+    Succeeded,
+    /// Every run has ended, but a group was left behind or its run did not succeed.
+    Incomplete,
+    Aborted,
+}
+
+impl SiteMovePhase {
+    pub fn is_finished(self) -> bool {
+        !matches!(self, Self::Running | Self::Waiting)
+    }
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Waiting => "waiting for an operator",
+            Self::Succeeded => "succeeded",
+            Self::Incomplete => "incomplete",
+            Self::Aborted => "aborted",
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SiteMoveGroupView {
+    pub group: GroupName,
+    pub order: usize,
+    pub depends_on: BTreeSet<GroupName>,
+    pub run: RunId,
+    pub runbook: RunbookName,
+    pub old: MemberName,
+    pub new: MemberName,
+    /// The run's phase, or `paused` or `waiting` at a gate.
+    pub state: String,
+    /// The current step, or why the run waits or has failed.
+    pub detail: String,
+    pub transferred: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<Outage>,
+    /// Absent once the run has been pruned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<RunSummary>,
+}
+
+/// The gate at which a run waits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GateView {
+    pub kind: GateKind,
+    pub since: Moment,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum GateKind {
+    Pause,
+    /// The run continues when other groups have made progress.
+    OtherGroups,
+    /// The run waits for a group that is not moving.
+    Blocked,
+}
+
+impl RunSummary {
+    /// The run's phase, or `paused` or `waiting` while a gate holds it.
+    pub fn state(&self) -> &str {
+        match self.gate.map(|gate| gate.kind) {
+            None => &self.phase,
+            Some(GateKind::Pause) => "paused",
+            Some(GateKind::OtherGroups | GateKind::Blocked) => "waiting",
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! Tests site moves and pauses with the `baton` command, on real coordinators and agents.
+
+use std::fs;
+
+use baton_platform::identity::OperatorRole;
+use baton_system_tests::{TestInstallation, code_blocks::read_code_blocks, world::CommandOutput};
+
+const HOW_TO: &str = "how-to/site-move.md";
+const SWITCHOVER: &str = "switchover --from east --to west --yes";
+
+/// An action that appends a line to the file `effects`. It fails while the file `GROUP.NAME.fails` exists.
+fn action(name: &str, detail: &str) -> String {
+    let script = r#"test ! -e "$0/$1.fails" && echo "$1$2" >> "$0/effects""#;
+    format!(
+        "exec.run: {{ argv: [/bin/sh, -c, '{script}', '${{vars.files}}', '${{group.name}}.{name}', '{detail}'], repeatable: true }}"
+    )
+}
+
+fn write_group(world: &TestInstallation, name: &str, more: &str) -> String {
+    let detail = if more.contains("[orders]") { "@${dependencies.orders.database.name}${input.tag}" } else { "" };
+    let (stop, undo, start) = (action("stop", ""), action("undo", ""), action("start", detail));
+    let steps = format!(
+        "inputs: {{ tag: {{ type: string, default: '' }} }}\nsteps:\n  - {{ on: old.database, {stop}, undo: {{ {undo} }} }}\n  \
+         - role.transfer: {{}}\n  - {{ on: new.database, {start} }}\n"
+    );
+    world.write(&format!("{name}-planned.yaml"), &format!("runbook: switchover\n{steps}"));
+    world.write(&format!("{name}-forced.yaml"), &format!("runbook: failover\nkind: forced\n{steps}"));
+    let text = format!(
+        "group: {name}\nprimary: e\nmembers:\n  e: {{ site: east, hosts: {{ database: db1 }} }}\n  \
+         w: {{ site: west, hosts: {{ database: db2 }} }}\n{more}\n\
+         hosts: {{ db1: {{ address: 127.0.0.1 }}, db2: {{ address: 127.0.0.2 }} }}\nvars: {{ files: {:?} }}\n\
+         runbooks: {{ switchover: {name}-planned.yaml, failover: {name}-forced.yaml, force: {name}-forced.yaml }}\n",
+        world.path("")
+    );
+    world.write(&format!("{name}.yaml"), &text).display().to_string()
+}
+
+fn edit(world: &TestInstallation, file: &str, from: &str, to: &str) {
+    world.write(file, &world.read(file).replace(from, to));
+}
+
+/// Defines `web`, which depends on `orders`, and the unrelated `mail`.
+fn start() -> TestInstallation {
+    let world = TestInstallation::start(&["db1", "db2"]);
+    let files = [("web", "depends_on: [orders]"), ("orders", ""), ("mail", "")]
+        .map(|(name, more)| write_group(&world, name, more));
+    expect(&world, 0, &format!("apply {}", files.join(" ")));
+    world
+}
+
+#[track_caller]
+fn expect(world: &TestInstallation, exit: i32, command: &str) -> CommandOutput {
+    let output = world.baton(&Vec::from_iter(command.split(' ')));
+    assert_eq!(output.code, exit, "{command}: {output:?}");
+    output
+}
+
+fn effects(world: &TestInstallation) -> String {
+    let all = fs::read_to_string(world.path("effects")).unwrap_or_default();
+    Vec::from_iter(all.lines().filter(|line| !line.starts_with("mail"))).join(" ")
+}
+
+fn primaries(world: &TestInstallation) -> [serde_json::Value; 3] {
+    ["orders", "web", "mail"].map(|group| world.json(&["status", group])["primary"].clone())
+}
+
+#[test]
+fn site_switchover_moves_groups_in_dependency_order() {
+    let world = start();
+    let plan = expect(&world, 0, "plan --from east --to west switchover").stdout;
+    assert!(plan.contains("until it has followed orders") && plan.contains("3 groups will move"), "{plan}");
+    expect(&world, 5, "switchover --from east --to west");
+    assert!(expect(&world, 0, "plan orders switchover").stdout.contains("web depends on orders"));
+    expect(&world, 0, &format!("{SWITCHOVER} -i web:tag=! -r <work>"));
+    assert_eq!(effects(&world), "web.stop orders.stop orders.start web.start@db2!");
+    assert_eq!(primaries(&world), ["w"; 3]);
+    assert!(expect(&world, 0, SWITCHOVER).stderr.contains("No group is left"));
+    assert_eq!(world.json(&["runs", "--sites"]).as_array().map(Vec::len), Some(1));
+    assert_eq!(world.show("site/east-1")["phase"], "succeeded");
+    let report = expect(&world, 0, "report site/east-1").stdout;
+    assert!(report.contains("web moved from e to w") && report.contains("&lt;work&gt;") && !report.contains("<work>"));
+    assert!(expect(&world, 0, "audit export").stdout.contains("start site/east-1: switchover from east to west"));
+}
+
+#[test]
+fn repeated_site_command_moves_what_is_left() {
+    let world = start();
+    let failure = world.write("orders.stop.fails", "");
+    assert!(expect(&world, 3, SWITCHOVER).stdout.contains("waits for orders to move"));
+    assert_eq!(primaries(&world), ["e", "e", "w"]);
+    expect(&world, 1, "abort orders-1 -r test --watch");
+    assert!(expect(&world, 3, "watch site/east-1").stdout.contains("the primary of orders is e"));
+    fs::remove_file(failure).expect("the file exists");
+    expect(&world, 0, SWITCHOVER);
+    world.wait_for_end("web-1", "succeeded");
+    assert_eq!(effects(&world), "web.stop orders.undo orders.stop orders.start web.start@db2");
+}
+
+#[test]
+fn paused_site_move_can_be_stepped_and_aborted() {
+    let world = start();
+    let failure = world.write("web.stop.fails", "");
+    expect(&world, 3, SWITCHOVER);
+    expect(&world, 0, "pause site/east-1 --reason test");
+    fs::remove_file(failure).expect("the file exists");
+    expect(&world, 3, "retry web-1 --watch");
+    assert_eq!(effects(&world), "web.stop");
+    expect(&world, 3, "pause orders-1 --before 2 --reason test --watch");
+    expect(&world, 1, "abort site/east-1 --reason test --watch");
+    assert_eq!(effects(&world), "web.stop orders.stop orders.undo web.undo");
+    assert_eq!(primaries(&world), ["e", "e", "w"]);
+}
+
+#[test]
+fn site_options_select_groups_runbooks_and_members() {
+    let world = start();
+    edit(
+        &world,
+        "mail.yaml",
+        "\n\nhosts: {",
+        "\n  x: { site: west, hosts: { database: db3 } }\nhosts: { db3: { address: 127.0.0.3 },",
+    );
+    world.apply("mail");
+    for (options, exit, expected) in [
+        ("", 5, "--member mail=MEMBER"),
+        (" --member mail=e", 5, "no member \"e\" at site west"),
+        (" --except mail --runbook orders=force", 5, "cannot be part of a switchover"),
+        (" --except mial", 2, "no group matches \"mial\""),
+        (" --override window=now", 2, "GROUP:window="),
+        (" --only mail --member mail=w --accept-data-loss=west", 5, "expected the site name \"east\""),
+    ] {
+        let output = expect(&world, exit, &format!("{SWITCHOVER}{options}"));
+        assert!(output.stderr.contains(expected), "{output:?}");
+    }
+    expect(&world, 2, "plan --from eats --to west failover").assert_error(2, "BTN-0271", &["known: east, west"]);
+    assert_eq!(primaries(&world), ["e"; 3]);
+    let failover = "failover --from east --to west --yes --accept-data-loss=east";
+    let partial = expect(&world, 1, &format!("{failover} --member mail=w --runbook orders=missing")).stdout;
+    assert!(partial.contains("web was left behind"), "{partial}");
+    assert_eq!(primaries(&world), ["e", "e", "w"]);
+    expect(&world, 0, &format!("{failover} --only ord*,web --runbook orders=force"));
+    assert_eq!(primaries(&world), ["w"; 3]);
+    assert_eq!(world.show("orders-1")["runbook"], "force");
+}
+
+#[test]
+fn site_move_respects_permissions_of_each_group() {
+    let world = start();
+    world.write(
+        "access.yaml",
+        "access: { team: { role: operator, groups: [mail] }, ci: { role: operator, runbooks: [force] } }\n",
+    );
+    world.apply("access");
+    let run_as =
+        |name, command: &str| world.baton_as(name, OperatorRole::Operator, &Vec::from_iter(command.split(' ')));
+    run_as("ci", SWITCHOVER).assert_refused("BTN-0272", &["does not grant runbook switchover"]);
+    let plan = run_as("team", "plan --from east --to west switchover").stdout;
+    assert!(plan.contains("hides from you") && !plan.contains("orders"), "{plan}");
+    world.write("orders.stop.fails", "");
+    expect(&world, 3, SWITCHOVER);
+    run_as("team", "abort site/east-1 -r test").assert_refused("BTN-0224", &[]);
+    let shown = run_as("team", "show site/east-1").stdout;
+    assert!(shown.contains("mail-1") && !shown.contains("orders"), "{shown}");
+}
+
+#[test]
+fn invalid_dependencies_are_refused_with_file_and_line() {
+    let world = start();
+    let refuses = |file: &str, expected: [&str; 2]| {
+        let output = expect(&world, 2, &format!("apply {file}"));
+        assert!(expected.iter().all(|text| output.stderr.contains(text)), "{output:?}");
+    };
+    // "let" makes the CLI expand the file, which changes the lines that the coordinators see.
+    for expansion in ["", "\nlet: {}"] {
+        refuses(
+            &write_group(&world, "orders", &format!("depends_on: [web]{expansion}")),
+            ["orders.yaml:6:", "orders -> web -> orders"],
+        );
+        refuses(
+            &write_group(&world, "mail", &format!("depends_on: [ordrs]{expansion}")),
+            ["mail.yaml:6:", "did you mean \"orders\""],
+        );
+        let file = write_group(&world, "web", &format!("depends_on: [orders]{expansion}"));
+        edit(&world, "web.yaml", "site: west", "site: wset");
+        refuses(&file, ["web.yaml:5:", "unknown site \"wset\""]);
+    }
+    let mut examples = read_code_blocks(HOW_TO).into_iter().filter(|block| block.language == "yaml");
+    for file in ["web.yaml", "web-switchover.yaml"] {
+        world.write(file, &examples.next().expect("an example").text);
+    }
+    world.apply("web");
+    assert!(expect(&world, 0, "plan web switchover -o json").stdout.contains(r#""/db/host": "127.0.0.1""#));
+}
