@@ -15,7 +15,10 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::{plan::SimulationPlan, verdict::SimulationResult};
+use crate::{
+    plan::SimulationPlan,
+    verdict::{CoverageCounts, SimulationResult},
+};
 
 /// The wall-clock time limit for one simulation. A simulation that runs longer is assumed to be stuck in a loop.
 const SIMULATION_TIMEOUT: Duration = Duration::from_secs(600);
@@ -37,6 +40,7 @@ pub struct SimulationSummary {
     pub runs: u64,
     pub effects: u64,
     pub crashes: u64,
+    pub coverage: CoverageCounts,
     pub cpu_seconds: f64,
     pub wall: Duration,
 }
@@ -50,6 +54,7 @@ impl SimulationSummary {
         self.runs += verdict.runs;
         self.effects += verdict.effects;
         self.crashes += verdict.crashes;
+        self.coverage.merge(&verdict.coverage);
         self.cpu_seconds += verdict.cpu_seconds;
         if verdict.failure.is_some() {
             self.failed.push(verdict);

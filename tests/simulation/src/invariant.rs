@@ -13,11 +13,12 @@ pub mod at_most_once;
 pub mod one_primary;
 pub mod one_run;
 pub mod order;
+pub mod site_move;
 pub mod accurate_outcomes;
 
 /// The invariant names that a simulation result can report. A failure with any other name, such as a panic or a failure
 /// to start, is not an invariant violation.
-pub const INVARIANT_NAMES: [&str; 11] = [
+pub const INVARIANT_NAMES: [&str; 12] = [
     "agreement",
     "ends",
     "evidence",
@@ -28,6 +29,7 @@ pub const INVARIANT_NAMES: [&str; 11] = [
     "one primary",
     "one run",
     "order",
+    "site order",
     "truth",
 ];
 

@@ -23,7 +23,7 @@ struct SimulationArgs {
     /// Number of seeds to run (default: 100)
     #[arg(long, value_name = "N")]
     seeds: Option<u64>,
-    /// First seed to run; seeds of 1000000 and above test sequences of disaster recovery operations
+    /// First seed to run; seeds from 1000000 test sequences of disaster recoveries, and from 2000000 site moves
     #[arg(long, value_name = "SEED", default_value_t = 1)]
     from: u64,
     /// Number of simulations to run in parallel (default: one per CPU)
@@ -121,7 +121,7 @@ fn run(arguments: &SimulationArgs) -> Result<bool> {
     if let Some(first) = summary.failed.first().and_then(|verdict| verdict.failure.as_ref()) {
         print_failure(&driver, first, arguments.no_shrink)?;
     }
-    println!("{}", summary.format());
+    println!("{}{}", summary.coverage, summary.format());
     Ok(summary.failed.is_empty())
 }
 

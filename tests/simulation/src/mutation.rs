@@ -17,7 +17,12 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::{driver::SimulationRunner, invariant::INVARIANT_NAMES, plan::sequence, verdict::SimulationFailure};
+use crate::{
+    driver::SimulationRunner,
+    invariant::INVARIANT_NAMES,
+    plan::{sequence, site},
+    verdict::SimulationFailure,
+};
 
 /// The environment variable that holds the number of the enabled mutation.
 const SWITCH: &str = "SIM_MUTATION";
@@ -31,6 +36,8 @@ const BREAKS: &str = "Breaks: ";
 /// A mutation patch has this as its second line if its bug needs a sequence of disaster recovery operations to show.
 /// Only the seeds that simulate such sequences can detect it.
 const IN_SEQUENCES: &str = "Seeds: sequences";
+/// The second line of a patch whose bug shows only in a site move.
+const IN_SITES: &str = "Seeds: sites";
 
 /// An injected bug, as described by its patch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +46,8 @@ struct InjectedBug {
     name: String,
     /// The invariants that this bug should violate. A violation of any of them detects the bug.
     breaks: Vec<String>,
-    in_sequences: bool,
+    /// The start of the seed range that can detect the bug.
+    first_seed: u64,
 }
 
 /// Says whether a failed simulation counts as detecting the injected bug.
@@ -93,7 +101,7 @@ pub fn run_mutations(
         if !only.is_empty() && !only.contains(&bug.number) {
             continue;
         }
-        let from = if bug.in_sequences { from + sequence::FIRST_SEED } else { from };
+        let from = from + bug.first_seed;
         let by = find_detecting_seed(&mutated_driver(&program, driver.jobs, &bug.number)?, from, within, &bug)?;
         let found = MutationTestResult { number: bug.number, name: bug.name, detected_by: by };
         eprintln!("{}", found.summary());
@@ -166,8 +174,12 @@ impl InjectedBug {
         if let Some(unknown) = breaks.iter().find(|expected| !INVARIANT_NAMES.contains(&expected.as_str())) {
             bail!("patch {stem} names unknown invariant {unknown:?}; known invariants: {}", INVARIANT_NAMES.join(", "));
         }
-        let in_sequences = text.lines().nth(1) == Some(IN_SEQUENCES);
-        Ok(Self { number: number.to_owned(), name: name.replace('-', " "), breaks, in_sequences })
+        let first_seed = match text.lines().nth(1) {
+            Some(IN_SEQUENCES) => sequence::FIRST_SEED,
+            Some(IN_SITES) => site::FIRST_SEED,
+            _ => 0,
+        };
+        Ok(Self { number: number.to_owned(), name: name.replace('-', " "), breaks, first_seed })
     }
 
     fn classify(&self, invariant: &str) -> MutationDetectionOutcome {
@@ -285,7 +297,7 @@ mod tests {
     #[test]
     fn all_mutation_patches_apply_cleanly() {
         let patches = patches().expect("the mutation patches can be listed");
-        assert_eq!(patches.len(), 18);
+        assert_eq!(patches.len(), 19);
         let mut command = Command::new("git");
         command.args(["apply", "--check"]).args(&patches).current_dir(root());
         run(&mut command).expect("regenerate the patch that no longer applies");
@@ -303,7 +315,7 @@ mod tests {
             number: "00".to_owned(),
             name: "a bug".to_owned(),
             breaks: vec!["truth".to_owned()],
-            in_sequences: false,
+            first_seed: 0,
         }
     }
 

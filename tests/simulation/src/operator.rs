@@ -13,6 +13,7 @@ use baton_model::{
     ids::RunId,
     view::{ApplyResultView, GroupView, PlanView, RunView, StepDisplayState, SystemStatusView},
 };
+use baton_platform::tls::MtlsConnector;
 use baton_proto::v1::{ActRequest, ApplyRequest, ClusterRequest, PlanRequest, SourceFile, StartRequest};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -21,6 +22,7 @@ use tokio::sync::mpsc;
 use crate::{coordinator, product, simulated_hosts::SimulatedHosts, trace::SimulationTrace};
 
 mod change;
+pub mod site;
 
 /// A command that a simulated operator issues.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,6 +92,7 @@ pub enum OperatorCommand {
     Mend {
         group: String,
     },
+    Site(product::site::SiteScenario, site::SiteCommand),
 }
 
 /// A record of one operator request and its outcome.
@@ -124,6 +127,7 @@ struct ClusterStateSeenByOperator {
     finished: (usize, Option<String>),
     /// The coordinators that completed membership changes have added (`true`) or removed (`false`).
     expected_membership: BTreeMap<String, bool>,
+    site_starts: Vec<site::SiteStartRecord>,
 }
 
 impl Default for ClusterStateSeenByOperator {
@@ -137,6 +141,7 @@ impl Default for ClusterStateSeenByOperator {
             status: None,
             finished: (0, None),
             expected_membership: BTreeMap::new(),
+            site_starts: Vec::new(),
         }
     }
 }
@@ -213,6 +218,7 @@ impl OperatorRequestLog {
 pub struct SimulatedOperator {
     pub name: String,
     pub client: CoordinatorClient,
+    pub connector: MtlsConnector,
     pub log: OperatorRequestLog,
     pub ground: SimulatedHosts,
     pub trace: SimulationTrace,
@@ -270,6 +276,7 @@ impl SimulatedOperator {
             OperatorCommand::Status => self.status().await,
             OperatorCommand::Count => self.list_members().await,
             OperatorCommand::Mend { group } => self.finish_open_run(group).await,
+            OperatorCommand::Site(scenario, command) => self.execute_site(*scenario, command).await,
         }
     }
 
@@ -313,7 +320,7 @@ impl SimulatedOperator {
 
     async fn act(&mut self, request: ActRequest, run: Option<RunId>) -> Result<(), CliError> {
         let (verb, token) = (request.verb.clone(), request.reason.clone());
-        let on = run.as_ref().map_or_else(|| request.group.clone(), ToString::to_string);
+        let on = if request.run.is_empty() { request.group.clone() } else { request.run.clone() };
         self.trace.record(&self.name, format!("requests {verb} {on} {} ({token})", request.step));
         let record = OperatorRequestRecord {
             operator: self.name.clone(),

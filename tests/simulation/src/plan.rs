@@ -11,6 +11,7 @@ use crate::{
 
 mod scenarios;
 pub mod sequence;
+pub mod site;
 
 pub const AGENTS: [&str; 4] = ["e1", "e2", "w1", "w2"];
 pub const OPERATORS: [&str; 2] = ["anna", "zoe"];
@@ -23,6 +24,9 @@ pub struct SimulationPlan {
     /// The duration of the fault injection phase, in ticks.
     pub ticks: u64,
     pub events: Vec<PlannedSimulationEvent>,
+    /// Set if the simulation moves a site instead of running the usual groups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<product::site::SiteScenario>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +46,7 @@ pub enum PlannedEventKind {
     Fault(InjectedFault),
     /// A disaster recovery operation. The next planned event waits until it is complete.
     Operation(sequence::RecoveryOperation),
+    Site(site::SiteEvent),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -176,6 +181,9 @@ pub enum InjectedFault {
 
 impl SimulationPlan {
     pub fn from_seed(seed: u64) -> Self {
+        if seed >= site::FIRST_SEED {
+            return site::plan(seed);
+        }
         if seed >= sequence::FIRST_SEED {
             return sequence::plan(seed);
         }
@@ -206,7 +214,7 @@ impl SimulationPlan {
         }
         events.extend(scenario.events);
         events.sort_by_key(|event| event.tick);
-        Self { seed, ticks: ticks.max(scenario.min_ticks), events }
+        Self { seed, ticks: ticks.max(scenario.min_ticks), events, site: None }
     }
 
     /// Returns the spare coordinators that run from the start of the simulation but have not joined the cluster.
@@ -240,6 +248,7 @@ impl SimulationPlan {
             PlannedEventKind::Press { press, .. } => matches!(press, OperatorCommand::GoOnAlone { .. }),
             PlannedEventKind::Fault(fault) => matches!(fault, InjectedFault::LoseAllDisks { .. }),
             PlannedEventKind::Operation(_) => true,
+            PlannedEventKind::Site(_) => false,
         };
         self.events.iter().any(begins)
     }
@@ -248,7 +257,7 @@ impl SimulationPlan {
     /// cut, but schedules it for a disk sync that is never reached. Use [`Self::cut_at`] to move it to a sync that is.
     pub fn undisturbed() -> Vec<Self> {
         let all = scenarios::undisturbed();
-        all.map(|(seed, of)| Self { seed, ticks: of.min_ticks, events: of.events }).collect()
+        all.map(|(seed, of)| Self { seed, ticks: of.min_ticks, events: of.events, site: None }).collect()
     }
 
     /// Returns a copy of this plan in which the power is cut at disk sync number `sync`. The copy behaves like the

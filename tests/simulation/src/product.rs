@@ -9,6 +9,8 @@
 
 use baton_proto::v1::SourceFile;
 
+pub mod site;
+
 pub const GROUPS: [&str; 3] = ["ledger", "lone", "pair"];
 /// The members of each group.
 pub const MEMBERS: [&str; 2] = ["east", "west"];

@@ -47,6 +47,7 @@ struct RecordedRaftHistory {
     primaries: one_primary::PrimariesByEpoch,
     violations: Vec<InvariantViolation>,
     entries: u64,
+    last_committer: Option<String>,
     requests: CommittedRequests,
     /// For each disaster recovery, the range of Raft log indexes that it lost.
     lost: Vec<Range<u64>>,
@@ -83,6 +84,7 @@ impl CommitHistory {
             primaries: one_primary::PrimariesByEpoch::new(),
             violations: Vec::new(),
             entries: 0,
+            last_committer: None,
             requests: CommittedRequests::new(),
             lost: Vec::new(),
             without_engine: false,
@@ -151,6 +153,11 @@ impl CommitHistory {
         by_reason
     }
 
+    /// The coordinator that first applied the latest entry. It was the leader, because followers learn of a commit later.
+    pub fn last_committer(&self) -> Option<String> {
+        self.lock().last_committer.clone()
+    }
+
     pub fn entries(&self) -> u64 {
         self.lock().entries
     }
@@ -192,6 +199,7 @@ impl ApplyObserver for CommitObserver {
             return;
         }
         history.entries += 1;
+        history.last_committer = Some(self.name.clone());
         history.violations.extend(one_primary::check(&mut history.primaries, before, after));
         history.violations.extend(one_run::check(after));
         let fenced = matches!(proposal.command, LogCommand::AcknowledgeFence { .. });
@@ -247,6 +255,7 @@ fn summarize_command(command: &LogCommand) -> String {
         LogCommand::StartRun { plan, cause, .. } => {
             format!("start {} of {} (cause {cause:?})", plan.runbook, plan.group)
         }
+        LogCommand::StartSiteMove { start } => format!("move {} groups to {}", start.runs.len(), start.to),
         LogCommand::DefineGroup { group, .. } => format!("define {group}"),
         LogCommand::ReportTask { task, report } => {
             format!("report {task}: {} {}", report.outcome.as_str(), report.summary)

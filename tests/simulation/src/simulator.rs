@@ -4,6 +4,7 @@
 //! the invariants. Nothing here depends on coordinator or agent internals.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
 };
@@ -37,13 +38,14 @@ use crate::{
     simulated_action::AgentHandleToSimulatedHost,
     simulated_hosts::{HostTickEvents, SimulatedHosts},
     trace::SimulationTrace,
-    verdict::{SimulationFailure, SimulationResult},
+    verdict::{CoverageCounts, SimulationFailure, SimulationResult},
 };
 
 mod certificates;
 mod faults;
 mod lifecycle;
 mod sequence;
+mod site;
 
 /// The length of one simulation tick. Any message between two processes takes at least one tick.
 pub const TICK_MS: u64 = 10;
@@ -65,11 +67,13 @@ pub struct Simulator {
     operator_log: OperatorRequestLog,
     trace: SimulationTrace,
     nodes: Vec<SimulatedNode>,
-    /// The channel to each operator.
-    operator_channels: Vec<mpsc::UnboundedSender<OperatorCommand>>,
+    /// The channel to each operator, by node index.
+    operator_channels: BTreeMap<usize, mpsc::UnboundedSender<OperatorCommand>>,
     counts: at_most_once::HostChangeCountsByTask,
     exemptions: HostsExemptFromSafetyChecks,
     faults: faults::ActiveFaults,
+    site: site::SiteProgress,
+    coverage: CoverageCounts,
     events: u64,
     crashes: u64,
     /// The number of power cuts so far that the simulation plan timed to hit at a disk sync (fsync).
@@ -139,10 +143,12 @@ impl Simulator {
             operator_log: OperatorRequestLog::default(),
             trace,
             nodes,
-            operator_channels: Vec::new(),
+            operator_channels: BTreeMap::new(),
             counts: at_most_once::HostChangeCountsByTask::default(),
             exemptions: HostsExemptFromSafetyChecks::default(),
             faults: faults::ActiveFaults::default(),
+            site: site::SiteProgress::default(),
+            coverage: CoverageCounts::default(),
             events: 0,
             crashes: 0,
             cuts: 0,
@@ -163,7 +169,11 @@ impl Simulator {
     /// Runs to the end, or to the first violation.
     pub fn run(mut self) -> SimulationResult {
         let begun = entropy::cpu_time();
-        if self.set_up() && self.inject_faults() && self.heal_and_settle() {
+        let has_settled = match self.plan.site {
+            Some(scenario) => self.run_site(scenario),
+            None => self.set_up() && self.inject_faults() && self.heal_and_settle(),
+        };
+        if has_settled {
             self.violation = self.check_final_state();
         }
         let state = self.history.latest();
@@ -187,6 +197,7 @@ impl Simulator {
             crashes: self.crashes,
             cuts: self.cuts,
             syncs: self.syncs,
+            coverage: self.coverage,
             lines,
             digest: format!("{digest:016x}"),
             cpu_seconds: (entropy::cpu_time() - begun).as_secs_f64(),
@@ -306,13 +317,8 @@ impl Simulator {
     }
 
     fn send_command(&mut self, sim_node: usize, command: OperatorCommand) {
-        let first = self
-            .nodes
-            .iter()
-            .position(|sim_node| sim_node.kind == SimulatedNodeKind::Operator)
-            .expect("there are operators");
-        if let Some(operator) = self.operator_channels.get(sim_node - first) {
-            // The send cannot fail, because a simulated operator process never exits.
+        if let Some(operator) = self.operator_channels.get(&sim_node) {
+            // A command for a crashed client is lost.
             let _ = operator.send(command);
         }
     }
@@ -342,6 +348,7 @@ impl Simulator {
                 .or_else(|| order::check(effect, &state))
                 .or_else(|| self.counts.check(effect, &self.operator_log));
             self.violation = self.violation.take().or(found);
+            self.check_site_order(effect);
         }
         self.violation = self.violation.take().or_else(|| exclusive::check(&self.hosts, &self.exemptions));
         for sim_node in 0..self.nodes.len() {
@@ -470,21 +477,31 @@ impl Simulator {
             }
             SimulatedNodeKind::Operator => {
                 let (sender, commands) = mpsc::unbounded_channel();
-                self.operator_channels.push(sender);
+                self.operator_channels.insert(at, sender);
                 let (operator_log, ground, trace) = (self.operator_log.clone(), self.hosts.clone(), self.trace.clone());
                 let name = sim_node.name.clone();
+                // A restarted client must not reuse request IDs or reasons.
+                let number = (sim_node.starts - 1) * 1_000;
                 SimulatedProcess::start(incarnation.clone(), || {
-                    let random = RandomSource::from_seed(NamedRandomStream::of(seed, &[&name]).next_u64());
+                    let random = RandomSource::from_seed(NamedRandomStream::of(seed, &[&name]).next_u64() ^ number);
                     let connector =
                         MtlsConnector::new(network.dialler(node, &incarnation), tls, ConnectOptions::default());
                     let client = baton_cli::client::CoordinatorClient::with_connector(
-                        connector,
+                        connector.clone(),
                         addresses(),
                         random,
                         REQUEST_TIMEOUT,
                     );
-                    let operator =
-                        SimulatedOperator { name, client, log: operator_log, ground, trace, commands, number: 0 };
+                    let operator = SimulatedOperator {
+                        name,
+                        client,
+                        connector,
+                        log: operator_log,
+                        ground,
+                        trace,
+                        commands,
+                        number,
+                    };
                     operator.run()
                 })
             }
@@ -493,7 +510,7 @@ impl Simulator {
     }
 }
 
-fn addresses() -> Vec<HostPort> {
+pub(crate) fn addresses() -> Vec<HostPort> {
     let address = |name: &&str| HostPort::new(name, coordinator::PORT).expect("a name and a port");
     coordinator::NAMES.iter().map(address).collect()
 }

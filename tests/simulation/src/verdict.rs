@@ -1,5 +1,7 @@
 //! The result of one simulation, which the simulation's child process reports to the runner.
 
+use std::{collections::BTreeMap, fmt};
+
 use serde::{Deserialize, Serialize};
 
 use crate::plan::SimulationPlan;
@@ -23,6 +25,7 @@ pub struct SimulationResult {
     /// completed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub syncs: Option<u64>,
+    pub coverage: CoverageCounts,
     /// The number of lines in the trace. Like the trace's digest, it is the same in every run of a seed.
     pub lines: u64,
     pub digest: String,
@@ -62,6 +65,7 @@ impl SimulationResult {
             crashes: 0,
             cuts: 0,
             syncs: None,
+            coverage: CoverageCounts::default(),
             lines: 0,
             digest: String::new(),
             cpu_seconds: 0.0,
@@ -70,5 +74,30 @@ impl SimulationResult {
 
     pub fn spinning(plan: SimulationPlan, message: String, at: f64, last_lines: Vec<String>) -> Self {
         Self::broken(plan, "no spin", message, at, last_lines)
+    }
+}
+
+/// How often each fault, command and outcome of a scenario occurred, by topic.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct CoverageCounts(BTreeMap<String, BTreeMap<String, u64>>);
+
+impl CoverageCounts {
+    pub fn add(&mut self, topic: &str, name: &str, count: u64) {
+        *self.0.entry(topic.to_owned()).or_default().entry(name.to_owned()).or_default() += count;
+    }
+
+    pub fn merge(&mut self, other: &Self) {
+        for (topic, counts) in &other.0 {
+            counts.iter().for_each(|(name, count)| self.add(topic, name, *count));
+        }
+    }
+}
+
+impl fmt::Display for CoverageCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|(topic, counts)| {
+            let counts: Vec<String> = counts.iter().map(|(name, count)| format!("{name} {count}")).collect();
+            writeln!(f, "{topic}: {}", counts.join(", "))
+        })
     }
 }

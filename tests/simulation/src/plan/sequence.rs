@@ -1,5 +1,5 @@
 //! Generates random sequences of disaster recovery operations, interleaved with switchovers. Seeds from [`FIRST_SEED`]
-//! up use these sequences.
+//! up to the first site seed use these sequences.
 //!
 //! An operation refers to coordinators by their position in the current membership, so a sequence stays valid when an
 //! operation is removed.
@@ -78,5 +78,5 @@ pub(super) fn plan(seed: u64) -> SimulationPlan {
     let events = operations
         .into_iter()
         .map(|operation| PlannedSimulationEvent { tick: 0, what: PlannedEventKind::Operation(operation) });
-    SimulationPlan { seed, ticks: 1, events: events.collect() }
+    SimulationPlan { seed, ticks: 1, events: events.collect(), site: None }
 }

@@ -31,6 +31,7 @@ impl Simulator {
                 self.send_command(at, command);
             }
             PlannedEventKind::Operation(operation) => self.perform(operation),
+            PlannedEventKind::Site(event) => self.site.pending.push(event),
             PlannedEventKind::Fault(fault) => self.inject_fault(&fault),
         }
     }
