@@ -124,12 +124,11 @@ async fn run_round(
     for organization in &organizations {
         let group = installation.group(*organization);
         reporter.chapter(&format!("Promotion of {group}"));
-        let provider = format!(
-            "provider={}",
-            installation.world.appliance(HorizonOrganization::Provider, PositionInAppliancePair::B).name
-        );
         if *organization == HorizonOrganization::Tenant {
-            let arguments = ["run", group, "promote", "-i", &provider, "--reason", "make it permanent"];
+            // The dependency tells the runbook which appliance is the provider's primary since the failover.
+            let dependency = format!("depends_on: [{}]", installation.group(HorizonOrganization::Provider));
+            installation.group_file(*organization).apply_overrides(&installation.cluster, &dependency)?;
+            let arguments = ["run", group, "promote", "--reason", "make it permanent"];
             run(installation, reporter, show, &arguments)?;
         }
         check_capabilities(installation, reporter, *organization, PositionInAppliancePair::B).await?;
