@@ -18,6 +18,7 @@ pub mod persistent_chat;
 pub mod pom;
 pub mod postgresql;
 pub mod processes;
+pub mod site;
 pub mod sqlserver;
 pub mod story;
 pub mod virtual_host;

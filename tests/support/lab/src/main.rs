@@ -14,6 +14,7 @@ use baton_lab::{
     installation::{HorizonEnvironmentSize, HorizonInstallation},
     packages, persistent_chat, pom, postgresql,
     processes::TestProcessRegistry,
+    site::SiteLab,
     sqlserver,
     story::{self, RunOutputVerbosity, ScenarioReporter},
 };
@@ -48,6 +49,9 @@ enum DemoLabSubcommand {
     /// PostgreSQL streaming replication: compares switchovers by Baton and by a plain script, then fails over after a
     /// server crash and after a host failure.
     Postgresql(LabScenarioOptions),
+    /// Two sites with PostgreSQL, an application that depends on it, Genesys Framework and Persistent Chat: planned site
+    /// moves, the loss of a site, a forced site failover, and the way back.
+    Site(LabScenarioOptions),
     /// Test real SQL Server instances: runs the conformance cases and the agent's actions, and writes an evidence file.
     Sqlserver(baton_sqlserver_kit::command::ConformanceOptions),
     /// An empty cluster with agents, for your own group files. Runs until Ctrl-C.
@@ -100,7 +104,8 @@ fn main() -> ExitCode {
                  Lync / Skype Persistent Chat: log shipping between data centres; installs nothing\n  \
                  teradata-data-mover   Teradata Data Mover: real PostgreSQL repositories; automatic \
                  failover and switchback\n  postgresql            real PostgreSQL with streaming \
-                 replication; switchover, server crash, host loss, rejoin\n  sqlserver --real      the \
+                 replication; switchover, server crash, host loss, rejoin\n  site                  four groups at two \
+                 sites; site switchover, site loss, site failover and back\n  sqlserver --real      the \
                  conformance kit, for your own SQL Server instances or containers\n  bare                  an empty \
                  cluster with agents, for your own group files\n\nRun one with \"{program_name} NAME\". For its \
                  options, run \"{program_name} NAME --help\"."
@@ -115,6 +120,7 @@ fn main() -> ExitCode {
         Some(DemoLabSubcommand::GenesysFramework(options)) => runtime.block_on(genesys_framework(&options)),
         Some(DemoLabSubcommand::TeradataDataMover(options)) => runtime.block_on(teradata_data_mover(&options)),
         Some(DemoLabSubcommand::Postgresql(options)) => runtime.block_on(postgresql(&options)),
+        Some(DemoLabSubcommand::Site(options)) => runtime.block_on(site(&options)),
         Some(DemoLabSubcommand::Sqlserver(options)) => runtime.block_on(baton_sqlserver_kit::command::run(&options)),
         Some(DemoLabSubcommand::Bare { agents, directory }) => runtime.block_on(bare(agents, directory)),
     };
@@ -296,6 +302,17 @@ async fn postgresql(options: &LabScenarioOptions) -> Result<bool> {
         anyhow::Ok((lab, result))
     };
     run_lab("postgresql", options, run_scenario, |lab| &lab.cluster).await
+}
+
+async fn site(options: &LabScenarioOptions) -> Result<bool> {
+    let programs = packages::ensure(&packages::POSTGRESQL, |line| eprintln!("{line}")).await?;
+    let run_scenario = async |context: LabBuildContext<'_>, reporter: &mut ScenarioReporter| {
+        let LabBuildContext { directory, helper, binaries } = context;
+        let mut lab = SiteLab::build(directory, &programs, helper, binaries, print_progress).await?;
+        let result = story::site::run_scenario(&mut lab, reporter, options.verbosity(RunOutputVerbosity::Brief)).await;
+        anyhow::Ok((lab, result))
+    };
+    run_lab("site", options, run_scenario, |lab| &lab.cluster).await
 }
 
 async fn bare(agents: u16, directory: Option<PathBuf>) -> Result<bool> {

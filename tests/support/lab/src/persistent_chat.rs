@@ -107,17 +107,17 @@ impl PersistentChatSite {
         [self.database(), self.tools()]
     }
 
-    fn machines(self) -> [String; 3] {
+    pub fn machines(self) -> [String; 3] {
         let [first, second] = self.chat();
         [self.database(), first, second]
     }
 }
 
 /// The simulated Persistent Chat deployment with Baton installed.
-pub struct PersistentChatLab {
+pub struct PersistentChatLab<Cluster = TestBatonCluster> {
     // This field is declared first so that it is dropped first. Processes started by Baton must exit before the
     // simulated Persistent Chat machines are torn down.
-    pub cluster: TestBatonCluster,
+    pub cluster: Cluster,
     pub fleet: SimulatedMachineFleet,
     pub instances: SqlServerInstances,
     pub group_file: LabGroupFile,
@@ -125,21 +125,19 @@ pub struct PersistentChatLab {
     wine: Option<WineServer>,
 }
 
-impl PersistentChatLab {
-    /// Builds the simulated Persistent Chat deployment in `directory`, installs Baton, and waits until all agents are
-    /// connected. If the environment variable `BATON_WINDOWS` is set, the hosts run the Windows binaries under Wine.
-    pub async fn build(
+/// The deployment without a Baton cluster of its own, for a lab in which several products share one.
+pub type SimulatedPersistentChat = PersistentChatLab<()>;
+
+impl SimulatedPersistentChat {
+    /// Builds both data centres in `directory`, and starts their services.
+    pub async fn build_machines(
         directory: &Path,
         helper: PathBuf,
-        binaries: BatonBinaries,
+        binaries: &BatonBinaries,
         standby: bool,
-        mut progress: impl FnMut(&str),
     ) -> Result<Self> {
-        let binaries = binaries.with_windows_agent_from_env()?;
         let wine = windows::is_windows_binary(&binaries.agent).then(WineServer::start).transpose()?;
         let network = LoopbackAddressRange::claim_any()?;
-        let range = network.address(1).octets();
-        progress("building two data centres: SQL Server (simulated), chat servers, a share");
         let extension = binaries.agent.extension().unwrap_or_default();
         let shell = binaries.agent.with_file_name("baton-pwsh").with_extension(extension);
         ensure!(
@@ -157,26 +155,82 @@ impl PersistentChatLab {
         }
         let primary = endpoint(&fleet, PersistentChatSite::Atlanta, DATABASE);
         writer::prepare(&primary).await?;
-        progress("starting three coordinators, and an agent on each SQL Server and each server with the shell");
-        let baton_dir = directory.parent().context("the lab directory has no parent")?.join("baton");
-        let mut cluster = TestBatonCluster::start(fleet.registry(), &baton_dir, [range[1], range[2]], binaries)?;
-        for host in PersistentChatSite::BOTH.iter().flat_map(|site| site.agents()) {
-            let setting = fleet.agent_config(&host, &agent_policy(&directory))?;
-            cluster.add_agent(fleet.registry(), &host, &setting)?;
-        }
         let group_file = LabGroupFile::new(directory.join("files/group.yaml"));
-        let installation = Self { cluster, fleet, instances, group_file, directory, wine };
-        installation.wait_for_agents(&PersistentChatSite::BOTH)?;
-        installation.wine.as_ref().map_or(Ok(()), WineServer::forget_last_service)?;
+        Ok(Self { cluster: (), fleet, instances, group_file, directory, wine })
+    }
+
+    /// Starts the agents, and applies the group.
+    pub fn install(&self, cluster: &mut TestBatonCluster, site_names: [&str; 2]) -> Result<()> {
+        let hosts = PersistentChatSite::BOTH.map(PersistentChatSite::agents).concat();
+        for host in &hosts {
+            let config = self.fleet.agent_config(host, &agent_policy(&self.directory))?;
+            cluster.add_agent(self.fleet.registry(), host, &config)?;
+        }
+        cluster.wait_for_agents(&hosts.iter().map(String::as_str).collect::<Vec<_>>(), STARTUP_TIMEOUT)?;
+        self.wine.as_ref().map_or(Ok(()), WineServer::forget_last_service)?;
+        self.group_file.write(&self.group_text(site_names))?;
+        self.group_file.apply(cluster, "the lab's first day")
+    }
+}
+
+impl PersistentChatLab {
+    /// Builds the simulated Persistent Chat deployment in `directory`, installs Baton, and waits until all agents are
+    /// connected. If the environment variable `BATON_WINDOWS` is set, the hosts run the Windows binaries under Wine.
+    pub async fn build(
+        directory: &Path,
+        helper: PathBuf,
+        binaries: BatonBinaries,
+        standby: bool,
+        mut progress: impl FnMut(&str),
+    ) -> Result<Self> {
+        let binaries = binaries.with_windows_agent_from_env()?;
+        progress("building two data centres: SQL Server (simulated), chat servers, a share");
+        let chat = SimulatedPersistentChat::build_machines(directory, helper, &binaries, standby).await?;
+        progress("starting three coordinators, and an agent on each SQL Server and each server with the shell");
+        let baton_dir = chat.directory.parent().context("the lab directory has no parent")?.join("baton");
+        let range = chat.fleet.network().address(1).octets();
+        let mut cluster = TestBatonCluster::start(chat.fleet.registry(), &baton_dir, [range[1], range[2]], binaries)?;
         progress("applying the group, which uses persistent-chat@1");
-        installation.group_file.write(&installation.group_text())?;
-        installation.group_file.apply(&installation.cluster, "the lab's first day")?;
-        Ok(installation)
+        chat.install(&mut cluster, PersistentChatSite::BOTH.map(PersistentChatSite::name))?;
+        let SimulatedPersistentChat { cluster: (), fleet, instances, group_file, directory, wine } = chat;
+        Ok(Self { cluster, fleet, instances, group_file, directory, wine })
     }
 
     pub fn wait_for_agents(&self, sites: &[PersistentChatSite]) -> Result<()> {
         let hosts: Vec<String> = sites.iter().flat_map(|site| site.agents()).collect();
         self.cluster.wait_for_agents(&hosts.iter().map(String::as_str).collect::<Vec<_>>(), STARTUP_TIMEOUT)
+    }
+
+    /// Simulates a power failure of these machines, possibly a whole data centre. Returns the number of processes
+    /// killed.
+    pub fn crash(&mut self, machines: &[String]) -> Result<usize> {
+        let mut died = 0;
+        for machine in machines {
+            self.cluster.kill_agent(machine);
+            died += self.fleet.crash(machine)?;
+        }
+        Ok(died)
+    }
+
+    /// Restarts a crashed data centre: its SQL Server instance, its chat servers and its agents.
+    pub async fn boot(&mut self, site: PersistentChatSite) -> Result<()> {
+        self.start_services(site).await?;
+        for host in site.agents() {
+            self.cluster.start_agent(self.fleet.registry(), &host)?;
+        }
+        self.wait_for_agents(&[site])
+    }
+
+    /// Makes a failed step of the failback halt the run instead of rolling it back, for tests that retry every step.
+    pub fn disable_rollback(&self) -> Result<()> {
+        self.group_file.disable_rollback(&self.cluster, "failback.yaml")
+    }
+}
+
+impl<Cluster> PersistentChatLab<Cluster> {
+    /// Starts the services that start when a data centre boots.
+    pub async fn start_services(&self, site: PersistentChatSite) -> Result<()> {
+        start(&self.fleet, site).await
     }
 
     /// The control handle of the SQL Server simulator.
@@ -203,26 +257,6 @@ impl PersistentChatLab {
         copy_destination(&self.directory, site)
     }
 
-    /// Simulates a power failure of these machines, possibly a whole data centre. Returns the number of processes
-    /// killed.
-    pub fn crash(&mut self, machines: &[String]) -> Result<usize> {
-        let mut died = 0;
-        for machine in machines {
-            self.cluster.kill_agent(machine);
-            died += self.fleet.crash(machine)?;
-        }
-        Ok(died)
-    }
-
-    /// Restarts a crashed data centre: its SQL Server instance, its chat servers and its agents.
-    pub async fn boot(&mut self, site: PersistentChatSite) -> Result<()> {
-        start(&self.fleet, site).await?;
-        for host in site.agents() {
-            self.cluster.start_agent(self.fleet.registry(), &host)?;
-        }
-        self.wait_for_agents(&[site])
-    }
-
     /// Returns the numbers of the test rows that a site's SQL Server instance has written durably to its transaction
     /// log.
     pub fn rows(&self, site: PersistentChatSite) -> Result<BTreeSet<i64>> {
@@ -235,23 +269,18 @@ impl PersistentChatLab {
         self.fleet.wait_until_healthy(machine, CHAT_PORT, STARTUP_TIMEOUT).await
     }
 
-    /// Makes a failed step of the failback halt the run instead of rolling it back, for tests that retry every step.
-    pub fn disable_rollback(&self) -> Result<()> {
-        self.group_file.disable_rollback(&self.cluster, "failback.yaml")
-    }
-
     /// Formats a path for the hosts' operating system.
     fn host_path(&self, path: &Path) -> String {
         host_path(path, self.wine.as_ref())
     }
 
-    fn group_text(&self) -> String {
+    fn group_text(&self, site_names: [&str; 2]) -> String {
         let address = |machine: &str| self.fleet.machine(machine).address;
         let (mut members, mut hosts) = (String::new(), String::new());
-        for site in PersistentChatSite::BOTH {
+        for (site, site_name) in PersistentChatSite::BOTH.into_iter().zip(site_names) {
             let (name, database, mirror, tools) = (site.name(), site.database(), site.mirror(), site.tools());
             members += &format!(
-                "\n  {name}: {{ site: {name}, hosts: {{ database: {database}, mirror: {mirror}, chat: {:?}, \
+                "\n  {name}: {{ site: {site_name}, hosts: {{ database: {database}, mirror: {mirror}, chat: {:?}, \
                  tools: {tools} }} }}",
                 site.chat()
             );

@@ -82,6 +82,57 @@ impl PostgresTestServers {
         psql(&self.servers[server], PROMOTE)
     }
 
+    /// Starts an agent for each server, and waits until all are connected.
+    pub fn add_agents(&self, cluster: &mut TestBatonCluster) -> Result<()> {
+        for server in &self.servers {
+            let location = server.data().display().to_string();
+            let isready = "/usr/lib/postgresql/15/bin/pg_isready";
+            let policy = format!(
+                "postgres = [{location:?}]\nservices = [{:?}]\nsecrets = [\"replication\"]\nprograms = [{isready:?}]\n",
+                server.service()
+            );
+            let setting = TestAgentConfig {
+                policy,
+                secrets: BTreeMap::from([("replication".to_owned(), "not asked for".to_owned())]),
+                init_scripts: server.home.parent().map(|dir| dir.join("init.d")),
+                ..TestAgentConfig::default()
+            };
+            cluster.add_agent(&self.registry, &server.name, &setting)?;
+        }
+        let hosts: Vec<&str> = self.servers.iter().map(|server| server.name.as_str()).collect();
+        cluster.wait_for_agents(&hosts, AGENT_CONNECT_TIMEOUT)
+    }
+
+    /// Returns the group file. `mode` is the automatic failover mode.
+    pub fn group_text(&self, mode: &str) -> String {
+        let (mut members, mut hosts) = (String::new(), String::new());
+        for (server, number) in self.servers.iter().zip(1..) {
+            let (name, site) = (&server.name, if number == 1 { "east" } else { "west" });
+            members += &format!("\n  a{number}: {{ site: {site}, hosts: {{ database: {name} }} }}");
+            // The servers share a machine, so each has its own data directory.
+            let location = format!("{{ data: {:?}, service: {} }}", server.data(), server.service());
+            hosts += &format!("\n  {name}: {{ address: {}, vars: {{ local_server: {location} }} }}", server.address);
+        }
+        let target = if self.servers.len() > HOSTS.len() { ", to: a2" } else { "" };
+        // Use a short `stop_within`, the time that a server gets to stop before it is killed. That time adds to the
+        // clients' downtime, and killing a server whose lease has expired loses no data.
+        format!(
+            r#"group: {NAME}
+use: postgresql@1
+primary: a1
+members:{members}
+hosts:{hosts}
+vars: {{ version: 15, port: {port}, replicator: postgres }}
+components:
+  writes: {{ every: 200ms, probe: {{ process: {{ arguments_contain: "${{host.vars.local_server.data}}" }} }} }}
+lease: {{ lasts: {lease}s, stop_within: 100ms }}
+automatic: {{ mode: {mode}, grace: 3s, cooldown: 1s{target} }}
+"#,
+            port = self.servers[0].port,
+            lease = LEASE.as_secs(),
+        )
+    }
+
     /// The last lines of the servers' logs.
     pub fn log_tails(&self) -> String {
         self.servers.iter().map(PostgresServer::log_tail).collect::<Vec<_>>().join("\n")
@@ -124,23 +175,7 @@ impl PostgresServersWithBaton {
         progress("starting three coordinators and an agent for each server");
         let mut cluster =
             TestBatonCluster::start(&world.registry, &directory.join("baton"), [range[1], range[2]], binaries)?;
-        for server in &world.servers {
-            let location = server.data().display().to_string();
-            let isready = "/usr/lib/postgresql/15/bin/pg_isready";
-            let policy = format!(
-                "postgres = [{location:?}]\nservices = [{:?}]\nsecrets = [\"replication\"]\nprograms = [{isready:?}]\n",
-                server.service()
-            );
-            let setting = TestAgentConfig {
-                policy,
-                secrets: BTreeMap::from([("replication".to_owned(), "not asked for".to_owned())]),
-                init_scripts: server.home.parent().map(|dir| dir.join("init.d")),
-                ..TestAgentConfig::default()
-            };
-            cluster.add_agent(&world.registry, &server.name, &setting)?;
-        }
-        let hosts: Vec<&str> = world.servers.iter().map(|server| server.name.as_str()).collect();
-        cluster.wait_for_agents(&hosts, AGENT_CONNECT_TIMEOUT)?;
+        world.add_agents(&mut cluster)?;
         let installation = Self { cluster, world, group_file: LabGroupFile::new(directory.join("files/group.yaml")) };
         progress("applying the group, which uses postgresql@1");
         installation.apply("observe", "the lab's first day")?;
@@ -160,32 +195,7 @@ impl PostgresServersWithBaton {
 
     /// Writes the group file without applying it. `mode` is the automatic failover mode.
     pub fn write_group(&self, mode: &str) -> Result<()> {
-        let (mut members, mut hosts) = (String::new(), String::new());
-        for (server, number) in self.world.servers.iter().zip(1..) {
-            let (name, site) = (&server.name, if number == 1 { "east" } else { "west" });
-            members += &format!("\n  a{number}: {{ site: {site}, hosts: {{ database: {name} }} }}");
-            // The servers share a machine, so each has its own data directory.
-            let location = format!("{{ data: {:?}, service: {} }}", server.data(), server.service());
-            hosts += &format!("\n  {name}: {{ address: {}, vars: {{ local_server: {location} }} }}", server.address);
-        }
-        let target = if self.world.servers.len() > HOSTS.len() { ", to: a2" } else { "" };
-        // Use a short `stop_within`, the time that a server gets to stop before it is killed. That time adds to the
-        // clients' downtime, and killing a server whose lease has expired loses no data.
-        self.group_file.write(&format!(
-            r#"group: {NAME}
-use: postgresql@1
-primary: a1
-members:{members}
-hosts:{hosts}
-vars: {{ version: 15, port: {port}, replicator: postgres }}
-components:
-  writes: {{ every: 200ms, probe: {{ process: {{ arguments_contain: "${{host.vars.local_server.data}}" }} }} }}
-lease: {{ lasts: {lease}s, stop_within: 100ms }}
-automatic: {{ mode: {mode}, grace: 3s, cooldown: 1s{target} }}
-"#,
-            port = self.world.servers[0].port,
-            lease = LEASE.as_secs(),
-        ))
+        self.group_file.write(&self.world.group_text(mode))
     }
 
     /// Simulates a power failure of a host: kills its server and its agent together.

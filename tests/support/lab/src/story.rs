@@ -14,6 +14,7 @@ pub mod horizon;
 pub mod persistent_chat;
 pub mod pom;
 pub mod postgresql;
+pub mod site;
 
 pub use command::RunOutputVerbosity;
 

@@ -60,19 +60,9 @@ impl GenesysInstallation {
         report_progress("starting three coordinators");
         let registry = world.fleet.registry();
         let mut cluster = TestBatonCluster::start(registry, &directory.join("baton"), [range[1], range[2]], binaries)?;
-        report_progress("starting an agent on each machine");
-        let machines: Vec<String> = world.fleet.machines().map(|machine| machine.name.clone()).collect();
-        for machine in &machines {
-            cluster.add_agent(registry, machine, &world.fleet.agent_config(machine, &agent_policy())?)?;
-        }
-        let group_file = LabGroupFile::new(directory.join("files/group.yaml"));
-        let installation = Self { cluster, genesys: world, group_file };
-        let names: Vec<&str> = machines.iter().map(String::as_str).collect();
-        installation.cluster.wait_for_agents(&names, AGENT_CONNECT_TIMEOUT)?;
-        report_progress("applying the group, which uses genesys-framework@1");
-        installation.group_file.write(&installation.group_text())?;
-        installation.group_file.apply(&installation.cluster, "initial lab setup")?;
-        Ok(installation)
+        report_progress("starting an agent on each machine, and applying the group, which uses genesys-framework@1");
+        let group_file = world.install(&mut cluster, directory, ["site1", "site2"])?;
+        Ok(Self { cluster, genesys: world, group_file })
     }
 
     /// Makes a failed switchback halt instead of rolling back, for tests that retry it.
@@ -80,17 +70,65 @@ impl GenesysInstallation {
         self.group_file.disable_rollback(&self.cluster, "switchback.yaml")
     }
 
-    fn group_text(&self) -> String {
+    /// See [`SimulatedGenesys::start_writers`].
+    pub async fn start_writers(&self, pause: Duration) -> Result<BTreeMap<String, SqlServerWriter>> {
+        self.genesys.start_writers(pause).await
+    }
+
+    /// Simulates a power failure of a whole site: its machines, their agents, and its coordinator.
+    pub fn crash(&mut self, site: GenesysSite) -> Result<usize> {
+        let killed = self.genesys.crash(site)?;
+        for machine in site.machines() {
+            self.cluster.kill_agent(&machine);
+        }
+        let coordinator = usize::from(site.number()) - 1;
+        self.cluster.kill_coordinator(coordinator);
+        Ok(killed + 1)
+    }
+
+    /// Boots the site's machines, starting only the Baton agents and the site's coordinator.
+    pub fn boot(&mut self, site: GenesysSite) -> Result<()> {
+        let registry = self.genesys.fleet.registry();
+        self.cluster.start_coordinator(registry, usize::from(site.number()) - 1)?;
+        let machines = site.machines();
+        for machine in &machines {
+            self.cluster.start_agent(registry, machine)?;
+        }
+        let names: Vec<&str> = machines.iter().map(String::as_str).collect();
+        self.cluster.wait_for_agents(&names, AGENT_CONNECT_TIMEOUT)
+    }
+}
+
+impl SimulatedGenesys {
+    /// Starts an agent on each machine, writes the group file below `directory`, and applies it.
+    pub fn install(
+        &self,
+        cluster: &mut TestBatonCluster,
+        directory: &Path,
+        site_names: [&str; 2],
+    ) -> Result<LabGroupFile> {
+        let hosts: Vec<&str> = self.fleet.machines().map(|machine| machine.name.as_str()).collect();
+        for host in &hosts {
+            cluster.add_agent(self.fleet.registry(), host, &self.fleet.agent_config(host, &agent_policy())?)?;
+        }
+        cluster.wait_for_agents(&hosts, AGENT_CONNECT_TIMEOUT)?;
+        let group_file = LabGroupFile::new(directory.join("files/group.yaml"));
+        group_file.write(&self.group_text(site_names))?;
+        group_file.apply(cluster, "initial lab setup")?;
+        Ok(group_file)
+    }
+
+    fn group_text(&self, site_names: [&str; 2]) -> String {
         let (mut members, mut hosts, mut connections) = (String::new(), String::new(), String::new());
-        for site in GenesysSite::BOTH {
+        for (site, site_name) in GenesysSite::BOTH.into_iter().zip(site_names) {
             let (name, node, conf, backup) = (site.name(), site.node(), site.conf(), site.backup());
             members += &format!(
-                "\n  {name}: {{ site: {name}, hosts: {{ database: {node}, config: {conf}, config-backup: {backup}, \
+                "\n  {name}: {{ site: {site_name}, hosts: {{ database: {node}, config: {conf}, config-backup: {backup}, \
                  scs: {conf}, message-server: {conf} }} }}"
             );
             for host in site.machines() {
-                let (address, vars) = (self.genesys.fleet.machine(&host).address, self.host_vars(site, &host));
-                hosts += &format!("\n  {host}: {{ address: {address}, site: {name}, vars: {{ {vars} }} }}");
+                let (address, vars) = (self.fleet.machine(&host).address, self.host_vars(site, &host));
+                hosts += &format!("\n  {host}: {{ address: {address}, site: {site_name}, vars: {{ {vars} }} }}");
             }
             // The simulated SQL Server instances use self-signed certificates.
             connections += &format!("\n  {node}: {{ tls: trust }}");
@@ -129,7 +167,7 @@ samples: {{ ag: {{ every: 1s }} }}
 "#,
             apps = both(GenesysSite::apps),
             backups = both(GenesysSite::backup),
-            share = self.genesys.share.display(),
+            share = self.share.display(),
             sql = sqlserver::SERVICE,
             components = COMPONENTS.map(|(name, _)| name),
             probes = probes.concat(),
@@ -138,7 +176,7 @@ samples: {{ ag: {{ every: 1s }} }}
 
     /// Returns the entries of a host's `vars`. The simulated machines share a file system, so each has its own paths.
     fn host_vars(&self, site: GenesysSite, host: &str) -> String {
-        let machine = self.genesys.fleet.machine(host);
+        let machine = self.fleet.machine(host);
         if host == site.node() {
             let (instance, backups) = (site.instance(), machine.path("/var/backup"));
             return format!("dns_name: {}, instance: {instance}, backups: \"{}/\"", machine.address, backups.display());
@@ -156,34 +194,11 @@ samples: {{ ag: {{ every: 1s }} }}
     pub async fn start_writers(&self, pause: Duration) -> Result<BTreeMap<String, SqlServerWriter>> {
         let mut writers = BTreeMap::new();
         for database in DATABASES {
-            writer::prepare(&self.genesys.database(GenesysSite::One, database)).await?;
-            let endpoints = GenesysSite::BOTH.map(|site| self.genesys.database(site, database)).to_vec();
+            writer::prepare(&self.database(GenesysSite::One, database)).await?;
+            let endpoints = GenesysSite::BOTH.map(|site| self.database(site, database)).to_vec();
             writers.insert(database.to_owned(), SqlServerWriter::start(endpoints, pause));
         }
         Ok(writers)
-    }
-
-    /// Simulates a power failure of a whole site: its machines, their agents, and its coordinator.
-    pub fn crash(&mut self, site: GenesysSite) -> Result<usize> {
-        let killed = self.genesys.crash(site)?;
-        for machine in site.machines() {
-            self.cluster.kill_agent(&machine);
-        }
-        let coordinator = usize::from(site.number()) - 1;
-        self.cluster.kill_coordinator(coordinator);
-        Ok(killed + 1)
-    }
-
-    /// Boots the site's machines, starting only the Baton agents and the site's coordinator.
-    pub fn boot(&mut self, site: GenesysSite) -> Result<()> {
-        let registry = self.genesys.fleet.registry();
-        self.cluster.start_coordinator(registry, usize::from(site.number()) - 1)?;
-        let machines = site.machines();
-        for machine in &machines {
-            self.cluster.start_agent(registry, machine)?;
-        }
-        let names: Vec<&str> = machines.iter().map(String::as_str).collect();
-        self.cluster.wait_for_agents(&names, AGENT_CONNECT_TIMEOUT)
     }
 }
 

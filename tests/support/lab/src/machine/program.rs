@@ -23,7 +23,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::service::{ServiceDependency, SimulatedServiceDefinition, SimulatedServiceKind};
-use crate::sqlserver;
+use crate::{site::web_server, sqlserver};
 
 /// The hidden subcommand that runs a simulated service: `baton-lab machine-service ROOT NAME PART…`. `ROOT` is the
 /// machine's directory and `NAME` is the service. Each `PART` names a sub-service, and is passed so that the name
@@ -78,6 +78,10 @@ async fn serve(root: &Path, name: &str) -> Result<()> {
         SimulatedServiceKind::Genesys(component) => {
             let started = || record_start(root, name);
             component.serve(root, name, address_of(root)?, &mut terminated, started).await?;
+        }
+        SimulatedServiceKind::Web => {
+            let started = || record_start(root, name);
+            web_server::serve(root, address_of(root)?, &mut terminated, started).await?;
         }
         SimulatedServiceKind::DataMover(component) => {
             let started = || record_start(root, name);

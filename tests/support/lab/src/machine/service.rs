@@ -32,6 +32,8 @@ pub enum SimulatedServiceKind {
     SqlServer { world: PathBuf, instance: String },
     /// A component of Genesys Framework.
     Genesys(crate::genesys::GenesysComponent),
+    /// The application of the site lab, which writes to PostgreSQL.
+    Web,
     /// A component of Teradata Data Mover.
     DataMover(crate::data_mover::DataMoverComponent),
 }
@@ -79,6 +81,7 @@ impl SimulatedServiceDefinition {
             SimulatedServiceKind::Application { parts, .. } => parts,
             SimulatedServiceKind::SqlServer { .. }
             | SimulatedServiceKind::Genesys(_)
+            | SimulatedServiceKind::Web
             | SimulatedServiceKind::DataMover(_) => &[],
         }
     }

@@ -24,7 +24,7 @@ pub struct DatabaseRestoreRecord {
     pub server: String,
 }
 
-impl PersistentChatLab {
+impl<Cluster> PersistentChatLab<Cluster> {
     /// Runs a log shipping job, as its schedule would.
     pub fn run_job(&self, site: PersistentChatSite, which: LogShippingJobType) -> Result<()> {
         let ran = self.control().run_shipping_job(&site.instance(), DATABASE, which)?;

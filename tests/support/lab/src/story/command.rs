@@ -5,10 +5,11 @@ use std::{
     cmp::Reverse,
     collections::BTreeSet,
     process::{Command, Stdio},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
+use baton_model::view::SiteMoveView;
 use serde_json::Value;
 
 use super::{RunSummary, ScenarioReporter};
@@ -16,6 +17,7 @@ use crate::cluster::{TestBatonCluster, poll_until};
 
 /// Steps that take longer than this are reported as slow.
 const SLOW_STEP_MS: u64 = 2_000;
+const SITE_MOVE_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// How much of `baton`'s own output is shown on the terminal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,8 +66,7 @@ pub fn run(
         if view["over"] == true {
             break view;
         }
-        let question = steps(&view).find(|step| step["state"] == "waiting").and_then(|step| step["question"].as_str());
-        let Some(question) = question else {
+        let Some(question) = pending_confirmation(&view) else {
             print_slowest_steps(reporter, &view);
             bail!("{id} is {}: {} {}", view["phase"], view["why"], String::from_utf8_lossy(&output.stderr));
         };
@@ -79,6 +80,66 @@ pub fn run(
     };
     let id = record_run(reporter, id, &view);
     id.with_context(|| format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr)))
+}
+
+fn pending_confirmation(view: &Value) -> Option<&str> {
+    steps(view).find(|step| step["state"] == "waiting").and_then(|step| step["question"].as_str())
+}
+
+/// Runs a site move to completion, confirming each `confirm` step of its runs. Fails unless every group moves.
+pub fn move_site(
+    cluster: &TestBatonCluster,
+    reporter: &mut ScenarioReporter,
+    show: RunOutputVerbosity,
+    arguments: &[&str],
+) -> Result<()> {
+    // Detach, so that one group's confirmation need not wait until the other groups have finished.
+    let arguments = [arguments, &["--yes", "--detach"]].concat();
+    reporter.log(&format_command(&arguments));
+    let output = cluster.baton(&arguments)?;
+    let preview = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "the site move did not start ({}): {preview}", output.status);
+    if show != RunOutputVerbosity::Quiet {
+        preview.lines().for_each(|line| reporter.log(&format!("  {line}")));
+    }
+    let id = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+    for group in follow_site_move(cluster, reporter, show, &id)?.groups {
+        let run = group.run.to_string();
+        let view = cluster.json(&["show", &run])?;
+        record_run(reporter, run, &view)?;
+    }
+    // This also fails if a group was left behind.
+    run_and_print(cluster, reporter, show, &["watch", &id]).map(drop)
+}
+
+fn follow_site_move(
+    cluster: &TestBatonCluster,
+    reporter: &ScenarioReporter,
+    show: RunOutputVerbosity,
+    id: &str,
+) -> Result<SiteMoveView> {
+    let (started, mut printed) = (Instant::now(), BTreeSet::new());
+    loop {
+        let view: SiteMoveView = serde_json::from_value(cluster.json(&["show", id])?)?;
+        if view.phase.is_finished() {
+            return Ok(view);
+        }
+        for group in &view.groups {
+            let Some(summary) = group.summary.as_ref().filter(|summary| !summary.over) else { continue };
+            let (run, progress) = (group.run.to_string(), format!("{} {}: {}", group.run, group.state, group.detail));
+            ensure!(
+                summary.phase != "halted" && started.elapsed() < SITE_MOVE_TIMEOUT,
+                "{id} did not finish: {progress}"
+            );
+            if show != RunOutputVerbosity::Quiet && printed.insert(progress.clone()) {
+                reporter.log(&format!("  {progress}"));
+            }
+            if summary.waiting && pending_confirmation(&cluster.json(&["show", &run])?).is_some() {
+                run_and_print(cluster, reporter, RunOutputVerbosity::Quiet, &["confirm", &run, "--reason", "seen"])?;
+            }
+        }
+        std::thread::sleep(Duration::from_millis(300));
+    }
 }
 
 /// Waits for Baton to start a runbook run on its own, prints the run's progress, and fails unless the run succeeds.
