@@ -12,7 +12,9 @@ use baton_engine::{
 };
 use baton_log::RaftLog;
 use baton_model::{
-    ids::{HostName, MemberName},
+    error_code,
+    ids::{HostName, MemberName, RunId},
+    outcome::Fault,
     plan::{ExecutionPlan, PlanStep, RunbookKind, UnreachableHostPolicy},
     replication::{MemberReplicationStatus, StandbyProblem},
     view::TaskDryRunResult,
@@ -87,6 +89,21 @@ impl RunAdmissionChecker<'_> {
             };
         }
         decide(plan, trigger, &evidence)
+    }
+
+    /// Refuses to end the pause of a switchover whose target was lost meanwhile, because it would stop a healthy primary.
+    pub fn check_resume(&self, id: &RunId) -> Result<(), Fault> {
+        let lost = self.log.with(|replica| {
+            let run =
+                replica.state.runs.get(id).filter(|run| run.plan.kind == RunbookKind::Planned && !run.transferred)?;
+            run.current_gate().filter(|gate| gate.is_pause()).and(run.plan.transfer_stage())?;
+            let group = replica.state.groups.get(&id.group)?;
+            let host = group.definition.replication.as_ref()?.hosts.get(run.plan.new.as_ref()?)?;
+            (!silence::is_responsive(group, self.sessions, host)).then(|| host.clone())
+        });
+        let Some(host) = lost else { return Ok(()) };
+        let message = format!("{id} cannot continue: its target {host} is unreachable.");
+        Err(Fault::new(error_code::HOST_UNREACHABLE, message, "Start the host and its agent, or abort the run."))
     }
 
     /// Takes fresh replication samples for the decision on whether the run may start.

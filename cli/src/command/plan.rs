@@ -53,6 +53,7 @@ impl PlanCommandArgs {
             let plans = view.groups.iter().map(|group| plan::render(&group.preview, &session.style) + "\n");
             plans.collect::<String>() + &site::render_plan(&view, &session.style)
         })?;
-        Ok(CliExitStatus::Done)
+        view.start_blocker()
+            .map_or(Ok(CliExitStatus::Done), |fault| Err(CliError { exit: CliExitStatus::Refused, fault }))
     }
 }

@@ -25,7 +25,7 @@ pub struct SiteMoveArgs {
     /// Do not move these groups, separated by commas
     #[arg(long, value_name = "GROUPS", value_delimiter = ',', help_heading = HEADING)]
     except: Vec<String>,
-    /// Move a group with another runbook; can be repeated
+    /// Move a group with another runbook; can be repeated, and the last match wins
     #[arg(long = "runbook", value_name = "GROUP=RUNBOOK", help_heading = HEADING)]
     runbooks: Vec<KeyValueArg>,
     /// Choose the member to promote, if a group has several at the target site; can be repeated

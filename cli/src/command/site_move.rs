@@ -63,7 +63,7 @@ pub async fn start(
         session.print_message(format!("{group} is left behind: {reason}"))?;
     }
     session.print_message(format!("{id} started. Watch it with \"baton watch {id}\"."))?;
-    Ok(CliExitStatus::Done)
+    Ok(if view.left_behind.is_empty() { CliExitStatus::Done } else { CliExitStatus::Failed })
 }
 
 /// The operator accepts the estimates of all groups by typing the name of the site once.

@@ -92,10 +92,10 @@ pub fn group(view: &GroupView, style: &OutputStyle) -> String {
     let mut output = draw_all(&lines, style);
     output.push_str(&alerts::render_for_group(&view.matters, style));
     output.push_str(&health::lines(view, style));
-    // Print the group's run only if it is making progress. A blocked run is already listed among the alerts.
-    let active_run = view.open_run.as_ref().filter(|run| !run.waiting && run.why.is_empty());
+    // A run that needs an operator is already listed among the alerts, but one at a gate only after some minutes.
+    let active_run = view.open_run.as_ref().filter(|run| run.gate.is_some() || (!run.waiting && run.why.is_empty()));
     if let Some(run) = active_run {
-        let message = format!("{} ({}) is {}", run.id, run.runbook, run.phase);
+        let message = format!("{} ({}) is {}", run.id, run.runbook, run.state());
         output.push_str(&style.paint(tree::phase_paint(&run.phase, run.over, run.waiting), &message));
         output.push('\n');
     }

@@ -1,7 +1,12 @@
 //! Renders the preview and the progress of a site move.
 
+use std::collections::BTreeSet;
+
 use baton_encoding::join_truncated;
-use baton_model::view::{SiteMoveGroupView, SiteMovePhase, SiteMoveView, SitePlanGroupView, SitePlanView};
+use baton_model::{
+    time::TimeSpan,
+    view::{SiteMoveGroupView, SiteMovePhase, SiteMoveView, SitePlanGroupView, SitePlanView},
+};
 
 use super::{
     data_loss,
@@ -13,8 +18,6 @@ use super::{
 };
 
 const LISTED_NAMES_MAX: usize = 4;
-/// A lost site causes a warning for each step on each of its hosts.
-const WARNINGS_PER_GROUP_MAX: usize = 3;
 
 fn paragraph(color: TextColor, text: &str, style: &OutputStyle) -> String {
     draw_all(&StyledLine::new(0).with(color, text).wrap(2, style), style)
@@ -24,11 +27,19 @@ fn kind(forced: bool) -> &'static str {
     if forced { "failover" } else { "switchover" }
 }
 
+/// Downtime is measured by sampling, so only an upper bound is known.
+fn format_downtime(downtime: TimeSpan) -> String {
+    format!("at most {}", time::format_duration(downtime))
+}
+
 pub fn render_plan(plan: &SitePlanView, style: &OutputStyle) -> String {
     let title = format!("{} of site {} {} {}", kind(plan.forced), plan.from, style.arrow(), plan.to);
     let mut sections = vec![paragraph(TextColor::Bold, &title, style), render_order(plan, style)];
     let blocked = plan.blocked.iter().map(|(group, fault)| (TextColor::Bad, format!("{group} cannot move: {fault}")));
-    let excluded = plan.excluded.iter().map(|(group, reason)| (TextColor::Dim, format!("{group}: {reason}")));
+    let excluded = BTreeSet::from_iter(plan.excluded.values()).into_iter().map(|reason| {
+        let groups = plan.excluded.iter().filter(|(_, own)| *own == reason).map(|(group, _)| group.as_str());
+        (TextColor::Dim, format!("{}: {reason}", Vec::from_iter(groups).join(", ")))
+    });
     sections.push(blocked.chain(excluded).map(|(color, line)| paragraph(color, &line, style)).collect());
     let unfinished = plan.unfinished.iter().map(|id| format!("{id} has not finished: see \"baton show {id}\""));
     let warnings = unfinished.chain(plan.warnings.iter().cloned()).chain(plan.groups.iter().flat_map(list_warnings));
@@ -49,9 +60,9 @@ fn render_order(plan: &SitePlanView, style: &OutputStyle) -> String {
         let down = match (group.depends_on.is_empty(), plan.forced) {
             (true, false) => "while it moves".to_owned(),
             (true, true) => "until it has moved".to_owned(),
-            (false, _) => format!("until it has followed {}", join_truncated(&group.depends_on, LISTED_NAMES_MAX)),
+            (false, _) => format!("while it and {} move", join_truncated(&group.depends_on, LISTED_NAMES_MAX)),
         };
-        let loss = match group.preview.needs_acceptance() || own.may_lose_writes() {
+        let loss = match may_lose_data(group) {
             true => (TextColor::Bad, "possible"),
             false => (TextColor::Plain, "none expected"),
         };
@@ -61,11 +72,15 @@ fn render_order(plan: &SitePlanView, style: &OutputStyle) -> String {
             (TextColor::Plain, own.runbook.to_string()),
             (TextColor::Plain, format!("{} {} {}", own.old, style.arrow(), own.new.as_ref().unwrap_or(&own.old))),
             (TextColor::Plain, down),
-            (TextColor::Dim, group.last_downtime.map_or_else(|| "not measured".to_owned(), time::format_duration)),
+            (TextColor::Dim, group.last_downtime.map_or_else(|| "not measured".to_owned(), format_downtime)),
             (loss.0, loss.1.to_owned()),
         ]);
     }
     if plan.groups.is_empty() { String::new() } else { table.draw(style) }
+}
+
+fn may_lose_data(group: &SitePlanGroupView) -> bool {
+    group.preview.needs_acceptance() || group.preview.plan.may_lose_writes()
 }
 
 fn list_warnings(SitePlanGroupView { group, preview, .. }: &SitePlanGroupView) -> Vec<String> {
@@ -75,9 +90,12 @@ fn list_warnings(SitePlanGroupView { group, preview, .. }: &SitePlanGroupView) -
     let overrides = preview.plan.overrides.iter().map(|(guard, reason)| format!("{guard} is overridden: {reason}"));
     let mut warnings: Vec<String> =
         halts.chain(overrides).chain(is_unusual.then(|| preview.consequence.clone())).collect();
-    warnings.extend(preview.warnings.iter().take(WARNINGS_PER_GROUP_MAX).cloned());
-    if let more @ 1.. = preview.warnings.len().saturating_sub(WARNINGS_PER_GROUP_MAX) {
-        warnings.push(format!("{} in the group's plan", text::count(more, "more warning")));
+    // A lost site causes one such warning for each step on each of its hosts.
+    let (skipped, others): (Vec<_>, Vec<_>) =
+        preview.warnings.iter().cloned().partition(|warning| warning.contains(" would be skipped on "));
+    warnings.extend(others);
+    if !skipped.is_empty() {
+        warnings.push(format!("{} would be skipped on unreachable hosts", text::count(skipped.len(), "task")));
     }
     warnings.into_iter().map(|warning| format!("{group}: {warning}")).collect()
 }
@@ -93,6 +111,11 @@ pub fn summarize_plan(plan: &SitePlanView) -> String {
         return format!("No group is left to move from {from}.");
     }
     let mut summary = format!("{} will move from {from} to {to}.", text::count(groups.len(), "group"));
+    let at_risk =
+        join_truncated(groups.iter().filter(|group| may_lose_data(group)).map(|group| &group.group), LISTED_NAMES_MAX);
+    if !at_risk.is_empty() {
+        summary += &format!(" Data may be lost in {at_risk}.");
+    }
     if !blocked.is_empty() {
         summary += &format!(" Left behind: {blocked}.");
     }
@@ -118,18 +141,17 @@ pub fn render_move(view: &SiteMoveView, style: &OutputStyle) -> String {
         let line = format!("{verb} by {} at {}{reason}", author.who, time::format_datetime(author.when, &style.zone));
         output += &paragraph(TextColor::Dim, &line, style);
     }
-    let mut table = TextTable::new(&["ORDER", "RUN", "RUNBOOK", "PRIMARY", "STATE", "DOWNTIME", "DETAILS"]);
+    let mut table = TextTable::new(&["ORDER", "RUN", "PRIMARY", "STATE", "DOWNTIME", "DETAILS"]);
     for group in &view.groups {
         let (over, waiting) = group.summary.as_ref().map_or((true, false), |run| (run.over, run.waiting));
         let primary = match group.transferred {
-            true => format!("now {}", group.new),
-            false => format!("still {}", group.old),
+            true => format!("moved to {}", group.new),
+            false => "not moved".to_owned(),
         };
-        let downtime = group.outage.map(|outage| time::format_duration(outage.max_duration(view.now)));
+        let downtime = group.outage.map(|outage| format_downtime(outage.max_duration(view.now)));
         table.row([
             (TextColor::Plain, group.order.to_string()),
             (TextColor::Bold, group.run.to_string()),
-            (TextColor::Plain, group.runbook.to_string()),
             (TextColor::Plain, primary),
             (phase_paint(&group.state, over, waiting), group.state.clone()),
             (TextColor::Dim, downtime.unwrap_or_default()),
@@ -155,7 +177,7 @@ fn list_notes(view: &SiteMoveView) -> Vec<String> {
     }
     if view.phase.is_finished() && (!view.left_behind.is_empty() || view.groups.iter().any(|group| !group.transferred))
     {
-        notes.push(format!("Repeat the command to move the groups that are still at {}.", view.from));
+        notes.push(format!("Repeat the command to move any group that is still at {}.", view.from));
     }
     notes
 }

@@ -54,6 +54,7 @@ pub(crate) use synchronous_set::{
 };
 pub(crate) use unattended::abandon;
 pub use unattended::is_unattended;
+pub(crate) use undo::skip_undo;
 pub use undo::{changes_without_undo, left_changes};
 
 /// Advances the run as far as possible without external input.

@@ -19,7 +19,7 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use crate::window_overlap::DISJOINT_WINDOWS_CODE;
+use crate::{DependencyPrimaries, window_overlap::DISJOINT_WINDOWS_CODE};
 
 mod direction;
 mod file;
@@ -47,12 +47,13 @@ pub struct ConfigValidationFinding {
 }
 
 /// Validates a group and its runbooks, which must all parse. `facts` holds the values stored by earlier runs, or `None`
-/// if they are unknown.
+/// if they are unknown. Expressions that read a group missing from `dependencies` are not evaluated.
 pub fn validate_group(
     group: &Group,
     file: ConfigSourceFile<'_>,
     runbooks: &[(&RunbookName, ConfigSourceFile<'_>)],
     facts: Option<&BTreeMap<String, Value>>,
+    dependencies: &DependencyPrimaries,
 ) -> Vec<ConfigValidationFinding> {
     let classes = host_classes(group);
     let parsed: Vec<(&RunbookName, ConfigSourceFile<'_>, Runbook)> = runbooks
@@ -64,7 +65,8 @@ pub fn validate_group(
     for (name, file, runbook) in &parsed {
         let others = parsed.iter().filter(|(other, ..)| other != name).flat_map(|(.., other)| other.all_steps());
         let stored_facts: BTreeSet<&str> = others.filter_map(|step| step.keep.as_deref()).collect();
-        let validator = RunbookValidator { group, name, file: *file, runbook, stored_facts, host_classes: &classes };
+        let validator =
+            RunbookValidator { group, name, file: *file, runbook, stored_facts, dependencies, host_classes: &classes };
         findings.extend(validator.findings(facts, &mut budget));
     }
     findings
@@ -86,7 +88,13 @@ pub fn validate_files(files: &[(String, String)]) -> Vec<ConfigValidationFinding
             runbooks.extend(by_path.get(&resolved_path).map(|file| (name, *file)));
             named.insert(resolved_path);
         }
-        findings.extend(validate_group(&group, ConfigSourceFile { path, text }, &runbooks, None));
+        findings.extend(validate_group(
+            &group,
+            ConfigSourceFile { path, text },
+            &runbooks,
+            None,
+            &DependencyPrimaries::new(),
+        ));
     }
     for (_, file) in by_path.iter().filter(|(resolved_path, _)| !named.contains(*resolved_path)) {
         if let (Ok(ConfigFileKind::Runbook), Ok(runbook)) =
@@ -121,6 +129,7 @@ struct RunbookValidator<'a> {
     runbook: &'a Runbook,
     /// The names of the facts (values saved with `keep`) that the group's other runbooks store.
     stored_facts: BTreeSet<&'a str>,
+    dependencies: &'a DependencyPrimaries,
     host_classes: &'a BTreeMap<HostName, String>,
 }
 

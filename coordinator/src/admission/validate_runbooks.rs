@@ -19,7 +19,10 @@ use baton_model::{
     lint::{check_values, to_diagnostic},
     yaml::{self, YamlEntry, YamlNode},
 };
-use baton_planner::validate::{ConfigSourceFile, ConfigValidationFinding, validate_group};
+use baton_planner::{
+    DependencyPrimaries,
+    validate::{ConfigSourceFile, ConfigValidationFinding, validate_group},
+};
 use serde_json::Value;
 
 use crate::state::definitions;
@@ -30,13 +33,14 @@ pub fn validate(
     group: &Group,
     definition: &GroupDefinition,
     stored: Option<&state::Group>,
+    dependencies: &DependencyPrimaries,
 ) -> Result<Vec<String>, Vec<ConfigDiagnostic>> {
     let none = BTreeMap::new();
     let facts = stored.map_or(&none, |stored| &stored.facts);
-    let found = plan_findings(group, definition, facts);
+    let found = plan_findings(group, definition, facts, dependencies);
     let known = match stored {
         Some(stored) if found.iter().any(|finding| finding.is_fatal) => definitions::group_of(stored)
-            .map_or_else(|_| Vec::new(), |group| plan_findings(&group, &stored.definition, facts)),
+            .map_or_else(|_| Vec::new(), |group| plan_findings(&group, &stored.definition, facts, dependencies)),
         _ => Vec::new(),
     };
     let is_stored =
@@ -58,10 +62,11 @@ fn plan_findings(
     group: &Group,
     definition: &GroupDefinition,
     facts: &BTreeMap<String, Value>,
+    dependencies: &DependencyPrimaries,
 ) -> Vec<ConfigValidationFinding> {
     let runbooks: Vec<(&RunbookName, ConfigSourceFile<'_>)> =
         definition.runbooks.iter().map(|(name, source)| (name, file(source))).collect();
-    validate_group(group, file(&definition.source), &runbooks, Some(facts))
+    validate_group(group, file(&definition.source), &runbooks, Some(facts), dependencies)
 }
 
 fn file(source: &DefinitionSource) -> ConfigSourceFile<'_> {

@@ -179,7 +179,15 @@ impl Operator for OperatorApi {
             let stored = state.groups.get(&group.name);
             let fencing_gaps = definitions::check_fencing_gaps(group, &definition.source, stored)
                 .map_err(|refused| invalid_files(&refused))?;
-            let validated = blocking::run_queued(|| validate_runbooks::validate(group, definition, stored)).await;
+            let validated = blocking::run_queued(|| {
+                validate_runbooks::validate(
+                    group,
+                    definition,
+                    stored,
+                    &definitions::declared_dependencies(group, &groups, &state),
+                )
+            })
+            .await;
             let validated = validated.map_err(|refused| invalid_files(&refused))?;
             warnings.push(fencing_gaps.iter().map(ToString::to_string).chain(validated).collect());
         }
@@ -356,6 +364,9 @@ impl Operator for OperatorApi {
                 ));
             }
         };
+        if let LogCommand::ResumeRun { run } | LogCommand::PauseRun { run, before: Some(_) } = &command {
+            self.admission().check_resume(run).map_err(|fault| to_status(&fault))?;
+        }
         if let LogCommand::SkipTasks { run, target } = &command
             && self.log.with(|replica| skips_all_hosts(&replica.state, run, target))
         {

@@ -65,7 +65,7 @@ impl OperatorApi {
         }
         groups.sort_by_key(|group| group.order);
         let mut warnings = site.warnings();
-        let is_moving = |name: &GroupName| orders.contains_key(name);
+        let is_moving = |name: &GroupName| orders.contains_key(name) || site.blocked.contains_key(name);
         warnings.extend(site.groups.iter().flat_map(|group| self.dependent_warnings(actor, &group.plan, is_moving)));
         let SitePlan { from, to, forced, blocked, excluded, .. } = site;
         let unfinished = self.log.with(|replica| {
@@ -209,13 +209,20 @@ impl OperatorApi {
                 &format!("Name one of the runs that \"baton show {id}\" lists."),
             )
         })?;
-        let runs: Vec<String> = self.log.with(|replica| {
+        let runs: Vec<_> = self.log.with(|replica| {
             let groups = replica.state.site_move(&id).into_iter().flat_map(|site_move| site_move.groups.values());
-            groups.map(|group| group.run.to_string()).collect()
+            groups.map(|group| group.run.clone()).collect()
         });
         self.site_move(actor, &id)?;
         for run in runs {
-            self.authorize_act(actor, OperatorApiCall::ControlRun, &ActRequest { run, ..request.clone() })?;
+            self.authorize_act(
+                actor,
+                OperatorApiCall::ControlRun,
+                &ActRequest { run: run.to_string(), ..request.clone() },
+            )?;
+            if action == SiteMoveAction::Resume {
+                self.admission().check_resume(&run).map_err(|fault| to_status(&fault))?;
+            }
         }
         let (request_id, command) = (
             Some(request.request_id).filter(|id| !id.is_empty()),

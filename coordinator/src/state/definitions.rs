@@ -231,6 +231,20 @@ pub fn dependencies_of(state: &ReplicatedState, group: &state::Group) -> Depende
     group.definition.depends_on.iter().filter_map(describe).collect()
 }
 
+/// Like [`dependencies_of`] for a file that is being applied together with `new`. Any member will do as the primary.
+pub fn declared_dependencies(
+    group: &Group,
+    new: &[(Group, GroupDefinition)],
+    state: &ReplicatedState,
+) -> DependencyPrimaries {
+    let describe = |name: &GroupName| {
+        let stored = state.groups.get(name).and_then(|stored| group_of(stored).ok());
+        let other = new.iter().map(|(other, _)| other).find(|other| other.name == *name).or(stored.as_deref())?;
+        Some((name.clone(), baton_planner::scope::dependency(other, &other.primary, &other.primary)))
+    };
+    group.depends_on.iter().filter_map(describe).collect()
+}
+
 /// Extracts the state that a plan is built from. `state` must contain the group's dependencies.
 pub fn planning_state(state: &ReplicatedState, group: &state::Group) -> GroupPlanningState {
     GroupPlanningState { dependencies: dependencies_of(state, group), ..situation_of(group) }

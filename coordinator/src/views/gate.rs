@@ -34,7 +34,9 @@ pub fn describe(run: &Run) -> String {
         GateCondition::DependenciesRestored { .. } if let Some(reason) = &gate.blocked => {
             format!("the rollback cannot start: {reason}")
         }
-        _ if let Some(reason) = &gate.blocked => format!("step {step} cannot start: {reason}"),
+        _ if let Some(reason) = &gate.blocked => {
+            format!("step {step} cannot start until a run has moved its dependencies: {reason}")
+        }
         GateCondition::Resumed { paused_by } => {
             format!("{} paused the run before step {step}: {}", paused_by.who, paused_by.why)
         }
@@ -46,7 +48,7 @@ pub fn describe(run: &Run) -> String {
             format!("step {step} waits for {groups} to stop")
         }
         GateCondition::DependenciesMoved { primaries } => {
-            format!("step {step} waits for {} to move", join_truncated(primaries.keys(), NAMED_GROUPS_MAX))
+            format!("step {step} waits for its dependencies: {}", join_truncated(primaries.keys(), NAMED_GROUPS_MAX))
         }
         GateCondition::DependenciesRestored { runs } => {
             format!("the rollback waits for {} to end", join_truncated(runs, NAMED_GROUPS_MAX))

@@ -43,7 +43,7 @@ pub fn available_commands(run: &Run, level: FeatureLevel) -> Vec<AvailableRunCom
         commands.push(command_view(run, "resume", None, None, "end the pause and continue"));
     }
     if run.current_gate().is_some_and(|gate| !gate.is_pause()) {
-        let description = "continue without waiting: an application may then use a database that is not primary";
+        let description = "continue with the database addresses in the plan, even if those servers are not primary";
         commands.push(override_command(run, DEPENDENCIES, description));
     }
     commands.extend(abort_command(run));
@@ -126,6 +126,9 @@ fn abort_command(run: &Run) -> Option<AvailableRunCommandView> {
         },
         RunPhase::AbortHalted { .. } if is_undo_running(run) => return None,
         RunPhase::AbortHalted { .. } => "end the run; you must undo the remaining changes by hand".to_owned(),
+        RunPhase::Aborting if run.is_blocked_at_gate() => {
+            "end the run without its rollback; stopped services stay down".to_owned()
+        }
         RunPhase::Aborting | RunPhase::Succeeded | RunPhase::Aborted { .. } | RunPhase::RolledBack => return None,
     };
     Some(command_view(run, "abort", None, None, &description))

@@ -322,6 +322,10 @@ fn check_runbook_references(
     let declared = || group.depends_on.iter().map(|name| name.as_str());
     for (name, at) in uses.dependencies.iter().filter(|(name, _)| !is_shadowed && !declared().any(|own| own == name)) {
         let message = format!("group {:?} does not depend on {name:?}", group.name.as_str());
+        if let Some(meant) = declared().find(|own| own.split(['-', '.']).next() == Some(name)) {
+            faults.add(*at, code::UNKNOWN_NAME, message, format!("write dependencies['{meant}']"));
+            continue;
+        }
         faults.unknown_name(*at, message, name, declared(), "add it to \"depends_on\" in the group file");
     }
     let member_roles: Vec<&str> = group.member_roles().map(|role| role.as_str()).collect();

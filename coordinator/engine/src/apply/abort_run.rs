@@ -26,16 +26,15 @@ pub(super) fn abort(
         if context.author.why.trim().is_empty() {
             return Err(Fault::new("BTN-0122", format!("aborting {id} needs a reason."), "Give one with --reason."));
         }
-        if run.phase == RunPhase::Aborting && run.gates.is_empty() {
-            return Ok(ProposalResult::Already);
-        }
-        if let RunPhase::AbortHalted { .. } = run.phase {
-            abandon_undo(run, context.level)?;
-        } else if run.phase != RunPhase::Aborting {
-            progress::fence_open_tasks(run, context.author.when, context.index);
+        match run.phase {
+            RunPhase::Aborting if run.is_blocked_at_gate() && run.fences_settled() => {
+                progress::skip_undo(run, context.level)
+            }
+            RunPhase::Aborting => return Ok(ProposalResult::Already),
+            RunPhase::AbortHalted { .. } => abandon_undo(run, context.level)?,
+            _ => progress::fence_open_tasks(run, context.author.when, context.index),
         }
         run.gates.clear();
-        // A second abort ends the wait for the dependencies.
         if !run.phase.is_abort() {
             run.gates.extend(undo_gate(state, run));
         }

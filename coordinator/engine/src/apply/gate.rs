@@ -39,7 +39,8 @@ pub(super) fn pause(
         if run.pause().is_some_and(|pause| pause.stage == stage) {
             return Ok(ProposalResult::Already);
         }
-        run.gates.retain(|gate| !gate.is_pause());
+        // A later pause stays in place.
+        run.gates.retain(|gate| !gate.is_pause() || gate.stage > stage);
         // The pause comes first, so that another gate before the same stage is decided only after the run is resumed.
         run.gates.insert(0, Gate::new(stage, GateCondition::Resumed { paused_by: context.author.clone() }));
         let step = run.plan.stages[stage].steps.first().map(|step| step.id.to_string()).unwrap_or_default();
@@ -78,9 +79,10 @@ pub(super) fn pause_stage(state: &ReplicatedState, run: &Run, before: Option<&St
     }
 }
 
-/// Removes the run's pause, whether or not the run has reached it.
+/// Removes the run's next pause, whether or not the run has reached it.
 pub(super) fn end_pause(state: &mut ReplicatedState, context: &LogApplyContext<'_>, run: &mut Run) -> ProposalResult {
-    run.gates.retain(|gate| !gate.is_pause());
+    let stage = run.pause().map(|pause| pause.stage);
+    run.gates.retain(|gate| !gate.is_pause() || Some(gate.stage) != stage);
     run.record_event(context.author, "resumed");
     progress::advance(state, run, context.author, context.index);
     ProposalResult::Done

@@ -92,7 +92,25 @@ fn list_groups(state: &ReplicatedState, request: &SiteMoveStart) -> Result<BTree
         let group = SiteMoveGroup { run, runbook, old, new, depends_on, order, related_set: position, result: None };
         groups.insert(name.clone(), group);
     }
+    add_waiting_runs(state, &mut groups);
     Ok(groups)
+}
+
+/// Adds the runs of earlier site moves that wait for these groups, so that this move ends only when they have ended,
+/// and an abort covers them too.
+fn add_waiting_runs(state: &ReplicatedState, groups: &mut BTreeMap<GroupName, SiteMoveGroup>) {
+    for earlier in state.site_moves.iter().flat_map(SiteMove::in_order) {
+        let name = &earlier.run.group;
+        if !state.runs.get(&earlier.run).is_some_and(Run::awaits_dependencies) {
+            continue;
+        }
+        let mut depends_on = state.groups[name].definition.depends_on.clone();
+        depends_on.retain(|name| groups.contains_key(name));
+        if let Some(last) = depends_on.iter().map(|name| &groups[name]).max_by_key(|group| group.order) {
+            let (order, related_set) = (last.order + 1, last.related_set);
+            groups.insert(name.clone(), SiteMoveGroup { depends_on, order, related_set, ..earlier.clone() });
+        }
+    }
 }
 
 fn build_gates(state: &ReplicatedState, site_move: &SiteMove, run: &SiteMoveRun) -> Vec<Gate> {
@@ -125,12 +143,11 @@ fn prune(state: &mut ReplicatedState) {
     });
 }
 
-/// Copies the summary of a finished run into its site move.
+/// Copies the summary of a finished run into the site moves that list it.
 pub(super) fn record_end(state: &mut ReplicatedState, id: &RunId) {
-    let Some(site_move) = state.runs.get(id).and_then(|run| run.site_move.clone()) else { return };
-    let summary = state.groups.get(&id.group).and_then(|group| group.ended.back()).cloned();
-    if let Some(group) = state.site_move_mut(&site_move).and_then(|site_move| site_move.groups.get_mut(&id.group)) {
-        group.result = summary;
+    let listed = state.site_moves.iter_mut().filter_map(|site_move| site_move.groups.get_mut(&id.group));
+    for group in listed.filter(|group| group.run == *id) {
+        group.result = state.groups.get(&id.group).and_then(|group| group.ended.back()).cloned();
     }
 }
 
@@ -163,7 +180,10 @@ pub(super) fn control(
             open.filter(|run| gate::pause_stage(state, run, None).is_ok()).collect(),
             "no run has a step left to start",
         ),
-        SiteMoveAction::Resume => (open.filter(|run| run.pause().is_some()).collect(), "no run is paused"),
+        SiteMoveAction::Resume => (
+            open.filter(|run| run.pause().is_some_and(|pause| pause.stage <= run.next_stage())).collect(),
+            "no run is paused",
+        ),
         SiteMoveAction::Abort => (
             select_runs_to_abort(state, &site_move, open),
             "its unfinished runs are already rolling back, have moved the role, or depend on a group that has moved",
@@ -206,8 +226,8 @@ fn select_runs_to_abort<'s>(
         };
         let mut tasks = run.steps.values().flat_map(|step| &step.tasks);
         let is_selected = match run.phase {
-            RunPhase::Aborting => false,
-            // As for a single run, only a second abort abandons a failed undo.
+            // As for a single run, only a second abort abandons a blocked or failed undo.
+            RunPhase::Aborting => site_move.aborted.is_some() && run.is_blocked_at_gate(),
             RunPhase::AbortHalted { .. } => {
                 site_move.aborted.is_some()
                     && tasks.all(|task| task.status.is_finished() || task.status == TaskStatus::Pending)

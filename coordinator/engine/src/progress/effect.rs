@@ -58,7 +58,9 @@ pub(super) fn without_undo(run: &Run) -> impl Iterator<Item = (&PlanStep, &TaskS
 fn tasks_with_effect<'r>(run: &'r Run, step: &'r PlanStep) -> impl Iterator<Item = &'r TaskState> {
     let tasks = run.steps.get(&step.id).into_iter().flat_map(|state| &state.tasks);
     tasks.filter(move |task| {
-        changes_host(&task.action) && may_have_had_an_effect(step, task, GatedClusterFeature::PreciseUndo.level())
+        changes_host(&task.action)
+            && !unknown_outcome::only_waits(task)
+            && may_have_had_an_effect(step, task, GatedClusterFeature::PreciseUndo.level())
     })
 }
 

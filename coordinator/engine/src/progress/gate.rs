@@ -117,7 +117,8 @@ fn check_restored(state: &ReplicatedState, run: &Run, dependencies: &BTreeSet<Ru
     if let Some(name) = state.moved_dependency(run) {
         return GateDecision::Blocked(format!("{name} has moved, so {} would use its former primary", run.id.group));
     }
-    match dependencies.iter().find(|id| state.unresolved_aborted_run(&id.group).is_some_and(|other| other.id == **id)) {
+    let aborted = |id: &RunId| state.unresolved_aborted_run(&id.group).filter(|other| other.id >= *id);
+    match dependencies.iter().find_map(aborted).map(|other| &other.id) {
         Some(id) => GateDecision::Blocked(format!("{id} was not undone completely, so {} may be down", id.group)),
         None => GateDecision::Open,
     }

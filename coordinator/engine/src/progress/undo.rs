@@ -67,6 +67,12 @@ pub(super) fn advance(state: &mut ReplicatedState, run: &mut Run, author: &Chang
     finish_run(run, author, phase, level);
 }
 
+/// Records the undo steps without running them, so that the run ends with a list of what was not undone.
+pub(crate) fn skip_undo(run: &mut Run, level: FeatureLevel) {
+    list_undo(run, level);
+    run.undo = Some(Vec::new());
+}
+
 /// Returns the final phase of an abort. The run only counts as rolled back if everything was undone on every host.
 fn outcome(state: &ReplicatedState, run: &Run, level: FeatureLevel) -> RunPhase {
     if run.transferred {

@@ -45,6 +45,11 @@ pub(super) fn is_read_only(action: &str, level: FeatureLevel) -> bool {
         || (level.has(GatedClusterFeature::LogicalReplicationActions) && READ_ONLY_ACTIONS_LEVEL_7.contains(&action))
 }
 
+/// Without an upstream to fetch from, `replica.catch_up` only waits.
+pub(super) fn only_waits(task: &TaskState) -> bool {
+    task.action == baton_model::action::replica::CATCH_UP && task.params.get("upstream").is_none_or(Value::is_null)
+}
+
 /// Returns whether an unknown outcome is no worse than a failure: the action is read-only, or it is idempotent and the
 /// agent has certainly killed it.
 pub(super) fn is_harmless(task: &TaskState, level: FeatureLevel) -> bool {
@@ -54,7 +59,7 @@ pub(super) fn is_harmless(task: &TaskState, level: FeatureLevel) -> bool {
     let fault = task.report.as_ref().and_then(|report| report.fault.as_ref());
     let was_killed = fault.is_some_and(|fault| fault.code == PROCESS_TREE_KILLED_CODE);
     let repeatable = task.params.get("repeatable") == Some(&Value::Bool(true));
-    is_read_only(&task.action, level) || (was_killed && repeatable)
+    is_read_only(&task.action, level) || only_waits(task) || (was_killed && repeatable)
 }
 
 #[cfg(test)]

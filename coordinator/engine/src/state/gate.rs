@@ -61,7 +61,25 @@ impl Run {
         self.gates.iter().position(|gate| is_active && gate.stage == self.stage)
     }
 
-    /// Returns the run's pause, whether or not the run has reached it.
+    /// Whether the run has reached its role transfer, and its dependencies have yet to move.
+    pub fn awaits_dependencies(&self) -> bool {
+        self.awaited_primaries().is_some()
+    }
+
+    /// The primaries that the run's dependencies must have before it transfers its own role, once it waits for them.
+    pub fn awaited_primaries(&self) -> Option<&BTreeMap<GroupName, MemberName>> {
+        let mut gates = self.gates.iter().filter(|gate| gate.stage == self.stage && !gate.is_pause());
+        match &gates.next()?.condition {
+            GateCondition::DependenciesMoved { primaries } => Some(primaries),
+            _ => None,
+        }
+    }
+
+    pub fn is_blocked_at_gate(&self) -> bool {
+        self.current_gate().is_some_and(|gate| gate.blocked.is_some())
+    }
+
+    /// Returns the run's next pause, whether or not the run has reached it.
     pub fn pause(&self) -> Option<&Gate> {
         self.gates.iter().find(|gate| gate.is_pause())
     }

@@ -54,6 +54,15 @@ fn pause_before_started_or_unknown_step_is_refused() {
 }
 
 #[test]
+fn pause_and_resume_keep_a_later_pause() {
+    let (mut fixture, run) = start();
+    pause(&mut fixture, &run, Some("3"));
+    pause(&mut fixture, &run, None);
+    fixture.propose(LogCommand::ResumeRun { run: run.clone() });
+    assert_eq!(fixture.run(&run).pause().map(|pause| pause.stage), Some(2));
+}
+
+#[test]
 fn abort_rolls_back_paused_run() {
     let (mut fixture, run) = start();
     pause(&mut fixture, &run, None);

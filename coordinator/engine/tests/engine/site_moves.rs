@@ -179,7 +179,7 @@ fn application_stays_stopped_after_failed_undo_of_database() {
 }
 
 #[test]
-fn application_of_moved_database_needs_second_abort() {
+fn second_abort_leaves_application_of_moved_database_stopped() {
     let mut site = Site::switchover();
     site.run_with_failure("api:start");
     site.0.abort(&name("web-1"));
@@ -187,7 +187,8 @@ fn application_of_moved_database_needs_second_abort() {
     assert_eq!(site.run(), "api:start");
     assert!(site.blocked_reason("web-1").contains("former primary"));
     site.0.abort(&name("web-1"));
-    assert_eq!(site.run(), "web:stop/undo");
+    assert_eq!(site.run(), "");
+    assert_eq!(site.0.state.unresolved_aborted_run(&name("web")).map(|run| &run.id), Some(&name("web-1")));
 }
 
 #[test]

@@ -126,7 +126,7 @@ impl<'a> ValidationScenario<'a> {
             revision: 1,
             facts: self.known_facts().cloned().unwrap_or_default(),
             member_statuses: BTreeMap::new(),
-            dependencies: Default::default(),
+            dependencies: self.validator.dependencies.clone(),
         };
         let request = PlanRequest {
             runbook: self.validator.name.clone(),
@@ -209,7 +209,7 @@ impl<'a> ValidationScenario<'a> {
         if matches!(self.facts, AssumedStoredResults::Unknown) {
             unknown.insert("facts".to_owned());
         }
-        if !self.validator.group.depends_on.is_empty() {
+        if self.validator.group.depends_on.iter().any(|name| !self.validator.dependencies.contains_key(name)) {
             unknown.insert(DEPENDENCIES.to_owned());
         }
         let known = self.known_facts();

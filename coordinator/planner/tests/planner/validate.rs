@@ -264,7 +264,13 @@ fn validation_fails_on_misspelled_field_but_not_on_missing_stored_value() {
     let none = BTreeMap::new();
     let tried = |text: &str, facts| {
         let runbooks = [(&name, ConfigSourceFile { path: "move.yaml", text })];
-        let found = validate_group(&group, ConfigSourceFile { path: "pom.yaml", text: GROUP }, &runbooks, facts);
+        let found = validate_group(
+            &group,
+            ConfigSourceFile { path: "pom.yaml", text: GROUP },
+            &runbooks,
+            facts,
+            &Default::default(),
+        );
         found.iter().map(|finding| (finding.diagnostic.column, finding.is_fatal)).collect::<Vec<_>>()
     };
     let (fact, typo) = (position_of(text, "\"${facts").1, position_of(text, "\"${new").1);

@@ -16,7 +16,7 @@ fn validate_files(file: (&str, &str), before: Option<(&str, &str)>) -> Result<us
     let (group, new) = stored(file.0, file.1);
     let before = before.map(|(group, failover)| stored(group, failover).1);
     let location = |fault: &ConfigDiagnostic| format!("{}:{}:{} {}", fault.file, fault.line, fault.column, fault.code);
-    validate(&group, &new.definition, before.as_ref())
+    validate(&group, &new.definition, before.as_ref(), &Default::default())
         .map(|warnings| warnings.len())
         .map_err(|refused| refused.iter().map(location).collect())
 }
@@ -40,7 +40,8 @@ fn invalid_runbook_is_rejected_unless_identical_copy_is_already_stored() {
 fn applying_group_with_invalid_host_address_gives_warning() {
     let (group, runbook) = (UNFENCED.replace("10.0.0.2", "10.0.0.2.1"), BROKEN.replace("databse", "database"));
     let (group, new) = stored(&group, &runbook);
-    let warnings = validate(&group, &new.definition, None).expect("the group is accepted").join("\n");
+    let warnings =
+        validate(&group, &new.definition, None, &Default::default()).expect("the group is accepted").join("\n");
     assert!(warnings.contains("BTN-0021") && warnings.contains("\"10.0.0.2.1\""), "{warnings}");
 }
 
@@ -55,7 +56,8 @@ lease: 10s
 windows:";
     let group = UNFENCED.replace("windows:", writes);
     let (group, new) = stored(&group, &BROKEN.replace("databse", "database"));
-    let warnings = validate(&group, &new.definition, None).expect("the group is accepted").join("\n");
+    let warnings =
+        validate(&group, &new.definition, None, &Default::default()).expect("the group is accepted").join("\n");
     assert!(
         warnings.contains("shop.yaml:13:44: BTN-0558 writes could be mistaken for stopped while it is running"),
         "{warnings}"

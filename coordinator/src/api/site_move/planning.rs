@@ -4,17 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_encoding::join_truncated;
-use baton_engine::{
-    apply::start_blocker,
-    state::{GateCondition, site_move::SITE_MOVE_GROUPS_MAX},
-};
+use baton_engine::{apply::start_blocker, state::site_move::SITE_MOVE_GROUPS_MAX};
 use baton_model::{
     action::is_read_only,
     author::ChangeActor,
     error_code,
     ids::{GroupName, MemberName, SiteName},
     outcome::Fault,
-    plan::{ExecutionPlan, PlanStep, RunbookKind, StepCondition},
+    plan::{ExecutionPlan, PlanStep, RunbookKind, StepCondition, UnreachableHostPolicy},
 };
 use baton_planner::{DependencyPrimaries, scope};
 use baton_proto::v1::{PlanRequest, SitePlanRequest};
@@ -71,29 +68,39 @@ impl OperatorApi {
         let mut site =
             SitePlan { from, to, forced, groups: Vec::new(), blocked: BTreeMap::new(), excluded, located, visible };
         for (name, request) in selected.requests {
-            if let Some(reason) = self.describe_earlier_move(&name, &site.to) {
+            if let Some(reason) = self.describe_earlier_move(&site, &name) {
                 site.excluded.insert(name, reason);
                 continue;
             }
             match self.plan_group(&site, &name, request) {
                 Ok(group) => site.groups.push(group),
-                Err(fault) => drop(site.blocked.insert(name, fault)),
+                Err(fault) => site.block(name, fault),
             }
         }
-        let windows = site.groups.iter().map(|group| self.check_windows(&site, group)).collect();
-        site.retain_accepted(windows);
+        let delays = site.groups.iter().map(|group| self.check_delays(&site, group)).collect();
+        site.retain_accepted(delays);
         let bytes = site.groups.iter().map(|group| crate::api::views::json(&group.plan).len()).sum();
         check_size(bytes, PLAN_BYTES_MAX, "bytes of plans")?;
         Ok(site)
     }
 
-    /// A group that waits for its dependencies in an earlier move to the same site continues when they have moved.
-    fn describe_earlier_move(&self, name: &GroupName, to: &SiteName) -> Option<String> {
+    /// Explains why a group needs no new run: an open run will take it to the target site.
+    fn describe_earlier_move(&self, site: &SitePlan, name: &GroupName) -> Option<String> {
         self.log.with(|replica| {
             let run = replica.state.open_run(name).filter(|run| !run.phase.is_abort())?;
-            let earlier = replica.state.site_move_of(run).filter(|earlier| earlier.to == *to)?;
-            matches!(run.current_gate()?.condition, GateCondition::DependenciesMoved { .. })
-                .then(|| format!("{} of {} continues when its dependencies have moved", run.id, earlier.id))
+            let new = run.plan.new.as_ref();
+            let new = new.filter(|new| site.located[name].definition.site_of(new) == Some(&site.to))?;
+            let Some(earlier) = &run.site_move else {
+                let is_failing_over = run.plan.kind == RunbookKind::Forced && !run.phase.is_halted();
+                return (site.forced && is_failing_over)
+                    .then(|| format!("{} is already failing over to {new}", run.id));
+            };
+            // A dependency that has reached the site on another member will not move to the planned one.
+            let has_other_primary = |(name, planned): (&GroupName, &MemberName)| {
+                site.located.get(name).is_some_and(|group| group.site() == Some(&site.to) && group.primary != *planned)
+            };
+            (!run.awaited_primaries()?.iter().any(has_other_primary))
+                .then(|| format!("{} of {earlier} continues when its dependencies have moved", run.id))
         })
     }
 
@@ -125,9 +132,6 @@ impl OperatorApi {
         }
         let choose_runbook = format!("Choose another runbook with --runbook {name}=RUNBOOK.");
         let plan = plans.pop().ok_or_else(|| match first_fault {
-            Some(fault) if fault.code == error_code::NO_SUCH_RUNBOOK => {
-                Fault { remedy: choose_runbook.clone(), ..fault }
-            }
             Some(fault) => fault,
             None if request.to.is_empty() => cannot_move(
                 format!("it has no member at site {}.", site.to),
@@ -170,18 +174,31 @@ impl OperatorApi {
         Ok((located, target.unwrap_or_else(|| located.primary.clone())))
     }
 
-    /// A step that waits for its maintenance window would keep related groups down until the window opens.
-    fn check_windows(&self, site: &SitePlan, group: &PlannedGroup) -> Result<(), Fault> {
+    /// In a switchover, a step that waits for its window or its host would keep related groups down meanwhile.
+    fn check_delays(&self, site: &SitePlan, group: &PlannedGroup) -> Result<(), Fault> {
         let (plan, now) = (&group.plan, self.proposer.now());
-        let mut windows = plan.steps().filter(is_enabled).filter_map(|step| Some((&step.id, step.window.as_ref()?)));
-        let Some((step, window)) = windows.find(|(_, window)| !window.is_open(now)) else { return Ok(()) };
-        if site.forced || plan.overrides.contains_key("window") || !site.has_related_groups(group) {
+        if site.forced || !site.has_related_groups(group) {
             return Ok(());
         }
-        let message =
-            format!("related groups would be down while step {step} waits for {}.", window.describe_wait(now));
-        let remedy = format!("Wait for the window, or pass --override {}:window=REASON.", plan.group);
-        Err(Fault::new(error_code::WINDOW_CLOSED, message, remedy))
+        for step in plan.steps().filter(is_enabled) {
+            let message =
+                |cause: String| format!("related groups would be down while step {} waits for {cause}.", step.id);
+            let window = step.window.as_ref().filter(|_| !plan.overrides.contains_key("window"));
+            if let Some(window) = window.filter(|window| !window.is_open(now)) {
+                let remedy = "Wait for the window, or pass --override window=REASON.";
+                return Err(Fault::new(error_code::WINDOW_CLOSED, message(window.describe_wait(now)), remedy));
+            }
+            let mut required = step.tasks().iter().filter(|_| step.unreachable == UnreachableHostPolicy::Fail);
+            if let Some(task) = required.find(|task| self.sessions.session_of(&task.host).is_none()) {
+                let message = message(format!("{}, which is not connected", task.host));
+                return Err(Fault::new(
+                    error_code::HOST_UNREACHABLE,
+                    message,
+                    "Start its agent, or fail over instead.",
+                ));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -198,10 +215,23 @@ fn check_size(size: usize, limit: usize, unit: &str) -> Result<(), Fault> {
 }
 
 fn blocked_by(dependency: &GroupName) -> Fault {
-    cannot_move(format!("it depends on {dependency}, which cannot move."), "")
+    Fault::new(error_code::DEPENDENCY_CANNOT_MOVE, format!("it depends on {dependency}, which cannot move."), "")
 }
 
 impl SitePlan {
+    /// Records that a group cannot move. The remedy was written for a single run, whose options differ.
+    fn block(&mut self, name: GroupName, fault: Fault) {
+        let remedy = match fault.code.as_str() {
+            error_code::NO_SUCH_RUNBOOK => format!("Choose another runbook with --runbook {name}=RUNBOOK."),
+            error_code::INVALID_INPUTS => format!("Pass inputs as -i {name}:NAME=VALUE."),
+            _ => fault.remedy.replace("--override ", &format!("--override {name}:")).replace(
+                "Choose another member with --to",
+                &format!("Rejoin the member if it is detached, or choose another with --member {name}=MEMBER"),
+            ),
+        };
+        self.blocked.insert(name, Fault { remedy, ..fault });
+    }
+
     fn find(&self, name: &GroupName) -> Option<&PlannedGroup> {
         self.groups.iter().find(|group| group.plan.group == *name)
     }
@@ -226,7 +256,7 @@ impl SitePlan {
                     values.push(value);
                     self.groups.push(group);
                 }
-                Err(fault) => drop(self.blocked.insert(group.plan.group, fault)),
+                Err(fault) => self.block(group.plan.group, fault),
             }
         }
         values
@@ -248,11 +278,18 @@ impl SitePlan {
         if !without_site.is_empty() {
             warnings.push(format!("these groups do not move, because their primaries have no site: {without_site}"));
         }
+        // Sites are not declared, so this is the only sign of a misspelt one.
+        for (name, group) in self.located.iter().filter(|(name, _)| self.visible.contains(name)) {
+            let Some(site) = group.site().filter(|site| ![&self.from, &self.to].contains(site)) else { continue };
+            if !self.located.iter().any(|(other, group)| other != name && group.definition.sites().contains(site)) {
+                warnings
+                    .push(format!("{name} does not move: its primary is at site {site}, which no other group uses"));
+            }
+        }
         for group in &self.groups {
             let (plan, name) = (&group.plan, &group.plan.group);
-            for (other, _) in at_site
-                .clone()
-                .filter(|(other, _)| group.dependencies.contains_key(*other) && self.find(other).is_none())
+            for (other, _) in
+                at_site.clone().filter(|(other, located)| group.dependencies.get(*other) == Some(&located.primary))
             {
                 warnings.push(format!(
                     "{name} depends on {other}, which is at site {} and not part of this move",

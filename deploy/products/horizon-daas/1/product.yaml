@@ -3,7 +3,7 @@ version: 1
 description: VMware Horizon DaaS appliances older than 9.0.0, replicated by Slony-I
 settings:
   kind: { type: choice, choices: [provider, tenant], required: true, description: "the owner of the appliances: provider or tenant" }
-  provider_group: { default: "${vars.kind == 'tenant' && size(depends_on) > 0 ? depends_on[0] : ''}", description: "the provider's group, one of a tenant's depends_on" }
+  provider_group: { default: "${vars.kind == 'tenant' && size(depends_on) == 1 ? depends_on[0] : ''}", description: "the provider's group, one of a tenant's depends_on" }
   provider_hosts: { type: list, default: "${vars.kind == 'tenant' ? roles.provider : []}", description: the service provider appliances of a tenant }
   databases: { type: list, default: "${vars.kind == 'tenant' ? ['fdb', 'edb', 'avdb'] : ['fdb']}", description: the replicated databases }
   av_database: { default: "${vars.kind == 'tenant' ? 'avdb' : 'fdb'}", description: the database in the diagnose service's db.jdbc.url }

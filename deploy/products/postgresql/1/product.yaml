@@ -184,11 +184,10 @@ cases:
             timeout: 10s
             pg.follow: {}
             undo: { pg.follow: { upstream: "${current_upstream}" } }
-          - on_failure: continue
-            timeout: 5s
+          - timeout: 10s
             when: size(group.others) > 1
             together:
-              - { name: Read the synchronous standbys of the old primary, on: old.database, replica.status: {}, register: source }
+              - { name: Read the synchronous standbys of the old primary, on: old.database, on_failure: continue, replica.status: {}, register: source }
               - { name: Read the standbys of the new primary, on: new.database, replica.status: {}, register: target }
           - hook: before_stop
           - { include: move_primary, with: { needs_standbys: "${!target_has_quorum}" } }
@@ -223,7 +222,7 @@ cases:
       restore_synchronous_after_move:
         steps:
           - { name: Read the state of the servers, on: [new.database, old.database, others.database], unreachable: skip, on_failure: continue, timeout: 5s, replica.status: {} }
-          - { name: Update the synchronous standbys, on: new.database, on_failure: continue, timeout: 30s, replica.set_synchronous: {} }
+          - { name: Update the synchronous standbys, on: new.database, unreachable: skip, on_failure: continue, timeout: 30s, replica.set_synchronous: {} }
   - when: vars.self_healing && size(vars.permanent_slots) > 0
     replication: { permanent_slots: "${vars.permanent_slots}" }
     defaults:

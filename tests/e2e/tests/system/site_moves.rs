@@ -68,7 +68,7 @@ fn primaries(world: &TestInstallation) -> [serde_json::Value; 3] {
 fn site_switchover_moves_groups_in_dependency_order() {
     let world = start();
     let plan = expect(&world, 0, "plan --from east --to west switchover").stdout;
-    assert!(plan.contains("until it has followed orders") && plan.contains("3 groups will move"), "{plan}");
+    assert!(plan.contains("while it and orders move") && plan.contains("3 groups will move"), "{plan}");
     expect(&world, 5, "switchover --from east --to west");
     assert!(expect(&world, 0, "plan orders switchover").stdout.contains("web depends on orders"));
     expect(&world, 0, &format!("{SWITCHOVER} -i web:tag=! -r <work>"));
@@ -86,14 +86,29 @@ fn site_switchover_moves_groups_in_dependency_order() {
 fn repeated_site_command_moves_what_is_left() {
     let world = start();
     let failure = world.write("orders.stop.fails", "");
-    assert!(expect(&world, 3, SWITCHOVER).stdout.contains("waits for orders to move"));
+    assert!(expect(&world, 3, SWITCHOVER).stdout.contains("waits for its dependencies: orders"));
     assert_eq!(primaries(&world), ["e", "e", "w"]);
     expect(&world, 1, "abort orders-1 -r test --watch");
     assert!(expect(&world, 3, "watch site/east-1").stdout.contains("the primary of orders is e"));
     fs::remove_file(failure).expect("the file exists");
-    expect(&world, 0, SWITCHOVER);
-    world.wait_for_end("web-1", "succeeded");
+    let failure = world.write("web.start.fails", "");
+    assert!(expect(&world, 3, SWITCHOVER).stdout.contains("web needs an operator"));
+    fs::remove_file(failure).expect("the file exists");
+    expect(&world, 0, "retry web-1");
+    expect(&world, 0, "watch site/east-2");
     assert_eq!(effects(&world), "web.stop orders.undo orders.stop orders.start web.start@db2");
+}
+
+#[test]
+fn site_failover_follows_database_that_is_already_failing_over() {
+    let world = start();
+    edit(&world, "orders-forced.yaml", "steps:\n", "steps:\n  - confirm: Continue?\n");
+    world.apply("orders");
+    expect(&world, 3, "failover orders --yes --accept-data-loss=orders");
+    expect(&world, 0, "failover --from east --to west --yes --accept-data-loss=east --detach");
+    expect(&world, 0, "confirm orders-1 -r test --watch");
+    expect(&world, 0, "watch site/east-1");
+    assert!(effects(&world).ends_with("orders.start web.start@db2"), "{}", effects(&world));
 }
 
 #[test]
@@ -106,6 +121,7 @@ fn paused_site_move_can_be_stepped_and_aborted() {
     expect(&world, 3, "retry web-1 --watch");
     assert_eq!(effects(&world), "web.stop");
     expect(&world, 3, "pause orders-1 --before 2 --reason test --watch");
+    assert!(expect(&world, 0, "status orders").stdout.contains("orders-1 (switchover) is paused"));
     expect(&world, 1, "abort site/east-1 --reason test --watch");
     assert_eq!(effects(&world), "web.stop orders.stop orders.undo web.undo");
     assert_eq!(primaries(&world), ["e", "e", "w"]);
@@ -141,6 +157,16 @@ fn site_options_select_groups_runbooks_and_members() {
     expect(&world, 0, &format!("{failover} --only ord*,web --runbook orders=force"));
     assert_eq!(primaries(&world), ["w"; 3]);
     assert_eq!(world.show("orders-1")["runbook"], "force");
+}
+
+#[test]
+fn application_is_not_stopped_while_database_host_is_down() {
+    let world = start();
+    edit(&world, "orders.yaml", "db1", "db3");
+    world.apply("orders");
+    expect(&world, 5, "plan --from east --to west switchover");
+    expect(&world, 5, SWITCHOVER).assert_refused("BTN-0272", &["db3, which is not connected"]);
+    assert_eq!(effects(&world), "");
 }
 
 #[test]
@@ -184,6 +210,9 @@ fn invalid_dependencies_are_refused_with_file_and_line() {
         edit(&world, "web.yaml", "site: west", "site: wset");
         refuses(&file, ["web.yaml:5:", "unknown site \"wset\""]);
     }
+    let file = write_group(&world, "web", "depends_on: [orders]");
+    edit(&world, "web-forced.yaml", "orders.database", "orders.databse");
+    refuses(&file, ["web-forced.yaml:7:", "databse"]);
     let mut examples = read_code_blocks(HOW_TO).into_iter().filter(|block| block.language == "yaml");
     for file in ["web.yaml", "web-switchover.yaml"] {
         world.write(file, &examples.next().expect("an example").text);

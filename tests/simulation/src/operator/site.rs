@@ -151,7 +151,7 @@ impl SimulatedOperator {
                 let is_rollback_blocked = group.summary.as_ref().is_some_and(|run| {
                     run.phase == "aborting" && run.gate.is_some_and(|gate| gate.kind == GateKind::Blocked)
                 });
-                if is_rollback_blocked && self.log.aborted_runs().contains(&group.run) {
+                if is_rollback_blocked && !self.log.aborted_runs().is_empty() {
                     self.act_on_run(&group.run, "abort", "").await?;
                     is_running = true;
                 }

@@ -18,7 +18,7 @@ use crate::{
         site::{CrashTarget, SiteEvent, SiteEventKind},
     },
     product::site::{GROUPS, NEW_HOST, OLD_HOST, SiteScenario},
-    simulated_hosts::{HostOperation, RecordedHostChange},
+    simulated_hosts::RecordedHostChange,
 };
 
 const CLIENT: &str = OPERATORS[0];
@@ -202,15 +202,8 @@ impl Simulator {
     pub(super) fn check_site_order(&mut self, effect: &RecordedHostChange) {
         let Some(order) = &mut self.site.order else { return };
         for group in order.check(effect, &self.hosts) {
-            // A second `baton abort RUN` is the operator's consent to restart that group without its dependency.
-            let aborts = self.operator_log.aborted_runs().iter().filter(|run| run.group.as_str() == group).count();
-            if aborts > 1 && effect.host == OLD_HOST && matches!(effect.work, HostOperation::Start(_)) {
-                self.count("exempt from the order", "restart after a second abort", 1);
-            } else {
-                let message =
-                    format!("after {:?} on {}, {group} runs without its dependency", effect.work, effect.host);
-                self.record_violation("site order", message);
-            }
+            let message = format!("after {:?} on {}, {group} runs without its dependency", effect.work, effect.host);
+            self.record_violation("site order", message);
         }
     }
 

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use baton_lab::cluster::poll_until;
 
 use super::fixture::{HealingOptions, RECOVERY_TIMEOUT, with_group};
@@ -20,6 +20,33 @@ fn switchover_and_switchback_keep_both_synchronous_standbys() {
             println!("switchover to {member}: write outage {:.2?}", group.clients.longest_outage(started));
         }
         Ok(())
+    });
+}
+
+#[test]
+fn paused_switchover_does_not_resume_after_loss_of_target() {
+    with_group(&HealingOptions::default(), |group| {
+        group.reconfigure("hooks: { before_stop: [{ confirm: Continue }] }")?;
+        group.run("switchover", &["--to", "a2", "--detach"])?;
+        let run = poll_until(RECOVERY_TIMEOUT, "request for confirmation", || {
+            let run = &group.status()?["open_run"];
+            ensure!(run["waiting"] == true, "{run}");
+            Ok(run["id"].as_str().context("no run")?.to_owned())
+        })?;
+        group.command(&["pause", &run])?;
+        group.command(&["confirm", &run])?;
+        group.power_off(1)?;
+        poll_until(RECOVERY_TIMEOUT, "loss of a2", || {
+            let status = group.status()?;
+            ensure!(status["members"][1]["hosts"][0]["reached_by"].as_array().is_some_and(Vec::is_empty), "{status}");
+            Ok(())
+        })?;
+        let refusal = group.command(&["resume", &run]).err().context("the run was resumed")?;
+        ensure!(refusal.to_string().contains("its target pg2 is unreachable"), "{refusal}");
+        group.command(&["abort", &run])?;
+        ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 0, "a1 is not the primary");
+        group.boot(1)?;
+        group.wait_until_healthy().map(drop)
     });
 }
 
