@@ -83,7 +83,7 @@ fn site_switchover_moves_groups_in_dependency_order() {
 }
 
 #[test]
-fn repeated_site_command_moves_what_is_left() {
+fn repeated_site_command_moves_remaining_groups() {
     let world = start();
     let failure = world.write("orders.stop.fails", "");
     assert!(expect(&world, 3, SWITCHOVER).stdout.contains("waits for its dependencies: orders"));
