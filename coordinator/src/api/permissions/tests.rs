@@ -57,13 +57,13 @@ const CALLERS: [(&str, &str); 8] = [
 const EXPECTED_PERMISSIONS: &str = "
 List: members                  ++++++++
 Get, List, Watch, ReadTaskFile +++++-++
-Plan                           +++++-++
+Plan, PlanSite                 +++++-++
 Plan: with host queries        -++++-+-
 Get: audit                     ++++--++
 Get: notices                   ++++--++
 Get: discovery                 ---+--+-
 Get: files                     ---+--+-
-Start                          -++++-+-
+Start, StartSite               -++++-+-
 Start: accepting data loss     -++++---
 Act: book                      -++++-+-
 Act                            -++++-+-
