@@ -149,6 +149,8 @@ mod tests {
             warnings: Vec::new(),
             fails_after_move: Vec::new(),
             data_at_risk: Vec::new(),
+            blockers: Vec::new(),
+            refused: None,
         };
         DisplayedPlan { request: PlanRequest::default(), view }
     }

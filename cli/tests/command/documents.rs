@@ -52,6 +52,7 @@ pub fn task(host: &str, action: &str, state: TaskDisplayState, summary: &str) ->
         data: Value::Null,
         attachments: Vec::new(),
         took: (settled && state != TaskDisplayState::Skipped).then_some(TimeSpan(2_300)),
+        began: None,
     }
 }
 
@@ -98,6 +99,9 @@ pub fn view(phase: &str, steps: Vec<StepView>) -> RunView {
             site_move: None,
             gate: None,
             pause_before: None,
+            trigger: None,
+            repaired_member: None,
+            transfer: None,
         },
         old: "db1".parse().unwrap(),
         new: Some("db2".parse().unwrap()),
@@ -447,6 +451,8 @@ pub fn plan(kind: RunbookKind) -> PlanView {
     };
     let diff = "--- /etc/fdb.properties\n+++ /etc/fdb.properties\n@@ -1,2 +1,2 @@\n # hosts\n-hosts=10.0.0.1,10.0.0.2\n+hosts=10.0.0.2\n";
     PlanView {
+        blockers: Vec::new(),
+        refused: None,
         digest: plan.digest(),
         consequence: "db2 becomes primary of pom instead of db1; clients of db1 are cut off.".into(),
         bill: None,

@@ -6,8 +6,7 @@ use baton_model::{
     group::{Group, MaintenanceWindow},
     ids::{Epoch, GroupName, MemberName, RunbookName},
     outcome::Fault,
-    replication::slots::{SLOTS_GUARD, SYNC_ACTION},
-    runbook::{BUILT_IN_GUARDS, MOVED_GUARD, Runbook, RunbookInput, RunbookInputType, STANDBY_GUARD},
+    runbook::{Runbook, RunbookInput, RunbookInputType},
     time::Moment,
 };
 use serde_json::Value;
@@ -124,14 +123,8 @@ fn description_suffix(input: &RunbookInput) -> String {
 
 /// Rejects an override that is misspelled or has no reason, because it would have no effect.
 pub(crate) fn check_overrides(runbook: &Runbook, request: &PlanRequest) -> Result<(), Fault> {
-    let slots_guard = runbook.all_actions().any(|(_, action)| action.name == SYNC_ACTION).then_some(SLOTS_GUARD);
     for (guard, reason) in &request.overrides {
-        let known: Vec<&str> = BUILT_IN_GUARDS
-            .into_iter()
-            .chain([MOVED_GUARD, STANDBY_GUARD])
-            .chain(runbook.guards())
-            .chain(slots_guard)
-            .collect();
+        let known = runbook.overridable_guards();
         let message = if !known.contains(&guard.as_str()) {
             format!("cannot override unknown safety check {guard:?} (valid checks: {})", known.join(", "))
         } else if reason.trim().is_empty() {

@@ -13,7 +13,7 @@ use baton_model::{
     author::ChangeActor,
     ids::{GroupName, RunId, RunbookName, StepId},
     outcome::Fault,
-    view::RunView,
+    view::{PlanView, RunView, SiteMoveView},
 };
 use baton_proto::v1::{ActRequest, PlanRequest};
 use baton_wire::fault::{from_status, to_status};
@@ -39,6 +39,10 @@ fn name_of(actor: &ChangeActor) -> &str {
 fn reaches_hosts(request: &ActRequest) -> bool {
     let command = (request.verb.as_str(), request.guard.as_str());
     !matches!(command, ("remove" | "unbook", _) | ("auto", "pause") | ("drill", "put-off"))
+}
+
+fn refusal_message(status: Status) -> String {
+    from_status(&status).map_or_else(|| status.message().to_owned(), |fault| fault.message)
 }
 
 fn access_of(log: &RaftLog<StateReplica>) -> Option<Arc<AccessRules>> {
@@ -93,6 +97,25 @@ impl OperatorApi {
             let refused = self.authorize_act(actor, self.call_of(&request), &request).err();
             offered.refused = refused.as_ref().and_then(from_status).map(|fault| fault.message);
         }
+    }
+
+    /// Returns why the access file does not allow this operator to start the plan.
+    pub(super) fn start_refusal(&self, actor: &ChangeActor, request: &PlanRequest, view: &PlanView) -> Option<String> {
+        self.authorize_start(actor, request, view.needs_acceptance()).err().map(refusal_message)
+    }
+
+    /// Returns why the access file does not allow this operator to pause, resume or abort the site move.
+    pub(super) fn site_control_refusal(&self, actor: &ChangeActor, view: &SiteMoveView) -> Option<String> {
+        self.access().filter(|_| !view.phase.is_finished())?;
+        // The view lacks the groups that are hidden from the operator.
+        self.runs_of_site_move(&view.id).iter().find_map(|run| {
+            let request = ActRequest { run: run.to_string(), ..ActRequest::default() };
+            let refusal = self.authorize_act(actor, OperatorApiCall::ControlRun, &request).err()?;
+            Some(match view.groups.iter().any(|group| group.run == *run) {
+                true => refusal_message(refusal),
+                false => "the site move includes groups that the access file hides from you.".to_owned(),
+            })
+        })
     }
 
     pub(super) fn visible_groups(&self, actor: &ChangeActor) -> VisibleGroups {

@@ -103,6 +103,7 @@ impl OperatorApi {
         self.check_schedulable(plan_request, &plan)?;
         let (mut view, _) = self.preview_plan(plan, plan_request.observe, may_query_hosts).await?;
         view.warnings.extend(self.dependent_warnings(actor, &view.plan, |_| false));
+        view.refused = self.start_refusal(actor, plan_request, &view);
         blocking::run_queued(|| document(&view)).await
     }
 
@@ -139,6 +140,8 @@ impl OperatorApi {
             bill: estimate,
             observations,
             warnings: all_warnings,
+            blockers: decision.blockers.clone(),
+            refused: None,
         };
         Ok((view, decision.blockers.into_iter().next()))
     }

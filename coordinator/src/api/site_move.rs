@@ -10,7 +10,7 @@ use baton_model::{
     author::ChangeActor,
     data_loss::DataLossAcceptance,
     error_code,
-    ids::{GroupName, SiteMoveId},
+    ids::{GroupName, RunId, SiteMoveId},
     outcome::Fault,
     plan::ExecutionPlan,
     time::TimeSpan,
@@ -87,7 +87,8 @@ impl OperatorApi {
         }
         let preview = self.preview_plan(group.plan.clone(), group.request.observe, is_operator).await;
         let (view, blocker) = preview.map_err(|status| fault_of(&status))?;
-        blocker.map_or(Ok(view), Err)
+        let refused = self.start_refusal(actor, &group.request, &view);
+        blocker.map_or(Ok(PlanView { refused, ..view }), Err)
     }
 
     /// Warns about the groups that depend on the plan's group, and would not follow its move.
@@ -209,12 +210,8 @@ impl OperatorApi {
                 &format!("Name one of the runs that \"baton show {id}\" lists."),
             )
         })?;
-        let runs: Vec<_> = self.log.with(|replica| {
-            let groups = replica.state.site_move(&id).into_iter().flat_map(|site_move| site_move.groups.values());
-            groups.map(|group| group.run.clone()).collect()
-        });
         self.site_move(actor, &id)?;
-        for run in runs {
+        for run in self.runs_of_site_move(&id) {
             self.authorize_act(
                 actor,
                 OperatorApiCall::ControlRun,
@@ -232,12 +229,21 @@ impl OperatorApi {
         self.site_move(actor, &id)
     }
 
+    pub(super) fn runs_of_site_move(&self, id: &SiteMoveId) -> Vec<RunId> {
+        self.log.with(|replica| {
+            let groups = replica.state.site_move(id).into_iter().flat_map(|site_move| site_move.groups.values());
+            groups.map(|group| group.run.clone()).collect()
+        })
+    }
+
     pub(super) fn site_move(&self, actor: &ChangeActor, id: &SiteMoveId) -> Result<Bytes, Status> {
         let (visible, now) = (self.visible_groups(actor), self.proposer.now());
         let view = self
             .log
             .with(|replica| views::site_move::view(&replica.state, replica.state.site_move(id)?, &visible, now));
-        document(&view.ok_or_else(|| to_status(&site_move_not_found(id)))?)
+        let mut view = view.ok_or_else(|| to_status(&site_move_not_found(id)))?;
+        view.refused = self.site_control_refusal(actor, &view);
+        document(&view)
     }
 
     /// Lists the site moves, newest first.

@@ -102,12 +102,13 @@ impl OperatorApi {
 
     pub(super) async fn group(&self, group: &GroupName) -> Result<Bytes, Status> {
         // Look up the group first, so that an unknown group gets the error that lists the known groups.
-        self.with_group(group, |_| Ok(()))?;
+        let stored = self.with_group(group, |stored| Ok(stored.clone()))?;
         let (survey, ()) = tokio::join!(self.reachability.snapshot(), self.sampler.refresh_outdated(group));
         let now = self.proposer.now();
         blocking::run_queued(|| match self.group_view(group, &survey, now) {
             Some(mut view) => {
                 view.matters = alert::group_alerts(&view);
+                views::group_details::add(&mut view, &stored);
                 document(&view)
             }
             None => Err(error_status("BTN-0110", format!("group {group} does not exist."), "")),
@@ -176,6 +177,7 @@ impl OperatorApi {
         for member in &mut view.members {
             member.follows = rejoined.contains(&member.name);
             member.replication = replication.remove(&member.name);
+            member.lag_history_ms = self.sampler.lag_history(name, &member.name);
         }
         views::group::mark_runbooks_without_target(&mut view, group);
         Some(view)

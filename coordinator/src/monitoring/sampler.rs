@@ -44,8 +44,10 @@ use crate::{
     state::{definitions, replica::StateReplica},
 };
 
+mod lag_history;
 mod replication;
 
+use lag_history::GroupLagHistory;
 use replication::ReplicationSampleCutoffTimes;
 
 /// Interval between checks for hosts that are due to be polled.
@@ -83,6 +85,7 @@ pub struct HostStatusSampler {
 struct HostStatusPolls {
     /// Keyed by group first, because a status request reads one group at a time.
     polls: BTreeMap<GroupName, BTreeMap<(SampleName, HostName), HostStatusPollState>>,
+    lag: BTreeMap<GroupName, GroupLagHistory>,
 }
 
 impl HostStatusPolls {
@@ -191,6 +194,7 @@ impl HostStatusSampler {
         let mut term_state = self.lock();
         let existing: BTreeSet<&GroupName> = groups.iter().map(|(name, _)| name).collect();
         term_state.polls.retain(|name, _| existing.contains(name));
+        term_state.lag.retain(|name, _| existing.contains(name));
         let mut due = Vec::new();
         for (group, queries) in &groups {
             for query in queries.iter() {
@@ -282,6 +286,23 @@ impl HostStatusSampler {
         for sampled in to_commit {
             self.commit(key.clone(), sampled).await;
         }
+        if query.replication.is_some() {
+            self.record_lag(&key.0);
+        }
+    }
+
+    fn record_lag(&self, group: &GroupName) {
+        let now = self.proposer.now();
+        if self.lock().lag.get(group).is_none_or(|history| history.is_due(now)) {
+            let standbys = self.replication(group).into_iter().filter(|(_, member)| member.assessment.is_some());
+            let lags = standbys.map(|(name, standby)| (name, standby.status.lag)).collect();
+            self.lock().lag.entry(group.clone()).or_default().record(lags, now);
+        }
+    }
+
+    /// Returns a standby's highest lag in milliseconds for each recent minute, oldest first.
+    pub fn lag_history(&self, group: &GroupName, member: &MemberName) -> Vec<Option<u64>> {
+        self.lock().lag.get(group).map(|history| history.of(member)).unwrap_or_default()
     }
 
     /// Adds replication progress to a host's status sample, computed from the earlier samples. Does nothing if the

@@ -79,6 +79,8 @@ pub fn view(
                 // Placeholder. `HostStatusSampler` later fills in whether the member replicates from the primary.
                 follows: false,
                 replication: None,
+                lag_history_ms: Vec::new(),
+                roles: Default::default(),
                 hosts: hosts.iter().map(host_view).collect(),
             }
         })
@@ -116,6 +118,8 @@ pub fn view(
         practised: last_successful_transfer(name, group, runbook_name),
         // The runbook readiness checker fills this in later.
         ready: None,
+        inputs: Default::default(),
+        guards: Vec::new(),
     });
     GroupView {
         name: name.clone(),
@@ -158,6 +162,8 @@ pub fn view(
         booking: group.booking.as_ref().map(|booking| schedule::view(name, booking)),
         ends: group.ends.clone(),
         matters: Vec::new(),
+        served_by: definition.served_by().cloned(),
+        endpoints: Vec::new(),
         now,
     }
 }

@@ -13,10 +13,12 @@ use baton_model::{
     outcome::TaskOutcome,
     plan::{PlanStep, PlannedCommandStdin, StepOperation},
     time::{Moment, TimeSpan},
-    view::{ChangeHistoryEntry, RunSummary, RunView, StepDisplayState, StepView, TaskDisplayState, TaskView},
+    view::{
+        ChangeHistoryEntry, RunSummary, RunTriggerKind, RunView, StepDisplayState, StepView, TaskDisplayState, TaskView,
+    },
 };
 
-use super::{gate, run_commands::available_commands, waits::RunWaitContext};
+use super::{gate, run_commands::available_commands, transfer, waits::RunWaitContext};
 use crate::agents::sessions::AgentSessionRegistry;
 
 /// A role transfer normally takes less than this. The run view shows that it is waiting for the old primary to be
@@ -53,6 +55,24 @@ pub fn summary(run: &Run, now: Moment) -> RunSummary {
         site_move: run.site_move.clone(),
         gate,
         pause_before: run.pause().and_then(|pause| gate::first_step(run, pause)).cloned(),
+        trigger: Some(trigger(run)),
+        repaired_member: run.repair.as_ref().map(|repair| repair.member.clone()),
+        transfer: transfer::view(run),
+    }
+}
+
+fn trigger(run: &Run) -> RunTriggerKind {
+    let mut first_events = run.history.iter().take_while(|event| event.author.when == run.started.when);
+    if run.repair.is_some() {
+        RunTriggerKind::AutomaticRepair
+    } else if run.cause.is_some() {
+        RunTriggerKind::AutomaticFailover
+    } else if run.drill.is_some() {
+        RunTriggerKind::Drill
+    } else if first_events.any(|event| history::classify(&event.what) == HistoryLineKind::StartedAsScheduled) {
+        RunTriggerKind::Schedule
+    } else {
+        RunTriggerKind::Operator
     }
 }
 
@@ -336,6 +356,11 @@ fn task_view(run: &Run, step: &StepId, task: &TaskState, (sessions, now): (&Agen
         // Show the duration only for a finished task. While a retry is running, the stored report belongs to the
         // previous attempt.
         took: report.filter(|_| task.status.is_finished()).map(|report| report.ended.since(report.started)),
+        began: match task.status {
+            TaskStatus::Due { since, not_before, .. } => Some(since.max(not_before)),
+            TaskStatus::Pending | TaskStatus::Fencing { .. } => None,
+            TaskStatus::Ended { .. } | TaskStatus::Skipped { .. } => report.map(|report| report.started),
+        },
     }
 }
 

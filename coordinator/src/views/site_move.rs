@@ -36,6 +36,7 @@ pub fn view(
         ended: ends.max().filter(|_| site_move.is_finished()),
         groups,
         left_behind,
+        refused: None,
         now,
     })
 }

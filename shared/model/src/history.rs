@@ -10,6 +10,8 @@ pub enum HistoryLineKind<'a> {
     Halted,
     /// The run succeeded, was aborted or was rolled back.
     Finished,
+    /// The run was started by its schedule.
+    StartedAsScheduled,
     /// A member became primary.
     NewPrimary,
     /// The coordinators' membership changed. `request` is the verb and the names, as in `remove c2`.
@@ -27,6 +29,8 @@ pub fn classify(line: &str) -> HistoryLineKind<'_> {
         HistoryLineKind::Halted
     } else if matches!(result.unwrap_or(line), "succeeded" | "aborted" | "rolled back") {
         HistoryLineKind::Finished
+    } else if line.starts_with("started as scheduled ") || line.starts_with("it was booked at ") {
+        HistoryLineKind::StartedAsScheduled
     } else if let Some(request) = line.strip_prefix("change members: what ") {
         HistoryLineKind::MembershipChange { request }
     } else if line.split_once(' ').is_some_and(|(_, rest)| rest.starts_with("is primary")) {
@@ -49,6 +53,8 @@ mod tests {
             ("abort halted: step 1 failed", HistoryLineKind::Halted),
             ("db2 is primary of pom in epoch 2, after db1", HistoryLineKind::NewPrimary),
             ("change members: what remove c2", HistoryLineKind::MembershipChange { request: "remove c2" }),
+            ("started as scheduled (requested at 2026-11-21 03:00 UTC)", HistoryLineKind::StartedAsScheduled),
+            ("it was booked at 2026-11-21 03:00 UTC", HistoryLineKind::StartedAsScheduled),
             ("resumed", HistoryLineKind::Other),
         ] {
             assert_eq!(classify(line), kind, "{line}");

@@ -15,6 +15,7 @@ use crate::{
     digest::Digest,
     ids::{HostRole, RunbookName},
     plan::{RetryPolicy, RunbookKind, StepFailurePolicy, UnreachableHostPolicy},
+    replication::slots::{SLOTS_GUARD, SYNC_ACTION},
     time::TimeSpan,
 };
 
@@ -70,6 +71,17 @@ impl Runbook {
     pub fn guards(&self) -> BTreeSet<&str> {
         let rules = self.target.iter().chain(&self.require).filter_map(|rule| rule.guard.as_deref());
         rules.chain(self.all_steps().filter_map(|step| step.guard.as_deref())).collect()
+    }
+
+    /// All safety checks that an operator can override when starting this runbook.
+    pub fn overridable_guards(&self) -> Vec<&str> {
+        let slots_guard = self.all_actions().any(|(_, action)| action.name == SYNC_ACTION).then_some(SLOTS_GUARD);
+        BUILT_IN_GUARDS
+            .into_iter()
+            .chain([MOVED_GUARD, STANDBY_GUARD])
+            .chain(self.guards())
+            .chain(slots_guard)
+            .collect()
     }
 
     /// All actions of all steps, including undo actions.

@@ -28,7 +28,10 @@ mod quarter;
 mod display;
 mod self_healing;
 mod site;
+mod endpoint;
+mod run_summary;
 
+pub use endpoint::{ClientEndpointKind, ClientEndpointView};
 pub use files::{GroupFilesView, StoredFileView};
 pub use group::{
     AgentInterventionView, AutoFailoverView, ComponentView, ConfigDriftView, ExpectedDowntimeReason,
@@ -41,6 +44,7 @@ pub use notifications::{
     LastNotificationDeliveryView, NotificationChannelView, NotificationTestResultView, NotificationsView,
 };
 pub use quarter::{GroupQuarterlyStats, LongestOutage, QuarterlyReportView};
+pub use run_summary::{RoleTransferView, RunTriggerKind};
 pub use self_healing::{GroupReplicationView, RepairAttemptsView, RepairView};
 pub use site::{
     GateKind, GateView, SiteMoveGroupView, SiteMovePhase, SiteMoveView, SitePlanGroupView, SitePlanView,
@@ -68,6 +72,12 @@ pub struct PlanView {
     /// because the run cannot be rolled back from there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fails_after_move: Vec<String>,
+    /// Why the run could not start now. `warnings` repeats these as text.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub blockers: Vec<Fault>,
+    /// Set if the access file does not allow the caller to start this plan. Holds the reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused: Option<String>,
 }
 
 impl PlanView {
@@ -125,6 +135,15 @@ pub struct RunSummary {
     /// The step before which the run is paused or will pause.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause_before: Option<StepId>,
+    /// What started the run. Older coordinators omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trigger: Option<RunTriggerKind>,
+    /// The member for which a repair was started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repaired_member: Option<MemberName>,
+    /// Set if the plan transfers the primary role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<RoleTransferView>,
 }
 
 /// The output of `baton show` and `baton watch`.
@@ -300,6 +319,9 @@ pub struct TaskView {
     pub attachments: Vec<TaskAttachment>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub took: Option<TimeSpan>,
+    /// When the latest attempt started. For a finished attempt, this is by the host's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub began: Option<Moment>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -71,6 +71,8 @@ fn builtin_adopt_runbook(name: &RunbookName) -> RunbookView {
         asks: Vec::new(),
         practised: None,
         ready: None,
+        inputs: Default::default(),
+        guards: Vec::new(),
     }
 }
 

@@ -128,6 +128,8 @@ async fn data_loss_confirmation_is_validated_by_coordinators() {
             asks: vec![],
             practised: None,
             ready: None,
+            inputs: Default::default(),
+            guards: Vec::new(),
         });
     }
     let page = browser.get(&format!("{base}/group/pom/plan/failover")).await.expect(StatusCode::OK);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ChangeHistoryEntry, GroupReplicationView, RepairView, RunSummary};
+use super::{ChangeHistoryEntry, ClientEndpointView, GroupReplicationView, RepairView, RunSummary};
 use crate::{
     alert::Alert,
     assignment::ComponentHealth,
@@ -19,6 +19,7 @@ use crate::{
     plan::RunbookKind,
     readiness::RunbookReadiness,
     replication::MemberReplicationStatus,
+    runbook::RunbookInput,
     time::{Moment, TimeSpan},
 };
 
@@ -120,6 +121,12 @@ pub struct GroupView {
     /// The coordinator's time when this view was generated.
     #[serde(default)]
     pub now: Moment,
+    /// The component whose health means that the service is up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub served_by: Option<ComponentName>,
+    /// The endpoints through which clients reach the primary, in that order. Only set for a single group.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub endpoints: Vec<ClientEndpointView>,
 }
 
 impl GroupView {
@@ -304,7 +311,7 @@ pub struct AgentInterventionView {
     pub failed: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunbookView {
     pub name: RunbookName,
     pub kind: RunbookKind,
@@ -321,6 +328,12 @@ pub struct RunbookView {
     /// Whether the runbook could run now; `None` if not checked yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<RunbookReadinessView>,
+    /// The runbook's inputs. Only set when a single group is requested.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub inputs: BTreeMap<String, RunbookInput>,
+    /// The safety checks that a run can override. Only set when a single group is requested.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub guards: Vec<String>,
 }
 
 /// A run that transferred the primary role successfully.
@@ -381,6 +394,12 @@ pub struct MemberView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<MemberReplicationStatus>,
     pub hosts: Vec<HostView>,
+    /// The highest replication lag seen in each minute of the last hour, oldest first. A new leader starts empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lag_history_ms: Vec<Option<u64>>,
+    /// The member's hosts by host role. Only set when a single group is requested.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub roles: BTreeMap<HostRole, Vec<HostName>>,
 }
 
 /// The configuration differences between a host and its counterpart in the primary member. There is one such view per

@@ -87,6 +87,9 @@ pub struct SiteMoveView {
     /// The groups that a failover could not move, each with the reason.
     pub left_behind: BTreeMap<GroupName, String>,
     pub now: Moment,
+    /// Set if the access file does not allow the caller to pause, resume or abort the move. Holds the reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -67,6 +67,8 @@ fn plan_view_corpus() -> Vec<Vec<u8>> {
         if let Some(plan) = read.pointer("/body/command/start_run/plan") {
             let Ok(plan) = serde_json::from_value::<ExecutionPlan>(plan.clone()) else { continue };
             let view = PlanView {
+                blockers: Vec::new(),
+                refused: None,
                 digest: plan.digest(),
                 consequence: "The role moves.".to_owned(),
                 plan,
