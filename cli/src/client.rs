@@ -22,7 +22,7 @@ use baton_platform::{
 };
 use baton_proto::v1::{
     ActRequest, ApplyRequest, BackupRequest, ClusterRequest, FileChunk, GetRequest, ListRequest, PlanRequest,
-    ReadTaskFileRequest, ShownPlan, SitePlanRequest, SiteStartRequest, StartRequest, WatchReply, WatchRequest,
+    ReadTaskFileRequest, SitePlanRequest, SiteStartRequest, StartRequest, WatchReply, WatchRequest,
     operator_client::OperatorClient,
 };
 use baton_wire::length::{REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, check_apply};
@@ -199,23 +199,11 @@ impl CoordinatorClient {
         shown: &SitePlanView,
         accepted: &str,
     ) -> Result<SiteMoveView, CliError> {
-        let plans = shown.groups.iter().map(|group| {
-            let estimate =
-                group.preview.bill.as_ref().map(crate::command::acceptance::serialize_estimate).unwrap_or_default();
-            (
-                group.group.to_string(),
-                ShownPlan { digest: group.preview.digest.0.clone(), data_loss_estimate: estimate.into() },
-            )
-        });
-        let blocked =
-            shown.blocked.iter().map(|(group, fault)| (group.to_string(), format!("{} {}", fault.code, fault.message)));
-        let request = SiteStartRequest {
-            request_id: self.request_id(),
-            plan: Some(plan),
-            shown: plans.collect(),
-            accepted_data_loss: accepted.to_owned(),
-            shown_blocked: blocked.collect(),
-        };
+        let request = baton_console::site_requests::start_request(self.request_id(), plan, shown, accepted);
+        self.send_site_start(request).await
+    }
+
+    pub async fn send_site_start(&mut self, request: SiteStartRequest) -> Result<SiteMoveView, CliError> {
         let reply = self.call(CoordinatorRequestKind::Write, |mut stub: OperatorGrpcClient| {
             let request = request.clone();
             async move { stub.start_site(request).await }

@@ -9,7 +9,7 @@
   // Upper bound on a pointer press. A press that opens a menu may never send pointerup.
   const PRESS_MS = 3000;
   // Selector for focusable elements.
-  const TAKES = "a[href],button,input:not([type=hidden]),select,summary";
+  const TAKES = "a[href],button,input:not([type=hidden]),select,textarea,summary";
 
   // Use both clocks: the monotonic one stops during sleep, and the wall clock can be set back.
   const clocks = () => [performance.now(), Date.now()];
@@ -26,10 +26,11 @@
 
   // Formats a duration in the same way as the server.
   const length = (ms) => {
-    const s = Math.max(0, Math.floor(ms / 1000)), two = (n) => String(n).padStart(2, "0");
-    if (s < 3600) return `${Math.floor(s / 60)}:${two(s % 60)}`;
-    if (s < 86400) return `${Math.floor(s / 3600)}:${two(Math.floor(s / 60) % 60)}:${two(s % 60)}`;
-    return `${Math.floor(s / 86400)} d ${Math.floor((s % 86400) / 3600)} h`;
+    const s = Math.max(0, Math.floor(ms / 1000));
+    const units = [[86400, "d", 3600, "h"], [3600, "h", 60, "min"], [60, "min", 1, "s"]].find(([size]) => s >= size);
+    if (!units) return `${s}\u00a0s`;
+    const [size, unit, smallSize, smallUnit] = units, rest = Math.floor((s % size) / smallSize);
+    return `${Math.floor(s / size)}\u00a0${unit}` + (rest ? ` ${rest}\u00a0${smallUnit}` : "");
   };
 
   const count = () => {
@@ -38,39 +39,56 @@
     for (const clock of document.querySelectorAll("[data-until]")) clock.textContent = length(clock.dataset.until - at);
   };
 
-  // Whether the user is editing a field in this part.
-  const isTypedIn = (part) =>
-    [...part.querySelectorAll("input:not([type=hidden])")].some((field) => field === document.activeElement || field.value !== field.defaultValue);
+  const isChanged = (field) => field.options
+    ? field.selectedIndex > 0 && !field.selectedOptions[0].defaultSelected
+    : field.type === "checkbox" ? field.checked !== field.defaultChecked : field.value !== field.defaultValue;
+  const isEdited = (form) =>
+    [...form.querySelectorAll("input:not([type=hidden]),select,textarea")].some((field) => field === document.activeElement || isChanged(field));
 
-  const replace = (part, html) => {
-    const name = (element) => element.tagName + (element.getAttribute("href") || element.value || "");
-    const held = part.contains(document.activeElement) ? name(document.activeElement) : null;
-    const opened = [...part.querySelectorAll("details")].map((details) => details.open);
-    part.innerHTML = html;
-    delete part.dataset.old;
-    part.querySelectorAll("details").forEach((details, n) => { details.open = opened[n] ?? details.open; });
-    if (held) [...part.querySelectorAll(TAKES)].find((element) => name(element) === held)?.focus({ preventScroll: true });
+  // A control is updated in place only if it keeps its meaning, so that the focus never moves to another command.
+  const identity = (node) => [node.nodeName, ...["id", "href", "name", "value"].map((name) => node.getAttribute?.(name))].join(" ");
+
+  // Changes only the nodes that differ, which keeps the focus, selected text, open menus and expanded details.
+  const patch = (parent, wanted) => {
+    const [shown, next] = [[...parent.childNodes], [...wanted.childNodes]];
+    shown.slice(next.length).forEach((node) => node.remove());
+    next.forEach((node, n) => {
+      const old = shown[n];
+      if (!old) return parent.append(node);
+      if (old.isEqualNode(node)) return;
+      if (!old.attributes || old.nodeName === "FORM" || identity(old) !== identity(node)) return old.replaceWith(node);
+      for (const name of new Set([...old.getAttributeNames(), ...node.getAttributeNames()])) {
+        if (name === "open") continue;
+        if (node.hasAttribute(name)) old.setAttribute(name, node.getAttribute(name));
+        else old.removeAttribute(name);
+      }
+      patch(old, node);
+    });
   };
 
-  // A part's HTML for comparison, ignoring client-side timers and expanded details.
-  const said = (part) => {
-    for (const clock of part.querySelectorAll("[data-since],[data-until]")) clock.textContent = "";
-    for (const details of part.querySelectorAll("details")) details.open = false;
-    return part.innerHTML;
+  // Returns false, and changes nothing, if the update would change a form that the user is filling in.
+  const update = (part, html) => {
+    const wanted = Object.assign(document.createElement("div"), { innerHTML: html });
+    const copyIn = (parent, form) => [...parent.querySelectorAll("form")].find((other) => other.isEqualNode(form));
+    const edited = [...part.querySelectorAll("form")].filter(isEdited);
+    if (!edited.every((form) => copyIn(wanted, form))) return false;
+    const focused = part.contains(document.activeElement) && document.activeElement;
+    patch(part, wanted);
+    for (const form of edited) if (!form.isConnected) copyIn(part, form).replaceWith(form);
+    if (focused && focused !== document.activeElement) {
+      const isSame = (element) => identity(element) === identity(focused) && (element.href || element.textContent === focused.textContent);
+      (focused.isConnected ? focused : [...part.querySelectorAll(TAKES)].find(isSame))?.focus({ preventScroll: true });
+    }
+    return true;
   };
-  const drawn = (html) => Object.assign(document.createElement("div"), { innerHTML: html });
 
-  // Applies pending updates, but never during a pointer press or while the user is typing.
+  // Applies pending updates, but never during a pointer press.
   const settle = () => {
     if (performance.now() - pressed < PRESS_MS) return;
     for (const [id, html] of later) {
-      const part = byId(id);
-      if (isTypedIn(part)) {
-        part.dataset.old = "";
-        continue;
-      }
-      later.delete(id);
-      replace(part, html);
+      const isUpdated = update(byId(id), html);
+      byId(id).toggleAttribute("data-old", !isUpdated);
+      if (isUpdated) later.delete(id);
     }
     count();
   };
@@ -90,16 +108,13 @@
       const { id, html } = JSON.parse(event.data), part = byId(id);
       // The page layout has changed since it was loaded.
       if (!part) return location.reload();
-      // A new stream resends everything. Keep unchanged parts, with their input and selection.
-      if (said(part.cloneNode(true)) !== said(drawn(html))) return later.set(id, html);
-      later.delete(id);
-      delete part.dataset.old;
+      later.set(id, html);
     });
     source.addEventListener("beat", (event) => {
       const beat = JSON.parse(event.data);
       now = beat.now;
       heard = clocks();
-      document.title = `${beat.title}: Baton`;
+      document.title = `${beat.title} · Baton`;
       byId("clock").textContent = byId("last").textContent = beat.clock;
       byId("fault").textContent = asking;
       judge();
@@ -136,10 +151,17 @@
 
   // The button that accepts data loss stays disabled until the name is typed in full.
   for (const field of document.querySelectorAll("input[data-wants]")) {
-    const button = field.form.querySelector("button.main");
+    const button = field.form.querySelector("button.button");
     const compare = () => { button.disabled = field.value.trim() !== field.dataset.wants; };
     field.addEventListener("input", compare);
     compare();
+  }
+
+  // Changed options are not part of the displayed plan, so that plan must not be started by mistake.
+  for (const options of document.querySelectorAll("form[data-options]")) {
+    options.addEventListener("input", () => {
+      document.querySelector("form[method=post]")?.replaceChildren("The options have changed. Plan again to start with them.");
+    });
   }
 
   byId("last").textContent = byId("clock").textContent;

@@ -4,11 +4,11 @@
 
 use async_trait::async_trait;
 use baton_model::{
-    ids::{GroupName, HostName, RunId},
+    ids::{GroupName, HostName, RunId, SiteMoveId},
     outcome::Fault,
-    view::{GroupView, HostView, PlanView, RunSummary, RunView, SystemStatusView},
+    view::{GroupView, HostView, PlanView, RunSummary, RunView, SiteMoveView, SitePlanView, SystemStatusView},
 };
-use baton_proto::v1::{ActRequest, PlanRequest, StartRequest};
+use baton_proto::v1::{ActRequest, PlanRequest, SitePlanRequest, SiteStartRequest, StartRequest};
 
 #[async_trait]
 pub trait ConsoleBackend: Send + Sync + 'static {
@@ -35,6 +35,14 @@ pub trait ConsoleBackend: Send + Sync + 'static {
     /// Sends an operator command to a run. A request that repeats a `request_id` gets a response, but is not applied
     /// again.
     async fn act(&self, request: ActRequest) -> Result<RunView, Fault>;
+
+    async fn plan_site(&self, request: SitePlanRequest) -> Result<SitePlanView, Fault>;
+
+    async fn start_site(&self, request: SiteStartRequest) -> Result<SiteMoveView, Fault>;
+
+    async fn site_move(&self, id: &SiteMoveId) -> Result<SiteMoveView, Fault>;
+
+    async fn act_on_site(&self, request: ActRequest) -> Result<SiteMoveView, Fault>;
 
     /// Prints a line on the terminal that started the console.
     fn print_line(&self, words: &str);

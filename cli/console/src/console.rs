@@ -28,15 +28,19 @@ use tokio::net::TcpListener;
 use crate::{
     auth::{ConsoleAuth, ConsoleLoginOutcome, is_local_host, is_login_path, is_same_origin},
     backend::ConsoleBackend,
-    page::{self, PageBody, PageFragment, PageRenderContext},
+    page::{self, PageBody, PageRenderContext, Tab, confirm::Confirmation},
     peer_user,
-    plan_requests::DisplayedPlanCache,
+    plan_requests::{DisplayedPlan, DisplayedPlanCache},
+    query::PageQuery,
     route::LivePageRoute,
     run_commands::{RunControlCommand, parse_form},
+    site_requests::DisplayedSitePlan,
 };
 
+mod page_content;
 mod read_pages;
 mod start_run;
+mod site;
 
 /// The console exits if it receives no request for this long.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
@@ -60,7 +64,9 @@ pub struct WebConsole {
     auth: Mutex<ConsoleAuth>,
     random: RandomSource,
     render_context: PageRenderContext,
-    plan_cache: Mutex<DisplayedPlanCache>,
+    plan_cache: Mutex<DisplayedPlanCache<DisplayedPlan>>,
+    site_plan_cache: Mutex<DisplayedPlanCache<DisplayedSitePlan>>,
+    group_cache: Mutex<page_content::GroupCache>,
     last_request: Mutex<Instant>,
 }
 
@@ -76,7 +82,16 @@ impl WebConsole {
         let auth = ConsoleAuth::new(random.fork(), now);
         let context = PageRenderContext { base: format!("/{}", auth.key()), ..context };
         let (auth, plan_cache, last_request) = (Mutex::new(auth), Mutex::default(), Mutex::new(now));
-        Arc::new(Self { backend, auth, random, render_context: context, plan_cache, last_request })
+        Arc::new(Self {
+            backend,
+            auth,
+            random,
+            render_context: context,
+            plan_cache,
+            site_plan_cache: Mutex::default(),
+            group_cache: Mutex::default(),
+            last_request,
+        })
     }
 
     /// Returns the URL path that logs the operator in. It can be used only once.
@@ -118,6 +133,10 @@ impl WebConsole {
             .route("/{key}/run/{run}/say", post(submit_run_command).get(read_pages::back_to_run))
             .route("/{key}/run/{run}/output", get(read_pages::output))
             .route("/{key}/run/{run}/report", get(read_pages::report))
+            .route("/{key}/site", get(site::plan).post(site::start))
+            .route("/{key}/site/{id}", get(site::progress))
+            .route("/{key}/site/{id}/say", post(site::submit_command).get(site::progress))
+            .route("/{key}/site/{id}/report", get(site::report))
             .route("/{key}/runs", get(read_pages::runs))
             .route("/{key}/hosts", get(read_pages::hosts))
             .route("/{key}/drills", get(read_pages::drills))
@@ -131,27 +150,6 @@ impl WebConsole {
             .with_state(self)
     }
 
-    /// Builds the current content of a page.
-    async fn page_content(&self, route: &LivePageRoute, context: &PageRenderContext) -> Result<PageBody, Fault> {
-        Ok(match route {
-            LivePageRoute::Groups => {
-                let view = self.backend.status().await?;
-                let run = match page::groups::top_alert_run(&view) {
-                    Some(run) => self.backend.run(run).await.ok(),
-                    None => None,
-                };
-                page::groups::render(&view, run.as_ref(), context)
-            }
-            LivePageRoute::Group(group) => {
-                let (view, runs) = (self.backend.group(group).await?, self.backend.runs(Some(group)).await?);
-                page::group::render(&view, &runs, context)
-            }
-            LivePageRoute::Run(run) => page::run::render(&self.backend.run(run).await?, context),
-            LivePageRoute::Runs => page::runs::render(&self.backend.runs(None).await?, local_time(), context),
-            LivePageRoute::Hosts => page::hosts::render(&self.backend.hosts().await?, local_time(), context),
-        })
-    }
-
     /// Returns a rendering context with a new, unique page ID. The ID makes form submissions idempotent, so a double
     /// click sends only one command.
     fn new_page_context(&self) -> PageRenderContext {
@@ -159,13 +157,14 @@ impl WebConsole {
         PageRenderContext { page_id: page, ..self.render_context.clone() }
     }
 
-    async fn render_page(&self, route: LivePageRoute) -> Response {
+    async fn render_page(&self, route: LivePageRoute, query: Option<String>) -> Response {
+        let query = PageQuery::parse(&query.unwrap_or_default());
         let context = self.new_page_context();
-        let live = context.url(format_args!("live/{route}?page={}", context.page_id));
-        let content = match self.page_content(&route, &context).await {
+        let live = context.url(format_args!("live/{route}{}", query.clone().with("page", &context.page_id)));
+        let content = match self.page_content(&route, &query, &context).await {
             // Retry once, because an unreachable coordinator may have used up the whole request timeout. The retry goes
             // to another coordinator.
-            Err(fault) if is_unavailable(&fault) => self.page_content(&route, &context).await,
+            Err(fault) if is_unavailable(&fault) => self.page_content(&route, &query, &context).await,
             content => content,
         };
         match content {
@@ -188,7 +187,7 @@ impl WebConsole {
     /// key get [`plain_not_found`] instead, which has no links.
     fn not_found_page(&self) -> Response {
         self.error_page(
-            &Fault::new(code::NOT_FOUND, "the requested console page was not found.", "Go back to the list of groups."),
+            &Fault::new(code::NOT_FOUND, "the requested console page was not found.", "Go back to the overview."),
             "",
             None,
         )
@@ -205,8 +204,8 @@ impl WebConsole {
         let retry_form = html! {
             form method="post" action=(self.render_context.url(path)) {
                 @for (name, value) in fields { input type="hidden" name=(name) value=(value); }
-                p.do {
-                    button.main { "Retry" }
+                p.buttons {
+                    button.button.primary { "Retry" }
                     a.button href=(self.render_context.url(back)) { "Back" }
                     "Retrying is safe: the command is applied only once."
                 }
@@ -217,12 +216,29 @@ impl WebConsole {
 
     /// Renders an error together with the actions that the operator can take.
     fn render_error(&self, fault: &Fault, actions: Markup, live: Option<&str>) -> Response {
-        let parts = vec![PageFragment {
-            id: "fault-sheet",
-            markup: html! { (page::render_fault(fault, &self.render_context)) (actions) },
-        }];
-        let content = PageBody { title: fault.code.clone(), now: local_time(), has_form: false, parts };
+        let markup = html! { (page::render_fault(fault, &self.render_context)) (actions) };
+        let content = PageBody::new(Tab::Overview, &fault.code, local_time(), vec![("error", markup)]);
         (http_status(fault), Html(page::render_document(&content, live, &self.render_context))).into_response()
+    }
+
+    /// Returns the confirmation page, unless the form carries a confirmation that matches the current state. An earlier
+    /// one may be out of date, because another operator may have given a command.
+    fn ask_to_confirm(
+        &self,
+        confirmation: &Confirmation,
+        command: &RunControlCommand,
+        fields: &HashMap<String, String>,
+    ) -> Option<Response> {
+        (field(fields, "sure") != confirmation.token).then(|| {
+            let context = self.new_page_context();
+            let content = confirmation.render(command, field(fields, "reason"), &context);
+            Html(page::render_document(&content, None, &context)).into_response()
+        })
+    }
+
+    fn plan_expired_page(&self) -> Response {
+        let fault = Fault::new(code::PLAN_EXPIRED, "this plan has expired.", "Create a new plan and start that.");
+        self.error_page(&fault, "", None)
     }
 
     /// Checks the host, secret key, origin and read-only mode. Returns the error if the request must be rejected.
@@ -384,12 +400,8 @@ async fn submit_run_command(
             view.words.iter().find(|offered| RunControlCommand::from_offered(offered, &run).as_ref() == Some(&command));
         // If the run no longer accepts this command, redirect to the run page, which shows the commands available now.
         let Some(offered) = offered else { return Redirect::to(&console.render_context.url(&back)).into_response() };
-        // Show the confirmation page unless the form carries a confirmation that matches the run's current state. An
-        // earlier confirmation may be out of date, because another operator may have changed the run.
-        if field(&fields, "sure") != page::confirm::confirmation_token(&view, offered) {
-            let context = console.new_page_context();
-            let content = page::confirm::render(&view, offered, &command, field(&fields, "reason"), &context);
-            return Html(page::render_document(&content, None, &context)).into_response();
+        if let Some(page) = console.ask_to_confirm(&Confirmation::for_run(&view, offered), &command, &fields) {
+            return page;
         }
     }
     match console.backend.act(command.build_request(&run, field(&fields, "page"), field(&fields, "reason"))).await {

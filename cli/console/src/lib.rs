@@ -11,10 +11,17 @@ pub mod auth;
 mod peer_user;
 
 pub mod error_catalogue;
+pub mod query;
 pub mod route;
+mod format;
+mod status;
+mod health;
+mod run_facts;
+mod diagram;
 pub mod page;
 pub mod run_commands;
 pub mod plan_requests;
+pub mod site_requests;
 
 pub mod console;
 pub mod wall;

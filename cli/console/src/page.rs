@@ -6,33 +6,47 @@
 use std::fmt::Write as _;
 
 use baton_model::{
-    alert::AlertSeverity,
+    ids::{GroupName, HostName, RunId},
     outcome::Fault,
     time::{Moment, TimeSpan, display},
 };
 use baton_platform::identity::OperatorRole;
 use jiff::tz::TimeZone;
-use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
+use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-pub mod groups;
+use crate::{
+    format,
+    status::{Icon, Status, Tone},
+};
+
+mod widgets;
+mod alerts;
+mod runbook_form;
+pub mod overview;
 pub mod group;
 pub mod plan;
 pub mod run;
-pub mod run_buttons;
+mod run_buttons;
 pub mod confirm;
 pub mod output;
 pub mod runs;
+pub mod site_plan;
+pub mod site_move;
 pub mod drills;
 pub mod hosts;
 pub mod help;
 pub mod wall;
 pub mod report;
 
-/// The SVG symbols that [`StatusIcon`] refers to, included once per page.
-const ICONS_SVG: PreEscaped<&str> = PreEscaped(include_str!("../asset/signs.svg"));
-/// The navigation tabs: path and label.
-const TABS: [(&str, &str); 5] =
-    [("", "Groups"), ("runs", "Runs"), ("hosts", "Hosts"), ("drills", "Drills"), ("help", "Help")];
+/// The SVG symbols that [`Icon`] refers to, included once per page.
+const ICONS_SVG: PreEscaped<&str> = PreEscaped(include_str!("../asset/icons.svg"));
+const TABS: [(Tab, &str, &str); 5] = [
+    (Tab::Overview, "", "Overview"),
+    (Tab::Runs, "runs", "Runs"),
+    (Tab::Hosts, "hosts", "Hosts"),
+    (Tab::Drills, "drills", "Drills"),
+    (Tab::Help, "help", "Help"),
+];
 /// Timestamps further than this from now are shown with their date.
 const TODAY: TimeSpan = TimeSpan::from_secs(18 * 3600);
 
@@ -59,6 +73,29 @@ impl PageRenderContext {
         format!("{}/{path}", self.base)
     }
 
+    fn group_link(&self, group: &GroupName) -> Markup {
+        html! { a.name href=(self.url(format_args!("group/{group}"))) { (group) } }
+    }
+
+    fn run_url(&self, run: &RunId) -> String {
+        self.url(format_args!("run/{run}"))
+    }
+
+    fn host_link(&self, host: &HostName) -> Markup {
+        html! { a href=(self.url(format_args!("hosts?text={host}"))) { (host) } }
+    }
+
+    /// Returns why this user may not give a command. `refused` is the coordinators' verdict on the access file.
+    fn denial(&self, required: OperatorRole, refused: Option<&String>) -> Option<String> {
+        if self.read_only {
+            Some("This console is read-only".to_owned())
+        } else if self.role < required {
+            Some(format!("Requires the {required} role; your role is {}", self.role))
+        } else {
+            refused.map(|reason| format!("Not allowed: {}", reason.trim_end_matches('.')))
+        }
+    }
+
     /// Renders a timestamp in the user's time zone, with UTC in the tooltip.
     pub fn timestamp(&self, moment: Moment, now: Moment) -> Markup {
         let is_today = now.since(moment).max(moment.since(now)) < TODAY;
@@ -74,77 +111,32 @@ impl PageRenderContext {
     pub fn error_code_link(&self, code: &str) -> Markup {
         let number = code.strip_prefix("BTN-").filter(|number| number.bytes().all(|digit| digit.is_ascii_digit()));
         html! {
-            @if number.is_some() { a.soft href=(self.url(format_args!("help/{code}"))) { (code) } }
-            @else { span.soft { (code) } }
+            @if number.is_some() { a.muted.nowrap href=(self.url(format_args!("help/{code}"))) { (code) } }
+            @else { span.muted.nowrap { (code) } }
         }
     }
 
     /// Renders the time elapsed since `moment`.
     pub fn since(&self, moment: Moment, now: Moment) -> Markup {
-        html! { span.nb data-since=(moment.0) { @if !self.client_side_timers { (format_duration(now.since(moment))) } } }
+        html! { span data-since=(moment.0) { @if !self.client_side_timers { (format::whole_seconds(now.since(moment))) } } }
     }
 
     /// Renders the time remaining until `moment`.
     pub fn until(&self, moment: Moment, now: Moment) -> Markup {
-        html! { span.nb data-until=(moment.0) { @if !self.client_side_timers { (format_duration(moment.since(now))) } } }
+        html! { span data-until=(moment.0) { @if !self.client_side_timers { (format::whole_seconds(moment.since(now))) } } }
     }
 }
 
-/// Formats a duration as `0:07`, `2:14`, `1:02:03` or `3 d 4 h`. The browser script uses the same format.
-fn format_duration(span: TimeSpan) -> String {
-    let s = span.as_millis() / 1000;
-    match s {
-        0..3600 => format!("{}:{:02}", s / 60, s % 60),
-        3600..86_400 => format!("{}:{:02}:{:02}", s / 3600, s / 60 % 60, s % 60),
-        _ => format!("{} d {} h", s / 86_400, s % 86_400 / 3600),
-    }
-}
-
-/// An icon shown before a status label, so that the status does not depend on color alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StatusIcon {
-    Healthy,
-    Failed,
-    Waiting,
-    Running,
-    Pending,
-    Skipped,
-    Unknown,
-    Change,
-    Primary,
-    Standby,
-    Off,
+pub enum Tab {
+    Overview,
+    Runs,
+    Hosts,
+    Drills,
+    Help,
 }
 
-impl Render for StatusIcon {
-    fn render(&self) -> Markup {
-        let (id, class) = match self {
-            StatusIcon::Healthy => ("ok", "s ok good"),
-            StatusIcon::Failed => ("bad", "s bad"),
-            StatusIcon::Waiting => ("wait", "s wait"),
-            StatusIcon::Running => ("run", "s run"),
-            StatusIcon::Pending => ("todo", "s todo"),
-            StatusIcon::Skipped => ("skip", "s skip"),
-            StatusIcon::Unknown => ("unk", "s unk wait"),
-            StatusIcon::Change => ("chg", "s chg act"),
-            StatusIcon::Primary => ("prim", "s prim"),
-            StatusIcon::Standby => ("stand", "s stand"),
-            StatusIcon::Off => ("off", "s off wait"),
-        };
-        html! { svg class=(class) aria-hidden="true" { use href={ "#" (id) } {} } }
-    }
-}
-
-impl From<AlertSeverity> for StatusIcon {
-    fn from(grade: AlertSeverity) -> Self {
-        match grade {
-            AlertSeverity::Critical => StatusIcon::Failed,
-            AlertSeverity::Warning => StatusIcon::Waiting,
-        }
-    }
-}
-
-/// A fragment of a page. Live updates replace it as a whole when its content changes.
+/// A fragment of a page. A live update sends it as a whole when its content changes.
 pub struct PageFragment {
     pub id: &'static str,
     pub markup: Markup,
@@ -153,11 +145,23 @@ pub struct PageFragment {
 /// The content of a page, without the header.
 pub struct PageBody {
     pub title: String,
+    pub tab: Tab,
     /// The time at which the page's data was read, by the coordinators' clock.
     pub now: Moment,
     /// The page has a form that the user may be filling in, so it does not auto-refresh without JavaScript.
     pub has_form: bool,
     pub parts: Vec<PageFragment>,
+}
+
+impl PageBody {
+    pub fn new(tab: Tab, title: impl Into<String>, now: Moment, parts: Vec<(&'static str, Markup)>) -> Self {
+        let parts = parts.into_iter().map(|(id, markup)| PageFragment { id, markup }).collect();
+        Self { title: title.into(), tab, now, has_form: false, parts }
+    }
+
+    fn with_form(self, has_form: bool) -> Self {
+        Self { has_form, ..self }
+    }
 }
 
 /// Renders a complete HTML document. `live` is the path of its live-update stream, if any.
@@ -168,7 +172,7 @@ pub fn render_document(page_body: &PageBody, live: Option<&str>, context: &PageR
             head {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width,initial-scale=1";
-                title { (page_body.title) ": Baton" }
+                title { (page_body.title) " · Baton" }
                 link rel="stylesheet" href=(context.url("baton.css"));
                 script src=(context.url("baton.js")) defer {}
                 @if live.is_some() && !page_body.has_form {
@@ -177,8 +181,9 @@ pub fn render_document(page_body: &PageBody, live: Option<&str>, context: &PageR
             }
             body data-live=[live] data-now=(page_body.now.0) {
                 (ICONS_SVG)
+                a.skip-link href="#main" { "Skip to content" }
                 (render_header(page_body, context))
-                main {
+                main #main {
                     @for part in &page_body.parts { div id=(part.id) { (part.markup) } }
                 }
             }
@@ -190,42 +195,36 @@ fn render_header(body: &PageBody, context: &PageRenderContext) -> Markup {
     html! {
         header.top {
             div {
-                b { "Baton" }
-                nav {
-                    @for (path, name) in TABS {
-                        a href=(context.url(path)) aria-current=[(active_tab(body) == Some(path)).then_some("page")] { (name) }
+                a.brand href=(context.url("")) { svg aria-hidden="true" { use href="#i-logo" {} } "Baton" }
+                nav aria-label="Main" {
+                    @for (tab, path, name) in TABS {
+                        a href=(context.url(path)) aria-current=[(body.tab == tab).then_some("page")] { (name) }
                     }
                 }
-                span.live {
-                    (context.user) ", " (context.role) " · "
-                    span.asof { "as of " span #clock { (display::format_time(body.now, &context.zone)) } }
-                    b.good { " live" }
-                    b.gone.failures { "not live since " span #last {} ", " span #fault { "waiting for the coordinators" } }
+                p.connection {
+                    (render_connection(body.now, context))
+                    span.user { (Icon::User) " " (context.user) " (" (context.role) ")" }
                 }
             }
         }
     }
 }
 
-/// Returns the navigation tab that a page belongs to.
-fn active_tab(body: &PageBody) -> Option<&'static str> {
-    match body.parts.first()?.id {
-        "first" | "group" | "plan" => Some(""),
-        "state" | "sure" | "output" | "runs" => Some("runs"),
-        "hosts" => Some("hosts"),
-        "drills" => Some("drills"),
-        "help" => Some("help"),
-        _ => None,
+/// The browser script shows either that the page is live, or since when it is not.
+fn render_connection(now: Moment, context: &PageRenderContext) -> Markup {
+    html! {
+        span.live { (Status::new(Tone::Ok, Icon::Live, "Live")) }
+        time #clock { (display::format_time(now, &context.zone)) }
+        b.gone { "Not live since " span #last {} ", " span #fault { "waiting for the coordinators" } }
     }
 }
 
 /// Renders an error and its remedy as a separate panel.
 pub fn render_fault(fault: &Fault, context: &PageRenderContext) -> Markup {
     html! {
-        section.sheet.first role="alert" data-gone {
-            h1 { (StatusIcon::Failed) " " (fault.message) }
-            @if !fault.remedy.is_empty() { p { (fault.remedy) } }
-            p { (context.error_code_link(&fault.code)) }
+        section.card.danger role="alert" data-gone {
+            header { (Icon::Critical) h2 { (widgets::fault_title(fault)) } }
+            div.body { (widgets::fault_detail(fault, context)) }
         }
     }
 }
@@ -274,11 +273,5 @@ mod tests {
         let shown = "&lt;script&gt;alert(1)&lt;/script&gt;\n&quot;&amp;[U+001B][2J[U+202E]gpj.exe\tx";
         assert_eq!(page, format!("<p title=\"{shown}\">{shown}</p>"));
         assert_eq!(render_html(html! { "größer – 日本 ·" }), "größer – 日本 ·");
-    }
-
-    #[test]
-    fn durations_are_formatted_in_whole_seconds() {
-        let shown = [0, 7_999, 134_000, 3_723_000, 273_600_000].map(|ms| format_duration(TimeSpan(ms)));
-        assert_eq!(shown, ["0:00", "0:07", "2:14", "1:02:03", "3 d 4 h"]);
     }
 }

@@ -1,36 +1,41 @@
 //! Converts the plan page's form into a plan request, and a displayed plan into a start request.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeMap, VecDeque},
     time::{Duration, Instant},
 };
 
 use baton_model::{
-    ids::{GroupName, RunbookName},
     outcome::Fault,
     plan::ExecutionPlan,
-    runbook::ADOPT,
-    view::PlanView,
+    runbook::{ADOPT, RunbookInputType},
+    view::{GroupView, PlanView, RunbookView},
 };
 use baton_proto::v1::{PlanRequest, StartRequest};
+use serde_json::Value;
+
+use crate::{format::shell_quote, query::PageQuery};
 
 /// Capacity and lifetime of the plan cache. An evicted plan must be generated again.
 const CACHE_CAPACITY: usize = 16;
 const CACHE_TTL: Duration = Duration::from_secs(30 * 60);
 
 /// Builds a plan request from the plan page's form `fields`.
-pub fn build_plan_request(group: &GroupName, runbook: &RunbookName, fields: &HashMap<String, String>) -> PlanRequest {
-    let field = |name: &str| fields.get(name).map(|value| value.trim().to_owned()).unwrap_or_default();
+pub fn build_plan_request(group: &str, runbook: &str, fields: &PageQuery) -> PlanRequest {
+    let field = |name: &str| fields.get(name).trim().to_owned();
     let given = |prefix: &'static str| {
-        let given = fields.iter().filter(|(_, value)| !value.is_empty());
-        given.filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone())))
+        fields.iter().filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.to_owned())))
     };
+    // A list is sent as JSON, because its items may contain commas.
+    let lists = given("lines.").map(|(name, text)| {
+        (name, Value::from_iter(text.lines().map(str::trim).filter(|line| !line.is_empty())).to_string())
+    });
     let guard = Some(field("guard")).filter(|guard| !guard.is_empty());
     PlanRequest {
         group: group.to_string(),
         runbook: runbook.to_string(),
         to: field("to"),
-        inputs: given("input.").collect(),
+        inputs: given("input.").chain(lists).collect(),
         reason: field("reason"),
         overrides: given("override.").chain(guard.map(|guard| (guard, field("because")))).collect(),
         observe: true,
@@ -39,17 +44,58 @@ pub fn build_plan_request(group: &GroupName, runbook: &RunbookName, fields: &Has
     }
 }
 
-/// Finds the console's plan page that is equivalent to a `baton plan` or `baton adopt` command line. Returns the page's
-/// URL path and the runbook's name. If the command line lacks values, the page asks the operator for them.
+/// Returns why the request's value for an input is invalid.
+pub fn input_error(group: &GroupView, runbook: &RunbookView, request: &PlanRequest, name: &str) -> Option<String> {
+    let (input, text) = (runbook.inputs.get(name)?, request.inputs.get(name).filter(|text| !text.is_empty())?);
+    let is_stranger =
+        input.kind == RunbookInputType::Member && group.members.iter().all(|member| member.name.as_str() != text);
+    input.parse_value(text).err().or_else(|| is_stranger.then(|| format!("{} has no member {text:?}", group.name)))
+}
+
+/// Returns the equivalent CLI command, without the reason.
+pub fn format_command(request: &PlanRequest) -> String {
+    let PlanRequest { group, runbook, to, .. } = request;
+    let command = match runbook.as_str() {
+        "switchover" | "failover" | ADOPT => format!("baton {runbook} {group}"),
+        _ => format!("baton run {group} {runbook}"),
+    };
+    let target = if to.is_empty() { String::new() } else { format!(" --to {}", shell_quote(to)) };
+    command
+        + &target
+        + &format_options("--input", "", &request.inputs)
+        + &format_options("--override", "", &request.overrides)
+}
+
+pub(crate) fn format_options<'a>(
+    option: &str,
+    prefix: &str,
+    values: impl IntoIterator<Item = (&'a String, &'a String)>,
+) -> String {
+    let values = BTreeMap::from_iter(values).into_iter();
+    values.map(|(name, value)| format!(" {option} {}", shell_quote(&format!("{prefix}{name}={value}")))).collect()
+}
+
+/// Finds the plan page for a `baton plan`, `run` or `adopt` command that an alert suggests. Returns the page's URL path
+/// and the runbook's name. If the command lacks values, the page asks the operator for them.
 pub fn plan_page_for_command(command: &str) -> Option<(String, &str)> {
-    if let Some(adopted) = command.strip_prefix("baton adopt ") {
-        return Some((format!("group/{}/plan/{ADOPT}", adopted.split(' ').next()?), ADOPT));
-    }
-    let mut args = command.strip_prefix("baton plan ")?.split(' ');
-    let (group, runbook) = (args.next()?, args.next()?);
-    let to = args.skip_while(|word| *word != "--to").nth(1).filter(|to| *to != "…");
-    let to = to.map_or_else(String::new, |to| format!("?to={to}"));
-    Some((format!("group/{group}/plan/{runbook}{to}"), runbook))
+    let words: Vec<&str> = command.split(' ').collect();
+    let (group, runbook) = match words[..] {
+        ["baton", ADOPT, group, ..] => (group, ADOPT),
+        ["baton", "plan" | "run", group, runbook, ..] => (group, runbook),
+        _ => return None,
+    };
+    let given = words.windows(2).filter(|pair| !pair[1].ends_with('…'));
+    let query = given.fold(PageQuery::default(), |query, pair| match (pair[0], pair[1].split_once('=')) {
+        ("--to", _) => query.with("to", pair[1]),
+        ("-i", Some((name, value))) => query.with(&format!("input.{name}"), value),
+        _ => query,
+    });
+    Some((format!("group/{group}/plan/{runbook}{query}"), runbook))
+}
+
+pub(crate) fn plan_out_of_date() -> Fault {
+    let message = "the plan is out of date: planning again gives a different result.";
+    Fault::new("BTN-0102", message, "Review the new plan and start it instead.")
 }
 
 /// A plan that has been displayed to an operator.
@@ -65,8 +111,7 @@ impl DisplayedPlan {
     pub fn with_reason(mut self, reason: &str, fresh: PlanView) -> Result<Self, Fault> {
         let as_before = ExecutionPlan { reason: self.view.plan.reason.clone(), ..fresh.plan.clone() };
         if as_before != self.view.plan {
-            let message = "the plan is out of date: planning again gives a different result.";
-            return Err(Fault::new("BTN-0102", message, "Review the new plan and start it instead."));
+            return Err(plan_out_of_date());
         }
         reason.clone_into(&mut self.request.reason);
         (self.view.plan, self.view.digest) = (fresh.plan, fresh.digest);
@@ -91,11 +136,16 @@ impl DisplayedPlan {
 }
 
 /// The most recently displayed plans, by ID.
-#[derive(Default)]
-pub struct DisplayedPlanCache(VecDeque<(String, Instant, DisplayedPlan)>);
+pub struct DisplayedPlanCache<Plan>(VecDeque<(String, Instant, Plan)>);
 
-impl DisplayedPlanCache {
-    pub fn insert(&mut self, id: String, shown: DisplayedPlan, now: Instant) {
+impl<Plan> Default for DisplayedPlanCache<Plan> {
+    fn default() -> Self {
+        Self(VecDeque::new())
+    }
+}
+
+impl<Plan: Clone> DisplayedPlanCache<Plan> {
+    pub fn insert(&mut self, id: String, shown: Plan, now: Instant) {
         self.0.push_front((id, now, shown));
         self.0.truncate(CACHE_CAPACITY);
     }
@@ -103,13 +153,13 @@ impl DisplayedPlanCache {
     /// Replaces a cached plan with the version that includes the operator's reason for the run. If the operator retries
     /// the start, the console can then resend the identical request. It must not plan again: the first attempt may have
     /// started the run, so a new plan could differ.
-    pub fn update(&mut self, id: &str, renewed: DisplayedPlan) {
+    pub fn update(&mut self, id: &str, renewed: Plan) {
         if let Some((_, _, shown)) = self.0.iter_mut().find(|(known, _, _)| known == id) {
             *shown = renewed;
         }
     }
 
-    pub fn find(&self, id: &str, now: Instant) -> Option<DisplayedPlan> {
+    pub fn find(&self, id: &str, now: Instant) -> Option<Plan> {
         let (_, since, shown) = self.0.iter().find(|(known, _, _)| known == id)?;
         (now.saturating_duration_since(*since) <= CACHE_TTL).then(|| shown.clone())
     }
@@ -120,7 +170,6 @@ mod tests {
     use baton_model::{digest::Digest, ids::Epoch};
 
     use super::*;
-    use crate::run_commands::parse_form;
 
     fn displayed_plan() -> DisplayedPlan {
         let plan = ExecutionPlan {
@@ -158,11 +207,7 @@ mod tests {
     #[test]
     fn plan_form_ignores_safety_check_override_without_reason() {
         let overrides = |form: &str| {
-            let request = build_plan_request(
-                &"pom".parse().unwrap(),
-                &"switchover".parse().unwrap(),
-                &parse_form(form.as_bytes()),
-            );
+            let request = build_plan_request("pom", "switchover", &PageQuery::parse(form));
             let mut overrides: Vec<(String, String)> = request.overrides.into_iter().collect();
             overrides.sort();
             overrides
@@ -181,6 +226,10 @@ mod tests {
         assert_eq!(page("baton plan pom failover --to … -i mode=…"), plain);
         assert_eq!(page("baton plan pom failover --to db2"), plain.map(|plain| plain + "?to=db2"));
         assert_eq!(page("baton adopt pom --reason …").as_deref(), Some("group/pom/plan/adopt"));
+        assert_eq!(
+            page("baton run pom rejoin -i member=db1").as_deref(),
+            Some("group/pom/plan/rejoin?input.member=db1")
+        );
         assert_eq!(page("baton auto resume pom"), None);
     }
 

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use baton_model::ids::{GroupName, RunId};
+use baton_model::ids::{GroupName, RunId, SiteMoveId};
 
 /// A page that receives live updates.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -11,6 +11,7 @@ pub enum LivePageRoute {
     Groups,
     Group(GroupName),
     Run(RunId),
+    SiteMove(SiteMoveId),
     Runs,
     Hosts,
 }
@@ -21,6 +22,7 @@ impl fmt::Display for LivePageRoute {
             LivePageRoute::Groups => f.write_str("groups"),
             LivePageRoute::Group(group) => write!(f, "group/{group}"),
             LivePageRoute::Run(run) => write!(f, "run/{run}"),
+            LivePageRoute::SiteMove(id) => write!(f, "{id}"),
             LivePageRoute::Runs => f.write_str("runs"),
             LivePageRoute::Hosts => f.write_str("hosts"),
         }
@@ -44,6 +46,7 @@ impl FromStr for LivePageRoute {
             },
             Some(("group", group)) => group.parse().map(LivePageRoute::Group).map_err(|_| UnknownPageRouteError),
             Some(("run", run)) => run.parse().map(LivePageRoute::Run).map_err(|_| UnknownPageRouteError),
+            Some(("site", _)) => path.parse().map(LivePageRoute::SiteMove).map_err(|_| UnknownPageRouteError),
             Some(_) => Err(UnknownPageRouteError),
         }
     }
@@ -55,7 +58,7 @@ mod tests {
 
     #[test]
     fn route_round_trips_through_its_path() {
-        for path in ["groups", "group/pom", "run/pom-17", "runs", "hosts"] {
+        for path in ["groups", "group/pom", "run/pom-17", "site/east-3", "runs", "hosts"] {
             assert_eq!(path.parse::<LivePageRoute>().unwrap().to_string(), path);
         }
         for invalid in ["", "run", "run/pom", "run/pom-17/", "group/a b", "other/pom"] {

@@ -53,7 +53,7 @@ impl RunControlCommand {
     }
 
     /// Builds the API request. Its ID is derived from the page load ID `page`, so a double click is executed only once.
-    pub fn build_request(&self, run: &RunId, page: &str, reason: &str) -> ActRequest {
+    pub fn build_request(&self, run: &impl std::fmt::Display, page: &str, reason: &str) -> ActRequest {
         let Digest(mut request_id) = Digest::of_bytes(format!("{page} {run} {}", self.encode()).as_bytes());
         request_id.truncate(32);
         ActRequest {
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn double_click_reuses_same_request_id() {
-        let run = "pom-17".parse().unwrap();
+        let run: RunId = "pom-17".parse().unwrap();
         let [retry, abort] =
             ["retry", "abort"].map(|verb| RunControlCommand { verb: verb.into(), ..RunControlCommand::default() });
         let id = |run_command: &RunControlCommand, page: &str, reason: &str| {

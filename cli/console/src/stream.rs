@@ -82,7 +82,7 @@ mod tests {
     use maud::html;
 
     use super::*;
-    use crate::page::{PageFragment, PageRenderContext};
+    use crate::page::{PageFragment, PageRenderContext, Tab};
 
     #[test]
     fn slow_poll_shortens_delay_before_next_poll() {
@@ -108,7 +108,7 @@ mod tests {
                 PageFragment { id: "clock", markup: html! { (context.since(started, now)) } },
                 PageFragment { id: "words", markup: html! { (text) } },
             ];
-            PageBody { title: "x".into(), now, has_form: false, parts }
+            PageBody { tab: Tab::Overview, title: "x".into(), now, has_form: false, parts }
         };
         let mut sent = BTreeMap::new();
         let mut names =

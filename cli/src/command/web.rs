@@ -13,10 +13,10 @@ use std::{
 use async_trait::async_trait;
 use baton_console::{backend::ConsoleBackend, console::WebConsole, page::PageRenderContext, wall::WallDisplayServer};
 use baton_model::{
-    ids::{GroupName, HostName, RunId},
+    ids::{GroupName, HostName, RunId, SiteMoveId},
     outcome::Fault,
     time::Moment,
-    view::{GroupView, HostView, PlanView, RunSummary, RunView, SystemStatusView},
+    view::{GroupView, HostView, PlanView, RunSummary, RunView, SiteMoveView, SitePlanView, SystemStatusView},
 };
 use baton_platform::{
     address::HostPort,
@@ -26,7 +26,7 @@ use baton_platform::{
     random::RandomSource,
     tls::RELOAD_PERIOD_DEFAULT,
 };
-use baton_proto::v1::{ActRequest, PlanRequest, StartRequest};
+use baton_proto::v1::{ActRequest, PlanRequest, SitePlanRequest, SiteStartRequest, StartRequest};
 use clap::Args;
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -255,6 +255,30 @@ impl ConsoleBackend for CoordinatorConsoleBackend {
     }
 
     async fn act(&self, request: ActRequest) -> Result<RunView, Fault> {
+        let mut client = self.client();
+        let result = client.act(request).await;
+        self.finish_request(client, result)
+    }
+
+    async fn plan_site(&self, request: SitePlanRequest) -> Result<SitePlanView, Fault> {
+        let mut client = self.client();
+        let result = client.plan_site(request).await;
+        self.finish_request(client, result)
+    }
+
+    async fn start_site(&self, request: SiteStartRequest) -> Result<SiteMoveView, Fault> {
+        let mut client = self.client();
+        let result = client.send_site_start(request).await;
+        self.finish_request(client, result)
+    }
+
+    async fn site_move(&self, id: &SiteMoveId) -> Result<SiteMoveView, Fault> {
+        let mut client = self.client().with_max_timeout(READ_TIMEOUT);
+        let result = client.get("site-move", &id.to_string()).await;
+        self.finish_request(client, result)
+    }
+
+    async fn act_on_site(&self, request: ActRequest) -> Result<SiteMoveView, Fault> {
         let mut client = self.client();
         let result = client.act(request).await;
         self.finish_request(client, result)

@@ -14,9 +14,15 @@ const TOTAL_WORDS_MAX: usize = 45_000;
 const PAGE_WORDS_MAX: usize = 2_500;
 const GENERATED_MARKER: &str = "<!-- Generated from ";
 const CONTENTS: &str = "docs/SUMMARY.md";
-/// Build output, records of earlier releases, and text that those releases stored.
-const SKIPPED: [&str; 5] =
-    ["target", ".git", "tests/e2e/releases", "coordinator/engine/tests/golden", "tests/bench/src/postgresql"];
+/// Build output, installed packages, records of earlier releases, and text that those releases stored.
+const SKIPPED: [&str; 6] = [
+    "target",
+    "tests/e2e/browser/node_modules",
+    ".git",
+    "tests/e2e/releases",
+    "coordinator/engine/tests/golden",
+    "tests/bench/src/postgresql",
+];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")

@@ -54,9 +54,9 @@ fn web_console_serves_coordinator_data_at_printed_url() {
     assert!(get(&host, base).contains("Proactive Outreach Manager"));
     let run = get(&host, &format!("{base}run/pom-17"));
     assert!(run.contains("SYNCHRONIZING") && run.contains("This console is read-only"), "{run}");
-    // Expect three queries. The overview page fetches the status, and then the run `pom-17` because the most severe
-    // alert refers to it. The run page fetches `pom-17` again.
-    assert_eq!(leader.state.lock().unwrap().queries, ["status ", "run pom-17", "run pom-17"]);
+    // Expect four queries. The overview page fetches the status, and then the run `pom-17` because the most severe
+    // alert refers to it. The run page fetches `pom-17` again, and its group.
+    assert_eq!(leader.state.lock().unwrap().queries, ["status ", "run pom-17", "run pom-17", "group pom"]);
 }
 
 #[test]

@@ -1,4 +1,16 @@
-// Page checks: no horizontal overflow, no small text, and sufficient contrast.
+// Opens the browser, and checks pages: no horizontal overflow, no small text, and sufficient contrast.
+
+import { existsSync } from "node:fs";
+import { delimiter, join } from "node:path";
+import { chromium } from "playwright-core";
+
+export const PHONE = { width: 390, height: 844 }, DESK = { width: 1360, height: 900 };
+
+export const launch = () =>
+  chromium.launch({
+    executablePath: process.env.PATH.split(delimiter).map((directory) => join(directory, "chromium")).find(existsSync),
+    args: ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync"],
+  });
 
 /// Runs in the browser: returns every visible text with its font size and contrast ratio.
 function texts() {

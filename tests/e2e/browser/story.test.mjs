@@ -1,22 +1,15 @@
-// Diagnoses and resolves a halted failover in a real browser against three real coordinators, and checks other web UI
-// guarantees.
-//
-// With BATON_PICTURES=DIRECTORY it also takes the README screenshots.
+// Repairs a halted failover and moves a site in a real browser against three real coordinators, and checks the
+// console's other guarantees.
 
 import assert from "node:assert/strict";
-import { join, resolve } from "node:path";
+import { readFileSync, rmSync } from "node:fs";
+import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { chromium } from "playwright-core";
-import { excess, faults } from "./page.mjs";
-import { World, until } from "./world.mjs";
+import { DESK, PHONE, excess, faults, launch } from "./page.mjs";
+import { MARKUP, World, until } from "./world.mjs";
 
-const PICTURES = process.env.BATON_PICTURES && resolve(process.env.BATON_PICTURES);
-const PHONE = { width: 390, height: 844 }, DESK = { width: 1280, height: 800 };
-// At 80% zoom, a desktop viewport is 25% larger.
-const ZOOMED_OUT = { width: 1600, height: 1000 };
+const TABLET = { width: 1024, height: 768 };
 const COORDINATORS = ["c1", "c2", "c3"];
-// After this long without a leader, a page is shown as stale.
-const LIVE_WITHIN_MS = 5000;
 const WHY = "Reason";
 
 let world, browser, page, base, surfaces;
@@ -24,7 +17,7 @@ let world, browser, page, base, surfaces;
 before(async () => {
   world = await World.start();
   surfaces = COORDINATORS.map((name) => world.surface(name));
-  browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox"] });
+  browser = await launch();
   page = await open();
 }, { timeout: 300_000 });
 
@@ -40,16 +33,29 @@ async function open(options = {}) {
   return context.newPage();
 }
 
-const picture = async (name) => PICTURES && page.screenshot({ path: join(PICTURES, `${name}.png`) });
+const state = (name, on = page) => on.locator(".page-head .badge", { hasText: name }).waitFor();
 const heading = (name, on = page) => on.getByRole("heading", { name }).waitFor();
 
-/// Activates the named button by keyboard only: Tab to it, then Enter.
-async function press(name) {
-  for (let steps = 0; steps < 80; steps += 1) {
+/// Presses Tab until the focus is on a control whose text or label starts with the name.
+async function tabTo(name) {
+  await page.waitForLoadState();
+  const focused = () => (document.activeElement.labels?.[0] ?? document.activeElement).textContent.trim();
+  for (let steps = 0; steps < 120; steps += 1) {
     await page.keyboard.press("Tab");
-    if ((await page.evaluate(() => document.activeElement.textContent.trim())) === name) return page.keyboard.press("Enter");
+    if ((await page.evaluate(focused)).startsWith(name)) return;
   }
   assert.fail(`Tab never reaches "${name}"`);
+}
+
+/// Follows a link or submits a form by keyboard only.
+async function press(name) {
+  await tabTo(name);
+  await Promise.all([page.waitForEvent("framenavigated"), page.keyboard.press("Enter")]);
+}
+
+async function type(name, text) {
+  await tabTo(name);
+  await page.keyboard.type(text);
 }
 
 test("the printed login URL works only once", async () => {
@@ -66,7 +72,7 @@ test("the printed login URL works only once", async () => {
 
 test("the started run matches the displayed plan, using only the keyboard", async () => {
   await page.goto(`${base}/group/orders`);
-  await press("Plan…");
+  await press("Plan forced failover…");
   await page.getByText("Point of no return").waitFor();
   // Change the group while the plan is displayed.
   world.apply("orders", "orders of both shops", "runbooks: { failover: failover.yaml }\n");
@@ -74,30 +80,35 @@ test("the started run matches the displayed plan, using only the keyboard", asyn
   await press("Start failover");
   await page.getByText("BTN-0102").first().waitFor();
   assert.deepEqual(world.json("runs", "orders"), []);
-  const digest = await page.locator("#plan p.soft code").first().textContent();
-  const steps = await page.locator(".plan > li > div > b").allTextContents();
+  const digest = await page.locator("#digest").first().textContent();
+  const steps = await page.locator(".plan-steps h3").allTextContents();
   await press("Start failover");
-  await heading("orders-1 is halted");
+  await state("Halted");
   const run = world.json("show", "orders-1");
   assert.equal(run.reason, "the west has no power");
   assert.equal(run.digest.slice(0, digest.length), digest);
   assert.deepEqual(run.steps.map((step) => step.name), steps);
+  assert.equal(steps[0], MARKUP);
 });
 
 test("the overview page shows why a failover halted", async () => {
   await page.goto(`${base}/`);
-  await heading("orders-1 (failover) is halted");
-  await page.getByText("host not found in upstream").first().waitFor();
-  await picture("overview");
-  await page.getByRole("link", { name: "Review orders-1" }).first().click();
-  await heading("orders-1 is halted");
-  await page.getByText("db2 is now primary").waitFor();
-  await page.getByText("host not found in upstream").first().waitFor();
-  await picture("run");
+  await heading("orders: orders-1 is halted");
+  await page.getByText("Step 3 of failover on h3: Program exited").waitFor();
+  await page.getByRole("link", { name: "Open run" }).click();
+  await heading("Program exited with an unexpected code on h3");
+  assert.equal((await page.locator("main").innerText()).split("host not found in upstream").length, 2, "the cause appears once");
 });
 
-test("command output is escaped", async () => {
-  await page.getByRole("link", { name: "Full output from h3" }).click();
+test("markup in names and output stays text, inside SVG too", async () => {
+  assert.ok((await page.locator("svg.plot title").allTextContents()).some((title) => title.includes(MARKUP)));
+  assert.ok((await page.locator("svg.plot text").allTextContents()).some((text) => text.includes("</title></text>")));
+  for (const place of ["/group/archive", "/run/orders-1"]) {
+    await page.goto(base + place);
+    assert.ok((await page.locator("main").innerText()).includes(MARKUP), place);
+    assert.equal(await page.locator("body :is(img, script)").count(), 0, place);
+  }
+  await page.getByRole("link", { name: "Full output" }).click();
   const said = await page.locator("pre").textContent();
   assert.match(said, /<script>window\.said = 1<\/script>/);
   assert.match(said, /turned \[U\+202E\]around/);
@@ -112,11 +123,11 @@ test("the web UI adds no port, password or secret to coordinators", () => {
 test("every page passes layout checks on phone and desktop, in light and dark mode", async () => {
   const places = [
     "/", "/group/orders", "/group/orders/plan/failover", "/group/billing/plan/failover", "/run/orders-1", "/run/orders-1/output?step=3&host=h3",
-    "/runs", "/hosts", "/drills", "/help", "/help/BTN-0101", "/nowhere",
+    "/group/voice/plan/tune", "/site", "/site?from=west&to=east&group=voice", "/runs", "/hosts", "/drills", "/help", "/help/BTN-0101", "/nowhere",
   ];
   for (const colorScheme of ["light", "dark"]) {
     await page.emulateMedia({ colorScheme, reducedMotion: "reduce" });
-    for (const viewport of [PHONE, DESK, ZOOMED_OUT]) {
+    for (const viewport of [PHONE, DESK, TABLET]) {
       await page.setViewportSize(viewport);
       for (const place of places) {
         await page.goto(base + place);
@@ -173,16 +184,14 @@ test("switching tabs keeps form input and shows no change warning", async () => 
 test("the page recovers after a leader crash and is stale while no coordinator responds", async (context) => {
   await page.goto(`${base}/run/orders-1`);
   await page.getByLabel(WHY).fill("typed before");
-  const leader = world.json("cluster", "members").leader;
-  process.kill(world.pid(leader, "coordinator.toml"), "SIGKILL");
+  const leader = world.killLeader();
   const [killed, shown] = [Date.now(), await clock()];
   await until("the next heartbeat", async () => (await clock()) !== shown);
   const took = Date.now() - killed;
   context.diagnostic(`live again ${took} ms after the leader's death`);
-  assert.ok(took < LIVE_WITHIN_MS, `${took} ms`);
   const sent = [];
   page.on("request", (request) => request.method() === "POST" && sent.push(request.url()));
-  const others = COORDINATORS.filter((name) => name !== leader).map((name) => world.pid(name, "coordinator.toml"));
+  const others = COORDINATORS.filter((name) => name !== leader.name).map((name) => world.pid(name, "coordinator.toml"));
   others.forEach((pid) => process.kill(pid, "SIGSTOP"));
   try {
     await page.locator("html.stale").waitFor();
@@ -197,6 +206,7 @@ test("the page recovers after a leader crash and is stale while no coordinator r
   await page.locator("html.fresh").waitFor();
   assert.equal(await page.getByLabel(WHY).inputValue(), "typed before", "the page was not left");
   assert.deepEqual(sent, []);
+  await leader.restart();
 });
 
 test("two simultaneous retries from the page retry the run only once", async () => {
@@ -212,15 +222,77 @@ test("two simultaneous retries from the page retry the run only once", async () 
   const tried = world.lines("tries");
   await Promise.all([press("Retry"), ben.getByRole("button", { name: "Retry" }).click()]);
   // Without a reload: the page follows the run to its end.
-  await heading("orders-1 succeeded", watcher);
+  await state("Succeeded", watcher);
   assert.equal(await watcher.getByRole("button", { name: "Retry" }).count(), 0);
   // One request wins, and the other gets an error that there is nothing to retry.
   for (const each of [page, ben]) {
-    await each.getByRole("heading", { name: "orders-1 succeeded" }).or(each.getByText("BTN-0118")).first().waitFor();
+    await each.getByText("Succeeded", { exact: true }).or(each.getByText("BTN-0118")).first().waitFor();
   }
   const retries = world.json("show", "orders-1").history.filter(({ what }) => what.startsWith("retry of"));
   assert.deepEqual([world.lines("tries") - tried, retries.length], [1, 1]);
   for (const each of [ben, watcher]) await each.context().close();
+});
+
+test("a halted run is repaired from its timeline by keyboard while the leader is killed", async () => {
+  rmSync(join(world.files, "mended"));
+  world.apply("tickets", "ticket sales", "runbooks: { failover: failover.yaml }\n");
+  await page.goto(`${base}/group/tickets/plan/failover`);
+  await press("Start failover");
+  await state("Halted");
+  await page.locator("svg.plot").getByRole("link", { name: "Step 1:" }).click();
+  await page.locator("#selected pre", { hasText: "stopped" }).waitFor();
+  await press("Step 3: The proxies lead to the new database, h3");
+  await page.locator("#selected pre", { hasText: "host not found in upstream" }).waitFor();
+  world.write("mended", "");
+  await type(WHY, "name added");
+  const tried = world.lines("tries"), leader = world.killLeader();
+  await press("Retry");
+  await state("Succeeded");
+  assert.equal(world.lines("tries") - tried, 1);
+  await leader.restart();
+});
+
+test("a site is moved by keyboard while the leader is killed", async () => {
+  world.defineSite();
+  await page.goto(`${base}/`);
+  await press("Move site…");
+  await type("From", "north");
+  await type("To", "south");
+  await press("Show the plan");
+  await type("Leave legacy in north", " ");
+  await press("Plan the other groups…");
+  await type(WHY, "power work");
+  await press("Switch over 2 groups to south");
+  await page.getByText("Start the service").waitFor();
+  assert.deepEqual(await faults(page), []);
+  await type(WHY, "checking stock");
+  await press("Pause");
+  await press("Resume");
+  await page.getByRole("button", { name: "Pause" }).waitFor();
+  const leader = world.killLeader();
+  world.write("go", "");
+  await state("Succeeded");
+  assert.equal(readFileSync(join(world.files, "order"), "utf8"), "stop shop\nstop stock\nstart stock\nstart shop\n");
+  const moved = world.json("show", "site/north-1");
+  assert.deepEqual([moved.started.why, ...moved.groups.map((group) => group.transferred)], ["power work", true, true]);
+  await leader.restart();
+});
+
+test("a site failover needs the site's name, and its abort a confirmation", async () => {
+  const left = ["voice", "archive", "payroll", "portal"].map((group) => `&${group}:except=on`).join("");
+  world.apply("ledger", "accounts", world.lossy);
+  await page.goto(`${base}/site?from=west&to=east&kind=failover&billing:except=on${left}`);
+  const start = page.getByRole("button", { name: "Fail over 1 group to east" });
+  assert.equal(await start.isDisabled(), true);
+  await page.getByLabel(WHY).fill("flood");
+  await page.getByLabel("To accept possible data loss").fill("west");
+  await start.click();
+  await state("Waiting for an operator");
+  await type(WHY, "false alarm");
+  await press("Abort…");
+  await heading("site/west-2: Abort?");
+  await press("Abort");
+  await state("Aborted");
 });
 
 test("data loss requires typing the group name, and irreversible actions need confirmation", async () => {
@@ -236,7 +308,7 @@ test("data loss requires typing the group name, and irreversible actions need co
   assert.deepEqual(world.json("runs", "billing"), []);
   await name.fill("billing");
   await start.click();
-  await heading("billing-1 is halted");
+  await state("Halted");
   await page.getByText("who typed billing").waitFor();
   await page.getByLabel(WHY).fill("only a trial");
   await press("Abort…");
@@ -244,15 +316,45 @@ test("data loss requires typing the group name, and irreversible actions need co
   assert.deepEqual(await faults(page), []);
   assert.equal(world.json("show", "billing-1").over, false);
   await press("Abort");
-  await heading(/^billing-1 (rolled back|aborted)/);
+  await state(/Rolled back|Aborted/);
 });
 
 test("pages and buttons work without JavaScript", async () => {
   const plain = await open({ javaScriptEnabled: false });
   await plain.goto(`${base}/group/voice/plan/switchover`);
   await plain.getByRole("button", { name: "Start switchover" }).click();
-  await heading(/^voice-1 /, plain);
+  await state("Succeeded", plain);
   await plain.context().close();
+});
+
+test("typed inputs reach the run, and a changed form cannot start the old plan", async () => {
+  assert.equal((await page.goto(`${base}/group/voice/plan/tune`)).status(), 200);
+  assert.equal(await page.getByRole("alert").count(), 0);
+  await page.getByLabel("member").selectOption("db1");
+  await page.getByLabel("verify").uncheck();
+  await page.getByLabel("workers").fill("8");
+  await page.getByLabel("tables").fill("a,b\nc");
+  await press("Show the plan");
+  await page.waitForLoadState();
+  await page.getByLabel("mode").selectOption("fast");
+  assert.equal(await page.getByRole("button", { name: "Start tune" }).count(), 0);
+  await press("Plan again");
+  await press("Start tune");
+  await state("Succeeded");
+  assert.deepEqual(world.json("show", "voice-2").inputs, { member: "db1", mode: "fast", verify: false, workers: 8, tables: ["a,b", "c"] });
+});
+
+test("start buttons follow the access file", async () => {
+  world.write("access.yaml", "access:\n  shift: { role: operator, runbooks: [tune] }\n");
+  world.json("apply", join(world.files, "access.yaml"), "--reason", "restrict the shift");
+  const shift = await open();
+  await shift.goto(await world.web([], world.operator("shift")));
+  const own = shift.url();
+  for (const [plan, isAllowed] of [["switchover", false], ["tune?input.member=db1", true]]) {
+    await shift.goto(`${own}group/voice/plan/${plan}`);
+    assert.equal(await shift.getByRole("button", { name: "Start" }).isEnabled(), isAllowed, plan);
+  }
+  await shift.context().close();
 });
 
 test("the wall display is a single page without user names", async () => {

@@ -2,7 +2,7 @@
 // loopback and stops with the test.
 
 import { execFileSync, spawn } from "node:child_process";
-import { mkdirSync, mkdtempSync, readFileSync, readdirSync, readlinkSync, realpathSync, rmSync, writeFileSync } from "node:fs";
+import { chmodSync, mkdirSync, mkdtempSync, readFileSync, readdirSync, readlinkSync, realpathSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
@@ -12,6 +12,7 @@ import { setTimeout as pause } from "node:timers/promises";
 const PROGRAMS = resolve(import.meta.dirname ?? new URL(".", import.meta.url).pathname, "../../../target/debug");
 const TIMEOUT_MS = 90_000;
 const HOSTS = ["h1", "h2", "h3"];
+export const MARKUP = "</title></text></svg><img src=x><script>window.said = 1</script>";
 
 /// Polls until the callback returns a truthy value.
 export async function until(what, ask) {
@@ -37,6 +38,11 @@ async function line(child, find) {
   throw new Error("the process exited before printing the expected line");
 }
 
+function exportedEnvironment(text) {
+  const variables = text.match(/^ {2}export (.+)$/)?.[1];
+  return variables && { ...process.env, ...Object.fromEntries(variables.split(" ").map((pair) => pair.split("="))) };
+}
+
 export class World {
   static async start() {
     const world = new World();
@@ -49,6 +55,21 @@ export class World {
     }
   }
 
+  /// Runs a product's lab with `--web`, and returns the console's login URL.
+  async startLab(name) {
+    this.directory = realpathSync(mkdtempSync(join(tmpdir(), "baton-web-")));
+    // PostgreSQL runs as another user.
+    chmodSync(this.directory, 0o755);
+    this.files = join(this.directory, "files");
+    this.children = [];
+    const { DISPLAY, WAYLAND_DISPLAY, ...headless } = process.env;
+    const lab = this.spawn("baton-lab", [name, "--web", "--directory", this.directory], headless);
+    return line(lab, (text) => {
+      this.environment ??= exportedEnvironment(text);
+      return text.match(/^http:\S+$/)?.[0];
+    });
+  }
+
   async build() {
     this.directory = realpathSync(mkdtempSync(join(tmpdir(), "baton-web-")));
     this.files = join(this.directory, "files");
@@ -58,8 +79,7 @@ export class World {
     this.silent = createServer((socket) => socket.destroy());
     await new Promise((ready) => this.silent.listen(0, "127.0.0.1", ready));
     const lab = this.spawn("baton-lab", ["bare", "--agents", "3", "--directory", this.directory], process.env);
-    const variables = await line(lab, (text) => text.match(/^ {2}export (.+)$/)?.[1]);
-    this.environment = { ...process.env, ...Object.fromEntries(variables.split(" ").map((pair) => pair.split("="))) };
+    this.environment = await line(lab, exportedEnvironment);
     // SIGHUP would kill an agent that has not connected yet.
     await until("all agents to connect", () => {
       const hosts = this.json("hosts");
@@ -118,6 +138,18 @@ export class World {
     return Number(found);
   }
 
+  /// Kills the leader. Returns its name, and a function that starts it again.
+  killLeader() {
+    const name = this.json("cluster", "members").leader, pid = this.pid(name, "coordinator.toml");
+    const [program, ...words] = readFileSync(`/proc/${pid}/cmdline`, "utf8").split("\0").slice(0, -1);
+    process.kill(pid, "SIGKILL");
+    const restart = () => {
+      this.children.push(spawn(program, words, { stdio: "ignore" }));
+      return until(`${name} to rejoin`, () => this.json("hosts").every((host) => host.reached_by.length === 3));
+    };
+    return { name, restart };
+  }
+
   write(name, text) {
     writeFileSync(join(this.files, name), text);
   }
@@ -147,9 +179,9 @@ exit 1
 kind: forced
 description: Move the orders although the west is lost
 steps:
-  - name: Stop the shop's workers
+  - name: '${MARKUP}'
     on: proxy
-    exec.run: { argv: [/bin/sh, -c, "echo stopped"], repeatable: true }
+    exec.run: { argv: [/bin/sh, -c, "sleep 1; echo stopped"], repeatable: true }
   - role.transfer: { because: the west is lost }
   - name: The proxies lead to the new database
     on: proxy
@@ -168,24 +200,55 @@ steps:
     mssql.ag.force_failover: { group: BILLING, connection: sql, accept_data_loss: "\${accepted_data_loss}" }
   - role.transfer: {}
 `);
+    this.write("tune.yaml", `runbook: tune
+kind: maintenance
+inputs:
+  member: { type: member, required: true }
+  mode: { type: choice, choices: [fast, safe], default: safe }
+  verify: { type: boolean, default: true }
+  workers: { type: integer, default: 2 }
+  tables: { type: list, default: [calls] }
+steps:
+  - { name: Tune the server, on: proxy, exec.run: { argv: [/bin/sh, -c, "true"], repeatable: true } }
+`);
     this.write("move.yaml", "runbook: switchover\ndescription: Move the calls to the other site\nsteps:\n  - role.transfer: {}\n");
     this.apply("orders", "shop orders", "runbooks: { failover: failover.yaml }\n");
     const sql = `{ kind: sqlserver, host: 127.0.0.1, port: ${this.silent.address().port}, database: master, user: baton }`;
-    this.apply("billing", "invoices, SQL Server", `connections: { sql: ${sql} }\nrunbooks: { failover: loss.yaml }\n`);
-    this.apply("voice", "Genesys Framework", "runbooks: { switchover: move.yaml }\n");
-    for (const [name, what] of [["archive", "documents"], ["payroll", "PostgreSQL"], ["portal", "customer portal"]]) {
+    this.lossy = `connections: { sql: ${sql} }\nrunbooks: { failover: loss.yaml }\n`;
+    this.apply("billing", "invoices, SQL Server", this.lossy);
+    this.apply("voice", "Genesys Framework", "runbooks: { switchover: move.yaml, tune: tune.yaml }\n");
+    for (const [name, what] of [["archive", MARKUP], ["payroll", "PostgreSQL"], ["portal", "customer portal"]]) {
       this.apply(name, what);
     }
   }
 
+  /// Defines groups at the site north: "shop" needs "stock", and "legacy" cannot move. A start waits for the file "go".
+  defineSite() {
+    this.write("site.yaml", `runbook: switchover
+steps:
+  - name: Stop the service
+    on: old.database
+    exec.run: { argv: [/bin/sh, -c, "echo stop \${group.name} >> ${this.files}/order"], repeatable: true }
+  - role.transfer: {}
+  - name: Start the service
+    on: new.database
+    timeout: 5m
+    exec.run: { argv: [/bin/sh, -c, "until [ -e ${this.files}/go ]; do sleep 0.1; done; echo start \${group.name} >> ${this.files}/order"], repeatable: true }
+`);
+    const runbooks = "runbooks: { switchover: site.yaml }\n";
+    for (const [name, rest] of [["stock", runbooks], ["shop", `depends_on: [stock]\n${runbooks}`], ["legacy", ""]]) {
+      this.apply(name, name, rest, ["north", "south"]);
+    }
+  }
+
   /// Defines a group of two sites and a proxy, or changes it.
-  apply(name, description, rest = "") {
+  apply(name, description, rest = "", sites = ["west", "east"]) {
     this.write(`${name}.yaml`, `group: ${name}
 description: ${description}
 primary: db1
 members:
-  db1: { site: west, hosts: { database: h1 } }
-  db2: { site: east, hosts: { database: h2 } }
+  db1: { site: ${sites[0]}, hosts: { database: h1 } }
+  db2: { site: ${sites[1]}, hosts: { database: h2 } }
 roles: { proxy: h3 }
 hosts:
 ${HOSTS.map((host) => `  ${host}: { address: 127.0.0.1 }\n`).join("")}${rest}`);

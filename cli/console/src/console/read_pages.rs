@@ -15,13 +15,14 @@ use baton_model::{
 use super::{WebConsole, code, field, local_time};
 use crate::{
     page::{self, PageRenderContext},
+    query::PageQuery,
     route::LivePageRoute,
     run_commands::parse_form,
     stream,
 };
 
 pub(super) async fn groups(State(console): State<Arc<WebConsole>>) -> Response {
-    console.render_page(LivePageRoute::Groups).await
+    console.render_page(LivePageRoute::Groups, None).await
 }
 
 pub(super) async fn group(
@@ -29,14 +30,18 @@ pub(super) async fn group(
     Path((_, group)): Path<(String, String)>,
 ) -> Response {
     match group.parse::<GroupName>() {
-        Ok(group) => console.render_page(LivePageRoute::Group(group)).await,
+        Ok(group) => console.render_page(LivePageRoute::Group(group), None).await,
         Err(_) => console.not_found_page(),
     }
 }
 
-pub(super) async fn run(State(console): State<Arc<WebConsole>>, Path((_, run)): Path<(String, String)>) -> Response {
+pub(super) async fn run(
+    State(console): State<Arc<WebConsole>>,
+    Path((_, run)): Path<(String, String)>,
+    RawQuery(query): RawQuery,
+) -> Response {
     match run.parse::<RunId>() {
-        Ok(run) => console.render_page(LivePageRoute::Run(run)).await,
+        Ok(run) => console.render_page(LivePageRoute::Run(run), query).await,
         Err(_) => console.not_found_page(),
     }
 }
@@ -51,12 +56,12 @@ pub(super) async fn back_to_run(
     }
 }
 
-pub(super) async fn runs(State(console): State<Arc<WebConsole>>) -> Response {
-    console.render_page(LivePageRoute::Runs).await
+pub(super) async fn runs(State(console): State<Arc<WebConsole>>, RawQuery(query): RawQuery) -> Response {
+    console.render_page(LivePageRoute::Runs, query).await
 }
 
-pub(super) async fn hosts(State(console): State<Arc<WebConsole>>) -> Response {
-    console.render_page(LivePageRoute::Hosts).await
+pub(super) async fn hosts(State(console): State<Arc<WebConsole>>, RawQuery(query): RawQuery) -> Response {
+    console.render_page(LivePageRoute::Hosts, query).await
 }
 
 /// Serves the drills page, which shows when each failover runbook last succeeded. The page has no live updates, because
@@ -112,16 +117,18 @@ pub(super) async fn output(
     }
 }
 
-/// Serves the report as a download. It is not shown inline, because the content security policy forbids its embedded
+/// Serves a report as a download. It is not shown inline, because the content security policy forbids its embedded
 /// stylesheet.
+pub(super) fn download(name: &str, file: String) -> Response {
+    ([(header::CONTENT_DISPOSITION, format!("attachment; filename=\"{name}.html\""))], Html(file)).into_response()
+}
+
 pub(super) async fn report(State(console): State<Arc<WebConsole>>, Path((_, run)): Path<(String, String)>) -> Response {
     let Ok(run) = run.parse::<RunId>() else { return console.not_found_page() };
     let both = async { Ok::<_, Fault>((console.backend.run(&run).await?, console.backend.group(&run.group).await?)) };
     match both.await {
         Ok((view, group)) => {
-            let name = format!("attachment; filename=\"{run}.html\"");
-            let file = page::report::render_document(&view, &group, &console.render_context.zone);
-            ([(header::CONTENT_DISPOSITION, name)], Html(file)).into_response()
+            download(&run.to_string(), page::report::render_document(&view, &group, &console.render_context.zone))
         }
         Err(fault) => console.error_page(&fault, &format!("run/{run}"), None),
     }
@@ -133,17 +140,21 @@ pub(super) async fn live(
     RawQuery(query): RawQuery,
 ) -> Response {
     let Ok(route) = route.parse::<LivePageRoute>() else { return console.not_found_page() };
-    let mut query = parse_form(query.unwrap_or_default().as_bytes());
-    let page = query.remove("page").unwrap_or_default();
+    let query = PageQuery::parse(&query.unwrap_or_default());
+    let (page, query) = (query.get("page").to_owned(), query.with("page", ""));
     let reader = PageRenderContext { page_id: page, client_side_timers: true, ..console.render_context.clone() };
     // Refresh a run page more often than other pages, because runs change faster than groups.
-    let interval = if matches!(route, LivePageRoute::Run(_)) { Duration::from_secs(1) } else { Duration::from_secs(2) };
+    let interval = if matches!(route, LivePageRoute::Run(_) | LivePageRoute::SiteMove(_)) {
+        Duration::from_secs(1)
+    } else {
+        Duration::from_secs(2)
+    };
     let zone = reader.zone.clone();
     let refresh = move || {
-        let (console, route, reader) = (console.clone(), route.clone(), reader.clone());
+        let (console, route, query, reader) = (console.clone(), route.clone(), query.clone(), reader.clone());
         async move {
             console.record_activity();
-            console.page_content(&route, &reader).await.map_err(|fault| fault.message)
+            console.page_content(&route, &query, &reader).await.map_err(|fault| fault.message)
         }
     };
     Sse::new(stream::live_updates(refresh, interval, zone)).into_response()

@@ -9,21 +9,23 @@ use axum::{
     response::{Html, IntoResponse, Redirect, Response},
 };
 use baton_model::{
+    error_code,
     ids::{GroupName, RunId, RunbookName},
     outcome::Fault,
     plan::RunbookKind,
-    runbook::ADOPT,
+    runbook::{ADOPT, CATCH_UP},
     view::{GroupView, PlanView, RunbookView},
 };
 use baton_proto::v1::PlanRequest;
 
-use super::{WebConsole, code, field, is_unavailable, local_time, lock};
+use super::{WebConsole, field, is_unavailable, local_time, lock};
 use crate::{
     page::{
         self,
         plan::{CachedRunPlan, PlanPageParams},
     },
     plan_requests::{self, DisplayedPlan},
+    query::PageQuery,
     run_commands::parse_form,
 };
 
@@ -35,18 +37,18 @@ pub(super) async fn plan(
     let (Ok(group), Ok(runbook)) = (group.parse::<GroupName>(), runbook.parse::<RunbookName>()) else {
         return console.not_found_page();
     };
-    let plan_request =
-        plan_requests::build_plan_request(&group, &runbook, &parse_form(query.unwrap_or_default().as_bytes()));
+    let plan_request = plan_requests::build_plan_request(
+        group.as_str(),
+        runbook.as_str(),
+        &PageQuery::parse(&query.unwrap_or_default()),
+    );
     console.show_plan(&group, &runbook, plan_request, None).await
 }
 
 pub(super) async fn start(State(console): State<Arc<WebConsole>>, RawForm(form): RawForm) -> Response {
     let fields = parse_form(&form);
     let shown = lock(&console.plan_cache).find(field(&fields, "plan"), Instant::now());
-    let Some(shown) = shown else {
-        let fault = Fault::new(code::PLAN_EXPIRED, "this plan has expired.", "Create a new plan and start that.");
-        return console.error_page(&fault, "", None);
-    };
+    let Some(shown) = shown else { return console.plan_expired_page() };
     let (group, runbook) = (shown.view.plan.group.clone(), shown.view.plan.runbook.clone());
     let plan_request =
         PlanRequest { reason: field(&fields, "reason").trim().to_owned(), observe: true, ..shown.request.clone() };
@@ -60,20 +62,24 @@ pub(super) async fn start(State(console): State<Arc<WebConsole>>, RawForm(form):
     }
 }
 
-/// Describes the built-in `adopt` runbook, which records a change of primary made outside Baton. The console must
-/// supply this description itself: the coordinators list `adopt` only if the group file defines its own version.
-fn builtin_adopt_runbook(name: &RunbookName) -> RunbookView {
-    RunbookView {
+/// Describes a built-in runbook. The coordinators list one only if the group file defines its own version.
+fn builtin_runbook(name: &RunbookName) -> Option<RunbookView> {
+    let (kind, transfers) = match name.as_str() {
+        ADOPT => (RunbookKind::Planned, true),
+        CATCH_UP => (RunbookKind::Maintenance, false),
+        _ => return None,
+    };
+    Some(RunbookView {
         name: name.clone(),
-        kind: RunbookKind::Planned,
+        kind,
         description: String::new(),
-        transfers: true,
+        transfers,
         asks: Vec::new(),
         practised: None,
         ready: None,
         inputs: Default::default(),
         guards: Vec::new(),
-    }
+    })
 }
 
 impl WebConsole {
@@ -105,11 +111,24 @@ impl WebConsole {
             Err(fault) => return self.error_page(&fault, "", None),
         };
         let own = view.runbooks.iter().find(|known| known.name == *runbook).cloned();
-        let known = own.or_else(|| (runbook.as_str() == ADOPT).then(|| builtin_adopt_runbook(runbook)));
+        let known = own.or_else(|| builtin_runbook(runbook));
         let Some(known) = known else { return self.not_found_page() };
+        let is_invalid = plan_request
+            .inputs
+            .keys()
+            .any(|name| plan_requests::input_error(&view, &known, &plan_request, name).is_some());
+        if is_invalid || known.asks.iter().any(|name| !plan_request.inputs.contains_key(name)) {
+            let status = if is_invalid { StatusCode::CONFLICT } else { StatusCode::OK };
+            return self.plan_page(&view, &known, plan_request, None, refused.as_ref(), status);
+        }
+        // The form sends the defaults too, which would only lengthen the displayed command.
+        plan_request.inputs.retain(|name, text| {
+            known.inputs.get(name).is_none_or(|input| input.parse_value(text).ok() != input.default)
+        });
         let planned = self.request_plan(&mut plan_request, &known).await;
         let (status, refused) = match (&planned, refused) {
             (_, Some(refused)) => (StatusCode::CONFLICT, Some(refused)),
+            (Err(fault), None) if fault.code == error_code::AMBIGUOUS_TARGET => (StatusCode::OK, Some(fault.clone())),
             (Err(fault), None) => (StatusCode::CONFLICT, Some(fault.clone())),
             (Ok(_), None) => (StatusCode::OK, None),
         };

@@ -1,51 +1,56 @@
-//! The confirmation page for an irreversible run command. It shows the command's effect.
+//! The confirmation page for an irreversible command to a run or a site move. It shows the command's effect.
 
 use baton_model::{
     digest::Digest,
+    time::Moment,
     view::{AvailableRunCommandView, RunView},
 };
 use maud::html;
 
-use super::{PageBody, PageFragment, PageRenderContext, run::title, run_buttons::label};
-use crate::run_commands::RunControlCommand;
+use super::{PageBody, PageRenderContext, Tab, run::title, run_buttons::label, widgets};
+use crate::{format::capitalize, run_commands::RunControlCommand};
 
-/// Returns a digest of the command that the operator confirms, and of the run state that determines its effect. That
-/// state is the run's phase and whether the primary role has moved.
-pub fn confirmation_token(view: &RunView, offered: &AvailableRunCommandView) -> String {
-    let facts = format!("{} {} {}", view.summary.phase, view.transferred, offered.command);
-    Digest::of_bytes(facts.as_bytes()).short().to_owned()
+pub struct Confirmation {
+    pub subject: String,
+    /// The path of the subject's page.
+    pub path: String,
+    pub state: String,
+    /// Changes when the effect of the command does, which voids an earlier confirmation.
+    pub token: String,
+    pub offered: AvailableRunCommandView,
+    pub now: Moment,
 }
 
-/// Renders the confirmation page. `reason` is the text that the operator entered on the run page.
-pub fn render(
-    view: &RunView,
-    offered: &AvailableRunCommandView,
-    command: &RunControlCommand,
-    reason: &str,
-    context: &PageRenderContext,
-) -> PageBody {
-    let run = &view.summary.id;
-    let button_label = label(offered).trim_end_matches('…');
-    let markup = html! {
-        section.sheet.first {
-            h1 { (run) ": " (button_label) "?" }
-            p { (title(view)) @if !view.summary.why.is_empty() { ": " (view.summary.why) } }
-            p { b { (offered.says) } }
-            form method="post" action=(context.url(format_args!("run/{run}/say"))) {
-                // Pressing Enter in a field activates the form's first button. This hidden, disabled button prevents
-                // that from submitting a command.
-                button hidden disabled {}
+impl Confirmation {
+    pub fn for_run(view: &RunView, offered: &AvailableRunCommandView) -> Self {
+        let run = &view.summary;
+        let facts = format!("{} {} {}", run.phase, view.transferred, offered.command);
+        Self {
+            subject: run.id.to_string(),
+            path: format!("run/{}", run.id),
+            state: if run.why.is_empty() { title(view) } else { format!("{}: {}", title(view), run.why) },
+            token: Digest::of_bytes(facts.as_bytes()).short().to_owned(),
+            offered: offered.clone(),
+            now: view.now,
+        }
+    }
+
+    /// `reason` is the text that the operator has already entered.
+    pub fn render(&self, command: &RunControlCommand, reason: &str, context: &PageRenderContext) -> PageBody {
+        let (verb, url) = (label(&self.offered).trim_end_matches('…'), context.url(&self.path));
+        let question = format!("{}: {verb}?", self.subject);
+        let markup = html! {
+            (widgets::plain_head(&question, &self.state))
+            form.card.danger.body.prose method="post" action={ (url) "/say" } {
+                (widgets::ignore_enter())
                 input type="hidden" name="page" value=(context.page_id);
                 input type="hidden" name="word" value=(command.encode());
-                label { "Reason " input name="reason" value=(reason) required autocomplete="off" maxlength="500"; }
-                p.do {
-                    button.main name="sure" value=(confirmation_token(view, offered)) { (button_label) }
-                    a.button href=(context.url(format_args!("run/{run}"))) { "Cancel" }
-                    code.soft { (offered.command) }
-                }
+                p { b { (capitalize(&self.offered.says)) "." } }
+                (widgets::reason_field(reason, true))
+                div.buttons { button.button.danger name="sure" value=(self.token) { (verb) } a.button href=(url) { "Cancel" } }
+                (widgets::command(&self.offered.command))
             }
-        }
-    };
-    let parts = vec![PageFragment { id: "sure", markup }];
-    PageBody { title: format!("{run}: {button_label}?"), now: view.now, has_form: true, parts }
+        };
+        PageBody::new(Tab::Runs, question, self.now, vec![("confirm", markup)])
+    }
 }

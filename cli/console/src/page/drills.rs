@@ -9,17 +9,21 @@ use std::collections::HashMap;
 use baton_model::{
     ids::{GroupName, RunbookName},
     plan::RunbookKind,
-    time::{Moment, display},
+    time::Moment,
     view::{GroupView, RunSummary, RunbookView},
 };
 use maud::{Markup, html};
 
-use super::{PageBody, PageFragment, PageRenderContext, StatusIcon};
+use super::{PageBody, PageRenderContext, Tab, widgets};
+use crate::{
+    format,
+    status::{Status, has_succeeded},
+};
 
 /// Renders the drills page. `runs` must be sorted newest first.
 pub fn render(groups: &[GroupView], runs: &[RunSummary], now: Moment, context: &PageRenderContext) -> PageBody {
     let mut last: HashMap<(&GroupName, &RunbookName), &RunSummary> = HashMap::new();
-    for run in runs.iter().filter(|run| run.phase == "succeeded") {
+    for run in runs.iter().filter(|run| has_succeeded(run)) {
         last.entry((&run.group, &run.runbook)).or_insert(run);
     }
     let mut rows = Vec::new();
@@ -32,16 +36,15 @@ pub fn render(groups: &[GroupView], runs: &[RunSummary], now: Moment, context: &
         run.map(|run| run.started.when).or(runbook.practised.as_ref().map(|practised| practised.at))
     });
     let markup = html! {
-        section.sheet {
-            h1 { "Drills" }
-            p.soft { "The last successful run of each switchover or failover runbook, in a drill or in a real incident." }
-            table.wide {
-                thead { tr { th { "group" } th { "runbook" } th { "last success" } th { "duration" } th { "downtime" } } }
+        (widgets::plain_head("Drills", "The last successful run of each switchover or failover runbook, in a drill or in a real incident."))
+        section.card {
+            table.reflow {
+                thead { tr { th { "Group" } th { "Runbook" } th { "Last success" } th { "Duration" } th { "Downtime" } th { "RTO" } } }
                 tbody { @for (run, group, runbook) in rows { (render_row(run, group, runbook, now, context)) } }
             }
         }
     };
-    PageBody { title: "Drills".to_owned(), now, has_form: false, parts: vec![PageFragment { id: "drills", markup }] }
+    PageBody::new(Tab::Drills, "Drills", now, vec![("drills", markup)])
 }
 
 fn render_row(
@@ -51,28 +54,37 @@ fn render_row(
     now: Moment,
     context: &PageRenderContext,
 ) -> Markup {
-    let took = run.and_then(|run| Some(display::format_duration(run.ended?.since(run.started.when))));
+    let dash = || "–".to_owned();
+    let took = run.and_then(|run| Some(run.ended?.since(run.started.when)));
+    let downtime = runbook.practised.as_ref().and_then(|last| Some(last.outage?.max_duration(now)));
+    let rto = group.objective.as_ref().and_then(|objective| objective.back_within);
     html! {
         tr {
-            td { a href=(context.url(format_args!("group/{}", group.name))) { (group.name) } }
-            td data-of="runbook" { (runbook.name) @if runbook.kind == RunbookKind::Forced { " " span.failures { "forced" } } }
-            td {
-                @match run {
-                    Some(run) => { a href=(context.url(format_args!("run/{}", run.id))) { (run.id) } " " (context.timestamp(run.started.when, now)) }
-                    None => {
-                        @match &runbook.practised {
-                            Some(practised) => { (practised.run) " " (context.timestamp(practised.at, now)) }
-                            None => { (StatusIcon::Unknown) "none recorded" }
-                        }
-                    }
+            th scope="row" { (context.group_link(&group.name)) }
+            td { (runbook.name) @if runbook.kind == RunbookKind::Forced { " " span.toned.crit { "forced" } } }
+            td data-label="Last success" {
+                @match (run, &runbook.practised) {
+                    (Some(run), _) => { a href=(context.run_url(&run.id)) { (run.id) } " " (context.timestamp(run.started.when, now)) }
+                    (None, Some(last)) => { (last.run) " " (context.timestamp(last.at, now)) }
+                    (None, None) => { (Status::unknown("None recorded")) }
                 }
             }
-            td data-of="duration" { (took.unwrap_or_default()) }
-            td data-of="downtime" {
-                @if let Some(outage) = runbook.practised.as_ref().and_then(|practised| practised.outage) {
-                    "at most " (display::format_duration(outage.max_duration(now)))
-                }
-            }
+            td data-label="Duration" { (took.map_or_else(dash, format::duration)) }
+            td data-label="Downtime" { (downtime.map_or_else(dash, format::downtime)) }
+            td data-label="RTO" { (rto.map_or_else(dash, format::duration)) }
+        }
+    }
+}
+
+/// When the group last moved its primary role successfully.
+pub(super) fn render_last_drill(group: &GroupView) -> Markup {
+    let last = group.runbooks.iter().filter_map(|runbook| runbook.practised.as_ref()).max_by_key(|last| last.at);
+    html! {
+        @if let Some(last) = last { (format::age(group.now.since(last.at))) } @else { span.muted { "None recorded" } }
+        @if group.drill_due.is_some_and(|due| due <= group.now) {
+            small { (Status::warning("Overdue")) }
+        } @else if let Some(outage) = last.and_then(|last| last.outage) {
+            small { "Downtime " (format::downtime(outage.max_duration(group.now))) }
         }
     }
 }

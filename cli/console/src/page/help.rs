@@ -3,34 +3,43 @@
 use baton_model::time::Moment;
 use maud::{Markup, html};
 
-use super::{PageBody, PageFragment, PageRenderContext};
-use crate::error_catalogue::{self, LIST_MARKER};
+use super::{PageBody, PageRenderContext, Tab, widgets};
+use crate::{
+    error_catalogue::{self, LIST_MARKER},
+    status::Icon,
+};
 
-/// Renders the list of all error codes, by subject.
+const TASKS: [(&str, &str); 4] = [
+    ("Move a primary", "Open the group and plan a switchover. Nothing changes until you start the plan."),
+    ("Replace a failed primary", "Plan a forced failover on the group's page, and read the data-loss estimate."),
+    ("Repair a halted run", "Open the run and read the failed task's output. Fix the cause on the host, then retry."),
+    ("Move a whole site", "Choose Move site on the overview. Groups move in the order of their dependencies."),
+];
+
+/// Renders the common tasks, and all error codes, by subject.
 pub fn render(now: Moment, context: &PageRenderContext) -> PageBody {
     let markup = html! {
-        section.sheet {
-            h1 { "Error codes" }
-            p { "Select a code to see its cause and remedy. In a terminal, run " code { "baton explain CODE" } "." }
+        (widgets::plain_head("Help", "Each action shows the command that does the same."))
+        section.card {
+            header { h2 { "Common tasks" } }
+            ul.body.points { @for (task, how) in TASKS { li { div { h3 { (task) } p { (how) } } } } }
         }
-        @for subject in error_catalogue::subjects() {
-            section.sheet {
-                h2 { (subject.title) }
-                (render_text(&subject.introduction))
-                table {
-                    tbody {
+        section.card.runbooks {
+            header { h2 { "Error codes" } p.end { code { "baton explain CODE" } } }
+            @for subject in error_catalogue::subjects() {
+                details {
+                    summary { (Icon::Chevron) (subject.title) small { (subject.errors.len()) } }
+                    div.body.prose {
+                        (render_text(&subject.introduction))
                         @for (code, explanation) in &subject.errors {
-                            tr {
-                                td { (context.error_code_link(&code.to_string())) }
-                                td { (render_code_spans(&explanation.title)) }
-                            }
+                            p { (context.error_code_link(&code.to_string())) " " (render_code_spans(&explanation.title)) }
                         }
                     }
                 }
             }
         }
     };
-    PageBody { title: "Help".to_owned(), now, has_form: false, parts: vec![PageFragment { id: "help", markup }] }
+    PageBody::new(Tab::Help, "Help", now, vec![("help", markup)])
 }
 
 /// Renders the page for one error code. Returns `None` if the catalogue does not have it.
@@ -38,7 +47,7 @@ pub fn render_code(code: &str, now: Moment, context: &PageRenderContext) -> Opti
     let code = code.parse().ok()?;
     let (subject, explanation) = error_catalogue::find(code)?;
     let markup = html! {
-        section.sheet {
+        section.card.body.prose {
             h1 { (code.to_string()) ": " (render_code_spans(&explanation.title)) }
             h2 { "Cause" }
             (render_text(&explanation.cause))
@@ -52,7 +61,7 @@ pub fn render_code(code: &str, now: Moment, context: &PageRenderContext) -> Opti
             p { a href=(context.url("help")) { "All codes" } }
         }
     };
-    Some(PageBody { title: code.to_string(), now, has_form: false, parts: vec![PageFragment { id: "help", markup }] })
+    Some(PageBody::new(Tab::Help, code.to_string(), now, vec![("help", markup)]))
 }
 
 /// Renders the paragraphs and lists of a catalogue entry.

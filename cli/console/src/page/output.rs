@@ -6,7 +6,8 @@ use baton_model::{
 };
 use maud::html;
 
-use super::{PageBody, PageFragment, PageRenderContext};
+use super::{PageBody, PageRenderContext, Tab, widgets};
+use crate::format::shell_quote;
 
 /// Maximum bytes displayed. Browsers handle large output poorly, so only the tail is shown.
 const SHOWN_MAX: usize = 512 << 10;
@@ -21,14 +22,18 @@ pub fn render(
 ) -> PageBody {
     let from = output.ceil_char_boundary(output.len().saturating_sub(SHOWN_MAX));
     let title = format!("Output of step {step} of {run} on {host}");
+    let crumbs = [(context.url("runs"), "Runs"), (context.run_url(run), &*run.to_string())];
     let markup = html! {
-        section.sheet {
-            h1 { (title) }
-            p { a href=(context.url(format_args!("run/{run}"))) { "Back to the run" } }
-            @if from > 0 { p.soft { "The first " (from) " bytes are omitted. Full output: " code { (format!("baton output {run} {step} {host}")) } } }
-            @if output.is_empty() { p.soft { "No output" } }
+        (widgets::page_head(&crumbs, html! { h1 { (title) } }, widgets::command(&command(run, step, host)), html! {}))
+        figure.output {
+            @if from > 0 { figcaption { "The first " (from) " bytes are omitted. The command shows them." } }
+            @if output.is_empty() { figcaption { "No output" } }
             pre { (&output[from..]) }
         }
     };
-    PageBody { title, now, has_form: false, parts: vec![PageFragment { id: "output", markup }] }
+    PageBody::new(Tab::Runs, title, now, vec![("output", markup)])
+}
+
+pub(super) fn command(run: &RunId, step: &str, host: &HostName) -> String {
+    format!("baton output {run} {} {host}", shell_quote(step))
 }

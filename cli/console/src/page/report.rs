@@ -3,21 +3,22 @@
 //! It shows whether the recovery objectives were met, the operator decisions, the steps, and the remaining alerts.
 //! Values that were not measured are never estimated.
 
-use std::collections::BTreeSet;
-
+use baton_encoding::join_truncated;
 use baton_model::{
     alert,
     author::{ChangeActor, ChangeAuthor},
-    ended_run,
-    group::RecoveryObjective,
     plan::RunbookKind,
-    time::{Moment, TimeSpan, display},
-    view::{GroupView, RunView, SiteMoveView, StepDisplayState, StepView, TaskView},
+    time::{Moment, display},
+    view::{GroupView, RunView, SiteMoveView, TaskView},
 };
 use jiff::tz::TimeZone;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use super::{ICONS_SVG, StatusIcon, is_hidden, render_html, run::is_transfer_step};
+use super::{ICONS_SVG, is_hidden, render_html, run::figures, widgets};
+use crate::{diagram::timeline, format, run_facts::RunFacts, status::Status};
+
+/// The hosts named for a step. The embedded document has all of them.
+const HOSTS_MAX: usize = 12;
 
 /// Renders the report of `run` as a complete HTML document. `group` is the group's current state, which supplies the
 /// alerts that are still active.
@@ -28,33 +29,32 @@ pub fn render_document(run: &RunView, group: &GroupView, zone: &TimeZone) -> Str
 /// Renders the report of a site move: a summary, and then the report of each run that has not been pruned.
 pub fn render_site_document(site_move: &SiteMoveView, runs: &[(RunView, GroupView)], zone: &TimeZone) -> String {
     let SiteMoveView { started, from, to, .. } = site_move;
+    let kind = if site_move.forced { "Failover" } else { "Switchover" };
+    let title = html! { h1 { (kind) " of site " (from) " to " (to) ": " (site_move.phase.as_str()) } };
     let body = html! {
-        h1 { @if site_move.forced { "Failover" } @else { "Switchover" } " of site " (from) " to " (to) ": " (site_move.phase.as_str()) }
-        p.soft {
-            "Requested by " (started.who) " at " (format_local_and_utc(started.when, zone))
-            @if let Some(ended) = site_move.ended { ", finished at " (format_local_and_utc(ended, zone)) }
-            @if !started.why.is_empty() { ": " (started.why) }
-        }
+        (widgets::page_head(&[], title, render_request(started, site_move.ended, &started.why, zone), html! {}))
         @if let Some(aborted) = &site_move.aborted { p { "Aborted by " (aborted.who) ": " (aborted.why) } }
-        table {
-            tr { th { "order" } th { "run" } th { "primary" } th { "result" } th { "RTO" } th { "RPO" } }
-            @for group in &site_move.groups {
-                tr {
-                    td { (group.order) } td { (group.run) } td { (group.old) " to " (group.new) } td { (group.state) }
-                    @if let Some((run, view)) = runs.iter().find(|(run, _)| run.summary.id == group.run) {
-                        td { (render_downtime(run, view.objective.as_ref())) }
-                        td { @if run.transferred { (render_data_loss(run, view.objective.as_ref())) } }
-                    } @else {
-                        td colspan="2" { "the run has been pruned" }
+        section.card {
+            table.reflow {
+                thead { tr { th { "Order" } th { "Run" } th { "Primary" } th { "Result" } th { "Downtime" } th { "Data loss" } } }
+                @for group in &site_move.groups {
+                    tr {
+                        td { (group.order) } td { (group.run) } td { (group.old) " to " (group.new) } td { (group.state) }
+                        @if let Some((run, view)) = runs.iter().find(|(run, _)| run.summary.id == group.run) {
+                            @let facts = RunFacts::new(run, Some(view));
+                            td data-label="Downtime" { (figures::render_downtime(&facts)) }
+                            td data-label="Data loss" { (figures::render_data_loss(&facts)) }
+                        } @else {
+                            td colspan="2" { "the run has been pruned" }
+                        }
                     }
                 }
             }
         }
         @if !site_move.left_behind.is_empty() {
-            h2 { "Left behind" }
-            dl { @for (group, reason) in &site_move.left_behind { dt { (group) } dd { (reason) } } }
+            (card("Left behind", html! { @for (group, reason) in &site_move.left_behind { p { b { (group) } ": " (reason) } } }))
         }
-        @for (run, group) in runs { section { (render_run(run, group, zone)) } }
+        @for (run, group) in runs { (render_run(run, group, zone)) }
     };
     let document =
         serde_json::json!({ "site_move": site_move, "runs": Vec::from_iter(runs.iter().map(|(run, _)| run)) });
@@ -76,7 +76,7 @@ fn render_frame(id: &str, now: Moment, zone: &TimeZone, body: &Markup, document:
                 main {
                     div.mast { span { b { "Baton" } ", report of " (id) } span { "as of " (format_local_and_utc(now, zone)) } }
                     (body)
-                    div.operator { span { "reviewed by" } span { "follow-up actions" } span { "date" } }
+                    div.signatures { span { "reviewed by" } span { "follow-up actions" } span { "date" } }
                 }
                 script type="application/json" id="document" { (PreEscaped(embedded_json(document))) }
             }
@@ -84,29 +84,39 @@ fn render_frame(id: &str, now: Moment, zone: &TimeZone, body: &Markup, document:
     })
 }
 
-fn render_run(run: &RunView, group: &GroupView, zone: &TimeZone) -> Markup {
-    let summary = &run.summary;
-    let ChangeAuthor { who, when, .. } = &summary.started;
+fn card(title: &str, content: Markup) -> Markup {
+    html! { section.card { header { h2 { (title) } } div.body { (content) } } }
+}
+
+fn render_request(started: &ChangeAuthor, ended: Option<Moment>, reason: &str, zone: &TimeZone) -> Markup {
     html! {
-        h1 { (title(run)) }
-        p.soft {
-            "Requested by " (who) " at " (format_local_and_utc(*when, zone))
-            @if let Some(ended) = summary.ended { ", finished at " (format_local_and_utc(ended, zone)) }
-            @if !run.reason.is_empty() { ": " (run.reason) }
-        }
-        (render_summary(run, group))
-        (render_decisions(run, zone))
-        (render_steps(run))
+        "Requested by " (started.who) " at " (format_local_and_utc(started.when, zone))
+        @if let Some(ended) = ended { ", finished at " (format_local_and_utc(ended, zone)) }
+        @if !reason.is_empty() { ": " (reason) }
+    }
+}
+
+fn render_run(run: &RunView, group: &GroupView, zone: &TimeZone) -> Markup {
+    let (summary, facts) = (&run.summary, RunFacts::new(run, Some(group)));
+    let title = html! { h1 { (title(run)) } (Status::of_run(summary).badge()) };
+    let evidence = html! {
+        p { "Plan " code { (run.digest) } ", identical as displayed and as executed." }
+        p { "This file embeds the output of " code { (format!("baton show {} -o json", summary.id)) } "." }
+    };
+    html! {
+        (widgets::page_head(&[], title, render_request(&summary.started, summary.ended, &run.reason, zone), html! {}))
+        @if !summary.why.is_empty() { p { (summary.why) } }
+        (figures::render(&facts, zone))
+        (timeline::render(&facts, None, zone))
+        (card("Operator decisions", render_decisions(run, zone)))
+        (render_steps(&facts))
         @if let Some(loss) = &run.accepted_loss {
-            h2 { "Accepted data loss" }
-            p { (who) " accepted it by typing " code { (loss.typed) } ": " (loss.bill.verdict()) }
+            (card("Accepted data loss", html! {
+                p { (summary.started.who) " accepted it by typing " code { (loss.typed) } ": " (loss.bill.verdict()) }
+            }))
         }
-        (render_active_alerts(run, group, zone))
-        h2 { "Evidence" }
-        dl {
-            dt { "plan" } dd { code { (run.digest) } ", identical as displayed and as executed" }
-            dt { "run" } dd { "this file embeds the output of " code { (format!("baton show {} -o json", summary.id)) } "." }
-        }
+        (card(&format!("Active alerts for {}", summary.group), render_active_alerts(group, zone)))
+        (card("Evidence", evidence))
     }
 }
 
@@ -125,158 +135,52 @@ fn title(run: &RunView) -> String {
 
 /// Formats a time in both the local zone and UTC, because printouts have no tooltips.
 fn format_local_and_utc(moment: Moment, zone: &TimeZone) -> String {
-    format!("{} ({} UTC)", display::format_datetime(moment, zone), display::format_datetime(moment, &TimeZone::UTC))
-}
-
-fn render_summary(run: &RunView, group: &GroupView) -> Markup {
-    let summary = &run.summary;
-    let lasted = summary.ended.unwrap_or(run.now).since(summary.started.when);
-    let people: BTreeSet<&String> = run
-        .history
-        .iter()
-        .filter_map(|line| match &line.author.who {
-            ChangeActor::Operator(name) => Some(name),
-            ChangeActor::Agent(_) | ChangeActor::Coordinator(_) => None,
-        })
-        .collect();
-    html! {
-        div.verdict {
-            div { small { "result" } " " b { (summary.phase) } small { (summary.why) } }
-            div { small { "duration" } " " b { (display::format_duration(lasted)) } @if !summary.over { small { "so far" } } }
-            (render_downtime(run, group.objective.as_ref()))
-            @if run.transferred { (render_data_loss(run, group.objective.as_ref())) }
-            div { small { "operators" } " " b { (people.len()) } small { (people.into_iter().cloned().collect::<Vec<_>>().join(", ")) } }
-        }
-    }
-}
-
-/// Renders the downtime and compares it with the RTO.
-fn render_downtime(run: &RunView, objective: Option<&RecoveryObjective>) -> Markup {
-    let text = match (&run.outage, objective) {
-        (_, None) => String::new(),
-        (Some(outage), Some(RecoveryObjective { back_within: Some(within), .. })) => {
-            format!("objective {within}: {}", objective_label(outage.meets_objective(*within, run.now)))
-        }
-        (Some(_), Some(_)) => "no downtime objective is set".to_owned(),
-        (None, Some(_)) if !run.transferred => "the role did not move".to_owned(),
-        (None, Some(_)) => "no coordinator observed when the service was last available".to_owned(),
-    };
-    html! {
-        div {
-            small { "downtime" } " "
-            b {
-                @match &run.outage {
-                    Some(outage) => { "at most " (display::format_duration(outage.max_duration(run.now))) }
-                    None => { "not measured" }
-                }
-            }
-            @if !text.is_empty() { small { (text) } }
-        }
-    }
-}
-
-/// Renders the loss of transactions committed on the old primary, and compares it with the RPO.
-fn render_data_loss(run: &RunView, objective: Option<&RecoveryObjective>) -> Markup {
-    let lost = ended_run::loss(run.summary.kind, run.accepted_loss.as_ref());
-    let at_most = objective.and_then(|objective| objective.lose_at_most);
-    html! {
-        div {
-            small { "data loss" } " "
-            b {
-                @match lost {
-                    Some(TimeSpan(0)) => { "none" }
-                    Some(lost) => { "at most " (display::format_duration(lost)) }
-                    None => { "unknown" }
-                }
-            }
-            @if let Some(at_most) = at_most {
-                small { "objective " (at_most) ": " (objective_label(lost.map(|lost| lost <= at_most))) }
-            }
-        }
-    }
-}
-
-fn objective_label(verdict: Option<bool>) -> &'static str {
-    match verdict {
-        Some(true) => "met",
-        Some(false) => "missed",
-        None => "unknown",
-    }
+    let [local, utc] = [zone, &TimeZone::UTC].map(|zone| display::format_datetime(moment, zone));
+    if local == utc { format!("{utc} UTC") } else { format!("{local} ({utc} UTC)") }
 }
 
 fn render_decisions(run: &RunView, zone: &TimeZone) -> Markup {
-    let text =
+    let lines =
         run.history.iter().filter(|line| matches!(line.author.who, ChangeActor::Operator(_)) && !line.is_run_outcome());
     html! {
-        h2 { "Operator decisions" }
-        table {
-            @for line in text {
-                tr {
-                    td.nb.soft { (display::format_time(line.author.when, zone)) }
-                    td { (line.author.who) }
-                    td { (line.what) @if !line.author.why.is_empty() { ": “" (line.author.why) "”" } }
-                }
+        @for line in lines {
+            p {
+                time.muted { (display::format_time(line.author.when, zone)) } " " b { (line.author.who) } " " (line.what)
+                @if !line.author.why.is_empty() { ": “" (line.author.why) "”" }
             }
         }
     }
 }
 
-fn render_steps(run: &RunView) -> Markup {
-    let took = |step: &StepView| Some(display::format_duration(step.ended?.since(step.began?)));
+fn render_steps(facts: &RunFacts) -> Markup {
     let host = |task: &TaskView| match task.attempt {
         0 | 1 => task.host.to_string(),
         attempts => format!("{} ({attempts} attempts)", task.host),
     };
     html! {
-        h2 { "Steps" }
-        table {
-            @for step in &run.steps {
-                tr.turn[is_transfer_step(step, run)] {
-                    td.soft { (step.id) }
-                    td { (step.name) @if !step.note.is_empty() { " " span.soft { (step.note) } } }
-                    td { (step.tasks.iter().map(host).collect::<Vec<_>>().join(", ")) }
-                    td.nb { (step_icon(step.state)) (step_label(step.state)) }
-                    td.nb { (took(step).unwrap_or_default()) }
+        section.card {
+            table.reflow {
+                thead { tr { th { "Step" } th { "Hosts" } th { "Result" } th.right { "Duration" } } }
+                @for step in &facts.run.steps {
+                    tr.transfer[facts.is_transfer(step)] {
+                        td.full { span.muted { (step.id) } " " (facts.step_name(step)) small { (step.note) } }
+                        td.full { (join_truncated(step.tasks.iter().map(host), HOSTS_MAX)) }
+                        td { (Status::of_step(step)) }
+                        td.right { @if let Some((began, ended)) = step.began.zip(step.ended) { (format::duration(ended.since(began))) } }
+                    }
                 }
             }
         }
     }
 }
 
-fn step_icon(state: StepDisplayState) -> StatusIcon {
-    match state {
-        StepDisplayState::Pending => StatusIcon::Pending,
-        StepDisplayState::Running => StatusIcon::Running,
-        StepDisplayState::Waiting => StatusIcon::Waiting,
-        StepDisplayState::Done => StatusIcon::Healthy,
-        StepDisplayState::Skipped => StatusIcon::Skipped,
-        StepDisplayState::Failed => StatusIcon::Failed,
-        StepDisplayState::Unknown => StatusIcon::Unknown,
-    }
-}
-
-fn step_label(state: StepDisplayState) -> &'static str {
-    match state {
-        StepDisplayState::Pending => "not run",
-        StepDisplayState::Running => "running",
-        StepDisplayState::Waiting => "waiting",
-        StepDisplayState::Done => "done",
-        StepDisplayState::Skipped => "skipped",
-        StepDisplayState::Failed => "failed",
-        StepDisplayState::Unknown => "unknown",
-    }
-}
-
 /// Renders the group's active alerts, whether or not this run caused them.
-fn render_active_alerts(run: &RunView, group: &GroupView, zone: &TimeZone) -> Markup {
+fn render_active_alerts(group: &GroupView, zone: &TimeZone) -> Markup {
     let alerts = alert::group_alerts(group);
     html! {
-        h2 { "Active alerts for " (run.summary.group) }
         @if alerts.is_empty() { p { "No active alerts." } }
-        ul {
-            @for alert in &alerts {
-                li { (alert.says) @if let Some(since) = alert.since { ", since " (display::format_minute(since, zone)) } }
-            }
+        @for alert in &alerts {
+            p { (alert.says) @if let Some(since) = alert.since { ", since " (display::format_minute(since, zone)) } }
         }
     }
 }

@@ -7,51 +7,60 @@ use baton_model::{
 use baton_platform::identity::OperatorRole;
 use maud::{Markup, html};
 
-use super::{PageRenderContext, run::needs_operator};
-use crate::run_commands::RunControlCommand;
+use super::{PageRenderContext, widgets};
+use crate::{format::capitalize, run_commands::RunControlCommand};
 
 /// Renders each button with its CLI equivalent. Buttons that the user may not use are disabled and show the reason.
 pub fn render_buttons(view: &RunView, context: &PageRenderContext) -> Markup {
-    let run = &view.summary.id;
-    // A run that is being aborted accepts no commands.
-    if view.summary.over || view.summary.phase == "aborting" {
+    let run = &view.summary;
+    if run.over || (run.phase == "aborting" && view.words.is_empty()) {
         return Markup::default();
     }
     if view.words.is_empty() {
-        return html! { p.soft { "Older coordinators do not report the available commands. See " code { "baton --help" } } };
+        return html! { p.body.muted { "The coordinators report no available commands. See \"baton --help\"." } };
     }
-    let form = html! {
-        form.words.noprint method="post" action=(context.url(format_args!("run/{run}/say"))) {
-            // Pressing Enter in a field activates the form's first button. This hidden, disabled button prevents that
-            // from submitting a command.
-            button hidden disabled {}
+    html! {
+        form.body method="post" action=(context.url(format_args!("run/{}/say", run.id))) {
+            (widgets::ignore_enter())
             input type="hidden" name="page" value=(context.page_id);
-            label { span { "Reason" } input name="reason" autocomplete="off" maxlength="500"; }
-            @for (number, command) in view.words.iter().enumerate() { (render_button(command, number == 0, view, context)) }
+            (widgets::reason_field("", false))
+            @for (number, offered) in offer_pause(view).iter().chain(&view.words).enumerate() {
+                @let command = RunControlCommand::from_offered(offered, &run.id);
+                (render_choice(offered, command.as_ref(), number == 0 && run.waiting, disabled_reason(offered, command.as_ref(), view, context)))
+            }
         }
-    };
-    if needs_operator(view) {
-        return form;
     }
-    html! { details { summary { "Commands" } (form) } }
 }
 
-fn render_button(
+/// The coordinators do not list `pause`. It needs the same rights as `abort`, and coordinators that report a trigger.
+fn offer_pause(view: &RunView) -> Option<AvailableRunCommandView> {
+    let run = &view.summary;
+    let can_pause = run.trigger.is_some() && run.phase == "running" && !run.waiting && run.pause_before.is_none();
+    let abort = view.words.iter().find(|offered| can_pause && offered.verb == "abort")?;
+    Some(AvailableRunCommandView {
+        verb: "pause".to_owned(),
+        says: "hold the run before its next step; stopped services stay down".to_owned(),
+        command: format!("baton pause {} --reason …", run.id),
+        ..abort.clone()
+    })
+}
+
+pub fn render_choice(
     offered: &AvailableRunCommandView,
-    is_first: bool,
-    view: &RunView,
-    context: &PageRenderContext,
+    command: Option<&RunControlCommand>,
+    is_suggested: bool,
+    denial: Option<String>,
 ) -> Markup {
-    let command = RunControlCommand::from_offered(offered, &view.summary.id);
-    let denial = disabled_reason(offered, command.as_ref(), view, context);
-    let encoded = command.as_ref().map(RunControlCommand::encode).unwrap_or_default();
+    let is_filled = is_suggested && command.is_some_and(|command| !command.is_irreversible());
+    let is_dangerous = matches!(offered.verb.as_str(), "abort" | "override");
+    let encoded = command.map(RunControlCommand::encode).unwrap_or_default();
     html! {
-        div.word {
-            button.main[is_first] name="word" value=(encoded) disabled[denial.is_some()] { (label(offered)) }
+        div.choice {
+            button.button.primary[is_filled].danger[is_dangerous] name="word" value=(encoded) disabled[denial.is_some()] { (label(offered)) }
             div {
-                (offered.says)
-                @if let Some(reason) = denial { ". " span.wait { (reason) } }
-                code { (offered.command) }
+                (capitalize(&offered.says)) "."
+                @if let Some(reason) = denial { " " span.toned.warn { (reason) } }
+                (widgets::command(&offered.command))
             }
         }
     }
@@ -65,23 +74,21 @@ fn disabled_reason(
     context: &PageRenderContext,
 ) -> Option<String> {
     let is_own = view.summary.started.who == ChangeActor::Operator(context.user.clone());
-    match offered.role.parse::<OperatorRole>() {
-        _ if context.read_only => Some("This console is read-only".to_owned()),
-        Ok(required) if context.role < required => {
-            Some(format!("Requires the {required} role; your role is {}", context.role))
-        }
-        _ if offered.verb == "approve" && is_own => {
+    let required = offered.role.parse().unwrap_or(OperatorRole::Operator);
+    context.denial(required, offered.refused.as_ref()).or_else(|| match command {
+        None => Some("Available only from the command line".to_owned()),
+        Some(_) if offered.verb == "approve" && is_own => {
             Some("You started this run, so another person must approve it".to_owned())
         }
-        _ if command.is_none() => Some("Available only from the command line".to_owned()),
-        _ => offered.refused.as_ref().map(|reason| format!("Not allowed: {}", reason.trim_end_matches('.'))),
-    }
+        Some(_) => None,
+    })
 }
 
 /// Returns a button's label. It ends with `…` if a confirmation page follows.
 pub fn label(offered: &AvailableRunCommandView) -> &str {
     match offered.verb.as_str() {
         "resume" => "Resume",
+        "pause" => "Pause",
         "retry" => "Retry",
         "skip" => "Skip…",
         "abort" => "Abort…",

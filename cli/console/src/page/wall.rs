@@ -2,30 +2,31 @@
 //! user names and no text from hosts or operators.
 
 use baton_model::{
-    alert::{Alert, AlertSeverity},
-    time::display,
-    view::{GroupView, SystemStatusView},
+    alert::Alert,
+    view::{ClusterView, GroupView, SystemStatusView},
 };
 use maud::{DOCTYPE, Markup, html};
 
 use super::{
-    ICONS_SVG, PageBody, PageFragment, PageRenderContext, StatusIcon,
-    groups::{format_cluster_summary, groups_by_severity, render_healthy, render_member_status},
-    render_html,
+    ICONS_SVG, PageBody, PageRenderContext, Tab, alerts,
+    overview::groups::{groups_by_severity, render_member},
+    render_connection, render_html,
 };
+use crate::{health, status::Status};
 
 pub fn render(view: &SystemStatusView, context: &PageRenderContext) -> PageBody {
-    let parts = vec![
-        PageFragment { id: "first", markup: render_top_alert(view, context) },
-        PageFragment {
-            id: "all",
-            markup: html! {
-                ul.cards { @for (group, alerts) in groups_by_severity(view) { (render_group_card(group, &alerts)) } }
-                p.soft { (format_cluster_summary(&view.cluster)) }
-            },
-        },
-    ];
-    PageBody { title: format_cluster_summary(&view.cluster), now: view.cluster.now, has_form: false, parts }
+    let groups = html! {
+        ul.cards { @for (group, alert) in groups_by_severity(view) { (render_group_card(group, alert)) } }
+        p.muted { (summarize_cluster(&view.cluster)) }
+    };
+    let parts = vec![("alert", render_top_alert(view, context)), ("groups", groups)];
+    PageBody::new(Tab::Overview, summarize_cluster(&view.cluster), view.cluster.now, parts)
+}
+
+fn summarize_cluster(cluster: &ClusterView) -> String {
+    let reachable = cluster.members.iter().filter(|member| !member.silent).count();
+    let leader = cluster.leader.as_ref().map_or_else(|| "no leader".to_owned(), |leader| format!("leader {leader}"));
+    format!("{leader}, {reachable} of {} coordinators reachable", cluster.members.len())
 }
 
 /// Renders the complete HTML document. It contains no links.
@@ -43,16 +44,7 @@ pub fn render_document(page_body: &PageBody, context: &PageRenderContext) -> Str
             }
             body data-live="/live" data-now=(page_body.now.0) {
                 (ICONS_SVG)
-                header.top {
-                    div {
-                        b { "Baton" }
-                        span.live {
-                            span.asof { "as of " span #clock { (display::format_time(page_body.now, &context.zone)) } }
-                            b.good { " live" }
-                            b.gone.failures { "not live since " span #last {} ", " span #fault { "waiting for the coordinators" } }
-                        }
-                    }
-                }
+                header.top { div { b.brand { "Baton" } p.connection { (render_connection(page_body.now, context)) } } }
                 main { @for part in &page_body.parts { div id=(part.id) { (part.markup) } } }
             }
         }
@@ -61,15 +53,15 @@ pub fn render_document(page_body: &PageBody, context: &PageRenderContext) -> Str
 
 fn render_top_alert(view: &SystemStatusView, context: &PageRenderContext) -> Markup {
     let Some(alert) = view.matters.first() else {
-        return html! { section.sheet.first.calm { h1 { (StatusIcon::Healthy) " No active alerts" } } };
+        return html! { section.card.body { h1 { (Status::ok("No open alerts")) } } };
     };
-    let more = view.matters.len() - 1;
+    let (severity, more) = (Status::of_severity(alert.grade), view.matters.len() - 1);
     html! {
-        section.sheet.first.mild[alert.grade == AlertSeverity::Warning] {
+        section.card.body.notice.(severity.tone) {
             h1 {
-                (StatusIcon::from(alert.grade)) " "
+                (severity.symbol()) " "
                 @if let Some(group) = &alert.group { (group) ": " }
-                (public_alert_text(alert, &view.groups))
+                (alerts::title(alert, &view.groups))
             }
             p {
                 @if let Some(since) = alert.since { "for " (context.since(since, view.cluster.now)) " " }
@@ -79,69 +71,22 @@ fn render_top_alert(view: &SystemStatusView, context: &PageRenderContext) -> Mar
     }
 }
 
-fn render_group_card(group: &GroupView, alerts: &[&Alert]) -> Markup {
-    let worst = alerts.first();
+fn render_group_card(group: &GroupView, worst: Option<&Alert>) -> Markup {
+    let status = match worst {
+        Some(alert) => {
+            Status { label: alerts::title(alert, std::slice::from_ref(group)), ..Status::of_severity(alert.grade) }
+        }
+        None => health::readiness(group).0,
+    };
     html! {
-        li.card.trouble[worst.is_some_and(|alert| alert.grade == AlertSeverity::Critical)] {
+        li.card.body {
             h2 { (group.name) }
-            @for member in &group.members {
-                div { @if let Some(site) = &member.site { small { (site) } " " } (render_member_status(member)) }
-            }
             p {
-                @match worst {
-                    Some(alert) => { (StatusIcon::from(alert.grade)) (public_alert_text(alert, std::slice::from_ref(group))) }
-                    None => { (render_healthy(group)) }
-                }
+                (health::service(group))
+                @if let Some(site) = health::primary(group).and_then(|primary| primary.site.as_ref()) { " in " (site) }
             }
+            ul.members { @for member in &group.members { (render_member(member, group)) } }
+            p { (status) }
         }
-    }
-}
-
-/// Describes an alert for the public status page. The text is built from the alert's key, which contains only the alert
-/// type and the name of a component, member or coordinator. The alert's message is not shown, because it may quote text
-/// from an operator or a host.
-pub(super) fn public_alert_text(alert: &Alert, groups: &[GroupView]) -> String {
-    let (scope, kind) = alert.key.split_once('/').unwrap_or_default();
-    let (kind, subject) = kind.split_once('/').unwrap_or((kind, ""));
-    let is_critical = alert.grade == AlertSeverity::Critical;
-    match kind {
-        _ if alert.group.is_none() && scope == "notices" => "a notification channel is failing".to_owned(),
-        _ if alert.group.is_none() => match kind {
-            "leader" => "no coordinator leader: failover is unavailable".to_owned(),
-            "certificates" => "coordinator certificates expire soon".to_owned(),
-            name => format!("coordinator {name} is not participating"),
-        },
-        "active" => format!("{subject} is running on a non-primary member"),
-        "serving" if is_critical => format!("service is down: {subject} has failed"),
-        "serving" => format!("{subject} has failed on a host"),
-        "unclear" => format!("the state of {subject} is unknown"),
-        "unstopped" => format!("{subject} is running where it must be stopped"),
-        "drift" if is_critical => "two members report being primary".to_owned(),
-        "drift" => "the primary was changed outside Baton".to_owned(),
-        "run" => {
-            let group = groups.iter().find(|group| Some(&group.name) == alert.group.as_ref());
-            let run = group.and_then(|group| group.open_run.as_ref());
-            run.map_or_else(
-                || "a run is waiting".to_owned(),
-                |run| match run.phase.as_str() {
-                    "running" => format!("{} is waiting", run.id),
-                    phase => format!("{} is {phase}", run.id),
-                },
-            )
-        }
-        "unfinished" => "an aborted run is unresolved".to_owned(),
-        "automatic" => match subject {
-            "paused" => "automatic failover is paused".to_owned(),
-            "limited" => "automatic failover has reached its limit".to_owned(),
-            _ => "automatic failover was needed but could not proceed".to_owned(),
-        },
-        "member" => format!("{subject} is detached"),
-        "standby" => "no standby can take over".to_owned(),
-        "repair" => "a repair needs an operator".to_owned(),
-        "hosts" => "hosts are unreachable".to_owned(),
-        "certificates" => "host certificates expire soon".to_owned(),
-        "alike" => "configuration drift between hosts".to_owned(),
-        "ready" => "a runbook is not ready".to_owned(),
-        _ => "needs attention".to_owned(),
     }
 }

@@ -10,16 +10,16 @@ use axum::{
 };
 use baton_console::{backend::ConsoleBackend, console::WebConsole, page::PageRenderContext};
 use baton_model::{
-    ids::{GroupName, HostName, RunId},
+    ids::{GroupName, HostName, RunId, SiteMoveId},
     outcome::Fault,
     plan::RunbookKind,
-    view::{GroupView, HostView, PlanView, RunSummary, RunView, SystemStatusView},
+    view::{GroupView, HostView, PlanView, RunSummary, RunView, SiteMoveView, SitePlanView, SystemStatusView},
 };
 use baton_platform::{identity::OperatorRole, random::RandomSource};
-use baton_proto::v1::{ActRequest, PlanRequest, StartRequest};
+use baton_proto::v1::{ActRequest, PlanRequest, SitePlanRequest, SiteStartRequest, StartRequest};
 use tower::Service as _;
 
-use crate::{clusters, documents};
+use crate::{clusters, documents, site_moves};
 
 pub const HOST: &str = "127.0.0.1:41873";
 
@@ -36,6 +36,11 @@ pub struct MockConsoleBackendState {
     pub plans: Vec<PlanRequest>,
     pub starts: Vec<StartRequest>,
     pub acts: Vec<ActRequest>,
+    pub site_plan: SitePlanView,
+    pub site_move: SiteMoveView,
+    pub site_starts: Vec<SiteStartRequest>,
+    /// The runs that are listed after `run`.
+    pub earlier_runs: Vec<RunSummary>,
     pub messages: Vec<String>,
 }
 
@@ -58,7 +63,8 @@ impl ConsoleBackend for MockConsoleBackend {
     }
 
     async fn runs(&self, _: Option<&GroupName>) -> Result<Vec<RunSummary>, Fault> {
-        Ok(vec![self.0.lock().unwrap().run.summary.clone()])
+        let state = self.0.lock().unwrap();
+        Ok([&state.run.summary].into_iter().chain(&state.earlier_runs).cloned().collect())
     }
 
     async fn hosts(&self) -> Result<Vec<HostView>, Fault> {
@@ -98,6 +104,26 @@ impl ConsoleBackend for MockConsoleBackend {
         let mut state = self.0.lock().unwrap();
         state.acts.push(request);
         state.rejection.clone().map_or_else(|| Ok(state.run.clone()), Err)
+    }
+
+    async fn plan_site(&self, _: SitePlanRequest) -> Result<SitePlanView, Fault> {
+        Ok(self.0.lock().unwrap().site_plan.clone())
+    }
+
+    async fn start_site(&self, request: SiteStartRequest) -> Result<SiteMoveView, Fault> {
+        let mut state = self.0.lock().unwrap();
+        state.site_starts.push(request);
+        state.rejection.clone().map_or_else(|| Ok(state.site_move.clone()), Err)
+    }
+
+    async fn site_move(&self, _: &SiteMoveId) -> Result<SiteMoveView, Fault> {
+        Ok(self.0.lock().unwrap().site_move.clone())
+    }
+
+    async fn act_on_site(&self, request: ActRequest) -> Result<SiteMoveView, Fault> {
+        let mut state = self.0.lock().unwrap();
+        state.acts.push(request);
+        Ok(state.site_move.clone())
     }
 
     fn print_line(&self, message: &str) {
@@ -159,6 +185,10 @@ impl TestBrowser {
             plans: Vec::new(),
             starts: Vec::new(),
             acts: Vec::new(),
+            site_plan: site_moves::plan(),
+            site_move: site_moves::progress(),
+            site_starts: Vec::new(),
+            earlier_runs: Vec::new(),
             messages: Vec::new(),
         };
         let backend = Arc::new(MockConsoleBackend(Mutex::new(state)));

@@ -14,3 +14,6 @@ mod authentication;
 mod run_commands;
 mod rendering;
 mod starting;
+mod diagrams;
+mod run_list;
+mod site_moves;

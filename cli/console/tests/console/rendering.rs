@@ -1,7 +1,10 @@
 //! Golden tests of pages rendered as text.
 
 use axum::http::StatusCode;
-use baton_console::page::{PageBody, PageRenderContext, drills, group, groups, render_document, report, run, wall};
+use baton_console::{
+    page::{PageBody, PageRenderContext, drills, group, overview, render_document, report, run, wall},
+    query::PageQuery,
+};
 use baton_model::{
     assignment::ComponentHealth,
     outage::Outage,
@@ -9,7 +12,10 @@ use baton_model::{
     plan::RunbookKind,
     readiness::RunbookReadiness,
     time::TimeSpan,
-    view::{AutoFailoverView, ComponentView, GroupView, LeaseView, RunView, RunbookReadinessView, SystemStatusView},
+    view::{
+        AutoFailoverView, ComponentView, GroupView, LeaseView, MemberView, RunView, RunbookReadinessView,
+        SystemStatusView,
+    },
 };
 use baton_platform::identity::OperatorRole;
 
@@ -18,18 +24,22 @@ use crate::{
     clusters, documents, text,
 };
 
-fn render_text(body: &PageBody) -> String {
+pub fn render_text(body: &PageBody) -> String {
     text::extract_text(&render_document(body, None, &page_context(OperatorRole::Operator)))
+}
+
+fn render_run(view: &RunView, context: &PageRenderContext) -> String {
+    render_text(&run::render(view, None, &PageQuery::default(), context))
 }
 
 #[tokio::test]
 async fn navigation_tabs_and_error_help_pages_render() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     for (path, expected) in [
-        ("runs", "\npom-17 switchover\n"),
-        ("hosts", "db1 db1.example.org\npom\n[bad]unreachable\n"),
-        ("drills", "\nduration\ndowntime\npom\nswitchover\n[unk]none recorded"),
-        ("help", "\nBTN-0101\nGroup is busy"),
+        ("runs", "\npom-17\npom\nswitchover"),
+        ("hosts", "db1 db1.example.org\n[crit]Unreachable"),
+        ("drills", "\npom\nswitchover\n[unknown]None recorded"),
+        ("help", "\nBTN-0101 Group is busy"),
         ("help/BTN-0731", "BTN-0731: Slony schema is incomplete or unsupported\nCause\n"),
         ("help/BTN-0833", "\ndocs/products/postgresql.md\ndocs/reference/errors/postgresql.md\n"),
         ("run/pom-17/output?step=5%5Bedb%5D&host=db2", "\npom-17 5[edb] db2: <b>[U+202E]all</b>"),
@@ -38,7 +48,7 @@ async fn navigation_tabs_and_error_help_pages_render() {
         assert!(page.contains(expected), "no {expected:?} in\n{page}");
     }
     let run = browser.get(&format!("{base}/run/pom-17")).await.body;
-    for path in ["help/BTN-0731", "run/pom-17/output?step=2&amp;host=db2"] {
+    for path in ["help/BTN-0731", "run/pom-17/output?host=db2&amp;step=2"] {
         assert!(run.contains(&format!("href=\"{base}/{path}\"")), "{run}");
     }
     browser.get(&format!("{base}/help/BTN-9999")).await.expect(StatusCode::NOT_FOUND);
@@ -60,11 +70,11 @@ fn overview_page_shows_groups_and_alerts() {
     let run = documents::halted();
     insta::assert_snapshot!(
         "groups",
-        render_text(&groups::render(&status, Some(&run), &page_context(OperatorRole::Operator)))
+        render_text(&overview::render(&status, Some(&run), &page_context(OperatorRole::Operator)))
     );
     let nothing = SystemStatusView::new(clusters::cluster_view(), vec![]);
-    let calm = render_text(&groups::render(&nothing, None, &page_context(OperatorRole::Operator)));
-    assert!(calm.starts_with("[ok] No active alerts\nThere are no groups yet"), "{calm}");
+    let calm = render_text(&overview::render(&nothing, None, &page_context(OperatorRole::Operator)));
+    text::assert_contains(&calm, &["No open alerts", "There are no groups yet"]);
 }
 
 #[test]
@@ -86,7 +96,7 @@ fn alert_unrelated_to_a_run_links_to_plan_or_group_page() {
     let render = |group: &GroupView| {
         let status = SystemStatusView::new(clusters::cluster_view(), vec![group.clone()]);
         render_document(
-            &groups::render(&status, None, &page_context(OperatorRole::Operator)),
+            &overview::render(&status, None, &page_context(OperatorRole::Operator)),
             None,
             &page_context(OperatorRole::Operator),
         )
@@ -94,7 +104,7 @@ fn alert_unrelated_to_a_run_links_to_plan_or_group_page() {
     let page = render(&group);
     assert!(page.contains("href=\"/KEY/group/pom/plan/switchover\">Plan switchover…</a>"), "{page}");
     group.members[0].standing = "detached".into();
-    assert!(render(&group).contains("href=\"/KEY/group/pom\">View pom</a>"), "{}", render(&group));
+    assert!(render(&group).contains("href=\"/KEY/group/pom\">Open group</a>"), "{}", render(&group));
 }
 
 #[test]
@@ -104,8 +114,11 @@ fn run_report_title_says_that_failover_was_forced() {
     let file = report::render_document(&view, &clusters::group_view(), &jiff::tz::TimeZone::UTC);
     let page = text::extract_text(&file);
     assert!(page.contains("\npom moved from db1 to db2 (forced)\n"), "{page}");
-    assert!(page.contains(", finished at 2026-11-21 03:01:20 (") && file.contains("<tr class=\"turn\">"), "{page}");
-    assert!(page.contains("data loss unknown\n"), "{page}");
+    assert!(
+        page.contains(", finished at 2026-11-21 03:01:20 UTC") && file.contains("<tr class=\"transfer\">"),
+        "{page}"
+    );
+    assert!(page.contains("Data loss\nUnknown\n"), "{page}");
 }
 
 #[test]
@@ -114,15 +127,15 @@ fn report_compares_downtime_and_data_loss_with_objectives() {
     let mut group = clusters::group_view();
     group.objective = serde_json::from_str(r#"{"served_by":"db","back_within":"5m","lose_at_most":"30s"}"#).unwrap();
     let render = |view: &RunView| text::extract_text(&report::render_document(view, &group, &jiff::tz::TimeZone::UTC));
-    assert!(render(&view).contains("not measured no coordinator observed when"), "{}", render(&view));
+    assert!(render(&view).contains("Not measured No probe saw"), "{}", render(&view));
     let outage =
         |to: u64| Outage { from: documents::at(10), to: Some(documents::at(to)), within: TimeSpan::from_secs(5) };
     view.outage = Some(outage(52));
     let page = render(&view);
-    assert!(page.contains("downtime at most 42.0s objective 5m: met\n"), "{page}");
-    assert!(page.contains("data loss none objective 30s: met\n"), "{page}");
+    assert!(page.contains("42 s of 5 min RTO: met"), "{page}");
+    assert!(page.contains("None RPO 30 s: met\n"), "{page}");
     view.outage = Some(outage(900));
-    assert!(render(&view).contains("objective 5m: missed"), "{}", render(&view));
+    assert!(render(&view).contains("5 min RTO: missed"), "{}", render(&view));
 }
 
 /// Returns a group without alerts.
@@ -155,22 +168,32 @@ fn failover_drills_page_lists_least_recently_tested_runbook_first() {
 }
 
 #[test]
-fn healthy_group_shows_time_when_it_became_ready() {
+fn group_is_ready_only_after_a_check_has_passed() {
     let mut group = healthy_group();
+    let standby = MemberView {
+        name: "db1".parse().unwrap(),
+        primary: false,
+        standing: "standby".into(),
+        ..group.members[0].clone()
+    };
+    group.members.push(standby);
     let render = |group: &GroupView| {
         let status = SystemStatusView::new(clusters::cluster_view(), vec![group.clone()]);
         let context = page_context(OperatorRole::Operator);
         (
-            render_text(&groups::render(&status, None, &context)),
+            render_text(&overview::render(&status, None, &context)),
             text::extract_text(&wall::render_document(&wall::render(&status, &context), &context)),
         )
     };
     let (page, screen) = render(&group);
-    assert!(page.contains("\n[ok]healthy\n") && screen.contains("\n[ok]healthy\n"), "{page}\n{screen}");
+    assert!(
+        page.contains("\n[unknown]Not checked\n") && screen.contains("\n[unknown]Not checked\n"),
+        "{page}\n{screen}"
+    );
     group.runbooks[0].ready =
         Some(RunbookReadinessView { readiness: RunbookReadiness::Ready, since: documents::at(0), left_out: vec![] });
     let (page, screen) = render(&group);
-    assert!(page.contains("\n[ok]ready since 03:00:00\n") && screen.contains("\n[ok]ready\n"), "{page}\n{screen}");
+    assert!(page.contains("\n[ok]Ready Dry run passed\n") && screen.contains("\n[ok]Ready\n"), "{page}\n{screen}");
 }
 
 #[test]
@@ -184,9 +207,9 @@ fn run_report_lists_operator_decisions_and_embeds_json() {
     let page = text::extract_text(&file);
     for expected in [
         "switchover of pom, db1 to db2: the role has not moved yet\n",
-        "downtime not measured\n",
-        "03:00:00\nana\nstarted switchover of pom: “patching”\n",
-        "2\nMove the availability group\ndb2 (2 attempts)\n[bad]failed\n4.0s\n",
+        "Downtime\nNot measured",
+        "03:00:00 ana started switchover of pom: “patching”\n",
+        "2 Move the availability group\ndb2 (2 attempts)\n[crit]Failed\n4 s\n",
         "Active alerts for pom\npom-17 (switchover) is halted: step 2 failed on db2, since 2026-11-21 03:01\n",
     ] {
         assert!(page.contains(expected), "no {expected:?} in\n{page}");
@@ -216,7 +239,7 @@ fn public_status_page_hides_user_names_and_free_text() {
     let page = text::extract_text(&wall::render_document(&wall::render(&status, &context), &context));
     assert!(!page.contains("ana") && !page.contains("disk"), "{page}");
     let (halted, paused) = (page.find("\npom\n").unwrap(), page.find("\nalone\n").unwrap());
-    assert!(halted < paused && page.starts_with("[bad] pom: pom-17 is halted\nfor 0:11 and "), "{page}");
+    assert!(halted < paused && page.starts_with("[crit] pom: pom-17 is halted\nfor 11 s and "), "{page}");
     assert!(page[paused..].contains("automatic failover is paused"), "{page}");
 }
 
@@ -230,45 +253,35 @@ fn overview_merges_site_columns_when_there_are_too_many_sites() {
         member
     }));
     let status = SystemStatusView::new(clusters::cluster_view(), vec![group]);
-    let page = render_text(&groups::render(&status, None, &page_context(OperatorRole::Operator)));
-    assert!(page.contains("\ngroup\nmembers\nfailover readiness\n"), "{page}");
-    assert!(page.contains("\n[prim]db2 primary\n[off]a detached\n[off]b detached\n"), "{page}");
+    let page = render_text(&overview::render(&status, None, &page_context(OperatorRole::Operator)));
+    assert!(page.contains("\nPrimary\nReplication\nStandbys\n"), "{page}");
+    assert!(page.contains("\n[warn]a detached\n[warn]b detached\n"), "{page}");
 }
 
 #[test]
 fn group_page_shows_members_runbooks_and_runs() {
     let (mut view, runs) = (clusters::group_view(), [documents::halted().summary, documents::rolled_back().summary]);
-    let page = render_text(&group::render(&view, &runs, &page_context(OperatorRole::Operator)));
+    let page = render_text(&group::render(&view, &runs, None, &page_context(OperatorRole::Operator)));
     for expected in [
-        "[off] db1 detached\nnorth\ndata movement paused on pomdb1\ndb1 db1.example.org\n[bad]unreachable\n",
-        "[prim] db2 primary\nnorth\ndb2 db2.example.org\n[ok]agent\ndb3 db3.example.org\n[unk]unknown\n",
-        "\nproxy not part of a member\nweb1 web1.example.org\n[bad]unreachable\n",
-        "\nswitchover\nMove the database\nPlan…\n",
-        "\n[bad] pom-17 switchover halted: step 2 failed on db2 03:00:00\n[skip] pom-17 switchover rolled back: ",
+        "db1 db1 · north\n[standby]Standby\n– data movement paused on pomdb1",
+        "db2 2 hosts · north\n[primary]Primary",
+        "\nweb1\n[crit]Unreachable",
+        "\ndb3\n[unknown]Unknown",
+        "Plan switchover…\nbaton switchover pom",
+        "[pause]Halted",
+        "[skipped]Rolled back",
     ] {
         assert!(page.contains(expected), "no {expected:?} in\n{page}");
     }
+    view.open_run = None;
     let because = Fault::new("BTN-0260", "a login is missing on db1.", "Make it.");
     view.runbooks[0].ready = Some(RunbookReadinessView {
         readiness: RunbookReadiness::NotReady { because },
         since: documents::at(0),
         left_out: vec!["p1 asks a person".into()],
     });
-    let page = render_text(&group::render(&view, &runs, &page_context(OperatorRole::Operator)));
-    let expected = "[wait]not ready since 03:00:00, because a login is missing on db1. Make it. BTN-0260\nnot included in the check: p1 asks";
-    assert!(page.contains(expected), "{page}");
-}
-
-#[test]
-fn group_page_lists_all_retained_runs() {
-    let run = |number| {
-        let mut run = documents::skipped().summary;
-        run.id.number = number;
-        run
-    };
-    let runs: Vec<_> = (1..=14).map(run).collect();
-    let page = render_text(&group::render(&healthy_group(), &runs, &page_context(OperatorRole::Operator)));
-    assert!(page.contains("\n2 older\n") && page.contains("\n[ok] pom-14 switchover"), "{page}");
+    let page = render_text(&group::render(&view, &runs, None, &page_context(OperatorRole::Operator)));
+    text::assert_contains(&page, &["[warn]Not ready", "a login is missing on db1", "BTN-0260", "p1 asks a person"]);
 }
 
 #[test]
@@ -282,34 +295,33 @@ fn group_page_shows_remaining_lease_time_only_when_low() {
         render_text(&group::render(
             &GroupView { lease: Some(lease), ..healthy_group() },
             &[],
+            None,
             &page_context(OperatorRole::Operator),
         ))
     };
-    assert!(render(8_400).contains("\nlease of 10s\n[ok]held\n"), "{}", render(8_400));
+    assert!(render(8_400).contains("\nLease held\nlasts 10 s\n"), "{}", render(8_400));
     assert_eq!(render(8_400), render(6_100));
-    assert!(render(1_900).contains("\n[wait]1.9s left at last report\n"), "{}", render(1_900));
+    assert!(render(1_900).contains("\nLease: 1.9 s left\n"), "{}", render(1_900));
 }
 
 #[test]
 fn halted_run_page_shows_cause_and_available_commands() {
-    insta::assert_snapshot!(
-        "run_halted",
-        render_text(&run::render(&documents::halted(), &page_context(OperatorRole::Operator)))
-    );
+    insta::assert_snapshot!("run_halted", render_run(&documents::halted(), &page_context(OperatorRole::Operator)));
 }
 
 #[test]
 fn forbidden_command_button_is_disabled_with_reason() {
     let mut view = documents::waiting();
     documents::offer(&mut view, [documents::offered_command("approve", " 5", "approve it, as somebody else than ana")]);
-    let render = |view: &RunView, context: &PageRenderContext| render_text(&run::render(view, context));
     let (operator, approver) = (page_context(OperatorRole::Operator), page_context(OperatorRole::Approver));
-    let page = render(&view, &operator);
+    let page = render_run(&view, &operator);
     assert!(page.contains("than ana. Requires the approver role; your role is operator baton approve"), "{page}");
-    assert!(render(&view, &approver).contains("than ana baton approve"));
-    let own = render(&view, &PageRenderContext { user: "ana".into(), ..approver.clone() });
+    assert!(render_run(&view, &approver).contains("than ana. baton approve"));
+    let own = render_run(&view, &PageRenderContext { user: "ana".into(), ..approver.clone() });
     assert!(own.contains("than ana. You started this run, so another person must approve it baton approve"), "{own}");
-    assert!(render(&view, &PageRenderContext { read_only: true, ..approver }).contains("This console is read-only"));
+    assert!(
+        render_run(&view, &PageRenderContext { read_only: true, ..approver }).contains("This console is read-only")
+    );
 }
 
 #[test]
@@ -318,36 +330,36 @@ fn button_is_disabled_when_access_file_denies_its_command() {
     let mut approve = documents::offered_command("approve", " 5", "approve it");
     approve.refused = Some("the access file makes eva viewer, and this takes approver.".to_owned());
     documents::offer(&mut view, [approve]);
-    let page = render_text(&run::render(&view, &page_context(OperatorRole::Approver)));
-    assert!(page.contains("approve it. Not allowed: the access file makes eva viewer"), "{page}");
+    let page = render_run(&view, &page_context(OperatorRole::Approver));
+    assert!(page.contains("Approve it. Not allowed: the access file makes eva viewer"), "{page}");
 }
 
 #[test]
 fn run_page_shows_current_primary_and_downtime() {
-    let render = |view: &RunView| render_text(&run::render(view, &page_context(OperatorRole::Operator)));
+    let render = |view: &RunView| render_run(view, &page_context(OperatorRole::Operator));
     let mut view = documents::transferred();
     let outage = Outage { from: documents::at(13), to: None, within: TimeSpan::from_secs(5) };
     view.outage = Some(outage);
     let page = render(&view);
-    assert!(page.contains("\ndb2 is now primary; service has been down since 03:00:13, for 1:10\n"), "{page}");
+    assert!(page.contains("Downtime, ongoing\n≤ 1 min 10 s"), "{page}");
     view.outage = Some(Outage { to: Some(documents::at(55)), ..outage });
     let page = render(&view);
-    assert!(page.contains("\ndb2 is now primary\n") && page.contains("downtime\nat most 42.0s\n"), "{page}");
+    assert!(page.contains("Primary now\ndb2") && page.contains("Downtime\n≤ 42 s"), "{page}");
 }
 
 #[test]
 fn run_timeline_shows_when_primary_role_moved() {
-    let page = render_text(&run::render(&documents::transferred(), &page_context(OperatorRole::Operator)));
-    assert!(page.contains("\n3 the role moved at 03:00:14: db2 is primary, in epoch 5\n"), "{page}");
+    let page = render_run(&documents::transferred(), &page_context(OperatorRole::Operator));
+    assert!(page.contains("Transfer 03:00:14"), "{page}");
 }
 
 #[test]
 fn run_page_says_when_run_is_aborting_or_step_outcome_is_unknown() {
     let mut view = documents::view("aborting", vec![]);
     view.words.clear();
-    let page = render_text(&run::render(&view, &page_context(OperatorRole::Operator)));
-    assert!(page.starts_with("[run] pom-17 is aborting\n") && !page.contains("Older coordinators"), "{page}");
-    let page = render_text(&run::render(&documents::unknown(), &page_context(OperatorRole::Operator)));
+    let page = render_run(&view, &page_context(OperatorRole::Operator));
+    assert!(page.contains("pom-17 is aborting\n") && !page.contains("no available commands"), "{page}");
+    let page = render_run(&documents::unknown(), &page_context(OperatorRole::Operator));
     assert!(page.contains("\nThe outcome of the step is unknown. Check the host;"), "{page}");
 }
 
@@ -357,12 +369,12 @@ fn waiting_run_page_shows_reason_and_remaining_time() {
         (documents::waiting(), "Step p1 asks: Log off all agents from the system. Is nobody working any more?"),
         (
             documents::transfer_blocked(),
-            "db3: out of reach, and may serve until its lease has certainly run out, for 0:12 more",
+            "db3: out of reach, and may serve until its lease has certainly run out, for 12 s more",
         ),
-        (documents::agent_disconnected(), "Step 2 waits for db2: its agent is not connected, for 1:00 more"),
+        (documents::agent_disconnected(), "Step 2 waits for db2: its agent is not connected, for 1 min more"),
         (documents::waiting_for_window(), "Step 2 waits for window maintenance, which opens 2026-11-22 01:00 UTC"),
     ] {
-        let page = render_text(&run::render(&view, &page_context(OperatorRole::Operator)));
+        let page = render_run(&view, &page_context(OperatorRole::Operator));
         assert!(page.contains(expected), "no {expected:?} in\n{page}");
         assert!(view.summary.why.is_empty() || !page.contains(&view.summary.why), "the reason is shown twice:\n{page}");
     }

@@ -36,7 +36,7 @@ async fn irreversible_command_requires_confirmation() {
     let command_url = format!("{base}/run/pom-17/say");
     let confirmation =
         browser.post(&command_url, &[("word", "verb=abort"), ("reason", "over")]).await.expect(StatusCode::OK);
-    assert!(confirmation.body.contains("undo what was done, and end"), "{}", confirmation.body);
+    assert!(confirmation.body.contains("Undo what was done, and end"), "{}", confirmation.body);
     assert!(browser.backend.0.lock().unwrap().acts.is_empty());
     // The coordinators reject this command without a reason.
     assert!(confirmation.body.contains("name=\"reason\" value=\"over\" required"), "{}", confirmation.body);

@@ -1,7 +1,12 @@
 //! Tests that the console starts exactly the plan that it displayed.
 
 use axum::http::{StatusCode, header};
-use baton_model::{ids::Epoch, outcome::Fault, plan::RunbookKind, view::RunbookView};
+use baton_model::{
+    ids::Epoch,
+    outcome::Fault,
+    plan::{RunbookKind, StepOperation},
+    view::RunbookView,
+};
 use baton_platform::identity::OperatorRole;
 
 use crate::{
@@ -14,25 +19,25 @@ async fn plan_page_passes_form_options_to_planner_and_shows_plan() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     let query = "to=db1&input.mode=fast&input.other=&reason=patching&guard=window&because=tonight";
     let page = browser.get(&format!("{base}/group/pom/plan/switchover?{query}")).await.expect(StatusCode::OK);
-    // The form shows the submitted values again, with the runbook's defaults as placeholders.
+    // The form shows the submitted values again, and the other inputs of the plan.
     for field in [
         "name=\"input.mode\" value=\"fast\"",
-        "name=\"input.copy_database\" value=\"\" placeholder=\"false\"",
+        "name=\"input.copy_database\" value=\"\"",
         "name=\"override.window\" value=\"tonight\"",
     ] {
         assert!(page.body.contains(field), "no {field} in {}", page.body);
     }
     let page = text::extract_text(&page.body);
     for expected in [
-        "switchover of pom: db1 → db2\n",
-        "\npom-17 is halted: no other run can start in pom until it finishes\nView pom-17\n",
-        "[chg] db2 file.properties: would change\n--- /etc/fdb.properties",
-        "[bad] db1 service.stop: could not be checked: host db1 is out of reach. Start its agent.\n",
-        "[skip] skipped: does not apply (input.copy_database is false)\n",
+        "Switchover of pom: db1 → db2\n",
+        "\npom-17 is halted: no other run can start in pom until it finishes\n",
+        "db2\n[change] file.properties: would change\n--- /etc/fdb.properties",
+        "db1\n[crit] service.stop: could not be checked: host db1 is out of reach. Start its agent.\n",
+        "[skipped] skipped: does not apply (input.copy_database is false)\n",
         "Point of no return: db2 becomes primary, in epoch 5\n",
         ", shown to ben at 20",
         "db2 becomes primary of pom instead of db1; clients of db1 are cut off.\n",
-        "baton switchover pom --to db1 --input mode='fast' --override window='tonight' --reason …",
+        "baton switchover pom --to db1 --input mode=fast --override window=tonight --reason …",
     ] {
         assert!(page.contains(expected), "no {expected:?} in\n{page}");
     }
@@ -108,7 +113,7 @@ async fn outdated_plan_is_redisplayed_instead_of_started() {
 async fn builtin_adopt_runbook_can_be_planned_without_being_in_group_file() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     let page = browser.get(&format!("{base}/group/pom/plan/adopt")).await.expect(StatusCode::OK);
-    assert!(page.body.contains("<code class=\"soft\">baton adopt pom --reason …</code>"), "{}", page.body);
+    assert!(text::extract_text(&page.body).contains("baton adopt pom --reason …"), "{}", page.body);
     assert_eq!(browser.backend.0.lock().unwrap().plans[0].runbook, "adopt");
 }
 
@@ -147,7 +152,7 @@ async fn data_loss_confirmation_is_validated_by_coordinators() {
 async fn viewer_sees_plan_with_disabled_start_button() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Viewer)).await;
     let page = browser.get(&format!("{base}/group/pom/plan/switchover")).await.expect(StatusCode::OK);
-    assert!(page.body.contains("<button class=\"main\" disabled>Start switchover</button>"), "{}", page.body);
+    assert!(page.body.contains(" disabled>Start switchover</button>"), "{}", page.body);
     assert!(page.body.contains("Requires the operator role; your role is viewer"), "{}", page.body);
     browser.backend.0.lock().unwrap().plan.plan.loses_data = true;
     let page = browser.get(&format!("{base}/group/pom/plan/switchover")).await.expect(StatusCode::OK);
@@ -156,4 +161,51 @@ async fn viewer_sees_plan_with_disabled_start_button() {
         "typing the group name would enable the button: {}",
         page.body
     );
+}
+
+#[tokio::test]
+async fn start_button_is_disabled_by_the_access_file() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Admin)).await;
+    browser.backend.0.lock().unwrap().plan.refused = Some("ben may not use switchover.".into());
+    let page = browser.get(&format!("{base}/group/pom/plan/switchover")).await;
+    text::assert_contains(&page.body, &[" disabled>Start switchover", "Not allowed: ben may not use switchover"]);
+}
+
+#[tokio::test]
+async fn plan_page_marks_steps_that_overwrite_data() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let url = format!("{base}/group/pom/plan/switchover");
+    assert!(!browser.get(&url).await.body.contains("OVERWRITES DATA"));
+    {
+        let plan = &mut browser.backend.0.lock().unwrap().plan.plan;
+        plan.scope.insert("hosts".into(), serde_json::json!({ "db1": { "member": "db1" } }));
+        for step in plan.stages.iter_mut().flat_map(|stage| &mut stage.steps) {
+            if let StepOperation::Act { tasks } = &mut step.work {
+                tasks.iter_mut().for_each(|task| task.action = "slony.copy".into());
+            }
+        }
+    }
+    text::assert_contains(
+        &browser.get(&url).await.body,
+        &[">OVERWRITES DATA<", "can replace the data of db1", "button danger"],
+    );
+}
+
+#[tokio::test]
+async fn input_form_comes_first_and_reports_errors_at_fields() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    {
+        let runbook = &mut browser.backend.0.lock().unwrap().status.groups[0].runbooks[0];
+        let inputs =
+            r#"{"member": {"type": "member", "required": true}, "workers": {"type": "integer", "default": 2}}"#;
+        (runbook.inputs, runbook.asks, runbook.transfers) =
+            (serde_json::from_str(inputs).unwrap(), vec!["member".into()], false);
+    }
+    let url = format!("{base}/group/pom/plan/switchover");
+    let page = browser.get(&url).await.expect(StatusCode::OK).body;
+    assert!(!page.contains("role=\"alert\"") && !page.contains("New primary"), "{page}");
+    text::assert_contains(&page, &["db1 · north · detached", "type=\"number\" name=\"input.workers\" value=\"2\""]);
+    let page = browser.get(&format!("{url}?input.member=db1&input.workers=many")).await.expect(StatusCode::CONFLICT);
+    text::assert_contains(&page.body, &["value=\"db1\" selected", "value=\"many\"", "is not an integer"]);
+    assert!(browser.backend.0.lock().unwrap().plans.is_empty());
 }

@@ -1,0 +1,152 @@
+//! Previews, starts and controls site moves from the web console.
+
+use std::{sync::Arc, time::Instant};
+
+use axum::{
+    extract::{Path, RawForm, RawQuery, State},
+    http::StatusCode,
+    response::{Html, IntoResponse, Redirect, Response},
+};
+use baton_model::{ids::SiteMoveId, outcome::Fault, view::GroupView};
+
+use super::{WebConsole, field, http_status, is_unavailable, lock, read_pages::download};
+use crate::{
+    page::{self, site_move::abort_confirmation, site_plan::SitePlanPage},
+    query::PageQuery,
+    route::LivePageRoute,
+    run_commands::{RunControlCommand, parse_form},
+    site_requests::{DisplayedSitePlan, build_site_request, group_request, kind_name},
+};
+
+fn parse_id(id: &str) -> Option<SiteMoveId> {
+    format!("{}{id}", SiteMoveId::PREFIX).parse().ok()
+}
+
+pub(super) async fn plan(State(console): State<Arc<WebConsole>>, RawQuery(query): RawQuery) -> Response {
+    console.show_site_plan(PageQuery::parse(&query.unwrap_or_default()), None).await
+}
+
+pub(super) async fn start(State(console): State<Arc<WebConsole>>, RawForm(form): RawForm) -> Response {
+    let fields = parse_form(&form);
+    let [id, reason, typed] = ["plan", "reason", "typed"].map(|name| field(&fields, name).trim());
+    let shown = lock(&console.site_plan_cache).find(id, Instant::now());
+    let Some(shown) = shown else { return console.plan_expired_page() };
+    let query = shown.query.clone().with("reason", reason);
+    let started = async { console.backend.start_site(shown.into_start_request(id, reason, typed)?).await };
+    match started.await {
+        Ok(view) => Redirect::to(&console.render_context.url(view.id)).into_response(),
+        // The move may have started, so offer the same request again instead of a new plan.
+        Err(fault) if is_unavailable(&fault) => console.form_error_page(&fault, ("site", &fields), ""),
+        Err(fault) => console.show_site_plan(query, Some(fault)).await,
+    }
+}
+
+pub(super) async fn progress(
+    State(console): State<Arc<WebConsole>>,
+    Path((_, id)): Path<(String, String)>,
+) -> Response {
+    let Some(id) = parse_id(&id) else { return console.not_found_page() };
+    console.render_page(LivePageRoute::SiteMove(id), None).await
+}
+
+pub(super) async fn submit_command(
+    State(console): State<Arc<WebConsole>>,
+    Path((_, id)): Path<(String, String)>,
+    RawForm(form): RawForm,
+) -> Response {
+    let Some(id) = parse_id(&id) else { return console.not_found_page() };
+    let (fields, back) = (parse_form(&form), id.to_string());
+    let command = RunControlCommand::decode(field(&fields, "word"));
+    let response = async {
+        if command.is_irreversible() {
+            let confirmation = abort_confirmation(&console.backend.site_move(&id).await?);
+            if let Some(page) = console.ask_to_confirm(&confirmation, &command, &fields) {
+                return Ok(page);
+            }
+        }
+        console
+            .backend
+            .act_on_site(command.build_request(&id, field(&fields, "page"), field(&fields, "reason")))
+            .await?;
+        Ok(Redirect::to(&console.render_context.url(&back)).into_response())
+    };
+    response
+        .await
+        .unwrap_or_else(|fault: Fault| console.form_error_page(&fault, (&format!("{back}/say"), &fields), &back))
+}
+
+pub(super) async fn report(
+    State(console): State<Arc<WebConsole>>,
+    Path((_, name)): Path<(String, String)>,
+) -> Response {
+    let Some(id) = parse_id(&name) else { return console.not_found_page() };
+    let response = async {
+        let (view, mut runs) = (console.backend.site_move(&id).await?, Vec::new());
+        for own in view.groups.iter().filter(|own| own.summary.is_some()) {
+            runs.push((console.backend.run(&own.run).await?, console.backend.group(&own.group).await?));
+        }
+        Ok(download(
+            &format!("site-{name}"),
+            page::report::render_site_document(&view, &runs, &console.render_context.zone),
+        ))
+    };
+    response.await.unwrap_or_else(|fault: Fault| console.error_page(&fault, &id.to_string(), None))
+}
+
+/// When an operator chooses another runbook for a group, the form still sends the inputs of the previous one.
+fn without_foreign_inputs(query: PageQuery, group: &GroupView) -> PageQuery {
+    let request = group_request(&query, group.name.as_str());
+    let chosen =
+        if request.runbook.is_empty() { kind_name(build_site_request(&query).forced) } else { &request.runbook };
+    let Some(runbook) = group.runbooks.iter().find(|runbook| runbook.name.as_str() == chosen) else { return query };
+    let foreign =
+        request.inputs.keys().filter(|name| !runbook.inputs.contains_key(*name) && !runbook.asks.contains(name));
+    let fields = foreign.flat_map(|name| ["input", "lines"].map(|kind| format!("{}:{kind}.{name}", group.name)));
+    fields.fold(query, |query, name| query.with(&name, ""))
+}
+
+impl WebConsole {
+    /// Renders the preview. `refused` is the reason why the previous plan did not start.
+    async fn show_site_plan(&self, query: PageQuery, refused: Option<Fault>) -> Response {
+        let response = async {
+            let selected = self.selected_group(&query).await?;
+            let query = selected.iter().fold(query, without_foreign_inputs);
+            let (status, runs, planned) =
+                tokio::join!(self.backend.status(), self.backend.runs(None), self.plan_site(&query));
+            let (plan, error) = match planned {
+                Ok(plan) => (plan, refused),
+                Err(fault) => (None, refused.or(Some(fault))),
+            };
+            let page = SitePlanPage {
+                status: &status?,
+                query: &query,
+                plan: plan.as_ref(),
+                runs: &runs?,
+                selected: selected.as_ref(),
+                error: error.as_ref(),
+            };
+            let context = self.new_page_context();
+            let html = page::render_document(&page.render(&context), None, &context);
+            if let Some(plan) = plan {
+                lock(&self.site_plan_cache).insert(context.page_id, plan, Instant::now());
+            }
+            Ok((error.as_ref().map_or(StatusCode::OK, http_status), Html(html)).into_response())
+        };
+        response.await.unwrap_or_else(|fault: Fault| self.error_page(&fault, "", None))
+    }
+
+    /// Returns `None` until both sites are chosen. As for a single run, the request accepts data loss only if needed.
+    async fn plan_site(&self, query: &PageQuery) -> Result<Option<DisplayedSitePlan>, Fault> {
+        if !query.has("from") || !query.has("to") {
+            return Ok(None);
+        }
+        let mut request = build_site_request(query);
+        request.accept_data_loss = request.forced;
+        let mut view = self.backend.plan_site(request.clone()).await?;
+        if view.groups_at_risk().is_empty() == request.accept_data_loss {
+            request.accept_data_loss = !request.accept_data_loss;
+            view = self.backend.plan_site(request.clone()).await?;
+        }
+        Ok(Some(DisplayedSitePlan { query: query.clone(), request, view }))
+    }
+}

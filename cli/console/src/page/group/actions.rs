@@ -1,0 +1,145 @@
+//! The forms of the group page. Each leads to a plan, so none of them changes anything.
+
+use baton_model::{
+    plan::RunbookKind,
+    readiness::RunbookReadiness,
+    runbook::ADOPT,
+    view::{GroupView, RunbookView},
+};
+use baton_proto::v1::PlanRequest;
+use maud::{Markup, html};
+
+use crate::{
+    format, health,
+    page::{PageRenderContext, drills, runbook_form::RunbookForm, widgets},
+    plan_requests::format_command,
+    status::{Icon, Status, Tone},
+};
+
+/// The runbook of this kind that gets a card of its own: the one with the usual name, or else the only one.
+fn main_runbook(view: &GroupView, kind: RunbookKind) -> Option<&RunbookView> {
+    let own: Vec<_> =
+        view.runbooks.iter().filter(|own| own.transfers && own.kind == kind && own.name.as_str() != ADOPT).collect();
+    own.iter().find(|runbook| own.len() == 1 || matches!(runbook.name.as_str(), "switchover" | "failover")).copied()
+}
+
+pub fn render_moves(view: &GroupView, context: &PageRenderContext) -> Markup {
+    html! {
+        @if let Some(runbook) = main_runbook(view, RunbookKind::Planned) {
+            section.card {
+                header { h2 { (format::capitalize(runbook.name.as_str())) } p.end { "Planned" } }
+                (render_form(view, runbook, true, context))
+                footer { (render_readiness(runbook, view, context)) }
+            }
+        }
+        @if let Some(runbook) = main_runbook(view, RunbookKind::Forced) {
+            section.card.danger {
+                header { (Icon::Warning) h2 { "Forced failover" } p.end { "Can lose data" } }
+                p.lead { (render_primary_warning(view)) }
+                (render_form(view, runbook, true, context))
+            }
+        }
+    }
+}
+
+/// Says whether the state of the primary calls for a forced failover.
+pub fn render_primary_warning(view: &GroupView) -> Markup {
+    let (primary, status) = (&view.primary, health::service(view));
+    html! {
+        @if status.tone == Tone::Ok { b { "The primary " (primary) " is healthy." } " Use a switchover. " }
+        @else { b { "State of " (primary) ": " (status.label.to_lowercase()) ". " } }
+        "Force a failover only when " (primary) " has failed or is unreachable."
+    }
+}
+
+/// The form of a main runbook leaves the optional inputs to the plan page.
+fn render_form(group: &GroupView, runbook: &RunbookView, is_main: bool, context: &PageRenderContext) -> Markup {
+    let request =
+        PlanRequest { group: group.name.to_string(), runbook: runbook.name.to_string(), ..PlanRequest::default() };
+    let form = RunbookForm { group, runbook, request: &request, prefix: "" };
+    let inputs: String = runbook.asks.iter().map(|name| format!(" --input {name}=…")).collect();
+    let is_forced = runbook.kind == RunbookKind::Forced;
+    html! {
+        form.body action=(form.url(context)) {
+            @if runbook.transfers && !is_forced { (form.render_target(true)) }
+            (form.render_inputs(is_main))
+            button.button.danger[is_forced].primary[is_main && !is_forced] {
+                "Plan " @if is_forced && is_main { "forced failover" } @else { (runbook.name) } "…"
+            }
+            (widgets::command(&(format_command(&request) + &inputs)))
+        }
+    }
+}
+
+fn render_readiness(runbook: &RunbookView, view: &GroupView, context: &PageRenderContext) -> Markup {
+    html! {
+        @if let Some(outage) = runbook.practised.as_ref().and_then(|last| last.outage) {
+            small { "Last run: " (format::downtime(outage.max_duration(view.now))) " of downtime" }
+        }
+        @if let Some(run) = &view.open_run {
+            small { (Status::warning(format!("Not before {} has finished", run.id))) }
+        } @else if let Some(check) = &runbook.ready {
+            @match &check.readiness {
+                RunbookReadiness::Ready => { small { (Status::ok("Ready")) " since " (context.timestamp(check.since, view.now)) } }
+                RunbookReadiness::NotReady { because } => {
+                    small { (Status::warning("Not ready")) " " (widgets::fault_title(because)) " " (context.error_code_link(&because.code)) }
+                }
+                RunbookReadiness::NotTried { because } => { small { "Not checked: " (because) } }
+            }
+            @if !check.left_out.is_empty() {
+                details { summary.muted { (format::count(check.left_out.len(), "precheck")) " not checked" } small { (check.left_out.join("; ")) } }
+            }
+        }
+    }
+}
+
+pub fn render_other_runbooks(view: &GroupView, context: &PageRenderContext) -> Markup {
+    let is_main = |runbook: &RunbookView| {
+        runbook.kind != RunbookKind::Maintenance
+            && main_runbook(view, runbook.kind).is_some_and(|main| main.name == runbook.name)
+    };
+    html! {
+        section.card.runbooks {
+            header { h2 { "Other runbooks" } p.end { "A plan changes nothing" } }
+            @if view.runbooks.iter().all(is_main) { p.empty { "None" } }
+            @for runbook in view.runbooks.iter().filter(|runbook| !is_main(runbook)) {
+                details {
+                    summary {
+                        (Icon::Chevron) (runbook.name)
+                        @if runbook.kind == RunbookKind::Forced { span.toned.crit { "forced" } }
+                        small { (runbook.description) }
+                    }
+                    div.lead { p { (runbook.description) } (render_readiness(runbook, view, context)) }
+                    (render_form(view, runbook, false, context))
+                }
+            }
+        }
+    }
+}
+
+pub fn render_protection(view: &GroupView, context: &PageRenderContext) -> Markup {
+    let automatic = match &view.automatic {
+        Some(own) if own.paused.is_some() => Status::warning("Paused"),
+        Some(own) if own.limited.is_some() => Status::warning("Disarmed"),
+        Some(own) if own.mode == "on" => Status::ok("On"),
+        own => Status::new(Tone::Idle, Icon::Standby, format::capitalize(own.as_ref().map_or("off", |own| &own.mode))),
+    };
+    let objectives = view.objective.iter().flat_map(|own| [("RTO", own.back_within), ("RPO", own.lose_at_most)]);
+    let objectives: Vec<_> =
+        objectives.filter_map(|(name, span)| Some(format!("{name} {}", format::duration(span?)))).collect();
+    html! {
+        section.card {
+            h2.visually-hidden { "Protection" }
+            dl.body.facts {
+                dt { "Automatic failover" } dd { (automatic) }
+                @if let Some(own) = view.automatic.as_ref().filter(|own| !own.what.is_empty()) { dd.wide-field { small { (own.what) } } }
+                @if let Some(replication) = &view.replication { dt { "Synchronous" } dd { (replication.describe_set()) } }
+                dt { "Objectives" } dd { @if objectives.is_empty() { "None set" } @else { (objectives.join(" · ")) } }
+                dt { "Last drill" } dd { (drills::render_last_drill(view)) }
+                @if let Some(next) = view.booking.as_ref().filter(|next| next.missed.is_none()) {
+                    dt { "Scheduled" } dd { (next.runbook) " at " (context.timestamp(next.at, view.now)) }
+                }
+            }
+        }
+    }
+}

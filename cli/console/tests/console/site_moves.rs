@@ -1,0 +1,135 @@
+//! Tests the preview, start and control of a site move.
+
+use axum::http::{StatusCode, header};
+use baton_model::{
+    ids::StepId,
+    outage::Outage,
+    outcome::Fault,
+    plan::RunbookKind,
+    time::TimeSpan,
+    view::{RoleTransferView, RunSummary, SiteMovePhase, SiteMoveView, SitePlanGroupView, SitePlanView},
+};
+use baton_platform::identity::OperatorRole;
+
+use crate::{
+    browser::{TestBrowser, page_context},
+    documents::{self, at},
+    text::{assert_contains, extract_text},
+};
+
+/// `web` depends on `pom`.
+pub fn plan() -> SitePlanView {
+    let group = |name: &str, depends_on: &[&str]| {
+        let mut preview = documents::plan(RunbookKind::Planned);
+        preview.plan.group = name.parse().unwrap();
+        preview.digest = preview.plan.digest();
+        SitePlanGroupView {
+            group: name.parse().unwrap(),
+            order: depends_on.len() + 1,
+            depends_on: depends_on.iter().map(|name| name.parse().unwrap()).collect(),
+            last_downtime: None,
+            rto: Some(TimeSpan::from_secs(45)),
+            preview,
+        }
+    };
+    SitePlanView {
+        from: "east".parse().unwrap(),
+        to: "west".parse().unwrap(),
+        forced: false,
+        groups: vec![group("pom", &[]), group("web", &["pom"])],
+        blocked: Default::default(),
+        excluded: Default::default(),
+        unfinished: Vec::new(),
+        warnings: Vec::new(),
+    }
+}
+
+pub fn progress() -> SiteMoveView {
+    SiteMoveView {
+        id: "site/east-3".parse().unwrap(),
+        from: "east".parse().unwrap(),
+        to: "west".parse().unwrap(),
+        forced: false,
+        phase: SiteMovePhase::Running,
+        started: documents::ana(0, "drill"),
+        aborted: None,
+        ended: None,
+        groups: Vec::new(),
+        left_behind: Default::default(),
+        now: at(9),
+        refused: None,
+    }
+}
+
+/// A run with 2 s of prechecks, 10 s to stop and 20 s to start.
+fn last_switchover(group: &str) -> RunSummary {
+    let transfer = RoleTransferView {
+        from: "db2".parse().unwrap(),
+        to: "db1".parse().unwrap(),
+        step: StepId("2".into()),
+        prechecks_ended: Some(at(2)),
+        stop_began: Some(at(2)),
+        stop_ended: Some(at(12)),
+        at: Some(at(12)),
+        outage: Some(Outage { from: at(2), to: Some(at(32)), within: TimeSpan(0) }),
+    };
+    RunSummary {
+        group: group.parse().unwrap(),
+        ended: Some(at(32)),
+        transfer: Some(transfer),
+        ..documents::view("succeeded", vec![]).summary
+    }
+}
+
+#[tokio::test]
+async fn estimated_downtime_includes_the_wait_for_dependencies() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let url = format!("{base}/site?from=east&to=west");
+    assert_contains(
+        &extract_text(&browser.get(&url).await.body),
+        &["Phases, not to scale", "Estimated duration\nNot measured"],
+    );
+    browser.backend.0.lock().unwrap().earlier_runs = vec![last_switchover("pom"), last_switchover("web")];
+    let expected = ["Estimated duration\n1 min 2 s", "1 min for web", "Exceeds the RTO of web", "30 s RTO 45 s"];
+    assert_contains(&extract_text(&browser.get(&url).await.body), &expected);
+}
+
+#[tokio::test]
+async fn resent_site_start_carries_the_displayed_plans() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let page = browser.get(&format!("{base}/site?from=east&to=west&chat:except=on&pom:override.window=is+ok")).await;
+    assert_contains(&extract_text(&page.body), &["--except chat --override 'pom:window=is ok' --reason …"]);
+    let (id, url) = (page.field("plan"), format!("{base}/site"));
+    let fields = [("plan", id.as_str()), ("reason", "power work")];
+    browser.backend.0.lock().unwrap().rejection = Some(Fault::new("BTN-0805", "the outcome is unknown.", ""));
+    browser.post(&url, &fields).await.expect(StatusCode::SERVICE_UNAVAILABLE);
+    browser.backend.0.lock().unwrap().rejection = None;
+    assert_eq!(browser.post(&url, &fields).await.header(header::LOCATION), format!("{base}/site/east-3"));
+    let mut expected = plan().groups.remove(0).preview.plan;
+    expected.reason = "power work".into();
+    let starts = &browser.backend.0.lock().unwrap().site_starts;
+    assert_eq!((&starts[0], &starts[0].shown["pom"].digest), (&starts[1], &expected.digest().0));
+}
+
+#[tokio::test]
+async fn site_move_with_data_loss_needs_the_site_name() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    browser.backend.0.lock().unwrap().site_plan.groups[0].preview.data_at_risk = vec!["db2 lags".into()];
+    let id = browser.get(&format!("{base}/site?from=east&to=west&kind=failover")).await.field("plan");
+    browser.post(&format!("{base}/site"), &[("plan", &id)]).await.expect(StatusCode::CONFLICT);
+    assert!(browser.backend.0.lock().unwrap().site_starts.is_empty());
+    browser.post(&format!("{base}/site"), &[("plan", &id), ("typed", "east")]).await.expect(StatusCode::SEE_OTHER);
+}
+
+#[tokio::test]
+async fn second_abort_needs_its_own_confirmation() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let url = format!("{base}/site/east-3/say");
+    let token = browser.post(&url, &[("word", "verb=abort")]).await.expect(StatusCode::OK).field("sure");
+    browser.backend.0.lock().unwrap().site_move.aborted = Some(documents::ana(5, "mistake"));
+    let token =
+        browser.post(&url, &[("word", "verb=abort"), ("sure", &token)]).await.expect(StatusCode::OK).field("sure");
+    assert!(browser.backend.0.lock().unwrap().acts.is_empty());
+    browser.post(&url, &[("word", "verb=abort"), ("sure", &token)]).await.expect(StatusCode::SEE_OTHER);
+    assert_eq!(browser.backend.0.lock().unwrap().acts[0].run, "site/east-3");
+}
