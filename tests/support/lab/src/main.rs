@@ -7,7 +7,7 @@ use std::{
     process::ExitCode,
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use baton_lab::{
     cluster::{BatonBinaries, TestAgentConfig, TestBatonCluster},
     data_mover, genesys, horizon,
@@ -59,6 +59,9 @@ enum DemoLabSubcommand {
         /// Number of agents to start, named h1, h2, …
         #[arg(long, default_value_t = 3)]
         agents: u16,
+        /// Open the web console on the lab.
+        #[arg(long)]
+        web: bool,
         /// Directory for the lab's files. A temporary directory by default.
         #[arg(long)]
         directory: Option<PathBuf>,
@@ -73,6 +76,9 @@ struct LabScenarioOptions {
     /// Keep the lab running after the scenario until Ctrl-C, and print how to connect "baton" to it from another shell.
     #[arg(long)]
     keep: bool,
+    /// Like --keep, and open the web console on the lab.
+    #[arg(long)]
+    web: bool,
     /// Directory for the lab's files. A temporary directory by default.
     #[arg(long)]
     directory: Option<PathBuf>,
@@ -122,7 +128,7 @@ fn main() -> ExitCode {
         Some(DemoLabSubcommand::Postgresql(options)) => runtime.block_on(postgresql(&options)),
         Some(DemoLabSubcommand::Site(options)) => runtime.block_on(site(&options)),
         Some(DemoLabSubcommand::Sqlserver(options)) => runtime.block_on(baton_sqlserver_kit::command::run(&options)),
-        Some(DemoLabSubcommand::Bare { agents, directory }) => runtime.block_on(bare(agents, directory)),
+        Some(DemoLabSubcommand::Bare { agents, web, directory }) => runtime.block_on(bare(agents, web, directory)),
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,
@@ -194,8 +200,8 @@ async fn run_lab<World>(
     } else {
         println!("{}", reporter.record.table());
     }
-    if options.keep {
-        keep_running(cluster(&world)).await?;
+    if options.keep || options.web {
+        keep_running(cluster(&world), options.web).await?;
     }
     Ok(passed)
 }
@@ -315,7 +321,7 @@ async fn site(options: &LabScenarioOptions) -> Result<bool> {
     run_lab("site", options, run_scenario, |lab| &lab.cluster).await
 }
 
-async fn bare(agents: u16, directory: Option<PathBuf>) -> Result<bool> {
+async fn bare(agents: u16, web: bool, directory: Option<PathBuf>) -> Result<bool> {
     let binaries = BatonBinaries::locate()?;
     let lab_directory = LabDirectory::create(directory.as_deref())?;
     let (registry, _) = TestProcessRegistry::create_with_cleanup(&lab_directory.path)?;
@@ -331,15 +337,24 @@ async fn bare(agents: u16, directory: Option<PathBuf>) -> Result<bool> {
          of the other hosts), then send the agent SIGHUP",
         cluster.directory().display()
     );
-    keep_running(&cluster).await?;
+    keep_running(&cluster, web).await?;
     registry.sweep()?;
     Ok(true)
 }
 
-/// Leaves everything running until Ctrl-C.
-async fn keep_running(cluster: &TestBatonCluster) -> Result<()> {
+/// Leaves everything running until Ctrl-C. With `web`, it also runs the web console, which prints its own address.
+async fn keep_running(cluster: &TestBatonCluster, web: bool) -> Result<()> {
     println!("The lab keeps running until Ctrl-C. In another shell:");
     let variables: Vec<String> = cluster.environment().iter().map(|(name, value)| format!("{name}={value}")).collect();
     println!("  export {}", variables.join(" "));
-    tokio::signal::ctrl_c().await.context("wait for Ctrl-C")
+    let console = async {
+        let mut command = tokio::process::Command::from(cluster.command(&["web"]));
+        let status = command.kill_on_drop(true).status().await.context("cannot start \"baton web\"")?;
+        ensure!(status.success(), "\"baton web\" failed: {status}");
+        Ok(())
+    };
+    tokio::select! {
+        interrupted = tokio::signal::ctrl_c() => interrupted.context("wait for Ctrl-C"),
+        ended = console, if web => ended,
+    }
 }

@@ -8,7 +8,7 @@ members:
 components:
   web: { on: app, exclusive: true, every: 1s, probe: { service: { name: web, manager: sysv } } }
 lease: { lasts: 10s, stop_within: 1s }
-objective: { served_by: web }
+objective: { served_by: web, back_within: 2m }
 runbooks: { start: start.yaml, switchover: switchover.yaml, failover: failover.yaml }
 blocks:
   start_application:
