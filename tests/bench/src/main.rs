@@ -75,7 +75,7 @@ enum Benchmark {
     Size(size::ScaleBenchmarkOptions),
     /// Time to preview and move a site of 200 independent groups, compared with one group
     Site(site::SiteBenchmarkOptions),
-    /// Load time of the `baton web` start page with many groups and hosts, and its cost to the leader
+    /// Load time of each page of `baton web` with many groups and hosts, and its cost to the leader
     Page(page::WebPageBenchmarkOptions),
     /// PostgreSQL switchover and failover downtime, compared with a bare script, Patroni, repmgr and pg_auto_failover
     Postgresql(postgresql::PostgresqlBenchmarkOptions),

@@ -1,5 +1,5 @@
-//! Benchmarks the start page of `baton web` with many groups and hosts: its load time, and its cost to the leader while
-//! it stays open.
+//! Benchmarks `baton web` with many groups and hosts: the load time of each page, and the overview's cost to the leader
+//! while it stays open.
 
 use std::{
     fmt::Write as _,
@@ -28,10 +28,30 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const GROUPS: usize = 200;
 /// The total number of hosts: every group has two, and every second group has a third.
 const HOSTS: usize = GROUPS / 2 * 5;
+/// The name of each page, its path, and a text that it must contain.
+const PAGES: [(&str, &str, &str); 11] = [
+    ("start page", "", "/group/g199"),
+    ("group page, all hosts", "group/wide", "498 of 498 connected"),
+    ("plan page, all hosts", "group/wide/plan/switchover", "498 hosts"),
+    ("run page, all hosts", "run/wide-1?step=1", "498 of 498 done"),
+    ("report, all hosts", "run/wide-1/report", "498 of 498 done"),
+    ("site plan page", "site?from=east&to=west", "Switch over 200 groups"),
+    ("site move page", "site/west-1", "/run/g199-1"),
+    ("runs page", "runs", "201 of 201 runs"),
+    ("hosts page", "hosts", "500 of 500 agents"),
+    ("drills page", "drills", "/run/g199-1"),
+    ("help page", "help", "BTN-0101"),
+];
+const WIDE_RUNBOOK: &str = "runbook: switchover
+steps:
+  - { name: Stop the application, on: app, service.stop: { name: app } }
+  - role.transfer: {}
+  - { name: Start the application, on: app, service.start: { name: app } }
+";
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct WebPageBenchmarkOptions {
-    /// Number of times to load the page
+    /// Number of times to load each page
     #[arg(long, default_value_t = 9)]
     pub rounds: usize,
     /// Milliseconds over which to measure CPU usage, once with the page closed and once with it open
@@ -68,17 +88,7 @@ pub async fn run(options: WebPageBenchmarkOptions, directory: &Path, report: &mu
     let first =
         redirect.lines().find_map(|line| line.strip_prefix("location: ")).context("the login URL did not redirect")?;
 
-    let mut times = Vec::new();
-    for _ in 0..options.rounds {
-        let begun = Instant::now();
-        let page = get(server, first)?;
-        times.push(begun.elapsed().as_secs_f64() * 1000.0);
-        ensure!(page.contains(&format!("/group/g{}\"", GROUPS - 1)), "a group is missing from the page: {page}");
-    }
     let label = format!("{GROUPS} groups, {HOSTS} hosts");
-    report
-        .rows
-        .push(BenchmarkResultRow::new(NAME, format!("{label}: start page"), median(times), "ms").at_most(1000.0, "ms"));
 
     let leading = installation.cluster.leader()?;
     let (leader, length) = (installation.coordinator_pid(leading)?, Duration::from_millis(options.watch_ms));
@@ -94,6 +104,23 @@ pub async fn run(options: WebPageBenchmarkOptions, directory: &Path, report: &mu
         "% of a core",
     );
     report.rows.push(costs.at_most(5.0, "% of a core"));
+
+    create_history(&installation)?;
+    for (name, path, expected) in PAGES {
+        let mut times = Vec::new();
+        for _ in 0..options.rounds {
+            let begun = Instant::now();
+            let page = get(server, &format!("{first}{path}"))?;
+            times.push(begun.elapsed().as_secs_f64() * 1000.0);
+            ensure!(
+                page.starts_with("HTTP/1.1 200") && page.contains(expected),
+                "the {name} lacks {expected:?}: {page}"
+            );
+        }
+        report
+            .rows
+            .push(BenchmarkResultRow::new(NAME, format!("{label}: {name}"), median(times), "ms").at_most(300.0, "ms"));
+    }
     pool.disconnect().await;
     Ok(())
 }
@@ -117,7 +144,7 @@ fn keep_open(server: &str, path: &str) -> Result<TcpStream> {
 
 fn define(installation: &BenchInstallation) -> Result<()> {
     let directory = installation.environment.path();
-    fs::write(directory.join("work.yaml"), "runbook: work\nsteps:\n  - role.transfer: {}\n")?;
+    fs::write(directory.join("work.yaml"), "runbook: switchover\nsteps:\n  - role.transfer: {}\n")?;
     let mut apply = vec!["--timeout".to_owned(), "120s".to_owned(), "apply".to_owned()];
     let mut hosts = (0..HOSTS).map(host);
     for number in 0..GROUPS {
@@ -127,9 +154,30 @@ fn define(installation: &BenchInstallation) -> Result<()> {
         apply.push(file.display().to_string());
     }
     let apply: Vec<&str> = apply.iter().map(String::as_str).collect();
-    let output = installation.cluster.baton(&apply)?;
-    ensure!(output.status.success(), "baton apply: {}", String::from_utf8_lossy(&output.stderr));
+    run_baton(installation, &apply)
+}
+
+fn run_baton(installation: &BenchInstallation, arguments: &[&str]) -> Result<()> {
+    let output = installation.cluster.baton(arguments)?;
+    ensure!(output.status.success(), "baton failed: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())
+}
+
+/// Moves all groups to the other site, and then runs a switchover of one more group that spans all hosts.
+fn create_history(installation: &BenchInstallation) -> Result<()> {
+    run_baton(installation, &["--timeout", "120s", "switchover", "--from", "west", "--to", "east", "--yes"])?;
+    let (directory, hosts) = (installation.environment.path(), Vec::from_iter((0..HOSTS).map(host)));
+    let mut text =
+        "group: wide\nprimary: a\nready: { mode: off }\nrunbooks: { switchover: wide-work.yaml }\nmembers:\n"
+            .to_owned();
+    writeln!(text, "  a: {{ site: east, hosts: {{ database: {} }} }}", hosts[0])?;
+    writeln!(text, "  b: {{ site: west, hosts: {{ database: {} }} }}", hosts[1])?;
+    writeln!(text, "roles: {{ app: [{}] }}\nhosts:", hosts[2..].join(", "))?;
+    text.extend(hosts.iter().map(|host| format!("  {host}: {{ address: 127.0.0.1 }}\n")));
+    fs::write(directory.join("wide-work.yaml"), WIDE_RUNBOOK)?;
+    fs::write(directory.join("wide.yaml"), text)?;
+    run_baton(installation, &["apply", &directory.join("wide.yaml").display().to_string()])?;
+    run_baton(installation, &["--timeout", "120s", "switchover", "wide", "--yes"])
 }
 
 /// Builds a group's YAML file. The file disables the periodic runbook readiness checks, because their load would
@@ -147,6 +195,6 @@ fn group_yaml(number: usize, hosts: &[String]) -> Result<String> {
         writeln!(text, "  {host}: {{ address: 127.0.0.1 }}")?;
     }
     text += "components:\n  app: { on: app, probe: { service: { name: app } } }\n";
-    text += "ready: { mode: off }\nrunbooks: { work: work.yaml }\n";
+    text += "ready: { mode: off }\nrunbooks: { switchover: work.yaml }\n";
     Ok(text)
 }
