@@ -43,9 +43,13 @@ pub fn time_legend() -> Markup {
     html! {
         ul class="end legend legend-inline" {
             @for (class, name) in bars {
-                li { svg width="18" height="12" aria-hidden="true" { rect.bar.(class) width="18" height="12" rx="3" {} } (name) }
+                li {
+                    svg width="18" height="12" aria-hidden="true" { rect.bar.(class) width="18" height="12" rx="3" {} } (name)
+                }
             }
-            li { svg width="12" height="12" aria-hidden="true" { path.diamond d="M6-1 13 6 6 13-1 6z" {} } "Role transfer" }
+            li {
+                svg width="12" height="12" aria-hidden="true" { path.diamond d="M6-1 13 6 6 13-1 6z" {} } "Role transfer"
+            }
         }
     }
 }

@@ -42,7 +42,7 @@ pub fn service(group: &GroupView) -> Status {
     let probed = probed.map(|health| matches!(health, ComponentHealth::Healthy | ComponentHealth::Intruding)).max();
     let replication = primary.replication.as_ref();
     match (alert::is_serving(group).into_iter().chain(probed).min(), replication.map(|own| own.status.role)) {
-        (Some(false), _) | (None, Some(ReplicationRole::Down)) => Status::critical("Down"),
+        (Some(false), _) | (_, Some(ReplicationRole::Down)) => Status::critical("Down"),
         _ if replication.is_some_and(|own| own.blocked_commits.is_some()) => Status::critical("No commits"),
         (Some(true), _) => Status::ok("Serving"),
         // The run may have stopped an application that has no probe.
@@ -55,6 +55,16 @@ pub fn service(group: &GroupView) -> Status {
         (None, None) if group.components.is_empty() => Status::unknown("No probes"),
         (None, _) => Status::unknown("Unknown"),
     }
+}
+
+/// Whether all evidence speaks against a failover. An application can be up while its database does not respond.
+pub fn is_primary_healthy(group: &GroupView) -> bool {
+    let role = primary(group).and_then(|primary| primary.replication.as_ref()).map(|own| own.status.role);
+    let mut components = group.components.iter().filter(|view| view.member.as_ref() == Some(&group.primary));
+    service(group).tone == Tone::Ok
+        && matches!(role, None | Some(ReplicationRole::Primary | ReplicationRole::Standalone))
+        && components.all(|view| component(view).tone != Tone::Critical)
+        && group.replication.as_ref().is_none_or(|replication| !replication.primary_outdated)
 }
 
 pub fn standby(member: &MemberView) -> Status {

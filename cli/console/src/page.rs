@@ -118,12 +118,16 @@ impl PageRenderContext {
 
     /// Renders the time elapsed since `moment`.
     pub fn since(&self, moment: Moment, now: Moment) -> Markup {
-        html! { span data-since=(moment.0) { @if !self.client_side_timers { (format::whole_seconds(now.since(moment))) } } }
+        html! {
+            span data-since=(moment.0) { @if !self.client_side_timers { (format::whole_seconds(now.since(moment))) } }
+        }
     }
 
     /// Renders the time remaining until `moment`.
     pub fn until(&self, moment: Moment, now: Moment) -> Markup {
-        html! { span data-until=(moment.0) { @if !self.client_side_timers { (format::whole_seconds(moment.since(now))) } } }
+        html! {
+            span data-until=(moment.0) { @if !self.client_side_timers { (format::whole_seconds(moment.since(now))) } }
+        }
     }
 }
 

@@ -71,7 +71,9 @@ impl TimeAxis {
 
     pub fn rectangle(&self, class: &str, interval: Interval, y: i32, height: i32) -> Markup {
         let (x, width) = self.span(interval);
-        html! { rect class=(class) x=(percent(x)) y=(y) width=(percent(width)) height=(height) rx=(if width < 1.2 { 2 } else { 5 }) {} }
+        html! {
+            rect class=(class) x=(percent(x)) y=(y) width=(percent(width)) height=(height) rx=(if width < 1.2 { 2 } else { 5 }) {}
+        }
     }
 
     /// The ticks, as their position and the time since the start.
@@ -96,10 +98,14 @@ impl TimeAxis {
         let ticks = self.ticks().into_iter().filter(|(x, _)| middles.clone().all(|middle| (x - middle).abs() > 8.0));
         html! {
             @for (number, (x, time)) in ticks.enumerate() {
-                text.t-small.num.middle[time > 0]."if-wide"[number % 3 != 0] x=(percent(x)) y=(y) { (format_tick(time, self.step)) }
+                text.t-small.num.middle[time > 0]."if-wide"[number % 3 != 0] x=(percent(x)) y=(y) {
+                    (format_tick(time, self.step))
+                }
             }
             @for (gap, x) in self.breaks.iter().zip(middles.clone()) {
-                text class="t-small middle if-wide" x=(percent(x)) y=(y) { "⋯ " (format::whole_seconds(TimeSpan(length(gap)))) " ⋯" }
+                text class="t-small middle if-wide" x=(percent(x)) y=(y) {
+                    "⋯ " (format::whole_seconds(TimeSpan(length(gap)))) " ⋯"
+                }
             }
         }
     }

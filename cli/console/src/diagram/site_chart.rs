@@ -125,7 +125,9 @@ impl<'a> SiteChart<'a> {
 
     pub fn render_axis(&self) -> Markup {
         html! {
-            @if self.duration.is_some() { svg height="35" role="img" aria-label="Time from the start" { (self.axis.render_labels(22)) } }
+            @if self.duration.is_some() {
+                svg height="35" role="img" aria-label="Time from the start" { (self.axis.render_labels(22)) }
+            }
             @else { "Phases, not to scale" }
         }
     }
@@ -143,7 +145,9 @@ impl<'a> SiteChart<'a> {
                 @if self.duration.is_some() { (axis.render_grid(0, HEIGHT)) }
                 @if let Some(down) = own.down {
                     line.serving-line x1="0" y1="32" x2=(percent(axis.position(down.0))) y2="32" {}
-                    @if !own.is_still_down { line.serving-line x1=(percent(axis.position(down.1))) y1="32" x2="100%" y2="32" {} }
+                    @if !own.is_still_down {
+                        line.serving-line x1=(percent(axis.position(down.1))) y1="32" x2="100%" y2="32" {}
+                    }
                     (axis.rectangle("bar down", down, 12, 40))
                 }
                 @for (interval, class, text_class, label) in bars {

@@ -69,7 +69,9 @@ pub fn render(facts: &RunFacts, links: Option<&TimelineLinks>, zone: &TimeZone) 
     let timeline = Timeline { facts, links, zone, axis: TimeAxis::covering(busy, 12), bottom, deadline };
     let margin = run.outage.map(|outage| drawn_outage_start(&run.summary, outage).since(outage.from));
     let rules = html! {
-        @for y in lanes.iter().map(|(_, top)| *top).chain([CLIENTS_TOP, bottom]) { line.rule x1="0" y1=(y) x2="100%" y2=(y) {} }
+        @for y in lanes.iter().map(|(_, top)| *top).chain([CLIENTS_TOP, bottom]) {
+            line.rule x1="0" y1=(y) x2="100%" y2=(y) {}
+        }
     };
     let (height, has_pending) = (bottom + 28, lanes.iter().any(|(lane, _)| !lane.not_started.is_empty()));
     html! {
@@ -83,8 +85,12 @@ pub fn render(facts: &RunFacts, links: Option<&TimelineLinks>, zone: &TimeZone) 
                 svg.plot height=(height) role="group" aria-label="Tasks by host" {
                     (timeline.axis.render_grid(CLIENTS_TOP - 4, bottom)) (timeline.axis.render_labels(19)) (rules)
                     (timeline.draw_clients()) (timeline.draw_markers())
-                    @for (lane, top) in &lanes { @for bar in &lane.bars { (timeline.draw_bar(bar, lane, top + bar.y + 9)) } }
-                    @if let Some(at) = facts.transferred_at() { g pointer-events="none" { (diamond(timeline.axis.position(at), LANES_TOP + 20)) } }
+                    @for (lane, top) in &lanes {
+                        @for bar in &lane.bars { (timeline.draw_bar(bar, lane, top + bar.y + 9)) }
+                    }
+                    @if let Some(at) = facts.transferred_at() {
+                        g pointer-events="none" { (diamond(timeline.axis.position(at), LANES_TOP + 20)) }
+                    }
                 }
                 @if has_pending {
                     svg.pending height=(height) role="group" aria-label="Steps not started" {
@@ -170,7 +176,9 @@ impl Timeline<'_> {
                 @let room = markers[..number].iter().map(|other| (self.axis.position(other.0) - x).abs()).fold(100.0, f64::min);
                 line.marker.(class) x1=(percent(x)) y1=(LANES_TOP) x2=(percent(x)) y2=(self.bottom + 6) {}
                 @if room > 9.0 {
-                    text.t-tone.middle.(class)."if-wide"[room < 18.0] x=(percent(x)) y=(self.bottom + 20) { (name) tspan."if-wide" { " " (detail) } }
+                    text.t-tone.middle.(class)."if-wide"[room < 18.0] x=(percent(x)) y=(self.bottom + 20) {
+                        (name) tspan."if-wide" { " " (detail) }
+                    }
                 }
             }
         }
@@ -209,17 +217,23 @@ impl Timeline<'_> {
         let room = if halts { 0 } else { (room * WIDE_SCALE) as i32 };
         let is_transfer = self.facts.is_transfer(step) && run.transferred;
         html! {
-            @if let Some(first) = bar.first_attempt { (self.draw_band("bar wait warn", Tone::Warning, (first, interval.0), y, "Before the retry")) }
+            @if let Some(first) = bar.first_attempt {
+                (self.draw_band("bar wait warn", Tone::Warning, (first, interval.0), y, "Before the retry"))
+            }
             @if halts { (self.draw_band("bar wait crit", Tone::Critical, (interval.1, run.now), y, "Halted")) }
             a href=[self.href(step, lane)] class=[(bar.tone != Tone::Ok).then_some(bar.tone)] aria-current=[is_selected.then_some("true")] {
-                title { "Step " (step.id) ": " (bar.label) ", " (lane.name) ", " (format::duration(interval.1.since(interval.0))) (outcome) }
+                title {
+                    "Step " (step.id) ": " (bar.label) ", " (lane.name) ", " (format::duration(interval.1.since(interval.0))) (outcome)
+                }
                 @if is_selected { (self.axis.rectangle("selection", *interval, y, BAR_HEIGHT)) }
                 (self.axis.rectangle(class, *interval, y, BAR_HEIGHT))
                 @if pixels >= needed {
                     svg."if-wide"[width * NARROW_SCALE < f64::from(needed)] x=(percent(x)) y=(y) width=(percent(width)) height=(BAR_HEIGHT) {
                         text class=(text_class) x="6" y="15.5" {
                             (number)
-                            @if pixels >= 80 { tspan class="if-wide t-light" dx="7" { (fit(&bar.label, (pixels - needed) * 8 / 7)) } }
+                            @if pixels >= 80 {
+                                tspan class="if-wide t-light" dx="7" { (fit(&bar.label, (pixels - needed) * 8 / 7)) }
+                            }
                         }
                     }
                 }
@@ -230,7 +244,9 @@ impl Timeline<'_> {
                     }
                 }
                 @if let Some(new) = run.new.as_ref().filter(|_| is_transfer && room > 120) {
-                    text class="t-tone info if-wide" x=(percent(x + width)) y=(y + 15) dx="14" { (fit(&format!("{} → {new}", run.old), room - 14)) }
+                    text class="t-tone info if-wide" x=(percent(x + width)) y=(y + 15) dx="14" {
+                        (fit(&format!("{} → {new}", run.old), room - 14))
+                    }
                 }
             }
         }
@@ -245,7 +261,9 @@ impl Timeline<'_> {
                     (text("t-small middle", x + 16, y + 15, &fit(&step_number(step), 32)))
                 }
             }
-            @if lane.not_started.len() > 2 { (text("t-small", 83, y + 15, &format!("+{}", lane.not_started.len() - 2))) }
+            @if lane.not_started.len() > 2 {
+                (text("t-small", 83, y + 15, &format!("+{}", lane.not_started.len() - 2)))
+            }
         }
     }
 }

@@ -54,11 +54,15 @@ fn draw(class: &str, layout: &TopologyLayout, group: &GroupView, context: &PageR
         svg class=(class) viewBox={ "0 0 " (layout.width) " " (layout.height) } role="group" aria-label={ "Topology of " (group.name) } {
             @for (name, area) in &layout.sites {
                 (rectangle("site-area", *area, 14))
-                @if let Some(name) = name { g { title { (name) } (text("t-name end", area.right() - 16, area.y + 26, &fit(name, 112))) } }
+                @if let Some(name) = name {
+                    g { title { (name) } (text("t-name end", area.right() - 16, area.y + 26, &fit(name, 112))) }
+                }
             }
             @for arrow in &layout.traffic { (draw_arrow(arrow, "info", false)) }
             @for arrow in &layout.into_primary { (draw_arrow(arrow, traffic, service == Tone::Critical)) }
-            @for placed in &layout.links { (draw_arrow(&placed.arrow, placed.link.line_class(), placed.link.is_broken())) }
+            @for placed in &layout.links {
+                (draw_arrow(&placed.arrow, placed.link.line_class(), placed.link.is_broken()))
+            }
             @for (node, area) in &layout.clients { (draw_client(node, *area, context)) }
             @for placed in &layout.links { (draw_link_label(placed)) }
             @for node in &layout.members { (draw_member(node, group)) }
@@ -142,7 +146,9 @@ fn draw_member(&MemberNode { member, others, area, .. }: &MemberNode, group: &Gr
             (icon(if member.replication.is_some() { Icon::Database } else { Icon::Host }, tone, x + 22, y + 22, 20))
             (text("t-name", x + 61, y + 28, &fit(member.name.as_str(), width - 156)))
             (text("t-small", x + 61, y + 48, &fit(&hosts, width - 50)))
-            g class=(role.tone) { (rectangle(pill_class, pill, 11)) (text(role_class, pill.centre().0, y + 26, &role.label)) }
+            g class=(role.tone) {
+                (rectangle(pill_class, pill, 11)) (text(role_class, pill.centre().0, y + 26, &role.label))
+            }
             @for ((status, detail), top) in rows.zip([y + 64, y + 100]) {
                 line.rule x1=(x + 1) y1=(top) x2=(area.right() - 1) y2=(top) {}
                 (icon(status.icon, status.tone, x + 14, top + 10, 16))

@@ -53,7 +53,9 @@ impl AlertList<'_> {
                         (title(alert, self.groups))
                     }
                     p { (failure.as_ref().unwrap_or(&alert.says)) }
-                    @if let Some(command) = alert.command.as_ref().filter(|_| link.is_none()) { (widgets::command(command)) }
+                    @if let Some(command) = alert.command.as_ref().filter(|_| link.is_none()) {
+                        (widgets::command(command))
+                    }
                 }
                 time { @if let Some(since) = alert.since { (context.since(since, self.now)) } }
                 @if let Some((url, label)) = link { a.button.small href=(url) { (label) } }

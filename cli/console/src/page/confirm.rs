@@ -47,7 +47,9 @@ impl Confirmation {
                 input type="hidden" name="word" value=(command.encode());
                 p { b { (capitalize(&self.offered.says)) "." } }
                 (widgets::reason_field(reason, true))
-                div.buttons { button.button.danger name="sure" value=(self.token) { (verb) } a.button href=(url) { "Cancel" } }
+                div.buttons {
+                    button.button.danger name="sure" value=(self.token) { (verb) } a.button href=(url) { "Cancel" }
+                }
                 (widgets::command(&self.offered.command))
             }
         };

@@ -39,7 +39,12 @@ pub fn render(groups: &[GroupView], runs: &[RunSummary], now: Moment, context: &
         (widgets::plain_head("Drills", "The last successful run of each switchover or failover runbook, in a drill or in a real incident."))
         section.card {
             table.reflow {
-                thead { tr { th { "Group" } th { "Runbook" } th { "Last success" } th { "Duration" } th { "Downtime" } th { "RTO" } } }
+                thead {
+                    tr {
+                        th { "Group" } th { "Runbook" } th { "Last success" }
+                        th { "Duration" } th { "Downtime" } th { "RTO" }
+                    }
+                }
                 tbody { @for (run, group, runbook) in rows { (render_row(run, group, runbook, now, context)) } }
             }
         }
@@ -64,7 +69,9 @@ fn render_row(
             td { (runbook.name) @if runbook.kind == RunbookKind::Forced { " " span.toned.crit { "forced" } } }
             td data-label="Last success" {
                 @match (run, &runbook.practised) {
-                    (Some(run), _) => { a href=(context.run_url(&run.id)) { (run.id) } " " (context.timestamp(run.started.when, now)) }
+                    (Some(run), _) => {
+                        a href=(context.run_url(&run.id)) { (run.id) } " " (context.timestamp(run.started.when, now))
+                    }
                     (None, Some(last)) => { (last.run) " " (context.timestamp(last.at, now)) }
                     (None, None) => { (Status::unknown("None recorded")) }
                 }

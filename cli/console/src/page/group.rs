@@ -35,7 +35,11 @@ pub fn render(
         div.columns {
             div.stack {
                 section.card.topology {
-                    header { h2 { "Topology" } @if let Some(at) = sampled { p.end { "Oldest sample " (context.since(at, view.now)) " ago" } } }
+                    header {
+                        h2 { "Topology" } @if let Some(at) = sampled {
+                            p.end { "Oldest sample " (context.since(at, view.now)) " ago" }
+                        }
+                    }
                     (topology::render(view, context))
                 }
                 (tables::render_members(view, context))
@@ -49,7 +53,12 @@ pub fn render(
                 (tables::render_hosts(view, context))
                 (tables::render_drift(view, context))
                 section.card {
-                    header { h2 { "Recent runs" } a.end href=(context.url(format_args!("runs?group={}", view.name))) { "All runs of " (view.name) } }
+                    header {
+                        h2 { "Recent runs" }
+                        a.end href=(context.url(format_args!("runs?group={}", view.name))) {
+                            "All runs of " (view.name)
+                        }
+                    }
                     (runs::render_table(&Vec::from_iter(runs.iter().take(RUNS_MAX)), false, view.now, context))
                 }
             }
@@ -58,7 +67,9 @@ pub fn render(
         (tables::render_interventions(view, context))
         (widgets::history(&view.record, view.now, context))
     };
-    let alerts = html! { @if !alerts.is_empty() { section.card.tinted aria-label="Alerts" { (list.render(&alerts, context)) } } };
+    let alerts = html! {
+        @if !alerts.is_empty() { section.card.tinted aria-label="Alerts" { (list.render(&alerts, context)) } }
+    };
     let parts =
         vec![("head", render_head(view, context)), ("alerts", alerts), ("picture", picture), ("details", details)];
     PageBody::new(Tab::Overview, view.name.as_str(), view.now, parts).with_form(true)
@@ -73,13 +84,17 @@ fn render_head(view: &GroupView, context: &PageRenderContext) -> Markup {
         @if health::standbys(view).any(|member| member.replication.is_some()) { (readiness.badge()) }
     };
     let subtitle = html! {
-        @for text in [&view.description].into_iter().chain(&view.product).filter(|text| !text.is_empty()) { (text) " · " }
+        @for text in [&view.description].into_iter().chain(&view.product).filter(|text| !text.is_empty()) {
+            (text) " · "
+        }
         "Primary " b { (view.primary) }
         @if let Some(site) = health::primary(view).and_then(|primary| primary.site.as_ref()) { " in " (site) }
         " since " (context.timestamp(view.primary_since, view.now)) " · Epoch " (view.epoch)
     };
     let actions = html! {
-        @if let Some(run) = &view.open_run { a.button href=(context.run_url(&run.id)) { (run.id) (Status::of_run(run)) } }
+        @if let Some(run) = &view.open_run {
+            a.button href=(context.run_url(&run.id)) { (run.id) (Status::of_run(run)) }
+        }
         @else { a.button."if-narrow" href="#actions" { (Icon::Move) "Go to actions" } }
     };
     widgets::page_head(&[(context.url(""), "Overview")], title, subtitle, actions)

@@ -32,7 +32,9 @@ pub fn render(now: Moment, context: &PageRenderContext) -> PageBody {
                     div.body.prose {
                         (render_text(&subject.introduction))
                         @for (code, explanation) in &subject.errors {
-                            p { (context.error_code_link(&code.to_string())) " " (render_code_spans(&explanation.title)) }
+                            p {
+                                (context.error_code_link(&code.to_string())) " " (render_code_spans(&explanation.title))
+                            }
                         }
                     }
                 }

@@ -40,7 +40,9 @@ pub fn render(
     };
     let search = html! {
         form.inline-form action=(context.url("hosts")) {
-            label { input name="text" value=(query.get("text")) aria-label="Search" placeholder="Host, address or group"; }
+            label {
+                input name="text" value=(query.get("text")) aria-label="Search" placeholder="Host, address or group";
+            }
             button.button { "Filter" }
         }
     };
@@ -48,7 +50,11 @@ pub fn render(
     let table = html! {
         section.card {
             table.reflow {
-                thead { tr { th { "Host" } th { "Agent" } th { "Groups" } th { "Version" } th { "Memory free" } th { "Load" } } }
+                thead {
+                    tr {
+                        th { "Host" } th { "Agent" } th { "Groups" } th { "Version" } th { "Memory free" } th { "Load" }
+                    }
+                }
                 tbody { @for host in rows { (render_row(host, group, now, context)) } }
             }
             @if rows.is_empty() { p.empty { "No host matches." } }
@@ -74,7 +80,9 @@ fn render_row(host: &HostView, group: Option<&GroupView>, now: Moment, context: 
                 }
             }
             td data-label="Groups" {
-                @for (number, name) in host.groups.iter().take(GROUPS_MAX).enumerate() { @if number > 0 { ", " } (context.group_link(name)) }
+                @for (number, name) in host.groups.iter().take(GROUPS_MAX).enumerate() {
+                    @if number > 0 { ", " } (context.group_link(name))
+                }
                 @if more > 0 { " and " (more) " more" }
                 @if let Some(group) = group { (render_components(host, group)) }
             }

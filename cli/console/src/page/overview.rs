@@ -112,7 +112,9 @@ fn render_quorum(cluster: &ClusterView) -> Markup {
                     }
                 }
             }
-            footer { b { (reachable) " of " (format::count(voters, "voter")) " reachable" } ", " (needed) " needed. " br; (outlook) }
+            footer {
+                b { (reachable) " of " (format::count(voters, "voter")) " reachable" } ", " (needed) " needed. " br; (outlook)
+            }
         }
     }
 }

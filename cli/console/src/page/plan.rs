@@ -53,7 +53,9 @@ pub fn render(
     let blockers: Vec<&Fault> = refused.into_iter().chain(blockers).collect();
     let markup = html! {
         (render_head(params, view, context))
-        @if runbook.kind == RunbookKind::Forced { section.card.body.notice.crit { p { (render_primary_warning(group)) } } }
+        @if runbook.kind == RunbookKind::Forced {
+            section.card.body.notice.crit { p { (render_primary_warning(group)) } }
+        }
         @if let Some(run) = &group.open_run {
             section.card.body.notice.warn.no-print {
                 p {
@@ -63,11 +65,15 @@ pub fn render(
             }
         }
         // An ambiguous target is a question that the form asks, and not an error.
-        @for fault in blockers.iter().filter(|fault| fault.code != error_code::AMBIGUOUS_TARGET) { (render_fault(fault, context)) }
+        @for fault in blockers.iter().filter(|fault| fault.code != error_code::AMBIGUOUS_TARGET) {
+            (render_fault(fault, context))
+        }
         (render_options(params, view, &blockers, context))
         @if let Some(offer) = offer {
             @let warnings = render_warnings(offer.view);
-            @if !warnings.0.is_empty() { section.card { header { h2 { "Before you start" } } ul.body.points { (warnings) } } }
+            @if !warnings.0.is_empty() {
+                section.card { header { h2 { "Before you start" } } ul.body.points { (warnings) } }
+            }
             (render_data_loss(offer.view))
             (steps::render(offer.view))
             (render_start_form(params, offer, context))
@@ -127,7 +133,11 @@ fn render_options(
                 (form.render_inputs(false))
                 (form.render_overrides(blockers.iter().copied()))
                 @if !request.reason.is_empty() { input type="hidden" name="reason" value=(request.reason); }
-                div.wide-field { button.button.primary[view.is_none()] { @if view.is_some() { "Plan again" } @else { "Show the plan" } } }
+                div.wide-field {
+                    button.button.primary[view.is_none()] {
+                        @if view.is_some() { "Plan again" } @else { "Show the plan" }
+                    }
+                }
             }
         }
     }
@@ -173,21 +183,34 @@ pub(super) fn render_data_loss(view: &PlanView) -> Markup {
             p.body { b { (loss.verdict()) } }
             @if !loss.databases.is_empty() {
                 table.reflow {
-                    thead { tr { th { "Database" } th { "Last commit on old primary" } th { "Last commit on target" } th { "Loss" } } }
+                    thead {
+                        tr {
+                            th { "Database" } th { "Last commit on old primary" }
+                            th { "Last commit on target" } th { "Loss" }
+                        }
+                    }
                     @for own in &loss.databases {
                         tr {
                             th.full scope="row" { b { (own.name) } }
-                            td data-label="Old primary" { (own.old.last_commit.value().map_or("unknown", String::as_str)) }
-                            td data-label="Target" { (own.target.last_commit.value().map_or("unknown", String::as_str)) }
+                            td data-label="Old primary" {
+                                (own.old.last_commit.value().map_or("unknown", String::as_str))
+                            }
+                            td data-label="Target" {
+                                (own.target.last_commit.value().map_or("unknown", String::as_str))
+                            }
                             td.full data-label="Loss" {
-                                (own.describe_loss(loss.made)) @for caution in &own.cautions { p.toned.warn { (caution) } }
+                                (own.describe_loss(loss.made)) @for caution in &own.cautions {
+                                    p.toned.warn { (caution) }
+                                }
                             }
                         }
                     }
                 }
             }
             @if !loss.cautions.is_empty() { div.body { @for caution in &loss.cautions { p.toned.warn { (caution) } } } }
-            footer { "All databases move together, so the worst case applies. An unknown loss ranks above any known loss." }
+            footer {
+                "All databases move together, so the worst case applies. An unknown loss ranks above any known loss."
+            }
         }
     }
 }
@@ -212,7 +235,9 @@ fn render_start_form(
                 (widgets::reason_field(&plan.reason, false))
                 @if accepts { (widgets::consent_field("group", plan.group.as_str(), denial.is_none())) }
                 div.buttons {
-                    button.button.danger[is_dangerous].primary[!is_dangerous] disabled[denial.is_some()] { "Start " (plan.runbook) }
+                    button.button.danger[is_dangerous].primary[!is_dangerous] disabled[denial.is_some()] {
+                        "Start " (plan.runbook)
+                    }
                     a.button href=(context.url(format_args!("group/{}", plan.group))) { "Cancel" }
                 }
                 @if let Some(reason) = denial { p.toned.warn { (reason) } }

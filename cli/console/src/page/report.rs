@@ -36,10 +36,16 @@ pub fn render_site_document(site_move: &SiteMoveView, runs: &[(RunView, GroupVie
         @if let Some(aborted) = &site_move.aborted { p { "Aborted by " (aborted.who) ": " (aborted.why) } }
         section.card {
             table.reflow {
-                thead { tr { th { "Order" } th { "Run" } th { "Primary" } th { "Result" } th { "Downtime" } th { "Data loss" } } }
+                thead {
+                    tr {
+                        th { "Order" } th { "Run" } th { "Primary" }
+                        th { "Result" } th { "Downtime" } th { "Data loss" }
+                    }
+                }
                 @for group in &site_move.groups {
                     tr {
-                        td { (group.order) } td { (group.run) } td { (group.old) " to " (group.new) } td { (group.state) }
+                        td { (group.order) } td { (group.run) }
+                        td { (group.old) " to " (group.new) } td { (group.state) }
                         @if let Some((run, view)) = runs.iter().find(|(run, _)| run.summary.id == group.run) {
                             @let facts = RunFacts::new(run, Some(view));
                             td data-label="Downtime" { (figures::render_downtime(&facts)) }
@@ -69,12 +75,16 @@ fn render_frame(id: &str, now: Moment, zone: &TimeZone, body: &Markup, document:
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width,initial-scale=1";
                 title { "Report of " (id) }
-                style { (PreEscaped(include_str!("../../asset/baton.css"))) (PreEscaped(include_str!("../../asset/report.css"))) }
+                style {
+                    (PreEscaped(include_str!("../../asset/baton.css"))) (PreEscaped(include_str!("../../asset/report.css")))
+                }
             }
             body {
                 (ICONS_SVG)
                 main {
-                    div.mast { span { b { "Baton" } ", report of " (id) } span { "as of " (format_local_and_utc(now, zone)) } }
+                    div.mast {
+                        span { b { "Baton" } ", report of " (id) } span { "as of " (format_local_and_utc(now, zone)) }
+                    }
                     (body)
                     div.signatures { span { "reviewed by" } span { "follow-up actions" } span { "date" } }
                 }
@@ -145,7 +155,8 @@ fn render_decisions(run: &RunView, zone: &TimeZone) -> Markup {
     html! {
         @for line in lines {
             p {
-                time.muted { (display::format_time(line.author.when, zone)) } " " b { (line.author.who) } " " (line.what)
+                time.muted { (display::format_time(line.author.when, zone)) }
+                " " b { (line.author.who) } " " (line.what)
                 @if !line.author.why.is_empty() { ": “" (line.author.why) "”" }
             }
         }
@@ -166,7 +177,11 @@ fn render_steps(facts: &RunFacts) -> Markup {
                         td.full { span.muted { (step.id) } " " (facts.step_name(step)) small { (step.note) } }
                         td.full { (join_truncated(step.tasks.iter().map(host), HOSTS_MAX)) }
                         td { (Status::of_step(step)) }
-                        td.right { @if let Some((began, ended)) = step.began.zip(step.ended) { (format::duration(ended.since(began))) } }
+                        td.right {
+                            @if let Some((began, ended)) = step.began.zip(step.ended) {
+                                (format::duration(ended.since(began)))
+                            }
+                        }
                     }
                 }
             }

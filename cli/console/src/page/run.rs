@@ -63,7 +63,9 @@ fn render_head(view: &RunView, context: &PageRenderContext) -> Markup {
     let title = html! {
         h1 {
             (capitalize(run.runbook.as_str())) " of " (run.group)
-            @if let Some(new) = view.new.as_ref().filter(|_| run.kind != RunbookKind::Maintenance) { ": " (view.old) " → " (new) }
+            @if let Some(new) = view.new.as_ref().filter(|_| run.kind != RunbookKind::Maintenance) {
+                ": " (view.old) " → " (new)
+            }
         }
         (Status::of_run(run).badge())
         @if run.kind == RunbookKind::Forced { (Status::warning("Forced").badge()) }
@@ -77,7 +79,9 @@ fn render_head(view: &RunView, context: &PageRenderContext) -> Markup {
         div.buttons {
             a.button href={ (url) "/report" } { "Report" }
             @if run.waiting {
-                a.button.primary href={ (url) "#selected" } { @if is_halted(run) { "Go to failed step" } @else { "Go to commands" } }
+                a.button.primary href={ (url) "#selected" } {
+                    @if is_halted(run) { "Go to failed step" } @else { "Go to commands" }
+                }
             }
         }
     };
@@ -96,7 +100,11 @@ fn render_request(view: &RunView) -> Markup {
                 @for (guard, reason) in &view.overrides { dt { "Override" } dd { (guard) ": " (reason) } }
                 @if let Some(loss) = &view.accepted_loss {
                     dt { "Data loss" }
-                    dd { (loss.bill.verdict()) "; accepted by " (view.summary.started.who) ", who typed " code { (loss.typed) } }
+                    dd {
+                        (loss.bill.verdict()) "; accepted by " (view.summary.started.who) ", who typed " code {
+                            (loss.typed)
+                        }
+                    }
                 }
             }
         }

@@ -56,7 +56,9 @@ pub fn render_choice(
     let encoded = command.map(RunControlCommand::encode).unwrap_or_default();
     html! {
         div.choice {
-            button.button.primary[is_filled].danger[is_dangerous] name="word" value=(encoded) disabled[denial.is_some()] { (label(offered)) }
+            button.button.primary[is_filled].danger[is_dangerous] name="word" value=(encoded) disabled[denial.is_some()] {
+                (label(offered))
+            }
             div {
                 (capitalize(&offered.says)) "."
                 @if let Some(reason) = denial { " " span.toned.warn { (reason) } }

@@ -43,7 +43,9 @@ impl RunbookForm<'_> {
                     @if !is_obvious { option value="" { "Chosen by the runbook" } }
                     @for member in standbys {
                         @let is_selected = member.name.as_str() == self.request.to || (is_obvious && is_offered(member));
-                        option value=(member.name) selected[is_selected] disabled[!is_offered(member)] { (describe_member(member)) }
+                        option value=(member.name) selected[is_selected] disabled[!is_offered(member)] {
+                            (describe_member(member))
+                        }
                     }
                 }
             }
@@ -64,7 +66,9 @@ impl RunbookForm<'_> {
         let names: BTreeSet<_> = names.map(|name| (!asks.contains(name), name)).collect();
         html! {
             @for (is_optional, name) in names {
-                @if !(is_optional && only_required) { (self.render_input(name, inputs.get(name).unwrap_or(&untyped), !is_optional)) }
+                @if !(is_optional && only_required) {
+                    (self.render_input(name, inputs.get(name).unwrap_or(&untyped), !is_optional))
+                }
             }
         }
     }
@@ -77,13 +81,19 @@ impl RunbookForm<'_> {
         let value = given
             .map_or(default.clone(), |text| input.parse_value(text).map_or(text.clone(), |value| format_value(&value)));
         let invalid = error.as_ref().map(|_| "true");
-        let help = html! { small { (input.description) } @if let Some(error) = &error { small.toned.crit role="alert" { (error) } } };
+        let help = html! {
+            small { (input.description) } @if let Some(error) = &error { small.toned.crit role="alert" { (error) } }
+        };
         let menu = |options: Vec<(&str, String)>| {
             html! {
                 select name=(field) required[is_required] aria-invalid=[invalid] {
-                    @if input.default.is_none() { option value="" { @if is_required { "Choose…" } @else { "Not set" } } }
+                    @if input.default.is_none() {
+                        option value="" { @if is_required { "Choose…" } @else { "Not set" } }
+                    }
                     @for (option, label) in options {
-                        option value=(option) selected[option == value] { (label) @if option == default { " (default)" } }
+                        option value=(option) selected[option == value] {
+                            (label) @if option == default { " (default)" }
+                        }
                     }
                 }
             }
@@ -109,7 +119,9 @@ impl RunbookForm<'_> {
             }
             RunbookInputType::List => html! {
                 @if input.default.is_some() { input type="hidden" name=(field) value="[]"; }
-                textarea name={ (self.prefix) "lines." (name) } rows="3" required[is_required] placeholder="One value per line" { (value) }
+                textarea name={ (self.prefix) "lines." (name) } rows="3" required[is_required] placeholder="One value per line" {
+                    (value)
+                }
             },
             RunbookInputType::Integer | RunbookInputType::String => html! {
                 @let kind = if input.kind == RunbookInputType::Integer && error.is_none() { "number" } else { "text" };
@@ -144,7 +156,9 @@ impl RunbookForm<'_> {
                             }
                         }
                     }
-                    label.field { span { "Why this is safe" } input name={ (self.prefix) "because" } autocomplete="off"; }
+                    label.field {
+                        span { "Why this is safe" } input name={ (self.prefix) "because" } autocomplete="off";
+                    }
                 }
             }
         }

@@ -61,7 +61,9 @@ pub fn render(runs: &[RunSummary], query: &PageQuery, now: Moment, context: &Pag
                         "The coordinators keep each group's latest runs. The oldest is from " (context.timestamp(oldest.started.when, now)) ". "
                     }
                     @if !hidden.is_empty() {
-                        a href={ (url) (query.clone().with("repairs", "shown")) } { "Show " (format::count(hidden.len(), "successful automatic repair")) }
+                        a href={ (url) (query.clone().with("repairs", "shown")) } {
+                            "Show " (format::count(hidden.len(), "successful automatic repair"))
+                        }
                     }
                 }
                 (pages)
@@ -128,9 +130,13 @@ fn render_filters(runs: &[RunSummary], query: &PageQuery, url: &str) -> Markup {
     html! {
         form.card.body.filters action=(url) {
             @for (label, name, options) in menus {
-                label.field { span { (label) } (widgets::select(name, query, [("", "All")].into_iter().chain(options))) }
+                label.field {
+                    span { (label) } (widgets::select(name, query, [("", "All")].into_iter().chain(options)))
+                }
             }
-            label.field { span { "Search" } input name="text" value=(query.get("text")) placeholder="Run, author, reason"; }
+            label.field {
+                span { "Search" } input name="text" value=(query.get("text")) placeholder="Run, author, reason";
+            }
             div.buttons { button.button.primary { "Filter" } a.button href=(url) { "Clear" } }
         }
     }
@@ -152,7 +158,12 @@ pub(super) fn render_table(runs: &[&RunSummary], all_groups: bool, now: Moment, 
             tbody {
                 @for runs in runs.chunk_by(|run, next| run.site_move == next.site_move) {
                     @if let Some(id) = runs[0].site_move.as_ref().filter(|_| all_groups) {
-                        tr { th.full colspan="7" { a.name href=(context.url(id)) { (Icon::Move) " " (id) } " " span.muted { (runs[0].started.why) } } }
+                        tr {
+                            th.full colspan="7" {
+                                a.name href=(context.url(id)) { (Icon::Move) " " (id) }
+                                " " span.muted { (runs[0].started.why) }
+                            }
+                        }
                     }
                     @for run in runs { (render_row(run, all_groups, now, context)) }
                 }
@@ -178,7 +189,11 @@ fn render_row(run: &RunSummary, all_groups: bool, now: Moment, context: &PageRen
                 @else if let Some(member) = &run.repaired_member { " " (member) }
                 small { (format::truncate(&detail, DETAIL_CHARACTERS_MAX)) }
             }
-            td { span.trigger { (icon) @if trigger(run) == RunTriggerKind::Operator { (run.started.who) } @else { (label) } } }
+            td {
+                span.trigger {
+                    (icon) @if trigger(run) == RunTriggerKind::Operator { (run.started.who) } @else { (label) }
+                }
+            }
             td { (Status::of_run(run)) }
             td.muted data-label="Started" { (context.timestamp(run.started.when, now)) }
             td.right.muted.num data-label="Duration" {

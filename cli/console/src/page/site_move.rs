@@ -69,7 +69,10 @@ fn render_figures(view: &SiteMoveView, context: &PageRenderContext) -> Markup {
         view.groups.iter().filter_map(|group| group.summary.as_ref()).filter(|run| run.waiting).collect();
     html! {
         dl.card.figures {
-            div { dt { "Groups moved" } dd { (moved) " " span.unit { "of " (view.groups.len() + view.left_behind.len()) } } }
+            div {
+                dt { "Groups moved" }
+                dd { (moved) " " span.unit { "of " (view.groups.len() + view.left_behind.len()) } }
+            }
             div { dt { "Duration" } dd { (format::duration(view.ended.unwrap_or(view.now).since(view.started.when))) } }
             div {
                 dt { "Longest downtime" }
@@ -82,7 +85,11 @@ fn render_figures(view: &SiteMoveView, context: &PageRenderContext) -> Markup {
             }
             div.crit[!waiting.is_empty()] {
                 dt { "Runs that need an operator" }
-                dd { (waiting.len()) @for run in waiting.iter().take(NAMES_MAX) { " " a.unit href=(context.run_url(&run.id)) { (run.id) } } }
+                dd {
+                    (waiting.len()) @for run in waiting.iter().take(NAMES_MAX) {
+                        " " a.unit href=(context.run_url(&run.id)) { (run.id) }
+                    }
+                }
             }
         }
     }
@@ -94,10 +101,15 @@ pub(super) fn render_chart(chart: &SiteChart, result: &str, rows: Markup) -> Mar
         section.card {
             header { h2 { "Order and downtime" } (time_legend()) }
             table.plan.reflow {
-                colgroup { @for width in ["4rem", "10rem", "9.5rem", "auto", "13rem", "5.5rem"] { col style={ "width:" (width) }; } }
+                colgroup {
+                    @for width in ["4rem", "10rem", "9.5rem", "auto", "13rem", "5.5rem"] {
+                        col style={ "width:" (width) };
+                    }
+                }
                 thead {
                     tr {
-                        th { "Order" } th { "Group" } th { "Primary" } th.chart { (chart.render_axis()) } th { (result) }
+                        th { "Order" } th { "Group" } th { "Primary" }
+                        th.chart { (chart.render_axis()) } th { (result) }
                         th { span.visually-hidden { "Details" } }
                     }
                 }
@@ -118,7 +130,9 @@ pub(super) fn render_group_cells(
         td { span.order { (order) } }
         th scope="row" {
             (context.group_link(group))
-            small { @if depends_on.is_empty() { "No dependencies" } @else { "Needs " (join_truncated(depends_on, NAMES_MAX)) } }
+            small {
+                @if depends_on.is_empty() { "No dependencies" } @else { "Needs " (join_truncated(depends_on, NAMES_MAX)) }
+            }
         }
     }
 }
@@ -133,17 +147,25 @@ fn render_row(
     html! {
         tr {
             (render_group_cells(group.order, &group.group, &group.depends_on, context))
-            td { span.muted { (group.old) " → " } b { (group.new) } small { @if group.transferred { "Moved" } @else { "Not moved" } } }
+            td {
+                span.muted { (group.old) " → " } b { (group.new) } small {
+                    @if group.transferred { "Moved" } @else { "Not moved" }
+                }
+            }
             td.chart { (chart.render_row(&group.group)) }
             td.estimate {
                 (group.summary.as_ref().map_or_else(pruned, Status::of_run))
                 small {
-                    @if let Some(outage) = group.outage { "Down " (format::downtime(outage.max_duration(view.now))) br; }
+                    @if let Some(outage) = group.outage {
+                        "Down " (format::downtime(outage.max_duration(view.now))) br;
+                    }
                     (format::truncate(&group.detail, 48))
                 }
             }
             td.right.details {
-                @if group.summary.is_some() { a.muted href=(context.run_url(&group.run)) aria-label={ "Run " (group.run) } { "Run" } }
+                @if group.summary.is_some() {
+                    a.muted href=(context.run_url(&group.run)) aria-label={ "Run " (group.run) } { "Run" }
+                }
             }
         }
     }

@@ -49,7 +49,9 @@ impl SitePlanPage<'_> {
             html! { h1 { (title) } @if view.is_some() { (Status::new(Tone::Info, Icon::Note, "Plan").badge()) } };
         let subtitle = html! {
             @if view.is_some() { "Planned at " (context.timestamp(now, now)) ". Nothing has been changed." }
-            @else { "Moves every group whose primary is at a site, in the order of their dependencies. A plan changes nothing." }
+            @else {
+                "Moves every group whose primary is at a site, in the order of their dependencies. A plan changes nothing."
+            }
         };
         let sites = forms::render_sites(self, context);
         let markup = html! {
@@ -63,7 +65,9 @@ impl SitePlanPage<'_> {
                 div.columns.even { (self.render_notes(view, context)) (forms::render_start(shown, context)) }
                 @if let Some(group) = self.selected {
                     (forms::render_group_options(shown, group, context))
-                    @for own in view.groups.iter().filter(|own| own.group == group.name) { (plan::steps::render(&own.preview)) }
+                    @for own in view.groups.iter().filter(|own| own.group == group.name) {
+                        (plan::steps::render(&own.preview))
+                    }
                 }
             } @else {
                 section.card.body { (sites) }
@@ -96,7 +100,11 @@ impl SitePlanPage<'_> {
                     }
                     td.chart { (chart.render_row(group)) }
                     td.estimate data-label="Estimated downtime" {
-                        div { b.num { (widgets::optional_duration(downtime)) } @if let Some(rto) = rto { small { "RTO " (format::duration(*rto)) } } }
+                        div {
+                            b.num { (widgets::optional_duration(downtime)) } @if let Some(rto) = rto {
+                                small { "RTO " (format::duration(*rto)) }
+                            }
+                        }
                         @if let Some((downtime, rto)) = downtime.zip(*rto) { (widgets::meter(downtime, rto)) }
                     }
                     (details(group, "Steps"))
@@ -106,13 +114,17 @@ impl SitePlanPage<'_> {
                 tr.blocked {
                     td { span.order { (Status::warning("Blocked").symbol()) } }
                     th scope="row" { (context.group_link(group)) small { "Stays in " (view.from) } }
-                    td colspan="3" { b { "Cannot move: " (widgets::fault_title(fault)) } div.muted { (widgets::fault_detail(&with_console_remedy(fault), context)) } }
+                    td colspan="3" {
+                        b { "Cannot move: " (widgets::fault_title(fault)) }
+                        div.muted { (widgets::fault_detail(&with_console_remedy(fault), context)) }
+                    }
                     (details(group, "Options"))
                 }
             }
             @for (group, reason) in &view.excluded {
                 tr {
-                    td {} th scope="row" { (context.group_link(group)) } td.muted colspan="3" { (reason) } (details(group, "Options"))
+                    td {} th scope="row" { (context.group_link(group)) }
+                    td.muted colspan="3" { (reason) } (details(group, "Options"))
                 }
             }
         };
@@ -126,7 +138,7 @@ impl SitePlanPage<'_> {
             .groups
             .iter()
             .filter_map(|own| self.group(&own.group))
-            .filter(|group| health::service(group).tone == Tone::Ok);
+            .filter(|group| health::is_primary_healthy(group));
         let healthy = join_truncated(healthy.map(|group| &group.name), NAMES_MAX);
         let staying = join_truncated(view.blocked.keys().chain(view.excluded.keys()), NAMES_MAX);
         html! {
@@ -181,9 +193,13 @@ fn render_figures(view: &SitePlanView, chart: &SiteChart) -> Markup {
                 dt { "Groups to move" }
                 dd {
                     (view.groups.len()) " "
-                    span.unit { "of " (view.groups.len() + view.blocked.len() + view.excluded.len()) " in " (view.from) }
+                    span.unit {
+                        "of " (view.groups.len() + view.blocked.len() + view.excluded.len()) " in " (view.from)
+                    }
                     @if !view.blocked.is_empty() {
-                        small { (Status::warning(format!("{} cannot move", join_truncated(view.blocked.keys(), NAMES_MAX)))) }
+                        small {
+                            (Status::warning(format!("{} cannot move", join_truncated(view.blocked.keys(), NAMES_MAX))))
+                        }
                     }
                 }
             }
@@ -191,7 +207,9 @@ fn render_figures(view: &SitePlanView, chart: &SiteChart) -> Markup {
                 dt { "Estimated duration" }
                 dd {
                     (widgets::optional_duration(chart.duration))
-                    small { @if view.forced { "It depends on the failure" } @else { "From each group’s last switchover" } }
+                    small {
+                        @if view.forced { "It depends on the failure" } @else { "From each group’s last switchover" }
+                    }
                 }
             }
             div {
@@ -200,7 +218,9 @@ fn render_figures(view: &SitePlanView, chart: &SiteChart) -> Markup {
                     (widgets::optional_duration(longest.map(|(downtime, _)| downtime)))
                     @if let Some((_, own)) = longest {
                         " " span.unit { "for " (own.group) }
-                        @if late.is_empty() { small { "Estimated for " (measured) " of " (format::count(view.groups.len(), "group")) } }
+                        @if late.is_empty() {
+                            small { "Estimated for " (measured) " of " (format::count(view.groups.len(), "group")) }
+                        }
                         @else { small { (Status::warning(format!("Exceeds the RTO of {late}"))) } }
                     }
                 }

@@ -30,7 +30,9 @@ pub fn plain_head(title: &str, subtitle: &str) -> Markup {
 
 /// A command line, which does not wrap inside an option.
 pub fn command(line: &str) -> Markup {
-    html! { code.command { @for (number, word) in line.split(' ').enumerate() { @if number > 0 { " " } span { (word) } } } }
+    html! {
+        code.command { @for (number, word) in line.split(' ').enumerate() { @if number > 0 { " " } span { (word) } } }
+    }
 }
 
 /// The title of the error's code. Unlike the message, it contains no program output.
@@ -78,7 +80,11 @@ pub fn consent_field(noun: &str, name: &str, is_allowed: bool) -> Markup {
 
 /// A menu for the query's field `name`. `options` holds values and their labels.
 pub fn select<'a>(name: &str, query: &PageQuery, options: impl IntoIterator<Item = (&'a str, &'a str)>) -> Markup {
-    html! { select name=(name) { @for (value, label) in options { option value=(value) selected[value == query.get(name)] { (label) } } } }
+    html! {
+        select name=(name) {
+            @for (value, label) in options { option value=(value) selected[value == query.get(name)] { (label) } }
+        }
+    }
 }
 
 /// Returns the rows that the query's page number selects, and the links to the neighbouring pages.

@@ -145,6 +145,10 @@ fn forced_failover_calls_only_a_reachable_primary_healthy() {
     let mut group = group_at(&["east", "west"]);
     group.runbooks[0].kind = RunbookKind::Forced;
     assert_contains(&group_page(&group), &["The primary a1 is healthy.", "button danger"]);
+    let probe = json!({ "component": "app", "host": "pg1", "member": "a1", "exclusive": true, "health": "healthy", "what": "" });
+    group.components = vec![serde_json::from_value(probe).unwrap()];
+    group.members[0].replication.as_mut().unwrap().status.role = ReplicationRole::Unknown;
+    assert_contains(&group_page(&group), &["Some checks of a1 do not pass."]);
     group.members[0].hosts[0].reached_by.clear();
     assert_contains(&group_page(&group), &["State of a1: unknown."]);
 }

@@ -46,7 +46,8 @@ pub fn render_moves(view: &GroupView, context: &PageRenderContext) -> Markup {
 pub fn render_primary_warning(view: &GroupView) -> Markup {
     let (primary, status) = (&view.primary, health::service(view));
     html! {
-        @if status.tone == Tone::Ok { b { "The primary " (primary) " is healthy." } " Use a switchover. " }
+        @if health::is_primary_healthy(view) { b { "The primary " (primary) " is healthy." } " Use a switchover. " }
+        @else if status.tone == Tone::Ok { b { "Some checks of " (primary) " do not pass. " } }
         @else { b { "State of " (primary) ": " (status.label.to_lowercase()) ". " } }
         "Force a failover only when " (primary) " has failed or is unreachable."
     }
@@ -80,14 +81,21 @@ fn render_readiness(runbook: &RunbookView, view: &GroupView, context: &PageRende
             small { (Status::warning(format!("Not before {} has finished", run.id))) }
         } @else if let Some(check) = &runbook.ready {
             @match &check.readiness {
-                RunbookReadiness::Ready => { small { (Status::ok("Ready")) " since " (context.timestamp(check.since, view.now)) } }
+                RunbookReadiness::Ready => {
+                    small { (Status::ok("Ready")) " since " (context.timestamp(check.since, view.now)) }
+                }
                 RunbookReadiness::NotReady { because } => {
-                    small { (Status::warning("Not ready")) " " (widgets::fault_title(because)) " " (context.error_code_link(&because.code)) }
+                    small {
+                        (Status::warning("Not ready")) " " (widgets::fault_title(because)) " " (context.error_code_link(&because.code))
+                    }
                 }
                 RunbookReadiness::NotTried { because } => { small { "Not checked: " (because) } }
             }
             @if !check.left_out.is_empty() {
-                details { summary.muted { (format::count(check.left_out.len(), "precheck")) " not checked" } small { (check.left_out.join("; ")) } }
+                details {
+                    summary.muted { (format::count(check.left_out.len(), "precheck")) " not checked" }
+                    small { (check.left_out.join("; ")) }
+                }
             }
         }
     }
@@ -132,8 +140,12 @@ pub fn render_protection(view: &GroupView, context: &PageRenderContext) -> Marku
             h2.visually-hidden { "Protection" }
             dl.body.facts {
                 dt { "Automatic failover" } dd { (automatic) }
-                @if let Some(own) = view.automatic.as_ref().filter(|own| !own.what.is_empty()) { dd.wide-field { small { (own.what) } } }
-                @if let Some(replication) = &view.replication { dt { "Synchronous" } dd { (replication.describe_set()) } }
+                @if let Some(own) = view.automatic.as_ref().filter(|own| !own.what.is_empty()) {
+                    dd.wide-field { small { (own.what) } }
+                }
+                @if let Some(replication) = &view.replication {
+                    dt { "Synchronous" } dd { (replication.describe_set()) }
+                }
                 dt { "Objectives" } dd { @if objectives.is_empty() { "None set" } @else { (objectives.join(" · ")) } }
                 dt { "Last drill" } dd { (drills::render_last_drill(view)) }
                 @if let Some(next) = view.booking.as_ref().filter(|next| next.missed.is_none()) {

@@ -20,7 +20,12 @@ pub fn render_members(view: &GroupView, context: &PageRenderContext) -> Markup {
         section.card {
             header { h2 { "Members" } span.count { (view.members.len()) } }
             table.reflow {
-                thead { tr { th { "Member" } th { "Role" } th { "Replication" } th { "Mode" } th { "Lag, last 60 min" } th { "Readiness" } } }
+                thead {
+                    tr {
+                        th { "Member" } th { "Role" } th { "Replication" }
+                        th { "Mode" } th { "Lag, last 60 min" } th { "Readiness" }
+                    }
+                }
                 tbody { @for member in &view.members { (render_member(member, view, context)) } }
             }
         }
@@ -94,7 +99,9 @@ pub fn render_drift(view: &GroupView, context: &PageRenderContext) -> Markup {
                     @for drift in &view.alike {
                         li {
                             (context.timestamp(drift.since, view.now))
-                            span { b { (drift.name) } ", " (drift.host) " against " (drift.with) ": " (drift.describe(usize::MAX)) }
+                            span {
+                                b { (drift.name) } ", " (drift.host) " against " (drift.with) ": " (drift.describe(usize::MAX))
+                            }
                         }
                     }
                 }
@@ -112,7 +119,9 @@ pub fn render_interventions(view: &GroupView, context: &PageRenderContext) -> Ma
                     @for own in view.alerts.iter().rev() {
                         li {
                             (context.timestamp(own.at, view.now))
-                            span { @if own.failed { (Status::critical("Failed")) " " } b { (own.host) } ": " (own.what) }
+                            span {
+                                @if own.failed { (Status::critical("Failed")) " " } b { (own.host) } ": " (own.what)
+                            }
                         }
                     }
                 }

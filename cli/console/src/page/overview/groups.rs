@@ -77,7 +77,10 @@ pub fn render(view: &SystemStatusView, context: &PageRenderContext) -> Markup {
     let columns = MemberColumn::list(&view.groups);
     html! {
         section.card {
-            header { h2 { "Groups" } span.count { (view.groups.len()) } p.end { "Lag of the most current standby, last 60 min" } }
+            header {
+                h2 { "Groups" } span.count { (view.groups.len()) }
+                p.end { "Lag of the most current standby, last 60 min" }
+            }
             table.groups.reflow {
                 thead {
                     tr {
@@ -146,9 +149,13 @@ fn render_links(group: &GroupView, columns: &[MemberColumn]) -> Markup {
     html! {
         @for member in columns[usize::from(points_right)].members(group) {
             @if let Some(link) = ReplicationLink::to(member, group) {
-                @let label = if link.state == ReplicationState::Replicating { link.mode_label() } else { link.state.as_str() };
+                @let label = if link.state == ReplicationState::Replicating { link.mode_label() } else {
+                    link.state.as_str()
+                };
                 svg width="96" height="28" role="img" aria-label={ (link.upstream.name) " to " (member.name) ": " (label) } {
-                    text class=(if link.is_broken() { "t-tone crit middle" } else { "t-small middle" }) x="48" y="8" { (label) }
+                    text class=(if link.is_broken() { "t-tone crit middle" } else { "t-small middle" }) x="48" y="8" {
+                        (label)
+                    }
                     g transform=[(!points_right).then_some("matrix(-1 0 0 1 96 0)")] {
                         path.edge.(link.line_class()) d="M0 16H87" {}
                         @if link.is_broken() { path.edge.crit d="m88 12 8 8m0-8-8 8" {} }

@@ -37,7 +37,9 @@ pub fn render(view: &PlanView) -> Markup {
                                     small { (format_step_notes(step, plan)) }
                                 }
                                 (render_condition(step))
-                                @if !matches!(step.condition, StepCondition::Never(_)) { (render_step_work(step, stage.precheck, &observed, plan)) }
+                                @if !matches!(step.condition, StepCondition::Never(_)) {
+                                    (render_step_work(step, stage.precheck, &observed, plan))
+                                }
                             }
                         }
                     }
@@ -71,10 +73,14 @@ fn render_condition(step: &PlanStep) -> Markup {
     html! {
         @match &step.condition {
             StepCondition::Always => {}
-            StepCondition::Never(reason) => { p.muted { (Icon::Skipped) " skipped: does not apply (" (reason) " is false)" } }
+            StepCondition::Never(reason) => {
+                p.muted { (Icon::Skipped) " skipped: does not apply (" (reason) " is false)" }
+            }
             StepCondition::Deferred(when) => { p.muted { "only if " (when) " (depends on earlier steps)" } }
         }
-        @if let Some(refusal) = &step.refusal { p.muted { "The run cannot start unless this check passes: " (refusal.remedy) } }
+        @if let Some(refusal) = &step.refusal {
+            p.muted { "The run cannot start unless this check passes: " (refusal.remedy) }
+        }
     }
 }
 
@@ -120,7 +126,9 @@ fn render_step_work(
         StepOperation::Rejoin { member } => html! { p { (member) " is marked as a healthy standby again" } },
         StepOperation::Rearm => html! { p { "automatic failover is re-armed" } },
         StepOperation::ProveUnreachable { endpoints, from, .. } => html! {
-            p { "at least " (from) " coordinators must confirm that these endpoints are unreachable: " (endpoints.join(", ")) }
+            p {
+                "at least " (from) " coordinators must confirm that these endpoints are unreachable: " (endpoints.join(", "))
+            }
         },
         StepOperation::Confirm { text } => html! { p.toned.warn { "requires confirmation: " (text) } },
         StepOperation::Approval { text } => html! { p.toned.warn { "requires approval by a second person: " (text) } },
@@ -175,10 +183,16 @@ fn render_task(
     html! {
         p {
             (icon.symbol()) " "
-            span { span.muted { (task.action) ": " } (text) @if let Some(fault) = fault.filter(|_| !task.deferred) { ": " (fault.message) " " (fault.remedy) } }
+            span {
+                span.muted { (task.action) ": " } (text) @if let Some(fault) = fault.filter(|_| !task.deferred) {
+                    ": " (fault.message) " " (fault.remedy)
+                }
+            }
         }
         @if let Some(change) = change {
-            pre.diff { @for line in change.lines() { span.ok[line.starts_with('+')].crit[line.starts_with('-')] { (line) } } }
+            pre.diff {
+                @for line in change.lines() { span.ok[line.starts_with('+')].crit[line.starts_with('-')] { (line) } }
+            }
         }
     }
 }

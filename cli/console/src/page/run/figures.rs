@@ -35,7 +35,9 @@ pub fn render(facts: &RunFacts, zone: &TimeZone) -> Markup {
             div {
                 dt { "Progress" }
                 dd {
-                    (count(StepDisplayState::Done)) " " span.unit { "of " (format::count(steps.clone().count(), "step")) " done" }
+                    (count(StepDisplayState::Done)) " " span.unit {
+                        "of " (format::count(steps.clone().count(), "step")) " done"
+                    }
                     small {
                         "In " (format::duration(facts.end().since(run.summary.started.when)))
                         @for (state, label) in [(StepDisplayState::Failed, "failed"), (StepDisplayState::Pending, "not started")] {

@@ -62,7 +62,9 @@ impl<'a> Selection<'a> {
             section #selected .card.step-detail.danger[status.tone == Tone::Critical] {
                 header {
                     (status.symbol())
-                    h2 { @if let Some(step) = self.step { "Step " (step.id) ": " (self.facts.step_name(step)) } @else { (super::title(run)) } }
+                    h2 {
+                        @if let Some(step) = self.step { "Step " (step.id) ": " (self.facts.step_name(step)) } @else { (super::title(run)) }
+                    }
                     p.end {
                         @if let Some(task) = self.task {
                             (context.host_link(&task.host)) " · " (task.action)
@@ -77,7 +79,9 @@ impl<'a> Selection<'a> {
                         @if !summary.over { (render_waits(run, context)) }
                         @if let Some(step) = self.step {
                             @if !step.note.is_empty() && step.waits_for.is_empty() { p { (step.note) } }
-                            @else if step.tasks.is_empty() && step.state != StepDisplayState::Waiting { p.muted { (status.label) } }
+                            @else if step.tasks.is_empty() && step.state != StepDisplayState::Waiting {
+                                p.muted { (status.label) }
+                            }
                             @if let Some(task) = self.task { (render_task(run, step, task, context)) }
                             @if self.tasks.len() > 1 { (self.render_task_list(step, context)) }
                         }
@@ -121,13 +125,17 @@ fn render_task(run: &RunView, step: &StepView, task: &TaskView, context: &PageRe
                 p { (step.format_task_status(task, run.now)) }
             }
             @if task.state == TaskDisplayState::Unknown {
-                p { "The outcome of the step is unknown. Check the host; a retry checks the current state before it acts." }
+                p {
+                    "The outcome of the step is unknown. Check the host; a retry checks the current state before it acts."
+                }
             }
         }
         @if task.attempt > 0 {
             figure.output {
                 figcaption {
-                    span { @if shown.is_empty() { "No output recorded" } @else { "Output, last " (format::count(shown.len(), "line")) } }
+                    span {
+                        @if shown.is_empty() { "No output recorded" } @else { "Output, last " (format::count(shown.len(), "line")) }
+                    }
                     a href={ (context.run_url(id)) "/output" (query) } { "Full output" }
                 }
                 @if !shown.is_empty() { pre { (shown.join("\n")) } }

@@ -19,7 +19,11 @@ pub fn render(facts: &RunFacts, selected: Option<&StepView>, context: &PageRende
         planned.split_at(planned.iter().position(|step| facts.is_transfer(step)).unwrap_or(planned.len()));
     let list = |steps: &[StepView]| {
         html! {
-            ol.steps { @for step in steps { (render_step(step, selected.is_some_and(|own| own.id == step.id), facts, context)) } }
+            ol.steps {
+                @for step in steps {
+                    (render_step(step, selected.is_some_and(|own| own.id == step.id), facts, context))
+                }
+            }
         }
     };
     let card = |title: &str, note: &str, steps: &[StepView]| {

@@ -28,13 +28,19 @@ pub fn render_sites(page: &SitePlanPage, context: &PageRenderContext) -> Markup 
             label { "From" (widgets::select("from", &query, options.clone())) }
             label { "To" (widgets::select("to", &query, options)) }
             label { "Kind" (widgets::select("kind", &query, [("", "Switchover"), ("failover", "Forced failover")])) }
-            button.button.primary[page.plan.is_none()] { @if page.plan.is_some() { "New plan" } @else { "Show the plan" } }
+            button.button.primary[page.plan.is_none()] {
+                @if page.plan.is_some() { "New plan" } @else { "Show the plan" }
+            }
         }
     }
 }
 
 fn hidden_fields(query: &PageQuery, is_kept: impl Fn(&str) -> bool) -> Markup {
-    html! { @for (name, value) in query.iter().filter(|(name, _)| is_kept(name)) { input type="hidden" name=(name) value=(value); } }
+    html! {
+        @for (name, value) in query.iter().filter(|(name, _)| is_kept(name)) {
+            input type="hidden" name=(name) value=(value);
+        }
+    }
 }
 
 pub fn render_group_options(shown: &DisplayedSitePlan, group: &GroupView, context: &PageRenderContext) -> Markup {
@@ -55,7 +61,9 @@ pub fn render_group_options(shown: &DisplayedSitePlan, group: &GroupView, contex
                     @let form = RunbookForm { group, runbook, request: &request, prefix: &prefix };
                     (form.render_target(false)) (form.render_inputs(false)) (form.render_overrides(shown.view.blocked.get(&group.name)))
                 }
-                label.check { input type="checkbox" name=(except) checked[query.has(&except)]; b { "Do not move " (group.name) } }
+                label.check {
+                    input type="checkbox" name=(except) checked[query.has(&except)]; b { "Do not move " (group.name) }
+                }
                 div.wide-field { button.button formnovalidate { "Plan again" } }
             }
         }
@@ -72,7 +80,9 @@ pub fn render_start(shown: &DisplayedSitePlan, context: &PageRenderContext) -> M
         section.card.danger[is_dangerous].confirm[!is_dangerous] {
             header {
                 h2 { "Start the site " (kind_name(view.forced)) }
-                p.end { @if view.forced { "A group whose plan changes is left behind" } @else { "Starts exactly this plan, or nothing" } }
+                p.end {
+                    @if view.forced { "A group whose plan changes is left behind" } @else { "Starts exactly this plan, or nothing" }
+                }
             }
             @if view.groups.is_empty() {
                 p.empty { "No group can move from " (view.from) "." }
@@ -83,7 +93,10 @@ pub fn render_start(shown: &DisplayedSitePlan, context: &PageRenderContext) -> M
                     @for group in view.blocked.keys() {
                         label.check {
                             input type="checkbox" name={ (group) ":except" } required;
-                            span { b { "Leave " (group) " in " (view.from) } small { "Required, because " (group) " cannot move." } }
+                            span {
+                                b { "Leave " (group) " in " (view.from) }
+                                small { "Required, because " (group) " cannot move." }
+                            }
                         }
                     }
                     div.buttons { button.button.primary { "Plan the other groups…" } }
