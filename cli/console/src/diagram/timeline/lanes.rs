@@ -111,7 +111,7 @@ pub fn list_lanes<'a>(facts: &RunFacts<'a>) -> Vec<Lane<'a>> {
     let (run, end) = (facts.run, facts.end());
     let mut hosts: BTreeMap<&HostName, (bool, TimeSpan)> = BTreeMap::new();
     for step in &run.steps {
-        for task in step.tasks.iter().filter(|_| step.state != StepDisplayState::Skipped) {
+        for task in step.tasks.iter().filter(|task| step.state != StepDisplayState::Skipped || task.took.is_some()) {
             let (failed, busy) = hosts.entry(&task.host).or_default();
             *failed |= is_unsuccessful(task.state);
             busy.0 += task_interval(step, task, end).map_or(0, |(from, to)| to.since(from).0);
@@ -142,9 +142,12 @@ pub fn list_lanes<'a>(facts: &RunFacts<'a>) -> Vec<Lane<'a>> {
             }
         }
         by_lane.into_iter().for_each(|(key, tasks)| lanes.entry(key).or_default().add_tasks(step, &tasks, end));
+        // A step can wait for an unreachable host before it is skipped. No task shows that time.
+        let waited_to_skip = step.state == StepDisplayState::Skipped
+            && step.began.zip(step.ended).is_some_and(|(began, ended)| began < ended)
+            && step.tasks.iter().all(|task| task.took.is_none());
         match (step.state, step.began) {
-            _ if !step.tasks.is_empty() => {}
-            (StepDisplayState::Skipped, _) => {}
+            (state, _) if !waited_to_skip && (state == StepDisplayState::Skipped || !step.tasks.is_empty()) => {}
             (StepDisplayState::Pending, _) | (_, None) => coordinator.not_started.push(step),
             (_, Some(began)) => {
                 let (interval, tone) = ((began, step.ended.unwrap_or(end)), Status::of_step(step).tone);
