@@ -146,7 +146,7 @@ pub fn lease(group: &GroupView) -> Option<Status> {
     Some(match lease.holders.values().min()? {
         Some(left) if left.0 * 2 >= lease.lasts.0 => Status::new(Tone::Ok, Icon::Lease, "Lease held"),
         Some(left) => Status::warning(format!("Lease: {} left", format::duration(*left))),
-        None => Status::warning("Lease not held"),
+        None => Status::warning("No lease reported"),
     })
 }
 
