@@ -31,6 +31,7 @@ use crate::{authorization::OperatorApiCall, blocking, proposer::scoped_request_i
 
 mod planning;
 mod selection;
+mod unknown_sites;
 
 use planning::{PlannedGroup, SitePlan};
 

@@ -56,7 +56,10 @@ impl OperatorApi {
         let (mut located, mut excluded) = (BTreeMap::new(), BTreeMap::new());
         for (name, stored) in state.groups {
             match definitions::group_of(&stored) {
-                Ok(definition) => drop(located.insert(name, LocatedGroup { definition, primary: stored.primary })),
+                Ok(definition) => drop(
+                    located
+                        .insert(name, LocatedGroup { definition, stored: stored.definition, primary: stored.primary }),
+                ),
                 Err(fault) => excluded.extend(visible.contains(&name).then(|| (name, fault.to_string()))),
             }
         }
@@ -66,7 +69,7 @@ impl OperatorApi {
         excluded.extend(selected.excluded);
         let (from, to, forced) = (selected.from, selected.to, request.forced);
         let mut site =
-            SitePlan { from, to, forced, groups: Vec::new(), blocked: BTreeMap::new(), excluded, located, visible };
+            SitePlan { from, to, forced, groups: Vec::new(), blocked: selected.blocked, excluded, located, visible };
         for (name, request) in selected.requests {
             if let Some(reason) = self.describe_earlier_move(&site, &name) {
                 site.excluded.insert(name, reason);
@@ -277,14 +280,6 @@ impl SitePlan {
         let without_site = join_truncated(without_site.map(|(name, _)| name), LISTED_NAMES_MAX);
         if !without_site.is_empty() {
             warnings.push(format!("these groups do not move, because their primaries have no site: {without_site}"));
-        }
-        // Sites are not declared, so this is the only sign of a misspelt one.
-        for (name, group) in self.located.iter().filter(|(name, _)| self.visible.contains(name)) {
-            let Some(site) = group.site().filter(|site| ![&self.from, &self.to].contains(site)) else { continue };
-            if !self.located.iter().any(|(other, group)| other != name && group.definition.sites().contains(site)) {
-                warnings
-                    .push(format!("{name} does not move: its primary is at site {site}, which no other group uses"));
-            }
         }
         for group in &self.groups {
             let (plan, name) = (&group.plan, &group.plan.group);

@@ -6,6 +6,7 @@ use std::{
 };
 
 use baton_encoding::join_truncated;
+use baton_engine::command::GroupDefinition;
 use baton_model::{
     access::WildcardNamePattern,
     error_code,
@@ -15,11 +16,14 @@ use baton_model::{
 };
 use baton_proto::v1::{PlanRequest, SitePlanRequest};
 
+use super::unknown_sites::UnknownSiteFinder;
+
 const LISTED_NAMES_MAX: usize = 12;
 
 /// A group's definition, and its current primary.
 pub struct LocatedGroup {
     pub definition: Arc<Group>,
+    pub stored: Arc<GroupDefinition>,
     pub primary: MemberName,
 }
 
@@ -34,6 +38,7 @@ pub struct SiteSelection {
     pub to: SiteName,
     /// Each group follows its dependencies.
     pub requests: Vec<(GroupName, PlanRequest)>,
+    pub blocked: BTreeMap<GroupName, Fault>,
     pub excluded: BTreeMap<GroupName, String>,
 }
 
@@ -62,13 +67,20 @@ pub fn select(request: &SitePlanRequest, groups: &BTreeMap<&GroupName, &LocatedG
     let except: Vec<_> = request.except.iter().map(parse).collect::<Result<_, _>>()?;
     let option_patterns: Vec<_> =
         request.options.iter().map(|options| parse(&options.groups)).collect::<Result<_, _>>()?;
-    let (mut requests, mut excluded) = (BTreeMap::new(), BTreeMap::new());
-    for (&name, _) in groups.iter().filter(|(_, group)| group.site() == Some(&from)) {
+    let (mut requests, mut blocked, mut excluded) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let unknown_sites = UnknownSiteFinder::new(&from, &to, groups.values().copied());
+    for (&name, group) in groups {
+        let unknown_site = unknown_sites.check(group);
+        if unknown_site.is_none() && group.site() != Some(&from) {
+            continue;
+        }
         let matches = |pattern: &WildcardNamePattern| pattern.matches(name.as_str());
         if except.iter().any(matches) {
             excluded.insert(name.clone(), "excluded by --except".to_owned());
         } else if !only.is_empty() && !only.iter().any(matches) {
             excluded.insert(name.clone(), "not selected by --only".to_owned());
+        } else if let Some(fault) = unknown_site {
+            blocked.insert(name.clone(), fault);
         } else {
             requests.insert(name, build_request(request, name, &option_patterns));
         }
@@ -85,7 +97,7 @@ pub fn select(request: &SitePlanRequest, groups: &BTreeMap<&GroupName, &LocatedG
         }
         sorted.extend(next.into_iter().filter_map(|name| Some((name.clone(), requests.remove(name)?))));
     }
-    Ok(SiteSelection { from, to, requests: sorted, excluded })
+    Ok(SiteSelection { from, to, requests: sorted, blocked, excluded })
 }
 
 fn find_site(sites: &BTreeSet<&SiteName>, option: &str, name: &str) -> Result<SiteName, Fault> {

@@ -220,3 +220,25 @@ fn invalid_dependencies_are_refused_with_file_and_line() {
     world.apply("web");
     assert!(expect(&world, 0, "plan web switchover -o json").stdout.contains(r#""/db/host": "127.0.0.1""#));
 }
+
+#[test]
+fn site_move_refuses_unknown_site_with_file_and_line() {
+    let world = start();
+    for expansion in ["", "let: {}"] {
+        for (site, written, line) in [("east", "eats", 4), ("east", "dc-1", 4), ("west", "wset", 5)] {
+            let file = write_group(&world, "mail", expansion);
+            edit(&world, "mail.yaml", &format!("site: {site}"), &format!("site: {written}"));
+            expect(&world, 0, &format!("apply {file}"));
+            let refused = world.baton(&Vec::from_iter(SWITCHOVER.split(' ')));
+            let expected = [format!("mail.yaml:{line}:"), format!("unknown site \"{written}\"")];
+            assert!(
+                refused.code != 0
+                    && expected.iter().all(|text| format!("{}{}", refused.stdout, refused.stderr).contains(text)),
+                "{refused:?}"
+            );
+        }
+    }
+    assert_eq!(primaries(&world), ["e"; 3]);
+    expect(&world, 0, &format!("{SWITCHOVER} --except mail"));
+    assert_eq!(primaries(&world), ["w", "w", "e"]);
+}
