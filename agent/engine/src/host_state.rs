@@ -310,6 +310,25 @@ impl HostState {
         self.update_possibly_running(now_ms);
     }
 
+    /// Updates only the time of the last observation if this one repeats it. Returns whether it does.
+    pub fn refresh_observation(
+        &mut self,
+        key: &ComponentKey,
+        health: ComponentHealth,
+        description: &str,
+        stopped_under: Option<u64>,
+        now: Moment,
+    ) -> bool {
+        let Some(record) = self.components.get_mut(key) else { return false };
+        let is_same = record.report.health == health
+            && record.report.what == description
+            && record.stopped_under == stopped_under;
+        if is_same {
+            record.report.at = now;
+        }
+        is_same
+    }
+
     /// Checks that a task order for this group may start.
     pub fn may_begin(&self, group: &GroupName, received_ms: Option<u64>, now_ms: u64) -> Result<(), Fault> {
         let Some(lease) = self.assigned.lease(group) else { return Ok(()) };

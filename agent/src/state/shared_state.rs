@@ -203,7 +203,11 @@ impl SharedHostState {
         stopped_under: Option<u64>,
     ) {
         let now = self.now();
-        self.change(|state, now_ms| state.record_observation(key, health, detail, stopped_under, now_ms, now));
+        // Most probes find nothing new, and `change` visits every component of the host.
+        let is_repeated = self.lock().state.refresh_observation(key, health, &detail, stopped_under, now);
+        if !is_repeated {
+            self.change(|state, now_ms| state.record_observation(key, health, detail, stopped_under, now_ms, now));
+        }
     }
 
     pub fn may_begin(&self, group: &GroupName, received_ms: Option<u64>) -> Result<(), Fault> {

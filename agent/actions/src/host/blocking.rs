@@ -27,6 +27,8 @@ use tokio::{runtime, sync::oneshot, time::timeout};
 
 use super::resources;
 
+mod workers;
+
 /// The default time that a blocking call may spend on one path without progress before it counts as hung.
 pub const IO_TIMEOUT: Duration = Duration::from_secs(20);
 /// The minimum that [`io_timeout`] returns. On a busy host any operation may take this long.
@@ -129,9 +131,15 @@ pub async fn run_blocking_call<T: Send + 'static>(
     stall_timeout: Duration,
     call: impl FnOnce(&BlockingCallHandle) -> T + Send + 'static,
 ) -> Result<T, BlockingCallError> {
-    // The channel's sender is dropped immediately, so the thread exits as soon as the call returns.
-    let (_, until) = mpsc::channel();
-    run_and_keep_thread(stall_timeout, until, call).await
+    run_with(workers::start, stall_timeout, call).await
+}
+
+/// Like [`run_blocking_call`], on a thread that is not reused. For calls that change the thread, such as its user.
+pub async fn run_on_new_thread<T: Send + 'static>(
+    stall_timeout: Duration,
+    call: impl FnOnce(&BlockingCallHandle) -> T + Send + 'static,
+) -> Result<T, BlockingCallError> {
+    run_with(workers::start_on_new_thread, stall_timeout, call).await
 }
 
 /// Like [`run_blocking_call`], but restarts the call each time it hangs on a path. On the next attempt,
@@ -170,17 +178,30 @@ pub async fn run_and_keep_thread<T: Send + 'static>(
     until: mpsc::Receiver<()>,
     call: impl FnOnce(&BlockingCallHandle) -> T + Send + 'static,
 ) -> Result<T, BlockingCallError> {
+    let start = |job: workers::Job| {
+        workers::start(Box::new(move || {
+            job();
+            let _ = until.recv();
+        }))
+    };
+    run_with(start, stall_timeout, call).await
+}
+
+async fn run_with<T: Send + 'static>(
+    start: impl FnOnce(workers::Job) -> io::Result<()>,
+    stall_timeout: Duration,
+    call: impl FnOnce(&BlockingCallHandle) -> T + Send + 'static,
+) -> Result<T, BlockingCallError> {
     let waiter = BlockingCallRegistration::begin()?;
     let own = BlockingCallHandle { id: waiter.0, stall_timeout };
     let (sender, mut receiver) = oneshot::channel();
-    let thread = thread::Builder::new().name("call".to_owned()).spawn(move || {
+    let thread = start(Box::new(move || {
         let result = call(&own);
         // Remove this call from the registry before sending its result. Otherwise the caller's next call could see this
         // one as still accessing its path.
         drop(own);
         let _ = sender.send(result);
-        let _ = until.recv();
-    });
+    }));
     thread.map_err(|error| BlockingCallError::NoThread(error.to_string()))?;
     loop {
         match timeout(waiter.left(stall_timeout), &mut receiver).await {

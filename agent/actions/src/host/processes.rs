@@ -21,6 +21,7 @@ use super::users;
 #[cfg_attr(windows, path = "processes/windows/handle.rs")]
 mod handle;
 mod matcher;
+mod shared_scan;
 #[cfg_attr(windows, path = "processes/windows/table.rs")]
 mod table;
 #[cfg(unix)]
@@ -185,33 +186,43 @@ impl ProcessMatches {
 /// Returns this host's matching processes, sorted by pid. Excludes the agent, its ancestors, pid 1, kernel threads and
 /// zombies.
 pub async fn find(matcher: &ProcessMatcher) -> Result<ProcessMatches, ProcessSelectorError> {
-    find_among(matcher, None).await
-}
-
-/// As [`find`], but only among these pids if some are given.
-pub async fn find_among(
-    matcher: &ProcessMatcher,
-    pids: Option<Vec<i32>>,
-) -> Result<ProcessMatches, ProcessSelectorError> {
     let uid = matcher.uid().await?;
+    let candidates = shared_scan::read_process_table().await?;
     let matcher = matcher.clone();
     let scan = move |call: &BlockingCallHandle| -> io::Result<ProcessMatches> {
         let enter = |path: &Path| call.enter(path);
         let resolved = matcher.resolved(uid, &enter);
         let resolve_errors = resolved.resolve_error.iter().cloned().collect();
         let mut found = ProcessMatches { resolve_errors, ..ProcessMatches::default() };
-        let protected = protected_pids();
-        let candidates = pids.clone().map_or_else(table::pids, Ok)?.into_iter().filter(|pid| !protected.contains(pid));
-        for process in read_all(candidates, &enter)? {
-            let list = match (resolved.matches(&process), resolved.may_match(&process)) {
+        for process in candidates.iter() {
+            let list = match (resolved.matches(process), resolved.may_match(process)) {
                 (false, false) => continue,
                 _ if !table::is_host_process(process.pid) => &mut found.in_containers,
                 (true, _) => &mut found.matching,
                 (false, true) => &mut found.unreadable,
             };
-            list.push(process);
+            list.push(process.clone());
         }
         Ok(found)
+    };
+    Ok(scan_processes(scan).await?)
+}
+
+/// Whether all of these processes, which [`find`] returned earlier, still match. One that has hung since then counts as
+/// matching. The caller must check afterwards that none has exited, because its pid may have been reused.
+pub async fn still_match(matcher: &ProcessMatcher, known: Vec<ProcessInfo>) -> Result<bool, ProcessSelectorError> {
+    let (uid, matcher) = (matcher.uid().await?, matcher.clone());
+    let scan = move |call: &BlockingCallHandle| -> io::Result<bool> {
+        let enter = |path: &Path| call.enter(path);
+        let resolved = matcher.resolved(uid, &enter);
+        for process in &known {
+            let now =
+                if uid.is_some() { table::read(process.pid, &enter) } else { table::reread_program(process, &enter) };
+            if !now?.is_some_and(|now| resolved.matches(&now) || resolved.may_match(&now)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     };
     Ok(scan_processes(scan).await?)
 }

@@ -3,7 +3,7 @@
 
 use baton_encoding::join_truncated;
 use baton_model::{action::process::ProcessSelector, outcome::Fault};
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures::{FutureExt as _, StreamExt, stream::FuturesUnordered};
 
 use super::ProbeResult;
 use crate::{
@@ -67,14 +67,8 @@ impl ProcessProbe {
         let before: Vec<ProcessInfo> = self.tracked.iter().map(|watched| watched.info.clone()).collect();
         if !self.all_exited && !before.is_empty() {
             // Fast path: usually all tracked processes are still alive, so the rest of /proc need not be scanned.
-            let pids = before.iter().map(|process| process.pid).collect();
-            let now = processes::find_among(&self.matcher, Some(pids)).await.map_err(bad_selector)?;
-            // A tracked process that has become unreadable still counts as alive, because it was identified earlier.
-            let lives = |process: &ProcessInfo| {
-                let mut living = now.matching.iter().chain(&now.unreadable);
-                living.any(|now| now.pid == process.pid && now.started_ticks == process.started_ticks)
-            };
-            if before.iter().all(lives) {
+            let still_match = processes::still_match(&self.matcher, before.clone()).await.map_err(bad_selector)?;
+            if still_match && self.tracked.iter().all(|process| process.exit.wait().now_or_never().is_none()) {
                 self.last_alive_ticks = processes::now_ticks();
                 return Ok(ProbeResult::Healthy(format_running(&before)));
             }

@@ -56,7 +56,7 @@ impl PgSession {
             |reason: String| PgError::Connect { target: label.clone(), reason, insecure: false, refused: false };
         let deadline = limits.deadline.min(Instant::now() + SOCKET_CONNECT_TIMEOUT);
         let (socket, uid) = (login.socket.clone(), login.uid);
-        let entered = blocking::run_blocking_call(SOCKET_CONNECT_TIMEOUT, move |call: &BlockingCallHandle| {
+        let entered = blocking::run_on_new_thread(SOCKET_CONNECT_TIMEOUT, move |call: &BlockingCallHandle| {
             call.enter(&socket)?;
             connect_as(uid, &socket)
         });

@@ -10,7 +10,8 @@
 
 use std::{
     collections::BTreeSet,
-    fs, io,
+    fs,
+    io::{self, Read as _},
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::LazyLock,
@@ -47,8 +48,21 @@ pub fn stat(pid: i32) -> Option<ProcessStat> {
 
 /// Returns `None` if the process has exited, and an error if it cannot be read.
 pub fn try_stat(pid: i32) -> io::Result<Option<ProcessStat>> {
-    let raw = none_if_gone(fs::read(format!("/proc/{pid}/stat")))?;
+    let raw = none_if_gone(read_file(format!("/proc/{pid}/stat")))?;
     Ok(raw.and_then(|raw| parse(&String::from_utf8_lossy(&raw))))
+}
+
+/// Files in /proc have size 0, so `fs::read` would need many small reads.
+fn read_file(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    let (mut file, mut buffer, mut contents) = (fs::File::open(path)?, [0; 4096], Vec::new());
+    loop {
+        match file.read(&mut buffer) {
+            Ok(0) => return Ok(contents),
+            Ok(length) => contents.extend_from_slice(&buffer[..length]),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
 }
 
 /// Converts the errors in `NOT_VISIBLE_ERRORS` to `None`. Any other error is passed on, because it does not show that
@@ -116,10 +130,29 @@ pub fn read(pid: i32, enter: PathAccessHook<'_>) -> io::Result<Option<ProcessInf
     let Some(stat) = try_stat(pid)?.filter(|stat| !stat.has_exited()) else { return Ok(None) };
     let directory = PathBuf::from(format!("/proc/{pid}"));
     // Decode `status` lossily, because Linux may truncate the process name in the middle of a UTF-8 character.
-    let status = none_if_gone(fs::read(directory.join("status")))?.unwrap_or_default();
+    let status = none_if_gone(read_file(directory.join("status")))?.unwrap_or_default();
     let Some(uid) = parse_effective_uid(&String::from_utf8_lossy(&status)) else { return Ok(None) };
+    let ProcessStat { parent, group, started_ticks, .. } = stat;
+    reread_program(
+        &ProcessInfo {
+            pid,
+            parent,
+            group,
+            started_ticks,
+            executable: None,
+            arguments: Vec::new(),
+            uid,
+            unreadable: false,
+        },
+        enter,
+    )
+}
+
+/// Like [`read`], but only for the executable and arguments. It does not detect that the pid was reused.
+pub fn reread_program(known: &ProcessInfo, enter: PathAccessHook<'_>) -> io::Result<Option<ProcessInfo>> {
+    let directory = PathBuf::from(format!("/proc/{}", known.pid));
     let command_line = directory.join("cmdline");
-    let (raw, unreadable) = match enter(&command_line).and_then(|()| fs::read(&command_line)) {
+    let (raw, unreadable) = match enter(&command_line).and_then(|()| read_file(&command_line)) {
         Err(error) if error.kind() == io::ErrorKind::TimedOut => (Vec::new(), true),
         read => match none_if_gone(read)? {
             Some(raw) => (raw, false),
@@ -136,8 +169,7 @@ pub fn read(pid: i32, enter: PathAccessHook<'_>) -> io::Result<Option<ProcessInf
     if arguments.is_empty() && executable.is_none() && !unreadable {
         return Ok(None);
     }
-    let (parent, group, started_ticks) = (stat.parent, stat.group, stat.started_ticks);
-    Ok(Some(ProcessInfo { pid, parent, group, started_ticks, executable, arguments, uid, unreadable }))
+    Ok(Some(ProcessInfo { executable, arguments, unreadable, ..*known }))
 }
 
 fn parse_effective_uid(status: &str) -> Option<u32> {

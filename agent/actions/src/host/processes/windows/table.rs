@@ -204,6 +204,10 @@ pub fn read(pid: i32, _: PathAccessHook<'_>) -> io::Result<Option<ProcessInfo>> 
     Ok(Some(ProcessInfo { pid, parent, group: pid, started_ticks, executable, arguments, uid, unreadable }))
 }
 
+pub fn reread_program(known: &ProcessInfo, enter: PathAccessHook<'_>) -> io::Result<Option<ProcessInfo>> {
+    read(known.pid, enter)
+}
+
 /// The path of the program that a process runs.
 fn image(process: &OwnedHandle) -> Option<PathBuf> {
     let (mut path, mut length) = (vec![0_u16; PATH_MAX], PATH_MAX as u32);
