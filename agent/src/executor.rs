@@ -301,7 +301,9 @@ impl TaskExecutor {
         let presence = self.presence(&task);
         match decide::admit(self.journal.ledger(), from, &self.options.host_name, &order, presence, now) {
             TaskOrderDecision::Run(changes) => {
-                self.journal.commit(changes)?;
+                // The task changes nothing before its next journal entry, which flushes this one. Losing it is the same
+                // as losing the order in transit: the leader sends it again to the next session.
+                self.journal.buffer(changes);
                 self.options.crash.at(Failpoint::Received);
                 self.queue.push_back(task.clone());
                 self.send(from, Up::Accepted(pb::Accepted { task: Some(wire::task_id(&task)) }));

@@ -89,6 +89,12 @@ pub trait HostAction: Send + Sync {
         false
     }
 
+    /// Whether `act` returns success only after it has seen the desired state. The executor then omits the observations
+    /// that would add nothing but downtime.
+    fn verifies_effect(&self) -> bool {
+        false
+    }
+
     /// Returns the result data for a step that was skipped because the host was already in the desired state. Later
     /// steps may still read this data through the runbook's `register` key. Has no side effects.
     async fn unchanged_data(&self, _context: &ActionContext) -> Result<Value, Fault> {

@@ -9,11 +9,11 @@
 
 use std::{
     fs,
+    io::{self, Write as _},
     path::{Path, PathBuf},
 };
 
 use baton_model::{assignment::RoleAssignment, ids::GroupName, outcome::Fault};
-use baton_platform::atomic_file::{self, AtomicWriteOptions};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
@@ -44,9 +44,13 @@ impl RestartSafetyStatus {
         Self { pid, started_ticks: processes::start_ticks(pid).unwrap_or_default(), groups, works: task_running }
     }
 
-    fn write(&self, state: &Path) -> Result<(), atomic_file::AtomicFileError> {
-        let text = serde_json::to_vec(self).expect("a document with string keys");
-        atomic_file::write(&state.join(STATUS_FILE), &text, &AtomicWriteOptions::default())
+    /// Overwrites the file in place and without fsync, because this happens twice in every task. The contents do not
+    /// outlive this process, and a reader that cannot parse them refuses the restart.
+    fn write(&self, state: &Path) -> io::Result<()> {
+        let mut file = fs::OpenOptions::new().write(true).create(true).truncate(false).open(state.join(STATUS_FILE))?;
+        let mut text = serde_json::to_vec(self)?;
+        text.resize(text.len().max(file.metadata()?.len() as usize), b' ');
+        file.write_all(&text)
     }
 
     /// Reads the restart status file. Returns `None` if no running agent has written it.

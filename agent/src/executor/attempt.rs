@@ -176,6 +176,10 @@ impl TaskAttempt {
 
     /// Performs a mutating action, unless the host is already in the desired state.
     async fn apply_change(&self, host_action: &dyn HostAction, context: &ActionContext) -> TaskAttemptResult {
+        let acts_anyway = || host_action.acts_when_in_place() && !self.superseded && !context.is_cancelled();
+        if acts_anyway() && host_action.verifies_effect() && !self.interrupted {
+            return self.begin_and_act(host_action, context, false).await;
+        }
         let observed = observation_or_timeout(self.observe_timeout(context), host_action.observe(context)).await;
         let observation = match observed {
             Ok(observation) => observation,
@@ -185,7 +189,6 @@ impl TaskAttempt {
             Err(fault) => return TaskAttemptResult::failure(refused_or_failed(&fault), fault),
         };
         let (repeatable, repeatable_without_check) = (host_action.repeatable(), host_action.repeatable_without_check());
-        let acts_anyway = host_action.acts_when_in_place() && !self.superseded && !context.is_cancelled();
         if self.interrupted {
             match decide::recover(
                 &observation,
@@ -196,7 +199,7 @@ impl TaskAttempt {
                 CrashRecoveryDecision::Act => {
                     context.output().line("The agent restarted during this task. Running the task again.")
                 }
-                CrashRecoveryDecision::InPlace if acts_anyway => {}
+                CrashRecoveryDecision::InPlace if acts_anyway() => {}
                 CrashRecoveryDecision::InPlace => {
                     let note = observation_text(&observation);
                     let text = format!("interrupted by an agent restart; already in the desired state: {note}");
@@ -213,7 +216,7 @@ impl TaskAttempt {
         } else {
             match decide::begin(&observation, repeatable, repeatable_without_check, self.cancel.is_cancelled()) {
                 TaskStartDecision::Act => {}
-                TaskStartDecision::InPlace if acts_anyway => {}
+                TaskStartDecision::InPlace if acts_anyway() => {}
                 TaskStartDecision::InPlace => {
                     let result = TaskAttemptResult::success(TaskOutcome::Unchanged, observation_text(&observation));
                     return with_result_data(host_action, context, result).await;
@@ -231,6 +234,15 @@ impl TaskAttempt {
         }
         // The outcome is unknown if an earlier agent process started the task and its effect cannot be checked.
         let prior_outcome_unknown = self.interrupted && matches!(observation, DryRunObservation::CannotTell { .. });
+        self.begin_and_act(host_action, context, prior_outcome_unknown).await
+    }
+
+    async fn begin_and_act(
+        &self,
+        host_action: &dyn HostAction,
+        context: &ActionContext,
+        prior_outcome_unknown: bool,
+    ) -> TaskAttemptResult {
         match self.begin(context).await {
             Ok(()) => self.act(host_action, context, prior_outcome_unknown).await,
             Err(fault) if prior_outcome_unknown => {
@@ -337,6 +349,9 @@ impl TaskAttempt {
         effect: ActionSuccess,
     ) -> TaskAttemptResult {
         let outcome = if effect.changed == Some(false) { TaskOutcome::Unchanged } else { TaskOutcome::Changed };
+        if host_action.verifies_effect() {
+            return TaskAttemptResult { data: effect.data, ..TaskAttemptResult::success(outcome, effect.summary) };
+        }
         match wait_for_effect(host_action, context).await {
             Some(Ok(DryRunObservation::InPlace { .. } | DryRunObservation::CannotTell { .. })) => {
                 TaskAttemptResult { data: effect.data, ..TaskAttemptResult::success(outcome, effect.summary) }

@@ -177,10 +177,10 @@ impl Journal {
         &self.ledger
     }
 
-    /// Writes the changes atomically, waits for fsync, and then updates the in-memory state. Does nothing if there are
-    /// no changes.
+    /// Writes the changes atomically, waits for fsync, and then updates the in-memory state. Buffered changes are
+    /// written too, because the caller may have left out changes that they already made.
     pub fn commit(&mut self, changes: Vec<JournalChange>) -> Result<(), JournalError> {
-        if changes.is_empty() { Ok(()) } else { self.write(&changes) }
+        if changes.is_empty() { self.flush() } else { self.write(&changes) }
     }
 
     /// Buffers changes that are safe to lose in a crash. They apply to the in-memory state immediately, and are written

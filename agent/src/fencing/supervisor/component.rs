@@ -45,6 +45,9 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Minimum interval between probes, however often they are triggered.
 const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the probe of a healthy, non-exclusive component waits after a role change. Nothing depends on its result,
+/// and it would take CPU time from the promotion.
+const ROLE_CHANGE_PROBE_DELAY: Duration = Duration::from_millis(500);
 /// Maximum length of a component's status text, in characters.
 const MAX_STATUS_CHARS: usize = 300;
 
@@ -158,7 +161,11 @@ impl ComponentSupervisor {
                 ComponentSupervisorAction::Stop(stopping) => self.enforce_stop(&stopping, &inputs).await,
             };
             tokio::select! {
-                changed = inputs.changed() => if changed.is_err() { return },
+                changed = inputs.changed() => match changed {
+                    Err(_) => return,
+                    Ok(()) if self.watched.exclusive || self.health_counter.has_failures() => {}
+                    Ok(()) => tokio::time::sleep(pause.min(ROLE_CHANGE_PROBE_DELAY)).await,
+                },
                 () = tokio::time::sleep(pause) => {}
                 () = probe_triggered(&mut self.probe, started) => {}
             }

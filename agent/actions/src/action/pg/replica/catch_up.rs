@@ -155,6 +155,10 @@ impl HostAction for ReplicaCatchUpParams {
         true
     }
 
+    fn verifies_effect(&self) -> bool {
+        true
+    }
+
     fn repeatable(&self) -> bool {
         true
     }

@@ -74,6 +74,10 @@ impl HostAction for ReplicaPromoteParams {
         true
     }
 
+    fn verifies_effect(&self) -> bool {
+        true
+    }
+
     fn repeatable(&self) -> bool {
         true
     }
@@ -94,6 +98,10 @@ impl HostAction for ReplicaForcePromoteParams {
     }
 
     fn acts_when_in_place(&self) -> bool {
+        true
+    }
+
+    fn verifies_effect(&self) -> bool {
         true
     }
 

@@ -205,6 +205,10 @@ impl HostAction for ReplicaStopReplicationParams {
         true
     }
 
+    fn verifies_effect(&self) -> bool {
+        true
+    }
+
     fn repeatable(&self) -> bool {
         true
     }
