@@ -30,6 +30,8 @@ mod durability;
 mod golden;
 
 mod application;
+mod commit_updates;
+mod dead_leader;
 mod encoding;
 mod error;
 mod leadership;

@@ -11,10 +11,11 @@ use bytes::Bytes;
 use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, InitializeError, RaftError};
-use openraft::{AsyncRuntime, Instant, LinearizerOption, Raft, RaftNetworkFactory};
+use openraft::{AsyncRuntime, Instant, LinearizerOption, Raft};
 use tokio::sync::watch;
 
 use crate::application::RaftApplication;
+use crate::dead_leader::{DeadLeaderDetector, LeaderLiveness};
 use crate::error::{ProposeError, RaftLogError, RaftNodeFailure};
 use crate::leadership::{self, LeadershipState};
 use crate::machine::StateMachine;
@@ -54,6 +55,7 @@ pub(crate) struct RaftLogInner<A: RaftApplication, R: AsyncRuntime> {
     peers: RaftClientFactory<R::Instant>,
     leadership: watch::Receiver<LeadershipState>,
     majority: Arc<QuorumConfirmationTracker<R::Instant>>,
+    liveness: Arc<LeaderLiveness>,
     reads: LinearizableReadBatcher<Result<(), ProposeError>>,
 }
 
@@ -113,9 +115,29 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
             interval,
         )));
         drop(R::spawn(leadership::watch(raft.clone(), applied_term, sender)));
+        let liveness = Arc::new(LeaderLiveness::default());
+        let detector = DeadLeaderDetector {
+            raft: raft.clone(),
+            peers: peers.clone(),
+            store: store.clone(),
+            liveness: liveness.clone(),
+            heartbeat: interval,
+        };
+        drop(R::spawn(detector.run()));
         let reads = LinearizableReadBatcher::new();
         Ok(Self {
-            inner: Arc::new(RaftLogInner { options, raft, machine, store, guard, peers, leadership, majority, reads }),
+            inner: Arc::new(RaftLogInner {
+                options,
+                raft,
+                machine,
+                store,
+                guard,
+                peers,
+                leadership,
+                majority,
+                liveness,
+                reads,
+            }),
         })
     }
 
@@ -145,10 +167,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
 
     /// The last term and index of a peer's log, or `None` if the peer is unreachable.
     async fn peer_log_position(&self, id: u64, node: &RaftNode) -> Option<(u64, u64)> {
-        let mut peers = self.inner.peers.clone();
-        let mut peer = RaftNetworkFactory::<RaftTypes<R>>::new_client(&mut peers, id, node).await;
-        let end = peer.fetch_last_log_id(self.inner.options.read_deadline()).await.ok()?;
-        Some(end.map_or((0, 0), |last| (**last.committed_leader_id(), last.index)))
+        self.inner.peers.client::<R>(id, node).fetch_log_position(self.inner.options.read_deadline()).await
     }
 
     /// Bootstraps a cluster from these members, whose logs must all be empty. Call this on exactly one of them.
@@ -391,7 +410,15 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
 
     /// The gRPC service that the other coordinators call. `authorize` must accept coordinators only.
     pub fn raft_service(&self, authorize: AuthorizePeerFn) -> RaftServer<A, R> {
-        let RaftLogInner { options, raft, store, guard, majority, .. } = &*self.inner;
-        RaftPeerService::server(raft.clone(), authorize, options, majority.clone(), store.clone(), guard.clone())
+        let RaftLogInner { options, raft, store, guard, majority, liveness, .. } = &*self.inner;
+        RaftPeerService::server(
+            raft.clone(),
+            authorize,
+            options,
+            majority.clone(),
+            store.clone(),
+            guard.clone(),
+            liveness.clone(),
+        )
     }
 }

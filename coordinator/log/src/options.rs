@@ -25,7 +25,7 @@ pub struct RaftOptions {
     pub election_min_ms: u64,
     /// Maximum election timeout, which is also the duration of the leader lease. Default 500 ms.
     ///
-    /// Followers detect a failed leader after this time plus a random delay of up to the same length. In total this
+    /// Followers detect a silent leader after this time plus a random delay of up to the same length. In total this
     /// takes about 0.8 s on a LAN. For distant sites, increase this together with `heartbeat_ms` and `election_min_ms`.
     pub election_max_ms: u64,
     /// The number of log entries between two snapshots. Default 10,000.

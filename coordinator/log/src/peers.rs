@@ -5,6 +5,7 @@
 //! responds must not block an election. Retries are left to openraft.
 
 use std::future::Future;
+use std::io;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +14,12 @@ use baton_proto::v1::raft_peer_client::RaftPeerClient;
 use baton_proto::v1::raft_snapshot_part::Part;
 use baton_proto::v1::{RaftReply, RaftRequest, RaftRoute, RaftSnapshotBegin, RaftSnapshotPart};
 use bytes::Bytes;
+use futures::{Stream, future::BoxFuture, stream::BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
-use openraft::network::RPCOption;
+use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AsyncRuntime, Instant, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use serde::Serialize;
@@ -25,12 +27,15 @@ use serde::de::DeserializeOwned;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
+use crate::commit_updates;
 use crate::encoding::{decode, encode};
 use crate::options::RaftOptions;
 use crate::peer_guard::RaftPeerValidator;
 use crate::quorum_freshness::{NEVER_MS, QuorumConfirmationTracker};
-use crate::raft::{LogId, RaftNode, RaftTypes, Snapshot, Vote};
+use crate::raft::{RaftNode, RaftTypes, Snapshot, Vote};
 use crate::routes::{PeerAddressSelector, PeerConnector};
+
+type RpcResult<T, R> = Result<T, RPCError<RaftTypes<R>>>;
 
 /// Wire format version. Peers with a different version are refused.
 pub(crate) const FORMAT: u32 = 1;
@@ -75,6 +80,18 @@ impl<I: Instant> RaftClientFactory<I> {
         }
     }
 
+    pub(crate) fn client<R: AsyncRuntime<Instant = I>>(&self, target: u64, node: &RaftNode) -> RaftClient<R> {
+        RaftClient {
+            node: node.clone(),
+            peers: self.clone(),
+            target,
+            answered_ms: 0,
+            dead_leader_term: 0,
+            was_refused: false,
+            runtime: PhantomData,
+        }
+    }
+
     pub(crate) fn current_address(&self, id: u64, node: &RaftNode) -> RaftNode {
         self.routes.current_address(id, node)
     }
@@ -87,7 +104,7 @@ impl<R: AsyncRuntime> RaftNetworkFactory<RaftTypes<R>> for RaftClientFactory<R::
         if let Err(error) = self.routes.channel_to(target, node) {
             tracing::warn!(peer = %node, %error, "cannot create a channel to a coordinator");
         }
-        RaftClient { node: node.clone(), peers: self.clone(), target, answered_ms: 0, runtime: PhantomData }
+        self.client(target, node)
     }
 
     /// Snapshots use a separate connection. On a slow shared connection, heartbeats would queue behind the snapshot and
@@ -107,6 +124,10 @@ pub(crate) struct RaftClient<R: AsyncRuntime> {
     /// The timestamp from the peer's last reply. The next request sends it back, which gives the peer an upper limit
     /// for how long that request was in transit.
     answered_ms: u64,
+    /// From the peer's last reply.
+    dead_leader_term: u64,
+    /// Whether the last failed call found no listener at the peer's address.
+    was_refused: bool,
     runtime: PhantomData<fn() -> R>,
 }
 
@@ -160,6 +181,7 @@ impl<R: AsyncRuntime> RaftClient<R> {
                 return Err(self.timeout(action, deadline).into());
             }
             Ok(Err(status)) => {
+                self.was_refused = is_connection_refused(&status);
                 self.record_failure(&address);
                 self.peers.guard.on_rejection(self.target, &status);
                 return Err(unreachable(&status).into());
@@ -171,24 +193,37 @@ impl<R: AsyncRuntime> RaftClient<R> {
         };
         self.peers.guard.on_response(self.target).map_err(|e| unreachable(&e))?;
         self.answered_ms = reply.answered_ms;
+        self.dead_leader_term = reply.dead_leader_term;
         decode(&reply.payload).map_err(|e| unreachable(&e).into())
     }
 
-    /// Fetches the id of the peer's last log entry. This sends a pre-vote request, because a pre-vote has no side
-    /// effects and every Baton version includes the id in its reply.
-    pub(crate) async fn fetch_last_log_id(
-        &mut self,
-        deadline: Duration,
-    ) -> Result<Option<LogId>, RPCError<RaftTypes<R>>> {
+    /// Fetches the term and index of the peer's last log entry, or `None` if it is unreachable. This sends a pre-vote
+    /// request, because a pre-vote has no side effects and every Baton version includes the position in its reply.
+    pub(crate) async fn fetch_log_position(&mut self, deadline: Duration) -> Option<(u64, u64)> {
         let request = VoteRequest::<RaftTypes<R>>::new(Vote::new(0, self.peers.node_id), None);
         let response: Result<VoteResponse<RaftTypes<R>>, _> =
             self.call(RPCTypes::Vote, &request, deadline, |mut c, r| async move { c.pre_vote(r).await }).await;
-        response.map(|response| response.last_log_id)
+        Some(response.ok()?.last_log_id.map_or((0, 0), |last| (**last.committed_leader_id(), last.index)))
+    }
+
+    pub(crate) async fn refuses_connections(mut self, deadline: Duration) -> bool {
+        self.fetch_log_position(deadline).await.is_none() && self.was_refused
+    }
+
+    /// Returns the peer's log position if the leader of `term` refuses its connections too.
+    pub(crate) async fn confirm_dead_leader(mut self, term: u64, deadline: Duration) -> Option<(u64, u64)> {
+        self.fetch_log_position(deadline).await.filter(|_| self.dead_leader_term == term)
     }
 
     fn timeout(&self, action: RPCTypes, timeout: Duration) -> Timeout<RaftTypes<R>> {
         Timeout { action, id: self.peers.node_id, target: self.target, timeout }
     }
+}
+
+fn is_connection_refused(error: &(dyn std::error::Error + 'static)) -> bool {
+    let is_refused =
+        error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
+    is_refused || error.source().is_some_and(is_connection_refused)
 }
 
 /// Reports a peer as unreachable, so that openraft backs off. This is used for every error except a timeout, because
@@ -224,6 +259,18 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
             _ => {}
         }
         Ok(response)
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<StreamAppendResult<RaftTypes<R>>, R>>, R>>
+    where
+        S: Stream<Item = AppendEntriesRequest<RaftTypes<R>>> + Send + Unpin + 'static,
+    {
+        let requests = commit_updates::coalesce(requests, |request| request.entries.is_empty());
+        stream_append_sequential(self, Box::pin(requests), option)
     }
 
     async fn vote(

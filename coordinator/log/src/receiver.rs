@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::application::RaftApplication;
+use crate::dead_leader::LeaderLiveness;
 use crate::encoding::encode;
 use crate::machine::StateMachine;
 use crate::node_id::member_number;
@@ -46,6 +47,7 @@ pub struct RaftPeerService<A: RaftApplication, R: AsyncRuntime> {
     quorum: Arc<QuorumConfirmationTracker<R::Instant>>,
     store: LogStore,
     guard: RaftPeerValidator,
+    liveness: Arc<LeaderLiveness>,
 }
 
 impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
@@ -56,6 +58,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
         quorum: Arc<QuorumConfirmationTracker<R::Instant>>,
         store: LogStore,
         guard: RaftPeerValidator,
+        liveness: Arc<LeaderLiveness>,
     ) -> RaftServer<A, R> {
         RaftPeerServer::new(Self {
             raft,
@@ -66,6 +69,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
             quorum,
             store,
             guard,
+            liveness,
         })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
@@ -127,7 +131,12 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
 
     fn reply<T: Serialize>(&self, response: &T) -> Result<Response<RaftReply>, Status> {
         let payload = encode(response).into();
-        Ok(Response::new(RaftReply { payload, answered_ms: self.quorum.now_ms(), disk: self.guard.disk() }))
+        Ok(Response::new(RaftReply {
+            payload,
+            answered_ms: self.quorum.now_ms(),
+            disk: self.guard.disk(),
+            dead_leader_term: self.liveness.dead_term(),
+        }))
     }
 }
 
@@ -141,6 +150,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeer for RaftPeerService<A, R> {
         // A `HigherVote` response means that the sender is a deposed leader. Ignore its quorum confirmation, which is
         // stale.
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            self.liveness.record_append();
             self.quorum.record_from_leader(committed, majority_ago_ms, answered_ms);
         }
         self.reply(&response)

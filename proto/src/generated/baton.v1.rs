@@ -1265,6 +1265,9 @@ pub struct RaftReply {
     /// The responder's disk ID, as in RaftRoute.
     #[prost(bytes = "bytes", tag = "3")]
     pub disk: ::prost::bytes::Bytes,
+    /// If the responder's leader currently refuses its connections, that leader's term. Otherwise 0.
+    #[prost(uint64, tag = "4")]
+    pub dead_leader_term: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaftSnapshotPart {

@@ -41,3 +41,23 @@ fn cluster_commits_again_when_lost_quorum_returns() {
     cluster.propose(b"after");
     assert!(cluster.read().log().with(|ledger| ledger.has(b"before") && ledger.has(b"after")));
 }
+
+/// No election timeout can expire during the test.
+fn endless_election_timeouts(options: &mut baton_log::RaftOptions) {
+    (options.election_min_ms, options.election_max_ms) = (600_000, 700_000);
+}
+
+#[test]
+fn killed_leader_is_replaced_without_election_timeout() {
+    let mut cluster = TestCluster::on_disks(5, endless_election_timeouts);
+    for payload in [b"one", b"two"] {
+        let index = cluster.propose(payload).index;
+        for member in cluster.running() {
+            let mut applied = member.log().applied();
+            block_on(applied.wait_for(|applied| *applied >= index)).expect("the node runs");
+        }
+        let leader = cluster.leader().id;
+        cluster.member_mut(leader).kill();
+    }
+    assert!(cluster.read().log().with(|ledger| ledger.has(b"one") && ledger.has(b"two")));
+}
