@@ -74,6 +74,7 @@ enum CoordinatorCommand {
 }
 
 fn main() -> ExitCode {
+    limit_retained_memory();
     match run(CoordinatorArgs::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -231,4 +232,15 @@ fn join(config: &Path, line: Option<String>) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// By default, glibc keeps up to eight arenas per core, and each retains the largest status that its thread has built.
+fn limit_retained_memory() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    // SAFETY: the calls take no pointers, and no other thread has started. A rejected value keeps glibc's default.
+    unsafe {
+        libc::mallopt(libc::M_ARENA_MAX, 2);
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 1 << 20);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 8 << 20);
+    }
 }

@@ -38,11 +38,12 @@ pub fn host_role_with(group: &Group, is_releasing: bool, member: Option<&MemberN
 /// Returns the hosts whose leases must end before the primary role can move to another member. Empty if the group has
 /// no lease.
 pub fn lease_holders(group: &Group) -> impl Iterator<Item = &HostName> {
-    let rules = group.definition.lease.iter().chain(&group.lease_before);
-    let named: BTreeSet<&HostName> = rules.flat_map(|rule| rule.holders.get(&group.primary)).flatten().collect();
+    static NONE: BTreeSet<HostName> = BTreeSet::new();
+    let [current, earlier] = [&group.definition.lease, &group.lease_before]
+        .map(|rule| rule.as_ref().and_then(|rule| rule.holders.get(&group.primary)).unwrap_or(&NONE));
     // Leave out hosts that were removed from the group. They no longer report whether they hold its lease, so a change
     // of primary does not wait for them.
-    named.into_iter().filter(|host| group.definition.hosts.contains(*host))
+    current.union(earlier).filter(|host| group.definition.hosts.contains(*host))
 }
 
 /// Returns the longest time for which a host's lease can remain valid after its last renewal, or `None` if the group

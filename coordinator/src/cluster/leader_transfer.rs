@@ -13,9 +13,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use baton_engine::assign;
+use baton_engine::{assign, state::ReplicatedState};
 use baton_log::RaftLog;
-use baton_model::ids::HostName;
+use baton_model::{ids::HostName, time::TimeSpan};
 
 use crate::{
     agents::{sessions::AgentSessionRegistry, silence},
@@ -43,27 +43,57 @@ pub struct LeaderTransferTask {
     pub last_attempt: Option<Instant>,
 }
 
+/// The hosts of primaries that hold a lease. Each field is recomputed only when its input changes, because there can be
+/// tens of thousands of them.
+#[derive(Default)]
+pub struct LeaseHolderConnectivity {
+    /// The log index at which `holders` and `shortest_lease` were read.
+    index: u64,
+    holders: BTreeSet<HostName>,
+    shortest_lease: Option<TimeSpan>,
+    reached: BTreeSet<HostName>,
+    /// The unreachable holders, and since when.
+    missing: BTreeMap<HostName, Instant>,
+}
+
+impl LeaseHolderConnectivity {
+    fn update(&mut self, state: &ReplicatedState, reached: BTreeSet<HostName>) {
+        let mut has_changed = reached != self.reached;
+        self.reached = reached;
+        if std::mem::replace(&mut self.index, state.index) != state.index {
+            let holders: BTreeSet<&HostName> = state.groups.values().flat_map(assign::lease_holders).collect();
+            if !self.holders.iter().eq(holders.iter().copied()) {
+                (self.holders, has_changed) = (holders.into_iter().cloned().collect(), true);
+            }
+            let leases = state.groups.values().filter_map(|group| group.definition.lease.as_ref());
+            self.shortest_lease = leases.map(|rule| rule.lease.lasts).min();
+        }
+        if has_changed {
+            let since = |host| self.missing.get(host).copied().unwrap_or_else(Instant::now);
+            self.missing = self.holders.difference(&self.reached).map(|host| (host.clone(), since(host))).collect();
+        }
+    }
+}
+
 impl LeaderTask for LeaderTransferTask {
     const NAME: &'static str = "leadership handover";
     const INTERVAL: Duration = TICK_INTERVAL;
-    /// Maps each disconnected host that holds a lease to the time when it was first seen unreachable.
-    type TermState = BTreeMap<HostName, Instant>;
+    type TermState = LeaseHolderConnectivity;
 
-    async fn tick(&mut self, _: LeaderTaskActivation, missing: &mut Self::TermState) -> Duration {
-        let holders = self.holders();
+    async fn tick(&mut self, _: LeaderTaskActivation, connectivity: &mut Self::TermState) -> Duration {
         let reached = silence::reachable_hosts(&self.log, &self.sessions);
-        missing.retain(|host, _| holders.contains(host) && !reached.contains(host));
-        for host in holders.difference(&reached) {
-            missing.entry(host.clone()).or_insert_with(Instant::now);
-        }
+        self.log.with(|replica| connectivity.update(&replica.state, reached));
+        let LeaseHolderConnectivity { holders, shortest_lease, missing, .. } = connectivity;
+        // The wait lets the other coordinators notice a dead host too. It is shorter for a short lease.
+        let disconnect_timeout = shortest_lease.map_or(self.heartbeat, |lasts| self.heartbeat.min(lasts.to_std() / 10));
         let timed_out = missing.iter().any(|(host, since)| {
-            since.elapsed() >= self.disconnect_timeout() + DETECTION_MARGIN
+            since.elapsed() >= disconnect_timeout + DETECTION_MARGIN
                 && !silence::may_be_reported_reachable(&self.log, &self.sessions, host)
         });
         if timed_out && self.last_attempt.is_none_or(|at| at.elapsed() >= RETRY_DELAY) {
             let survey = self.reachability.quick_snapshot().await;
             let timed = self.log.with(|replica| silence::host_timeouts(&replica.state).into_keys().collect());
-            if let Some(successor) = better_connected_peer(&self.local_name, &holders, &timed, &survey) {
+            if let Some(successor) = better_connected_peer(&self.local_name, holders, &timed, &survey) {
                 self.last_attempt = Some(Instant::now());
                 self.transfer_to(&successor).await;
             }
@@ -73,21 +103,6 @@ impl LeaderTask for LeaderTransferTask {
 }
 
 impl LeaderTransferTask {
-    /// Returns how long a lease holder must be disconnected before leadership is transferred. The wait lets the other
-    /// coordinators notice a dead host too. It is shorter for a short lease.
-    fn disconnect_timeout(&self) -> Duration {
-        let shortest = self.log.with(|replica| {
-            let groups = replica.state.groups.values();
-            groups.filter_map(|group| Some(group.definition.lease.as_ref()?.lease.lasts)).min()
-        });
-        shortest.map_or(self.heartbeat, |lasts| self.heartbeat.min(lasts.to_std() / 10))
-    }
-
-    /// The hosts of primaries that hold a lease.
-    fn holders(&self) -> BTreeSet<HostName> {
-        self.log.with(|replica| replica.state.groups.values().flat_map(assign::lease_holders).cloned().collect())
-    }
-
     async fn transfer_to(&self, to: &str) {
         let members = self.log.status().members;
         let Some(id) = members.iter().find(|(_, member)| member.node.name == to).map(|(id, _)| *id) else { return };

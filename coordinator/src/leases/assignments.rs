@@ -5,7 +5,10 @@
 //! before any tasks derived from the same state, so that nothing is started on a host that still considers itself a
 //! standby.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::Arc,
+};
 
 use baton_engine::{assign, state};
 use baton_log::RaftLog;
@@ -29,8 +32,8 @@ use crate::{
 pub struct RoleAssignmentSender {
     /// The role assignments of each group's hosts, with the inputs they were computed from.
     cache: BTreeMap<GroupName, CachedRoleAssignments>,
-    /// For each host, the groups in which it has a role assignment.
-    groups: BTreeMap<HostName, BTreeSet<GroupName>>,
+    /// For each host, the sorted groups in which it has a role assignment.
+    groups: BTreeMap<HostName, Vec<GroupName>>,
     /// The role assignments last sent to each host. A new session receives them all again.
     sent: HashMap<HostName, SentRoleAssignments>,
     /// Hosts whose role assignments have changed and must be sent.
@@ -43,7 +46,7 @@ struct CachedRoleAssignments {
     definition_index: u64,
     epoch: Epoch,
     yielding: bool,
-    hosts: BTreeMap<HostName, RoleAssignment>,
+    hosts: BTreeMap<HostName, Arc<RoleAssignment>>,
     /// Hosts that must receive no new role assignments, for any group, and so keep their last ones. After a disaster
     /// recovery, this lists all of the group's hosts until its primary is confirmed. Otherwise it is empty.
     withheld_hosts: BTreeSet<HostName>,
@@ -75,7 +78,7 @@ impl CachedRoleAssignments {
             definition_index: 0,
             epoch: removed.epoch,
             yielding: false,
-            hosts: hosts.iter().map(|host| (host.clone(), release.clone())).collect(),
+            hosts: share_equal(hosts.iter().map(|host| (host.clone(), release.clone()))),
             withheld_hosts: BTreeSet::new(),
             unparsable_group_hosts: BTreeSet::new(),
             removed: true,
@@ -145,7 +148,7 @@ impl RoleAssignmentSender {
                             assignment.failsafe_standbys = standbys.assigned.clone();
                         }
                     }
-                    hosts
+                    share_equal(hosts)
                 }
                 Err(fault) => {
                     tracing::error!(group = %name, %fault, "cannot parse the group file; its hosts keep their last assignments for this group");
@@ -177,11 +180,14 @@ impl RoleAssignmentSender {
         let new: BTreeSet<HostName> = cached.iter().flat_map(|cached| cached.hosts.keys().cloned()).collect();
         for host in old.difference(&new) {
             if let Some(groups) = self.groups.get_mut(host) {
-                groups.remove(name);
+                groups.retain(|group| group != name);
             }
         }
         for host in &new {
-            self.groups.entry(host.clone()).or_default().insert(name.clone());
+            let groups = self.groups.entry(host.clone()).or_insert_with(|| Vec::with_capacity(1));
+            if let Err(position) = groups.binary_search(name) {
+                groups.insert(position, name.clone());
+            }
         }
         self.changed.extend(old.union(&new).cloned());
         if let Some(cached) = cached {
@@ -239,7 +245,7 @@ impl RoleAssignmentSender {
         }
         let groups = self.groups.get(host).into_iter().flatten();
         let cached: Vec<&CachedRoleAssignments> = groups.filter_map(|group| self.cache.get(group)).collect();
-        let assignments = cached.iter().filter_map(|cached| cached.hosts.get(host).cloned()).collect();
+        let assignments = cached.iter().filter_map(|cached| cached.hosts.get(host).map(Arc::as_ref).cloned()).collect();
         let assignments = truncate_to_group_limit(host, assignments);
         let is_whole = !self.cache.values().any(|cached| cached.unparsable_group_hosts.contains(host));
         if !is_whole && assignments.is_empty() {
@@ -248,6 +254,18 @@ impl RoleAssignmentSender {
         let defined = cached.iter().map(|cached| cached.definition_index).max().unwrap_or(0);
         Some((HostRoleAssignments { assignments, is_complete: is_whole }, defined))
     }
+}
+
+/// Stores equal assignments once. The hosts of a member usually have the same one.
+fn share_equal(hosts: impl IntoIterator<Item = (HostName, RoleAssignment)>) -> BTreeMap<HostName, Arc<RoleAssignment>> {
+    let mut latest = BTreeMap::new();
+    let share = |(host, assignment): (HostName, RoleAssignment)| {
+        let equal = latest.get(&assignment.member).filter(|known: &&Arc<RoleAssignment>| ***known == assignment);
+        let shared = equal.cloned().unwrap_or_else(|| Arc::new(assignment));
+        latest.insert(shared.member.clone(), shared.clone());
+        (host, shared)
+    };
+    hosts.into_iter().map(share).collect()
 }
 
 /// Returns the Raft log index that the group's agents must confirm in their lease reports.
@@ -351,7 +369,7 @@ mod tests {
             definition_index: 7,
             epoch: Epoch(1),
             yielding: true,
-            hosts,
+            hosts: share_equal(hosts),
             withheld_hosts: BTreeSet::new(),
             unparsable_group_hosts: BTreeSet::new(),
             removed: false,

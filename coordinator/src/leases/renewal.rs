@@ -73,6 +73,8 @@ struct LeaseGrantsInLeaderTerm {
     /// The longest lease duration that each group has had in this leader term. The maximum is kept because shortening
     /// the lease in the group file does not shorten leases that were already granted.
     longest: BTreeMap<GroupName, TimeSpan>,
+    /// The log index at which `longest` was last updated.
+    longest_index: u64,
 }
 
 /// Replies to queued heartbeats after confirming leadership with a quorum.
@@ -189,6 +191,9 @@ impl LeaseRenewalManager {
             Some(_) => {}
         }
         let longest: Vec<(GroupName, TimeSpan)> = self.log.with(|replica| {
+            if std::mem::replace(&mut term_state.longest_index, replica.state.index) == replica.state.index {
+                return Vec::new();
+            }
             let leased = replica.state.groups.iter();
             leased.filter_map(|(name, group)| Some((name.clone(), assign::max_lease_validity(group)?))).collect()
         });
