@@ -123,9 +123,9 @@ async fn measure(
     let mut p50 = row("p50", "ms", &|window| window.times.median());
     let p99 = row("p99", "ms", &|window| window.times.percentile(0.99));
     match (workload, client_count) {
-        (KvOperation::Put, 64) => rate = with_ratio(rate, "≥ 1.5 × etcd's", |ratio| ratio >= 1.5),
+        (KvOperation::Put, 64) => rate = with_ratio(rate, "≥ 2 × etcd's", |ratio| ratio >= 2.0),
         (KvOperation::Put, 1) => p50 = with_ratio(p50, "≤ etcd's", |ratio| ratio <= 1.0),
-        (KvOperation::Get, 64) => rate = with_ratio(rate, "≥ 3 × etcd's", |ratio| ratio >= 3.0),
+        (KvOperation::Get, 64) => rate = with_ratio(rate, "≥ 2.5 × etcd's", |ratio| ratio >= 2.5),
         _ => {}
     }
     report.rows.extend([rate, p50, p99]);

@@ -66,7 +66,7 @@ pub async fn run(options: LeaderLossBenchmarkOptions, directory: &Path, report: 
         sample.median(),
         "ms",
     );
-    report.rows.push(row.at_most(900.0, "ms"));
+    report.rows.push(row.at_most(500.0, "ms"));
     report.rows.push(BenchmarkResultRow::new(NAME, "SIGKILL → next commit, slowest", sample.max(), "ms"));
     Ok(())
 }

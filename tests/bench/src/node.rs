@@ -18,6 +18,7 @@ use baton_platform::{
     dial::TcpDialer,
     identity::require_coordinator,
     listen::TcpConnectionListener,
+    telemetry::{self, LogOptions},
     tls::{ConnectOptions, IncomingTlsConnections, MtlsConnector, ReloadableTlsIdentity, TlsAcceptOptions},
 };
 use bytes::Bytes;
@@ -121,6 +122,7 @@ impl Maintenance for KvNodeService {
 
 /// Serves requests until the process is killed.
 pub async fn run(arguments: RaftNodeArgs) -> Result<()> {
+    telemetry::init(&LogOptions { filter: "info,openraft=error".to_owned(), ..LogOptions::default() })?;
     let number = usize::try_from(arguments.id)?;
     ensure!((1..=arguments.members.len()).contains(&number), "--id must be between 1 and the number of --members");
     let listen = arguments.members[number - 1];

@@ -102,8 +102,9 @@ async fn measure(
         // Compare with the no-probe baseline only if its CPU usage was large enough to measure.
         if without > 0.0 { row.with_baseline(without * 100.0, "no probes", with / without) } else { row }
     };
-    report.rows.push(share("agent CPU", with.agent, without.agent));
     let probes_per_second = options.components as f64 / options.every as f64;
+    // The target is 5% for 1,000 probes every 5 s.
+    report.rows.push(share("agent CPU", with.agent, without.agent).at_most(probes_per_second / 40.0, "%"));
     let cpu_per_probe = (with.agent - without.agent) * 1e6 / probes_per_second;
     let probe_row = row("agent CPU per probe", cpu_per_probe, "µs");
     report.rows.push(match kind {

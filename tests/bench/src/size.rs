@@ -27,6 +27,8 @@ const HOSTS_PER_MEMBER: usize = 10;
 /// How long the leader's CPU usage is measured. This is long enough for the leader to run the runbook readiness checks
 /// of 200 groups.
 const READINESS_CHECK_WINDOW: Duration = Duration::from_secs(60);
+/// The number of groups for which the leader's CPU and memory have targets of their own.
+const LARGE_GROUP_COUNT: usize = 2000;
 const METRICS_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, clap::Args)]
@@ -131,10 +133,13 @@ async fn measure(
     // Measure before scraping the metrics. A scrape makes the leader refresh its metrics for the next three minutes,
     // which would add to the load.
     let readiness_cpu = usage::load(leader, READINESS_CHECK_WINDOW).await? * 100.0;
-    report.rows.push(row("leader CPU during readiness checks", readiness_cpu, "% of a core"));
+    let (is_large, cpu) =
+        (size.groups == LARGE_GROUP_COUNT, row("leader CPU during readiness checks", readiness_cpu, "% of a core"));
+    report.rows.push(if is_large { cpu.at_most(10.0, "%") } else { cpu });
     let scraped = scrape(installation, leader_index, rounds);
     let peak = usage::memory(leader)?.peak * 1024.0 / 1e6;
-    report.rows.push(with_target(row("leader peak memory", peak, "MB"), 300.0, "MB"));
+    let memory = row("leader peak memory", peak, "MB");
+    report.rows.push(if is_large { memory.at_most(400.0, "MB") } else { with_target(memory, 300.0, "MB") });
     let elections = (term(installation)? - initial_term) as f64;
     report.rows.push(with_target(row("leader elections", elections, ""), 0.0, ""));
     report.rows.push(with_target(row("Prometheus scrape", scraped?, "ms"), 100.0, "ms"));

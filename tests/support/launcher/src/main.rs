@@ -6,13 +6,15 @@
 use std::{
     env,
     ffi::OsString,
+    fs,
     os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
     process::{Command, ExitCode},
 };
 
+const AGENT: &str = "baton-agent";
 /// Binaries that test environments need, in addition to the requested program.
-const PROGRAMS: [&str; 5] = ["baton", "baton-agent", "baton-coordinator", "baton-lab", "baton-pwsh"];
+const PROGRAMS: [&str; 5] = ["baton", AGENT, "baton-coordinator", "baton-lab", "baton-pwsh"];
 
 fn main() -> ExitCode {
     match start() {
@@ -37,18 +39,36 @@ fn start() -> Result<ExitCode, String> {
     // This name becomes the program's `argv[0]`, so that its help text shows the command that the user typed.
     let command_name = format!("cargo {}", program.to_string_lossy().trim_start_matches("baton-"));
     // Build with `--workspace`, so that the libraries get the same features as in the tests and are not compiled twice.
-    let mut build = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    build.args(["build", "--workspace", "--profile"]).arg(&profile);
-    for name in PROGRAMS.iter().map(OsString::from).chain([program]) {
-        build.arg("--bin").arg(name);
+    let is_benchmark = program == "baton-bench";
+    let mut workspace = vec!["--workspace".into(), "--profile".into(), profile];
+    for name in PROGRAMS.iter().filter(|name| !is_benchmark || **name != AGENT).map(OsString::from).chain([program]) {
+        workspace.extend(["--bin".into(), name]);
     }
-    let built = build.status().map_err(|error| format!("start {build:?}: {error}"))?;
-    if !built.success() {
-        // cargo has already printed the error.
+    if !build(workspace)? || is_benchmark && !install_packaged_agent(&path.with_file_name(AGENT))? {
         return Ok(ExitCode::FAILURE);
     }
     let error = Command::new(&path).arg0(command_name).args(arguments).exec();
     Err(format!("start {}: {error}", path.display()))
+}
+
+/// Returns whether the build succeeded. If not, cargo has printed the error.
+fn build(arguments: impl IntoIterator<Item = OsString>) -> Result<bool, String> {
+    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    let status = cargo.arg("build").args(arguments).status();
+    Ok(status.map_err(|error| format!("start {cargo:?}: {error}"))?.success())
+}
+
+/// Builds the agent as the packages do, which optimize it for size, and copies it to `target`.
+fn install_packaged_agent(target: &Path) -> Result<bool, String> {
+    const PROFILE: &str = "dist-agent";
+    if !build(["--profile", PROFILE, "--package", AGENT].map(OsString::from))? {
+        return Ok(false);
+    }
+    // An existing target is a hard link into cargo's cache, so replace it instead of writing to it.
+    let copy = target.with_extension("new");
+    let copied =
+        fs::copy(profile_directory(&PROFILE.into())?.join(AGENT), &copy).and_then(|_| fs::rename(&copy, target));
+    copied.map(|()| true).map_err(|error| format!("write {}: {error}", target.display()))
 }
 
 /// Returns the profile's output directory, a sibling of this executable's directory.
