@@ -399,9 +399,10 @@ impl CoordinatorClient {
         } else if answered {
             Fault::new(
                 code::NO_LEADER,
-                format!("the coordinators are reachable but had no leader for {timeout:?} ({details})."),
-                "Check that a majority of coordinators are running and can reach each other. In a new \
-                 installation, start one of them once with --bootstrap.",
+                format!("the reachable coordinators had no leader for {timeout:?} ({details})."),
+                "Check that a majority of coordinators are running and can reach each other. If the majority is lost \
+                 for good, see docs/how-to/disaster-recovery.md. In a new installation, \
+                 start one of them once with --bootstrap.",
             )
         } else {
             Fault::new(

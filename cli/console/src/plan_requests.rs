@@ -24,7 +24,9 @@ const CACHE_TTL: Duration = Duration::from_secs(30 * 60);
 pub fn build_plan_request(group: &str, runbook: &str, fields: &PageQuery) -> PlanRequest {
     let field = |name: &str| fields.get(name).trim().to_owned();
     let given = |prefix: &'static str| {
-        fields.iter().filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.to_owned())))
+        fields
+            .iter()
+            .filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.replace("\r\n", "\n"))))
     };
     // A list is sent as JSON, because its items may contain commas.
     let lists = given("lines.").map(|(name, text)| {
@@ -216,6 +218,12 @@ mod tests {
         assert_eq!(overrides("override.window=tonight&override.lease=&guard="), [pair("window", "tonight")]);
         let both = [pair("moved", "by me"), pair("window", "tonight")];
         assert_eq!(overrides("override.window=tonight&guard=+moved+&because=by+me"), both);
+    }
+
+    #[test]
+    fn multi_line_input_keeps_unix_line_endings() {
+        let request = build_plan_request("pom", "switchover", &PageQuery::parse("input.sql=one%0D%0Atwo"));
+        assert_eq!(request.inputs["sql"], "one\ntwo");
     }
 
     #[test]

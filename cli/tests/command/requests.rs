@@ -37,11 +37,7 @@ fn unreachable_cluster_and_missing_leader_have_distinct_errors() {
         MockCoordinatorState { redirect_to: Some(None), ..MockCoordinatorState::default() },
     );
     let no_leader = env.run(&[&leaderless, &dead], &["runs", "--timeout", "10s"]).expect(6);
-    assert!(
-        no_leader.stderr.starts_with("BTN-0804 the coordinators are reachable but had no leader"),
-        "{}",
-        no_leader.stderr
-    );
+    assert!(no_leader.stderr.starts_with("BTN-0804 the reachable coordinators had no leader"), "{}", no_leader.stderr);
     assert!(no_leader.stderr.contains("--bootstrap"), "{}", no_leader.stderr);
 }
 

@@ -59,8 +59,11 @@ pub(super) async fn submit_command(
     let command = RunControlCommand::decode(field(&fields, "word"));
     let response = async {
         if command.is_irreversible() {
-            let confirmation = abort_confirmation(&console.backend.site_move(&id).await?);
-            if let Some(page) = console.ask_to_confirm(&confirmation, &command, &fields) {
+            let view = console.backend.site_move(&id).await?;
+            if view.phase.is_finished() {
+                return Ok(Redirect::to(&console.render_context.url(&back)).into_response());
+            }
+            if let Some(page) = console.ask_to_confirm(&abort_confirmation(&view), &command, &fields) {
                 return Ok(page);
             }
         }

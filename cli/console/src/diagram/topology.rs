@@ -110,7 +110,7 @@ fn draw_link_label(PlacedLink { member, link, label, .. }: &PlacedLink) -> Marku
             (rectangle("edge-label", *label, 9))
             (text("t-bold", label.x + 12, label.y + 21, link.mode_label()))
             (text(if tone.is_some() { "t-tone end" } else { "t-small end" }, label.right() - 12, label.y + 21, &link.state_label()))
-            (text("t-small", label.x + 12, label.y + 42, &format!("lag {lag}")))
+            (text("t-small", label.x + 12, label.y + 42, &format!("{}lag {lag}", if link.is_broken() && link.lag.is_some() { "last " } else { "" })))
             (sparkline::render(member, label.right() - 64, label.y + 26, 52))
         }
     }

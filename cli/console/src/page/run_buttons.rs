@@ -22,8 +22,9 @@ pub fn render_buttons(view: &RunView, context: &PageRenderContext) -> Markup {
     html! {
         form.body method="post" action=(context.url(format_args!("run/{}/say", run.id))) {
             (widgets::ignore_enter())
-            input type="hidden" name="page" value=(context.page_id);
-            (widgets::reason_field("", false))
+            // After a live update, the same command is a new request.
+            input type="hidden" name="page" value={ (context.page_id) "-" (view.history.len()) };
+            (widgets::reason_field("", offer_pause(view).is_some()))
             @for (number, offered) in offer_pause(view).iter().chain(&view.words).enumerate() {
                 @let command = RunControlCommand::from_offered(offered, &run.id);
                 (render_choice(offered, command.as_ref(), number == 0 && run.waiting, disabled_reason(offered, command.as_ref(), view, context)))

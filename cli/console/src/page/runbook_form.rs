@@ -123,6 +123,10 @@ impl RunbookForm<'_> {
                     (value)
                 }
             },
+            // A text field would drop the line breaks.
+            RunbookInputType::String if value.contains('\n') => html! {
+                textarea name=(field) rows="3" required[is_required] placeholder=(default) { "\n" (value) }
+            },
             RunbookInputType::Integer | RunbookInputType::String => html! {
                 @let kind = if input.kind == RunbookInputType::Integer && error.is_none() { "number" } else { "text" };
                 input type=(kind) name=(field) value=(value) placeholder=(default) required[is_required] aria-invalid=[invalid] autocomplete="off";
@@ -134,7 +138,8 @@ impl RunbookForm<'_> {
     /// Renders a field for each override that is in use or would lift one of `blockers`. The others are collapsed.
     pub fn render_overrides<'f>(&self, blockers: impl IntoIterator<Item = &'f Fault>) -> Markup {
         let mut guards: BTreeSet<&str> = self.request.overrides.keys().map(String::as_str).collect();
-        guards.extend(blockers.into_iter().filter_map(lifting_guard));
+        let lifting: Vec<_> = blockers.into_iter().map(lifting_guard).collect();
+        guards.extend(lifting.iter().flatten());
         html! {
             @for guard in guards {
                 label.field {
@@ -143,7 +148,8 @@ impl RunbookForm<'_> {
                     small { "Say why this is safe. Leave it empty to keep the check." }
                 }
             }
-            details.wide-field {
+            // A blocker does not say which of the runbook's own checks raised it.
+            details.wide-field open[lifting.contains(&None)] {
                 summary.muted { "Other safety checks" }
                 div.body.fields {
                     label.field {

@@ -111,7 +111,7 @@ fn matches(run: &RunSummary, query: &PageQuery, now: Moment) -> bool {
     let period = query.get("hours").parse::<u32>().ok().map(|hours| TimeSpan::from_secs(u64::from(hours) * 3600));
     let text = || format!("{} {} {}", run.id, run.started.who, run.started.why).to_lowercase();
     values.into_iter().all(|(name, value)| !query.has(name) || query.get(name) == value)
-        && period.is_none_or(|period| now.since(run.started.when) <= period)
+        && (!query.has("hours") || period.is_some_and(|period| now.since(run.started.when) <= period))
         && (!query.has("text") || text().contains(&query.get("text").trim().to_lowercase()))
 }
 

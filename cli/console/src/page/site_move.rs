@@ -157,7 +157,7 @@ fn render_row(
                 (group.summary.as_ref().map_or_else(pruned, Status::of_run))
                 small {
                     @if let Some(outage) = group.outage {
-                        "Down " (format::downtime(outage.max_duration(view.now))) br;
+                        "Down " (format::downtime(outage.max_duration(view.now))) @if outage.to.is_none() { " so far" } br;
                     }
                     (format::truncate(&group.detail, 48))
                 }
@@ -197,8 +197,9 @@ pub fn abort_confirmation(view: &SiteMoveView) -> Confirmation {
         subject: view.id.to_string(),
         path: view.id.to_string(),
         state: format!("{moved} of {} moved", format::count(view.groups.len(), "group")),
-        // A second abort does more than the first.
-        token: if view.aborted.is_some() { "again" } else { "first" }.to_owned(),
+        // A second abort does more than the first, and a moved group is not rolled back. The exact count is left out,
+        // or a large move could never be aborted.
+        token: format!("{}-{}", view.aborted.is_some(), moved > 0),
         offered: offer_abort(view),
         now: view.now,
     }

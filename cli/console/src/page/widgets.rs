@@ -80,8 +80,10 @@ pub fn consent_field(noun: &str, name: &str, is_allowed: bool) -> Markup {
 
 /// A menu for the query's field `name`. `options` holds values and their labels.
 pub fn select<'a>(name: &str, query: &PageQuery, options: impl IntoIterator<Item = (&'a str, &'a str)>) -> Markup {
+    let (options, given) = (Vec::from_iter(options), query.get(name));
     html! {
         select name=(name) {
+            @if query.has(name) && options.iter().all(|(value, _)| *value != given) { option selected { (given) } }
             @for (value, label) in options { option value=(value) selected[value == query.get(name)] { (label) } }
         }
     }

@@ -267,7 +267,7 @@ fn group_page_shows_members_runbooks_and_runs() {
         "db2 2 hosts · north\n[primary]Primary",
         "\nweb1\n[crit]Unreachable",
         "\ndb3\n[unknown]Unknown",
-        "Plan switchover…\nbaton switchover pom",
+        "Plan switchover…\nbaton plan pom switchover",
         "[pause]Halted",
         "[skipped]Rolled back",
     ] {

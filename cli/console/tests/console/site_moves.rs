@@ -133,3 +133,26 @@ async fn second_abort_needs_its_own_confirmation() {
     browser.post(&url, &[("word", "verb=abort"), ("sure", &token)]).await.expect(StatusCode::SEE_OTHER);
     assert_eq!(browser.backend.0.lock().unwrap().acts[0].run, "site/east-3");
 }
+
+#[tokio::test]
+async fn abort_is_confirmed_again_after_first_group_has_moved() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let url = format!("{base}/site/east-3/say");
+    let group = serde_json::json!({
+        "group": "pom", "order": 1, "depends_on": [], "run": "pom-17", "runbook": "switchover",
+        "old": "db1", "new": "db2", "state": "running", "detail": "", "transferred": false,
+    });
+    browser.backend.0.lock().unwrap().site_move.groups.push(serde_json::from_value(group).unwrap());
+    let token = browser.post(&url, &[("word", "verb=abort")]).await.expect(StatusCode::OK).field("sure");
+    browser.backend.0.lock().unwrap().site_move.groups[0].transferred = true;
+    browser.post(&url, &[("word", "verb=abort"), ("sure", &token)]).await.expect(StatusCode::OK);
+    assert!(browser.backend.0.lock().unwrap().acts.is_empty());
+}
+
+#[tokio::test]
+async fn new_site_plan_keeps_excluded_groups() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let page = browser.get(&format!("{base}/site?from=east&to=west&chat:except=on")).await;
+    let form = page.body.split("</form>").find(|form| form.contains("New plan")).unwrap();
+    assert!(form.contains(r#"name="chat:except""#), "{form}");
+}

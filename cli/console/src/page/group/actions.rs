@@ -12,7 +12,6 @@ use maud::{Markup, html};
 use crate::{
     format, health,
     page::{PageRenderContext, drills, runbook_form::RunbookForm, widgets},
-    plan_requests::format_command,
     status::{Icon, Status, Tone},
 };
 
@@ -67,7 +66,7 @@ fn render_form(group: &GroupView, runbook: &RunbookView, is_main: bool, context:
             button.button.danger[is_forced].primary[is_main && !is_forced] {
                 "Plan " @if is_forced && is_main { "forced failover" } @else { (runbook.name) } "…"
             }
-            (widgets::command(&(format_command(&request) + &inputs)))
+            (widgets::command(&format!("baton plan {} {}{inputs}", group.name, runbook.name)))
         }
     }
 }
@@ -79,10 +78,12 @@ fn render_readiness(runbook: &RunbookView, view: &GroupView, context: &PageRende
         }
         @if let Some(run) = &view.open_run {
             small { (Status::warning(format!("Not before {} has finished", run.id))) }
+        } @else if runbook.kind == RunbookKind::Planned && health::service(view).tone == Tone::Critical {
+            small { (Status::warning("The primary is not healthy")) }
         } @else if let Some(check) = &runbook.ready {
             @match &check.readiness {
                 RunbookReadiness::Ready => {
-                    small { (Status::ok("Ready")) " since " (context.timestamp(check.since, view.now)) }
+                    small { (Status::ok("Dry runs pass")) " since " (context.timestamp(check.since, view.now)) }
                 }
                 RunbookReadiness::NotReady { because } => {
                     small {

@@ -25,6 +25,8 @@ pub fn render_sites(page: &SitePlanPage, context: &PageRenderContext) -> Markup 
     };
     html! {
         form.inline-form data-options action=(context.url("site")) {
+            // Other options can name a member or runbook that does not fit the new choice.
+            (hidden_fields(&query, |name| name.ends_with(":except")))
             label { "From" (widgets::select("from", &query, options.clone())) }
             label { "To" (widgets::select("to", &query, options)) }
             label { "Kind" (widgets::select("kind", &query, [("", "Switchover"), ("failover", "Forced failover")])) }
