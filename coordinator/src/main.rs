@@ -20,7 +20,7 @@ use baton_platform::{
     dial::TcpDialer,
     enrolment, error_chain,
     listen::TcpConnectionListener,
-    os_version, path_checks, private_files,
+    os, os_version, path_checks, private_files,
     shutdown::SignalHandler,
     supervisor::TaskSupervisor,
     telemetry::{self, LogOptions},
@@ -74,7 +74,7 @@ enum CoordinatorCommand {
 }
 
 fn main() -> ExitCode {
-    limit_retained_memory();
+    os::limit_retained_memory();
     match run(CoordinatorArgs::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -232,15 +232,4 @@ fn join(config: &Path, line: Option<String>) -> Result<()> {
         );
     }
     Ok(())
-}
-
-/// By default, glibc keeps up to eight arenas per core, and each retains the largest status that its thread has built.
-fn limit_retained_memory() {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    // SAFETY: the calls take no pointers, and no other thread has started. A rejected value keeps glibc's default.
-    unsafe {
-        libc::mallopt(libc::M_ARENA_MAX, 2);
-        libc::mallopt(libc::M_MMAP_THRESHOLD, 1 << 20);
-        libc::mallopt(libc::M_TRIM_THRESHOLD, 8 << 20);
-    }
 }

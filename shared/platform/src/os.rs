@@ -6,6 +6,8 @@ mod own;
 
 #[cfg(test)]
 pub(crate) use own::file_of;
+#[cfg(unix)]
+pub use own::limit_retained_memory;
 pub use own::{
     AGENT_CONFIGURATION, AGENT_STATE, HAS_LOCALES, PERSONAL_CONFIGURATION, RELOAD_HINT, boot_id, boot_ms, browser,
     hardware_ms, has_display, stderr, supports_ansi,

@@ -18,6 +18,18 @@ pub const HAS_LOCALES: bool = true;
 /// The hardware clock (RTC) in Unix seconds, which may be provided by a hypervisor.
 const RTC_PATH: &str = "/sys/class/rtc/rtc0/since_epoch";
 
+/// Makes the allocator retain less freed memory. By default, glibc keeps up to eight arenas per core, and each stays
+/// near its peak size. Call this before any thread starts, or the arena limit may have no effect.
+pub fn limit_retained_memory() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: the calls take no pointers. A rejected value keeps glibc's default.
+    unsafe {
+        libc::mallopt(libc::M_ARENA_MAX, 2);
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 1 << 20);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 8 << 20);
+    }
+}
+
 /// Milliseconds since boot, including time in suspend.
 pub fn boot_ms() -> u64 {
     let boot = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
