@@ -93,7 +93,7 @@ struct ComponentHealthRecord {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ComponentSupervisorAction {
     /// The component may run, and the supervisor probes it. The value is the log index of the role assignment; a new
-    /// index triggers an immediate probe.
+    /// index triggers a probe, which is delayed briefly if the component is healthy and not exclusive.
     Probe(u64),
     /// The component must not run.
     Stop(RequiredComponentStop),
