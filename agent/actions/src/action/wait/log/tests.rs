@@ -1,4 +1,4 @@
-//! Tests `wait.log` on files. `agent/tests/virtual_host/nginx.rs` tests it on the journal.
+//! Tests `wait.log` on files. `agent/tests/agent/virtual_host/nginx.rs` tests it on the journal.
 
 use std::{fs, io::Write as _, time::Duration};
 

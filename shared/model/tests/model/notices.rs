@@ -269,7 +269,7 @@ fn markup_in_a_message_stays_text_in_every_chat_format() {
     let slack = format!("*CRITICAL* orders: {quoted}\nsince 2026-11-22 01:00 UTC  `a ˋ@all b`");
     assert_eq!(body("form: slack"), json!({ "text": slack }));
 
-    let manual = include_str!("../../../docs/how-to/notifications.md");
+    let manual = include_str!("../../../../docs/how-to/notifications.md");
     let documented = manual.split('`').find(|code| code.starts_with("{ text: ")).expect("an example of a body");
     assert_eq!(body(&format!("body: {documented}")), json!({ "text": format!("critical: {quoted}") }));
 

@@ -10,10 +10,9 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
+use super::{PROBE_INTERVAL, start_primary};
 use crate::{
-    PROBE_INTERVAL,
     daemon::{DummyDaemon, assignment, lease},
-    start_primary,
     support::{
         AgentConnection,
         world::{AgentTestEnv, start_and_connect, until},

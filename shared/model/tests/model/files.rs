@@ -1,7 +1,7 @@
 //! Validates configuration files: samples must be accepted, and each malformed file must produce its golden
 //! diagnostics.
 //!
-//! `BATON_REGENERATE=1 cargo test -p baton-model --test files` regenerates the golden files. Review each from the
+//! `BATON_REGENERATE=1 cargo test -p baton-model files::` regenerates the golden files. Review each from the
 //! viewpoint of the operator who has to fix the file.
 
 use std::{fs, path::Path};

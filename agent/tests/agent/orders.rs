@@ -1,11 +1,6 @@
 //! Tests a real `baton-agent` process against mock coordinators on loopback, with real TLS, gRPC, commands and SIGKILL.
 
-#[allow(dead_code, reason = "each file of tests uses a part")]
-#[path = "support/coordinator.rs"]
-mod support;
-#[path = "agent/configured.rs"]
 mod configured;
-#[path = "agent/killed.rs"]
 mod killed;
 
 use std::{
@@ -13,6 +8,10 @@ use std::{
     time::Duration,
 };
 
+use crate::support::{
+    MockCoordinator, exec, order,
+    world::{AgentTestEnv, start_and_connect, until},
+};
 use baton_model::{
     order::TaskOrder,
     outcome::{DryRunObservation, TaskOutcome},
@@ -21,10 +20,6 @@ use baton_model::{
 use baton_platform::{ca::CertificateOptions, clock::SystemClock};
 use baton_proto::v1::{self as pb, from_agent::Message as Up, to_agent::Message as Down};
 use baton_wire::{agent as wire, host_resources};
-use support::{
-    MockCoordinator, exec, order,
-    world::{AgentTestEnv, start_and_connect, until},
-};
 
 const LONG: TimeSpan = TimeSpan::from_secs(60);
 
@@ -275,8 +270,8 @@ async fn agent_cancels_older_tasks_before_acknowledging_new_fencing_token() {
     assert_eq!(peer.acknowledged(99).await.index, 11);
     let pid: i32 = std::fs::read_to_string(&pid).expect("read").trim().parse().expect("a number");
     assert!(!Path::new(&format!("/proc/{pid}")).exists());
-    peer.execute(&support::order("db1", "2", (1, 10), "true", LONG)).await;
-    let stale = support::order("db1", "2", (1, 10), "true", LONG);
+    peer.execute(&crate::support::order("db1", "2", (1, 10), "true", LONG)).await;
+    let stale = crate::support::order("db1", "2", (1, 10), "true", LONG);
     assert_eq!(peer.declined(&stale.task).await.code, "BTN-0435");
 }
 

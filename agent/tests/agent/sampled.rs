@@ -1,20 +1,16 @@
 //! Tests `Sample` requests, which run an action outside any run, against a real `baton-agent` process. The agent
 //! returns the results of read-only actions and rejects mutating ones.
 
-#[allow(dead_code, reason = "each file of tests uses a part")]
-#[path = "support/coordinator.rs"]
-mod support;
-
 use std::time::{Duration, Instant};
 
+use crate::support::{
+    AgentConnection,
+    world::{AgentTestEnv, start_and_connect},
+};
 use baton_model::outcome::Fault;
 use baton_proto::v1::{self as pb, from_agent::Message as Up, to_agent::Message as Down};
 use baton_wire::agent as wire;
 use serde_json::{Value, json};
-use support::{
-    AgentConnection,
-    world::{AgentTestEnv, start_and_connect},
-};
 
 async fn sample(peer: &mut AgentConnection, action: &str, params: Value, timeout_ms: u64) -> Result<Value, Fault> {
     let params = params.to_string().into_bytes().into();

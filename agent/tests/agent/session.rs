@@ -1,15 +1,12 @@
 //! Tests an in-process session and executor with a controllable clock. Messages that were delayed too long are
 //! rejected.
 
-#[allow(dead_code, reason = "each file of tests uses a part")]
-#[path = "support/coordinator.rs"]
-mod support;
-
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
 };
 
+use crate::support::{MockCoordinator, agent_identity, create_ca, order};
 use arc_swap::ArcSwap;
 use baton_agent::{
     action,
@@ -35,7 +32,6 @@ use baton_platform::{
     random::RandomSource,
     tls::{ConnectOptions, MtlsConnector, ReloadableTlsIdentity},
 };
-use support::{MockCoordinator, agent_identity, create_ca, order};
 use tokio_util::sync::CancellationToken;
 
 const LEASE_DURATION: TimeSpan = TimeSpan(60_000);

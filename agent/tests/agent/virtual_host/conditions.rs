@@ -14,13 +14,13 @@ use baton_model::{
 use serde_json::json;
 use tokio::time::timeout;
 
+use super::host::{LONG, VirtualHost};
 use crate::{
     daemon::assignment,
     support::{
         AgentConnection, exec,
         world::{AgentTestEnv, start_and_connect, until},
     },
-    virtual_host::{LONG, VirtualHost},
 };
 
 /// A boot target that starts a database and one other service.
@@ -29,7 +29,7 @@ const BOOT: (&str, &str) = (
     "[Unit]\nRequires=dbus.service\nAfter=dbus.service\nWants=db.service other.service\nAllowIsolate=yes\n",
 );
 const LONG_RUNNING_UNIT: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
-const SHIPPED_AGENT_UNIT: &str = include_str!("../../../deploy/systemd/baton-agent.service");
+const SHIPPED_AGENT_UNIT: &str = include_str!("../../../../deploy/systemd/baton-agent.service");
 
 /// Builds the primary-only component `database`, which runs as the systemd unit `db`.
 fn watched() -> AssignedComponent {

@@ -8,18 +8,18 @@ use baton_agent::{
 };
 use baton_platform::config::{keys_missing_from_sample, parse};
 
-const AGENT: &str = include_str!("../../deploy/samples/agent.toml");
-const POLICY: &str = include_str!("../../deploy/samples/policy.toml");
-const UNIT: &str = include_str!("../../deploy/systemd/baton-agent.service");
-const COORDINATORS_UNIT: &str = include_str!("../../deploy/systemd/baton-coordinator.service");
+const AGENT: &str = include_str!("../../../deploy/samples/agent.toml");
+const POLICY: &str = include_str!("../../../deploy/samples/policy.toml");
+const UNIT: &str = include_str!("../../../deploy/systemd/baton-agent.service");
+const COORDINATORS_UNIT: &str = include_str!("../../../deploy/systemd/baton-coordinator.service");
 /// The example host policy for a custom product. It must allow every program and secret used by that product's example
 /// group file and runbooks (`OWN_FILES`).
-const OWN_POLICY: &str = include_str!("../../deploy/samples/your-product/policy.toml");
+const OWN_POLICY: &str = include_str!("../../../deploy/samples/your-product/policy.toml");
 const OWN_FILES: [&str; 4] = [
-    include_str!("../../deploy/samples/your-product/group.yaml"),
-    include_str!("../../deploy/samples/your-product/switchover.yaml"),
-    include_str!("../../deploy/samples/your-product/failover.yaml"),
-    include_str!("../../deploy/samples/your-product/rejoin.yaml"),
+    include_str!("../../../deploy/samples/your-product/group.yaml"),
+    include_str!("../../../deploy/samples/your-product/switchover.yaml"),
+    include_str!("../../../deploy/samples/your-product/failover.yaml"),
+    include_str!("../../../deploy/samples/your-product/rejoin.yaml"),
 ];
 
 /// Whether the line is a commented-out setting: "# key = …" or "# [table]".

@@ -12,8 +12,8 @@ use baton_model::{
     time::TimeSpan,
 };
 
+use super::PROBE_INTERVAL;
 use crate::{
-    PROBE_INTERVAL,
     daemon::{DummyDaemon, assignment, lease},
     support::{
         AgentConnection,

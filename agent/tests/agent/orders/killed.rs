@@ -7,12 +7,10 @@ use baton_model::outcome::TaskOutcome;
 use baton_proto::v1::from_agent::Message as Up;
 use baton_wire::agent as wire;
 
-use crate::{
-    LONG,
-    support::{
-        exec, order,
-        world::{AgentTestEnv, start_and_connect, until},
-    },
+use super::LONG;
+use crate::support::{
+    exec, order,
+    world::{AgentTestEnv, start_and_connect, until},
 };
 
 #[tokio::test]

@@ -5,10 +5,9 @@ use std::cell::RefCell;
 use baton_model::assignment::HostRole;
 use baton_proto::v1 as pb;
 
+use super::{PROBE_INTERVAL, start_primary};
 use crate::{
-    PROBE_INTERVAL,
     daemon::{DummyDaemon, assignment, lease},
-    start_primary,
     support::world::{AgentTestEnv, start_and_connect, until},
 };
 

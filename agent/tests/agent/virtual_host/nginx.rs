@@ -9,10 +9,10 @@ use baton_agent::{
 use baton_model::{action::Action, outcome::DryRunObservation};
 use serde_json::{Value, json};
 
-use crate::{
+use super::{
     TARGET,
+    host::{VirtualHost, context_on},
     units::wait_for_bus,
-    virtual_host::{VirtualHost, context_on},
 };
 
 /// Set when the test binary runs inside the virtual host, which has its own journal and loopback interface.
@@ -47,7 +47,7 @@ async fn nginx_reload_applies_configuration_and_appears_in_journal() {
     }
     let Some(host) = VirtualHost::boot(&[TARGET]).await else { return };
     wait_for_bus(&host).await;
-    let name = "nginx::nginx_reload_applies_configuration_and_appears_in_journal";
+    let name = "virtual_host::nginx::nginx_reload_applies_configuration_and_appears_in_journal";
     let (succeeded, output) = host.test_inside(name, INSIDE).await;
     assert!(succeeded && output.contains("1 passed"), "{output}");
 }

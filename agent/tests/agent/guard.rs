@@ -1,17 +1,8 @@
 //! Fencing tests with a real `baton-agent` supervising a real process. Primary-only components must not run on any
 //! other host, whether or not a coordinator is reachable.
 
-#[allow(dead_code, reason = "each file of tests uses a part")]
-#[path = "support/coordinator.rs"]
-mod support;
-#[allow(dead_code, reason = "each file of tests uses a part")]
-#[path = "support/daemon.rs"]
-mod daemon;
-#[path = "guard/http_status.rs"]
 mod http_status;
-#[path = "guard/lease_guarantees.rs"]
 mod lease_guarantees;
-#[path = "guard/unobservable.rs"]
 mod unobservable;
 
 use std::{
@@ -19,6 +10,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use crate::daemon::{DummyDaemon, assignment, lease};
+use crate::support::{
+    AgentConnection, MockCoordinator, exec, order,
+    world::{AgentTestEnv, start_and_connect, until},
+};
 use baton_model::{
     assignment::{ComponentHealth, HostRole},
     group::FIRST_MESSAGE_TIMEOUT,
@@ -26,11 +22,6 @@ use baton_model::{
     time::TimeSpan,
 };
 use baton_proto::v1::{self as pb, from_agent::Message as Up, to_agent::Message as Down};
-use daemon::{DummyDaemon, assignment, lease};
-use support::{
-    AgentConnection, MockCoordinator, exec, order,
-    world::{AgentTestEnv, start_and_connect, until},
-};
 
 const PROBE_INTERVAL: TimeSpan = TimeSpan(200);
 const LONG: TimeSpan = TimeSpan::from_secs(60);

@@ -3,15 +3,13 @@
 //!
 //! The `sql.exec` test needs a PostgreSQL server, and root privileges to start it as another user.
 
-#[path = "../actions/tests/slony/appliances.rs"]
+#[path = "../../actions/tests/slony/appliances.rs"]
 #[allow(dead_code, reason = "only a server is needed here")]
 mod appliances;
-#[allow(dead_code, reason = "each file of tests uses a part")]
-#[path = "support/coordinator.rs"]
-mod support;
 
 use std::{path::Path, time::Duration};
 
+use crate::support::world::{AgentTestEnv, start_and_connect, until};
 use baton_model::{
     fence::FencingToken,
     ids::{StepId, TaskId},
@@ -21,7 +19,6 @@ use baton_model::{
 };
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
-use support::world::{AgentTestEnv, start_and_connect, until};
 
 /// Number of rounds per test, each with different kill times.
 const ROUNDS: u64 = 5;

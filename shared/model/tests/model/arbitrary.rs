@@ -104,8 +104,8 @@ fn mutated(sample: &'static str) -> impl Strategy<Value = String> {
     })
 }
 
-const GROUP: &str = include_str!("samples/group.yaml");
-const RUNBOOK: &str = include_str!("samples/runbook.yaml");
+const GROUP: &str = include_str!("../samples/group.yaml");
+const RUNBOOK: &str = include_str!("../samples/runbook.yaml");
 
 fn any_text() -> impl Strategy<Value = String> {
     prop_oneof![

@@ -7,12 +7,10 @@ use baton_model::order::TaskOrder;
 use baton_proto::v1::from_agent::Message as Up;
 use serde_json::{Value, json};
 
-use crate::{
-    LONG,
-    support::{
-        AgentConnection, agent_identity, exec, order,
-        world::{AgentTestEnv, start_and_connect, until},
-    },
+use super::LONG;
+use crate::support::{
+    AgentConnection, agent_identity, exec, order,
+    world::{AgentTestEnv, start_and_connect, until},
 };
 
 #[test]

@@ -4,7 +4,6 @@ use std::{fs, path::Path};
 
 use baton_model::lint;
 
-#[path = "pages/actions.rs"]
 mod actions;
 
 fn page(name: &str) -> String {

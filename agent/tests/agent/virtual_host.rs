@@ -1,37 +1,27 @@
 //! Tests against a real systemd: the agent detects a unit's failure without polling, and a unit that is still stopping
 //! does not count as stopped.
 
-#[allow(dead_code, reason = "each file of tests uses a part")]
-#[path = "support/coordinator.rs"]
-mod support;
-#[allow(dead_code, reason = "each file of tests uses a part")]
-#[path = "support/daemon.rs"]
-mod daemon;
-#[path = "virtual_host/conditions.rs"]
 mod conditions;
-#[path = "virtual_host/nginx.rs"]
 mod nginx;
-#[path = "virtual_host/units.rs"]
 mod units;
-#[path = "support/virtual_host.rs"]
-mod virtual_host;
+mod host;
 
 use std::time::{Duration, Instant};
 
+use crate::daemon::assignment;
+use crate::support::{
+    AgentConnection,
+    world::{AgentTestEnv, start_and_connect},
+};
 use baton_agent::probe::{HealthProbe, ProbeResult};
 use baton_model::{
     assignment::{AssignedComponent, ComponentHealth, HostRole, StopAction},
     group::ComponentProbe,
     time::TimeSpan,
 };
-use daemon::assignment;
+use host::{LONG, VirtualHost};
 use serde_json::json;
-use support::{
-    AgentConnection,
-    world::{AgentTestEnv, start_and_connect},
-};
 use tokio::time::timeout;
-use virtual_host::{LONG, VirtualHost};
 
 const TARGET: (&str, &str) = ("trial.target", "[Unit]\nRequires=dbus.service\nAfter=dbus.service\nAllowIsolate=yes\n");
 

@@ -20,9 +20,9 @@ use baton_model::{
 use serde_json::json;
 use tokio::time::timeout;
 
-use crate::{
+use super::{
     TARGET,
-    virtual_host::{LONG, VirtualHost, context_on},
+    host::{LONG, VirtualHost, context_on},
 };
 
 fn service(verb: &str, name: &str) -> Box<dyn HostAction> {
@@ -440,7 +440,7 @@ async fn process_stop_fails_if_systemd_would_restart_process() {
     let Some(host) = VirtualHost::boot(&units).await else { return };
     wait_for_bus(&host).await;
     host.systemctl(&["start", "always", "on-failure", "stubborn"]).await;
-    let name = "units::process_stop_fails_if_systemd_would_restart_process";
+    let name = "virtual_host::units::process_stop_fails_if_systemd_would_restart_process";
     let (succeeded, output) = host.test_inside(name, INSIDE).await;
     assert!(succeeded && output.contains("1 passed"), "{output}");
     act(&host, "running", "always").await.expect("it was left alone");

@@ -1,17 +1,15 @@
 //! Tests a real `baton-agent` on a host with a hung network share or log file. Heartbeats, leases, other tasks and
 //! fencing must keep working.
 
-#[allow(dead_code, reason = "each file of tests uses a part")]
-#[path = "support/coordinator.rs"]
-mod support;
-#[allow(dead_code, reason = "each file of tests uses a part")]
-#[path = "support/daemon.rs"]
-mod daemon;
-#[path = "silence/share.rs"]
 mod share;
 
 use std::{cell::RefCell, fs::File, io::Write, os::unix::fs::OpenOptionsExt};
 
+use crate::daemon::{DummyDaemon, assignment, lease};
+use crate::support::{
+    exec, order,
+    world::{AgentTestEnv, start_and_connect},
+};
 use baton_model::{
     assignment::{ComponentHealth, HostRole},
     order::TaskOrder,
@@ -20,12 +18,7 @@ use baton_model::{
 };
 use baton_proto::v1::{self as pb, from_agent::Message as Up, to_agent::Message as Down};
 use baton_wire::agent as wire;
-use daemon::{DummyDaemon, assignment, lease};
 use share::{HungNetworkShare, can_mount};
-use support::{
-    exec, order,
-    world::{AgentTestEnv, start_and_connect},
-};
 
 const PROBE_INTERVAL: TimeSpan = TimeSpan(200);
 const LONG: TimeSpan = TimeSpan::from_secs(60);
