@@ -1,5 +1,6 @@
 //! Authenticates a request by its connection's client certificate, never by its contents.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -7,8 +8,8 @@ use rustls_pki_types::CertificateDer;
 use tonic::transport::server::{TcpConnectInfo, TlsConnectInfo};
 
 use super::{
-    CertificateIdentityError, Identity, IdentityName, OperatorRole, RevocationId, RevocationList, format_unix_time,
-    read_certificate, unix_s,
+    CertificateIdentityError, CertificateValidity, Identity, IdentityName, OperatorRole, RevocationId, RevocationList,
+    format_unix_time, read_certificate, unix_s,
 };
 
 /// Why a request failed authentication.
@@ -115,7 +116,7 @@ pub(crate) fn reject_revoked<T>(request: &tonic::Request<T>, revoked: &Revocatio
     }
     let certificates = request.peer_certs();
     let own = certificates.as_ref().and_then(|certificates| certificates.first());
-    match own.map(|own| read_certificate(own)) {
+    match own.map(|own| read_cached(own)) {
         Some(Ok((who, validity))) if revoked.covers(&who, validity) => {
             Err(PeerAuthError::Revoked { id: revoked.id_of(&who), who })
         }
@@ -149,6 +150,24 @@ pub fn require_operator<T>(request: &tonic::Request<T>) -> Result<(IdentityName,
     }
 }
 
+/// Parses a certificate, unless this thread has done so recently. Every Raft message is a request, and they all carry
+/// the same few certificates. Expiry and revocation are not cached.
+fn read_cached(der: &[u8]) -> Result<(Identity, CertificateValidity), CertificateIdentityError> {
+    const CAPACITY: usize = 8;
+    thread_local! {
+        static RECENT: RefCell<Vec<(Vec<u8>, Identity, CertificateValidity)>> = const { RefCell::new(Vec::new()) };
+    }
+    RECENT.with_borrow_mut(|recent| {
+        if let Some((_, identity, validity)) = recent.iter().find(|(known, ..)| known == der) {
+            return Ok((identity.clone(), *validity));
+        }
+        let (identity, validity) = read_certificate(der)?;
+        recent.insert(0, (der.to_vec(), identity.clone(), validity));
+        recent.truncate(CAPACITY);
+        Ok((identity, validity))
+    })
+}
+
 fn of_certificates(
     certificates: Option<Arc<Vec<CertificateDer<'static>>>>,
     now: SystemTime,
@@ -156,7 +175,7 @@ fn of_certificates(
     let certificates = certificates.ok_or(PeerAuthError::NoCertificate)?;
     // The first certificate is the caller's; the rest belong to its issuers.
     let own = certificates.first().ok_or(PeerAuthError::NoCertificate)?;
-    let (who, validity) = read_certificate(own).map_err(|reason| PeerAuthError::Unusable { reason })?;
+    let (who, validity) = read_cached(own).map_err(|reason| PeerAuthError::Unusable { reason })?;
     // Check only that the certificate has not expired. The TLS handshake already checked `notBefore`, and checking it
     // again would reject connected clients after the clock is set back.
     if unix_s(now) <= validity.ends_unix_s {
