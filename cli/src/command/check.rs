@@ -79,7 +79,7 @@ fn lint_files(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
     warnings.extend(check_stop_verification(files));
     warnings.extend(check_warnings(files));
     warnings.extend(check_values(files));
-    warnings.extend(files.iter().flat_map(|(path, _)| unused_variable_warnings(path, files)));
+    warnings.extend(unused_variable_warnings(files));
     warnings
 }
 

@@ -254,7 +254,7 @@ impl Expression {
         let mut context = base_context();
         for name in self.roots() {
             match scope.get(name) {
-                Some(found) => context.add_variable_from_value(name, value::from_json(found)),
+                Some(found) => context.add_variable_from_value(name, self.convert_variable(name, found)),
                 None => return Err(explain::missing_root(self.source(), name, scope)),
             }
         }
@@ -264,6 +264,19 @@ impl Expression {
             }
             ExpressionEvaluationFailure::Result(reason) => self.evaluation_error(reason),
         })
+    }
+
+    /// Converts a root variable to a CEL value, without the fields that the expression cannot read. Converting all of
+    /// `vars` for each `${vars.port}` would take most of the time of planning.
+    fn convert_variable(&self, name: &str, variable: &Value) -> cel::Value {
+        let paths = self.0.paths.iter().filter(|(path, _)| path[0] == name);
+        let read: Option<Vec<&String>> = paths.map(|(path, _)| path.get(1)).collect();
+        match (variable, read) {
+            (Value::Object(fields), Some(read)) => {
+                value::from_fields(read.into_iter().filter_map(|key| fields.get_key_value(key)))
+            }
+            _ => value::from_json(variable),
+        }
     }
 
     /// Evaluates against a context whose variables are already converted to CEL values.

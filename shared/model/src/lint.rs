@@ -34,6 +34,12 @@ pub(crate) const FILE_KIND_REMEDY: &str = "start a group with group: NAME, a run
 
 /// Determines the type of a file from its first key.
 pub fn detect_file_kind(path: &str, text: &str) -> Result<ConfigFileKind, Vec<ConfigDiagnostic>> {
+    // Every lint calls this for every file, and the first line usually decides.
+    match text.lines().find(|line| !line.is_empty() && !line.starts_with('#')).and_then(|line| line.split_once(": ")) {
+        Some(("group", _)) => return Ok(ConfigFileKind::Group),
+        Some(("runbook", _)) => return Ok(ConfigFileKind::Runbook),
+        _ => {}
+    }
     let root = match yaml::parse(path, text) {
         Ok(root) => root,
         Err(faults) => return guess_file_kind(text).ok_or(faults),

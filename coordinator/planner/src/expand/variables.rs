@@ -1,6 +1,6 @@
 //! Finds which variables the group file and runbooks read, in order to warn about unused ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
     diagnostic::{ConfigDiagnostic, closest_name, code},
@@ -56,13 +56,16 @@ impl ReferencedVariables {
     }
 }
 
-/// Warns about each variable of the group file at `path` that neither it nor its runbooks read. Such a variable is often
+/// Warns about each variable of a group file that neither it nor its runbooks read. Such a variable is often
 /// misspelled, so that the steps that it should enable are skipped. `files` must contain the runbooks.
-pub fn unused_variable_warnings(path: &str, files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
-    let parse = |wanted: &str| {
-        let (path, text) = files.iter().find(|(path, _)| normalize_path(path) == normalize_path(wanted))?;
-        yaml::parse(path, text).ok()
-    };
+pub fn unused_variable_warnings(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
+    let texts: BTreeMap<String, &str> =
+        files.iter().map(|(path, text)| (normalize_path(path), text.as_str())).collect();
+    files.iter().flat_map(|(path, _)| unused_variables_of(path, &texts)).collect()
+}
+
+fn unused_variables_of(path: &str, texts: &BTreeMap<String, &str>) -> Vec<ConfigDiagnostic> {
+    let parse = |path: &str| yaml::parse(path, texts.get(&normalize_path(path))?).ok();
     let Some(group) = parse(path).filter(|root| root.entry("members").is_some()) else { return Vec::new() };
     // Skip this warning if the group uses a product. An unknown variable is then already an error, and a setting that
     // looks unused may supply the default of another setting.

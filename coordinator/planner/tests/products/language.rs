@@ -137,7 +137,6 @@ fn variable_that_no_file_reads_is_a_warning_with_suggestion() {
     let group = format!("{SITE}vars: {{ listner: x, port: 1, a-b: 2 }}\nrunbooks: {{ test: test.yaml }}\n");
     let runbook = "runbook: test\nsteps: [{ when: has(vars.listener), confirm: \"${vars.port} ${vars['a-b']}\" }]";
     let files = [("orders.yaml".to_owned(), group), ("test.yaml".to_owned(), runbook.to_owned())];
-    let warnings: Vec<String> =
-        unused_variable_warnings("orders.yaml", &files).iter().map(ToString::to_string).collect();
+    let warnings: Vec<String> = unused_variable_warnings(&files).iter().map(ToString::to_string).collect();
     assert_eq!(warnings, ["orders.yaml:8:9: BTN-0018 nothing reads vars.listner; did you mean \"listener\"?"]);
 }

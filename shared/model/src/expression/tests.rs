@@ -254,3 +254,16 @@ fn expression_reports_whether_it_reads_a_variable_or_field() {
         assert_eq!(reads(source, name), expected, "{source} reads {name}");
     }
 }
+
+#[test]
+fn expression_sees_all_fields_when_it_also_names_one() {
+    let scope = [("vars".to_owned(), serde_json::json!({ "key": "port", "port": 5432, "unused": 0 }))].into();
+    for source in [
+        "vars[vars.key] == 5432",
+        "size(vars) == 3 && vars.port > 0",
+        "vars.key in vars && has(vars.unused)",
+        "has(vars.port) && !has(vars.host) && vars['key'] == 'port'",
+    ] {
+        assert_eq!(Expression::parse(source).unwrap().holds(&scope), Ok(true), "{source}");
+    }
+}

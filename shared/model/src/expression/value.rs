@@ -20,12 +20,14 @@ pub(super) fn from_json(value: &Value) -> cel::Value {
         },
         Value::String(text) => cel::Value::String(Arc::new(text.clone())),
         Value::Array(items) => cel::Value::List(Arc::new(items.iter().map(from_json).collect())),
-        Value::Object(fields) => {
-            let map: HashMap<Key, cel::Value> =
-                fields.iter().map(|(key, value)| (Key::String(Arc::new(key.clone())), from_json(value))).collect();
-            cel::Value::Map(Map { map: Arc::new(map) })
-        }
+        Value::Object(fields) => from_fields(fields.iter()),
     }
+}
+
+pub(super) fn from_fields<'a>(fields: impl Iterator<Item = (&'a String, &'a Value)>) -> cel::Value {
+    let map: HashMap<Key, cel::Value> =
+        fields.map(|(key, value)| (Key::String(Arc::new(key.clone())), from_json(value))).collect();
+    cel::Value::Map(Map { map: Arc::new(map) })
 }
 
 /// Converts a CEL result to JSON, deducting its size from `budget`.
