@@ -50,6 +50,8 @@ pub struct LeaseHolderConnectivity {
     /// The log index at which `holders` and `shortest_lease` were read.
     index: u64,
     holders: BTreeSet<HostName>,
+    /// The same hosts in the order of their groups, so that a change can be detected without sorting.
+    holders_by_group: Vec<HostName>,
     shortest_lease: Option<TimeSpan>,
     reached: BTreeSet<HostName>,
     /// The unreachable holders, and since when.
@@ -61,9 +63,10 @@ impl LeaseHolderConnectivity {
         let mut has_changed = reached != self.reached;
         self.reached = reached;
         if std::mem::replace(&mut self.index, state.index) != state.index {
-            let holders: BTreeSet<&HostName> = state.groups.values().flat_map(assign::lease_holders).collect();
-            if !self.holders.iter().eq(holders.iter().copied()) {
-                (self.holders, has_changed) = (holders.into_iter().cloned().collect(), true);
+            let holders = || state.groups.values().flat_map(assign::lease_holders);
+            if !self.holders_by_group.iter().eq(holders()) {
+                self.holders_by_group = holders().cloned().collect();
+                (self.holders, has_changed) = (holders().cloned().collect(), true);
             }
             let leases = state.groups.values().filter_map(|group| group.definition.lease.as_ref());
             self.shortest_lease = leases.map(|rule| rule.lease.lasts).min();

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, time::Duration};
 use baton_engine::{
     command::LogCommand,
     level::GatedClusterFeature,
-    state::{self, ReplicatedState, Run},
+    state::{ReplicatedState, Run},
 };
 use baton_log::RaftLog;
 use baton_model::{
@@ -29,7 +29,7 @@ use crate::{
     blocking,
     leader_task::{LeaderTask, LeaderTaskActivation},
     proposer::RaftProposer,
-    state::{definitions, replica::StateReplica},
+    state::{changes::outdated_groups, definitions, replica::StateReplica},
 };
 
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
@@ -54,15 +54,6 @@ struct ComponentForMeasuringDowntime {
     hosts: BTreeMap<MemberName, Vec<HostName>>,
     /// The maximum time between two health checks of a healthy component.
     max_probe_gap: TimeSpan,
-}
-
-/// A group's current primary and epoch, copied out of the replicated state.
-struct GroupRoleSnapshot {
-    name: GroupName,
-    primary: MemberName,
-    epoch: Epoch,
-    /// A copy of the whole group, if its revision has changed since the last update.
-    changed: Option<state::Group>,
 }
 
 /// The time spans during which the primary was healthy, for the current and the previous epoch.
@@ -103,34 +94,22 @@ impl OutageTimer {
 
     fn update(&mut self) {
         let tracked = &mut self.groups;
-        let snapshots: Vec<GroupRoleSnapshot> = self.log.with(|replica| {
-            let groups = &replica.state.groups;
-            tracked.retain(|name, _| groups.contains_key(name));
-            let is_known =
-                |name: &GroupName, revision: u64| tracked.get(name).is_some_and(|tracked| tracked.revision == revision);
-            let snapshot = |(name, group): (&GroupName, &state::Group)| GroupRoleSnapshot {
-                name: name.clone(),
-                primary: group.primary.clone(),
-                epoch: group.epoch,
-                changed: (!is_known(name, group.revision)).then(|| group.clone()),
-            };
-            groups.iter().map(snapshot).collect()
+        let outdated = self.log.with(|replica| outdated_groups(tracked, &replica.state.groups, |group| group.revision));
+        for (name, group) in outdated {
+            // Parse the group file outside the Raft log lock.
+            let component = blocking::run_now(|| {
+                definitions::group_of(&group).ok().and_then(|group| ComponentForMeasuringDowntime::for_group(&group))
+            });
+            let healthy = tracked.remove(&name).map(|tracked| tracked.healthy).unwrap_or_default();
+            tracked.insert(name, GroupOutageState { revision: group.revision, component, healthy });
+        }
+        let primaries: Vec<(GroupName, MemberName, Epoch)> = self.log.with(|replica| {
+            let measured = tracked.iter().filter(|(_, tracked)| tracked.component.is_some());
+            let groups = measured.filter_map(|(name, _)| replica.state.groups.get_key_value(name));
+            groups.map(|(name, group)| (name.clone(), group.primary.clone(), group.epoch)).collect()
         });
         let now = self.proposer.now();
-        for GroupRoleSnapshot { name, primary, epoch, changed } in snapshots {
-            if let Some(group) = changed {
-                // Parse the group file outside the Raft log lock.
-                let serving = blocking::run_now(|| {
-                    definitions::group_of(&group)
-                        .ok()
-                        .and_then(|group| ComponentForMeasuringDowntime::for_group(&group))
-                });
-                let intervals = tracked.remove(&name).map(|tracked| tracked.healthy).unwrap_or_default();
-                tracked.insert(
-                    name.clone(),
-                    GroupOutageState { revision: group.revision, component: serving, healthy: intervals },
-                );
-            }
+        for (name, primary, epoch) in primaries {
             let Some(GroupOutageState { component: Some(serving), healthy: intervals, .. }) = tracked.get_mut(&name)
             else {
                 continue;

@@ -14,7 +14,7 @@ use baton_planner::{GroupPlanningState, sample::HostStatusQuery};
 
 use crate::{
     blocking,
-    state::{definitions, replica::StateReplica},
+    state::{changes::outdated_groups, definitions, replica::StateReplica},
 };
 
 /// Builds the queries to send to a group's hosts.
@@ -53,17 +53,13 @@ impl HostQueryCache {
             let mut cache = self.lock();
             self.log.with(|replica| {
                 let groups = &replica.state.groups;
-                match only {
-                    None => cache.retain(|name, _| groups.contains_key(name)),
-                    Some(only) if groups.contains_key(only) => {}
-                    Some(only) => {
-                        cache.remove(only);
-                    }
-                }
-                let revision = |name: &GroupName| cache.get(name).map(|(revision, _)| *revision);
-                let groups = groups.range::<GroupName, _>(range);
-                let changed = groups.filter(|(name, group)| revision(name) != Some(group.revision));
-                changed.map(|(name, group)| (name.clone(), group.clone())).collect()
+                let Some(only) = only else { return outdated_groups(&mut cache, groups, |(revision, _)| *revision) };
+                let Some(group) = groups.get(only) else {
+                    cache.remove(only);
+                    return Vec::new();
+                };
+                let is_current = cache.get(only).is_some_and(|(revision, _)| *revision == group.revision);
+                if is_current { Vec::new() } else { vec![(only.clone(), group.clone())] }
             })
         };
         // Parse outside the locks: there may be a thousand group files.

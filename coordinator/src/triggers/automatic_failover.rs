@@ -39,7 +39,7 @@ use crate::{
     monitoring::sampler::HostStatusSampler,
     peers::reachability::{ReachabilityPoller, ReachabilitySnapshot},
     proposer::{ProposalError, RaftProposer},
-    state::{definitions, replica::StateReplica},
+    state::{changes::outdated_groups, definitions, replica::StateReplica},
 };
 
 mod host_loss;
@@ -172,11 +172,7 @@ impl AutomaticFailoverMonitor {
         let changed: Vec<(GroupName, state::Group)> = {
             let mut term_state = self.lock();
             self.log.with(|replica| {
-                let groups = &replica.state.groups;
-                term_state.watched.retain(|name, _| groups.contains_key(name));
-                let known = |name: &GroupName| term_state.watched.get(name).map(|known| known.revision);
-                let changed = groups.iter().filter(|(name, group)| known(name) != Some(group.revision));
-                changed.map(|(name, group)| (name.clone(), group.clone())).collect()
+                outdated_groups(&mut term_state.watched, &replica.state.groups, |watched| watched.revision)
             })
         };
         // Parse outside the locks: there may be a thousand group files.
