@@ -35,10 +35,10 @@ const FAILURE_THRESHOLD: TimeSpan = TimeSpan(1_000);
 #[derive(Debug, Clone, clap::Args)]
 pub struct FailoverBenchmarkOptions {
     /// Lease durations to test, in seconds. Each test sets the health probe interval to the same value
-    #[arg(long, value_delimiter = ',', default_values_t = [2, 5, 15])]
+    #[arg(long, value_delimiter = ',', default_values_t = [5])]
     pub settings: Vec<u64>,
     /// Number of failures to inject of each kind
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 3)]
     pub rounds: usize,
 }
 

@@ -32,7 +32,7 @@ use std::{
     process::ExitCode,
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use baton_bench::{sample, table, usage};
 use clap::{Args, Parser, Subcommand};
 
@@ -139,9 +139,14 @@ async fn perform(arguments: BenchArgs) -> Result<()> {
 }
 
 async fn run(benchmarks: Vec<Benchmark>, directory: &Path, report: &mut BenchmarkReport) -> Result<()> {
+    let mut failures = Vec::new();
     for benchmark in benchmarks {
-        benchmark.run(directory, report).await?;
+        if let Err(error) = benchmark.run(directory, report).await {
+            eprintln!("  failed; see the end of the output");
+            failures.push(format!("{error:#}"));
+        }
     }
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
     Ok(())
 }
 

@@ -38,6 +38,9 @@ const BENCHMARK: &str = "postgresql";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The benchmark stops measuring a failover tool after this many consecutive failed rounds.
 const CONSECUTIVE_FAILURES_MAX: usize = 3;
+/// Another tool runs no further rounds of an event once their downtime adds up to this. Such downtimes are set by
+/// timeouts, and vary little.
+const PEER_DOWNTIME_BUDGET: Duration = Duration::from_secs(45);
 /// The target for a switchover, as a multiple of the script's downtime.
 const SWITCHOVER_RATIO_MAX: f64 = 1.2;
 const SERVER_KILLED_TARGET_MS: f64 = 500.0;
@@ -195,7 +198,8 @@ impl FailoverToolResults {
         is_ours: bool,
         report: &mut BenchmarkReport,
     ) -> Result<()> {
-        if self.failures >= CONSECUTIVE_FAILURES_MAX {
+        let downtime: Duration = self.times.get(&event).into_iter().flatten().sum();
+        if self.failures >= CONSECUTIVE_FAILURES_MAX || !is_ours && downtime >= PEER_DOWNTIME_BUDGET {
             return Ok(());
         }
         let name = self.contender.name();

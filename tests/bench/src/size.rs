@@ -24,8 +24,7 @@ use crate::{
 
 const NAME: &str = "size";
 const HOSTS_PER_MEMBER: usize = 10;
-/// How long the leader's CPU usage is measured. This is long enough for the leader to run the runbook readiness checks
-/// of 200 groups.
+/// How long the leader's CPU usage is measured with 200 groups or more. Their readiness checks take this long.
 const READINESS_CHECK_WINDOW: Duration = Duration::from_secs(60);
 /// The number of groups for which the leader's CPU and memory have targets of their own.
 const LARGE_GROUP_COUNT: usize = 2000;
@@ -132,10 +131,12 @@ async fn measure(
     //
     // Measure before scraping the metrics. A scrape makes the leader refresh its metrics for the next three minutes,
     // which would add to the load.
-    let readiness_cpu = usage::load(leader, READINESS_CHECK_WINDOW).await? * 100.0;
-    let (is_large, cpu) =
-        (size.groups == LARGE_GROUP_COUNT, row("leader CPU during readiness checks", readiness_cpu, "% of a core"));
-    report.rows.push(if is_large { cpu.at_most(10.0, "%") } else { cpu });
+    let is_large = size.groups == LARGE_GROUP_COUNT;
+    if size.groups >= 200 {
+        let cpu = usage::load(leader, READINESS_CHECK_WINDOW).await? * 100.0;
+        let cpu = row("leader CPU during readiness checks", cpu, "% of a core");
+        report.rows.push(if is_large { cpu.at_most(10.0, "%") } else { cpu });
+    }
     let scraped = scrape(installation, leader_index, rounds);
     let peak = usage::memory(leader)?.peak * 1024.0 / 1e6;
     let memory = row("leader peak memory", peak, "MB");

@@ -6,15 +6,13 @@
 use std::{
     env,
     ffi::OsString,
-    fs,
     os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
-    process::{Command, ExitCode},
+    process::{Command, ExitCode, Stdio},
 };
 
-const AGENT: &str = "baton-agent";
 /// Binaries that test environments need, in addition to the requested program.
-const PROGRAMS: [&str; 5] = ["baton", AGENT, "baton-coordinator", "baton-lab", "baton-pwsh"];
+const PROGRAMS: [&str; 5] = ["baton", "baton-agent", "baton-coordinator", "baton-lab", "baton-pwsh"];
 
 fn main() -> ExitCode {
     match start() {
@@ -38,45 +36,35 @@ fn start() -> Result<ExitCode, String> {
     }
     // This name becomes the program's `argv[0]`, so that its help text shows the command that the user typed.
     let command_name = format!("cargo {}", program.to_string_lossy().trim_start_matches("baton-"));
-    // Build with `--workspace`, so that the libraries get the same features as in the tests and are not compiled twice.
-    let is_benchmark = program == "baton-bench";
-    let mut workspace = vec!["--workspace".into(), "--profile".into(), profile];
-    for name in PROGRAMS.iter().filter(|name| !is_benchmark || **name != AGENT).map(OsString::from).chain([program]) {
-        workspace.extend(["--bin".into(), name]);
-    }
-    if !build(workspace)? || is_benchmark && !install_packaged_agent(&path.with_file_name(AGENT))? {
+    let mut build = build_command(&profile);
+    let status = build.arg("--bin").arg(program).status().map_err(|error| format!("start {build:?}: {error}"))?;
+    if !status.success() {
+        // Cargo has printed the error.
         return Ok(ExitCode::FAILURE);
     }
     let error = Command::new(&path).arg0(command_name).args(arguments).exec();
     Err(format!("start {}: {error}", path.display()))
 }
 
-/// Returns whether the build succeeded. If not, cargo has printed the error.
-fn build(arguments: impl IntoIterator<Item = OsString>) -> Result<bool, String> {
-    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    let status = cargo.arg("build").args(arguments).status();
-    Ok(status.map_err(|error| format!("start {cargo:?}: {error}"))?.success())
-}
-
-/// Builds the agent as the packages do, which optimize it for size, and copies it to `target`.
-fn install_packaged_agent(target: &Path) -> Result<bool, String> {
-    const PROFILE: &str = "dist-agent";
-    if !build(["--profile", PROFILE, "--package", AGENT].map(OsString::from))? {
-        return Ok(false);
+fn build_command(profile: &OsString) -> Command {
+    if profile == "dist" {
+        let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../deploy/package/compile"));
+        script.stdout(Stdio::null());
+        return script;
     }
-    // An existing target is a hard link into cargo's cache, so replace it instead of writing to it.
-    let copy = target.with_extension("new");
-    let copied =
-        fs::copy(profile_directory(&PROFILE.into())?.join(AGENT), &copy).and_then(|_| fs::rename(&copy, target));
-    copied.map(|()| true).map_err(|error| format!("write {}: {error}", target.display()))
+    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.args(["build", "--workspace", "--profile"]).arg(profile);
+    // Let rustc's allocator use huge pages.
+    cargo.env("MALLOC_CONF", "thp:always,metadata_thp:always");
+    cargo.args(PROGRAMS.iter().flat_map(|name| ["--bin", name]));
+    cargo
 }
 
 /// Returns the profile's output directory, a sibling of this executable's directory.
 fn profile_directory(profile: &OsString) -> Result<PathBuf, String> {
     let this = env::current_exe().map_err(|error| format!("find this program: {error}"))?;
     let target = this.ancestors().nth(2).map(Path::to_owned);
-    let directory = if profile == "dev" { Path::new("debug") } else { Path::new(profile) };
     target
-        .map(|target| target.join(directory))
+        .map(|target| target.join(profile))
         .ok_or_else(|| format!("{} is not in a cargo target directory", this.display()))
 }

@@ -22,7 +22,7 @@ fn lab_tutorial_works_as_printed() -> Result<()> {
     }
     let (directory, program) = (tempfile::tempdir()?, find_lab_binary().context("baton-lab is not built")?);
     fs::create_dir(directory.path().join("target"))?;
-    symlink(program.parent().context("a directory")?, directory.path().join("target/debug"))?;
+    symlink(program.parent().context("a directory")?, directory.path().join("target/lab"))?;
     let blocks = read_code_blocks("tutorials/try-it.md");
     let mut command = Command::new(program);
     command.args(blocks[0].text.strip_prefix("cargo lab ").context("the first block")?.split_whitespace());

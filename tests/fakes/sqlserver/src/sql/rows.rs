@@ -19,7 +19,7 @@ impl SqlResultSet {
     }
 
     pub fn push(&mut self, row: Vec<SqlValue>) {
-        debug_assert_eq!(row.len(), self.columns.len(), "a row of {:?}", self.columns.first());
+        assert_eq!(row.len(), self.columns.len(), "a row of {:?}", self.columns.first());
         self.rows.push(row);
     }
 }
