@@ -13,7 +13,7 @@ require:
   - expect: size(vars.databases) > 0
     because: "vars.databases is empty"
 prechecks:
-  - name: Check that SQL Server runs at Node 2 and has joined databases
+  - name: Check that SQL Server runs at ${new.database.name} and has joined databases
     on: new.database
     # Its agent may still be reconnecting after the loss of a coordinator.
     unreachable: skip
@@ -28,7 +28,7 @@ prechecks:
       If it has joined no database of ${vars.ag}, restore them from backups
     guard: sql-server
   # SQL Server cannot fail over to such a copy, which would otherwise show only after Site 1 is stopped.
-  - name: Check that Node 2 has no damaged database
+  - name: Check that ${new.database.name} has no damaged database
     on: new.database
     unreachable: skip
     mssql.ag.role:
@@ -43,7 +43,7 @@ prechecks:
     guard: damaged-database
   # A secondary reports CONNECTED until its session timeout expires, so this step waits. Node 2 may already be Primary
   # if an earlier run was aborted before the role transfer.
-  - name: Check that Node 1 is unreachable and the databases at Node 2 are Not Synchronizing
+  - name: Check that ${old.database.name} is unreachable and the databases at ${new.database.name} are Not Synchronizing
     on: new.database
     holds: later
     mssql.ag.role:
@@ -55,7 +55,7 @@ prechecks:
     timeout: 1m
     register: seen
   # Check before anything is stopped. Any replica that responds reports the cluster type, so Node 2 is enough.
-  - name: Check that SQL Server can move the role (under Pacemaker, promote Node 2 with Pacemaker first)
+  - name: Check that SQL Server can move the role (under Pacemaker, promote ${new.database.name} with Pacemaker first)
     on: new.database
     mssql.ag.role:
       group: "${vars.ag}"
@@ -63,11 +63,11 @@ prechecks:
       replicas: [node1, node2]
       expect: cluster_type != 'EXTERNAL' || primary == '${host.vars.instance}'
   # SQL Server refuses the failover without quorum.
-  - name: Check that the cluster has quorum at Site 2 (if not, start it there with forced quorum first)
+  - name: Check that the cluster has quorum at ${new.name} (if not, start it there with forced quorum first)
     when: seen.cluster_type == 'WSFC'
     on: new.database
     sql.query: { connection: "${host.vars.connection}", sql: select quorum_state_desc as quorum from sys.dm_hadr_cluster, expect: size(rows) == 1 }
-  - name: Check that the login ${item} exists at Node 2
+  - name: Check that the login ${item} exists at ${new.database.name}
     on: new.database
     for: "${vars.logins}"
     sql.query:
@@ -75,7 +75,7 @@ prechecks:
       sql: select name from sys.server_principals where name = @P1 and is_disabled = 0
       params: ["${item}"]
       expect: size(rows) == 1
-  - name: Check that Site 2 can reach the licence server
+  - name: Check that ${new.name} can reach the licence server
     when: has(new.vars.licence_server)
     on: new.config
     wait.tcp: { host: "${new.vars.licence_server.host}", port: "${new.vars.licence_server.port}" }
@@ -115,13 +115,13 @@ steps:
         service.stop: { name: "${vars.services['config-backup']}", manager: "${vars.managers.site}" }
 
   # Equivalent to the Failover wizard at Node 2 with potential data loss confirmed. Node 2 accepts writes from here on.
-  - name: Force a failover to Node 2, allowing data loss
+  - name: Force a failover to ${new.database.name}, allowing data loss
     on: new.database
     mssql.ag.force_failover: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], accept_data_loss: "${accepted_data_loss}" }
     timeout: 10m
     register: forced
     keep: forced
-  - name: Check that Node 2 is the only Primary and every database is online
+  - name: Check that ${new.database.name} is the only Primary and every database is online
     on: new.database
     mssql.ag.role:
       group: "${vars.ag}"
@@ -135,7 +135,7 @@ steps:
 
   # Start the pair's primary first, so that the other server finds it and stays the backup. Then start its dependents in
   # parallel, and point the two shared DNS names to the live pair.
-  - name: Launch the secondary live Master Configuration Server, primary at Site 2
+  - name: Launch the secondary live Master Configuration Server, primary at ${new.name}
     on: new.config
     service.start:
       name: "${vars.services.config}"
@@ -144,25 +144,25 @@ steps:
     timeout: 6m
   - together:
       # The backup accepts no clients until it takes over, so its port cannot be probed. The service works without it.
-      - name: Launch the secondary live Master Configuration Server, backup at Site 2
+      - name: Launch the secondary live Master Configuration Server, backup at ${new.name}
         on: new.config-backup
         on_failure: continue
         service.start: { name: "${vars.services['config-backup']}", manager: "${vars.managers.site}" }
-      - name: Launch the secondary live Master Solution Control Server at Site 2
+      - name: Launch the secondary live Master Solution Control Server at ${new.name}
         on: new.scs
         service.start:
           name: "${vars.services.scs}"
           manager: "${vars.managers.site}"
           ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.scs}" } }, within: 5m }
         timeout: 6m
-      - name: Launch the secondary Message Server at Site 2
+      - name: Launch the secondary Message Server at ${new.name}
         on: new.message-server
         service.start:
           name: "${vars.services['message-server']}"
           manager: "${vars.managers.site}"
           ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports['message-server']}" } }, within: 5m }
         timeout: 6m
-      - name: Point ${vars.names[item]} to Site 2 with the configured command
+      - name: Point ${vars.names[item]} to ${new.name} with the configured command
         when: vars.point_name != ''
         on: new.config
         for: "${vars.names.map(role, role)}"
@@ -170,10 +170,10 @@ steps:
           argv: ["${has(host.vars.point_name) ? host.vars.point_name : vars.point_name}", "${vars.names[item]}", "${new[item].address}"]
           repeatable: true
         timeout: 2m
-      - name: Ask the operator to point the DNS names to Site 2
+      - name: Ask the operator to point the DNS names to ${new.name}
         when: "size(vars.names) > 0 && vars.point_name == ''"
-        confirm: "Point these names to Site 2, in the name service that the proxy hosts use: ${vars.names.map(role, vars.names[role] + ' to ' + new[role].address)}"
-  - name: Wait until ${vars.names[item]} resolves to Site 2 on the proxy hosts
+        confirm: "Point these names to ${new.name}, in the name service that the proxy hosts use: ${vars.names.map(role, vars.names[role] + ' to ' + new[role].address)}"
+  - name: Wait until ${vars.names[item]} resolves to ${new.name} on the proxy hosts
     on: config-proxy
     for: "${vars.names.map(role, role)}"
     unreachable: skip

@@ -13,7 +13,7 @@ vars:
   point_name: ''
   lookup: /usr/bin/getent
 prechecks:
-  - name: Check that Node 2 is Primary with every database online
+  - name: Check that ${old.database.name} is Primary with every database online
     on: old.database
     mssql.ag.role:
       group: "${vars.ag}"
@@ -37,7 +37,7 @@ prechecks:
       argv: ["${has(host.vars.lookup) ? host.vars.lookup : vars.lookup}", ahosts, "${vars.names[item]}"]
       expect: "lines.exists(line, line.startsWith('${old[item].address} ') || line.startsWith('${new[item].address} '))"
   # Uses the same service names and probes that later stop Site 2 and start Site 1.
-  - name: Check that ${vars.services[item]} is running at Site 2
+  - name: Check that ${vars.services[item]} is running at ${old.name}
     on: "host:${old[item].name}"
     for: [config, scs, message-server]
     service.running:
@@ -48,7 +48,7 @@ prechecks:
     refuse: "Start the service with its service manager, or correct vars.services, vars.managers and vars.ports; if the backup Configuration Server has taken over, switch the pair back"
     guard: site-serves
   # Node 1 may still be down: the run starts it, and checks again then.
-  - name: Check that Node 1 has an undamaged copy of every database, if it is running
+  - name: Check that ${new.database.name} has an undamaged copy of every database, if it is running
     on: old.database
     mssql.ag.role:
       group: "${vars.ag}"
@@ -69,27 +69,27 @@ prechecks:
 steps:
   # Not in the vendor's procedure: stop services that started automatically with Site 1, so that both sites are never
   # active.
-  - name: Stop the Message Server at Site 1
+  - name: Stop the Message Server at ${new.name}
     on: new.message-server
     timeout: 2m
     service.stop: { name: "${vars.services['message-server']}", manager: "${vars.managers.site}" }
-  - name: Stop the Master Solution Control Server at Site 1
+  - name: Stop the Master Solution Control Server at ${new.name}
     on: new.scs
     timeout: 2m
     service.stop: { name: "${vars.services.scs}", manager: "${vars.managers.site}" }
-  - name: Stop the Master Configuration Server at Site 1, primary
+  - name: Stop the Master Configuration Server at ${new.name}, primary
     on: new.config
     timeout: 2m
     service.stop: { name: "${vars.services.config}", manager: "${vars.managers.site}" }
-  - name: Stop the Master Configuration Server at Site 1, backup
+  - name: Stop the Master Configuration Server at ${new.name}, backup
     on: new.config-backup
     timeout: 2m
     service.stop: { name: "${vars.services['config-backup']}", manager: "${vars.managers.site}" }
 
-  - name: Ask the operator to start MS SQL Server at Node 1
+  - name: Ask the operator to start MS SQL Server at ${new.database.name}
     when: vars.managers.sql == 'person'
     confirm: Start MS SQL Server at ${new.database.vars.instance} if it is not running
-  - name: Start MS SQL Server at Node 1
+  - name: Start MS SQL Server at ${new.database.name}
     when: vars.managers.sql != 'person'
     on: new.database
     service.start:
@@ -98,7 +98,7 @@ steps:
       ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.sql}" } }, within: 10m }
     timeout: 11m
   # A database that an earlier attempt resumed is already replicating. This runbook does not restore missing databases.
-  - name: Check that Node 1 is Secondary and Not Synchronizing, and Node 2 is Synchronized
+  - name: Check that ${new.database.name} is Secondary and Not Synchronizing, and ${old.database.name} is Synchronized
     on: new.database
     mssql.ag.role:
       group: "${vars.ag}"
@@ -110,55 +110,55 @@ steps:
     timeout: 5m
     register: before
   # This rolls back the writes that Node 2 never received. SQL Server cannot back up a suspended copy first.
-  - name: Resume data movement of ${item} at Node 1
+  - name: Resume data movement of ${item} at ${new.database.name}
     overwrites_data: true
     on: new.database
     for: "${vars.databases}"
     mssql.ag.resume: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], databases: ["${item}"] }
-  - name: Wait until Node 2 is Synchronized and Node 1 is Synchronizing
+  - name: Wait until ${old.database.name} is Synchronized and ${new.database.name} is Synchronizing
     on: new.database
     mssql.ag.synchronized: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], state: synchronizing, wait: true }
     timeout: 4h
   # Back up late, so that the backup is recent. Later writes at Site 2 are replicated to Node 1.
-  - name: Back up ${item} at Node 2
+  - name: Back up ${item} at ${old.database.name}
     on: old.database
     for: "${vars.databases}"
     mssql.backup: { connection: "${host.vars.connection}", database: "${item}", path: "${host.vars.backups}${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}.bak", copy_only: true }
   # Runs on Site 2's agent, like every step that an abort undoes, because Site 1 may be lost again by then.
-  - name: Change the Availability Mode of Node 1 to Synchronous
+  - name: Change the Availability Mode of ${new.database.name} to Synchronous
     on: old.database
     mssql.ag.set_mode: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], replica: "${new.database.vars.instance}", availability: synchronous }
     undo: { mssql.ag.set_mode: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], replica: "${new.database.vars.instance}", availability: asynchronous } }
-  - name: Change the Availability Mode of Node 2 to Synchronous
+  - name: Change the Availability Mode of ${old.database.name} to Synchronous
     on: old.database
     mssql.ag.set_mode: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], availability: synchronous }
     undo: { mssql.ag.set_mode: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], availability: asynchronous } }
   # Both agents query Node 1, because both run the failover to it.
-  - name: Wait until Node 1 is Synchronized with Node 2
+  - name: Wait until ${new.database.name} is Synchronized with ${old.database.name}
     on: [old.database, new.database]
     mssql.ag.synchronized: { group: "${vars.ag}", connection: "${new.database.vars.connection}", replicas: [node1, node2], wait: true }
     timeout: 4h
-  - name: Mark Node 1 as rejoined
+  - name: Mark ${new.database.name} as rejoined
     role.rejoined: { member: "${new.name}" }
 
   # The configuration cannot be changed from here until the Configuration Server at Site 1 is running.
-  - name: Stop the secondary Message Server at Site 2
+  - name: Stop the secondary Message Server at ${old.name}
     on: old.message-server
     timeout: 2m
     service.stop: { name: "${vars.services['message-server']}", manager: "${vars.managers.site}" }
     undo: { service.start: { name: "${vars.services['message-server']}", manager: "${vars.managers.site}" } }
-  - name: Stop the secondary live Master Solution Control Server at Site 2
+  - name: Stop the secondary live Master Solution Control Server at ${old.name}
     on: old.scs
     timeout: 2m
     service.stop: { name: "${vars.services.scs}", manager: "${vars.managers.site}" }
     undo: { service.start: { name: "${vars.services.scs}", manager: "${vars.managers.site}" } }
   # Stop the backup first, or it would take over from the stopped primary.
-  - name: Stop the secondary live Master Configuration Server at Site 2, backup
+  - name: Stop the secondary live Master Configuration Server at ${old.name}, backup
     on: old.config-backup
     timeout: 2m
     service.stop: { name: "${vars.services['config-backup']}", manager: "${vars.managers.site}" }
     undo: { service.start: { name: "${vars.services['config-backup']}", manager: "${vars.managers.site}" } }
-  - name: Stop the secondary live Master Configuration Server at Site 2, primary
+  - name: Stop the secondary live Master Configuration Server at ${old.name}, primary
     on: old.config
     timeout: 2m
     service.stop: { name: "${vars.services.config}", manager: "${vars.managers.site}" }
@@ -171,7 +171,7 @@ steps:
   # Equivalent to the Failover wizard connected to Node 1. SQL Server refuses it if data would be lost. Site 2's agent
   # sends it, and can undo it if Site 1 is lost. Site 1's agent then has nothing to do. If Site 2 is lost, skip its
   # host, and Site 1's agent sends it.
-  - name: Fail over to Node 1
+  - name: Fail over to ${new.database.name}
     on: [old.database, new.database]
     parallel: 1
     mssql.ag.failover: { group: "${vars.ag}", connection: "${new.database.vars.connection}", replicas: [node1, node2] }
@@ -182,7 +182,7 @@ steps:
       - mssql.ag.synchronized: { group: "${vars.ag}", connection: "${old.database.vars.connection}", replicas: [node1, node2], wait: true }
       - mssql.ag.failover: { group: "${vars.ag}", connection: "${old.database.vars.connection}", replicas: [node1, node2] }
   # Tolerate an unreachable Node 2, or neither site would have a master.
-  - name: Check that Node 1 is Primary and Node 2 is Secondary
+  - name: Check that ${new.database.name} is Primary and ${old.database.name} is Secondary
     on: new.database
     mssql.ag.role:
       group: "${vars.ag}"
@@ -223,7 +223,7 @@ steps:
           manager: "${vars.managers.site}"
           ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports['message-server']}" } }, within: 5m }
         timeout: 6m
-      - name: Point ${vars.names[item]} to Site 1 with the configured command
+      - name: Point ${vars.names[item]} to ${new.name} with the configured command
         when: vars.point_name != ''
         on: new.config
         for: "${vars.names.map(role, role)}"
@@ -231,13 +231,13 @@ steps:
           argv: ["${has(host.vars.point_name) ? host.vars.point_name : vars.point_name}", "${vars.names[item]}", "${new[item].address}"]
           repeatable: true
         timeout: 2m
-      - name: Ask the operator to point the DNS names to Site 1
+      - name: Ask the operator to point the DNS names to ${new.name}
         when: "size(vars.names) > 0 && vars.point_name == ''"
-        confirm: "Point these names to Site 1, in the name service that the proxy hosts use: ${vars.names.map(role, vars.names[role] + ' to ' + new[role].address)}"
+        confirm: "Point these names to ${new.name}, in the name service that the proxy hosts use: ${vars.names.map(role, vars.names[role] + ' to ' + new[role].address)}"
 
   # Services at both sites: a failed host does not block the others. The final steps report any service that is not
   # running.
-  - name: Wait until ${vars.names[item]} resolves to Site 1 on the proxy hosts
+  - name: Wait until ${vars.names[item]} resolves to ${new.name} on the proxy hosts
     on: config-proxy
     for: "${vars.names.map(role, role)}"
     unreachable: skip
@@ -268,18 +268,18 @@ steps:
     service.start: { name: "${item}", manager: "${vars.managers.controlled}" }
 
   # The outage is over at this point.
-  - name: Change the Availability Mode of Node 1 back to Asynchronous
+  - name: Change the Availability Mode of ${new.database.name} back to Asynchronous
     on: new.database
     mssql.ag.set_mode: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], availability: asynchronous }
-  - name: Change the Availability Mode of Node 2 back to Asynchronous
+  - name: Change the Availability Mode of ${old.database.name} back to Asynchronous
     on: old.database
     mssql.ag.set_mode: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], availability: asynchronous }
   # Not in the vendor's procedure: the failover may have left data movement to Node 2 suspended.
-  - name: Resume data movement to Node 2
+  - name: Resume data movement to ${old.database.name}
     on: old.database
     mssql.ag.resume: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2] }
   - together:
-      - name: Wait until the databases at Node 2 are Synchronizing
+      - name: Wait until the databases at ${old.database.name} are Synchronizing
         on: old.database
         mssql.ag.synchronized: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], state: synchronizing, wait: true }
         timeout: 1h
@@ -299,7 +299,7 @@ steps:
         for: "${vars.components}"
         unreachable: skip
         service.running: { name: "${item}", manager: "${vars.managers.controlled}" }
-  - name: Check that Node 1 is Primary with every database Synchronized
+  - name: Check that ${new.database.name} is Primary with every database Synchronized
     on: new.database
     mssql.ag.role:
       group: "${vars.ag}"

@@ -54,13 +54,13 @@ fn switchback_stops_site_2_only_after_node_1_is_synchronized() {
         steps.iter().position(|step| step == name).unwrap_or_else(|| panic!("there is no {name:?} in {steps:#?}"))
     };
     let order = [
-        "Check that confserv is running at Site 2 (config)",
-        "Wait until Node 2 is Synchronized and Node 1 is Synchronizing",
-        "Wait until Node 1 is Synchronized with Node 2",
-        "Stop the secondary Message Server at Site 2",
-        "Fail over to Node 1",
+        "Check that confserv is running at site2 (config)",
+        "Wait until node2 is Synchronized and node1 is Synchronizing",
+        "Wait until node1 is Synchronized with node2",
+        "Stop the secondary Message Server at site2",
+        "Fail over to node1",
         "Launch the main live Master Configuration Server, primary",
-        "Wait until the databases at Node 2 are Synchronizing",
+        "Wait until the databases at node2 are Synchronizing",
     ];
     assert!(order.map(at).is_sorted(), "{steps:#?}");
 }
@@ -72,7 +72,7 @@ fn dns_update_is_scripted_manual_or_skipped_as_configured() {
     let without_names: String =
         group.lines().filter(|line| !line.starts_with("  names: ")).collect::<Vec<_>>().join("\n");
     assert!(with_program != group && without_names.len() + 10 < group.len(), "the example group file has changed");
-    for (runbook, primary, site) in [("failover.yaml", "site1", "Site 2"), ("switchback.yaml", "site2", "Site 1")] {
+    for (runbook, primary, site) in [("failover.yaml", "site1", "site2"), ("switchback.yaml", "site2", "site1")] {
         let of_names = |group: &str| -> Vec<String> {
             let mut steps = step_names(runbook, primary, group, &[]);
             steps.retain(|step| step.contains("example.com") || step.contains("the DNS names"));
@@ -153,7 +153,7 @@ fn switchback_starts_site_1_even_if_node_2_is_unreachable() {
     ] {
         let output = json!({ "primary": "NODE1", "replicas": { "NODE1": node1, "NODE2": node2 } });
         assert_eq!(
-            check_passes(&plan, "Check that Node 1 is Primary and Node 2 is Secondary", output),
+            check_passes(&plan, "Check that node1 is Primary and node2 is Secondary", output),
             passes,
             "{node1} {node2}"
         );
@@ -182,7 +182,7 @@ fn servers_start_in_parallel_with_dns_update() {
 #[test]
 fn rollback_resumes_data_movement_before_failing_back() {
     let plan = plan_of("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
-    let step = plan.steps().find(|step| step.name == "Fail over to Node 1").expect("the plan has the failover step");
+    let step = plan.steps().find(|step| step.name == "Fail over to node1").expect("the plan has the failover step");
     let of_node2 = step.undo.iter().filter(|task| task.host.as_str() == "node2");
     let undone: Vec<(&str, &Value)> =
         of_node2.map(|task| (task.action.as_str(), &task.params["connection"]["server_name"])).collect();
@@ -212,7 +212,7 @@ fn switchback_rollback_needs_no_agent_at_site_1() {
 #[test]
 fn rollback_waits_for_primary_configuration_server_before_starting_backup() {
     let plan = plan_of("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
-    let name = "Stop the secondary live Master Configuration Server at Site 2, primary";
+    let name = "Stop the secondary live Master Configuration Server at site2, primary";
     let step = plan.steps().find(|step| step.name == name).expect("the plan has the stop step");
     assert_eq!(step.undo[0].params["ready"]["probe"]["tcp"]["port"], 8888);
 }
@@ -221,7 +221,7 @@ fn rollback_waits_for_primary_configuration_server_before_starting_backup() {
 #[test]
 fn failover_proceeds_when_aborted_run_already_promoted_node_2() {
     let plan = plan_of("failover.yaml", "site1", &shipped("group.yaml"), &[]);
-    let name = "Check that Node 1 is unreachable and the databases at Node 2 are Not Synchronizing";
+    let name = "Check that node1 is unreachable and the databases at node2 are Not Synchronizing";
     let copy = |role: &str, movement: &str| json!({ "role": role, "databases": { "config": { "synchronization_state": movement } } });
     let unreachable = json!({ "error": "it does not answer" });
     for (primary, node1, node2, passes) in [
@@ -243,7 +243,7 @@ fn failover_proceeds_when_aborted_run_already_promoted_node_2() {
 #[test]
 fn forced_failover_precheck_detects_pacemaker_cluster() {
     let plan = plan_of("failover.yaml", "site1", &shipped("group.yaml"), &[]);
-    let name = "Check that SQL Server can move the role (under Pacemaker, promote Node 2 with Pacemaker first)";
+    let name = "Check that SQL Server can move the role (under Pacemaker, promote node2 with Pacemaker first)";
     let step = plan.steps().find(|step| step.name == name).expect("the plan has the Pacemaker check");
     assert!(step.id.is_precheck());
     for (cluster, primary, passes) in [

@@ -17,7 +17,7 @@ blocks:
 defaults:
   mssql.ag.*: { replicas: "${vars.nodes}" }
 prechecks:
-  - name: Check that Node 2 is Primary with every database online
+  - name: Check that ${old.database.name} is Primary with every database online
     on: old.database
     mssql.ag.role: { is: primary, expect: "${all_present} && ${all_online}" }
   - name: Check that the availability group supports failover without data loss
@@ -26,7 +26,7 @@ prechecks:
     refuse: "Use a Windows cluster or CLUSTER_TYPE = NONE: with EXTERNAL, only Pacemaker can move the role"
   - include: check_names
   # Uses the same service names and probes that later stop Site 2 and start Site 1.
-  - name: Check that ${checked_service} is running at Site 2
+  - name: Check that ${checked_service} is running at ${old.name}
     on: host:${old[item].name}
     for: [config, scs, message-server]
     timeout: 2m
@@ -36,7 +36,7 @@ prechecks:
     refuse: Start the service with its service manager, or correct vars.services, vars.managers and vars.ports; if the backup Configuration Server has taken over, switch the pair back
     guard: site-serves
   # Node 1 may still be down: the run starts it, and checks again then.
-  - name: Check that Node 1 has an undamaged copy of every database, if it is running
+  - name: Check that ${new.database.name} has an undamaged copy of every database, if it is running
     on: old.database
     mssql.ag.role:
       expect: >-
@@ -47,14 +47,14 @@ prechecks:
 steps:
   # Not in the vendor's procedure: stop services that started automatically with Site 1, so that both sites are never
   # active.
-  - { include: stop, on: new.message-server, with: { role: message-server, title: Stop the Message Server at Site 1 } }
-  - { include: stop, on: new.scs, with: { role: scs, title: Stop the Master Solution Control Server at Site 1 } }
-  - { include: stop, on: new.config, with: { role: config, title: "Stop the Master Configuration Server at Site 1, primary" } }
-  - { include: stop, on: new.config-backup, with: { role: config-backup, title: "Stop the Master Configuration Server at Site 1, backup" } }
+  - { include: stop, on: new.message-server, with: { role: message-server, title: "Stop the Message Server at ${new.name}" } }
+  - { include: stop, on: new.scs, with: { role: scs, title: "Stop the Master Solution Control Server at ${new.name}" } }
+  - { include: stop, on: new.config, with: { role: config, title: "Stop the Master Configuration Server at ${new.name}, primary" } }
+  - { include: stop, on: new.config-backup, with: { role: config-backup, title: "Stop the Master Configuration Server at ${new.name}, backup" } }
 
-  - { include: start_sql_server, on: new.database, with: { node: Node 1, instance: "${new_instance}" } }
+  - { include: start_sql_server, on: new.database, with: { node: "${new.database.name}", instance: "${new_instance}" } }
   # A database that an earlier attempt resumed is already replicating. This runbook does not restore missing databases.
-  - name: Check that Node 1 is Secondary and Not Synchronizing, and Node 2 is Synchronized
+  - name: Check that ${new.database.name} is Secondary and Not Synchronizing, and ${old.database.name} is Synchronized
     on: new.database
     timeout: 5m
     mssql.ag.role:
@@ -65,44 +65,44 @@ steps:
       wait: true
     register: before
   # This rolls back the writes that Node 2 never received. SQL Server cannot back up a suspended copy first.
-  - name: Resume data movement of ${item} at Node 1
+  - name: Resume data movement of ${item} at ${new.database.name}
     overwrites_data: true
     on: new.database
     for: ${vars.databases}
     mssql.ag.resume: { databases: ["${item}"] }
-  - { include: wait_for_synchronizing, on: new.database, timeout: 4h, with: { title: Wait until Node 2 is Synchronized and Node 1 is Synchronizing } }
+  - { include: wait_for_synchronizing, on: new.database, timeout: 4h, with: { title: "Wait until ${old.database.name} is Synchronized and ${new.database.name} is Synchronizing" } }
   # Back up late, so that the backup is recent. Later writes at Site 2 are replicated to Node 1.
-  - name: Back up ${item} at Node 2
+  - name: Back up ${item} at ${old.database.name}
     on: old.database
     for: ${vars.databases}
     mssql.backup: { database: "${item}", path: "${host.vars.backups}${backup_name}.bak", copy_only: true }
   # Runs on Site 2's agent, like every step that an abort undoes, because Site 1 may be lost again by then.
-  - name: Change the Availability Mode of Node 1 to Synchronous
+  - name: Change the Availability Mode of ${new.database.name} to Synchronous
     on: old.database
     mssql.ag.set_mode: { replica: "${new_instance}", availability: synchronous }
     undo: { mssql.ag.set_mode: { replica: "${new_instance}", availability: asynchronous } }
-  - name: Change the Availability Mode of Node 2 to Synchronous
+  - name: Change the Availability Mode of ${old.database.name} to Synchronous
     on: old.database
     mssql.ag.set_mode: { availability: synchronous }
     undo: { mssql.ag.set_mode: { availability: asynchronous } }
   # Both agents query Node 1, because both run the failover to it.
-  - name: Wait until Node 1 is Synchronized with Node 2
+  - name: Wait until ${new.database.name} is Synchronized with ${old.database.name}
     on: [old.database, new.database]
     timeout: 4h
     mssql.ag.synchronized: { connection: "${new.database.name}", wait: true }
-  - { name: Mark Node 1 as rejoined, role.rejoined: { member: "${new.name}" } }
+  - { name: "Mark ${new.database.name} as rejoined", role.rejoined: { member: "${new.name}" } }
 
   - hook: before_stop
   # The configuration cannot be changed from here until the Configuration Server at Site 1 is running.
-  - { include: stop_with_undo, on: old.message-server, with: { role: message-server, title: Stop the secondary Message Server at Site 2 } }
-  - { include: stop_with_undo, on: old.scs, with: { role: scs, title: Stop the secondary live Master Solution Control Server at Site 2 } }
+  - { include: stop_with_undo, on: old.message-server, with: { role: message-server, title: "Stop the secondary Message Server at ${old.name}" } }
+  - { include: stop_with_undo, on: old.scs, with: { role: scs, title: "Stop the secondary live Master Solution Control Server at ${old.name}" } }
   # Stop the backup first, or it would take over from the stopped primary.
-  - { include: stop_with_undo, on: old.config-backup, with: { role: config-backup, title: "Stop the secondary live Master Configuration Server at Site 2, backup" } }
+  - { include: stop_with_undo, on: old.config-backup, with: { role: config-backup, title: "Stop the secondary live Master Configuration Server at ${old.name}, backup" } }
   - include: stop
     on: old.config
     with:
       role: config
-      title: Stop the secondary live Master Configuration Server at Site 2, primary
+      title: Stop the secondary live Master Configuration Server at ${old.name}, primary
       # Wait for readiness: an abort starts the backup next, which would take over from a primary that is not ready.
       undo:
         service.start: { name: "${vars.services.config}", ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.config}" } }, within: 5m } }
@@ -110,7 +110,7 @@ steps:
   # Equivalent to the Failover wizard connected to Node 1. SQL Server refuses it if data would be lost. Site 2's agent
   # sends it, and can undo it if Site 1 is lost. Site 1's agent then has nothing to do. If Site 2 is lost, skip its
   # host, and Site 1's agent sends it.
-  - name: Fail over to Node 1
+  - name: Fail over to ${new.database.name}
     on: [old.database, new.database]
     parallel: 1
     timeout: 10m
@@ -121,7 +121,7 @@ steps:
       - mssql.ag.synchronized: { connection: "${old.database.name}", wait: true }
       - mssql.ag.failover: { connection: "${old.database.name}" }
   # Tolerate an unreachable Node 2, or neither site would have a master.
-  - name: Check that Node 1 is Primary and Node 2 is Secondary
+  - name: Check that ${new.database.name} is Primary and ${old.database.name} is Secondary
     on: new.database
     timeout: 2m
     mssql.ag.role:
@@ -131,22 +131,22 @@ steps:
   - role.transfer: { detach_old: false }
 
   # Start the system in normal operating mode.
-  - { include: launch_masters_and_point_names, with: { rank: main, site: Site 1 } }
-  - { include: wait_for_names, on_failure: continue, with: { site: Site 1 } }
+  - { include: launch_masters_and_point_names, with: { rank: main, site: "${new.name}" } }
+  - { include: wait_for_names, on_failure: continue, with: { site: "${new.name}" } }
   - { include: start_site_services, unreachable: skip, on_failure: continue }
   - hook: after_promote
 
   # The outage is over at this point.
-  - { name: Change the Availability Mode of Node 1 back to Asynchronous, on: new.database, mssql.ag.set_mode: { availability: asynchronous } }
-  - { name: Change the Availability Mode of Node 2 back to Asynchronous, on: old.database, mssql.ag.set_mode: { availability: asynchronous } }
+  - { name: "Change the Availability Mode of ${new.database.name} back to Asynchronous", on: new.database, mssql.ag.set_mode: { availability: asynchronous } }
+  - { name: "Change the Availability Mode of ${old.database.name} back to Asynchronous", on: old.database, mssql.ag.set_mode: { availability: asynchronous } }
   # Not in the vendor's procedure: the failover may have left data movement to Node 2 suspended.
-  - { name: Resume data movement to Node 2, on: old.database, mssql.ag.resume: {} }
+  - { name: "Resume data movement to ${old.database.name}", on: old.database, mssql.ag.resume: {} }
   - together:
-      - { include: wait_for_synchronizing, on: old.database, timeout: 1h, with: { title: Wait until the databases at Node 2 are Synchronizing } }
+      - { include: wait_for_synchronizing, on: old.database, timeout: 1h, with: { title: "Wait until the databases at ${old.database.name} are Synchronizing" } }
       - { include: wait_for_proxies, with: { live: "${new}" } }
       - include: check_site_scs
       - include: check_components
-  - name: Check that Node 1 is Primary with every database Synchronized
+  - name: Check that ${new.database.name} is Primary with every database Synchronized
     on: new.database
     timeout: 5m
     mssql.ag.role: { is: primary, expect: "${normal_mode}", wait: true }
