@@ -408,7 +408,7 @@ impl CoordinatorClient {
             Fault::new(
                 code::UNREACHABLE,
                 format!("no coordinator can be reached ({details})."),
-                "Check the addresses, and that the client certificate was issued by the cluster's CA.",
+                "Check that the coordinators are running at these addresses, and that the client certificate was issued by the cluster's CA.",
             )
         };
         CliError { exit: CliExitStatus::Unreachable, fault }

@@ -185,7 +185,12 @@ fn check_runbook_kind(command: RunStartSubcommand, view: &PlanView) -> Result<()
     let refused = |message: String, remedy: String| {
         Err(CliError::new(CliExitStatus::Refused, code::WRONG_RUNBOOK_KIND, message, remedy))
     };
+    let is_missing_transfer = view.plan.new.is_some() && view.plan.transfer_stage().is_none();
     match (command, kind) {
+        (RunStartSubcommand::Switchover | RunStartSubcommand::Failover, _) if is_missing_transfer => refused(
+            format!("runbook {runbook} of group {group} has no role.transfer step, so it cannot change the primary."),
+            "Add \"- role.transfer: {}\" between stopping the old primary and promoting the new one.".to_owned(),
+        ),
         (RunStartSubcommand::Switchover, RunbookKind::Forced) => refused(
             format!(
                 "runbook {runbook} of group {group} is forced and may lose data, so it cannot run as a switchover."

@@ -346,7 +346,8 @@ fn summarize_tasks(tasks: &[PlannedTask]) -> String {
     actions.dedup();
     let hosts: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
     match hosts.len() {
-        0..=4 => format!("{} on {}", actions.join(", "), hosts.join(", ")),
+        0 => String::new(),
+        1..=4 => format!("{} on {}", actions.join(", "), hosts.join(", ")),
         number => format!("{} on {}", actions.join(", "), text::count(number, "host")),
     }
 }

@@ -104,6 +104,19 @@ fn switchover_and_failover_commands_reject_wrong_runbook_kind() {
 }
 
 #[test]
+fn switchover_refuses_runbook_without_role_transfer() {
+    let env = CliTestEnv::new();
+    let leader = leader(&env, RunbookKind::Planned);
+    {
+        let mut state = leader.state.lock().unwrap();
+        let plan = &mut state.plan.as_mut().unwrap().plan;
+        plan.stages.remove(plan.transfer_stage().unwrap());
+    }
+    assert!(env.run(&[&leader], &["switchover", "pom", "--yes"]).expect(5).stderr.contains("no role.transfer step"));
+    assert!(leader.state.lock().unwrap().starts.is_empty());
+}
+
+#[test]
 fn conflicting_input_values_are_rejected_before_planning() {
     let env = CliTestEnv::new();
     let leader = leader(&env, RunbookKind::Planned);

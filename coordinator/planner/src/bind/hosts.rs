@@ -26,7 +26,9 @@ impl RunbookStepResolver<'_> {
                 HostSelector::Old(role) => self.group.hosts_of(&self.group_state.primary, role).to_vec(),
                 HostSelector::New(role) => {
                     let new = self.new.ok_or_else(|| {
-                        bind_error(format!("\"{selector}\" needs a target member; name one with --to"))
+                        bind_error(format!(
+                            "\"{selector}\" needs a target member; add a role.transfer step, or name one with --to"
+                        ))
                     })?;
                     self.group.hosts_of(new, role).to_vec()
                 }

@@ -29,6 +29,12 @@ pub(super) fn lint(path: &str, text: &str, runbook: &Runbook) -> Vec<ConfigDiagn
         }
         block.steps().iter().for_each(|step| earlier.record(step));
     }
+    let first = runbook.steps.iter().flat_map(|block| block.steps()).next();
+    if let (Some(first), "switchover" | "failover", None) = (first, runbook.name.as_str(), earlier.transferred) {
+        let message = format!("runbook {} has no role.transfer step, so it cannot change the primary", runbook.name);
+        let remedy = "add \"- role.transfer: {}\" between stopping the old primary and promoting the new one";
+        linter.add(first, "", code::NO_EFFECT, message, remedy.to_owned());
+    }
     linter.found
 }
 

@@ -163,6 +163,14 @@ fn hosts_with_duplicate_address_produce_warning() {
 
 /// A runbook that first stops the old primary cannot be used for automatic failover, because that host may be down.
 #[test]
+fn switchover_without_role_transfer_produces_warning() {
+    let runbook = "runbook: switchover\nsteps:\n  - { on: new.database, service.start: { name: db } }\n";
+    let warnings = |text: String| format_diagnostics(&lint::check_warnings(&[("s.yaml".to_owned(), text)]));
+    assert!(warnings(runbook.to_owned()).contains("has no role.transfer step"));
+    assert_eq!(warnings(format!("{runbook}  - role.transfer: {{}}\n")), "");
+}
+
+#[test]
 fn automatic_failover_runbook_that_needs_old_primary_produces_warning() {
     let warnings = |mode: &str, stop: &str| {
         let group = format!(
