@@ -6,6 +6,7 @@
 
 use baton_model::{
     action::is_read_only,
+    error_code,
     outcome::Fault,
     plan::{ExecutionPlan, PlanStep, PlannedTask, StepCondition, UnreachableHostPolicy},
     runbook::collect_strings,
@@ -56,12 +57,25 @@ fn may_create_missing_resource(earlier: &PlannedTask, task: &PlannedTask, fault:
     if is_read_only(&earlier.action) {
         return false;
     }
+    if fault.code == error_code::REPLICATION_CONNECTION_FAILED {
+        return may_enable_replication_login(earlier, task);
+    }
     let lacks_program = fault.is_unstartable_program() && task.params.pointer("/argv/0").is_some();
     if DATABASE_ACTION_PREFIXES.contains(&family(task)) && !lacks_program {
         return family(earlier) == family(task) || (earlier.host == task.host && family(earlier) != "file");
     }
     // Ignore earlier `service` actions, because stopping or starting a service cannot install a missing one.
     earlier.host == task.host && family(earlier) != "service" && mentions_resource(earlier, task)
+}
+
+/// Returns whether `earlier` may start the upstream server of `task`, or change who may log in to it. A standby accepts
+/// the same replication connections as a primary, so a promotion does not count.
+fn may_enable_replication_login(earlier: &PlannedTask, task: &PlannedTask) -> bool {
+    match earlier.action.as_str() {
+        "pg.start" | "service.start" | "service.restart" => earlier.host != task.host,
+        "pg.follow" => earlier.params["upstream"]["host"] != task.params["upstream"]["host"],
+        _ => earlier.params.to_string().contains("pg_hba"),
+    }
 }
 
 /// Returns whether the parameters of `earlier` mention the file, program or service that `task` needs, or a directory

@@ -44,6 +44,7 @@ pub const PROGRAM_NOT_STARTED: &str = "BTN-0441";
 pub const PROCESS_TREE_KILLED: &str = "BTN-0442";
 pub const SERVER_TOO_OLD: &str = "BTN-0479";
 pub const NO_SUCH_SERVICE: &str = "BTN-0502";
+pub const REPLICATION_CONNECTION_FAILED: &str = "BTN-0840";
 pub const POSTGRES_CONNECTION_FAILED: &str = "BTN-0710";
 pub const NO_COORDINATOR_REACHABLE: &str = "BTN-0803";
 pub const NO_LEADER: &str = "BTN-0804";

@@ -87,6 +87,23 @@ fn plan_ignores_missing_executable_that_earlier_step_may_create() {
 }
 
 #[test]
+fn rejected_replication_login_is_predicted_despite_promotion() {
+    let server = "server: 15/main";
+    for (earlier, is_predicted) in [("pg.promote", true), ("pg.start", false)] {
+        let steps = format!(
+            "steps:
+  - role.transfer: {{}}
+  - {{ on: new.database, {earlier}: {{ {server} }} }}
+  - {{ on: old.database, pg.follow: {{ {server}, name: db1, upstream: {{ host: db2, user: replicator }} }} }}
+"
+        );
+        let (_, plan) = planned(&group_file(), &steps);
+        let failures = failures_after_transfer(&plan, &[observed_task("3", "db1", None, Some("BTN-0840"))]);
+        assert_eq!(!failures.is_empty(), is_predicted, "{earlier}");
+    }
+}
+
+#[test]
 fn plan_warns_if_maintenance_windows_of_parallel_steps_never_overlap() {
     let windows = "windows:
   saturday: { days: [sat], from: '20:00', to: '22:00', time_zone: UTC }
