@@ -1,12 +1,8 @@
 # Redis with one primary and one replica. README.md explains each part.
 group: shop
 primary: a
-members:
-  a: { hosts: { redis: redis1 } }
-  b: { hosts: { redis: redis2 } }
-hosts:
-  redis1: { address: 10.0.0.11 }
-  redis2: { address: 10.0.0.12 }
+members: { a: { hosts: { redis: redis1 } }, b: { hosts: { redis: redis2 } } }
+hosts: { redis1: { address: 10.0.0.11 }, redis2: { address: 10.0.0.12 } }
 components:
   # Redis runs on both hosts. Only the primary accepts writes.
   writes:
@@ -40,7 +36,7 @@ samples:
     connected: lines[0] == 'slave' && lines[3] == 'connected'
     reason: "lines[0] == 'slave' ? 'its replication link is in state ' + lines[3] : 'it is not a replica; run the rejoin runbook'"
     position: "lines[0] == 'master' ? int(lines[1]) : lines[3] == 'connected' ? int(lines[4]) : null"
-runbooks: { switchover: switchover.yaml, failover: failover.yaml, rejoin: rejoin.yaml }
+runbooks: { switchover: switchover.yaml, failover: failover.yaml, rejoin: rejoin.yaml, start: start.yaml }
 # Omit these two lines until your drills have succeeded.
 lease: 15s
 automatic: { mode: observe, any: [writes], for: 10s, runbook: failover }

@@ -12,13 +12,15 @@ use crate::{
     ids::{ComponentName, MemberName},
     plan::RunbookKind,
     time::TimeSpan,
-    view::{ComponentView, ExpectedDowntimeReason, GroupView},
+    view::{AgentInterventionView, ComponentView, ExpectedDowntimeReason, GroupView},
 };
 
 /// Maximum characters of probe output quoted in a message, since the output can be arbitrarily long.
 const QUOTED_OUTPUT_MAX: usize = 160;
 /// How long a state must be unknown before it is reported. Shorter periods may be a restart or a newly started agent.
 const UNKNOWN_ALERT_DELAY: TimeSpan = TimeSpan::from_secs(300);
+/// A probe failure that begins within this time after an agent has stopped a component is attributed to that stop.
+const FENCING_REPORT_WINDOW: TimeSpan = TimeSpan::from_secs(60);
 
 fn is_up(view: &ComponentView) -> bool {
     matches!(view.health, Some(ComponentHealth::Healthy | ComponentHealth::Intruding))
@@ -161,21 +163,34 @@ fn failed(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
     let since = down.iter().filter_map(|view| view.since).min();
     let alert = match is_outage {
         true => {
-            let message = format!("service is down: {detail}");
+            let fencing = down.iter().find_map(|view| find_fencing(group, view));
+            let cause = fencing.map(|fencing| format!("; its agent reported{}", output_suffix(&fencing.what)));
+            let message = format!("service is down: {detail}{}", cause.unwrap_or_default());
+            let start = start_command(group).filter(|_| fencing.is_some() || lacks_only_virtual_ip(group));
             Alert::for_group(group, &key, AlertSeverity::Critical, message)
-                .with_command(restore_address_command(group).unwrap_or_else(|| failover_plan_command(group, None)))
+                .with_command(start.unwrap_or_else(|| failover_plan_command(group, None)))
         }
         false => Alert::for_group(group, &key, AlertSeverity::Warning, detail).with_command(status_command(group)),
     };
     Some(alert.with_since(since))
 }
 
-/// If the primary lacks only its virtual IP, the `start` runbook ends the outage without a failover.
-fn restore_address_command(group: &GroupView) -> Option<String> {
+/// Finds the agent's own action that explains why a component of the primary is down, such as an expired lease.
+fn find_fencing<'a>(group: &'a GroupView, down: &ComponentView) -> Option<&'a AgentInterventionView> {
+    let latest = group.alerts.iter().rfind(|action| action.host == down.host)?;
+    let is_cause = latest.at >= group.primary_since && down.since?.since(latest.at) <= FENCING_REPORT_WINDOW;
+    (is_cause && !latest.failed && is_of_primary(group, down)).then_some(latest)
+}
+
+fn lacks_only_virtual_ip(group: &GroupView) -> bool {
     let is_down = |view: &&ComponentView| is_of_primary(group, view) && view.health != Some(ComponentHealth::Healthy);
+    group.components.iter().filter(is_down).all(|view| view.virtual_ip)
+}
+
+/// The command that previews the `start` runbook, which ends an outage without a failover.
+fn start_command(group: &GroupView) -> Option<String> {
     let start = group.runbooks.iter().find(|runbook| runbook.name.as_str() == "start")?;
-    let is_enough = group.open_run.is_none() && group.components.iter().filter(is_down).all(|view| view.virtual_ip);
-    is_enough.then(|| plan_command(group, start, None))
+    group.open_run.is_none().then(|| plan_command(group, start, None))
 }
 
 /// Alerts when a component's state has been unknown for a while. Unknown is not failed, so it does not trigger

@@ -57,6 +57,23 @@ fn healthy_group_and_normal_run_raise_no_alerts() {
 }
 
 #[test]
+fn outage_after_fencing_names_cause_and_suggests_start() {
+    let summary = |down_since: u64| {
+        let mut down = component("db1", "a", "failed");
+        down["since"] = down_since.into();
+        alert_summary(&group(json!({
+            "components": [down],
+            "alerts": [{ "host": "db1", "at": 5_000, "what": "stopped db: the lease expired", "failed": false }],
+            "runbooks": [{ "name": "start", "kind": "maintenance", "description": "", "transfers": false }],
+        })))
+    };
+    let (alerts, message) = summary(6_000);
+    assert_eq!(alerts, ["!! shop/serving/db baton plan shop start"]);
+    assert!(message.ends_with("its agent reported: stopped db: the lease expired"), "{message}");
+    assert!(!summary(600_000).1.contains("lease"), "a later crash has another cause");
+}
+
+#[test]
 fn outage_alert_stays_open_until_probe_is_healthy() {
     for (health, serving, is_unverified) in [
         ("healthy", Some(true), false),

@@ -47,7 +47,7 @@ fn redis_failover_to_disconnected_replica_requires_accepting_data_loss() {
         ("/var/backups/redis", saved.trim_end_matches('/')),
         ("lease: 15s", "lease: 60s"),
     ];
-    let runbooks = ["switchover", "failover", "rejoin"];
+    let runbooks = ["switchover", "failover", "rejoin", "start"];
 
     // Edit the runbook so that the wait for the replica fails, after the primary has started to refuse writes. The
     // switchover must then roll back.

@@ -82,6 +82,11 @@ fn application_tutorial_works_as_printed() {
         fs::write(&file, fs::read_to_string(&file)? + lines)?;
         site.run("baton apply shop.yaml --reason 'add a lease'")?;
         site.wait_for_output("baton status shop", "lease of 15s: db2")?;
+
+        site.run_on("db2", "systemctl restart baton-agent")?;
+        site.wait_for_output("baton status shop || true", "baton plan shop start")?;
+        site.run("baton run shop start --yes")?;
+        redis(site, "db2", "INCR writes")?;
         site.check_agent_logs()
     });
 }
