@@ -111,6 +111,7 @@ pub(super) fn decide(
         ..RunAdmissionDecision::default()
     };
     decision.warnings.extend(lease_wait_warning(plan, evidence));
+    decision.warnings.extend(asynchronous_afterwards_warning(plan, evidence));
     decision.blockers.extend(evidence.state_refusal.clone());
     // Never start an automatic failover if the primary was changed outside Baton, because it might stop the real
     // primary. An operator may still start a forced run.
@@ -281,6 +282,20 @@ fn old_primary_refusal(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>
         message,
         format!("Nothing was stopped. Fix the problem first, or pass --override {STANDBY_GUARD}=REASON."),
     ))
+}
+
+/// `pg.promote` turns synchronous replication off, and the runbooks turn it on again only if Baton had enabled it.
+fn asynchronous_afterwards_warning(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>) -> Option<String> {
+    let target = evidence.replication.get(plan.new.as_ref()?)?;
+    let runs = |action: &str| plan.steps().flat_map(|step| step.tasks()).any(|task| task.action == action);
+    let is_turned_off = plan.kind == RunbookKind::Planned && runs("pg.promote") && !runs("pg.synchronous");
+    (is_turned_off && target.status.mode == Some(ReplicationMode::Synchronous)).then(|| {
+        format!(
+            "replication is synchronous now, but will be asynchronous afterwards; to keep it, first run \"baton run {} \
+             synchronous\"",
+            plan.group
+        )
+    })
 }
 
 fn unsaved_overwrites(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>) -> Vec<String> {

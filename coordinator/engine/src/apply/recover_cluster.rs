@@ -7,11 +7,13 @@
 use baton_model::{
     ids::{Epoch, GroupName, RunId},
     outcome::Fault,
+    replication::void_proof,
 };
 
 use crate::{
     command::ProposalResult,
-    state::{RecoveryRecord, ReplicatedState, RunPhase, run::StepStatus},
+    level::GatedClusterFeature,
+    state::{Group, RecoveryRecord, ReplicatedState, RunPhase, run::StepStatus},
 };
 
 use super::{LogApplyContext, confirm_cause, group_not_found, raise_generation, record_history, with_run};
@@ -54,10 +56,7 @@ pub(super) fn recover(
         group.revision = advance(group.revision);
         group.last_run = advance(group.last_run);
         group.unsettled = Some(context.author.when);
-        // The lost log entries may have changed the set.
-        if group.definition.replication.is_some() {
-            group.replication.set.weaken(&Default::default());
-        }
+        invalidate_synchronous_proof(group, context);
         group.disputed = None;
         // Require every host to acknowledge its lease again. A host that is unaware of the recovery may still get lease
         // renewals from the former coordinators, so it must not count as fenced.
@@ -91,10 +90,7 @@ pub(super) fn dispute(
     }
     group.disputed = Some(evidence.to_owned());
     group.unsettled.get_or_insert(context.author.when);
-    // The lost log entries may have changed the set.
-    if group.definition.replication.is_some() {
-        group.replication.set.weaken(&Default::default());
-    }
+    invalidate_synchronous_proof(group, context);
     group.revision += 1;
     group.holding.clear();
     record_history(group, level, context, format!("the recorded state is outdated: {evidence}"));
@@ -102,6 +98,17 @@ pub(super) fn dispute(
         halt(state, context, &run, "a host has seen newer state than the coordinators")?;
     }
     Ok(ProposalResult::Done)
+}
+
+/// The lost log entries may have turned synchronous replication off, or changed its standbys. A failover must not rely
+/// on what was recorded before them.
+fn invalidate_synchronous_proof(group: &mut Group, context: &LogApplyContext<'_>) {
+    if group.definition.replication.is_some() {
+        group.replication.set.weaken(&Default::default());
+    }
+    if context.level.has(GatedClusterFeature::ReplicationProgress) {
+        group.facts.values_mut().for_each(|fact| void_proof(fact, context.author.when));
+    }
 }
 
 /// Adds `jump` to a counter and rounds the result up to the next thousand, so that operators can see the gap that

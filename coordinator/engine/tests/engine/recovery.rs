@@ -363,3 +363,19 @@ fn recovery_commands_match_golden_files() {
         assert_eq!(codec::encode_proposal(&codec::decode_proposal(&bytes).expect("the encoded value decodes")), bytes);
     }
 }
+
+#[test]
+fn lost_log_entries_invalidate_proof_of_synchronous_replication() {
+    let mut before = EngineFixture::at_level(7);
+    let proof = serde_json::json!({ "host": "h1", "system": "7", "timeline": 1, "standbys": ["h2"] });
+    before.state.groups.get_mut(&group()).expect("the group").facts.insert("waited".to_owned(), proof);
+    let generation = before.state.generation + 1;
+    for command in [
+        LogCommand::BeginAnew { generation, leap: 100, what: "a backup".to_owned(), provisional: false },
+        LogCommand::DisputeGroup { group: group(), evidence: "h1 has seen epoch 2".to_owned() },
+    ] {
+        let mut fixture = before.clone();
+        fixture.propose(command);
+        assert!(baton_model::replication::voided_proof_time(&fixture.state.groups[&group()].facts).is_some());
+    }
+}

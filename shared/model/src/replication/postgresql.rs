@@ -266,6 +266,14 @@ pub fn void_contradicted_proof(fact: &mut Value, host: &HostName, data: &Value, 
     is_contradicted
 }
 
+/// Invalidates `fact` if it is a proof of synchronous replication, and raises the same alert as a contradiction does.
+pub fn void_proof(fact: &mut Value, now: Moment) {
+    if valid_proof(fact).is_some() {
+        fact["role"] = "primary".into();
+        fact[VOIDED_KEY] = now.0.into();
+    }
+}
+
 /// Returns when Baton last noticed that synchronous replication was turned off, according to the stored
 /// `pg.synchronous` results. Returns `None` if that never happened, or if a run has since stored a new valid result.
 pub fn voided_proof_time(facts: &BTreeMap<String, Value>) -> Option<Moment> {
