@@ -53,7 +53,7 @@ pub(crate) use synchronous_set::{
     clear_disproved_divergence, record_replica_report, record_unproven_transfer, weaken_contradicted_set,
 };
 pub(crate) use unattended::abandon;
-pub use unattended::is_unattended;
+pub use unattended::{can_expire_early, is_unattended};
 pub(crate) use undo::skip_undo;
 pub use undo::{changes_without_undo, left_changes};
 

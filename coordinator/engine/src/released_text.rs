@@ -104,6 +104,7 @@ macro_rules! released {
     (too_many_removed) => { "{REMOVED_MAX} groups were removed already, and their names are remembered." };
     (too_many_removed_remedy) => { "Define a removed group again under its name instead of a new one." };
     (group_busy) => { "group {group} is busy: run {open} is open." };
+    (group_busy_remedy) => { "Watch it with \"baton watch {open}\"; if it is halted, resume or abort it." };
 
     // apply/end_lease.rs
     (lease_reopened) => { "the lease of {host} is waited for again: {why}" };

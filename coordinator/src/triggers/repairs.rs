@@ -25,6 +25,7 @@ use baton_model::{
     ids::{GroupName, HostName},
     outcome::Fault,
     plan::{ExecutionPlan, UnreachableHostPolicy},
+    replication::ReplicationRole,
     view::FailoverDecisionView,
 };
 use baton_planner::PlanRequest;
@@ -158,11 +159,12 @@ impl RepairMonitor {
             &mut memory.unreachable,
             definition.all_hosts().filter(|host| survey.unreachable(host).is_some()).cloned(),
         );
-        let (is_busy, open_repair) = self.log.with(|replica| {
+        let (is_busy, is_stalled, open_repair) = self.log.with(|replica| {
             let state = &replica.state;
-            (state.suspends_automation(name), state.open_repair(name))
+            (state.suspends_automation(name), state.has_stalled_switchover(name), state.open_repair(name))
         });
-        let mut holding = if is_busy {
+        // While clients can commit, leave a halted switchover to the operator, who may want to retry it.
+        let mut holding = if is_busy || (is_stalled && !self.has_write_outage(name, &group)) {
             BTreeSet::new()
         } else {
             self.evaluate(&group, &definition, policy, survey, open_repair.as_ref())
@@ -208,6 +210,13 @@ impl RepairMonitor {
             }
             Some(repair)
         }));
+    }
+
+    fn has_write_outage(&self, name: &GroupName, group: &state::Group) -> bool {
+        self.sampler.replication(name).get(&group.primary).is_some_and(|primary| {
+            primary.blocked_commits.is_some()
+                || matches!(primary.status.role, ReplicationRole::Down | ReplicationRole::Standby)
+        })
     }
 
     /// Returns the repairs whose condition holds now. A condition that reads an unknown value does not hold.
@@ -302,14 +311,19 @@ impl RepairMonitor {
 }
 
 /// Returns the command that ends the group's unattended run, if it waits for a lost host. The task's timeout may be
-/// hours, during which no other repair and no failover could start.
+/// hours, during which no other repair and no failover could start. Of an operator's run, it ends only an optional task.
 fn end_stuck_run(
     state: &ReplicatedState,
     group: &GroupName,
     is_lost: impl Fn(&HostName) -> bool,
 ) -> Option<LogCommand> {
-    let run = state.open_run(group).filter(|run| progress::is_unattended(state, run))?;
+    let run = state.open_run(group)?;
     let mut tasks = run.steps.iter().flat_map(|(id, step)| step.tasks.iter().map(move |task| (id, task)));
+    if !progress::is_unattended(state, run) {
+        let (step, task) =
+            tasks.find(|(id, task)| is_lost(&task.host) && progress::can_expire_early(state, run, id, task))?;
+        return Some(LogCommand::ExpireTask { task: run.task_id(step, task) });
+    }
     let (_, task) = tasks.find(|(id, task)| {
         let is_skippable = run.source_step(id).is_some_and(|step| step.unreachable == UnreachableHostPolicy::Skip);
         let is_open = matches!(task.status, TaskStatus::Due { .. } | TaskStatus::Fencing { .. });

@@ -271,6 +271,11 @@ pub fn group_busy(group: &GroupName, open: &baton_model::ids::RunId, level: Feat
     Fault::new(
         "BTN-0101",
         text!(level, group_busy, "group {group} is busy: run {open} has not finished.", group, open),
-        format!("Watch it with \"baton watch {open}\"; if it is halted, resume or abort it."),
+        text!(
+            level,
+            group_busy_remedy,
+            "Watch it with \"baton watch {open}\"; if it is halted, retry or abort it.",
+            open
+        ),
     )
 }

@@ -2,6 +2,7 @@
 //! nor failure.
 
 use baton_model::{
+    error_code,
     ids::TaskId,
     outcome::{Fault, TaskOutcome, TaskReport},
     time::Moment,
@@ -28,16 +29,23 @@ pub(super) fn expire(
     with_run(state, &id.run, |state, run| {
         let now = context.author.when;
         let is_finished = run.phase.is_finished();
+        let mut tasks = run.steps.get(&id.step).into_iter().flat_map(|step| &step.tasks);
+        let is_optional =
+            tasks.any(|task| task.host == id.host && progress::can_expire_early(state, run, &id.step, task));
         let Some(task) = run.task_mut(id) else { return Ok(ProposalResult::Already) };
         // Check that the deadline has really passed, using the timestamp of this Raft log entry. The leader that
         // proposed the expiry may have a clock that is ahead of the clock that recorded the task's start.
         if is_finished
             || task.attempt != id.attempt
-            || due::expiry_deadline(task, state.level).is_none_or(|at| now < at)
+            || (!is_optional && due::expiry_deadline(task, state.level).is_none_or(|at| now < at))
         {
             return Ok(ProposalResult::Already);
         }
-        let report = timeout_report(id, task, state.level, now);
+        let mut report = timeout_report(id, task, state.level, now);
+        if is_optional {
+            report.summary = format!("{} does not respond, so the run continues without it", id.host);
+            report.fault = Some(Fault::new(error_code::HOST_UNREACHABLE, report.summary.clone(), "Check the host."));
+        }
         let summary = report.summary.clone();
         task.set(TaskStatus::Ended { outcome: TaskOutcome::Unknown });
         task.report = Some(report);

@@ -85,6 +85,8 @@ pub(super) fn preempt(
     let before = repair.as_ref().and_then(|repair| history(state, &id, repair).cloned()).unwrap_or_default();
     with_run(state, &id, |state, run| {
         progress::abandon(state, run, context.author, format!("preempted by {}", plan.runbook));
+        // Repairs do not perform the remaining steps of a switchover, so an alert must report it.
+        run.settled = !run.transferred;
         Ok(())
     })?;
     // The repair was not at fault, so the attempt does not count against it. It keeps its start only if a repair of the

@@ -59,7 +59,9 @@ pub(super) fn is_harmless(task: &TaskState, level: FeatureLevel) -> bool {
     let fault = task.report.as_ref().and_then(|report| report.fault.as_ref());
     let was_killed = fault.is_some_and(|fault| fault.code == PROCESS_TREE_KILLED_CODE);
     let repeatable = task.params.get("repeatable") == Some(&Value::Bool(true));
-    is_read_only(&task.action, level) || only_waits(task) || (was_killed && repeatable)
+    // See `can_expire_early`. Agents never report this code.
+    let was_left_behind = fault.is_some_and(|fault| fault.code == baton_model::error_code::HOST_UNREACHABLE);
+    is_read_only(&task.action, level) || only_waits(task) || was_left_behind || (was_killed && repeatable)
 }
 
 #[cfg(test)]

@@ -3,11 +3,12 @@
 use baton_model::{
     group::RepairRateLimit,
     ids::GroupName,
-    plan::StepOperation,
+    plan::{RunbookKind, StepOperation},
     time::{Moment, TimeSpan},
 };
 
-use super::{Group, MemberUnavailability, RepairTarget, ReplicatedState};
+use super::{Group, MemberUnavailability, RepairTarget, ReplicatedState, TaskState, TaskStatus};
+use crate::level::GatedClusterFeature;
 
 /// A repair that takes longer than this is probably copying data, which can take hours.
 const SLOW_REPAIR: TimeSpan = TimeSpan::from_secs(30);
@@ -33,11 +34,32 @@ impl ReplicatedState {
 
     /// Whether the group's unfinished run keeps failovers and repairs from starting.
     pub fn suspends_automation(&self, group: &GroupName) -> bool {
-        self.open_run(group).is_some() && self.open_repair(group).is_none()
+        self.open_run(group).is_some() && self.open_repair(group).is_none() && !self.has_stalled_switchover(group)
+    }
+
+    /// Whether a switchover has halted so late that a failover or a repair can take over from it. The new primary may
+    /// have failed since, and the outage must not last until an operator aborts the run.
+    ///
+    /// That is safe only if every promotion needs a proof that no commit is lost: in a group with a `replication`
+    /// section, or after `pg.promote`.
+    pub fn has_stalled_switchover(&self, name: &GroupName) -> bool {
+        let Some((run, group)) = self.open_run(name).zip(self.groups.get(name)) else { return false };
+        let is_promotion = |task: &TaskState| {
+            task.action == "pg.promote" && matches!(task.status, TaskStatus::Ended { outcome } if outcome.is_success())
+        };
+        let has_promoted = || run.steps.values().flat_map(|step| &step.tasks).any(is_promotion);
+        self.level.has(GatedClusterFeature::RunFollowUp)
+            && run.plan.kind == RunbookKind::Planned
+            && run.transferred
+            && run.phase.is_halted()
+            && (group.definition.replication.is_some() || has_promoted())
     }
 
     /// Whether `repair` may end the group's unfinished run.
     pub fn can_repair_preempt(&self, name: &GroupName, repair: &RepairTarget, now: Moment) -> bool {
+        if self.has_stalled_switchover(name) {
+            return true;
+        }
         let (Some(group), Some(run), Some(open)) = (self.groups.get(name), self.open_run(name), self.open_repair(name))
         else {
             return false;

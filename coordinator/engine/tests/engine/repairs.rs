@@ -9,7 +9,7 @@ use baton_model::{
     author::ChangeActor,
     ids::{RunId, RunbookName},
     outcome::TaskOutcome::{Changed, Failed, Unknown},
-    plan::{ExecutionPlan, PlanStep, StepOperation},
+    plan::{ExecutionPlan, PlanStep, StepFailurePolicy, StepOperation, UnreachableHostPolicy},
     time::TimeSpan,
 };
 
@@ -319,4 +319,43 @@ fn slow_repair_yields_once_to_another_detached_member() {
     assert_eq!(fixture.phase(&slow), "aborted");
     fixture.advance_clock(30);
     assert_eq!(code(&try_repair(&mut fixture, "limited", "db2")), "BTN-0101");
+}
+
+fn step_of(id: &str, host: &str, action: &str) -> PlanStep {
+    let mut step = action_step(id, &[host]);
+    let StepOperation::Act { tasks } = &mut step.work else { panic!("not an action") };
+    tasks[0].action = action.to_owned();
+    step
+}
+
+#[test]
+fn failover_preempts_switchover_only_if_halted_after_promotion() {
+    let mut fixture = repairing();
+    let steps = [transfer("1", false), step_of("2", "h2", "pg.promote"), step_of("3", "h1", "pg.follow")];
+    let run = fixture.start(steps.map(|step| vec![step]).into());
+    let mut unpromoted = fixture.clone();
+    unpromoted.report(&run, "2@h2#1", Failed);
+    fixture.report(&run, "2@h2#1", Changed);
+    assert!(unpromoted.state.suspends_automation(&group()) && fixture.state.suspends_automation(&group()));
+    fixture.report(&run, "3@h1#1", Failed);
+    start_failover(&mut fixture, vec![vec![transfer("1", true)]]);
+    assert_eq!(fixture.halt_reason(&run), "preempted by move");
+}
+
+#[test]
+fn switchover_continues_without_lost_standby() {
+    let mut fixture = repairing();
+    let (unreachable, on_failure) = (UnreachableHostPolicy::Skip, StepFailurePolicy::Continue);
+    let follow = PlanStep { unreachable, on_failure, ..step_of("2", "h1", "pg.follow") };
+    let run = fixture.start(vec![vec![transfer("1", false)], vec![follow], vec![action_step("3", &["h2"])]]);
+    let step = fixture.state.runs.get_mut(&run).expect("the run").steps.values_mut().nth(1).expect("step 2");
+    step.tasks[0].dispatched = true;
+    let expire = LogCommand::ExpireTask { task: fixture.task(&run, "2@h1#1") };
+    assert_eq!(code(&fixture.propose(expire.clone())), "already", "only a self-healing group rejoins the standby");
+
+    let rule = serde_json::json!({ "hosts": { "db1": "h1", "db2": "h2" }, "synchronous": {}, "fencing": "lease" });
+    let definition = &mut fixture.state.groups.get_mut(&group()).expect("the group").definition;
+    std::sync::Arc::make_mut(definition).replication = Some(serde_json::from_value(rule).expect("a valid rule"));
+    fixture.propose(expire);
+    assert_eq!(fixture.orders(), "3@h2#1");
 }

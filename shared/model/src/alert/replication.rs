@@ -4,18 +4,23 @@ use super::{Alert, AlertSeverity, remedy::status_command};
 use crate::{
     plan::RunbookKind,
     replication::{MemberReplicationStatus, ReplicationState, StandbyProblem, StandbyPromotionReadiness},
+    time::TimeSpan,
     view::{GroupReplicationView, GroupView, MemberView, RunSummary},
 };
 
 const LOG_TRUNCATION_KEY: &str = "log-truncation";
+/// How long commits may wait for the standbys to follow a new primary before that raises an alert.
+const RECONNECT_TIME: TimeSpan = TimeSpan::from_secs(10);
 
 pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
     // Raise no replication alerts while a run is moving the primary role, because that interrupts replication on
     // purpose.
     let is_moving =
         |run: &RunSummary| run.kind != RunbookKind::Maintenance && run.changed && !run.waiting && !run.until_window;
-    if group.open_run.as_ref().is_some_and(is_moving) {
-        return Vec::new();
+    if let Some(run) = group.open_run.as_ref().filter(|run| is_moving(run)) {
+        let is_overdue =
+            group.primary_since >= run.started.when && group.now.since(group.primary_since) >= RECONNECT_TIME;
+        return blocked_commits(group).filter(|_| is_overdue).into_iter().collect();
     }
     // The other alerts would blame the standbys, and advise turning synchronous replication off.
     if group.replication.as_ref().is_some_and(|replication| replication.primary_outdated) {
@@ -111,7 +116,7 @@ fn blocked_log_truncation(group: &GroupView) -> Option<Alert> {
 fn synchronous_off(group: &GroupView) -> Option<Alert> {
     let since = group.synchronous_off_since?;
     let message = format!(
-        "synchronous replication on {} no longer matches Baton's configuration: a failover without data \
+        "synchronous replication on {} may no longer match Baton's configuration: a failover without data \
          loss now requires the primary's host to be reachable",
         group.primary
     );
@@ -148,6 +153,10 @@ fn restarted_standby(group: &GroupView) -> Option<Alert> {
 }
 
 fn synchronous_command(group: &GroupView, arguments: &str) -> String {
+    // No other run can start until a switchover or failover has ended.
+    if let Some(run) = group.open_run.as_ref().filter(|run| run.kind != RunbookKind::Maintenance) {
+        return format!("baton show {}", run.id);
+    }
     match group.runbooks.iter().any(|runbook| runbook.name.as_str() == "synchronous") {
         true => format!("baton run {} synchronous{arguments}", group.name),
         false => status_command(group),
