@@ -53,7 +53,13 @@ fn build_command(profile: &OsString) -> Command {
         return script;
     }
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(["build", "--workspace", "--profile"]).arg(profile);
+    cargo.args(["build", "--profile"]).arg(profile);
+    if profile == "lab" {
+        // Other packages would enable features that the lab does not need.
+        cargo.args(PROGRAMS.iter().flat_map(|name| ["--package", if *name == "baton" { "baton-cli" } else { name }]));
+    } else {
+        cargo.arg("--workspace");
+    }
     // Let rustc's allocator use huge pages.
     cargo.env("MALLOC_CONF", "thp:always,metadata_thp:always");
     cargo.args(PROGRAMS.iter().flat_map(|name| ["--bin", name]));
