@@ -89,11 +89,11 @@ fn plan_ignores_missing_executable_that_earlier_step_may_create() {
 #[test]
 fn rejected_replication_login_is_predicted_despite_promotion() {
     let server = "server: 15/main";
-    for (earlier, is_predicted) in [("pg.promote", true), ("pg.start", false)] {
+    for (earlier, params, is_predicted) in [("pg.promote", "proof: {}", true), ("pg.start", "role: primary", false)] {
         let steps = format!(
             "steps:
   - role.transfer: {{}}
-  - {{ on: new.database, {earlier}: {{ {server} }} }}
+  - {{ on: new.database, {earlier}: {{ {server}, {params} }} }}
   - {{ on: old.database, pg.follow: {{ {server}, name: db1, upstream: {{ host: db2, user: replicator }} }} }}
 "
         );
