@@ -6,6 +6,7 @@
 use std::{
     fs,
     io::{self, ErrorKind},
+    panic::{UnwindSafe, catch_unwind},
     path::Path,
     thread,
     time::{Duration, Instant},
@@ -111,7 +112,7 @@ impl Journal {
         create(path)?;
         let started = Instant::now();
         loop {
-            match Database::builder().set_cache_size(CACHE_BYTES).create(path) {
+            match catch_corruption(|| Database::builder().set_cache_size(CACHE_BYTES).create(path))? {
                 Err(DatabaseError::DatabaseAlreadyOpen) if started.elapsed() < timeout => {
                     thread::sleep(LOCK_RETRY_INTERVAL)
                 }
@@ -243,7 +244,12 @@ fn create(path: &Path) -> Result<(), JournalError> {
 /// Whether an agent process has this journal open. The check briefly locks the file, which can delay an agent that is
 /// just starting.
 pub fn is_open(path: &Path) -> bool {
-    matches!(ReadOnlyDatabase::open(path), Err(DatabaseError::DatabaseAlreadyOpen))
+    matches!(catch_corruption(|| ReadOnlyDatabase::open(path)), Ok(Err(DatabaseError::DatabaseAlreadyOpen)))
+}
+
+/// When redb opens a file, it parses its allocator state without verifying checksums, and may panic if that is corrupt.
+fn catch_corruption<T>(open: impl FnOnce() -> T + UnwindSafe) -> Result<T, JournalError> {
+    catch_unwind(open).map_err(|_| JournalError::Damaged("invalid database metadata".to_owned()))
 }
 
 /// Verifies the checksum of every page, because a lost journal entry could make a task run twice. On its own, redb

@@ -16,6 +16,7 @@ mod syncs;
 mod tail;
 
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
@@ -365,7 +366,10 @@ fn is_corruption(error: &io::Error) -> bool {
 
 fn create_file(builder: &redb::Builder, path: &Path) -> Result<Database, RaftLogError> {
     creation::create(builder, path).map_err(open_error)?;
-    let database = builder.create(path).map_err(open_error)?;
+    // redb parses its allocator state without verifying checksums, and may panic if that state is corrupt.
+    let database = catch_unwind(AssertUnwindSafe(|| builder.create(path)))
+        .map_err(|_| RaftLogError::Corrupt("invalid database metadata".to_owned()))?
+        .map_err(open_error)?;
     // Sync the directory so that the file's name survives a power loss. Do so for an existing file too: its creator may
     // have been killed before this point.
     let directory = path.parent().filter(|d| !d.as_os_str().is_empty()).unwrap_or(Path::new("."));

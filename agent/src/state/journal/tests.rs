@@ -223,6 +223,34 @@ fn interrupted_journal_creation_is_not_reported_as_corruption() {
 }
 
 #[test]
+fn bit_flip_in_journal_is_detected_or_loses_nothing() {
+    const PAGE: usize = 4096;
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join(FILE);
+    let mut journal = Journal::open(&path).expect("a journal");
+    journal.commit(changes()).expect("committed");
+    let committed = journal.ledger().clone();
+    drop(journal);
+    let bytes = fs::read(&path).expect("read");
+    let mut refused = 0;
+    for (number, page) in bytes.chunks(PAGE).enumerate() {
+        let Some(last) = page.iter().rposition(|byte| *byte != 0) else { continue };
+        for offset in [0, 2, 4, last / 2, last] {
+            let mut flipped = bytes.clone();
+            flipped[number * PAGE + offset] ^= 4;
+            fs::write(&path, flipped).expect("written");
+            assert!(!is_open(&path));
+            match Journal::open(&path) {
+                Ok(journal) => assert_eq!(*journal.ledger(), committed, "byte {offset} of page {number}"),
+                Err(JournalError::Damaged(_)) => refused += 1,
+                Err(error) => panic!("byte {offset} of page {number}: {error}"),
+            }
+        }
+    }
+    assert!(refused > 0);
+}
+
+#[test]
 fn journal_with_newer_schema_is_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("journal.redb");

@@ -63,7 +63,7 @@ async fn bit_flip_in_log_file_is_detected_or_loses_nothing() {
     let (mut refused, mut harmless) = (0, 0);
     for page in used {
         let at = (0..PAGE).rev().map(|at| page * PAGE + at).find(|at| bytes[*at] != 0).expect("a used page");
-        for at in [at, page * PAGE + PAGE / 2] {
+        for at in [page * PAGE, page * PAGE + PAGE / 2, at] {
             let mut flipped = bytes.clone();
             flipped[at] ^= 4;
             fs::write(&bad, flipped).expect("written");
