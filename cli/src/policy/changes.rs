@@ -1,6 +1,6 @@
 //! Finds the work on the hosts that a changed group file requires, and that Baton does not do itself.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, panic, thread};
 
 use super::{PolicyDocument, collect_documents, permission::PolicyKey};
 use crate::failure::CliError;
@@ -11,7 +11,12 @@ const LISTED_HOSTS_MAX: usize = 5;
 
 /// Returns the warnings for replacing the `old` files of one group with the `new` ones.
 pub fn describe_host_changes(old: &[(String, String)], new: &[(String, String)]) -> Result<Vec<String>, CliError> {
-    let (old, new) = (collect_documents(old)?, collect_documents(new)?);
+    let (old, new) = thread::scope(|scope| {
+        let old = scope.spawn(|| collect_documents(old));
+        let new = collect_documents(new);
+        (old.join().unwrap_or_else(|payload| panic::resume_unwind(payload)), new)
+    });
+    let (old, new) = (old?, new?);
     let needs_more = |host: &&_| old.get(*host).is_none_or(|earlier| new[*host].needs_more_than(earlier));
     let hosts: Vec<_> = new.keys().filter(needs_more).collect();
     let policy_warning = (!hosts.is_empty()).then(|| {

@@ -39,7 +39,7 @@ pub const ENDPOINTS_MAX: usize = 64;
 
 /// Default timeout of each action. Cached because building the action catalog's schemas is expensive.
 static TIMEOUTS: LazyLock<BTreeMap<&'static str, TimeSpan>> =
-    LazyLock::new(|| action::catalogue().into_iter().map(|entry| (entry.name, entry.timeout)).collect());
+    LazyLock::new(|| baton_model::schema::actions().iter().map(|entry| (entry.name, entry.timeout)).collect());
 
 /// Turns runbook steps into plan steps. Holds the inputs shared by all steps, and the state accumulated from earlier
 /// steps.

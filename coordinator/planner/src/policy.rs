@@ -3,7 +3,7 @@
 //! Validation checks only representative hosts and directions. This module must miss none, so it plans every scenario
 //! for every host.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use baton_model::{
     action::Action,
@@ -41,14 +41,14 @@ pub enum HostOperation {
 #[derive(Debug, Default)]
 pub struct GroupOperations {
     pub by_host: BTreeMap<HostName, Vec<(String, HostOperation)>>,
-    /// Most scenarios repeat the operations of earlier ones.
-    seen: BTreeSet<(HostName, String, String)>,
 }
 
 impl GroupOperations {
     fn add(&mut self, host: &HostName, origin: &str, operation: HostOperation) {
-        if self.seen.insert((host.clone(), origin.to_owned(), format!("{operation:?}"))) {
-            self.by_host.entry(host.clone()).or_default().push((origin.to_owned(), operation));
+        let known = self.by_host.entry(host.clone()).or_default();
+        // Most scenarios repeat the operations of earlier ones.
+        if !known.iter().rev().any(|earlier| earlier.0 == origin && earlier.1 == operation) {
+            known.push((origin.to_owned(), operation));
         }
     }
 }
@@ -65,7 +65,7 @@ impl HostOperation {
 /// Lists the operations of a group's runbooks, components, samples and configuration drift checks.
 pub fn list_operations(group: &Group, runbooks: &[(&RunbookName, Runbook)]) -> Result<GroupOperations, Fault> {
     let by_host = group.all_hosts().map(|host| (host.clone(), Vec::new())).collect();
-    let mut operations = GroupOperations { by_host, seen: BTreeSet::new() };
+    let mut operations = GroupOperations { by_host };
     for primary in group.members.keys() {
         for (host, origin, operation) in monitoring::list_operations(group, &state_with_primary(primary)) {
             operations.add(&host, &origin, operation);

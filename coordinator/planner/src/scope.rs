@@ -81,16 +81,13 @@ pub(crate) fn group_scope(
 ) -> ExpressionScope {
     let members: Map<String, Value> =
         group.members.keys().map(|name| (name.to_string(), member(group, name))).collect();
-    let others: Vec<Value> =
-        group.members.keys().filter(|name| **name != group_state.primary).map(|name| member(group, name)).collect();
+    let others = members.iter().filter(|(name, _)| *name != group_state.primary.as_str());
+    // Not inside `json!`, which would copy every host again.
+    let mut value = json!({ "name": group.name, "primary": group_state.primary, "epoch": group_state.epoch });
+    value["others"] = others.map(|(_, member)| member.clone()).collect();
+    value["members"] = Value::Object(members);
     let mut scope = ExpressionScope::new();
-    scope.insert(
-        "group".to_owned(),
-        json!({
-            "name": group.name, "primary": group_state.primary, "epoch": group_state.epoch,
-            "members": members, "others": others,
-        }),
-    );
+    scope.insert("group".to_owned(), value);
     scope.insert("vars".to_owned(), Value::Object(vars));
     scope
 }

@@ -151,6 +151,9 @@ fn list_step_operations(
 }
 
 fn is_rejected(runbook: &Runbook, scope: &ExpressionScope, unknown: &BTreeSet<String>) -> bool {
+    if runbook.target.is_empty() && runbook.require.is_empty() {
+        return false;
+    }
     let mut scope = scope.clone();
     let members = scope.get("group").and_then(|group| group.get("members")).cloned();
     scope.extend(members.map(|members| ("members".to_owned(), members)));
