@@ -196,13 +196,13 @@ async fn serve(config: &CoordinatorConfig, tls: &Arc<ReloadableTlsIdentity>, boo
         enrolment::run_renewal_loop(tls.clone(), connector.clone(), coordinators, interval, stop.clone()),
     );
     let environment = CoordinatorDependencies {
-        http_listener,
+        http_listener: http_listener.map(|listener| Box::new(listener) as _),
         clock: Arc::new(SystemClock::new()),
         dial: Arc::new(TcpDialer),
         connector,
         storage: node::storage(&config.data)?,
         data: Some(config.data.clone()),
-        listener,
+        listener: Box::new(listener),
         tls: tls.clone(),
         observer: None,
     };

@@ -86,18 +86,18 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const LOG_FAILURE_GRACE: Duration = Duration::from_millis(250);
 
 /// The coordinator's external dependencies. They are injected so that the same code runs in a simulation.
-pub struct CoordinatorDependencies<L: ConnectionListener> {
+pub struct CoordinatorDependencies {
     pub clock: Arc<dyn Clock>,
     pub tls: Arc<ReloadableTlsIdentity>,
     pub connector: MtlsConnector,
     /// Opens the TCP connections for the connection checks in runbooks.
     pub dial: Arc<dyn Dialer>,
-    pub listener: L,
+    pub listener: Box<dyn ConnectionListener>,
     pub storage: StorageOptions,
     /// The data directory, which holds the Raft log and related files. `None` if the log is only in memory.
     pub data: Option<PathBuf>,
     /// The HTTP listener for load balancers and scripts, if enabled.
-    pub http_listener: Option<L>,
+    pub http_listener: Option<Box<dyn ConnectionListener>>,
     /// Observes every state change in a simulation. `None` in production.
     pub observer: Option<Arc<dyn ApplyObserver>>,
 }
@@ -118,9 +118,20 @@ pub fn check_data_directory(data: &Path, user: UserId) -> Result<Option<String>>
 }
 
 /// Runs until `stop`, then transfers leadership, ends the sessions and closes the log.
-pub async fn run<L: ConnectionListener>(
+///
+/// The future is boxed so that it is compiled here once, and not again in every binary and test that calls this.
+pub fn run(
     config: CoordinatorConfig,
-    env: CoordinatorDependencies<L>,
+    env: CoordinatorDependencies,
+    should_bootstrap: bool,
+    stop: CancellationToken,
+) -> futures::future::BoxFuture<'static, Result<()>> {
+    Box::pin(serve(config, env, should_bootstrap, stop))
+}
+
+async fn serve(
+    config: CoordinatorConfig,
+    env: CoordinatorDependencies,
     should_bootstrap: bool,
     stop: CancellationToken,
 ) -> Result<()> {

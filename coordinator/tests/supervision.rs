@@ -91,10 +91,10 @@ async fn run_with(bug: InjectedPanicLocation) -> Result<anyhow::Result<()>, Join
         connector: MtlsConnector::new(Arc::new(TcpDialer), tls.clone(), ConnectOptions::default()),
         tls,
         dial: Arc::new(TcpDialer),
-        listener: IdleListener { panics: bug == InjectedPanicLocation::GrpcListener },
+        listener: Box::new(IdleListener { panics: bug == InjectedPanicLocation::GrpcListener }),
         storage: node::storage(&data).expect("a data directory"),
         data: None,
-        http_listener: Some(IdleListener { panics: bug == InjectedPanicLocation::HttpListener }),
+        http_listener: Some(Box::new(IdleListener { panics: bug == InjectedPanicLocation::HttpListener })),
         observer: None,
     };
     let running = tokio::spawn(node::run(config, dependencies, true, CancellationToken::new()));

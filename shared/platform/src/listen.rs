@@ -22,6 +22,17 @@ pub trait ConnectionListener: Send + 'static {
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
+#[async_trait]
+impl ConnectionListener for Box<dyn ConnectionListener> {
+    async fn accept(&mut self) -> io::Result<(BoxedByteStream, SocketAddr)> {
+        self.as_mut().accept().await
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.as_ref().local_addr()
+    }
+}
+
 /// Listens on real TCP.
 #[derive(Debug)]
 pub struct TcpConnectionListener {

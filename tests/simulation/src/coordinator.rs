@@ -99,7 +99,7 @@ impl SimulatedCoordinator {
             connector: self.connector(),
             tls: self.tls.clone(),
             dial: self.network.dialler(self.node, &self.life),
-            listener: self.network.listen(self.node, &self.life),
+            listener: Box::new(self.network.listen(self.node, &self.life)),
             storage: StorageOptions::backend(self.disk.open(&self.life)).inline_commit(),
             data: self.data.clone(),
             http_listener: None,
