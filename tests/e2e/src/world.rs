@@ -318,8 +318,7 @@ pub fn format_run(view: &Value) -> String {
     format!("{} {}\n{}\n{}", view["phase"], view["why"], steps.join("\n"), history.join("\n"))
 }
 
-/// Polls until `check` succeeds, and panics on timeout. Most checks spawn a process, which is expensive. To limit the
-/// load, the pause after each check lasts at least as long as the check took.
+/// Polls until `check` succeeds, and panics on timeout.
 pub fn eventually<T>(description: &str, mut check: impl FnMut() -> Result<T, String>) -> T {
     let started = Instant::now();
     loop {
@@ -331,7 +330,7 @@ pub fn eventually<T>(description: &str, mut check: impl FnMut() -> Result<T, Str
                 "timed out after {WAIT_TIMEOUT:?} waiting for: {description}. Last observed: {observed}"
             ),
         }
-        std::thread::sleep(attempt_started.elapsed().max(Duration::from_millis(30)));
+        std::thread::sleep(baton_lab::cluster::poll_pause(started, attempt_started));
     }
 }
 

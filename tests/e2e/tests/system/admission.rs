@@ -1,8 +1,9 @@
 //! Tests the checks that can refuse a run, as well as rollback and alerts. The tests use a fake user-defined product
 //! whose state is a few files that they edit.
 
-use std::fs;
+use std::{fs, time::Duration};
 
+use baton_lab::cluster::poll_until;
 use baton_system_tests::{
     TestInstallation, eventually,
     procedure::{HOSTS, gate, write},
@@ -135,10 +136,17 @@ fn failed_switchover_rolls_back_and_raises_alert() {
 
     world.write("ok", "");
     wait_for(&world, "the service is healthy", |status| status["components"][0]["health"] == "healthy");
-    assert_eq!(world.baton(&["switchover", "shop", "--yes"]).code, 0);
-    let status =
-        wait_for(&world, "downtime is measured without an objective", |status| !status["outage"]["to"].is_null());
-    assert_eq!(alert(&status, "shop/rollback"), None);
+    // Coordinators sample health twice a second, and may have missed a primary that served for less than that.
+    eventually("downtime is measured without an objective", || {
+        assert_eq!(world.baton(&["switchover", "shop", "--yes"]).code, 0);
+        assert_eq!(alert(&world.json(&["status", "shop"]), "shop/rollback"), None);
+        let measured = poll_until(Duration::from_secs(3), "the end of the outage", || {
+            let status = world.json(&["status", "shop"]);
+            anyhow::ensure!(!status["outage"]["to"].is_null(), "{status}");
+            Ok(())
+        });
+        measured.map_err(|error| format!("{error:#}"))
+    });
 }
 
 #[test]

@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
     process::Command,
     sync::{Mutex, PoisonError},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
@@ -392,18 +392,7 @@ impl Drop for NetworkNamespaceLab {
     }
 }
 
-/// Polls until the check succeeds. After each failed attempt, sleeps at least as long as the attempt took. This limits
-/// CPU use, because many checks spawn a process.
-pub fn until<T>(description: &str, mut check: impl FnMut() -> Result<T>) -> Result<T> {
-    let started = Instant::now();
-    loop {
-        let attempt_started = Instant::now();
-        match check() {
-            Ok(value) => return Ok(value),
-            Err(error) if started.elapsed() > WAIT_TIMEOUT => {
-                return Err(error.context(format!("timed out after {WAIT_TIMEOUT:?} waiting for: {description}")));
-            }
-            Err(_) => std::thread::sleep(attempt_started.elapsed().max(Duration::from_millis(20))),
-        }
-    }
+/// Polls until the check succeeds, with the default timeout.
+pub fn until<T>(description: &str, check: impl FnMut() -> Result<T>) -> Result<T> {
+    crate::cluster::poll_until(WAIT_TIMEOUT, description, check)
 }
