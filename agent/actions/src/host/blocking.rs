@@ -9,6 +9,7 @@
 //! not act.
 
 use std::{
+    any::Any,
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
@@ -192,6 +193,18 @@ async fn run_with<T: Send + 'static>(
     stall_timeout: Duration,
     call: impl FnOnce(&BlockingCallHandle) -> T + Send + 'static,
 ) -> Result<T, BlockingCallError> {
+    let result = run_boxed(start, stall_timeout, Box::new(move |handle| Box::new(call(handle)))).await?;
+    Ok(*result.downcast().expect("the call returns this type"))
+}
+
+type BoxedCall = Box<dyn FnOnce(&BlockingCallHandle) -> Box<dyn Any + Send> + Send>;
+
+/// Not generic over the call, so that the binary does not contain a copy for each of the many callers.
+async fn run_boxed(
+    start: impl FnOnce(workers::Job) -> io::Result<()>,
+    stall_timeout: Duration,
+    call: BoxedCall,
+) -> Result<Box<dyn Any + Send>, BlockingCallError> {
     let waiter = BlockingCallRegistration::begin()?;
     let own = BlockingCallHandle { id: waiter.0, stall_timeout };
     let (sender, mut receiver) = oneshot::channel();
