@@ -70,12 +70,17 @@ impl PackageBuildFixture {
     pub fn build(&self, to: &str) -> PathBuf {
         let mut build = Command::new(format!("{ROOT}/deploy/package/build"));
         build.arg("--programs").arg(self.path("programs")).arg("--to").arg(self.path(to));
+        let path = std::env::var("PATH").expect("PATH is set");
+        build.env("PATH", format!("{}:{path}", self.path("tools").display()));
         stdout_of(build.env("SOURCE_DATE_EPOCH", "1700000000"));
         self.path(to)
     }
 
-    /// Builds the packages, unpacks the archive and returns the path of its installer.
+    /// Builds and unpacks the archive, and returns the path of its installer.
     fn unpack(&self) -> PathBuf {
+        // Skip the other formats, whose compression takes most of the time.
+        self.script("tools/dpkg-deb", "");
+        self.script("tools/rpmbuild", "");
         let unpack = "tar -xzf *.tar.gz && mv baton-*/ ../archive";
         stdout_of(Command::new("sh").arg("-c").arg(unpack).current_dir(self.build("packages")));
         self.path("archive/install.sh")

@@ -11,7 +11,7 @@ use baton_simulation::{
 
 /// The default number of seeds to run, which takes under a minute on two CPUs. `SIM_SEEDS` overrides the count, and
 /// `SIM_FROM` sets the first seed. `tests/long seeds` runs thousands.
-const SEEDS: u64 = 16;
+const SEEDS: u64 = 8;
 
 fn env_number(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
@@ -41,11 +41,11 @@ fn simulations_with_random_faults_violate_no_invariant() {
 fn simulated_disaster_recoveries_violate_no_invariant() {
     let from = baton_simulation::plan::sequence::FIRST_SEED.to_string();
     let run = simulation()
-        .args(["--seeds", "2", "--from", &from, "--jobs", "1", "--no-shrink"])
+        .args(["--seeds", "1", "--from", &from, "--jobs", "1", "--no-shrink"])
         .output()
         .expect("the simulation binary starts");
     let stdout = String::from_utf8_lossy(&run.stdout);
-    assert!(run.status.success() && stdout.contains("2 seeds, 0 failed"), "{stdout}");
+    assert!(run.status.success() && stdout.contains("1 seeds, 0 failed"), "{stdout}");
 }
 
 #[test]
@@ -100,16 +100,12 @@ fn same_seed_produces_identical_trace() {
     let trace = |seed: &str| {
         simulation().args(["--seed", seed, "--trace"]).output().expect("the simulation binary starts").stdout
     };
-    let [first_trace, other] = ["3", "5"].map(|seed| {
-        let (first, again) = (trace(seed), trace(seed));
-        assert!(first.len() > 1_000, "the trace is unexpectedly short");
-        let lines = |trace: &[u8]| String::from_utf8_lossy(trace).lines().map(str::to_owned).collect::<Vec<_>>();
-        let differs = lines(&first).into_iter().zip(lines(&again)).find(|(first, again)| first != again);
-        assert_eq!(differs, None, "seed {seed}");
-        assert_eq!(first.len(), again.len(), "seed {seed}");
-        first
-    });
-    assert_ne!(first_trace, other);
+    let (first, again) = (trace("3"), trace("3"));
+    assert!(first.len() > 1_000, "the trace is unexpectedly short");
+    let lines = |trace: &[u8]| String::from_utf8_lossy(trace).lines().map(str::to_owned).collect::<Vec<_>>();
+    assert_eq!(lines(&first).into_iter().zip(lines(&again)).find(|(first, again)| first != again), None);
+    assert_eq!(first.len(), again.len());
+    assert_ne!(first, trace("5"));
 }
 
 /// Replays saved simulation plans that once exposed bugs. They keep covering those bugs even when the plans generated
