@@ -138,9 +138,9 @@ async fn switchback_to_unhealthy_secondary_leaves_services_running() {
         operator.wait_for_alert("standby/site2");
         operator.assert_refused(&["failover", NAME], "BTN-0");
         match fault {
-            ReplicaFault::SendStalled => abort_switchback_at(&lab, "Wait until node1 is Synchronized"),
-            ReplicaFault::Disconnected => abort_switchback_at(&lab, "Wait until node2 is Synchronized"),
-            ReplicaFault::Frozen => abort_switchback_at(&lab, "Check that node1 is Secondary"),
+            ReplicaFault::SendStalled => abort_switchback_at(&lab, "Wait until node2 is Synchronized"),
+            ReplicaFault::Disconnected => abort_switchback_at(&lab, "Wait until node1 is Synchronized"),
+            ReplicaFault::Frozen => abort_switchback_at(&lab, "Check that node2 is Secondary"),
             ReplicaFault::Suspect | ReplicaFault::NotJoined => {
                 operator.assert_refused(&SWITCHBACK, "baton run framework reseed")
             }
@@ -180,7 +180,7 @@ async fn switchback_after_abort_writes_new_backup_files() {
     let lab = install(directory.path()).await;
     lab.genesys.instances.control().set_load("logs1", 5).expect("a load");
     node2(&lab, "logs1").inject(ReplicaFault::SendStalled);
-    abort_switchback_at(&lab, "Wait until node1 is Synchronized");
+    abort_switchback_at(&lab, "Wait until node2 is Synchronized");
     node2(&lab, "logs1").repair(ReplicaFault::SendStalled).await;
     operator(&lab).run_to(&SWITCHBACK, "succeeded");
     assert_serving(&lab, GenesysSite::Two);

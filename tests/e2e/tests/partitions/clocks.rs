@@ -1,10 +1,18 @@
 //! The wall clocks of agents and coordinators jump by an hour in both directions. This must have no effect.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{
+    fs,
+    path::PathBuf,
+    time::{Duration, UNIX_EPOCH},
+};
 
-use baton_lab::namespaces::{
-    NamespaceLabOptions,
-    network::{COORDINATORS, HOSTS},
+use anyhow::ensure;
+use baton_lab::{
+    cluster::poll_until,
+    namespaces::{
+        NamespaceLabOptions,
+        network::{COORDINATORS, HOSTS},
+    },
 };
 
 use crate::{UnwrapWithErrorChain, build_namespace_lab};
@@ -42,12 +50,16 @@ fn wall_clock_jumps_do_not_affect_leases_or_failover() {
     for node in &all {
         world.set_clock(node, "+3600").or_panic();
     }
-    world.run("note", &[]).or_panic();
-    let runs = world.cluster.json(&["runs", "svc"]).or_panic();
-    let started = runs[0]["started"]["when"].as_u64().expect("a start timestamp");
-    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970").as_millis();
-    let ahead = i128::from(started) - i128::try_from(now).expect("the timestamp fits in i128");
-    assert!((3_500_000..3_610_000).contains(&ahead), "ahead by {ahead} ms: {runs}");
+    // Timestamps follow the majority of the clocks, so they jump only when the leader next reads its peers' clocks.
+    poll_until(Duration::from_secs(60), "a run that starts an hour ahead", || {
+        world.run("note", &[]).or_panic();
+        let runs = world.cluster.json(&["runs", "svc"])?;
+        let started = runs[0]["started"]["when"].as_u64().expect("a start timestamp");
+        let ahead = i128::from(started) - i128::try_from(UNIX_EPOCH.elapsed()?.as_millis())?;
+        ensure!((3_500_000..3_610_000).contains(&ahead), "ahead by {ahead} ms: {}", runs[0]);
+        Ok(())
+    })
+    .or_panic();
     for node in &all {
         world.set_clock(node, "+0").or_panic();
     }

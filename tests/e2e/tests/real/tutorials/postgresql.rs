@@ -54,12 +54,12 @@ fn check_setup_scripts(site: &TutorialSite) -> Result<()> {
 /// Temporarily runs another server, without Debian's tools, and a script named `patroni` on the standby's host.
 fn check_init_reports_other_programs(site: &TutorialSite) -> Result<()> {
     let (bin, data) = ("/usr/lib/postgresql/15/bin", "/var/lib/postgresql/other");
-    site.hosts["db2"].write("/opt/patroni", "sleep infinity\n")?;
+    site.hosts["db2"].write("/var/lib/postgresql/patroni", "sleep infinity\n")?;
     let script = format!(
         "install -d -o postgres {data}
          runuser -u postgres -- {bin}/initdb --no-sync --wal-segsize=1 {data}
          echo \"{CONFIGURATION}port = 5600\" >> {data}/postgresql.conf
-         systemd-run --unit=patroni /bin/sh /opt/patroni
+         systemd-run --unit=patroni /bin/sh /var/lib/postgresql/patroni
          systemd-run --unit=other --uid=postgres {bin}/postgres -D {data}"
     );
     site.run_on("db2", &script)?;
