@@ -198,7 +198,7 @@ impl ComponentHealth {
             ComponentHealth::Failed => "failed",
             ComponentHealth::Unknown => "unknown",
             ComponentHealth::Stopped => "stopped",
-            ComponentHealth::Intruding => "runs where the role is not",
+            ComponentHealth::Intruding => "running, must be stopped",
         }
     }
 }

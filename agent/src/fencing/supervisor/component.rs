@@ -468,6 +468,9 @@ impl ComponentSupervisor {
                 return self.skip_stop(&fault);
             }
         };
+        if self.is_read_only_server().await {
+            return self.skip_stop(&fault);
+        }
         self.report_health(ComponentHealth::Intruding, &format!("{detail}; {fault}"), None);
         self.recorder.record_stop_started(stopping).await;
         let is_overdue = self.is_stop_overdue(stopping);

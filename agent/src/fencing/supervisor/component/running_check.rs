@@ -13,12 +13,16 @@ use baton_model::{
     outcome::{DryRunObservation, Fault},
 };
 
-use super::ComponentSupervisor;
+use super::{ComponentSupervisor, EXPIRED_LEASE_CHECK_TIMEOUT};
 use crate::{
     action::{HostAction, process::AMBIGUOUS_PROCESS_REMEDY, wait::http::ParsedHttpUrl},
-    assignments::{ComponentHostResources, may_serve_stopped},
+    assignments::{ComponentHostResources, may_serve_stopped, server_of},
     fencing::stray_processes,
-    host::{addresses, processes::ProcessInfo},
+    host::{
+        addresses,
+        postmaster::{LocalPgServer, PgServerMode},
+        processes::ProcessInfo,
+    },
     host_state::ComponentKey,
     probe::ProbeResult,
 };
@@ -89,6 +93,13 @@ impl ComponentSupervisor {
         // if the probe matched another group's component.
         self.probe_disagrees &= own.is_some();
         own
+    }
+
+    /// Whether the component is a PostgreSQL server that is known to be read-only. Its health probe cannot tell.
+    pub(super) async fn is_read_only_server(&self) -> bool {
+        let Some(location) = server_of(&self.watched) else { return false };
+        let Ok(server) = LocalPgServer::find(&location, EXPIRED_LEASE_CHECK_TIMEOUT).await else { return false };
+        server.inspect(EXPIRED_LEASE_CHECK_TIMEOUT).await.is_ok_and(|status| status.mode() == PgServerMode::ReadOnly)
     }
 
     /// The remedy for a component that the probe sees running but the stop action does not.

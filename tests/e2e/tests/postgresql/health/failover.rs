@@ -1,9 +1,9 @@
-//! Automatic failover from a hung primary, and after synchronous replication was turned off outside Baton.
+//! Failover and fencing with a hung primary, an outdated policy, or synchronous replication turned off outside Baton.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::{cluster::poll_until, postgresql::NAME};
+use baton_lab::{cluster::poll_until, postgresql::NAME, story::command};
 use serde_json::Value;
 
 use super::{PostgresTestCluster, TIMEOUT, with_cluster};
@@ -111,5 +111,28 @@ fn failover_refuses_promotion_after_synchronous_replication_was_disabled() {
         })?;
         ensure!(cluster.query(1, "pg_is_in_recovery()")? == "true", "the standby was promoted without the last commit");
         Ok(())
+    });
+}
+
+#[test]
+fn standby_is_no_split_brain_when_policy_forbids_stopping_it() {
+    with_cluster(1, |cluster| {
+        let change = "hosts: { pg2: { vars: { local_server: { service: not-in-policy } } } }";
+        cluster.lab.group_file.apply_overrides(&cluster.lab.cluster, change)?;
+        let health = poll_until(TIMEOUT, "policy error of the standby", || {
+            let group = command::group(&cluster.lab.cluster, NAME)?;
+            let mut components = group["components"].as_array().into_iter().flatten();
+            let refused = components.find(|view| view["what"].to_string().contains("not-in-policy"));
+            refused.map(|view| view["health"].clone()).with_context(|| group["components"].to_string())
+        })?;
+        ensure!(health == "unknown", "the standby is {health}");
+
+        // A real second primary is still killed.
+        cluster.sql(1, "SELECT pg_promote(wait => false)")?;
+        poll_until(TIMEOUT, "end of the second primary", || {
+            ensure!(cluster.server(1).postmaster().is_none());
+            Ok(())
+        })?;
+        cluster.insert(0)
     });
 }
