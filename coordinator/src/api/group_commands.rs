@@ -332,6 +332,7 @@ mod tests {
             member: Some(member.parse().expect("a name")),
             exclusive: true,
             virtual_ip: false,
+            detection_time: None,
             health: Some(health),
             since: None,
             at: None,

@@ -19,6 +19,8 @@ use crate::{
 const QUOTED_OUTPUT_MAX: usize = 160;
 /// How long a state must be unknown before it is reported. Shorter periods may be a restart or a newly started agent.
 const UNKNOWN_ALERT_DELAY: TimeSpan = TimeSpan::from_secs(300);
+/// The shortest such delay for a component that triggers automatic failover.
+const UNKNOWN_TRIGGER_DELAY_MIN: TimeSpan = TimeSpan::from_secs(15);
 /// A probe failure that begins within this time after an agent has stopped a component is attributed to that stop.
 const FENCING_REPORT_WINDOW: TimeSpan = TimeSpan::from_secs(60);
 
@@ -196,15 +198,22 @@ fn start_command(group: &GroupView) -> Option<String> {
 /// Alerts when a component's state has been unknown for a while. Unknown is not failed, so it does not trigger
 /// automatic failover.
 fn unknown_state(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
-    let lasts = |view: &ComponentView| view.since.is_some_and(|since| group.now.since(since) >= UNKNOWN_ALERT_DELAY);
+    let automatic = group.automatic.as_ref().filter(|automatic| automatic.mode == "on");
+    let is_trigger = |view: &ComponentView| {
+        is_of_primary(group, view) && automatic.is_some_and(|automatic| automatic.watches.contains(&view.component))
+    };
+    // Working probes reach a result within the detection time, so a failover trigger need not wait for longer.
+    let delay = |view: &ComponentView| match view.detection_time {
+        Some(time) if is_trigger(view) => time.clamp(UNKNOWN_TRIGGER_DELAY_MIN, UNKNOWN_ALERT_DELAY),
+        _ => UNKNOWN_ALERT_DELAY,
+    };
+    let lasts = |view: &ComponentView| view.since.is_some_and(|since| group.now.since(since) >= delay(view));
     let is_affected = |view: &&ComponentView| {
         view.health == Some(ComponentHealth::Unknown) && view.expected_down.is_none() && lasts(view)
     };
     let unknown: Vec<&ComponentView> = views.iter().copied().filter(is_affected).collect();
     let first = unknown.first()?;
-    let automatic = group.automatic.as_ref().filter(|automatic| automatic.mode == "on");
-    let is_watched = automatic.is_some_and(|automatic| automatic.watches.contains(&first.component));
-    let (severity, consequence) = match is_watched && unknown.iter().any(|view| is_of_primary(group, view)) {
+    let (severity, consequence) = match unknown.iter().any(|view| is_trigger(view)) {
         true => (AlertSeverity::Critical, ", so automatic failover will not trigger"),
         false => (AlertSeverity::Warning, ""),
     };

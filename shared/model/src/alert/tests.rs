@@ -317,6 +317,20 @@ fn unknown_component_state_raises_alert_after_five_minutes() {
 }
 
 #[test]
+fn unknown_failover_trigger_raises_alert_once_probes_are_overdue() {
+    let count_alerts = |now: u64, detection_time: &str, mode: &str| {
+        let mut unknown = component("db1", "a", "unknown");
+        unknown["detection_time"] = detection_time.into();
+        let automatic = json!({ "mode": mode, "what": "", "watches": ["db"] });
+        alert_summary(&group(json!({ "now": now, "components": [unknown], "automatic": automatic }))).0.len()
+    };
+    for (detection_time, due) in [("1s", 16_000), ("40s", 41_000), ("1h", 301_000)] {
+        assert_eq!([due - 1, due].map(|now| count_alerts(now, detection_time, "on")), [0, 1], "{detection_time}");
+    }
+    assert_eq!(count_alerts(41_000, "40s", "off"), 0);
+}
+
+#[test]
 fn outage_alert_suggests_runnable_failover_command() {
     let runbook = |name: &str, kind: &str, transfers: bool, asks: &[&str]| {
         let description = "";

@@ -87,6 +87,11 @@ impl MonitoredComponent {
         TimeSpan(self.every.0 + jitter(self.every))
     }
 
+    /// The longest time from a failure until the component counts as failed.
+    pub fn detection_time(&self) -> TimeSpan {
+        TimeSpan(self.max_probe_interval().0.saturating_add(self.timeout.0).saturating_mul(self.checks.into()))
+    }
+
     /// The action that stops the component, with templates unresolved: its `stop`, or an action derived from its probe.
     pub fn stop_action(&self) -> Option<(String, Value)> {
         if let Some(stop) = &self.stop {

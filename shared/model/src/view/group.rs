@@ -178,6 +178,9 @@ pub struct ComponentView {
     /// Whether the component is a virtual IP.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub virtual_ip: bool,
+    /// The longest time that the probes need to detect a failure. Older coordinators do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detection_time: Option<TimeSpan>,
     /// The component's health, or `None` if the leader has received no report about it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<ComponentHealth>,
