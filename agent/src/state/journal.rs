@@ -110,6 +110,10 @@ impl Journal {
 
     fn open_with_timeout(path: &Path, timeout: Duration) -> Result<Self, JournalError> {
         create(path)?;
+        // redb would initialize an empty file, and the agent would forget which tasks it has run.
+        if fs::metadata(path)?.len() == 0 {
+            return Err(JournalError::Damaged("the file is empty".to_owned()));
+        }
         let started = Instant::now();
         loop {
             match catch_corruption(|| Database::builder().set_cache_size(CACHE_BYTES).create(path))? {

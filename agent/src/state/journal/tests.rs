@@ -251,6 +251,12 @@ fn bit_flip_in_journal_is_detected_or_loses_nothing() {
 }
 
 #[test]
+fn empty_journal_file_is_reported_as_corruption() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    assert!(matches!(Journal::open(file.path()), Err(JournalError::Damaged(_))));
+}
+
+#[test]
 fn journal_with_newer_schema_is_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("journal.redb");
