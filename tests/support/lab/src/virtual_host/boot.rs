@@ -45,6 +45,8 @@ mount --make-rslave sys
 while [ $# -gt 1 ]; do mount --bind "$2" ".$1"; shift 2; done
 mount --rbind /dev dev
 mount --make-rslave dev
+# When a unit with RemoveIPC= stops, systemd deletes the files of its user there.
+mount -t tmpfs tmpfs dev/shm
 mount -t tmpfs tmpfs run
 mount -t tmpfs tmpfs tmp
 # A new boot ID tells the agent that its host has rebooted.
