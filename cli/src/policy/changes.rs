@@ -21,8 +21,8 @@ pub fn describe_host_changes(old: &[(String, String)], new: &[(String, String)])
     let hosts: Vec<_> = new.keys().filter(needs_more).collect();
     let policy_warning = (!hosts.is_empty()).then(|| {
         format!(
-            "{POLICY_OUTDATED} the new definition needs further permissions on {}; a run halts at a step that a policy \
-             does not allow, so update the policies with \"baton policy\"",
+            "{POLICY_OUTDATED} the new definition needs further permissions on {}; runs, health probes and \
+             fencing may fail there until you update the policies with \"baton policy\"",
             baton_encoding::join_truncated(hosts, LISTED_HOSTS_MAX)
         )
     });

@@ -93,7 +93,8 @@ pub async fn restore(
     let mut replica = StateReplica::new(None, AuditTrail::in_directory(Some(config.data.join("audit"))));
     replica.state = codec::decode_state(state).map_err(|error| unusable(error.to_string()))?;
     let (who, when) = (ChangeActor::Coordinator(node.name.clone()), Moment(clock.now_unix_ms()));
-    let author = ChangeAuthor { who, when, why: format!("restored from {}", file.display()) };
+    let source = if file == Path::new("-") { "standard input".into() } else { file.to_string_lossy() };
+    let author = ChangeAuthor { who, when, why: format!("restored from {source}") };
     // Estimate how many runs may have started since the backup, so that new run numbers and epochs can start above the
     // old ones. The estimate is used only if a host does not report the numbers that it has seen.
     let leap = RecoveredClusterCounters::estimate_runs(&replica.state, author.when);
