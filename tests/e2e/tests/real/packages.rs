@@ -78,6 +78,8 @@ fn prepare(host: &VirtualHost) -> Result<()> {
     let install = ["env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "install", "-y", "--no-install-recommends"];
     let names = SERVERS.map(|package| package.name);
     host.run(900, &[&install[..], &["--no-download"][..], &names[..]].concat())?;
+    // Debian's script cannot stop webfs: without --exec, start-stop-daemon rejects a PID file that root does not own.
+    host.run(60, &["sed", "-i", "s/--stop /--stop --exec $DAEMON /", "/etc/init.d/webfs"])?;
     let configuration = host.path("/etc/redis/redis.conf");
     let mut configuration = OpenOptions::new().append(true).open(configuration).context("open Redis' configuration")?;
     configuration.write_all(REDIS.as_bytes())?;
