@@ -99,6 +99,18 @@ impl InitTest {
 }
 
 #[test]
+fn three_servers_yield_valid_group_file() {
+    let [standby, mut primary] = healthy_pair();
+    primary.postgresql[0].downstream.push(address(3));
+    let mut third = HostDiscovery { address: Some(address(3)), ..standby.clone() };
+    third.postgresql[0].replication_address = Some(address(3));
+    let test = InitTest::new([standby, primary]);
+    test.coordinator.state.lock().unwrap().discoveries.insert("pg3".to_owned(), DiscoveryResponse::Found(third));
+    test.init(&["pg3"]).expect(0);
+    test.run(&["check", "orders.yaml"]).expect(0);
+}
+
+#[test]
 fn healthy_pair_yields_valid_group_file_and_policies() {
     let test = InitTest::new(healthy_pair());
     let output = test.init(&["--to", "site"]).expect(0);

@@ -121,9 +121,11 @@ fn requires_level_7(root: &YamlNode) -> bool {
         let entries = root.get(section).map_or(&[][..], YamlNode::entries);
         entries.iter().any(|entry| keys.iter().any(|key| entry.node.entry(key).is_some()))
     };
+    let has_several_standbys = root.get("members").is_some_and(|members| members.entries().len() > 2);
     let is_new_policy = |policy: &YamlNode| {
         ["repairs", "unreachable_after"].iter().any(|key| policy.entry(key).is_some())
             || policy.get("to").is_some_and(|to| !to.items().is_empty())
+            || (has_several_standbys && policy.entry("runbook").is_some() && policy.get("to").is_none())
     };
     if root.entry("replication").or(root.entry("depends_on")).is_some()
         || root.get("automatic").is_some_and(is_new_policy)

@@ -152,6 +152,18 @@ fn windows_login_and_cmdlet_secrets_require_level_7() {
 }
 
 #[test]
+fn choice_among_failover_targets_requires_level_7() {
+    let level = |members: &str, to: &str| {
+        let mut definition = GroupDefinition::clone(&stored(UNFENCED, BROKEN).1.definition);
+        definition.source.text = format!("members: {{ {members} }}\nautomatic: {{ runbook: failover{to} }}");
+        required_level(&definition)
+    };
+    assert_eq!(level("a: {}, b: {}, c: {}", ""), Some(FeatureLevel(7)));
+    assert_eq!(level("a: {}, b: {}, c: {}", ", to: b"), None);
+    assert_eq!(level("a: {}, b: {}", ""), None);
+}
+
+#[test]
 fn virtual_ip_step_or_probe_requires_level_7() {
     let level = |group: &str, step: &str| {
         let runbook = format!("runbook: failover\nsteps:\n{step}  - role.transfer: {{}}\n");

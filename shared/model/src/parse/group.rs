@@ -350,12 +350,9 @@ fn check_automatic(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
                 );
             }
         }
-        // Without a `to` key, the failover target is unambiguous only in a group of two members. A group with no
-        // members has already been reported.
-        None if members.len() != 2 && !members.is_empty() && root.entry("replication").is_none() => {
-            let message =
-                format!("\"automatic\" does not specify which of the {} members to fail over to", members.len());
-            faults.add(automatic.at, code::MISSING_KEY, message, format!("add to: one of {}", format_names(&members)));
+        None if members.len() == 1 && root.entry("replication").is_none() => {
+            let message = "\"automatic\" has no standby to fail over to";
+            faults.add(automatic.at, code::MISSING_KEY, message, "add a second member");
         }
         None => {}
     }

@@ -73,3 +73,20 @@ fn plan_warns_when_another_standby_is_ahead_of_target() {
         Ok(())
     });
 }
+
+#[test]
+fn automatic_failover_without_targets_skips_stopped_standby() {
+    with_cluster(2, |cluster| {
+        cluster.server(1).run_init_script("stop")?;
+        cluster.wait_for_member(1, "stopped standby", |replication| replication["role"] == "down")?;
+        cluster.lab.group_file.write(&cluster.lab.world.group_text("on").replace(", to: a2", ""))?;
+        cluster.lab.group_file.apply_overrides(&cluster.lab.cluster, "lease: { lasts: 10s }")?;
+        cluster.wait_until_ready(2)?;
+        cluster.insert(0)?;
+        let rows = cluster.count_rows(0)?;
+        cluster.server(0).kill()?;
+        cluster.wait_until_primary(2)?;
+        ensure!(cluster.count_rows(2)? == rows, "commits were lost");
+        cluster.insert(2)
+    });
+}
