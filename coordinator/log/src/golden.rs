@@ -1,7 +1,8 @@
 //! Golden test for the disk and wire format: openraft's types encoded with postcard. If an openraft upgrade or a field
 //! change alters the bytes, bump the format version and convert the old format.
 //!
-//! `BATON_GOLDEN=write` regenerates the file.
+//! `BATON_GOLDEN=write` writes a missing file. An existing one holds the bytes of released coordinators, and never
+//! changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -11,10 +12,19 @@ use bytes::Bytes;
 use openraft::Membership;
 use openraft::StoredMembership;
 use openraft::entry::RaftEntry;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
 
 use crate::encoding::{decode, encode};
-use crate::raft::{CommittedLeaderId, EntryPayload, LogId, ProposalBytes, RaftLogEntry, RaftNode, SnapshotMeta, Vote};
+use crate::raft::{
+    CommittedLeaderId, EntryPayload, LogId, ProposalBytes, RaftLogEntry, RaftNode, RaftRuntime, RaftTypes,
+    SnapshotMeta, Vote,
+};
 use crate::store::{DiskOrClusterId, StoredSnapshotMetadata};
+
+type Types = RaftTypes<RaftRuntime>;
 
 fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(term), index)
@@ -63,8 +73,66 @@ fn on_disk_encoding_matches_golden_file() {
         golden_line("disk", &disk),
         golden_line("disks that were left behind", &vec![disk]),
     ];
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/golden/format-1.txt");
-    if std::env::var_os("BATON_GOLDEN").is_some() {
+    assert_golden("format-1.txt", &lines);
+}
+
+#[test]
+fn messages_between_coordinators_match_golden_file() {
+    let (leader, candidate) = (Vote::new_committed(7, 2), Vote::new(8, u64::MAX - 1));
+    let (earlier, later) = (Some(log_id(6, 299)), Some(log_id(7, 300)));
+    let nodes = membership().nodes().map(|(id, node)| (*id, node.clone())).collect::<BTreeMap<_, _>>();
+    let joint = Membership::new(vec![BTreeSet::from([1]), BTreeSet::from([1, 2])], nodes).expect("known voters");
+    let payloads = [
+        EntryPayload::Blank,
+        EntryPayload::Normal(ProposalBytes(Bytes::from_static(b"a proposal"))),
+        EntryPayload::Membership(joint),
+    ];
+    let entries = (300..).zip(payloads).map(|(index, payload)| RaftLogEntry { log_id: log_id(7, index), payload });
+    let append = |prev_log_id, entries, leader_commit| AppendEntriesRequest::<Types> {
+        vote: leader,
+        prev_log_id,
+        entries,
+        leader_commit,
+    };
+    let vote_request =
+        |last_log_id, leadership_transfer| VoteRequest::<Types> { vote: candidate, last_log_id, leadership_transfer };
+    let vote_response = |vote, vote_granted, last_log_id| VoteResponse::<Types> { vote, vote_granted, last_log_id };
+    let transferred = |response: TransferLeaderResponse<Types>| response;
+    let snapshot = SnapshotMeta { last_log_id: later, last_membership: StoredMembership::new(earlier, membership()) };
+    let lines = [
+        golden_line("heartbeat", &append(None, Vec::new(), None)),
+        golden_line("append", &append(earlier, entries.collect(), Some(log_id(5, 298)))),
+        golden_line("append accepted", &AppendEntriesResponse::<Types>::Success),
+        golden_line("append accepted in part", &AppendEntriesResponse::<Types>::PartialSuccess(later)),
+        golden_line("append in conflict", &AppendEntriesResponse::<Types>::Conflict),
+        golden_line("append of a deposed leader", &AppendEntriesResponse::<Types>::HigherVote(candidate)),
+        golden_line("vote request", &vote_request(None, false)),
+        golden_line("vote request after a transfer", &vote_request(later, true)),
+        golden_line("vote granted", &vote_response(candidate, true, None)),
+        golden_line("vote refused", &vote_response(leader, false, later)),
+        golden_line("transfer", &TransferLeaderRequest::<Types>::new(leader, 3, later)),
+        golden_line("transfer accepted", &transferred(Ok(()))),
+        golden_line(
+            "transfer after the vote changed",
+            &transferred(Err(TransferLeaderError::VoteChanged { expected: leader, actual: candidate })),
+        ),
+        golden_line(
+            "transfer before the log is flushed",
+            &transferred(Err(TransferLeaderError::LogNotFlushed { expected: later, actual: earlier })),
+        ),
+        golden_line("snapshot header", &snapshot),
+        golden_line(
+            "header of an empty snapshot",
+            &SnapshotMeta { last_log_id: None, last_membership: StoredMembership::default() },
+        ),
+        golden_line("snapshot installed", &SnapshotResponse::<Types> { vote: leader }),
+    ];
+    assert_golden("messages-1.txt", &lines);
+}
+
+fn assert_golden(file: &str, lines: &[String]) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/golden").join(file);
+    if std::env::var_os("BATON_GOLDEN").is_some() && !path.exists() {
         std::fs::write(&path, lines.concat()).expect("write the golden file");
     }
     assert_eq!(lines.concat(), std::fs::read_to_string(&path).expect("the golden file"));
