@@ -1,5 +1,4 @@
-//! Golden test for the disk and wire format: openraft's types encoded with postcard. If an openraft upgrade or a field
-//! change alters the bytes, bump the format version and convert the old format.
+//! Golden tests for the disk and wire format.
 //!
 //! `BATON_GOLDEN=write` writes a missing file. An existing one holds the bytes of released coordinators, and never
 //! changes.
@@ -17,7 +16,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
-use crate::encoding::{decode, encode};
+use crate::encoding::{Encodable, decode, encode};
 use crate::raft::{
     CommittedLeaderId, EntryPayload, LogId, ProposalBytes, RaftLogEntry, RaftNode, RaftRuntime, RaftTypes,
     SnapshotMeta, Vote,
@@ -37,10 +36,7 @@ fn membership() -> Membership<u64, RaftNode> {
 }
 
 /// Formats a value's encoding as a hex line, after checking that it round-trips.
-fn golden_line<T>(name: &str, value: &T) -> String
-where
-    T: serde::Serialize + serde::de::DeserializeOwned,
-{
+fn golden_line<T: Encodable>(name: &str, value: &T) -> String {
     let bytes = encode(value);
     let again: T = decode(&bytes).expect("the encoded value decodes");
     assert_eq!(encode(&again), bytes, "{name}");
@@ -128,6 +124,14 @@ fn messages_between_coordinators_match_golden_file() {
         golden_line("snapshot installed", &SnapshotResponse::<Types> { vote: leader }),
     ];
     assert_golden("messages-1.txt", &lines);
+}
+
+#[test]
+fn values_that_openraft_cannot_represent_are_refused() {
+    let error = decode::<Vote>(&[7, 0, 0]).expect_err("a vote without a candidate");
+    assert_eq!(error.to_string(), "the vote of term 7 has no candidate");
+    let error = decode::<Membership<u64, RaftNode>>(&[1, 1, 9, 0]).expect_err("voter 9 has no node");
+    assert_eq!(error.kind(), std::io::ErrorKind::InvalidData);
 }
 
 fn assert_golden(file: &str, lines: &[String]) {

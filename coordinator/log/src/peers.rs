@@ -22,13 +22,11 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AsyncRuntime, Instant, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use crate::commit_updates;
-use crate::encoding::{decode, encode};
+use crate::encoding::{Encodable, decode, encode};
 use crate::options::RaftOptions;
 use crate::peer_guard::RaftPeerValidator;
 use crate::quorum_freshness::{NEVER_MS, QuorumConfirmationTracker};
@@ -159,8 +157,8 @@ impl<R: AsyncRuntime> RaftClient<R> {
         send: impl FnOnce(RaftPeerClient<Channel>, Request<RaftRequest>) -> F,
     ) -> Result<A, RPCError<RaftTypes<R>>>
     where
-        Q: Serialize,
-        A: DeserializeOwned,
+        Q: Encodable,
+        A: Encodable,
         F: Future<Output = Result<Response<RaftReply>, Status>>,
     {
         let (address, client) = self.client().map_err(|e| unreachable(&e))?;

@@ -1,8 +1,7 @@
 //! Type definitions for openraft.
 //!
-//! All data stored or sent between coordinators consists of these types, encoded with postcard, so a change here
-//! changes the format. Only [`RaftTypes`] depends on the async runtime, as a type parameter, so that a simulation can use a
-//! deterministic one without a cargo feature in production builds.
+//! Only [`RaftTypes`] depends on the async runtime, as a type parameter, so that a simulation can use a deterministic
+//! one without a cargo feature in production builds.
 
 use std::cmp::Ordering;
 use std::fmt;

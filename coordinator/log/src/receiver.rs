@@ -14,13 +14,11 @@ use futures::{Stream, StreamExt};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{AsyncRuntime, Raft};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::application::RaftApplication;
 use crate::dead_leader::LeaderLiveness;
-use crate::encoding::encode;
+use crate::encoding::{Encodable, encode};
 use crate::machine::StateMachine;
 use crate::node_id::member_number;
 use crate::options::RaftOptions;
@@ -76,7 +74,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
     }
 
     /// Authorizes the caller, checks the request's routing header, and decodes the payload.
-    async fn accept<Q: DeserializeOwned>(
+    async fn accept<Q: Encodable>(
         &self,
         request: Request<RaftRequest>,
         caller: RaftCallerRole,
@@ -129,7 +127,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
         self.guard.admit(route, caller).await
     }
 
-    fn reply<T: Serialize>(&self, response: &T) -> Result<Response<RaftReply>, Status> {
+    fn reply<T: Encodable>(&self, response: &T) -> Result<Response<RaftReply>, Status> {
         let payload = encode(response).into();
         Ok(Response::new(RaftReply {
             payload,
@@ -207,7 +205,7 @@ async fn receive(length: u64, parts: impl Stream<Item = Result<RaftSnapshotPart,
     Ok(Bytes::from(snapshot))
 }
 
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Status> {
+fn decode<T: Encodable>(bytes: &[u8]) -> Result<T, Status> {
     crate::encoding::decode(bytes).map_err(|e| Status::invalid_argument(format!("invalid Raft payload: {e}")))
 }
 

@@ -37,7 +37,7 @@ pub(crate) use self::snapshot::StoredSnapshotMetadata;
 use self::syncs::FsyncHistogram;
 pub use self::syncs::FsyncLatencyStats;
 use self::tail::RecentLogEntryCache;
-use crate::encoding::{decode, encode};
+use crate::encoding::{Encodable, decode, encode};
 use crate::error::RaftLogError;
 use crate::node_id::{is_generated, member_number};
 use crate::options::{StorageBackend, StorageOptions};
@@ -164,7 +164,7 @@ impl LogStore {
                     )));
                 }
                 _ => {
-                    metadata.insert(OWNER, encode(&(cluster, proposed)).as_slice()).map_err(storage_error)?;
+                    metadata.insert(OWNER, encode(&(cluster.to_owned(), proposed)).as_slice()).map_err(storage_error)?;
                     proposed
                 }
             };
@@ -431,7 +431,7 @@ fn load(database: &Database, tail_bytes_max: usize) -> Result<LogCache, RaftLogE
     Ok(cache)
 }
 
-fn read_metadata<T: serde::de::DeserializeOwned>(
+fn read_metadata<T: Encodable>(
     metadata: &impl ReadableTable<&'static str, &'static [u8]>,
     name: &str,
 ) -> Result<Option<T>, RaftLogError> {

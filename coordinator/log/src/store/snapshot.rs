@@ -8,7 +8,6 @@ use std::io;
 
 use bytes::Bytes;
 use redb::ReadableDatabase;
-use serde::{Deserialize, Serialize};
 
 use super::committer::LogStoreChange;
 use super::{LogStore, SNAPSHOT_PARTS};
@@ -18,7 +17,7 @@ use crate::raft::SnapshotMeta;
 const PART_BYTES: usize = 1024 * 1024;
 
 /// The stored metadata of the current snapshot. The snapshot's data is stored separately, in parts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StoredSnapshotMetadata {
     /// The generation number under which this snapshot's parts are stored.
     pub(crate) generation: u64,
