@@ -51,9 +51,9 @@ enum AuditCommand {
         /// A value saved earlier from "baton audit head"; lets the check detect lines missing from the end
         #[arg(long, value_name = "HEAD")]
         head: Option<AuditChainHead>,
-        /// The first line number, if the file is a partial export
-        #[arg(long, value_name = "LINE", default_value_t = 1)]
-        from: u64,
+        /// Fail if the file starts after this line number; 1 requires the whole trail [default: accept any first line]
+        #[arg(long, value_name = "LINE")]
+        from: Option<u64>,
     },
 }
 
@@ -124,7 +124,7 @@ fn verify(
     session: &CliSession,
     file: &Path,
     saved_head: Option<&AuditChainHead>,
-    from: u64,
+    from: Option<u64>,
 ) -> Result<CliExitStatus, CliError> {
     let unreadable = |error: io::Error| {
         let message = format!("cannot read the audit export {}: {error}.", file.display());
@@ -151,14 +151,19 @@ fn verify(
         check.read(line.as_bytes()).map_err(integrity_error)?;
     }
     let (first, head) = check.finish().map_err(integrity_error)?;
-    if first > from.max(1) {
+    if let Some(from) = from.map(|from| from.max(1)).filter(|from| first > *from) {
         let remedy = format!(
             "If it is a partial export, verify it with --from {first}. Otherwise compare it with other copies."
         );
-        return Err(start_missing(&file.display().to_string(), from.max(1), first, &remedy));
+        return Err(start_missing(&file.display().to_string(), from, first, &remedy));
     }
     let document = json!({ "first": first, "head": head });
     session.print_result(&document, || format!("lines {first} to {} are intact; the head is {head}\n", head.lines))?;
+    if from.is_none() && first > 1 {
+        session.print_message(format!(
+            "The file has no lines before {first}. To detect lines removed from the start, pass --from."
+        ))?;
+    }
     if saved_head.is_none() {
         session.print_message("To detect lines removed from the end, pass --head with a previously saved head.")?;
     }

@@ -109,12 +109,14 @@ fn audit_export_fails_when_all_lines_are_missing() {
 }
 
 #[test]
-fn audit_verify_command_accepts_partial_export_only_with_from_flag() {
+fn audit_verify_requires_a_first_line_only_with_from_flag() {
     let env = CliTestEnv::new();
     let (lines, heads) = audit_trail(5);
     std::fs::write(env.path().join("part.jsonl"), lines[2..].join("\n")).unwrap();
     let verify = |rest: &[&str]| run(env.path(), &[&["audit", "verify", "part.jsonl"][..], rest].concat());
-    let failed = verify(&["--head", &heads[4]]).expect(1).stderr;
+    let noted = verify(&["--head", &heads[4]]).expect(0).stderr;
+    assert!(noted.starts_with("The file has no lines before 3."), "{noted}");
+    let failed = verify(&["--from", "1"]).expect(1).stderr;
     assert!(failed.starts_with("BTN-0819 part.jsonl starts at line 3: lines 1 to 2 are missing"), "{failed}");
     assert!(verify(&["--from", "3"]).expect(0).stdout.starts_with("lines 3 to 5 are intact"));
     assert!(verify(&["--from", "2"]).expect(1).stderr.contains("lines 2 to 2 are missing"));

@@ -65,3 +65,18 @@ fn new_coordinator_fetches_audit_entries_older_than_snapshot() {
     let after = retry_until_success(&world, &["audit", "export"]);
     assert!(after.starts_with(&before), "before:\n{before}after:\n{after}");
 }
+
+#[test]
+fn partial_export_verifies_without_from_flag() {
+    let world = TestInstallation::start(&[]);
+    retry_until_success(&world, &["audit", "head"]);
+    for subject in ["agent/db1", "agent/db2"] {
+        world.json(&["revoke", subject, "--reason", "sold"]);
+    }
+    world.write("part.jsonl", &retry_until_success(&world, &["audit", "export", "--from", "2"]));
+    let file = world.path("part.jsonl").display().to_string();
+
+    assert_eq!(world.json(&["audit", "verify", &file])["first"], 2);
+    let whole = world.baton(&["audit", "verify", &file, "--from", "1"]);
+    assert!(whole.code == 1 && whole.stderr.contains("BTN-0819"), "{whole:?}");
+}
