@@ -24,7 +24,7 @@ use serde_json::json;
 use self::{
     invite::CaInviteArgs,
     replace::RotateCaArgs,
-    revocations::{AfterRevocationArgs, alternative_names},
+    revocations::{AfterRevocationArgs, AlternativeNames, IssuePurpose},
     sign::{CaServeArgs, CaSignArgs},
 };
 use super::CliSession;
@@ -213,7 +213,9 @@ impl IssueCertificateArgs {
         let before = TlsMaterial::read_certificate(&out).ok();
         let own = before.as_ref().filter(|(before, _)| before.subject() == identity.subject());
         let previous = own.and_then(|(_, validity)| validity.after_revocation);
-        let names = alternative_names(addresses, self.revocation.resolve(session, &identity, previous).await?);
+        let purpose = if self.replace { IssuePurpose::Replacement(previous) } else { IssuePurpose::First };
+        let AlternativeNames { names, warning } =
+            self.revocation.alternative_names(session, &identity, addresses, purpose).await;
         let clock = SystemClock::new();
         let issued = match &self.request {
             None => ca.issue(identity.clone(), &names, &options, &clock)?,
@@ -232,7 +234,8 @@ impl IssueCertificateArgs {
         };
         if !self.replace {
             issued.write(&out)?;
-            return print_issued(session, &identity.to_string(), &out);
+            print_issued(session, &identity.to_string(), &out)?;
+            return warning.map_or(Ok(()), |warning| session.print_message(warning));
         }
         issued.replace(&out)?;
         print_issued(session, &identity.to_string(), &out)?;

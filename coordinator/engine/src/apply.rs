@@ -262,7 +262,9 @@ fn dispatch(
         LogCommand::ConfirmPrimary { group, member } => confirm_primary::confirm(state, context, group, member),
         LogCommand::RaiseLevel { level } => Ok(raise_level::raise(state, *level)),
         LogCommand::ChangeMembers { .. } => Ok(ProposalResult::Done),
-        LogCommand::Revoke { identity, id } => revoke::revoke(state, context, identity, id.as_ref()),
+        LogCommand::Revoke { identity, id, replaced_until } => {
+            revoke::revoke(state, context, identity, id.as_ref(), *replaced_until)
+        }
     }
 }
 

@@ -504,13 +504,17 @@ pub enum LogCommand {
     },
     /// Revokes the certificates of an identity, such as `agent/db1`.
     ///
-    /// If `id` is set, a certificate is valid from now on only if it contains this revocation ID. Otherwise, it is
-    /// valid only if it was issued after this log entry's timestamp.
+    /// If `id` is set, a certificate is valid from now on only if it contains this revocation ID, or a
+    /// replacement time after this log entry's timestamp. Otherwise, it is valid only if it was issued after that
+    /// timestamp.
     Revoke {
         identity: String,
         /// The revocation's ID. Available since feature level 7.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         id: Option<String>,
+        /// Takes the place of the entry's timestamp if it is later. Since feature level 8.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        replaced_until: Option<Moment>,
     },
 }
 

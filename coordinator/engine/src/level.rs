@@ -26,7 +26,7 @@ impl FeatureLevel {
     /// The feature level of Baton's first release, which did not yet store a feature level.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest feature level that this binary supports.
-    pub const SUPPORTED: FeatureLevel = FeatureLevel(7);
+    pub const SUPPORTED: FeatureLevel = FeatureLevel(8);
 
     /// Returns whether `feature` is enabled in a cluster at this feature level.
     pub fn has(self, feature: GatedClusterFeature) -> bool {
@@ -130,6 +130,8 @@ pub enum GatedClusterFeature {
     RevocationIds,
     /// A coordinator that starts over with an empty Raft log gets a new node ID, instead of reusing its old one.
     UniqueNodeIds,
+    /// A revocation covers the replacement certificates in use, even if their CA's clock was ahead.
+    RevokedReplacements,
 }
 
 impl GatedClusterFeature {
@@ -176,6 +178,7 @@ impl GatedClusterFeature {
             | Self::WebhookHeaders
             | Self::RevocationIds
             | Self::UniqueNodeIds => FeatureLevel(7),
+            Self::RevokedReplacements => FeatureLevel(8),
         }
     }
 }
@@ -296,6 +299,7 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(7), "state.runs.*.site_move"),
     (FeatureLevel(7), "state.runs.*.gates"),
     (FeatureLevel(7), "state.site_moves"),
+    (FeatureLevel(8), "command[command=revoke].replaced_until"),
 ];
 
 /// Returns the feature level required to apply this proposal.

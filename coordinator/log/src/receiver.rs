@@ -74,11 +74,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
     }
 
     /// Authorizes the caller, checks the request's routing header, and decodes the payload.
-    async fn accept<Q: Encodable>(
-        &self,
-        request: Request<RaftRequest>,
-        caller: RaftCallerRole,
-    ) -> Result<Q, Status> {
+    async fn accept<Q: Encodable>(&self, request: Request<RaftRequest>, caller: RaftCallerRole) -> Result<Q, Status> {
         let message = self.authorized(request)?;
         self.check_route(message.route.as_ref(), caller).await?;
         decode(&message.payload)

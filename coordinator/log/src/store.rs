@@ -164,7 +164,9 @@ impl LogStore {
                     )));
                 }
                 _ => {
-                    metadata.insert(OWNER, encode(&(cluster.to_owned(), proposed)).as_slice()).map_err(storage_error)?;
+                    metadata
+                        .insert(OWNER, encode(&(cluster.to_owned(), proposed)).as_slice())
+                        .map_err(storage_error)?;
                     proposed
                 }
             };

@@ -6,7 +6,12 @@ use baton_engine::{
     command::LogCommand,
     level::{FeatureLevel, GatedClusterFeature},
 };
-use baton_model::{access::AccessRules, author::ChangeActor, ids::HostName, time::TimeSpan};
+use baton_model::{
+    access::AccessRules,
+    author::ChangeActor,
+    ids::HostName,
+    time::{Moment, TimeSpan},
+};
 use baton_platform::{
     identity::{CertificateSubject, RevocationId},
     random::RandomSource,
@@ -39,7 +44,11 @@ impl OperatorApi {
         if request.guard != ANYWAY_GUARD {
             self.check_replacement(&subject, revocation)?;
         }
-        let command = LogCommand::Revoke { identity: subject.to_string(), id: revocation.map(|id| id.to_string()) };
+        let command = LogCommand::Revoke {
+            identity: subject.to_string(),
+            id: revocation.map(|id| id.to_string()),
+            replaced_until: self.replaced_until(&subject),
+        };
         // Check whether the identity is known before revoking it, because revoking an agent closes its session.
         let is_current = self.is_known_identity(&request.member);
         let id = Some(request.request_id).filter(|id| !id.is_empty());
@@ -58,6 +67,18 @@ impl OperatorApi {
             response["after_recovery"] = true.into();
         }
         Ok(json(&response))
+    }
+
+    /// Returns the time up to which the revocation must cover replacement certificates. A CA whose clock is ahead
+    /// dates them in the future, and they would otherwise count as issued after the revocation.
+    fn replaced_until(&self, subject: &CertificateSubject) -> Option<Moment> {
+        let presented = self.reachability.tls().and_then(|tls| tls.presented_replacement_time(subject));
+        self.log.with(|replica| {
+            // An earlier revocation may cover a certificate that only another leader has seen.
+            let earlier = replica.state.revoked.get(subject.as_str()).copied();
+            let until = presented.map(|replaced| Moment(replaced.0)).max(earlier);
+            until.filter(|_| replica.state.level.has(GatedClusterFeature::RevokedReplacements))
+        })
     }
 
     fn stored_revocation_id(&self, subject: &CertificateSubject) -> Option<String> {

@@ -16,7 +16,7 @@ use baton_model::{
     ids::HostName,
     time::{Moment, TimeSpan},
 };
-use baton_platform::{clock::Clock, tls::ReloadableTlsIdentity};
+use baton_platform::{clock::Clock, identity::Identity, tls::ReloadableTlsIdentity};
 use baton_proto::v1::{ReachedReply, ReachedRequest, TryConnectionsRequest, coordinators_client::CoordinatorsClient};
 use baton_wire::{assignment, length::COMPONENT_REPORTS_BYTES_MAX};
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
@@ -83,6 +83,8 @@ pub struct ReachabilitySnapshot {
     pub trusted_cas: BTreeMap<String, Vec<String>>,
     /// For each coordinator with a large clock skew, how many milliseconds its clock is ahead of the majority's time.
     pub clock_skews: BTreeMap<String, i64>,
+    /// The hosts whose agents last connected to this coordinator with a certificate that is revoked.
+    pub revoked_hosts: BTreeSet<HostName>,
     /// The feature level (Raft log format version) that each coordinator supports.
     pub levels: MemberFeatureLevels,
     /// The number of voting coordinators.
@@ -183,6 +185,12 @@ impl ReachabilityPoller {
     /// This coordinator's identity. `None` in a test without one.
     pub fn tls(&self) -> Option<&ReloadableTlsIdentity> {
         self.tls.as_deref()
+    }
+
+    fn revoked_hosts(&self) -> BTreeSet<HostName> {
+        let clients = self.tls().into_iter().flat_map(ReloadableTlsIdentity::revoked_clients);
+        let agents = clients.filter(|client| matches!(client, Identity::Agent { .. }));
+        agents.filter_map(|agent| HostName::new(agent.name().as_str()).ok()).collect()
     }
 
     fn peer_clocks(&self) -> MutexGuard<'_, PeerClocks> {
@@ -403,6 +411,7 @@ impl ReachabilityPoller {
             diverged,
             trusted_cas,
             clock_skews,
+            revoked_hosts: self.revoked_hosts(),
             levels,
             coordinators: self.voters(),
         }

@@ -9,10 +9,7 @@ use std::{
 use baton_engine::state::ReplicatedState;
 use baton_log::RaftLog;
 use baton_model::time::Moment;
-use baton_platform::{
-    identity::{CertificateSubject, RevocationList},
-    tls::ReloadableTlsIdentity,
-};
+use baton_platform::{identity::RevocationList, tls::ReloadableTlsIdentity};
 use tokio_util::sync::CancellationToken;
 
 use crate::state::replica::StateReplica;
@@ -29,22 +26,14 @@ pub async fn propagate(log: RaftLog<StateReplica>, tls: Arc<ReloadableTlsIdentit
         });
         if let Some(new) = new {
             (times, ids) = new;
-            tls.revoke(to_tls_revocations(&times).with_ids(&ids));
+            let times = times.iter().map(|(subject, since)| (subject, since.0));
+            tls.revoke(RevocationList::from_times_ms(times).with_ids(&ids));
         }
         tokio::select! {
             () = stop.cancelled() => return,
             changed = applied.changed() => if changed.is_err() { return },
         }
     }
-}
-
-fn to_tls_revocations(revoked: &BTreeMap<String, Moment>) -> RevocationList {
-    // Round the revocation time up to a whole second, because the revoked certificate may have been issued within that
-    // same second.
-    let seconds = |since: &Moment| i64::try_from(since.0.div_ceil(1_000)).unwrap_or(i64::MAX);
-    let convert =
-        |(subject, since): (&String, &Moment)| Some((subject.parse::<CertificateSubject>().ok()?, seconds(since)));
-    revoked.iter().filter_map(convert).collect()
 }
 
 /// The revoked coordinators by name, each with its revocation time in Unix seconds. Agents need only this list, because

@@ -236,6 +236,7 @@ fn host_view(
         version: sessions.hello_of(host).map(|hello| hello.version),
         away_since: disconnected_since(host, sessions, now),
         certificate_ends: info.certificate_expiry,
+        revoked: snapshot.revoked_hosts.contains(host) && snapshot.reached_by(host).is_empty(),
         room: info.free_resources,
     }
 }

@@ -15,7 +15,9 @@ pub use certificate::{CertificateIdentityError, CertificateValidity, of_certific
 pub use name::{IdentityName, IdentityNameError};
 pub(crate) use peer::reject_revoked;
 pub use peer::{PeerAuthError, of_extensions, of_request, require_agent, require_coordinator, require_operator};
-pub use revocation::{CertificateSubject, RevocationId, RevocationIdError, RevocationList, SubjectParseError};
+pub use revocation::{
+    CertificateSubject, ReplacementTime, RevocationId, RevocationIdError, RevocationList, SubjectParseError,
+};
 
 /// The identity in a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

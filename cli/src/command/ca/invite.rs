@@ -11,7 +11,7 @@ use baton_platform::{
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::revocations::{AfterRevocationArgs, alternative_names};
+use super::revocations::{AfterRevocationArgs, AlternativeNames, IssuePurpose};
 use crate::{command::CliSession, failure::CliError, settings::CoordinatorConnectionSettings, values::parse_duration};
 
 /// Print a one-time join token for a host or coordinator
@@ -72,11 +72,13 @@ impl CaInviteOptions {
     async fn invite(&self, session: &CliSession, identity: &Identity, addresses: &[String]) -> Result<(), CliError> {
         let coordinators = CoordinatorConnectionSettings::coordinators(&session.global)?;
         let ca = CertificateAuthority::open(&self.ca)?;
-        let names = alternative_names(addresses, self.revocation.resolve(session, identity, None).await?);
+        let AlternativeNames { names, warning } =
+            self.revocation.alternative_names(session, identity, addresses, IssuePurpose::Invitation).await;
         let mut ledger = CaLedger::open(&self.ca)?;
         let options = CertificateOptions { validity: self.valid };
         let token = ca.invite(identity, &names, &coordinators, &options, &mut ledger, &SystemClock::new())?;
         session.print_result(&json!({"identity": identity.to_string(), "line": *token}), || format!("{}\n", *token))?;
+        warning.map_or(Ok(()), |warning| session.print_message(warning))?;
         session.print_message(format!(
             "Keep this token secret: it can be used once to enroll as {identity}. On that host, run \"baton-{} \
              join\" and paste it. Then run \"baton ca sign\" here.",

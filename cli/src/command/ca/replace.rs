@@ -22,7 +22,7 @@ use clap::Args;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use super::{revocations::alternative_names, sign::sign_pending};
+use super::sign::sign_pending;
 use crate::{
     client::{CoordinatorClient, CoordinatorRetryDecision, classify_status},
     command::CliSession,
@@ -276,7 +276,7 @@ pub fn rotate_own_identity(
     if phase != CaRotationPhase::Blocked && rotation.progress(material.authorities()) != CaTrustState::New {
         let (authority, clock) = (CertificateAuthority::open(ca)?, SystemClock::new());
         let options = authority.options_within(validity, &clock);
-        let names = alternative_names(&[], material.validity().after_revocation);
+        let names = material.validity().revocation_names();
         authority.issue(material.identity().clone(), &names, &options, &clock)?.replace(identity)?;
     }
     Ok(())

@@ -1,12 +1,13 @@
 //! Fetches certificate revocations from the coordinators. After an identity is revoked, a new certificate for it is
-//! accepted only if it contains the ID of that revocation.
+//! accepted only if it contains the ID of that revocation, or a later replacement time.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use baton_model::{time::Moment, view::ClusterView};
 use baton_platform::{
     address::HostPort,
-    identity::{CertificateSubject, Identity, RevocationId, RevocationList},
+    clock::{Clock as _, SystemClock},
+    identity::{Identity, ReplacementTime, RevocationId, RevocationList},
 };
 use baton_proto::v1::{ClusterRequest, operator_client::OperatorClient};
 use baton_wire::length::RESPONSE_BYTES_MAX;
@@ -17,7 +18,6 @@ use tonic::transport::Channel;
 use crate::{
     client::{CoordinatorClient, parse_document},
     command::CliSession,
-    failure::CliError,
 };
 
 /// Timeout for the revocation lookup. Issuing must also work when no coordinator is running.
@@ -31,38 +31,64 @@ pub(super) struct AfterRevocationArgs {
     after_revocation: Option<RevocationId>,
 }
 
+/// What a new certificate is for.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum IssuePurpose {
+    First,
+    Invitation,
+    /// `--replace`, with the revocation ID in the certificate that is being replaced.
+    Replacement(Option<RevocationId>),
+}
+
+/// The subject alternative names of a new certificate.
+pub(super) struct AlternativeNames {
+    pub(super) names: Vec<String>,
+    /// To print once the certificate is issued.
+    pub(super) warning: Option<String>,
+}
+
 impl AfterRevocationArgs {
-    /// Returns the revocation ID that a new certificate for `identity` must contain. The sources, in order of
-    /// precedence, are the `--after-revocation` option, the coordinators, and `previous`. `previous` is the ID in the
-    /// certificate that is being replaced.
-    pub(super) async fn resolve(
+    /// Returns a new certificate's subject alternative names: its addresses, and the names that exempt it from the
+    /// latest revocation of `identity`. The revocation's ID comes from `--after-revocation`, or else from the
+    /// coordinators.
+    pub(super) async fn alternative_names(
         &self,
         session: &CliSession,
         identity: &Identity,
-        previous: Option<RevocationId>,
-    ) -> Result<Option<RevocationId>, CliError> {
+        addresses: &[String],
+        purpose: IssuePurpose,
+    ) -> AlternativeNames {
+        let names = |id: Option<RevocationId>, time: Option<ReplacementTime>| {
+            let exemptions = [id.map(RevocationId::dns_name), time.map(ReplacementTime::dns_name)];
+            let names = addresses.iter().cloned().chain(exemptions.into_iter().flatten()).collect();
+            AlternativeNames { names, warning: None }
+        };
         if self.after_revocation.is_some() {
-            return Ok(self.after_revocation);
+            return names(self.after_revocation, None);
         }
         // The CA must work without coordinators or a client certificate, for example during installation.
-        let Ok(client) = session.settings().and_then(|settings| CoordinatorClient::open(&settings)) else {
-            return Ok(previous);
+        let revoked = match session.settings().and_then(|settings| CoordinatorClient::open(&settings)) {
+            Ok(client) => fetch(&client.all_channels(), client.timeout().min(LOOKUP_TIMEOUT)).await,
+            Err(_) => None,
         };
-        let Some(revoked) = fetch(&client.all_channels(), client.timeout().min(LOOKUP_TIMEOUT)).await else {
-            session.print_message(format!(
-                "Could not read the revocations from any coordinator. If {} was revoked, repeat this with --after-revocation ID.",
-                identity.subject()
-            ))?;
-            return Ok(previous);
-        };
-        Ok(revoked.id_of(identity).or(previous))
+        match (revoked, purpose) {
+            (Some(revoked), IssuePurpose::First | IssuePurpose::Invitation) => names(revoked.id_of(identity), None),
+            (Some(revoked), IssuePurpose::Replacement(previous)) => names(revoked.id_of(identity).or(previous), None),
+            (None, IssuePurpose::Replacement(previous)) => {
+                names(previous, Some(ReplacementTime(SystemClock::new().now_unix_ms())))
+            }
+            // A first certificate gets no time, so that its revocation never depends on this machine's clock.
+            (None, IssuePurpose::First | IssuePurpose::Invitation) => {
+                let remedy = if matches!(purpose, IssuePurpose::First) { "--replace" } else { "--after-revocation ID" };
+                let warning = format!(
+                    "Could not read the revocations from any coordinator. If {} was ever revoked, the result is \
+                     refused: repeat this command with {remedy}.",
+                    identity.subject()
+                );
+                AlternativeNames { warning: Some(warning), ..names(None, None) }
+            }
+        }
     }
-}
-
-/// Returns a certificate's subject alternative names: its addresses, plus the ID of the identity's latest revocation,
-/// if any.
-pub(super) fn alternative_names(addresses: &[String], revocation: Option<RevocationId>) -> Vec<String> {
-    addresses.iter().cloned().chain(revocation.map(RevocationId::dns_name)).collect()
 }
 
 /// Fetches the latest revocation of each identity. All reachable coordinators are asked, because one that was
@@ -93,10 +119,7 @@ pub(super) async fn fetch(coordinators: &[(HostPort, Channel)], request_timeout:
             }
         }
     }
-    let seconds = |since: Moment| i64::try_from(since.0.div_ceil(1_000)).unwrap_or(i64::MAX);
-    let times = latest
-        .iter()
-        .filter_map(|(subject, (since, _))| Some((subject.parse::<CertificateSubject>().ok()?, seconds(*since))));
+    let times = latest.iter().map(|(subject, (since, _))| (*subject, since.0));
     let ids = latest.iter().filter_map(|(subject, (_, id))| Some((*subject, (*id)?)));
-    Some(times.collect::<RevocationList>().with_ids(ids))
+    Some(RevocationList::from_times_ms(times).with_ids(ids))
 }

@@ -22,8 +22,7 @@ use tonic::{Code, transport::Channel};
 
 use super::{
     replace::{CaRotationPhase, rotate_own_identity},
-    revocations::{self, alternative_names},
-    validity,
+    revocations, validity,
 };
 use crate::{
     client::{CoordinatorClient, CoordinatorRetryDecision, classify_status},
@@ -125,7 +124,7 @@ impl CaServeArgs {
         if !is_rotating && material.is_renewal_due(SystemTime::now()) {
             let (authority, clock) = (CertificateAuthority::open(&self.ca)?, SystemClock::new());
             let options = authority.options_within(validity(self.days), &clock);
-            let names = alternative_names(&[], material.validity().after_revocation);
+            let names = material.validity().revocation_names();
             let issued = authority.issue(material.identity().clone(), &names, &options, &clock)?;
             issued.replace(&settings.identity)?;
         }

@@ -1,6 +1,6 @@
 //! Revokes all certificates issued to an identity so far, because its key may be compromised.
 
-use baton_model::outcome::Fault;
+use baton_model::{outcome::Fault, time::Moment};
 
 use super::LogApplyContext;
 use crate::{
@@ -19,6 +19,7 @@ pub(super) fn revoke(
     context: &LogApplyContext<'_>,
     identity: &str,
     id: Option<&String>,
+    replaced_until: Option<Moment>,
 ) -> Result<ProposalResult, Fault> {
     if id.is_some() && state.revocation_ids.get(identity) == id {
         return Ok(ProposalResult::Already);
@@ -48,7 +49,8 @@ pub(super) fn revoke(
             ),
         ));
     }
-    state.revoked.insert(identity.to_owned(), context.author.when);
+    let now = context.author.when;
+    state.revoked.insert(identity.to_owned(), replaced_until.map_or(now, |until| until.max(now)));
     let superseded = match id {
         Some(id) => state.revocation_ids.insert(identity.to_owned(), id.clone()),
         None => state.revocation_ids.remove(identity),

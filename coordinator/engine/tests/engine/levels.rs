@@ -132,7 +132,7 @@ fn builtin_adopt_runbook_requires_feature_level_4() {
 fn revoking_certificates_again_moves_cutoff_time_forward() {
     let mut fixture = EngineFixture::at_level(5);
     let author = ChangeAuthor { who: operator("anna"), when: fixture.now, why: "stolen".to_owned() };
-    let command = LogCommand::Revoke { identity: "agent/db1".to_owned(), id: None };
+    let command = LogCommand::Revoke { identity: "agent/db1".to_owned(), id: None, replaced_until: None };
     let bytes = codec::encode_proposal(&Proposal { author, request: None, command: command.clone() });
     assert_golden("revoke.json", &bytes);
     let first = fixture.now;
@@ -150,7 +150,11 @@ fn revoking_certificates_again_moves_cutoff_time_forward() {
 #[test]
 fn revocation_with_same_id_is_idempotent() {
     let mut fixture = EngineFixture::at_level(7);
-    let revoke = |id: &str| LogCommand::Revoke { identity: "agent/db1".to_owned(), id: Some(id.to_owned()) };
+    let revoke = |id: &str| LogCommand::Revoke {
+        identity: "agent/db1".to_owned(),
+        id: Some(id.to_owned()),
+        replaced_until: None,
+    };
     let answers = ["0000000a", "0000000a", "0000000b"].map(|id| fixture.propose(revoke(id)));
     assert_eq!(answers, [ProposalResult::Done, ProposalResult::Already, ProposalResult::Done]);
     assert_eq!(fixture.state.revocation_ids["agent/db1"], "0000000b");
@@ -158,6 +162,20 @@ fn revocation_with_same_id_is_idempotent() {
         codec::decode_state(&codec::encode_state(&fixture.state)).expect("the encoded value decodes"),
         fixture.state
     );
+}
+
+#[test]
+fn revocation_cutoff_is_the_later_of_now_and_the_last_replacement() {
+    let mut fixture = EngineFixture::at_level(8);
+    let (past, future) = (fixture.now, fixture.now.plus(TimeSpan::from_secs(600)));
+    fixture.now = past.plus(TimeSpan::from_secs(60));
+    for (until, cutoff) in [(past, fixture.now), (future, future)] {
+        let command = LogCommand::Revoke { identity: "agent/db1".to_owned(), id: None, replaced_until: Some(until) };
+        let revoking = Proposal { command: command.clone(), ..proposal(&fixture, FeatureLevel::FIRST) };
+        assert_eq!(level::required_for_proposal(&revoking), FeatureLevel(8));
+        assert_eq!(fixture.propose(command), ProposalResult::Done);
+        assert_eq!(fixture.state.revoked["agent/db1"], cutoff);
+    }
 }
 
 /// A coordinator must reject data from a feature level that it does not support. Even if it knows every field, it might

@@ -24,16 +24,25 @@ pub(super) fn unreachable_hosts(group: &GroupView) -> Option<Alert> {
         return None;
     }
     let since = unreachable.iter().filter_map(|host| host.away_since).min();
-    let names = format_names(unreachable.iter().map(|host| host.name.as_str()).collect());
     let of_primary: Vec<&HostView> =
         group.members.iter().filter(|member| member.primary).flat_map(|member| &member.hosts).collect();
+    let (revoked, silent): (Vec<&HostView>, Vec<&HostView>) = unreachable.iter().partition(|host| host.revoked);
+    let names_of = |hosts: &[&HostView]| format_names(hosts.iter().map(|host| host.name.as_str()).collect());
+    let replace = (!revoked.is_empty())
+        .then(|| format!("replace the revoked certificate of {} (see \"baton ca agent --help\")", names_of(&revoked)));
+    let message = |parts: [Option<String>; 2]| {
+        let parts: Vec<String> = parts.into_iter().flatten().collect();
+        format!("no coordinator can reach {}: {}", names_of(&unreachable), parts.join("; "))
+    };
     let alert = if !of_primary.is_empty() && of_primary.iter().all(|host| is_unreachable(host)) {
-        let message = format!("no coordinator can reach {names}: it is unknown whether {} is serving", group.primary);
-        Alert::for_group(group, "hosts", AlertSeverity::Critical, message)
+        let unknown = format!("it is unknown whether {} is serving", group.primary);
+        Alert::for_group(group, "hosts", AlertSeverity::Critical, message([Some(unknown), replace]))
             .with_command(failover_plan_command(group, None))
     } else {
-        let message = format!("no coordinator can reach {names}: check that baton-agent is running there");
-        Alert::for_group(group, "hosts", AlertSeverity::Warning, message).with_command("baton hosts".to_owned())
+        let place = if revoked.is_empty() { "there".to_owned() } else { format!("on {}", names_of(&silent)) };
+        let check = (!silent.is_empty()).then(|| format!("check that baton-agent is running {place}"));
+        Alert::for_group(group, "hosts", AlertSeverity::Warning, message([replace, check]))
+            .with_command("baton hosts".to_owned())
     };
     Some(alert.with_since(since))
 }

@@ -203,6 +203,14 @@ fn every_alert_has_severity_and_suggested_command() {
             "no coordinator can reach web1",
         ),
         (
+            json!({ "roles": { "proxy": [
+                unreachable("web1"),
+                { "name": "web2", "groups": [], "reached_by": [], "not_reached_by": ["c1"], "revoked": true },
+            ] } }),
+            "! shop/hosts baton hosts",
+            "the revoked certificate of web2 (see \"baton ca agent --help\"); check that baton-agent is running on web1",
+        ),
+        (
             json!({ "members": [of_primary(unreachable("db9")), member("b", false, "standby", reachable.clone())] }),
             "!! shop/hosts baton plan shop takeover",
             "it is unknown whether a is serving",

@@ -466,6 +466,9 @@ pub struct HostView {
     /// When the agent's certificate expires, if the agent is connected and reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_ends: Option<Moment>,
+    /// Whether the agent is disconnected because its certificate is revoked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub revoked: bool,
     /// Memory and load, if the agent is connected and reports them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room: Option<HostResources>,

@@ -10,7 +10,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::oid_registry::OID_X509_DESCRIPTION;
 
-use super::{Identity, IdentityParseError, RevocationId};
+use super::{Identity, IdentityParseError, ReplacementTime, RevocationId};
 
 /// Why no identity can be read from a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -45,6 +45,9 @@ pub struct CertificateValidity {
     /// The ID of an earlier revocation, if this certificate was issued to replace the revoked ones. That revocation
     /// does not apply to this certificate.
     pub after_revocation: Option<RevocationId>,
+    /// Set if this certificate, or one that it was renewed from, is a replacement from a CA that did not know the
+    /// revocations.
+    pub replaced_at: Option<ReplacementTime>,
 }
 
 impl CertificateValidity {
@@ -53,14 +56,22 @@ impl CertificateValidity {
         (self.begins_unix_s..=self.ends_unix_s).contains(&unix_s(at))
     }
 
+    /// The DNS names that exempt this certificate from a revocation. A renewal must copy them.
+    pub fn revocation_names(&self) -> Vec<String> {
+        let id = self.after_revocation.map(RevocationId::dns_name);
+        id.into_iter().chain(self.replaced_at.map(ReplacementTime::dns_name)).collect()
+    }
+
     fn of(certificate: &X509Certificate<'_>) -> Result<Self, CertificateIdentityError> {
         let validity = certificate.validity();
-        let after_revocation = subject_alt_names(certificate)?.iter().find_map(|name| match name {
-            GeneralName::DNSName(name) => RevocationId::from_dns_name(name),
+        let mut names = subject_alt_names(certificate)?.iter().filter_map(|name| match name {
+            GeneralName::DNSName(name) => Some(*name),
             _ => None,
         });
+        let after_revocation = names.clone().find_map(RevocationId::from_dns_name);
+        let replaced_at = names.find_map(ReplacementTime::from_dns_name);
         let (begins_unix_s, ends_unix_s) = (validity.not_before.timestamp(), validity.not_after.timestamp());
-        Ok(Self { begins_unix_s, ends_unix_s, after_revocation })
+        Ok(Self { begins_unix_s, ends_unix_s, after_revocation, replaced_at })
     }
 }
 

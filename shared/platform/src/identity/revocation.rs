@@ -4,6 +4,10 @@
 //! subject is accepted only if it contains the ID. An earlier certificate cannot contain it, so no clock is needed to
 //! tell old certificates from new ones.
 //!
+//! A CA that cannot reach the coordinators does not know the ID. When it is told to replace a certificate, it writes a
+//! [`ReplacementTime`] instead, which must be later than the revocation. Renewals copy that time, so a certificate that
+//! was renewed from a revoked one is revoked too.
+//!
 //! Revocations made by older Baton versions have a timestamp instead of an ID. They reject the certificates issued
 //! before that time.
 
@@ -101,15 +105,39 @@ impl FromStr for RevocationId {
     }
 }
 
+/// When a CA that did not know the revocations replaced a certificate, in Unix milliseconds by the CA's clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ReplacementTime(pub u64);
+
+impl ReplacementTime {
+    const PREFIX: &str = "replaced-";
+
+    /// Returns the DNS name that records this time in a certificate.
+    pub fn dns_name(self) -> String {
+        format!("{}{}{REVOCATION_DOMAIN}", Self::PREFIX, self.0)
+    }
+
+    pub(super) fn from_dns_name(name: &str) -> Option<Self> {
+        name.strip_prefix(Self::PREFIX)?.strip_suffix(REVOCATION_DOMAIN)?.parse().ok().map(Self)
+    }
+}
+
 /// The latest revocation of each certificate subject.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RevocationList {
-    /// Revocation times in Unix seconds, used only for subjects without a revocation ID.
-    times: BTreeMap<CertificateSubject, i64>,
+    /// Revocation times in Unix milliseconds.
+    times: BTreeMap<CertificateSubject, u64>,
     ids: BTreeMap<CertificateSubject, RevocationId>,
 }
 
 impl RevocationList {
+    /// Creates a list from subjects, such as `agent/db1`, and their revocation times in Unix milliseconds. Malformed
+    /// subjects are skipped.
+    pub fn from_times_ms(times: impl IntoIterator<Item = (impl AsRef<str>, u64)>) -> Self {
+        let times = times.into_iter().filter_map(|(subject, since)| Some((subject.as_ref().parse().ok()?, since)));
+        Self { times: times.collect(), ids: BTreeMap::new() }
+    }
+
     /// Adds revocations, each given as a subject and a revocation ID, such as `("agent/db1", "3fa85f64")`. Malformed
     /// pairs are skipped.
     pub fn with_ids(mut self, ids: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>) -> Self {
@@ -126,7 +154,7 @@ impl RevocationList {
         self.times.is_empty() && self.ids.is_empty()
     }
 
-    /// Returns the ID of the identity's latest revocation, if any. Only certificates that carry this ID are accepted.
+    /// Returns the ID of the identity's latest revocation, if any. Certificates that carry it are accepted.
     pub fn id_of(&self, identity: &Identity) -> Option<RevocationId> {
         self.ids.get(&identity.subject()).copied()
     }
@@ -136,18 +164,26 @@ impl RevocationList {
         if self.is_empty() {
             return false;
         }
+        let since = self.times.get(&identity.subject()).copied();
         if let Some(id) = self.id_of(identity) {
-            return validity.after_revocation != Some(id);
+            let is_replacement = validity.replaced_at.zip(since).is_some_and(|(replaced, since)| replaced.0 > since);
+            return validity.after_revocation != Some(id) && !is_replacement;
         }
         // Compute when the certificate was really issued. Its `notBefore` time is backdated by `CLOCK_SKEW_MAX`.
         let issued_at = validity.begins_unix_s.saturating_add(CLOCK_SKEW_MAX.as_secs() as i64);
-        self.times.get(&identity.subject()).is_some_and(|since| issued_at < *since)
+        since.is_some_and(|since| to_milliseconds(issued_at) < since)
     }
 }
 
+fn to_milliseconds(unix_s: i64) -> u64 {
+    u64::try_from(unix_s).unwrap_or_default().saturating_mul(1_000)
+}
+
+/// Collects revocation times in Unix seconds.
 impl FromIterator<(CertificateSubject, i64)> for RevocationList {
     fn from_iter<T: IntoIterator<Item = (CertificateSubject, i64)>>(all: T) -> Self {
-        Self { times: all.into_iter().collect(), ids: BTreeMap::new() }
+        let times = all.into_iter().map(|(subject, since)| (subject, to_milliseconds(since)));
+        Self { times: times.collect(), ids: BTreeMap::new() }
     }
 }
 
@@ -164,6 +200,7 @@ mod tests {
                 begins_unix_s: issued_at - hour,
                 ends_unix_s: issued_at + 90 * 86_400,
                 after_revocation: None,
+                replaced_at: None,
             };
             revoked.covers(&identity.parse().unwrap(), validity)
         };
@@ -173,8 +210,12 @@ mod tests {
         assert!(!covers("baton://operator/ana?role=admin", since));
         assert!(!covers("baton://agent/ana", since - 1), "a different kind with the same name");
         let invited = RevocationList::from_iter([("agent/db1".parse().unwrap(), since)]);
-        let validity =
-            CertificateValidity { begins_unix_s: since - hour - 1, ends_unix_s: since + 9, after_revocation: None };
+        let validity = CertificateValidity {
+            begins_unix_s: since - hour - 1,
+            ends_unix_s: since + 9,
+            after_revocation: None,
+            replaced_at: None,
+        };
         assert!(invited.covers(&"baton://invited/agent/db1".parse().unwrap(), validity), "invitations are revoked too");
     }
 
@@ -186,12 +227,34 @@ mod tests {
         for issued_at in [since - 86_400, since, since + 86_400] {
             let covers = |id: Option<u32>| {
                 let after_revocation = id.map(RevocationId);
-                let validity =
-                    CertificateValidity { begins_unix_s: issued_at, ends_unix_s: issued_at + 60, after_revocation };
+                let validity = CertificateValidity {
+                    begins_unix_s: issued_at,
+                    ends_unix_s: issued_at + 60,
+                    after_revocation,
+                    replaced_at: None,
+                };
                 revoked.covers(&"baton://agent/db1".parse().unwrap(), validity)
             };
             assert_eq!([None, Some(41), Some(42), Some(43)].map(covers), [true, true, false, true]);
         }
+    }
+
+    #[test]
+    fn replacement_time_counts_instead_of_the_time_of_a_renewal() {
+        let since = 1_800_000_000_500;
+        let revoked = RevocationList::from_times_ms([("agent/db1", since)]).with_ids([("agent/db1", "0000002a")]);
+        let covers = |replaced_at: u64| {
+            let replaced_at = ReplacementTime::from_dns_name(&ReplacementTime(replaced_at).dns_name());
+            let renewed = 1_900_000_000;
+            let validity = CertificateValidity {
+                begins_unix_s: renewed,
+                ends_unix_s: renewed,
+                after_revocation: None,
+                replaced_at,
+            };
+            revoked.covers(&"baton://agent/db1".parse().unwrap(), validity)
+        };
+        assert_eq!([since - 1, since, since + 1].map(covers), [true, true, false]);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -17,7 +17,10 @@ use tonic::{Request, Status};
 use super::{TlsError, TlsMaterial};
 use crate::atomic_file::{self, FileVersion};
 use crate::ca::{CA_CERTIFICATE_FILE, CERTIFICATE_FILE, KEY_FILE};
-use crate::identity::{CertificateSubject, Identity, RevocationId, RevocationList, read_certificate, reject_revoked};
+use crate::identity::{
+    CertificateSubject, CertificateValidity, Identity, ReplacementTime, RevocationId, RevocationList, read_certificate,
+    reject_revoked,
+};
 use crate::private_files;
 
 /// How often the certificate files are polled for changes. Each poll costs three `stat` calls.
@@ -44,11 +47,23 @@ pub struct ReloadableTlsIdentity {
     last_stamp: ArcSwap<IdentityFileVersions>,
     problem: ArcSwapOption<String>,
     revoked: watch::Sender<Arc<RevocationList>>,
-    /// Records which revoked clients have reconnected with a replacement certificate. Maps each subject, such as
-    /// `agent/db1`, to the revocation ID in that certificate.
+    /// The certificates that clients have connected with, by subject, such as `agent/db1`.
     ///
     /// The map stays small: it has one entry per subject, and only the CA can create subjects.
-    presented: Mutex<BTreeMap<CertificateSubject, RevocationId>>,
+    presented: Mutex<BTreeMap<CertificateSubject, PresentedCertificates>>,
+}
+
+/// The certificates that one subject has connected with.
+#[derive(Debug)]
+struct PresentedCertificates {
+    /// From the last certificate.
+    identity: Identity,
+    /// From the last certificate.
+    validity: CertificateValidity,
+    /// From the last certificate that had one.
+    revocation: Option<RevocationId>,
+    /// The latest in any of them.
+    replaced_at: Option<ReplacementTime>,
 }
 
 impl ReloadableTlsIdentity {
@@ -108,20 +123,36 @@ impl ReloadableTlsIdentity {
         Ok(request)
     }
 
-    /// Remembers the revocation ID that a client's verified certificate contains, if any. Only a certificate that was
-    /// reissued after a revocation has one.
+    /// Remembers a client's verified certificate, even if it is revoked.
     pub(super) fn record_client(&self, chain: Option<&[CertificateDer<'_>]>) {
-        if let Some((identity, validity)) = chain.and_then(|chain| read_certificate(chain.first()?).ok())
-            && let Some(id) = validity.after_revocation
-        {
-            self.presented.lock().unwrap_or_else(PoisonError::into_inner).insert(identity.subject(), id);
-        }
+        let Some((identity, validity)) = chain.and_then(|chain| read_certificate(chain.first()?).ok()) else { return };
+        let mut presented = self.presented();
+        let before = presented.get(&identity.subject());
+        let revocation = validity.after_revocation.or(before.and_then(|before| before.revocation));
+        let replaced_at = validity.replaced_at.max(before.and_then(|before| before.replaced_at));
+        presented.insert(identity.subject(), PresentedCertificates { identity, validity, revocation, replaced_at });
     }
 
     /// Returns the revocation ID in the last replacement certificate that `subject` connected with, if any. It proves
     /// that the subject has obtained a new certificate since that revocation.
     pub fn presented_revocation(&self, subject: &CertificateSubject) -> Option<RevocationId> {
-        self.presented.lock().unwrap_or_else(PoisonError::into_inner).get(subject).copied()
+        self.presented().get(subject)?.revocation
+    }
+
+    /// Returns the latest replacement time in any certificate that `subject` connected with.
+    pub fn presented_replacement_time(&self, subject: &CertificateSubject) -> Option<ReplacementTime> {
+        self.presented().get(subject)?.replaced_at
+    }
+
+    /// Returns the clients that last connected with a certificate that is now revoked.
+    pub fn revoked_clients(&self) -> Vec<Identity> {
+        let (revoked, presented) = (self.revoked.borrow().clone(), self.presented());
+        let refused = presented.values().filter(|last| revoked.covers(&last.identity, last.validity));
+        refused.map(|last| last.identity.clone()).collect()
+    }
+
+    fn presented(&self) -> MutexGuard<'_, BTreeMap<CertificateSubject, PresentedCertificates>> {
+        self.presented.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn revoked(&self) -> watch::Receiver<Arc<RevocationList>> {

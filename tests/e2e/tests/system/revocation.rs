@@ -16,6 +16,7 @@ use baton_platform::{
 };
 use baton_system_tests::{
     TestInstallation, eventually,
+    procedure::{HOSTS, define},
     world::{CommandOutput, in_background},
 };
 
@@ -44,6 +45,16 @@ fn issue(world: &TestInstallation, out: &str, offset: &str) -> PathBuf {
             .env("TZ", "UTC"),
     );
     world.cluster.directory().join(out)
+}
+
+/// Like `ca_command`, on a machine that has no CLI configuration.
+fn offline_ca_command(world: &TestInstallation, arguments: &[&str]) -> Command {
+    let mut command = ca_command(world, arguments);
+    for name in ["BATON_COORDINATORS", "BATON_IDENTITY", "BATON_CONFIG", "XDG_CONFIG_HOME"] {
+        command.env_remove(name);
+    }
+    command.env("HOME", world.root().join("empty"));
+    command
 }
 
 /// Revokes the subject's certificates and returns the revocation's ID.
@@ -118,13 +129,13 @@ fn certificate_issued_right_after_revocation_is_accepted() {
 }
 
 #[test]
-fn offline_ca_needs_revocation_id_to_reissue_certificate() {
-    let world = TestInstallation::start(&[]);
+fn offline_ca_with_slow_clock_needs_revocation_id() {
+    let (world, _leftovers) = (TestInstallation::start(&[]), FaketimeCleanupGuard);
     let id = revoke(&world, "operator/eva");
     let identity = world.cluster.directory().join("operator-eva");
     let issue_offline = |more: &[&str]| {
         let arguments = [&["ca", "operator", "eva", "--role", "admin", "--replace"], more].concat();
-        assert_succeeds(ca_command(&world, &arguments).env("BATON_IDENTITY", world.root().join("missing")));
+        assert_succeeds(offline_ca_command(&world, &arguments).envs(faketime_environment("-20m")));
     };
     issue_offline(&[]);
     let refused = world.baton_with(&identity, &["runs"]);
@@ -135,6 +146,78 @@ fn offline_ca_needs_revocation_id_to_reissue_certificate() {
     // old one, and still be accepted.
     issue_offline(&[]);
     expect_accepted(&world, &identity);
+}
+
+#[test]
+fn offline_ca_replaces_a_revoked_certificate() {
+    let world = TestInstallation::start(&["db1"]);
+    let identity = world.cluster.agent_identity("db1").display().to_string();
+    let is_connected = |expected: bool| {
+        eventually("the agent's connections change", || {
+            let hosts = world.json(&["hosts"]);
+            let is_reached = hosts[0]["reached_by"].as_array().is_some_and(|by| !by.is_empty());
+            if is_reached == expected { Ok(()) } else { Err(hosts.to_string()) }
+        });
+    };
+    // The second revocation covers the first replacement.
+    for _ in 0..2 {
+        revoke(&world, "agent/db1");
+        is_connected(false);
+        assert_succeeds(&mut offline_ca_command(&world, &["ca", "agent", "db1", "--out", &identity, "--replace"]));
+        is_connected(true);
+    }
+}
+
+#[test]
+fn offline_ca_warns_about_a_first_certificate_with_a_working_remedy() {
+    let world = TestInstallation::start(&[]);
+    revoke(&world, "operator/eva");
+    let (issue, identity) =
+        (["ca", "operator", "eva", "--role", "admin"], world.cluster.directory().join("operator-eva"));
+    let warning = assert_succeeds(&mut offline_ca_command(&world, &issue)).stderr;
+    assert!(warning.contains("If operator/eva was ever revoked") && warning.contains("with --replace"), "{warning}");
+    expect_revoked(&world, &identity);
+    assert_succeeds(offline_ca_command(&world, &issue).arg("--replace"));
+    expect_accepted(&world, &identity);
+}
+
+#[test]
+fn replacement_in_use_is_revoked_although_the_ca_clock_is_ahead() {
+    let (world, _leftovers) = (TestInstallation::start(&[]), FaketimeCleanupGuard);
+    let replace = |out: &str| {
+        let arguments = ["ca", "operator", "eva", "--role", "admin", "--replace", "--out", out];
+        assert_succeeds(offline_ca_command(&world, &arguments).envs(faketime_environment("+20m")));
+        world.cluster.directory().join(out)
+    };
+    make_leader(&world, 0);
+    let stolen = replace("stolen");
+    expect_accepted(&world, &stolen);
+    revoke(&world, "operator/eva");
+    // The next leader has not seen the certificate. Its revocation must not make it valid again.
+    make_leader(&world, 2);
+    revoke(&world, "operator/eva");
+    expect_revoked(&world, &stolen);
+    expect_accepted(&world, &replace("new"));
+}
+
+#[test]
+fn status_names_the_revoked_certificate_of_an_unreachable_host() {
+    let mut world = TestInstallation::start(&HOSTS);
+    define(&world, &[("move", "runbook: move\nsteps:\n  - role.transfer: {}\n")]);
+    let wait_for_alert = |world: &TestInstallation, is_revoked: bool| {
+        eventually("the alert about db2", || {
+            let status = world.baton(&["status"]).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+            let is_expected = status.contains("no coordinator can reach db2")
+                && status.contains("replace the revoked certificate of db2") == is_revoked;
+            if is_expected { Ok(()) } else { Err(status) }
+        });
+    };
+    revoke(&world, "agent/db2");
+    wait_for_alert(&world, true);
+    assert_succeeds(&mut ca_command(&world, &["ca", "agent", "db2", "--out", "db2/identity", "--replace"]));
+    world.wait_for_agents(&HOSTS);
+    world.cluster.kill_agent("db2");
+    wait_for_alert(&world, false);
 }
 
 #[test]
