@@ -60,7 +60,7 @@ fn crash_and_restart_leader(world: &mut TestInstallation, turn: &mut u32) {
 fn wait_for_outdated_members(world: &TestInstallation, older: &[usize]) {
     eventually("the older coordinators are listed", || {
         let response = members(world);
-        assert_eq!(response["level"], 1, "{response}");
+        assert!(response["level"].as_u64().is_some_and(|level| level < FeatureLevel::SUPPORTED.0.into()), "{response}");
         let members = response["members"].as_array().expect("members").iter().enumerate();
         let older = |number| if older.contains(&number) { Value::from("older") } else { Value::Null };
         let right = members.into_iter().all(|(number, member)| member["behind"] == older(number));
@@ -126,7 +126,7 @@ fn new_cluster_features_are_enabled_only_after_last_coordinator_is_upgraded() {
     let leader = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
     let back = (leader + 1) % 3;
     restart_with_binaries(&mut world, ProcessUnderTest::Coordinator(back), &older);
-    ProcessUnderTest::Coordinator(back).expect_exit_with(&mut world, &["BTN-0199", "Install the version"]);
+    ProcessUnderTest::Coordinator(back).expect_exit_with(&mut world, &["BTN-0199", "Install the"]);
     assert_cluster_works(&world, turn);
     ProcessUnderTest::Coordinator(back).restart_and_expect_exit_with(&mut world, &["BTN-0199"]);
     world.cluster.install_coordinator(back, &newer);

@@ -114,6 +114,9 @@ fn run_continues_through_rolling_upgrade() {
     restart_with_binaries(&mut world, ProcessUnderTest::Agent("db2"), &newer);
     world.wait_for_gate("5", 2);
     world.wait_for_agents(&HOSTS);
+    let hosts = world.json(&["hosts"]);
+    let versions = hosts.as_array().expect("hosts").iter().filter_map(|host| host["version"].as_str());
+    assert_eq!(versions.collect::<Vec<_>>(), [env!("CARGO_PKG_VERSION"); HOSTS.len()], "{hosts}");
 
     restart_with_binaries(&mut world, ProcessUnderTest::Agent("app1"), &older);
     world.release("5");
