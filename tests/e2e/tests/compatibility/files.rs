@@ -11,14 +11,14 @@ use std::{
 use baton_lab::cluster::BatonBinaries;
 use baton_system_tests::CommandOutput;
 
-use crate::RecordedRelease;
+use crate::{RecordedRelease, products};
 
 fn run(program: &Path, args: &[&str], directory: &Path) -> CommandOutput {
     CommandOutput::of(Command::new(program).args(args).current_dir(directory).output().expect("run the program"))
 }
 
 /// The files under a directory whose names have this suffix.
-fn files_with_suffix(dir: &Path, suffix: &str) -> Vec<PathBuf> {
+pub fn files_with_suffix(dir: &Path, suffix: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for path in fs::read_dir(dir).expect("a folder").flatten().map(|entry| entry.path()) {
         if path.is_dir() {
@@ -35,11 +35,17 @@ fn groups_and_runbooks_from_all_releases_still_validate() {
     let programs = BatonBinaries::locate().expect("the programs are built");
     for release in RecordedRelease::recorded() {
         let root = release.unpacked();
-        let files = [
+        let mut files = [
             files_with_suffix(&root.path().join("deploy"), ".yaml"),
             files_with_suffix(&root.path().join("groups"), ".yaml"),
         ]
         .concat();
+        // A product's own sources are compiled into `baton`. Only its examples are users' files.
+        files.retain(|file| !file.starts_with(root.path().join("deploy/products")));
+        for example in products::examples(root.path()) {
+            let output = run(&programs.baton, &["check", &example.display().to_string()], root.path());
+            assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
+        }
         assert!(files.len() > 20, "only {} files", files.len());
         // Run `baton check` once per directory, because groups in different directories may share a name. Skip
         // `monitoring`, which holds Prometheus files.

@@ -15,6 +15,7 @@
 //! The recorded keys belong to a CA that is trusted nowhere else. Its certificates are valid for a hundred years.
 
 mod archive;
+mod automation;
 mod calls;
 mod commands;
 mod comparison;
@@ -24,6 +25,7 @@ mod journals;
 mod logs;
 mod opening;
 mod operations;
+mod products;
 mod record;
 mod recovery;
 mod replay;

@@ -72,6 +72,13 @@ fn current_binaries_run_on_data_directories_from_earlier_releases() {
                 }
             }
         }
+        // Compare only the plans of products that the release accepted. A refusal can depend on the time of day,
+        // because of a maintenance window.
+        for previous in &mut recorded {
+            if previous["question"].as_str().is_some_and(|question| question.starts_with("the plans of ")) {
+                previous["answer"].as_object_mut().expect("exit codes by runbook").retain(|_, code| *code == 0);
+            }
+        }
         // The requests are sent in the order in which they were recorded. A request that has no recorded response is
         // still sent, but its response is not checked.
         let mut recorded = recorded.iter().peekable();

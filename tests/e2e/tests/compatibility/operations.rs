@@ -102,7 +102,7 @@ fn redefine(installation: &RecordedInstallation, group: &str, from: &str, to: &s
     installation.succeed(&["apply", &format!("../groups/{group}.yaml"), "-r", "a change"]);
 }
 
-fn wait_for(
+pub fn wait_for(
     installation: &RecordedInstallation,
     command: &[&str],
     description: &str,

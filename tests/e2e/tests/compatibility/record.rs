@@ -13,7 +13,9 @@ use prost_reflect::DescriptorPool;
 use serde_json::{Value, json};
 
 use crate::{
-    RecordedRelease, archive, calls,
+    RecordedRelease, archive,
+    automation::{self, LedgerServers},
+    calls,
     commands::{self, RecordedCommandLine},
     comparison::ResponseComparisonMode,
     installation::{HEALTH_PORT, HOSTS, NETWORK, RecordedInstallation},
@@ -45,9 +47,11 @@ fn record_release_for_compatibility_tests() {
     let shipped = "git archive \"$0\" deploy | tar --extract --directory \"$1\"";
     let shipped = Command::new("sh").args(["-c", shipped, &name]).arg(root.path()).current_dir(repository).status();
     assert!(shipped.expect("a shell").success() && root.path().join("deploy").exists(), "the shipped files of {name}");
-    set_up(root.path(), &programs);
+    let servers = LedgerServers::start();
+    set_up(root.path(), &programs, &servers.directory());
     let mut installation = RecordedInstallation::open(root, programs.clone());
     run_scenario(&mut installation);
+    drop(servers);
     recovery::record_restored_cluster(&mut installation);
     for host in HOSTS {
         // Clear the secret that holds the path of the runbooks' output directory. The path is valid only on this
@@ -78,8 +82,9 @@ fn record_release_for_compatibility_tests() {
     fs::write(release.answers(), format!("[\n{}\n]\n", answers.join(",\n"))).expect("written");
 }
 
-/// Creates the CA, identities and configurations, using the release's own `baton`.
-fn set_up(root: &Path, programs: &BatonBinaries) {
+/// Creates the CA, identities and configurations, using the release's own `baton`. `ledger` holds the data
+/// directories of the group of that name.
+fn set_up(root: &Path, programs: &BatonBinaries, ledger: &str) {
     let directory = root.join("installation");
     fs::create_dir_all(directory.join("operators")).expect("a folder");
     let ca = |args: &[&str]| {
@@ -160,7 +165,9 @@ fn set_up(root: &Path, programs: &BatonBinaries) {
         );
         fs::write(node_dir.join("agent.toml"), text).expect("written");
         let programs = "programs = [\"/bin/sh\", \"/bin/echo\", \"/usr/bin/seq\"]";
-        fs::write(node_dir.join("policy.toml"), format!("{programs}\nsecrets = [\"folder\"]\n")).expect("written");
+        let server = format!("postgres = [\"{ledger}/{host}\"]\nservices = [\"ledger-{host}\"]");
+        let policy = format!("{programs}\nsecrets = [\"folder\"]\n{server}\n");
+        fs::write(node_dir.join("policy.toml"), policy).expect("written");
     }
     for host in SERVERS {
         ca(&["agent", host, "--out", &format!("{host}/identity"), "--days", days]);
@@ -169,7 +176,8 @@ fn set_up(root: &Path, programs: &BatonBinaries) {
     let groups = root.join("groups");
     fs::create_dir(&groups).expect("a folder");
     for file in fs::read_dir(scenario_dir).expect("list the scenario files").flatten() {
-        fs::copy(file.path(), groups.join(file.file_name())).expect("copied");
+        let text = fs::read_to_string(file.path()).expect("a scenario file");
+        fs::write(groups.join(file.file_name()), text.replace("/srv/ledger", ledger)).expect("written");
     }
 }
 
@@ -214,6 +222,7 @@ fn run_scenario(installation: &mut RecordedInstallation) {
     assert_exit_code(installation, 3, &["run", "books", "print", "--yes", "-r", "the year is over"]);
     assert_exit_code(installation, 3, &["retry", "books-2", "-r", "perhaps there is paper now", "--watch"]);
 
+    automation::record(installation);
     operations::record(installation);
 
     // Record a run that is aborted while one of its tasks is running.

@@ -12,9 +12,10 @@ use prost_reflect::DescriptorPool;
 use serde_json::{Value, json};
 
 use crate::{
+    automation,
     comparison::ResponseComparisonMode,
     installation::{HOSTS, RecordedInstallation},
-    operations, recovery,
+    operations, products, recovery,
 };
 
 /// A callback that records a response or compares it with the recording. It receives the comparison mode, the request's
@@ -39,11 +40,18 @@ pub fn replay_requests(
     if has_operations {
         operations::check_stored(installation, observe);
     }
+    if automation::is_recorded(installation) {
+        automation::check_stored(installation, observe);
+    }
     check_open_tasks_resume(installation, observe);
     check_cli_commands(installation, observe);
     check_http_and_grpc(installation, pool, observe);
     check_open_runs_finish(installation, observe);
     check_switchover(installation, observe);
+    if automation::is_recorded(installation) {
+        automation::check_changes(installation, observe);
+    }
+    products::check(installation, observe);
     check_shipped_runbooks_plan(installation, shipped, observe);
     if has_operations {
         operations::check_changes(installation, observe);

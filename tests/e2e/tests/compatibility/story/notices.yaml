@@ -9,8 +9,13 @@ channels:
   pager:
     program: [/bin/sh, -c, 'test -e ../pager.up || exit 1; line=$(cat); printf "%s\n" "$line" >> ../pager.jsonl']
     groups: [stall]
-  # These two never receive anything, because no group has this name.
+  # These never receive anything, because no group has this name.
   chat: { webhook: "http://127.55.1.250:8080/chat", form: slack, from: critical, groups: [archive] }
+  hook:
+    webhook: "http://127.55.1.250:8080/hook"
+    headers: { X-Team: archive }
+    body: { text: "${notice.chat_text}" }
+    groups: [archive]
   mail:
     mail: [ops@example.org]
     via: 127.55.1.250:2525

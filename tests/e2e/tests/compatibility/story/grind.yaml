@@ -1,0 +1,4 @@
+runbook: switchover
+steps:
+  - confirm: The wheel stands still
+  - role.transfer: {}

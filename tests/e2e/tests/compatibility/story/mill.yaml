@@ -1,0 +1,6 @@
+# One site move has moved it together with the bakery. The move back is paused.
+group: mill
+primary: e
+members: { e: { site: east, hosts: { gate: db1 } }, w: { site: west, hosts: { gate: db2 } } }
+hosts: { db1: { address: 127.55.1.1 }, db2: { address: 127.55.1.2 } }
+runbooks: { switchover: grind.yaml }
