@@ -51,6 +51,21 @@ impl Drop for IncompatibleResponseList {
     }
 }
 
+/// Removes the parts of a member's replication status that depend on when it was sampled: the reason, which includes
+/// the sample's age, and the problem that lasts until a new leader's first sample.
+fn remove_sample_timing(document: &mut Value) {
+    match document {
+        Value::Array(items) => items.iter_mut().for_each(remove_sample_timing),
+        Value::Object(fields) => {
+            if let Some(Value::Object(replication)) = fields.get_mut("replication") {
+                replication.retain(|key, value| key != "reason" && value.as_str() != Some("not_sampled"));
+            }
+            fields.values_mut().for_each(remove_sample_timing);
+        }
+        _ => {}
+    }
+}
+
 #[test]
 fn current_binaries_run_on_data_directories_from_earlier_releases() {
     for release in RecordedRelease::recorded() {
@@ -79,6 +94,7 @@ fn current_binaries_run_on_data_directories_from_earlier_releases() {
                 previous["answer"].as_object_mut().expect("exit codes by runbook").retain(|_, code| *code == 0);
             }
         }
+        recorded.iter_mut().for_each(remove_sample_timing);
         // The requests are sent in the order in which they were recorded. A request that has no recorded response is
         // still sent, but its response is not checked.
         let mut recorded = recorded.iter().peekable();
