@@ -2,6 +2,9 @@
 
 pub mod agent;
 pub mod operator;
+pub mod operator_service;
+mod gate;
+mod queries;
 mod permissions;
 mod apply;
 mod plan;

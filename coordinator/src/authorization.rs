@@ -2,8 +2,7 @@
 //! `docs/reference/permissions.md` is generated from it.
 //!
 //! The role in the operator's certificate is always checked first. If there is an access file with per-operator
-//! permissions, it must allow the call too. That second check is skipped while the cluster has no leader. It runs after
-//! a read barrier, so that a follower never denies a call based on a stale copy of the file.
+//! permissions, it must allow the call too. `api/gate.rs` applies both checks.
 
 use baton_model::{
     access::{self, AccessRules, OperatorPermissions, WildcardNamePattern},

@@ -36,7 +36,10 @@ use tonic_health::{ServingStatus, server::HealthReporter};
 use crate::{
     admission::readiness_task::RunbookReadinessChecker,
     agents::sessions::AgentSessionRegistry,
-    api::{agent::AgentApi, certificates::CertificatesApi, operator::OperatorApi, peer::PeerApi},
+    api::{
+        agent::AgentApi, certificates::CertificatesApi, operator::OperatorApi, operator_service::OperatorService,
+        peer::PeerApi,
+    },
     cluster::{
         backup, bootstrap, feature_upgrade::FeatureLevelUpgradeTask, leader_transfer::LeaderTransferTask,
         membership_repair::MembershipRepairTask, quarantine, recovery::ClusterRecovery, restore,
@@ -352,7 +355,7 @@ async fn serve(
         .add_service(CoordinatorsServer::new(peers).max_encoding_message_size(COMPONENT_REPORTS_BYTES_MAX))
         .add_service(AgentSessionsServer::new(agents).max_decoding_message_size(FROM_AGENT_BYTES_MAX))
         .add_service(
-            OperatorServer::new(operators)
+            OperatorServer::new(OperatorService::new(operators))
                 .max_decoding_message_size(REQUEST_BYTES_MAX)
                 .max_encoding_message_size(RESPONSE_BYTES_MAX),
         )

@@ -18,10 +18,9 @@ use std::{
 };
 
 use baton_log::RaftLog;
-use baton_model::author::ChangeActor;
 use baton_platform::{
     atomic_file::{self, AtomicWriteOptions},
-    identity::{Identity, of_request, require_operator},
+    identity::{Identity, of_request},
 };
 use baton_proto::v1::{
     AskReply, AskRequest, CertificateAnswer, CertificateRequest, SignReply, SignRequest, Trust,
@@ -31,7 +30,7 @@ use bytes::Bytes;
 use tonic::{Request, Response, Status};
 
 use crate::{
-    api::{errors::error_status, permissions::authorize},
+    api::{errors::error_status, gate::Caller, permissions::authorize},
     authorization::{AuthorizationTarget, OperatorApiCall},
     blocking,
     state::replica::StateReplica,
@@ -196,23 +195,11 @@ impl Certificates for CertificatesApi {
     }
 
     async fn sign(&self, request: Request<SignRequest>) -> Result<Response<SignReply>, Status> {
-        let (identity, role) = require_operator(&request)?;
-        if role < OperatorApiCall::Sign.required_role() {
-            let message = format!("{identity} has the role {role}, but signing certificates requires admin.");
-            return Err(error_status(
-                "BTN-0305",
-                message,
-                "Use a certificate with the admin role: \"baton ca operator NAME --role admin\".",
-            ));
-        }
+        let caller = Caller::of(&request)?;
+        caller.require_role_for(OperatorApiCall::Sign)?;
         // Use the access rules in this coordinator's local state, because each coordinator keeps its own requests and
         // needs no leader for this.
-        authorize(
-            &self.log,
-            &ChangeActor::Operator(identity.as_str().to_owned()),
-            OperatorApiCall::Sign,
-            AuthorizationTarget::default(),
-        )?;
+        authorize(&self.log, &caller.actor, OperatorApiCall::Sign, AuthorizationTarget::default())?;
         let SignRequest { answers, succession, survey } = request.into_inner();
         if succession.len() > CA_ROTATION_BYTES_MAX {
             return Err(Status::invalid_argument("the CA rotation message is too large"));

@@ -1,5 +1,5 @@
-//! `baton cluster add`, `replace` and `remove`. Each request performs one step, and the client repeats it until the
-//! change is complete.
+//! `baton cluster transfer`, `add`, `replace` and `remove`. A request for a membership change performs one step, and the
+//! client repeats it until the change is complete.
 //!
 //! The steps come from [`crate::cluster::membership`]. No state is kept between requests. If the leader dies midway, the next leader
 //! continues from the current membership.
@@ -16,7 +16,7 @@ use baton_model::{
     author::ChangeActor,
     history::{self, HistoryLineKind},
     ids::HostName,
-    view::{FeatureLevelUpgradeBlocker, MembershipChangeView},
+    view::{ClusterView, FeatureLevelUpgradeBlocker, MembershipChangeView},
 };
 use baton_proto::v1::ClusterRequest;
 use baton_wire::fault::{not_leader, to_status};
@@ -32,12 +32,25 @@ use crate::{
 const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl OperatorApi {
+    pub(super) async fn transfer_leadership(&self, to: &str) -> Result<ClusterView, Status> {
+        let to = resolve_transfer_target(&self.log.status().members, to)?;
+        self.log.transfer_leadership(to).await.map_err(|error| match error {
+            // Do not return the gRPC status `unavailable`, because the CLI would retry the request.
+            RaftLogError::IneligibleLeader(reason) => error_status(
+                "BTN-0150",
+                format!("cannot transfer leadership: {reason}."),
+                "Run \"baton cluster members\" to see which coordinators are up.",
+            ),
+            error => Status::unavailable(format!("leadership transfer failed: {error}")),
+        })?;
+        Ok(self.cluster_view().await)
+    }
+
     pub(super) async fn change_members(
         &self,
         actor: ChangeActor,
         request: ClusterRequest,
     ) -> Result<MembershipChangeView, Status> {
-        self.read_barrier().await?;
         let change = parse_membership_change(&request)?;
         let survey = self.reachability.snapshot().await;
         let mut membership = self.membership(&survey);
@@ -160,10 +173,7 @@ fn hosts_unreachable_from(learner: &str, survey: &ReachabilitySnapshot) -> Vec<S
 }
 
 /// The node id of the requested leader. `None` if the current leader may choose.
-pub(super) fn resolve_transfer_target(
-    members: &BTreeMap<u64, RaftMember>,
-    target: &str,
-) -> Result<Option<u64>, Status> {
+fn resolve_transfer_target(members: &BTreeMap<u64, RaftMember>, target: &str) -> Result<Option<u64>, Status> {
     if target.is_empty() {
         if members.values().filter(|member| member.voter).count() > 1 {
             return Ok(None);

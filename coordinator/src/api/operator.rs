@@ -1,7 +1,7 @@
-//! The operator gRPC service. Reads are linearizable, changes go through the proposer, and followers redirect to the
-//! leader.
+//! The state behind the operator API, and its handlers for `baton apply` and for commands. Requests reach it through
+//! `gate.rs`, authorized and after a read barrier.
 
-use std::{pin::Pin, sync::Arc};
+use std::sync::Arc;
 
 use baton_engine::{
     apply::skips_all_hosts,
@@ -17,16 +17,10 @@ use baton_model::{
     time::TimeSpan,
     view::{AppliedGroupChange, ApplyResultView, ClusterView},
 };
-use baton_platform::identity::{OperatorRole, require_operator};
-use baton_proto::v1::{
-    ActReply, ActRequest, ApplyReply, ApplyRequest, BackupRequest, ClusterRequest, Document, FileChunk, GetRequest,
-    ListRequest, PlanReply, PlanRequest, ReadTaskFileRequest, SitePlanRequest, SiteStartRequest, StartReply,
-    StartRequest, WatchReply, WatchRequest, operator_server::Operator,
-};
+use baton_proto::v1::{ActRequest, ApplyRequest};
 use baton_wire::fault::to_status;
-use futures::Stream;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status};
+use bytes::Bytes;
+use tonic::Status;
 
 use crate::{
     admission::{readiness_task::RunbookReadinessChecker, validate_runbooks},
@@ -37,17 +31,15 @@ use crate::{
         group_commands::{
             ANYWAY_GUARD, parse_auto_command, predates_recovery_warning, primary_mismatch_warning, similar_name_warning,
         },
-        members::resolve_transfer_target,
         notifications,
-        streams::forward_file,
-        views::{document, json, parse_run_and_task},
+        views::json,
     },
     authorization::{
         AuthorizationTarget, OperatorApiCall,
         host_access::{self, HOST_GRANTS},
     },
     blocking,
-    cluster::{backup, restore::DisasterRecoveryHandle},
+    cluster::restore::DisasterRecoveryHandle,
     leases::{renewal::LeaseRenewalManager, requirements},
     monitoring::{config_drift::ConfigDriftChecker, sampler::HostStatusSampler},
     notifications::notifier::AlertNotifier,
@@ -75,29 +67,7 @@ pub struct OperatorApi {
     pub home: DisasterRecoveryHandle,
 }
 
-type GrpcResult<T> = Result<Response<T>, Status>;
-
 impl OperatorApi {
-    /// Returns the calling operator, or an error if the role in the operator's certificate is below `required_role`.
-    fn caller<T>(&self, request: &Request<T>, required_role: OperatorRole) -> Result<ChangeActor, Status> {
-        let (actor, role) = require_operator(request)?;
-        if role < required_role {
-            return Err(error_status(
-                "BTN-0305",
-                format!(
-                    "{actor} has the role {}, but this operation requires {}.",
-                    role.as_str(),
-                    required_role.as_str()
-                ),
-                &format!(
-                    "Use a certificate with that role: \"baton ca operator NAME --role {role}\".",
-                    role = required_role.as_str()
-                ),
-            ));
-        }
-        Ok(ChangeActor::Operator(actor.as_str().to_owned()))
-    }
-
     /// Linearizable read barrier: on return, this node's state reflects every entry committed before the call.
     pub(super) async fn read_barrier(&self) -> Result<(), Status> {
         self.log.read_index().await.map_err(|error| status_of_read(error, self.log.status().members.len()))
@@ -142,14 +112,8 @@ impl OperatorApi {
         let (recovery, survey) = (self.recovery().status().await, self.reachability.snapshot().await);
         recovery.add_to(views::cluster::view(&self.log, &self.greetings, &survey, self.proposer.now()))
     }
-}
 
-#[tonic::async_trait]
-impl Operator for OperatorApi {
-    async fn apply(&self, request: Request<ApplyRequest>) -> GrpcResult<ApplyReply> {
-        let actor = self.caller(&request, OperatorApiCall::Define.required_role())?;
-        let request = request.into_inner();
-        self.read_barrier().await?;
+    pub(super) async fn apply(&self, actor: ChangeActor, request: ApplyRequest) -> Result<ApplyResultView, Status> {
         let files: Vec<DefinitionSource> =
             request.files.into_iter().map(|file| DefinitionSource { path: file.path, text: file.text }).collect();
         let state = self.state_for_apply();
@@ -261,63 +225,21 @@ impl Operator for OperatorApi {
             }
             None => None,
         };
-        Ok(Response::new(ApplyReply { document: json(&ApplyResultView { changes, access, notices }) }))
+        Ok(ApplyResultView { changes, access, notices })
     }
 
-    async fn plan(&self, request: Request<PlanRequest>) -> GrpcResult<PlanReply> {
-        let actor = self.caller(&request, OperatorApiCall::Plan.required_role())?;
-        // A dry run that queries hosts needs its own permission, because the hosts run commands and queries with inputs
-        // from the request.
-        let may_query_hosts = self.caller(&request, OperatorApiCall::QueryHosts.required_role()).is_ok();
-        let plan_request = request.into_inner();
-        self.read_barrier().await?;
-        let may_query_hosts = self.authorize_plan(&actor, &plan_request)? && may_query_hosts;
-        Ok(Response::new(PlanReply { document: self.show_plan(&actor, &plan_request, may_query_hosts).await? }))
-    }
-
-    async fn start(&self, request: Request<StartRequest>) -> GrpcResult<StartReply> {
-        let actor = self.caller(&request, OperatorApiCall::Start.required_role())?;
-        let request = request.into_inner();
-        Ok(Response::new(self.start_plan(actor, request).await?))
-    }
-
-    async fn plan_site(&self, request: Request<SitePlanRequest>) -> GrpcResult<Document> {
-        let actor = self.caller(&request, OperatorApiCall::Plan.required_role())?;
-        let is_operator = self.caller(&request, OperatorApiCall::QueryHosts.required_role()).is_ok();
-        self.read_barrier().await?;
-        let view = self.preview_site_move(&actor, request.get_ref(), is_operator).await?;
-        Ok(Response::new(Document { json: blocking::run_queued(|| document(&view)).await? }))
-    }
-
-    async fn start_site(&self, request: Request<SiteStartRequest>) -> GrpcResult<Document> {
-        let actor = self.caller(&request, OperatorApiCall::Start.required_role())?;
-        self.read_barrier().await?;
-        let id = self.start_site_move(&actor, request.get_ref()).await?;
-        Ok(Response::new(Document { json: self.site_move(&actor, &id)? }))
-    }
-
-    async fn act(&self, request: Request<ActRequest>) -> GrpcResult<ActReply> {
-        // Every command requires at least the role for controlling runs, so check that first. If the caller lacks it,
-        // check again with this command's own required role, so that the error names the role that is really needed.
-        let actor = self.caller(&request, OperatorApiCall::ControlRun.required_role());
-        let actor = actor.or_else(|_| self.caller(&request, self.call_of(request.get_ref()).required_role()))?;
-        // Wait for up-to-date state, because the required permission depends on the step that the command refers to.
-        self.read_barrier().await?;
-        let call = self.call_of(request.get_ref());
-        self.caller(&request, call.required_role())?;
-        self.authorize_act(&actor, call, request.get_ref())?;
-        let request = request.into_inner();
+    pub(super) async fn act(&self, actor: ChangeActor, request: ActRequest) -> Result<Bytes, Status> {
         if request.run.starts_with(SiteMoveId::PREFIX) {
-            return Ok(Response::new(ActReply { document: self.control_site_move(&actor, request).await? }));
+            return self.control_site_move(&actor, request).await;
         }
         if request.verb == "notify" {
-            return Ok(Response::new(ActReply { document: self.test_channel(&request.guard).await? }));
+            return self.test_channel(&request.guard).await;
         }
         if request.verb == "book" {
-            return Ok(Response::new(ActReply { document: self.schedule_run(actor, request).await? }));
+            return self.schedule_run(actor, request).await;
         }
         if request.verb == "revoke" {
-            return Ok(Response::new(ActReply { document: self.revoke(actor, request).await? }));
+            return self.revoke(actor, request).await;
         }
         let run = || parse_name::<RunId>(&request.run);
         let target = || -> Result<TaskSelector, Status> {
@@ -381,164 +303,6 @@ impl Operator for OperatorApi {
                 Ok(view) => json(&view),
                 Err(_) => json(&self.group_command_response(&request)),
             };
-        Ok(Response::new(ActReply { document: blocking::run_now(response) }))
-    }
-
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchReply, Status>> + Send>>;
-
-    async fn watch(&self, request: Request<WatchRequest>) -> GrpcResult<Self::WatchStream> {
-        let actor = self.caller(&request, OperatorApiCall::View.required_role())?;
-        let id: RunId = parse_name(&request.into_inner().run)?;
-        self.read_barrier().await?;
-        self.authorize_run(&actor, OperatorApiCall::View, &id)?;
-        if !self.log.with(|replica| replica.state.runs.contains_key(&id)) {
-            return Err(self.run_not_found(&id));
-        }
-        let (sender, receiver) = tokio::sync::mpsc::channel(4);
-        let api = self.clone();
-        tokio::spawn(async move { api.stream_run(&actor, &id, sender).await });
-        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
-    }
-
-    async fn get(&self, request: Request<GetRequest>) -> GrpcResult<Document> {
-        let call = match request.get_ref().kind.as_str() {
-            "files" => OperatorApiCall::Files,
-            "discovery" => OperatorApiCall::Discover,
-            _ => OperatorApiCall::View,
-        };
-        let actor = self.caller(&request, call.required_role())?;
-        let request = request.into_inner();
-        self.read_barrier().await?;
-        let json = match request.kind.as_str() {
-            "run" => {
-                let (run, updates) = parse_run_and_task(&request.name)?;
-                self.authorize_run(&actor, OperatorApiCall::View, &run)?;
-                blocking::run_queued(|| document(&self.truncated_run_view(&actor, &run, updates.as_ref())?)).await?
-            }
-            "group" => {
-                let group = parse_name(&request.name)?;
-                self.authorize(&actor, OperatorApiCall::View, AuthorizationTarget::group(&group))?;
-                self.recovery().check_hosts().await;
-                self.group(&group).await?
-            }
-            "files" => {
-                let group = parse_name(&request.name)?;
-                self.authorize(&actor, OperatorApiCall::Files, AuthorizationTarget::group(&group))?;
-                self.group_files(&group).await?
-            }
-            "site-move" => self.site_move(&actor, &parse_name(&request.name)?)?,
-            "status" => self.status(&self.visible_groups(&actor)).await?,
-            "audit" => {
-                self.authorize(&actor, OperatorApiCall::Audit, AuthorizationTarget::default())?;
-                self.audit(&request.name).await?
-            }
-            "notices" => {
-                self.authorize(&actor, OperatorApiCall::Notices, AuthorizationTarget::default())?;
-                self.notices()?
-            }
-            "discovery" => {
-                self.authorize(&actor, OperatorApiCall::Discover, AuthorizationTarget::default())?;
-                document(&self.discover(&parse_name(&request.name)?).await)?
-            }
-            "quarter" => self.quarterly_report(&actor, &request.name).await?,
-            other => {
-                let known = "Valid kinds: run, site-move, group, discovery, files, status, audit, notices, quarter.";
-                return Err(error_status("BTN-0149", format!("unknown document kind {other:?}."), known));
-            }
-        };
-        Ok(Response::new(Document { json }))
-    }
-
-    async fn list(&self, request: Request<ListRequest>) -> GrpcResult<Document> {
-        let actor = self.caller(&request, OperatorApiCall::View.required_role())?;
-        let request = request.into_inner();
-        self.read_barrier().await?;
-        let json = match request.kind.as_str() {
-            "runs" => {
-                let group: Option<GroupName> =
-                    if request.group.is_empty() { None } else { Some(parse_name(&request.group)?) };
-                if let Some(group) = &group {
-                    self.authorize(&actor, OperatorApiCall::View, AuthorizationTarget::group(group))?;
-                    self.with_group(group, |_| Ok(()))?;
-                }
-                self.runs(group.as_ref(), &self.visible_groups(&actor))?
-            }
-            "site-moves" => self.site_moves(&actor)?,
-            "hosts" => self.hosts(&self.visible_groups(&actor)).await?,
-            "members" => json(&self.cluster_view().await),
-            other => {
-                return Err(error_status(
-                    "BTN-0149",
-                    format!("unknown list kind {other:?}."),
-                    "Valid kinds: runs, site-moves, hosts, members.",
-                ));
-            }
-        };
-        Ok(Response::new(Document { json }))
-    }
-
-    type ReadTaskFileStream = Pin<Box<dyn Stream<Item = Result<FileChunk, Status>> + Send>>;
-
-    async fn read_task_file(&self, request: Request<ReadTaskFileRequest>) -> GrpcResult<Self::ReadTaskFileStream> {
-        let actor = self.caller(&request, OperatorApiCall::View.required_role())?;
-        let request = request.into_inner();
-        self.read_barrier().await?;
-        self.authorize_run(&actor, OperatorApiCall::View, &parse_name(&request.run)?)?;
-        let host: HostName = parse_name(&request.host)?;
-        let parts = self.task_file(&host, request).map_err(|fault| to_status(&fault))?;
-        let (sender, receiver) = tokio::sync::mpsc::channel(4);
-        tokio::spawn(forward_file(parts, sender));
-        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
-    }
-
-    async fn cluster(&self, request: Request<ClusterRequest>) -> GrpcResult<Document> {
-        let actor = self.caller(&request, OperatorApiCall::Cluster.required_role())?;
-        // Only a leader enforces the per-operator permissions in the access file, because only a leader is sure to have
-        // the latest version. An admin who repairs a cluster without a leader therefore cannot be locked out by that
-        // file.
-        if self.log.leadership().borrow().ready {
-            self.authorize(&actor, OperatorApiCall::Cluster, AuthorizationTarget::default())?;
-        }
-        let request = request.into_inner();
-        match request.verb.as_str() {
-            "transfer" => {
-                // Confirm leadership first, because a follower's list of cluster members may be stale.
-                self.read_barrier().await?;
-                let to = resolve_transfer_target(&self.log.status().members, &request.to)?;
-                self.log.transfer_leadership(to).await.map_err(|error| match error {
-                    // Do not return the gRPC status `unavailable`, because the CLI would retry the request.
-                    baton_log::RaftLogError::IneligibleLeader(reason) => error_status(
-                        "BTN-0150",
-                        format!("cannot transfer leadership: {reason}."),
-                        "Run \"baton cluster members\" to see which coordinators are up.",
-                    ),
-                    error => Status::unavailable(format!("leadership transfer failed: {error}")),
-                })?;
-                Ok(Response::new(Document { json: json(&self.cluster_view().await) }))
-            }
-            "status" => Ok(Response::new(Document { json: json(&self.cluster_view().await) })),
-            "force-quorum" => Ok(Response::new(Document { json: json(&self.force_quorum(actor, request).await?) })),
-            "recover" => Ok(Response::new(Document { json: json(&self.recover(actor, request).await?) })),
-            "add" | "replace" | "remove" => {
-                Ok(Response::new(Document { json: json(&self.change_members(actor, request).await?) }))
-            }
-            other => {
-                let known = "Valid commands: transfer, status, add, replace, remove, force-quorum, recover.";
-                Err(error_status("BTN-0149", format!("unknown cluster command {other:?}."), known))
-            }
-        }
-    }
-
-    type BackupStream = Pin<Box<dyn Stream<Item = Result<FileChunk, Status>> + Send>>;
-
-    async fn backup(&self, request: Request<BackupRequest>) -> GrpcResult<Self::BackupStream> {
-        let actor = self.caller(&request, OperatorApiCall::Backup.required_role())?;
-        self.read_barrier().await?;
-        self.authorize(&actor, OperatorApiCall::Backup, AuthorizationTarget::default())?;
-        let (state, trail) = self.log.with(|replica| (replica.state.clone(), replica.audit.clone()));
-        let now = self.proposer.now();
-        let file =
-            blocking::run_queued(|| backup::create(self.log.cluster(), self.log.ids(), &state, &trail, now)).await;
-        Ok(Response::new(Box::pin(tokio_stream::iter(backup::into_chunks(file)))))
+        Ok(blocking::run_now(response))
     }
 }

@@ -41,6 +41,22 @@ fn reaches_hosts(request: &ActRequest) -> bool {
     !matches!(command, ("remove" | "unbook", _) | ("auto", "pause") | ("drill", "put-off"))
 }
 
+/// The API call whose permissions a command requires at least.
+pub(super) fn call_of_verb(verb: &str) -> OperatorApiCall {
+    match verb {
+        "confirm" => OperatorApiCall::Confirm,
+        "approve" => OperatorApiCall::Approve,
+        "lost" => OperatorApiCall::Lost,
+        "primary" => OperatorApiCall::Primary,
+        "remove" => OperatorApiCall::Remove,
+        "revoke" => OperatorApiCall::Revoke,
+        "notify" => OperatorApiCall::Notify,
+        "auto" => OperatorApiCall::Automatic,
+        "book" | "unbook" | "drill" => OperatorApiCall::Schedule,
+        _ => OperatorApiCall::ControlRun,
+    }
+}
+
 fn refusal_message(status: Status) -> String {
     from_status(&status).map_or_else(|| status.message().to_owned(), |fault| fault.message)
 }
@@ -128,16 +144,20 @@ impl OperatorApi {
         self.authorize(actor, call, AuthorizationTarget { group: Some(&run.group), runbook: runbook.as_ref() })
     }
 
-    /// Fails if the operator may not view the plan. Otherwise returns whether the operator may also query hosts for a
-    /// dry run.
-    pub(super) fn authorize_plan(&self, actor: &ChangeActor, plan_request: &PlanRequest) -> Result<bool, Status> {
+    /// Fails if the operator may not view the plan.
+    pub(super) fn authorize_plan(&self, actor: &ChangeActor, plan_request: &PlanRequest) -> Result<(), Status> {
         // An invalid name is reported later, when the group is looked up.
-        let Ok(group) = GroupName::new(&*plan_request.group) else { return Ok(true) };
+        let Ok(group) = GroupName::new(&*plan_request.group) else { return Ok(()) };
+        self.authorize(actor, OperatorApiCall::Plan, AuthorizationTarget::group(&group))
+    }
+
+    /// Whether the access file lets the operator query hosts for a dry run.
+    pub(super) fn may_query_hosts(&self, actor: &ChangeActor, plan_request: &PlanRequest) -> bool {
+        let Ok(group) = GroupName::new(&*plan_request.group) else { return false };
         let runbook = RunbookName::new(&*plan_request.runbook).ok();
-        self.authorize(actor, OperatorApiCall::Plan, AuthorizationTarget::group(&group))?;
         let target = AuthorizationTarget { group: Some(&group), runbook: runbook.as_ref() };
-        Ok(self.authorize(actor, OperatorApiCall::QueryHosts, target).is_ok()
-            && self.authorize_hosts(actor, &group).is_ok())
+        self.authorize(actor, OperatorApiCall::QueryHosts, target).is_ok()
+            && self.authorize_hosts(actor, &group).is_ok()
     }
 
     pub(super) fn authorize_start(
@@ -157,17 +177,8 @@ impl OperatorApi {
     /// Maps an operator command to the API call whose permissions it requires.
     pub(super) fn call_of(&self, request: &ActRequest) -> OperatorApiCall {
         match request.verb.as_str() {
-            "confirm" => OperatorApiCall::Confirm,
-            "approve" => OperatorApiCall::Approve,
-            "lost" => OperatorApiCall::Lost,
-            "primary" => OperatorApiCall::Primary,
-            "remove" => OperatorApiCall::Remove,
-            "revoke" => OperatorApiCall::Revoke,
-            "notify" => OperatorApiCall::Notify,
-            "auto" => OperatorApiCall::Automatic,
-            "book" | "unbook" | "drill" => OperatorApiCall::Schedule,
             "skip" => self.call_for_skip(request),
-            _ => OperatorApiCall::ControlRun,
+            verb => call_of_verb(verb),
         }
     }
 
@@ -193,22 +204,13 @@ impl OperatorApi {
         call: OperatorApiCall,
         request: &ActRequest,
     ) -> Result<(), Status> {
-        let of_group = [
-            OperatorApiCall::Lost,
-            OperatorApiCall::Primary,
-            OperatorApiCall::Remove,
-            OperatorApiCall::Revoke,
-            OperatorApiCall::Notify,
-            OperatorApiCall::Automatic,
-        ];
-        if of_group.contains(&call) {
+        if call != OperatorApiCall::Schedule {
             let group = GroupName::new(&*request.group).ok();
             self.authorize(actor, call, AuthorizationTarget { group: group.as_ref(), runbook: None })?;
             if let Some(group) = group.filter(|_| reaches_hosts(request)) {
                 self.authorize_hosts(actor, &group)?;
             }
-        }
-        if call == OperatorApiCall::Schedule {
+        } else {
             let plan_request = request.start.as_ref().and_then(|start| start.plan.as_ref());
             let plan_request = plan_request.filter(|_| request.verb == "book");
             let group =

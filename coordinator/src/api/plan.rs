@@ -152,8 +152,6 @@ impl OperatorApi {
             request.plan.ok_or_else(|| error_status("BTN-0148", "the request to start a run has no plan.", ""))?;
         // Plan for the current time instead of the previewed time, so that a closed maintenance window is enforced.
         let plan_request = PlanRequest { at_unix_ms: 0, ..plan_request };
-        self.read_barrier().await?;
-        self.authorize_start(&actor, &plan_request, !request.accepted_data_loss.is_empty())?;
         // A retried request gets its stored response, even if the group has changed since.
         let id = (!request.request_id.is_empty()).then_some(request.request_id);
         let known = id.as_ref().and_then(|id| {

@@ -34,7 +34,6 @@ impl OperatorApi {
         actor: ChangeActor,
         request: ClusterRequest,
     ) -> Result<MembershipChangeView, Status> {
-        self.read_barrier().await?;
         let recovery = self.recovery();
         self.wait_for_agents(|| !recovery.is_provisional() && self.all_hosts_report()).await;
         let hosts_ahead = recovery.check_hosts().await;

@@ -24,7 +24,7 @@ use tonic::transport::Channel;
 
 use super::*;
 use crate::{
-    api::{certificates::CertificatesApi, views::tests::api},
+    api::{certificates::CertificatesApi, operator_service::OperatorService, views::tests::api},
     authorization::*,
     state::definitions::tests::UNFENCED,
 };
@@ -208,7 +208,8 @@ impl<'a> TlsTestServer<'a> {
             (fixture.identity("baton://coordinator/c1", &["127.0.0.1".to_owned()]), TlsAcceptOptions::default());
         let incoming = IncomingTlsConnections::start(listener, tls, accept.clone(), CancellationToken::new());
         let certificates = CertificatesServer::new(CertificatesApi::new(api.log.clone(), None));
-        let server = accept.server().add_service(OperatorServer::new(api)).add_service(certificates);
+        let server =
+            accept.server().add_service(OperatorServer::new(OperatorService::new(api))).add_service(certificates);
         tokio::spawn(server.serve_with_incoming(incoming));
         fixture
     }

@@ -1,11 +1,22 @@
 //! Tests an admin whose access is restricted to certain groups. That admin must not be able to run anything on the
-//! hosts of other groups.
+//! hosts of other groups, or to change the cluster.
 
-use std::{fs, time::SystemTime};
+use std::{
+    collections::BTreeSet,
+    fs,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::SystemTime,
+};
 
 use baton_model::time::Moment;
 use baton_platform::identity::OperatorRole;
-use baton_system_tests::{TestInstallation, eventually, procedure::gate, world::CommandOutput};
+use baton_proto::v1::{ClusterRequest, operator_client::OperatorClient};
+use baton_system_tests::{TestInstallation, calls, eventually, procedure::gate, world::CommandOutput};
+
+use crate::clocks::make_leader;
 
 const TEAM: &str = r#"team: { role: admin, groups: ["test-*"] }, ci: { role: operator, groups: ["test-*"] }"#;
 
@@ -147,4 +158,34 @@ fn scheduled_run_is_dropped_when_host_access_is_revoked() {
         let bookings = world.baton(&["bookings", "-o", "json"]).stdout;
         if bookings.contains("team may not use host db1") { Ok(()) } else { Err(bookings) }
     });
+}
+
+/// A coordinator is the leader for a moment before it has applied its first entry. The clients call all the time, so
+/// that some calls arrive in that moment.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn newly_elected_leader_enforces_access_file() {
+    let world = TestInstallation::start(&[]);
+    set_access(&world, TEAM);
+    let identity = world.cluster.operator("team", OperatorRole::Admin).expect("an identity");
+    let is_over = Arc::new(AtomicBool::new(false));
+    let keep_calling = |number: usize| {
+        let mut client = OperatorClient::new(calls::channel(&world.cluster, number, &identity));
+        let is_over = is_over.clone();
+        tokio::spawn(async move {
+            // No coordinator has this name, so a call that gets past the access file fails with another code.
+            let request = ClusterRequest { verb: "transfer".to_owned(), to: "c9".to_owned(), ..Default::default() };
+            let mut codes = BTreeSet::new();
+            while !is_over.load(Ordering::Relaxed) {
+                let refusal = client.cluster(request.clone()).await.expect_err("c9 does not exist");
+                codes.extend(baton_wire::fault::from_status(&refusal).map(|fault| fault.code));
+            }
+            codes
+        })
+    };
+    let clients = [0, 1, 2].map(keep_calling);
+    tokio::task::block_in_place(|| (1..=6).for_each(|round| make_leader(&world, round % 3)));
+    is_over.store(true, Ordering::Relaxed);
+    for client in clients {
+        assert_eq!(Vec::from_iter(client.await.expect("the client does not panic")), ["BTN-0224"]);
+    }
 }

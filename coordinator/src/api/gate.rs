@@ -1,0 +1,161 @@
+//! The only way from a gRPC request to the operator API.
+//!
+//! [`OperatorGate`] hands out the API only together with an authorized request, and accepts only a request that states
+//! its permission. A call that skips authorization therefore does not compile.
+
+use baton_model::{
+    author::ChangeActor,
+    ids::{GroupName, RunId},
+};
+use baton_platform::identity::{OperatorRole, require_operator};
+use baton_proto::v1::{
+    ActRequest, ApplyRequest, BackupRequest, ClusterRequest, GetRequest, ListRequest, PlanRequest, ReadTaskFileRequest,
+    SitePlanRequest, SiteStartRequest, StartRequest, WatchRequest,
+};
+use tonic::{Request, Status};
+
+use super::{
+    errors::{error_status, parse_name},
+    operator::OperatorApi,
+    permissions::call_of_verb,
+    queries::{ClusterVerb, DocumentQuery, ListQuery},
+};
+use crate::authorization::{AuthorizationTarget, OperatorApiCall};
+
+/// An operator, as identified by the connection's certificate.
+pub(super) struct Caller {
+    pub actor: ChangeActor,
+    role: OperatorRole,
+}
+
+impl Caller {
+    pub fn of<T>(request: &Request<T>) -> Result<Self, Status> {
+        let (name, role) = require_operator(request)?;
+        Ok(Self { actor: ChangeActor::Operator(name.as_str().to_owned()), role })
+    }
+
+    pub fn has_role_for(&self, call: OperatorApiCall) -> bool {
+        self.role >= call.required_role()
+    }
+
+    pub fn require_role_for(&self, call: OperatorApiCall) -> Result<(), Status> {
+        if self.has_role_for(call) {
+            return Ok(());
+        }
+        let (Self { actor, role }, required) = (self, call.required_role());
+        Err(error_status(
+            "BTN-0305",
+            format!("{actor} has the role {role}, but this operation requires {required}."),
+            &format!("Use a certificate with that role: \"baton ca operator NAME --role {required}\"."),
+        ))
+    }
+}
+
+/// What a request refers to, for the access file.
+pub(super) enum RequestScope<'a> {
+    /// The cluster as a whole.
+    Cluster,
+    /// The cluster as a whole, in a call that must work without a leader. Only a leader is sure to have the latest
+    /// access file, so elsewhere the certificate alone authorizes it. That file cannot lock out the admin who repairs
+    /// the cluster.
+    ClusterWithoutLeader,
+    /// Groups that only the handler can determine. It checks each, or omits those that the caller may not see.
+    SeveralGroups,
+    Group(GroupName),
+    Run(RunId),
+    Plan(&'a PlanRequest),
+    Start(&'a StartRequest),
+    Command(&'a ActRequest),
+}
+
+pub(super) trait OperatorRequest {
+    fn permission(&self) -> Result<(OperatorApiCall, RequestScope<'_>), Status>;
+}
+
+pub(super) struct OperatorGate(OperatorApi);
+
+impl OperatorGate {
+    pub fn new(api: OperatorApi) -> Self {
+        Self(api)
+    }
+
+    /// Checks the caller's role, waits until this node's state is current, and checks the access file.
+    pub async fn admit<T: OperatorRequest>(&self, request: Request<T>) -> Result<(&OperatorApi, Caller, T), Status> {
+        let (api, caller, request) = (&self.0, Caller::of(&request)?, request.into_inner());
+        let (call, scope) = request.permission()?;
+        caller.require_role_for(call)?;
+        if !matches!(scope, RequestScope::ClusterWithoutLeader) {
+            api.read_barrier().await?;
+        } else if !api.log.leadership().borrow().ready {
+            return Ok((api, caller, request));
+        }
+        let actor = &caller.actor;
+        api.authorize(actor, call, AuthorizationTarget::default())?;
+        match scope {
+            RequestScope::Cluster | RequestScope::ClusterWithoutLeader | RequestScope::SeveralGroups => {}
+            RequestScope::Group(group) => api.authorize(actor, call, AuthorizationTarget::group(&group))?,
+            RequestScope::Run(run) => api.authorize_run(actor, call, &run)?,
+            RequestScope::Plan(plan) => api.authorize_plan(actor, plan)?,
+            RequestScope::Start(StartRequest { plan, accepted_data_loss, .. }) => {
+                plan.iter().try_for_each(|plan| api.authorize_start(actor, plan, !accepted_data_loss.is_empty()))?;
+            }
+            RequestScope::Command(command) => {
+                // Skipping a step can require more than the verb alone does.
+                let call = api.call_of(command);
+                caller.require_role_for(call)?;
+                api.authorize_act(actor, call, command)?;
+            }
+        }
+        Ok((api, caller, request))
+    }
+}
+
+/// States the permission of each request type.
+macro_rules! permissions {
+    ($($request:ty => |$this:pat_param| $permission:expr,)*) => {$(
+        impl OperatorRequest for $request {
+            fn permission(&self) -> Result<(OperatorApiCall, RequestScope<'_>), Status> {
+                let $this = self;
+                Ok($permission)
+            }
+        }
+    )*};
+}
+
+permissions! {
+    ApplyRequest => |_| (OperatorApiCall::Define, RequestScope::SeveralGroups),
+    PlanRequest => |request| (OperatorApiCall::Plan, RequestScope::Plan(request)),
+    StartRequest => |request| (OperatorApiCall::Start, RequestScope::Start(request)),
+    SitePlanRequest => |_| (OperatorApiCall::Plan, RequestScope::SeveralGroups),
+    SiteStartRequest => |_| (OperatorApiCall::Start, RequestScope::SeveralGroups),
+    ActRequest => |request| (call_of_verb(&request.verb), RequestScope::Command(request)),
+    WatchRequest => |request| (OperatorApiCall::View, RequestScope::Run(parse_name(&request.run)?)),
+    ReadTaskFileRequest => |request| (OperatorApiCall::View, RequestScope::Run(parse_name(&request.run)?)),
+    BackupRequest => |_| (OperatorApiCall::Backup, RequestScope::Cluster),
+    GetRequest => |request| match DocumentQuery::parse(request)? {
+        DocumentQuery::Run(run, _) => (OperatorApiCall::View, RequestScope::Run(run)),
+        DocumentQuery::Group(group) => (OperatorApiCall::View, RequestScope::Group(group)),
+        DocumentQuery::Files(group) => (OperatorApiCall::Files, RequestScope::Group(group)),
+        DocumentQuery::SiteMove(_) | DocumentQuery::Status | DocumentQuery::Quarter => {
+            (OperatorApiCall::View, RequestScope::SeveralGroups)
+        }
+        DocumentQuery::Audit => (OperatorApiCall::Audit, RequestScope::Cluster),
+        DocumentQuery::Notices => (OperatorApiCall::Notices, RequestScope::Cluster),
+        DocumentQuery::Discovery(_) => (OperatorApiCall::Discover, RequestScope::Cluster),
+    },
+    ListRequest => |request| match ListQuery::parse(request)? {
+        ListQuery::Runs(Some(group)) => (OperatorApiCall::View, RequestScope::Group(group)),
+        ListQuery::Runs(None) | ListQuery::SiteMoves | ListQuery::Hosts => {
+            (OperatorApiCall::View, RequestScope::SeveralGroups)
+        }
+        ListQuery::Members => (OperatorApiCall::Members, RequestScope::Cluster),
+    },
+    ClusterRequest => |request| match ClusterVerb::parse(request)? {
+        ClusterVerb::Status | ClusterVerb::ForceQuorum => {
+            (OperatorApiCall::Cluster, RequestScope::ClusterWithoutLeader)
+        }
+        ClusterVerb::Transfer | ClusterVerb::Recover | ClusterVerb::ChangeMembers => {
+            (OperatorApiCall::Cluster, RequestScope::Cluster)
+        }
+    },
+}

@@ -1,0 +1,156 @@
+//! The operator gRPC service. Every call passes [`OperatorGate`], which also makes reads linearizable and redirects a
+//! follower's clients to the leader.
+
+use std::pin::Pin;
+
+use baton_model::ids::{HostName, RunId};
+use baton_proto::v1::{
+    ActReply, ActRequest, ApplyReply, ApplyRequest, BackupRequest, ClusterRequest, Document, FileChunk, GetRequest,
+    ListRequest, PlanReply, PlanRequest, ReadTaskFileRequest, SitePlanRequest, SiteStartRequest, StartReply,
+    StartRequest, WatchReply, WatchRequest, operator_server::Operator,
+};
+use baton_wire::fault::to_status;
+use futures::Stream;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+use super::{
+    errors::parse_name,
+    gate::{Caller, OperatorGate},
+    operator::OperatorApi,
+    queries::{ClusterVerb, DocumentQuery, ListQuery},
+    streams::forward_file,
+    views::{document, json},
+};
+use crate::{authorization::OperatorApiCall, blocking, cluster::backup};
+
+type GrpcResult<T> = Result<Response<T>, Status>;
+type GrpcStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+pub struct OperatorService(OperatorGate);
+
+impl OperatorService {
+    pub fn new(api: OperatorApi) -> Self {
+        Self(OperatorGate::new(api))
+    }
+}
+
+#[tonic::async_trait]
+impl Operator for OperatorService {
+    type WatchStream = GrpcStream<WatchReply>;
+    type ReadTaskFileStream = GrpcStream<FileChunk>;
+    type BackupStream = GrpcStream<FileChunk>;
+
+    async fn apply(&self, request: Request<ApplyRequest>) -> GrpcResult<ApplyReply> {
+        let (api, caller, request) = self.0.admit(request).await?;
+        Ok(Response::new(ApplyReply { document: json(&api.apply(caller.actor, request).await?) }))
+    }
+
+    async fn plan(&self, request: Request<PlanRequest>) -> GrpcResult<PlanReply> {
+        let (api, caller, request) = self.0.admit(request).await?;
+        // A dry run that queries hosts needs its own permission, because the hosts run commands and queries with inputs
+        // from the request.
+        let may_query_hosts =
+            caller.has_role_for(OperatorApiCall::QueryHosts) && api.may_query_hosts(&caller.actor, &request);
+        Ok(Response::new(PlanReply { document: api.show_plan(&caller.actor, &request, may_query_hosts).await? }))
+    }
+
+    async fn start(&self, request: Request<StartRequest>) -> GrpcResult<StartReply> {
+        let (api, caller, request) = self.0.admit(request).await?;
+        Ok(Response::new(api.start_plan(caller.actor, request).await?))
+    }
+
+    async fn plan_site(&self, request: Request<SitePlanRequest>) -> GrpcResult<Document> {
+        let (api, caller, request) = self.0.admit(request).await?;
+        let is_operator = caller.has_role_for(OperatorApiCall::QueryHosts);
+        let view = api.preview_site_move(&caller.actor, &request, is_operator).await?;
+        Ok(Response::new(Document { json: blocking::run_queued(|| document(&view)).await? }))
+    }
+
+    async fn start_site(&self, request: Request<SiteStartRequest>) -> GrpcResult<Document> {
+        let (api, caller, request) = self.0.admit(request).await?;
+        let id = api.start_site_move(&caller.actor, &request).await?;
+        Ok(Response::new(Document { json: api.site_move(&caller.actor, &id)? }))
+    }
+
+    async fn act(&self, request: Request<ActRequest>) -> GrpcResult<ActReply> {
+        let (api, caller, request) = self.0.admit(request).await?;
+        Ok(Response::new(ActReply { document: api.act(caller.actor, request).await? }))
+    }
+
+    async fn watch(&self, request: Request<WatchRequest>) -> GrpcResult<Self::WatchStream> {
+        let (api, caller, request) = self.0.admit(request).await?;
+        let id: RunId = parse_name(&request.run)?;
+        if !api.log.with(|replica| replica.state.runs.contains_key(&id)) {
+            return Err(api.run_not_found(&id));
+        }
+        let (sender, receiver) = tokio::sync::mpsc::channel(4);
+        let api = api.clone();
+        tokio::spawn(async move { api.stream_run(&caller.actor, &id, sender).await });
+        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
+    }
+
+    async fn get(&self, request: Request<GetRequest>) -> GrpcResult<Document> {
+        let (api, Caller { actor, .. }, request) = self.0.admit(request).await?;
+        let json = match DocumentQuery::parse(&request)? {
+            DocumentQuery::Run(run, task) => {
+                blocking::run_queued(|| document(&api.truncated_run_view(&actor, &run, task.as_ref())?)).await?
+            }
+            DocumentQuery::Group(group) => {
+                api.recovery().check_hosts().await;
+                api.group(&group).await?
+            }
+            DocumentQuery::Files(group) => api.group_files(&group).await?,
+            DocumentQuery::SiteMove(id) => api.site_move(&actor, &id)?,
+            DocumentQuery::Status => api.status(&api.visible_groups(&actor)).await?,
+            DocumentQuery::Audit => api.audit(&request.name).await?,
+            DocumentQuery::Notices => api.notices()?,
+            DocumentQuery::Discovery(host) => document(&api.discover(&host).await)?,
+            DocumentQuery::Quarter => api.quarterly_report(&actor, &request.name).await?,
+        };
+        Ok(Response::new(Document { json }))
+    }
+
+    async fn list(&self, request: Request<ListRequest>) -> GrpcResult<Document> {
+        let (api, Caller { actor, .. }, request) = self.0.admit(request).await?;
+        let json = match ListQuery::parse(&request)? {
+            ListQuery::Runs(group) => {
+                group.iter().try_for_each(|group| api.with_group(group, |_| Ok(())))?;
+                api.runs(group.as_ref(), &api.visible_groups(&actor))?
+            }
+            ListQuery::SiteMoves => api.site_moves(&actor)?,
+            ListQuery::Hosts => api.hosts(&api.visible_groups(&actor)).await?,
+            ListQuery::Members => json(&api.cluster_view().await),
+        };
+        Ok(Response::new(Document { json }))
+    }
+
+    async fn read_task_file(&self, request: Request<ReadTaskFileRequest>) -> GrpcResult<Self::ReadTaskFileStream> {
+        let (api, _, request) = self.0.admit(request).await?;
+        let host: HostName = parse_name(&request.host)?;
+        let parts = api.task_file(&host, request).map_err(|fault| to_status(&fault))?;
+        let (sender, receiver) = tokio::sync::mpsc::channel(4);
+        tokio::spawn(forward_file(parts, sender));
+        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
+    }
+
+    async fn cluster(&self, request: Request<ClusterRequest>) -> GrpcResult<Document> {
+        let (api, Caller { actor, .. }, request) = self.0.admit(request).await?;
+        let json = match ClusterVerb::parse(&request)? {
+            ClusterVerb::Status => json(&api.cluster_view().await),
+            ClusterVerb::Transfer => json(&api.transfer_leadership(&request.to).await?),
+            ClusterVerb::ChangeMembers => json(&api.change_members(actor, request).await?),
+            ClusterVerb::ForceQuorum => json(&api.force_quorum(actor, request).await?),
+            ClusterVerb::Recover => json(&api.recover(actor, request).await?),
+        };
+        Ok(Response::new(Document { json }))
+    }
+
+    async fn backup(&self, request: Request<BackupRequest>) -> GrpcResult<Self::BackupStream> {
+        let (api, ..) = self.0.admit(request).await?;
+        let (state, trail) = api.log.with(|replica| (replica.state.clone(), replica.audit.clone()));
+        let now = api.proposer.now();
+        let file = blocking::run_queued(|| backup::create(api.log.cluster(), api.log.ids(), &state, &trail, now)).await;
+        Ok(Response::new(Box::pin(tokio_stream::iter(backup::into_chunks(file)))))
+    }
+}
