@@ -130,6 +130,9 @@ pub enum GatedClusterFeature {
     RevocationIds,
     /// A coordinator that starts over with an empty Raft log gets a new node ID, instead of reusing its old one.
     UniqueNodeIds,
+    /// A second server under a synchronous standby's name invalidates the evidence that replication is synchronous, and
+    /// a promotion must reach the position that the primary last saw confirmed.
+    StandbyIdentityChecks,
     /// A revocation covers the replacement certificates in use, even if their CA's clock was ahead.
     RevokedReplacements,
 }
@@ -178,7 +181,7 @@ impl GatedClusterFeature {
             | Self::WebhookHeaders
             | Self::RevocationIds
             | Self::UniqueNodeIds => FeatureLevel(7),
-            Self::RevokedReplacements => FeatureLevel(8),
+            Self::StandbyIdentityChecks | Self::RevokedReplacements => FeatureLevel(8),
         }
     }
 }

@@ -20,7 +20,9 @@ pub use assessment::{
     assess,
 };
 pub use expressions::{ReplicationStatusExpressions, output_scope};
-pub use postgresql::{void_contradicted_proof, void_proof, voided_proof_time};
+pub use postgresql::{
+    confirmed_position, shared_standby_names, void_contradicted_proof, void_proof, voided_proof_time,
+};
 pub use progress::ReplicationProgress;
 pub use replica::{CommitQuorum, REPLICA_KEY, ReplicaState, ReplicationPosition, StreamPosition};
 pub use source::ReplicationStatusSource;

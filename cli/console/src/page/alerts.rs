@@ -134,6 +134,7 @@ pub fn title(alert: &Alert, groups: &[GroupView]) -> String {
         "outdated-primary" => "the primary has outdated data".to_owned(),
         "commits-blocked" => "commits are blocked".to_owned(),
         "log-truncation" => "the transaction log cannot be truncated".to_owned(),
+        "shared-standby-name" => "several servers share a standby's name".to_owned(),
         "synchronous" => "synchronous replication is degraded".to_owned(),
         "warning" => "monitoring or fencing needs attention".to_owned(),
         "standby" => "no standby can take over".to_owned(),

@@ -51,12 +51,13 @@ pub(super) fn record(
         return Ok(ProposalResult::Already);
     }
     crate::progress::detect_outdated_primary(group, host, sampled);
-    crate::progress::weaken_contradicted_set(group, host, sampled);
+    let counts_senders = level.has(GatedClusterFeature::StandbyIdentityChecks);
+    crate::progress::weaken_contradicted_set(group, host, sampled, counts_senders);
     crate::progress::clear_disproved_divergence(group, host, sampled);
     if level.has(GatedClusterFeature::ReplicationProgress) {
         let mut voided = false;
         for fact in group.facts.values_mut() {
-            voided |= void_contradicted_proof(fact, host, &sampled.data, sampled.seen);
+            voided |= void_contradicted_proof(fact, host, &sampled.data, sampled.seen, counts_senders);
         }
         group.revision += u64::from(voided);
     }

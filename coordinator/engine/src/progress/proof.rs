@@ -3,18 +3,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use baton_model::{group::FencingMode, ids::HostName, replication::ReplicationPosition, runbook::ADOPT};
+use baton_model::{
+    data_loss::HostSamples,
+    group::FencingMode,
+    ids::HostName,
+    replication::{ReplicationPosition, confirmed_position},
+    runbook::ADOPT,
+};
 
-use crate::state::{Group, PromotionProof, ReplicatedState, Run};
+use crate::{
+    level::{FeatureLevel, GatedClusterFeature},
+    state::{Group, PromotionProof, ReplicatedState, Run},
+};
 
 /// Returns a server that has every acknowledged commit, or the reason why none is known to.
-pub(super) fn find(group: &Group, run: &Run) -> Result<PromotionProof, String> {
+pub(super) fn find(level: FeatureLevel, group: &Group, run: &Run) -> Result<PromotionProof, String> {
     let rule = group.definition.replication.as_ref().ok_or("the group has no \"replication\" section")?;
     let (set, replicas) = (&group.replication.set, &run.replication.replicas);
     let stopped = replicas.iter().filter(|(_, state)| state.is_final);
     let stopped: BTreeMap<&HostName, &ReplicationPosition> =
         stopped.filter_map(|(host, state)| Some((host, state.position.as_ref()?))).collect();
     let target = run.plan.new.as_ref().and_then(|new| rule.hosts.get(new));
+    let confirmed = last_confirmed(group).filter(|_| level.has(GatedClusterFeature::StandbyIdentityChecks));
     // Prefer the target among equals, because it then needs no catch-up.
     let most_advanced = |hosts: &BTreeSet<&HostName>, fenced_by: BTreeSet<HostName>| {
         let covers_all = |host: &&HostName| hosts.iter().all(|other| stopped[host].covers(stopped[other]));
@@ -33,6 +43,7 @@ pub(super) fn find(group: &Group, run: &Run) -> Result<PromotionProof, String> {
         stopped.keys().copied().filter(|host| set.trusts(host, &replicas[*host])).collect();
     if set.is_intersected_by(counted.len())
         && let Some(proof) = most_advanced(&counted, counted.iter().copied().cloned().collect())
+        && confirmed.is_none_or(|confirmed| proof.position.covers(&confirmed))
     {
         return Ok(proof);
     }
@@ -58,17 +69,30 @@ pub(super) fn find(group: &Group, run: &Run) -> Result<PromotionProof, String> {
     Err(format!("the old primary has not reported its final position, and {reason}"))
 }
 
+/// Returns the position that the primary last saw its synchronous standbys confirm. If the real standbys end before it,
+/// another server has confirmed commits under one of their names.
+fn last_confirmed(group: &Group) -> Option<ReplicationPosition> {
+    let host = group.definition.replication.as_ref()?.hosts.get(&group.primary)?;
+    let samples = group.samples.values().filter_map(|hosts| hosts.get(host).and_then(HostSamples::primary));
+    let mut current = samples.filter(|sample| sample.seen > group.replication.since);
+    let (confirmed, baseline) =
+        (current.find_map(|sample| confirmed_position(&sample.data))?, group.replication.set.baseline.as_ref()?);
+    // An offset before the baseline may belong to an earlier timeline.
+    (confirmed.timeline() == baseline.timeline() && confirmed.covers(baseline)).then_some(confirmed)
+}
+
 /// Checks that the role may move to the run's target. Returns `Ok(None)` if it moves without a proof: the group has no
 /// `replication` section, an operator has accepted data loss, or the run only records a move.
 pub(super) fn for_transfer(state: &ReplicatedState, run: &Run) -> Result<Option<PromotionProof>, String> {
     let Some(group) = state.groups.get(&run.id.group) else { return Ok(None) };
     let Some((rule, new)) = group.definition.replication.as_ref().zip(run.plan.new.as_ref()) else { return Ok(None) };
     let reached = rule.hosts.get(new).and_then(|host| run.replication.replicas.get(host)?.position.as_ref());
-    let proof =
-        find(group, run).and_then(|proof| match reached.is_some_and(|reached| reached.covers(&proof.position)) {
+    let proof = find(state.level, group, run).and_then(|proof| {
+        match reached.is_some_and(|reached| reached.covers(&proof.position)) {
             true => Ok(proof),
             false => Err(format!("it has not reached the final position of {}", proof.member)),
-        });
+        }
+    });
     match proof {
         Ok(proof) => Ok(Some(proof)),
         Err(_) if run.plan.loses_data || run.plan.runbook.as_str() == ADOPT => Ok(None),

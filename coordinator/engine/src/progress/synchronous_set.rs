@@ -10,7 +10,7 @@ use baton_model::{
     data_loss::TimestampedHostSample,
     ids::{HostName, MemberName, TaskId},
     plan::PlanStep,
-    replication::{ReplicaState, ReplicationPosition},
+    replication::{ReplicaState, ReplicationPosition, shared_standby_names},
     time::Moment,
 };
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ pub(super) fn prepare_step(state: &mut ReplicatedState, run: &mut Run, step: &Pl
             return Err(format!("the parameters of {} must be a map, not {params}", task.action));
         }
         match task.action.as_str() {
-            replica::CATCH_UP => params["until"] = json!(proof::find(group, run)?.position),
+            replica::CATCH_UP => params["until"] = json!(proof::find(state.level, group, run)?.position),
             action if rule.hosts.get(&group.primary) != Some(&task.host) => {
                 return Err(format!("{action} must run on the primary {}, not on {}", group.primary, task.host));
             }
@@ -136,7 +136,7 @@ pub(crate) fn record_replica_report(
 /// Returns the value that a step registers instead of its hosts' results, if it stops a server or its replication.
 pub(super) fn registered_proof(state: &ReplicatedState, run: &Run, step: &PlanStep) -> Option<Value> {
     step.tasks().iter().find(|task| [replica::STOP, replica::STOP_REPLICATION].contains(&task.action.as_str()))?;
-    Some(json!(proof::find(state.groups.get(&run.id.group)?, run).ok()))
+    Some(json!(proof::find(state.level, state.groups.get(&run.id.group)?, run).ok()))
 }
 
 /// Replaces the set after the role has moved to `group.primary`. The promotion then applies it.
@@ -199,8 +199,14 @@ pub(crate) fn clear_disproved_divergence(group: &mut Group, host: &HostName, sam
     }
 }
 
-/// Weakens the set if a sample shows that the primary's setting was changed outside Baton.
-pub(crate) fn weaken_contradicted_set(group: &mut Group, host: &HostName, sample: &TimestampedHostSample) {
+/// Weakens the set if a sample shows that the primary's setting was changed outside Baton. With `counts_senders`, also
+/// if a second server replicates under the name of one of its standbys.
+pub(crate) fn weaken_contradicted_set(
+    group: &mut Group,
+    host: &HostName,
+    sample: &TimestampedHostSample,
+    counts_senders: bool,
+) {
     let is_primary =
         group.definition.replication.as_ref().is_some_and(|rule| rule.hosts.get(&group.primary) == Some(host));
     if !is_primary || sample.seen <= group.replication.since {
@@ -208,7 +214,8 @@ pub(crate) fn weaken_contradicted_set(group: &mut Group, host: &HostName, sample
     }
     let Some(seen) = ReplicaState::from_result(&sample.data).and_then(|state| state.quorum) else { return };
     let set = &mut group.replication.set;
-    if seen.required_acks < set.required_acks || !seen.standbys.is_subset(&set.quorum().standbys) {
+    let is_impersonated = counts_senders && !shared_standby_names(&sample.data, []).is_empty();
+    if is_impersonated || seen.required_acks < set.required_acks || !seen.standbys.is_subset(&set.quorum().standbys) {
         // Commits since the change may be on the primary alone, or on servers that Baton does not know.
         set.weaken(&SynchronousSet::default());
     }

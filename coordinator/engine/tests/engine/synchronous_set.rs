@@ -2,6 +2,7 @@
 
 use baton_engine::{
     command::{GroupDefinition, GroupLeaseSettings, LogCommand},
+    level::FeatureLevel,
     state::ReplicationState,
 };
 use baton_model::{
@@ -224,6 +225,43 @@ fn only_newer_contradicting_sample_of_primary_weakens_set() {
     assert_eq!(required_acks_after("h1", 1, quorum(1, &["h2"])), 1);
     assert_eq!(required_acks_after("h1", 0, quorum(0, &[])), 1);
     assert_eq!(required_acks_after("h2", 1, quorum(0, &[])), 1);
+}
+
+/// Returns a group at this feature level, after a sample of its primary with these WAL senders.
+fn with_senders(level: u32, senders: &[(&str, u64)]) -> EngineFixture {
+    let mut fixture = replicated("quorum", 0);
+    fixture.state.level = FeatureLevel(level);
+    fixture.advance_clock(1);
+    let sender = |(name, replayed): &(&str, u64)| {
+        let is_shared = senders.iter().filter(|(other, _)| other == name).count() > 1;
+        json!({ "name": name, "state": "streaming", "sync": "quorum", "replayed": replayed, "name_is_shared": is_shared })
+    };
+    let data = json!({
+        "role": "primary", "system": "1", "timeline": 1, "synchronous": "ANY 1 (h2, h3)",
+        "standbys": senders.iter().map(sender).collect::<Vec<_>>(),
+        "replica": { "is_primary": true, "position": position(200), "quorum": quorum(1, &["h2", "h3"]) },
+    });
+    let sampled = TimestampedHostSample::new(fixture.now, data);
+    fixture.propose(LogCommand::RecordSample { group: group(), sample: name("wal"), host: name("h1"), sampled });
+    fixture
+}
+
+#[test]
+fn second_sender_under_synchronous_name_weakens_set() {
+    let required_acks = |level, name| replication(&with_senders(level, &[(name, 100), (name, 100)])).set.required_acks;
+    assert_eq!([required_acks(8, "h2"), required_acks(8, "walreceiver"), required_acks(7, "h2")], [0, 1, 1]);
+}
+
+#[test]
+fn standbys_behind_last_confirmed_position_prove_nothing() {
+    let primary_after = |level, senders: &[(&str, u64)]| {
+        let mut fixture = with_senders(level, senders);
+        fail_over(&mut fixture, &[("h2", stopped(120)), ("h3", stopped(110))]);
+        fixture.primary().0
+    };
+    assert_eq!(primary_after(8, &[("h2", 150), ("h3", 110)]), "db1");
+    assert_eq!(primary_after(8, &[("h2", 120), ("h3", 110), ("barman", 200)]), "db2");
+    assert_eq!(primary_after(7, &[("h2", 150), ("h3", 110)]), "db2");
 }
 
 #[test]

@@ -108,8 +108,8 @@ params!(
     /// Reports the role, WAL position, standbys and replication slots of a server.
     ///
     /// - Registers: `role`, `system`, `version`, `timeline`, `wal` (the end of WAL, in bytes), `replayed`, `upstream`,
-    ///   `streaming`, `synchronous`, `standbys` (each `{ name, address, state, sync, behind }`) and `slots` (each
-    ///   `{ name, active, status, keeps, logical }`).
+    ///   `streaming`, `synchronous`, `standbys` (each `{ name, address, state, sync, behind, replayed, name_is_shared }`)
+    ///   and `slots` (each `{ name, active, status, keeps, logical }`).
     /// - Feature level: 5.
     ///
     /// The `role` of a running server is `primary` or `standby`. If the server is not running, it is `stopped` (a

@@ -36,7 +36,8 @@ pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
     });
     let synchronous =
         synchronous_off(group).or_else(|| asynchronous_fallback(group)).or_else(|| restarted_standby(group));
-    unready.chain(blocked_commits(group)).chain(blocked_log_truncation(group)).chain(synchronous).collect()
+    let of_primary = [blocked_commits(group), blocked_log_truncation(group), shared_standby_name(group), synchronous];
+    unready.chain(of_primary.into_iter().flatten()).collect()
 }
 
 fn outdated_primary(group: &GroupView) -> Alert {
@@ -111,6 +112,17 @@ fn blocked_log_truncation(group: &GroupView) -> Option<Alert> {
         Alert::for_group(group, LOG_TRUNCATION_KEY, AlertSeverity::Warning, message)
             .with_command(status_command(group)),
     )
+}
+
+fn shared_standby_name(group: &GroupView) -> Option<Alert> {
+    let name = group.members.iter().find_map(|member| member.replication.as_ref()?.shared_standby_names.first())?;
+    let message = format!(
+        "several servers replicate from {} as {name:?}, so that standby cannot count as synchronous; find them in \
+         pg_stat_replication, and stop the copy or change its application_name",
+        group.primary
+    );
+    let alert = Alert::for_group(group, "shared-standby-name", AlertSeverity::Warning, message);
+    Some(alert.with_command(status_command(group)))
 }
 
 fn synchronous_off(group: &GroupView) -> Option<Alert> {

@@ -3,7 +3,7 @@
 //! Every standby disconnects and falls behind once its primary has failed. So a disconnection or lag only counts
 //! against a standby if it was observed while the primary was still responding.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use baton_encoding::join_truncated;
 use serde::{Deserialize, Serialize};
@@ -130,6 +130,9 @@ pub struct MemberReplicationStatus {
     /// Set on the primary if a standby keeps it from truncating its transaction log. Holds the explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_log_truncation: Option<String>,
+    /// On the primary, the standby names under which more than one server replicates.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub shared_standby_names: BTreeSet<String>,
 }
 
 /// The last replication sample in which the primary still reported itself as primary. Standbys are compared against it.
@@ -239,6 +242,7 @@ impl<'a> ReplicationAssessor<'a> {
             blocked_commits: None,
             cannot_follow: None,
             blocked_log_truncation: None,
+            shared_standby_names: BTreeSet::new(),
         }
     }
 
@@ -254,6 +258,7 @@ impl<'a> ReplicationAssessor<'a> {
             blocked_commits: source.blocked_commits(answer),
             cannot_follow: source.cannot_follow(answer),
             blocked_log_truncation: source.blocked_log_truncation(answer),
+            shared_standby_names: super::shared_standby_names(answer, self.sample.hosts.iter().map(|host| host.host)),
             ..self.member(host, status)
         }
     }

@@ -1,12 +1,12 @@
 //! Derives the status of PostgreSQL streaming replication from `pg.state` results. Older agents omit the optional
 //! fields.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus};
+use super::{ReplicationMode, ReplicationPosition, ReplicationRole, ReplicationState, ReplicationStatus};
 use crate::{
     ids::HostName,
     time::{Moment, TimeSpan},
@@ -53,6 +53,10 @@ struct WalSender {
     name: String,
     state: String,
     sync: String,
+    #[serde(default)]
+    replayed: u64,
+    #[serde(default)]
+    name_is_shared: bool,
 }
 
 #[derive(Deserialize)]
@@ -90,6 +94,15 @@ impl PgServerState {
     fn always_waits_for(&self, standby: &str) -> bool {
         let (count, names) = self.synchronous_standbys();
         count >= names.len() && !names.contains(&"*") && names.iter().any(|name| name.eq_ignore_ascii_case(standby))
+    }
+
+    /// The senders under this `application_name`, which PostgreSQL compares without regard to case.
+    fn senders_of(&self, standby: &str) -> impl Iterator<Item = &WalSender> {
+        self.standbys.iter().filter(move |sender| sender.name.eq_ignore_ascii_case(standby))
+    }
+
+    fn is_name_shared(&self, standby: &str) -> bool {
+        self.senders_of(standby).any(|sender| sender.name_is_shared)
     }
 
     fn is_synchronous(&self, standby: &str) -> bool {
@@ -160,6 +173,10 @@ fn standby_status(host: &HostName, server: &PgServerState, primary: Option<&PgSe
         (ReplicationState::Paused, "WAL replay is paused. To resume it: SELECT pg_wal_replay_resume()".to_owned())
     } else if let Some(blocker) = &server.replay_blocked_by {
         (ReplicationState::Paused, format!("WAL replay is blocked: {blocker}"))
+    } else if primary.is_some_and(|primary| lacks_confirmed_wal(server, primary)) {
+        let reason = "it lacks WAL that was confirmed under its name. Unless it is still replaying, it was restored, or \
+                      another server uses its application_name";
+        (ReplicationState::Broken, reason.to_owned())
     } else if server.upstream.is_none() {
         (ReplicationState::Disconnected, "it is not streaming WAL".to_owned())
     } else if let Some(name) = server.name.as_ref().filter(|name| server.replica.is_some() && *name != host.as_str()) {
@@ -180,6 +197,41 @@ fn standby_status(host: &HostName, server: &PgServerState, primary: Option<&PgSe
         lag_bytes: behind.filter(|_| state != ReplicationState::Broken),
         ..ReplicationStatus::default()
     }
+}
+
+/// Whether a disconnected synchronous standby is behind the position that the primary last saw under its name. In a
+/// group with a `replication` section, the proof for a promotion checks [`confirmed_position`] instead.
+fn lacks_confirmed_wal(standby: &PgServerState, primary: &PgServerState) -> bool {
+    let Some((name, wal)) = standby.name.as_ref().zip(standby.wal) else { return false };
+    standby.replica.is_none()
+        && standby.upstream.is_none()
+        && primary.always_waits_for(name)
+        && primary.senders_of(name).any(|sender| sender.replayed > wal)
+}
+
+/// Returns the names under which several servers replicate from this primary. Only those count that are synchronous or
+/// among `hosts`: asynchronous standbys often share a default name.
+pub fn shared_standby_names<'a>(data: &Value, hosts: impl IntoIterator<Item = &'a HostName>) -> BTreeSet<String> {
+    let Some(primary) = PgServerState::parse(data) else { return BTreeSet::new() };
+    let mut names = primary.synchronous_standbys().1;
+    for host in hosts {
+        names.push(host.as_str());
+    }
+    names.into_iter().filter(|name| primary.is_name_shared(name)).map(str::to_owned).collect()
+}
+
+/// Returns the position that a quorum of this primary's synchronous standbys had replayed. `data` is a result of
+/// `replica.status`.
+pub fn confirmed_position(data: &Value) -> Option<ReplicationPosition> {
+    let primary = PgServerState::parse(data)?;
+    let replica = primary.replica.as_ref()?;
+    let (quorum, mut position) = (replica.quorum.as_ref()?, replica.position.clone()?);
+    let senders = quorum.standbys.iter().flat_map(|name| primary.senders_of(name));
+    let mut replayed: Vec<u64> = senders.map(|sender| sender.replayed).collect();
+    replayed.sort_unstable();
+    position.streams.get_mut("wal")?.offset =
+        *replayed.iter().nth_back(usize::from(quorum.required_acks).checked_sub(1)?)?;
+    Some(position)
 }
 
 fn divergence(standby: &PgServerState, primary: &PgServerState) -> Option<String> {
@@ -235,12 +287,18 @@ fn valid_proof(fact: &Value) -> Option<SynchronousReplicationRecord> {
 
 /// Invalidates `fact` if the host's current status contradicts it. `fact` is a stored `pg.synchronous` result, which
 /// proves that replication is synchronous. `data` is the `pg.state` result from `host`. Returns whether the proof was
-/// invalidated.
+/// invalidated. With `counts_senders`, a second server under a standby's name contradicts it too.
 ///
 /// The proof is invalidated by adding a `role` field to it. This works with every Baton release, because all agents and
 /// runbooks reject a proof that has this field. The proof is not deleted, because older runbooks would then fall back
 /// to another stored result.
-pub fn void_contradicted_proof(fact: &mut Value, host: &HostName, data: &Value, seen: Moment) -> bool {
+pub fn void_contradicted_proof(
+    fact: &mut Value,
+    host: &HostName,
+    data: &Value,
+    seen: Moment,
+    counts_senders: bool,
+) -> bool {
     let Some((proof, server)) = valid_proof(fact).zip(PgServerState::parse(data)) else { return false };
     let is_same_primary = server.role == "primary"
         && server.system == proof.system
@@ -251,8 +309,9 @@ pub fn void_contradicted_proof(fact: &mut Value, host: &HostName, data: &Value, 
     let is_newer = proof.taken_ms.zip(server.taken_ms).is_none_or(|(proven, sampled)| sampled > proven);
     // A proof of synchronous replication is valid only on the PostgreSQL timeline on which it was taken. If the same
     // server is promoted again later, it starts a new timeline, which invalidates the proof.
-    let holds =
-        server.timeline == proof.timeline && proof.standbys.iter().all(|standby| server.always_waits_for(standby));
+    let confirms =
+        |standby: &String| server.always_waits_for(standby) && !(counts_senders && server.is_name_shared(standby));
+    let holds = server.timeline == proof.timeline && proof.standbys.iter().all(confirms);
     let is_contradicted = is_same_primary && is_newer && !holds;
     if is_contradicted {
         fact["role"] = "primary".into();
@@ -300,7 +359,11 @@ mod tests {
     #[test]
     fn stored_sync_replication_record_is_invalidated_when_commits_become_asynchronous() {
         let host = HostName::new("pg1").expect("a name");
+        let shared =
+            |name: &str| json!({ "standbys": [{ "name": name, "state": "", "sync": "", "name_is_shared": true }] });
         for (data, is_voided) in [
+            (primary("2 (pg2, pg3)", shared("PG3")), true),
+            (primary("2 (pg2, pg3)", shared("walreceiver")), false),
             (primary(r#"2 ("pg2", "pg3")"#, json!({})), false),
             (primary("ANY 2 (PG2, pg3)", json!({})), false),
             (primary("", json!({})), true),
@@ -315,7 +378,7 @@ mod tests {
         ] {
             let mut fact =
                 json!({ "host": "pg1", "system": "7", "timeline": 2, "standbys": ["pg2", "pg3"], "taken_ms": 10 });
-            assert_eq!(void_contradicted_proof(&mut fact, &host, &data, Moment(5)), is_voided, "{data}");
+            assert_eq!(void_contradicted_proof(&mut fact, &host, &data, Moment(5), true), is_voided, "{data}");
             assert_eq!(valid_proof(&fact).is_none(), is_voided);
             let raises_alert = is_voided && data["timeline"] == 2;
             assert_eq!(voided_proof_time(&[("waited".to_owned(), fact)].into()), raises_alert.then_some(Moment(5)));

@@ -11,3 +11,4 @@ mod rebuilds;
 mod recovery;
 mod slots;
 mod special_standbys;
+mod stray_copies;

@@ -16,6 +16,7 @@ mod copied_runbooks;
 mod failover;
 mod pgbouncer;
 mod rollback;
+mod stray_copies;
 mod topology;
 mod unfit_standby;
 

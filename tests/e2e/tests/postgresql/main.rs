@@ -11,4 +11,5 @@ mod health;
 mod losses;
 mod moves;
 mod pair;
+mod stray_copy;
 mod versions;

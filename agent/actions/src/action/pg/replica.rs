@@ -11,7 +11,10 @@ use baton_model::{
 use baton_platform::os;
 use serde_json::{Value, json};
 
-use super::{open_session, state::WalSenderState, synchronous::is_name_shared};
+use super::{
+    open_session,
+    state::{WalSenderState, is_name_shared},
+};
 use crate::{
     action::{ActionContext, ActionSuccess},
     host::{

@@ -120,11 +120,19 @@ pub(super) struct WalSenderState {
     /// The standby's `sync_state`: `async`, `sync`, `potential` or `quorum`.
     pub sync: String,
     pub flushed: Lsn,
+    pub replayed: Lsn,
+}
+
+/// Whether two servers replicate under the same `application_name`, for example a standby and a copy of it. Either can
+/// then confirm a commit, and Baton cannot tell which did. Their addresses may be equal, so the connection that a
+/// standby left behind counts too, until it times out. `pg_basebackup` reports no flush position and confirms nothing.
+pub(super) fn is_name_shared(name: &str, senders: &[WalSenderState]) -> bool {
+    senders.iter().filter(|sender| sender.name.eq_ignore_ascii_case(name) && sender.flushed > Lsn(0)).count() > 1
 }
 
 const WAL_SENDERS_QUERY: &str =
     "SELECT application_name, coalesce(host(client_addr), 'socket'), coalesce(state, ''), coalesce(sync_state, ''),
-    coalesce(flush_lsn, '0/0')::text FROM pg_stat_replication ORDER BY 1, 2";
+    coalesce(flush_lsn, '0/0')::text, coalesce(replay_lsn, '0/0')::text FROM pg_stat_replication ORDER BY 1, 2";
 
 pub(super) async fn read_wal_senders(session: &PgSession) -> Result<Vec<WalSenderState>, Fault> {
     let rows = session.rows(WAL_SENDERS_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
@@ -134,6 +142,7 @@ pub(super) async fn read_wal_senders(session: &PgSession) -> Result<Vec<WalSende
         state: row.get(2),
         sync: row.get(3),
         flushed: row.get::<_, String>(4).parse().unwrap_or_default(),
+        replayed: row.get::<_, String>(5).parse().unwrap_or_default(),
     };
     Ok(rows.iter().map(standby).collect())
 }
@@ -242,7 +251,11 @@ pub(super) async fn collect_state(
         data["standbys"] = standbys
             .iter()
             .map(|standby| {
-                json!({ "name": standby.name, "address": standby.address, "state": standby.state, "sync": standby.sync, "behind": lag_bytes(standby) })
+                json!({
+                    "name": standby.name, "address": standby.address, "state": standby.state, "sync": standby.sync,
+                    "behind": lag_bytes(standby), "replayed": standby.replayed.0,
+                    "name_is_shared": is_name_shared(&standby.name, &standbys),
+                })
             })
             .collect();
         (end, summary, ServerReplication::Primary { flushed: end, senders: standbys })

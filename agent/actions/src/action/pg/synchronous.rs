@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{
     POLL_INTERVAL_MAX, open_session,
-    state::{WalSenderState, read_flush_lsn, read_wal_senders},
+    state::{WalSenderState, is_name_shared, read_flush_lsn, read_wal_senders},
     statement_error,
 };
 use crate::{
@@ -39,17 +39,6 @@ fn format_standby_names(names: &[String]) -> String {
     let unique = names.iter().enumerate().filter(is_first);
     let quoted: Vec<String> = unique.map(|(_, name)| format!("\"{}\"", name.replace('"', "\"\""))).collect();
     if quoted.is_empty() { String::new() } else { format!("{} ({})", quoted.len(), quoted.join(", ")) }
-}
-
-/// Whether two standbys replicate under the same `application_name`, for example after a standby's machine was cloned.
-/// A commit then waits for only one of the two, and Baton cannot tell which.
-pub(super) fn is_name_shared(name: &str, senders: &[WalSenderState]) -> bool {
-    let mut addresses = senders
-        .iter()
-        .filter(|standby| standby.name.eq_ignore_ascii_case(name) && standby.state == "streaming")
-        .map(|standby| &standby.address);
-    let first = addresses.next();
-    addresses.any(|address| Some(address) != first)
 }
 
 /// Returns the standbys in `names` that are not yet streaming synchronously, or that share their name with another
@@ -246,6 +235,7 @@ impl HostAction for PgSynchronousParams {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::host::postmaster::Lsn;
 
     #[test]
     fn synchronous_commit_off_or_local_disables_synchronous_replication() {
@@ -260,7 +250,8 @@ mod tests {
             address: "10.0.0.2".to_owned(),
             state: state.to_owned(),
             sync: sync.to_owned(),
-            flushed: Default::default(),
+            flushed: Lsn(1),
+            replayed: Lsn(1),
         }
     }
 
@@ -270,14 +261,12 @@ mod tests {
     fn standbys_sharing_application_name_do_not_count_as_synchronous() {
         let names = ["pg2".to_owned()];
         let first = wal_sender("pg2", "sync", "streaming");
-        let reconnected = WalSenderState { sync: "potential".to_owned(), ..first.clone() };
-        assert_eq!(
-            not_yet_synchronous(&names, &[first.clone(), reconnected.clone()]),
-            [""; 0],
-            "the same standby has just reconnected"
-        );
-        let other = WalSenderState { address: "10.0.0.3".to_owned(), ..reconnected };
-        assert_eq!(not_yet_synchronous(&names, &[first, other]), names);
+        let copy = WalSenderState { sync: "potential".to_owned(), ..first.clone() };
+        assert_eq!(not_yet_synchronous(&names, &[first.clone(), copy.clone()]), names, "a copy on the same host");
+        let behind = wal_sender("PG2", "potential", "catchup");
+        assert_eq!(not_yet_synchronous(&names, &[first.clone(), behind]), names);
+        let backup = WalSenderState { flushed: Lsn(0), ..copy };
+        assert_eq!(not_yet_synchronous(&names, &[first, backup]), [""; 0], "pg_basebackup confirms nothing");
     }
 
     #[test]

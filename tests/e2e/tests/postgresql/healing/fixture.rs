@@ -335,6 +335,16 @@ automatic: {{ mode: on }}
         Ok(())
     }
 
+    /// Runs `task` in the host's network namespace.
+    pub fn on_host(&self, host: usize, task: impl FnOnce() -> Result<()> + Send) -> Result<()> {
+        let namespace = File::open(self.network.file(NODES[host]))?;
+        let inside = || {
+            network::enter(&namespace);
+            task()
+        };
+        thread::scope(|scope| scope.spawn(inside).join()).expect("the task does not panic")
+    }
+
     pub fn kill_coordinators(&mut self) {
         (0..HOSTS.len()).for_each(|host| self.cluster.kill_coordinator(host));
     }
