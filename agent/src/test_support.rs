@@ -7,6 +7,7 @@ use std::{
 };
 
 use baton_model::{action::process::ProcessSelector, assignment::AssignedComponent, outcome::Fault, time::TimeSpan};
+use baton_test_kit::poll::wait_for;
 use tokio::time::Instant;
 
 use crate::host::processes;
@@ -62,14 +63,5 @@ impl Drop for DummyServerProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
-    }
-}
-
-/// Waits for a condition, with a deadline.
-pub async fn wait_for(mut condition: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(20);
-    while !condition() {
-        assert!(Instant::now() < end, "timed out waiting for the condition");
-        tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -101,13 +101,15 @@ fn latest_version(name: &str) -> Option<&'static BuiltInProduct> {
 mod tests {
     use std::{collections::BTreeSet, fs, path::Path};
 
+    use baton_test_kit::repository;
+
     use super::*;
 
     #[test]
     fn every_product_file_in_the_repository_is_compiled_in() {
         let list =
             |directory: &Path| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>();
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/products");
+        let root = repository::path("deploy/products");
         let versions = list(&root).into_iter().flat_map(|product| list(&product));
         let on_disk: BTreeSet<_> = versions.flat_map(|version| list(&version)).collect();
         let compiled = BUILT_IN.iter().flat_map(|product| {

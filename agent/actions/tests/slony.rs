@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use baton_test_kit::poll::block_until;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +19,7 @@ mod appliances;
 #[path = "slony/blocked.rs"]
 mod blocked;
 
-use appliances::{DATABASES, SlonyFixture, SlonyTestServer, signal, wait_until};
+use appliances::{DATABASES, SlonyFixture, SlonyTestServer, signal};
 
 /// Spawns a task that inserts rows as fast as possible, and returns the ids of the acknowledged inserts.
 fn writer(client: tokio_postgres::Client, stop: Arc<AtomicBool>) -> tokio::task::JoinHandle<BTreeSet<i64>> {
@@ -402,7 +403,7 @@ async fn slony_start_is_idempotent_and_stop_kills_orphaned_workers() {
         })
         .collect();
     watchdogs.iter().for_each(|pid| signal(*pid, libc::SIGKILL));
-    wait_until("the watchdogs are dead", || b.slon_pids().len() == 2);
+    block_until("the watchdogs are dead", || b.slon_pids().len() == 2);
     fixture.stop_slons(b).await;
     assert!(b.slon_pids().is_empty());
 }

@@ -10,10 +10,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use baton_test_kit::poll::until;
+
 use crate::daemon::{DummyDaemon, assignment, lease};
 use crate::support::{
     AgentConnection, MockCoordinator, exec, order,
-    world::{AgentTestEnv, start_and_connect, until},
+    world::{AgentTestEnv, start_and_connect},
 };
 use baton_model::{
     assignment::{ComponentHealth, HostRole},

@@ -8,9 +8,11 @@ use std::{
     time::Duration,
 };
 
+use baton_test_kit::poll::until;
+
 use crate::support::{
     MockCoordinator, exec, order,
-    world::{AgentTestEnv, start_and_connect, until},
+    world::{AgentTestEnv, start_and_connect},
 };
 use baton_model::{
     order::TaskOrder,

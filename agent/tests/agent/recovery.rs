@@ -9,7 +9,9 @@ mod appliances;
 
 use std::{path::Path, time::Duration};
 
-use crate::support::world::{AgentTestEnv, start_and_connect, until};
+use baton_test_kit::poll::until;
+
+use crate::support::world::{AgentTestEnv, start_and_connect};
 use baton_model::{
     fence::FencingToken,
     ids::{StepId, TaskId},

@@ -11,14 +11,12 @@ use std::{
 };
 
 use async_trait::async_trait;
-use baton_lab::{
-    cluster::poll_until,
-    postgresql::{PostgresServer, PostgresServerOptions, servers},
-};
+use baton_lab::postgresql::{PostgresServer, PostgresServerOptions, servers};
 use baton_model::{
     outcome::{TaskOutcome, TaskReport},
     time::TimeSpan,
 };
+use baton_test_kit::poll::poll_until;
 use serde_json::json;
 
 use super::{

@@ -11,13 +11,13 @@ use std::{
 use async_trait::async_trait;
 use baton_agent::executor::failpoints::Failpoint;
 use baton_model::{outcome::TaskOutcome, time::TimeSpan};
+use baton_test_kit::poll::until;
 use serde_json::{Value, json};
 
 use super::{
     agent::CrashableAgent,
     case::{ActionEffectKind, ActionTestCase, ActionUndoMethod, SystemUnderTest},
     cycle::run_cycle,
-    snapshot::until,
 };
 
 rows! {

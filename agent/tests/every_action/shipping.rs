@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use baton_agent::host::sqlserver::SqlServerSession;
 use baton_model::time::TimeSpan;
 use baton_sqlserver::{control::SqlServerSimulationController, directory::SimulationStateDirectory};
+use baton_test_kit::poll::until;
 use serde_json::{Value, json};
 
 use super::{
@@ -19,7 +20,7 @@ use super::{
     case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
     cycle::run_cycle,
     instances::{DATABASE, LogShippingFixture, PRIMARY, SECONDARY},
-    snapshot::{files_below, until},
+    snapshot::files_below,
 };
 
 rows! {

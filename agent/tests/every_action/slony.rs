@@ -11,11 +11,12 @@ use std::{
 
 use async_trait::async_trait;
 use baton_model::time::TimeSpan;
+use baton_test_kit::poll::block_until;
 use serde_json::{Value, json};
 
 use super::{
     agent::CrashableAgent,
-    appliances::{DATABASES, SlonyFixture, SlonyTestServer, processes, signal, wait_until},
+    appliances::{DATABASES, SlonyFixture, SlonyTestServer, processes, signal},
     case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
     cycle::run_cycle,
 };
@@ -96,7 +97,7 @@ impl SlonyPairFixture {
     fn kill_slons(&self) {
         for appliance in self.both() {
             // Repeat until none is left, because slon's watchdog process may start a new daemon in the meantime.
-            wait_until("the slons are gone", || {
+            block_until("the slons are gone", || {
                 let pids = appliance.slon_pids();
                 pids.iter().for_each(|pid| signal(*pid, libc::SIGKILL));
                 pids.is_empty()
@@ -114,7 +115,7 @@ impl SlonyPairFixture {
                 assert!(status.success(), "{status:?}");
             }
             let all = 2 * DATABASES.len();
-            wait_until("a watchdog and a worker for each database", || appliance.slon_pids().len() == all);
+            block_until("a watchdog and a worker for each database", || appliance.slon_pids().len() == all);
         }
     }
 

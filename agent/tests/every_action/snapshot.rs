@@ -17,15 +17,6 @@ pub fn assert_same(actual: &str, expected: &str, label: &str) {
     panic!("{label}: first {differs:?}\n--- is\n{actual}\n--- should be\n{expected}");
 }
 
-/// Waits for a condition, with a deadline.
-pub async fn until(label: &str, mut condition: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(30);
-    while !condition() {
-        assert!(Instant::now() < end, "not in time: {label}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
-
 /// Lists every file under a directory, with its name, mode, owner and contents.
 pub fn files_below(directory: &Path) -> String {
     let mut found = Vec::new();

@@ -7,6 +7,7 @@ use baton_model::{
     group::ComponentProbe,
     outcome::{TaskOutcome, TaskReport},
 };
+use baton_test_kit::poll::until;
 use serde_json::{Value, json};
 
 use super::{
@@ -14,7 +15,6 @@ use super::{
     agent::CrashableAgent,
     case::{ActionTestCase, ActionUndoMethod},
     cycle::run_cycle,
-    snapshot::until,
 };
 
 mod segment;

@@ -53,12 +53,14 @@ fn content(text: &str) -> Option<Value> {
 mod tests {
     use std::{fs, path::Path};
 
+    use baton_test_kit::repository;
+
     use super::*;
 
     #[test]
     fn every_shipped_runbook_is_compiled_in() {
         let list = |directory: &Path| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/runbooks");
+        let root = repository::path("deploy/runbooks");
         for path in list(&root).flat_map(|product| list(&product).collect::<Vec<_>>()) {
             let text = fs::read_to_string(&path).unwrap();
             let is_runbook = content(&text).is_some_and(|content| content.get("runbook").is_some());

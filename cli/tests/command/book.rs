@@ -7,6 +7,7 @@ use std::{
 };
 
 use baton_model::lint::normalize_path;
+use baton_test_kit::repository;
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use regex::Regex;
 
@@ -24,15 +25,11 @@ const SKIPPED: [&str; 6] = [
     "tests/bench/src/postgresql",
 ];
 
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
-
 /// Returns the repository's text files by their path from its root.
 fn text_files() -> BTreeMap<String, String> {
     let (mut files, mut directories) = (BTreeMap::new(), vec![String::new()]);
     while let Some(directory) = directories.pop() {
-        for entry in fs::read_dir(root().join(&directory)).unwrap().map(Result::unwrap) {
+        for entry in fs::read_dir(repository::path(&directory)).unwrap().map(Result::unwrap) {
             let path = format!("{directory}{}", entry.file_name().to_string_lossy());
             if SKIPPED.contains(&path.as_str()) {
                 continue;
@@ -94,7 +91,7 @@ fn every_markdown_link_leads_to_an_existing_file_and_heading() {
             let has_anchor = anchor.is_empty() || headings.get(&path).is_some_and(|all| all.contains(&anchor));
             // The book and the packages contain only `docs`.
             let leaves_book = page.starts_with("docs/") && !path.starts_with("docs/");
-            if !root().join(&path).exists() || !has_anchor || leaves_book {
+            if !repository::path(&path).exists() || !has_anchor || leaves_book {
                 broken.push(format!("{page}: {path}#{anchor}"));
             }
         }
@@ -108,7 +105,7 @@ fn every_page_named_in_messages_and_comments_exists() {
     let name = Regex::new(r"\bdocs/[a-zA-Z0-9/-]+\.md").unwrap();
     let mut missing = BTreeSet::new();
     for (path, text) in text_files() {
-        let pages = name.find_iter(&text).map(|page| page.as_str()).filter(|page| !root().join(page).exists());
+        let pages = name.find_iter(&text).map(|page| page.as_str()).filter(|page| !repository::path(page).exists());
         missing.extend(pages.map(|page| format!("{path}: {page}")));
     }
     assert!(missing.is_empty(), "{missing:#?}");
@@ -141,8 +138,8 @@ pub fn assert_generated(page: &str, source: &str, title: &str, body: &str) {
          # {title}\n\nThis page is generated from `{source}`.\n{body}"
     );
     if std::env::var_os("BATON_REGENERATE").is_some() {
-        fs::write(root().join(page), &expected).unwrap();
+        fs::write(repository::path(page), &expected).unwrap();
     }
-    let actual = fs::read_to_string(root().join(page)).unwrap_or_else(|error| panic!("{page}: {error}"));
+    let actual = fs::read_to_string(repository::path(page)).unwrap_or_else(|error| panic!("{page}: {error}"));
     assert!(actual == expected, "{page} is out of date: run this test with BATON_REGENERATE=1");
 }

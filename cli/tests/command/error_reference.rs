@@ -8,6 +8,7 @@ use std::{
 
 use baton_cli::output::explanation::wrap_block;
 use baton_console::error_catalogue::{ErrorSubject, LIST_MARKER, subjects};
+use baton_test_kit::repository;
 
 use crate::book::assert_generated;
 
@@ -42,18 +43,14 @@ In these pages, "retry the step" means `baton retry RUN`, and "skip the step" me
 [Continue or abort a halted run](../../how-to/halted-run.md).
 "#;
 
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
-
 fn file_names(directory: &str) -> BTreeSet<String> {
-    let entries = fs::read_dir(root().join(directory)).unwrap();
+    let entries = fs::read_dir(repository::path(directory)).unwrap();
     entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
 }
 
 /// Returns the title of each page in the manual's table of contents, by path.
 fn page_titles() -> BTreeMap<String, String> {
-    let summary = fs::read_to_string(root().join("docs/SUMMARY.md")).unwrap();
+    let summary = fs::read_to_string(repository::path("docs/SUMMARY.md")).unwrap();
     let links = summary.lines().filter_map(|line| line.split_once('[')?.1.strip_suffix(')')?.split_once("]("));
     links.map(|(title, path)| (path.to_owned(), title.to_owned())).collect()
 }

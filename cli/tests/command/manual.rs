@@ -15,15 +15,10 @@ use std::{
     path::Path,
 };
 
+use baton_test_kit::repository::read;
 use page::UserManualSection;
 use sources::TestSourceCache;
 use table::OptionTestCoverage;
-
-/// Reads a file relative to the repository root.
-fn read(path: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path);
-    fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
-}
 
 /// Returns the word that a test must contain in its source code to count as covering `option`. For a flag, the word is
 /// the flag itself, such as `--yes`. For a command or configuration key, it is the last part of the name.

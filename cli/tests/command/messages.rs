@@ -6,6 +6,7 @@ use std::{
 };
 
 use baton_cli::arguments::BatonCliArgs;
+use baton_test_kit::repository;
 use clap::Parser as _;
 use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag, TagEnd};
 
@@ -51,7 +52,7 @@ fn read_files(of: &str, ending: &str) -> Vec<(PathBuf, String)> {
         }
     }
     let mut found = Vec::new();
-    walk(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(of), ending, &mut found);
+    walk(repository::path(of), ending, &mut found);
     found
 }
 

@@ -3,6 +3,7 @@
 use std::{fs, path::Path};
 
 use baton_cli::{files::load_files, policy::describe_host_changes};
+use baton_test_kit::repository;
 use serde_json::Value;
 
 use crate::{
@@ -69,7 +70,7 @@ fn invalid_changelog_is_reported_at_its_line() {
 #[test]
 fn copied_runbooks_get_a_note_only_after_an_edit() {
     let directory = tempfile::tempdir().unwrap();
-    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/runbooks/postgresql")).unwrap() {
+    for entry in fs::read_dir(repository::path("deploy/runbooks/postgresql")).unwrap() {
         let entry = entry.unwrap();
         fs::copy(entry.path(), directory.path().join(entry.file_name())).unwrap();
     }

@@ -11,6 +11,7 @@ use std::{
 
 use async_trait::async_trait;
 use baton_platform::listen::{ConnectionListener, TcpConnectionListener};
+use baton_test_kit::poll::wait_for;
 use baton_web::{HostRoleProvider, HostRoleStatus, HttpConfig, HttpServerLimits, serve_with_limits};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -139,15 +140,6 @@ async fn read_until_closed(stream: &mut TcpStream) -> String {
     .await
     .expect("the server never closes");
     String::from_utf8(bytes).unwrap()
-}
-
-async fn wait_until(condition: impl Fn() -> bool) {
-    let waiting = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    timeout(TEST_TIMEOUT, waiting).await.expect("timed out waiting for the condition");
 }
 
 fn status(head: &str) -> u16 {
@@ -329,7 +321,7 @@ async fn clients_beyond_connection_limit_are_queued_and_served() {
             status(&read_until_closed(&mut stream).await)
         });
     }
-    wait_until(|| server.roles.lookups.load(Ordering::SeqCst) >= 8).await;
+    wait_for(|| server.roles.lookups.load(Ordering::SeqCst) >= 8).await;
     server.roles.gate.0.send_replace(true);
     let statuses = timeout(TEST_TIMEOUT, clients.join_all()).await.expect("a client got no response");
     assert_eq!(statuses, [200; CLIENTS]);
@@ -347,7 +339,7 @@ async fn shutdown_waits_for_active_http_requests() {
     server.roles.gate.0.send_replace(false);
     let (mut active, _idle) = (server.connect().await, server.connect().await);
     active.write_all(b"GET /groups/dm/primary HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-    wait_until(|| server.roles.lookups.load(Ordering::SeqCst) == 1).await;
+    wait_for(|| server.roles.lookups.load(Ordering::SeqCst) == 1).await;
     server.stop.cancel();
     assert_eq!(status(&read_until_closed(&mut active).await), 503);
     timeout(TEST_TIMEOUT, server.serving).await.expect("the server shuts down before the timeout").unwrap();

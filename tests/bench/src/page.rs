@@ -13,6 +13,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::{cluster, processes::TestChildProcess};
+use baton_test_kit::poll::poll_until;
 
 use crate::{
     fake_agents::{self, FakeAgentPool, host},
@@ -75,7 +76,7 @@ pub async fn run(options: WebPageBenchmarkOptions, directory: &Path, report: &mu
     let log = root.join("web.log");
     let command = installation.cluster.command(&["web", "--no-open"]);
     let _web = TestChildProcess::start(&installation.environment.registry, "baton web", None, command, &log)?;
-    let printed = cluster::poll_until(TIMEOUT, "address of the pages", || {
+    let printed = poll_until(TIMEOUT, "address of the pages", || {
         let output = fs::read_to_string(&log)?;
         let address = output
             .lines()

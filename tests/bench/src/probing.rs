@@ -13,7 +13,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::cluster::{BatonBinaries, TestAgentConfig, poll_until};
+use baton_lab::cluster::{BatonBinaries, TestAgentConfig};
+use baton_test_kit::poll::poll_until;
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::Value;
 

@@ -12,7 +12,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use baton_lab::{cluster::poll_until, story::command};
+use baton_lab::story::command;
+use baton_test_kit::poll::poll_until;
 
 use crate::{
     cell::{CrashFreeBaselineRun, CrashTestPhaseDurations, CrashTestVerdict},

@@ -12,11 +12,12 @@ use std::{
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
 use baton_lab::{
-    cluster::{BatonBinaries, TestBatonCluster, poll_until},
+    cluster::{BatonBinaries, TestBatonCluster},
     horizon,
     processes::TestProcessRegistry,
     story::command,
 };
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 

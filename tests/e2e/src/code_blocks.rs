@@ -2,6 +2,8 @@
 
 use std::{fs, path::Path};
 
+use baton_test_kit::repository;
+
 /// A fenced code block of the manual.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ManualCodeBlock {
@@ -31,8 +33,7 @@ impl ManualCodeBlock {
 
 /// Returns the text of a page, given by its path in `docs/`.
 pub fn read_page(page: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page);
-    fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+    repository::read(format!("docs/{page}"))
 }
 
 /// Returns the code blocks of a page that are not indented, in order.

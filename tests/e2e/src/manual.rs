@@ -2,6 +2,8 @@
 
 use std::{fs, path::Path};
 
+use baton_test_kit::repository;
+
 /// The page with the disaster recovery procedures, relative to `docs/`.
 pub const DISASTER_RECOVERY: &str = "how-to/disaster-recovery.md";
 
@@ -17,8 +19,7 @@ pub struct DocumentedCommand {
 /// Returns the commands in the numbered steps under `heading` on a manual page in `docs/`. If a step links to the
 /// section "Confirm the primary", that section's commands are inserted in its place.
 pub fn procedure(page: &str, heading: &str) -> Vec<DocumentedCommand> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page);
-    let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let text = repository::read(format!("docs/{page}"));
     let section = text.split("\n## ").find(|section| section.starts_with(&format!("{heading}\n")));
     let section = section.unwrap_or_else(|| panic!("{page} has no section {heading:?}"));
     let mut commands = Vec::new();

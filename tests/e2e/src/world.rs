@@ -15,6 +15,7 @@ use baton_lab::{
     processes::TestProcessRegistry,
 };
 use baton_platform::identity::OperatorRole;
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 /// Timeout for any wait, long enough for a busy machine.
@@ -320,18 +321,8 @@ pub fn format_run(view: &Value) -> String {
 
 /// Polls until `check` succeeds, and panics on timeout.
 pub fn eventually<T>(description: &str, mut check: impl FnMut() -> Result<T, String>) -> T {
-    let started = Instant::now();
-    loop {
-        let attempt_started = Instant::now();
-        match check() {
-            Ok(value) => return value,
-            Err(observed) => assert!(
-                started.elapsed() < WAIT_TIMEOUT,
-                "timed out after {WAIT_TIMEOUT:?} waiting for: {description}. Last observed: {observed}"
-            ),
-        }
-        std::thread::sleep(baton_lab::cluster::poll_pause(started, attempt_started));
-    }
+    poll_until(WAIT_TIMEOUT, description, || check().map_err(anyhow::Error::msg))
+        .unwrap_or_else(|error| panic!("{error:#}"))
 }
 
 /// Writes a wrapper script that starts the program with this log filter, as `Environment=` in a systemd unit would.

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::bail;
 use baton_lab::{
-    cluster::{BatonBinaries, poll_until},
+    cluster::BatonBinaries,
     horizon,
     persistent_chat::{DATABASE, GROUP, PersistentChatLab, PersistentChatSite},
     sqlserver::{
@@ -21,6 +21,7 @@ use baton_lab::{
         persistent_chat::{first_failure, follow, start_run},
     },
 };
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 #[path = "persistent_chat_story/standby_health.rs"]

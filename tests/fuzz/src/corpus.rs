@@ -5,10 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The root of this repository.
-pub fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
+use baton_test_kit::repository;
 
 /// Returns all files under `directory` whose names end in `suffix`, sorted by path.
 ///
@@ -17,7 +14,7 @@ pub fn root() -> PathBuf {
 /// Panics if no file matches, because a fuzz target needs seed inputs to find bugs.
 pub fn files(directory: &str, suffix: &str) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
-    collect(&root().join(directory), suffix, &mut found);
+    collect(&repository::path(directory), suffix, &mut found);
     found.sort();
     assert!(!found.is_empty(), "no {suffix} files under {directory}");
     found.into_iter().filter_map(|path| Some((path.clone(), fs::read(path).ok()?))).collect()

@@ -16,6 +16,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
+use baton_test_kit::repository;
 
 use crate::{
     driver::SimulationRunner,
@@ -71,13 +72,9 @@ pub struct MutationTestResult {
 }
 
 /// The repository that this program was built from.
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
-
 /// Returns all patches, sorted by number.
 pub fn patches() -> Result<Vec<PathBuf>> {
-    let directory = root().join("tests/simulation/mutations");
+    let directory = repository::path("tests/simulation/mutations");
     let entries = fs::read_dir(&directory).with_context(|| format!("list {}", directory.display()))?;
     let mut patches: Vec<PathBuf> = entries.map(|entry| entry.map(|entry| entry.path())).collect::<Result<_, _>>()?;
     patches.retain(|path| path.extension().is_some_and(|extension| extension == "patch"));
@@ -259,7 +256,10 @@ fn rename_version(manifest: &Path) -> Result<()> {
 }
 
 fn copy(to: &Path) -> Result<BTreeSet<PathBuf>> {
-    let listed = Command::new("git").args(["ls-files", "-z", "-co", "--exclude-standard"]).current_dir(root()).output();
+    let listed = Command::new("git")
+        .args(["ls-files", "-z", "-co", "--exclude-standard"])
+        .current_dir(repository::root())
+        .output();
     let listed = listed.context("list the repository's files")?;
     if !listed.status.success() {
         bail!("list the repository's files: {}", String::from_utf8_lossy(&listed.stderr));
@@ -268,7 +268,7 @@ fn copy(to: &Path) -> Result<BTreeSet<PathBuf>> {
     let mut files = BTreeSet::new();
     for name in names {
         let file = PathBuf::from(String::from_utf8_lossy(name).into_owned());
-        let from = root().join(&file);
+        let from = repository::path(&file);
         // Skip uncommitted deletions and symlinks to directories.
         if !from.is_file() {
             continue;
@@ -299,7 +299,7 @@ mod tests {
         let patches = patches().expect("the mutation patches can be listed");
         assert_eq!(patches.len(), 19);
         let mut command = Command::new("git");
-        command.args(["apply", "--check"]).args(&patches).current_dir(root());
+        command.args(["apply", "--check"]).args(&patches).current_dir(repository::root());
         run(&mut command).expect("regenerate the patch that no longer applies");
     }
 

@@ -121,12 +121,3 @@ pub fn is_root() -> bool {
     eprintln!("NOT TRIED: this test needs root");
     false
 }
-
-/// Waits for a condition, with a deadline.
-pub async fn wait_for(mut condition: impl FnMut() -> bool) {
-    let end = tokio::time::Instant::now() + Duration::from_secs(20);
-    while !condition() {
-        assert!(tokio::time::Instant::now() < end, "timed out waiting for the condition");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}

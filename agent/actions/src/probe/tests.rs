@@ -8,13 +8,14 @@ use std::{
 };
 
 use baton_model::group::ComponentProbe;
+use baton_test_kit::poll::wait_for;
 use futures::FutureExt;
 use rustix::io::Errno;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use super::{HealthProbe, ProbeResult, is_out_of_files};
-use crate::action::test_support::{ActionTestFixture, is_root, wait_for};
+use crate::action::test_support::{ActionTestFixture, is_root};
 use crate::policy::requirements::{PolicyRequirement, policy_requirements};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);

@@ -23,6 +23,7 @@ use baton_model::{
     action::Action,
     outcome::{DryRunObservation, Fault},
 };
+use baton_test_kit::poll::block_until;
 use serde_json::{Value, json};
 use tokio_postgres::{Client, NoTls};
 use tokio_util::sync::CancellationToken;
@@ -152,10 +153,10 @@ impl SlonyTestServer {
         // Send SIGSTOP first. Otherwise the postmaster would replace the killed children, and the new ones would still
         // hold its shared memory at the next start.
         signal(pid, libc::SIGSTOP);
-        wait_until("the postmaster is suspended", || stat(pid).is_none_or(|(state, _)| state == "T"));
+        block_until("the postmaster is suspended", || stat(pid).is_none_or(|(state, _)| state == "T"));
         let all: Vec<i32> = children(pid).into_iter().chain([pid]).collect();
         all.iter().for_each(|one| signal(*one, libc::SIGKILL));
-        wait_until("the server is dead", || all.iter().all(|one| is_dead(*one)));
+        block_until("the server is dead", || all.iter().all(|one| is_dead(*one)));
         // Remove the pid file. The killed postmaster stays a zombie until init reaps it, and a new server would
         // conclude from the file that it is still running.
         fs::remove_file(self.home.join("data/postmaster.pid")).expect("a dead server's lock");
@@ -358,14 +359,6 @@ impl Drop for SlonyFixture {
                 }
             }
         }
-    }
-}
-
-pub fn wait_until(description: &str, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !holds() {
-        assert!(Instant::now() < deadline, "never: {description}");
-        std::thread::sleep(Duration::from_millis(20));
     }
 }
 

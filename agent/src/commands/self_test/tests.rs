@@ -2,11 +2,13 @@
 
 use std::{fs, path::Path};
 
+use baton_test_kit::repository;
+
 use super::*;
 
 /// The group files of a product.
 fn groups(product: &str) -> Vec<Group> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/runbooks").join(product);
+    let directory = repository::path("deploy/runbooks").join(product);
     let files = fs::read_dir(&directory).expect("the product's directory").map(|entry| entry.expect("an entry").path());
     let is_group = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("group"));
     files.filter(is_group).map(|path| read_group(&path, product).unwrap_or_else(|error| panic!("{error:#}"))).collect()
@@ -88,7 +90,7 @@ fn self_test_rejects_unknown_host_and_wrong_product() {
     assert_eq!(local_host_name(group, Some("dm2")).expect("it is there").as_str(), "dm2");
     let unknown = local_host_name(group, Some("dm9")).expect_err("the host is unknown").to_string();
     assert!(unknown.contains("\"dm9\"") && unknown.contains("dm1, dm2"), "{unknown}");
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/runbooks/avaya-pom/group.yaml");
+    let file = repository::path("deploy/runbooks/avaya-pom/group.yaml");
     let other =
         read_group(&file, "teradata-data-mover").expect_err("the group file is for another product").to_string();
     assert!(other.starts_with("BTN-0482") && other.contains("avaya-pom"), "{other}");

@@ -4,11 +4,12 @@ use std::cell::RefCell;
 
 use baton_model::assignment::HostRole;
 use baton_proto::v1 as pb;
+use baton_test_kit::poll::until;
 
 use super::{PROBE_INTERVAL, start_primary};
 use crate::{
     daemon::{DummyDaemon, assignment, lease},
-    support::world::{AgentTestEnv, start_and_connect, until},
+    support::world::{AgentTestEnv, start_and_connect},
 };
 
 /// Sends a GET request, as a load balancer would. Returns the status code and body.

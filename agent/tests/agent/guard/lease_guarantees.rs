@@ -8,6 +8,7 @@ use baton_model::{
     group::{ComponentProbe, Lease},
     time::TimeSpan,
 };
+use baton_test_kit::poll::until;
 use serde_json::{Value, json};
 
 use super::{PROBE_INTERVAL, start_primary};
@@ -15,7 +16,7 @@ use crate::{
     daemon::{DummyDaemon, assignment, lease},
     support::{
         AgentConnection,
-        world::{AgentTestEnv, start_and_connect, until},
+        world::{AgentTestEnv, start_and_connect},
     },
 };
 

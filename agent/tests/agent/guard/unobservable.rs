@@ -11,13 +11,14 @@ use baton_model::{
     group::ComponentProbe,
     time::TimeSpan,
 };
+use baton_test_kit::poll::until;
 
 use super::PROBE_INTERVAL;
 use crate::{
     daemon::{DummyDaemon, assignment, lease},
     support::{
         AgentConnection,
-        world::{AgentTestEnv, start_and_connect, until},
+        world::{AgentTestEnv, start_and_connect},
     },
 };
 

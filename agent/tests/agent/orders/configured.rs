@@ -5,12 +5,13 @@ use std::{fs, os::unix::fs::PermissionsExt, process::Command};
 
 use baton_model::order::TaskOrder;
 use baton_proto::v1::from_agent::Message as Up;
+use baton_test_kit::poll::until;
 use serde_json::{Value, json};
 
 use super::LONG;
 use crate::support::{
     AgentConnection, agent_identity, exec, order,
-    world::{AgentTestEnv, start_and_connect, until},
+    world::{AgentTestEnv, start_and_connect},
 };
 
 #[test]

@@ -5,12 +5,13 @@ use std::path::Path;
 
 use baton_model::outcome::TaskOutcome;
 use baton_proto::v1::from_agent::Message as Up;
+use baton_test_kit::poll::until;
 use baton_wire::agent as wire;
 
 use super::LONG;
 use crate::support::{
     exec, order,
-    world::{AgentTestEnv, start_and_connect, until},
+    world::{AgentTestEnv, start_and_connect},
 };
 
 #[tokio::test]

@@ -7,6 +7,7 @@ use std::{
 };
 
 use baton_platform::ca::CertificateAuthority;
+use baton_test_kit::poll::until;
 
 use super::{AgentConnection, MockCoordinator, WAIT_TIMEOUT, agent_identity, create_ca};
 
@@ -113,15 +114,6 @@ impl Drop for AgentTestEnv {
 fn agent_identity_once(authority: &CertificateAuthority, directory: &Path) -> PathBuf {
     let path = directory.join("agent-db1");
     if path.exists() { path } else { agent_identity(authority, directory, "db1") }
-}
-
-/// Waits for a condition, with a deadline.
-pub async fn until(description: &str, mut condition: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for {description}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 pub async fn start_and_connect(

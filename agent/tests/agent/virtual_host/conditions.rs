@@ -11,6 +11,7 @@ use baton_model::{
     outcome::{TaskOutcome, TaskReport},
     time::TimeSpan,
 };
+use baton_test_kit::poll::until;
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -19,7 +20,7 @@ use crate::{
     daemon::assignment,
     support::{
         AgentConnection, exec,
-        world::{AgentTestEnv, start_and_connect, until},
+        world::{AgentTestEnv, start_and_connect},
     },
 };
 

@@ -9,8 +9,9 @@ use std::{
 };
 
 use async_trait::async_trait;
+use baton_test_kit::poll::until;
 
-use crate::{action::test_support::is_root, case::SystemUnderTest, snapshot::until};
+use crate::{action::test_support::is_root, case::SystemUnderTest};
 
 pub const HOST_MAC: &str = "02:00:00:00:00:01";
 pub const NEIGHBOR_MAC: &str = "02:00:00:00:00:02";

@@ -8,13 +8,13 @@ use baton_model::{
     plan::{ExecutionPlan, PlanStep, StepCondition, StepFailurePolicy, StepOperation},
 };
 use baton_planner::{GroupPlanningState, PlanRequest, plan};
+use baton_test_kit::repository;
 use serde_json::{Value, json};
 
 use crate::{group_state, request};
 
 fn shipped(file: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks/genesys-framework").join(file);
-    fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+    repository::read(format!("deploy/runbooks/genesys-framework/{file}"))
 }
 
 fn plan_of(file: &str, primary: &str, group: &str, inputs: &[(&str, &str)]) -> ExecutionPlan {

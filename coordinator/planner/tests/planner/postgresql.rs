@@ -9,13 +9,13 @@ use baton_model::{
     time::TimeSpan,
 };
 use baton_planner::{GroupPlanningState, PlanRequest, plan};
+use baton_test_kit::repository;
 use serde_json::{Value, json};
 
 use crate::{group_state, request};
 
 fn shipped(file: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks/postgresql").join(file);
-    fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+    repository::read(format!("deploy/runbooks/postgresql/{file}"))
 }
 
 /// The plan for the shipped group, whose primary is a1.

@@ -14,13 +14,13 @@ use baton_model::{
     time::TimeSpan,
 };
 use baton_planner::{GroupPlanningState, PlanRequest, plan};
+use baton_test_kit::repository;
 use serde_json::json;
 
 use crate::{describe_result, group_state, request};
 
 fn shipped(file: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks/horizon-daas").join(file);
-    fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+    repository::read(format!("deploy/runbooks/horizon-daas/{file}"))
 }
 
 /// Returns a shipped group of Horizon DaaS appliances (servers), as it is after a failover to member `b`. If `third` is

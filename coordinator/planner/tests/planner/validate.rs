@@ -8,6 +8,7 @@ use baton_model::{
     parse::parse_group,
 };
 use baton_planner::validate::{ConfigSourceFile, ConfigValidationFinding, validate_files, validate_group};
+use baton_test_kit::repository;
 use serde_json::json;
 
 const GROUP: &str = "group: pom
@@ -383,7 +384,7 @@ fn validate_directory(directory: &Path) -> usize {
 
 #[test]
 fn shipped_groups_are_valid_for_every_switchover_direction() {
-    let products = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks");
+    let products = repository::path("deploy/runbooks");
     let products = fs::read_dir(&products).expect("the runbooks directory is readable").flatten();
     let groups: usize = products.map(|product| validate_directory(&product.path())).sum();
     assert!(groups >= 6, "only {groups} groups");
@@ -392,7 +393,7 @@ fn shipped_groups_are_valid_for_every_switchover_direction() {
 /// Users copy these templates for products that Baton was never tested with, so the templates must be valid.
 #[test]
 fn sample_templates_are_valid_for_every_switchover_direction() {
-    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/samples");
+    let samples = repository::path("deploy/samples");
     for product in ["your-product", "mariadb"] {
         assert_eq!(validate_directory(&samples.join(product)), 1, "{product}");
     }

@@ -6,13 +6,14 @@ use baton_model::{
     time::Moment,
 };
 use baton_planner::{GroupPlanningState, PlanRequest, scope};
+use baton_test_kit::repository;
 
-use crate::{SITE, expand, repository_path};
+use crate::{SITE, expand};
 
 #[test]
 fn horizon_tenant_finds_provider_primary_without_input() {
     let [provider, tenant] = [("provider", ""), ("tenant", "depends_on: [desktone-provider]\n")].map(|(kind, more)| {
-        let path = repository_path(&format!("deploy/products/horizon-daas/1/example-{kind}.yaml"));
+        let path = repository::path(&format!("deploy/products/horizon-daas/1/example-{kind}.yaml"));
         let text = std::fs::read_to_string(path).expect("an example") + more;
         expand(&[("group.yaml", &text)]).unwrap_or_else(|errors| panic!("{errors}")).files
     });

@@ -24,9 +24,10 @@ use baton_model::{
     yaml,
 };
 use baton_planner::{GroupPlanningState, PlanRequest, assign::assignments, plan, sample::sample_queries};
+use baton_test_kit::repository;
 use serde_json::{Value, json};
 
-use crate::{expand, repository_path};
+use crate::expand;
 
 /// The maximum number of lines in a product's example group file, not counting comments.
 const EXAMPLE_LINES_MAX: usize = 30;
@@ -73,7 +74,7 @@ fn mariadb_product_yields_same_plans_as_standalone_runbooks() {
 }
 
 fn read(path: &str) -> String {
-    std::fs::read_to_string(repository_path(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
+    std::fs::read_to_string(repository::path(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
 fn to_json(text: &str) -> Value {

@@ -7,6 +7,7 @@ use baton_planner::{
     expand::{BuiltInProduct, ExpandedFiles, ExpansionFileSources, expand_group, locate_all},
     validate::validate_files,
 };
+use baton_test_kit::repository;
 
 mod equivalence;
 mod dependencies;
@@ -19,10 +20,6 @@ mod self_healing;
 mod settings;
 mod virtual_ip;
 
-fn repository_path(path: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
-}
-
 /// Reads the shipped products from disk, so that a change to one needs no rebuild.
 fn shipped_products() -> &'static [BuiltInProduct] {
     static PRODUCTS: std::sync::OnceLock<Vec<BuiltInProduct>> = std::sync::OnceLock::new();
@@ -32,7 +29,7 @@ fn shipped_products() -> &'static [BuiltInProduct] {
     };
     PRODUCTS.get_or_init(|| {
         let mut products = Vec::new();
-        for (name, directory) in list(repository_path("deploy/products")) {
+        for (name, directory) in list(repository::path("deploy/products")) {
             for (version, directory) in list(directory) {
                 let read = |(name, path): (String, PathBuf)| {
                     (&*name.leak(), &*std::fs::read_to_string(path).expect("text").leak())

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use baton_model::yaml;
+use baton_test_kit::repository;
 use serde_json::{Value, json};
 
-use crate::{expand, expanded_file, repository_path};
+use crate::{expand, expanded_file};
 
 fn examples() -> Vec<Value> {
-    let page = std::fs::read_to_string(repository_path("docs/how-to/self-healing.md")).expect("the page");
+    let page = std::fs::read_to_string(repository::path("docs/how-to/self-healing.md")).expect("the page");
     let blocks = page.split("```yaml\n").skip(1).filter_map(|rest| rest.split("```").next());
     blocks.map(|text| yaml::parse("example.yaml", text).expect("valid YAML").to_json()).collect()
 }

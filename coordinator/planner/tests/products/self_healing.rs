@@ -1,9 +1,10 @@
 //! Tests the `self_healing` setting of `postgresql`, and the checks of `replication` and `automatic.repairs`.
 
 use baton_planner::expand::ExpandedFiles;
+use baton_test_kit::repository;
 use serde_json::json;
 
-use crate::{SITE, expand, expanded_file, repository_path};
+use crate::{SITE, expand, expanded_file};
 
 fn expand_with(products: &str, vars: &str, rest: &str) -> Result<ExpandedFiles, String> {
     let site = format!("{SITE}use: [{products}]\nvars: {{ version: 15, {vars} }}\n{rest}\n");
@@ -70,7 +71,8 @@ fn invalid_settings_are_refused_at_their_line() {
 
 #[test]
 fn manual_only_product_refuses_repairs() {
-    let example = std::fs::read_to_string(repository_path("deploy/products/avaya-pom/1/example.yaml")).expect("a file");
+    let example =
+        std::fs::read_to_string(repository::path("deploy/products/avaya-pom/1/example.yaml")).expect("a file");
     for keys in ["", "manual_only: null, mode: on, any: [database], runbook: failover, "] {
         let site = format!("{example}automatic: {{ {keys}repairs: {{ failover: {{ when: member.failed }} }} }}\n");
         let errors = expand(&[("pom.yaml", &site)]).expect_err("the vendor forbids automation");

@@ -18,6 +18,7 @@ use baton_proto::v1::{
     StartRequest, WatchRequest, certificates_client::CertificatesClient, certificates_server::CertificatesServer,
     operator_client::OperatorClient, operator_server::OperatorServer,
 };
+use baton_test_kit::repository;
 use baton_wire::fault::from_status;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
@@ -374,7 +375,7 @@ fn markdown_row(row: &PermissionRule) -> String {
 
 #[test]
 fn permissions_page_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/permissions.md");
+    let path = repository::path("docs/reference/permissions.md");
     let table: String = PERMISSION_RULES.iter().map(markdown_row).collect();
     let expected = format!("{PAGE_HEADER}{table}{PAGE_FOOTER}");
     if std::env::var_os("BATON_REGENERATE").is_some() {

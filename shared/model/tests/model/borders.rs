@@ -6,6 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use baton_test_kit::repository;
+
 /// The only modules that may use OS-specific APIs. Where Linux and Windows differ, a module has a separate file for
 /// each OS.
 const PLATFORM_MODULES: [&str; 7] = [
@@ -53,10 +55,6 @@ const LINUX_ONLY_FILES: [&str; 3] = [
 /// Linux-specific terms that must not appear in messages shown on Windows.
 const LINUX_ONLY_TERMS: [&str; 5] = ["LimitNOFILE", "SIGHUP", "chmod ", "chown ", "journalctl"];
 
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
-
 /// Collects product source files. Tests are exempt from these checks.
 fn collect_sources(directory: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display())) {
@@ -73,7 +71,7 @@ fn collect_sources(directory: &Path, found: &mut Vec<PathBuf>) {
 /// Returns the source files under the directories `parts` for which `is_wanted` is true. `is_wanted` receives the
 /// file's path and its code, with tests and comments removed.
 fn find_matching_files(parts: &[&str], is_wanted: impl Fn(&str, &str) -> bool) -> BTreeSet<String> {
-    let root = root();
+    let root = repository::root();
     let mut files = Vec::new();
     for part in parts {
         collect_sources(&root.join(part), &mut files);

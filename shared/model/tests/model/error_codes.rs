@@ -6,13 +6,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use baton_test_kit::repository;
+
 /// The directories of production code. `tests/` is excluded, because operators never see error codes from tests.
 const SOURCES: &[&str] = &["proto/src", "shared", "coordinator", "agent", "cli/src", "cli/console/src"];
 const CATALOGUE: &str = "cli/console/errors";
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
 
 fn sources(directory: &Path, found: &mut Vec<PathBuf>) {
     let entries = fs::read_dir(directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
@@ -37,7 +35,7 @@ fn codes(text: &str) -> impl Iterator<Item = String> + '_ {
 fn used_codes() -> BTreeMap<String, PathBuf> {
     let mut files = Vec::new();
     for part in SOURCES {
-        sources(&root().join(part), &mut files);
+        sources(&repository::path(part), &mut files);
     }
     assert!(files.len() > 150, "only {} source files were found", files.len());
     let mut used = BTreeMap::new();
@@ -53,7 +51,7 @@ fn used_codes() -> BTreeMap<String, PathBuf> {
 /// Returns the code of each entry in the catalogue. An entry is a TOML table named after its code.
 fn documented_codes() -> Vec<String> {
     let mut documented = Vec::new();
-    for file in fs::read_dir(root().join(CATALOGUE)).expect(CATALOGUE) {
+    for file in fs::read_dir(repository::path(CATALOGUE)).expect(CATALOGUE) {
         let text = fs::read_to_string(file.expect("an entry").path()).expect("a catalogue file is text");
         documented.extend(text.lines().filter_map(|line| codes(line.strip_prefix("[errors.")?).next()));
     }
@@ -81,7 +79,7 @@ fn error_codes_in_sources_and_docs_match_exactly() {
 #[test]
 fn production_code_never_compares_error_code_string_literals() {
     let mut files = Vec::new();
-    SOURCES.iter().for_each(|part| sources(&root().join(part), &mut files));
+    SOURCES.iter().for_each(|part| sources(&repository::path(part), &mut files));
     let comparison =
         regex::Regex::new(r#"[=!]= "BTN-| \| "BTN-|"BTN-\d+" (\||=>)|starts_with\("BTN-\d"#).expect("a pattern");
     let mut violations = Vec::new();

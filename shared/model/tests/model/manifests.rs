@@ -7,6 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use baton_test_kit::repository;
+
 /// Dependencies used only by generated code.
 const GENERATED_CODE_DEPENDENCIES: [(&str, &str); 1] = [("baton-bench", "tonic-prost")];
 
@@ -81,7 +83,7 @@ struct WorkspacePackage {
 impl WorkspacePackage {
     /// Every member of the workspace.
     fn all() -> Vec<Self> {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let root = repository::root();
         let workspace = fs::read_to_string(root.join("Cargo.toml")).expect("the workspace's manifest");
         let members = workspace.split("\nmembers = [").nth(1).and_then(|rest| rest.split(']').next()).expect("members");
         let package = |member: &str| {

@@ -12,6 +12,7 @@ use baton_model::{
     text::{TextSegment, TextWithSecrets},
     time::Moment,
 };
+use baton_test_kit::repository;
 use serde_json::{Value, json};
 
 fn format_errors(text: &str) -> String {
@@ -20,7 +21,7 @@ fn format_errors(text: &str) -> String {
 
 #[test]
 fn sample_notifications_file_parses_to_expected_values() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/samples/notices.yaml");
+    let path = repository::path("deploy/samples/notices.yaml");
     let text = fs::read_to_string(path).expect("the sample");
     assert_eq!(format_errors(&text), "");
     let notices = parse_notices("notices.yaml", &text).unwrap_or_else(|faults| panic!("{faults:#?}"));

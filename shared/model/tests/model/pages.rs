@@ -3,12 +3,12 @@
 use std::{fs, path::Path};
 
 use baton_model::lint;
+use baton_test_kit::repository;
 
 mod actions;
 
 fn page(name: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name);
-    fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+    repository::read(format!("docs/{name}"))
 }
 
 /// Returns the contents of the YAML code blocks of a page.
@@ -45,7 +45,7 @@ fn access_file_example_is_valid() {
 
 /// Returns the step names of a runbook that ships with Baton.
 fn step_names(product: &str, runbook: &str) -> Vec<String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks").join(product).join(runbook);
+    let path = repository::path("deploy/runbooks").join(product).join(runbook);
     let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     text.lines().filter_map(|line| line.trim_start().strip_prefix("- name: ")).map(str::to_owned).collect()
 }
@@ -113,7 +113,7 @@ fn collect_source_text(directory: &Path, found: &mut String) {
 
 #[test]
 fn architecture_doc_references_only_existing_tests() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let root = repository::root();
     let page = fs::read_to_string(root.join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");
     // Treat a snake_case identifier of at least four words as a test name.
     let is_test_name = |name: &&str| {

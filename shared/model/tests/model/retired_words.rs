@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use baton_test_kit::repository;
 use regex::Regex;
 
 /// Each retired word, and the term to use instead.
@@ -35,10 +36,6 @@ const RETIRED: [(&str, &str); 22] = [
 
 /// Names that are spelled this way on disk, on the wire, in JSON or as a log field.
 const RELEASED_NAMES: [&str; 4] = ["BeginAnew", "RecordTold", "only_told", "patience = ?"];
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
 
 fn collect_sources(directory: &Path, files: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(directory).expect("a directory") {
@@ -77,7 +74,7 @@ fn identifiers_contain_no_retired_word() {
     .expect("a pattern");
     let mut files = Vec::new();
     for directory in ["agent", "cli", "coordinator", "proto", "shared", "tests"] {
-        collect_sources(&root().join(directory), &mut files);
+        collect_sources(&repository::path(directory), &mut files);
     }
     assert!(files.len() > 1000, "only {} source files were found", files.len());
     let mut violations = Vec::new();
@@ -93,7 +90,7 @@ fn identifiers_contain_no_retired_word() {
 /// Another test keeps the snapshot equal to the real help of every command.
 #[test]
 fn help_contains_no_retired_word() {
-    let snapshot = root().join("cli/tests/command/snapshots/command__help__help.snap");
+    let snapshot = repository::path("cli/tests/command/snapshots/command__help__help.snap");
     let violations = find_retired_words(&fs::read_to_string(snapshot).expect("the snapshot of the help"));
     assert!(violations.is_empty(), "{}", violations.join("\n"));
 }

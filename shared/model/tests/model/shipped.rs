@@ -10,15 +10,16 @@ use baton_model::{
     lint::check_warnings,
     parse,
 };
+use baton_test_kit::repository;
 
 /// Returns the directory of the sample group and runbooks that users copy as a starting point for their own software.
 fn custom_product_dir() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/samples/your-product")
+    repository::path("deploy/samples/your-product")
 }
 
 /// Every shipped group and runbook, with its path.
 fn files() -> Vec<(String, String)> {
-    let products = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks");
+    let products = repository::path("deploy/runbooks");
     let products =
         fs::read_dir(&products).expect("the runbooks directory is readable").flatten().map(|product| product.path());
     let files = products

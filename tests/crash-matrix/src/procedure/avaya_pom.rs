@@ -9,11 +9,12 @@ use std::{collections::BTreeMap, path::Path, time::Duration};
 use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
 use baton_lab::{
-    cluster::{TestBatonCluster, poll_until},
+    cluster::TestBatonCluster,
     pom::{AVAILABILITY_GROUP, AvayaPomLab, AvayaPomLabOptions, DATABASE, GROUP, POM_SERVERS, PORT, SERVERS, SERVICE},
     processes::TestProcessRegistry,
     sqlserver::{self, SqlServerWriter, world},
 };
+use baton_test_kit::poll::poll_until;
 
 use super::{CrashTestBinaries, DynRunbookFixture, RunbookFixture, args, record_group_status};
 use crate::{

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, path::Path};
 use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
 use baton_lab::{
-    cluster::{TestBatonCluster, poll_until},
+    cluster::TestBatonCluster,
     data_mover::{
         DataMoverInstallation, DataMoverJobClient, DataMoverSite, checker,
         installation::{DataMoverGroupOptions, NAME},
@@ -20,6 +20,7 @@ use baton_lab::{
     processes::TestProcessRegistry,
     story::command,
 };
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use super::{CrashTestBinaries, DynRunbookFixture, RunbookFixture, args, record_group_status};

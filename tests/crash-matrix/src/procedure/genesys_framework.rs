@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail, ensure};
 use async_trait::async_trait;
 use baton_lab::{
-    cluster::{TestBatonCluster, poll_until},
+    cluster::TestBatonCluster,
     genesys::{
         GenesysInstallation, GenesysSimulationSpeed, GenesysSite,
         installation::{ACCEPT_DATA_LOSS, NAME},
@@ -19,6 +19,7 @@ use baton_lab::{
     sqlserver::SERVICE,
     story::genesys::GenesysStateSnapshot,
 };
+use baton_test_kit::poll::poll_until;
 
 use super::{CrashTestBinaries, DynRunbookFixture, RunbookFixture, args, record_group_status};
 use crate::{

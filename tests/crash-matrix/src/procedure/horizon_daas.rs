@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use async_trait::async_trait;
 use baton_lab::{
-    cluster::{TestBatonCluster, poll_until},
+    cluster::TestBatonCluster,
     horizon::{
         ApplianceDatabase, HorizonAppliance, HorizonOrganization, PositionInAppliancePair,
         appliance::ApplianceService,
@@ -23,6 +23,7 @@ use baton_lab::{
     packages,
     processes::{TestProcessRegistry, kill_until_gone, registry},
 };
+use baton_test_kit::poll::poll_until;
 
 use super::{CrashTestBinaries, DynRunbookFixture, RunbookFixture, args, record_group_status};
 use crate::{

@@ -5,7 +5,7 @@ use std::{path::Path, time::Duration};
 
 use anyhow::ensure;
 use baton_lab::{
-    cluster::{BatonBinaries, poll_until},
+    cluster::BatonBinaries,
     genesys::{
         GenesysInstallation, GenesysSimulationSpeed, GenesysSite,
         installation::{ACCEPT_DATA_LOSS, NAME},
@@ -15,6 +15,7 @@ use baton_lab::{
     sqlserver::{SERVICE, SqlServerWriter, world::group::AvailabilityGroupClusterType, writer},
 };
 use baton_system_tests::table_tests;
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use crate::{

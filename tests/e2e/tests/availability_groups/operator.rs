@@ -3,10 +3,8 @@
 use std::{process::Output, time::Duration};
 
 use anyhow::{Context as _, ensure};
-use baton_lab::{
-    cluster::{TestBatonCluster, poll_until},
-    story::command::newest_run,
-};
+use baton_lab::{cluster::TestBatonCluster, story::command::newest_run};
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 /// The deadline of every wait. It allows for a loaded machine.

@@ -4,12 +4,13 @@ use std::path::Path;
 
 use anyhow::ensure;
 use baton_lab::{
-    cluster::{BatonBinaries, poll_until},
+    cluster::BatonBinaries,
     horizon,
     pom::{AVAILABILITY_GROUP, AvayaPomLab, AvayaPomLabOptions, DATABASE, GROUP, POM_SERVERS, PORT},
     sqlserver::{SERVICE, SqlServerEndpoint, world::SimulationTimings, writer},
     story::pom::effects,
 };
+use baton_test_kit::poll::poll_until;
 
 use crate::{
     faults::{ReplicaFault, SecondaryDatabaseFaultInjector, refuse_next_failover, shorten_session_timeout},

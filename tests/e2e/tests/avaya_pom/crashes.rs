@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use baton_lab::{
-    cluster::poll_until,
     pom::{AVAILABILITY_GROUP, AvayaPomLab, DATABASE, GROUP, POM_SERVERS, PORT, SERVERS, SERVICE},
     sqlserver::{self, world::group::AvailabilityGroupListener},
     story::{self, command},
 };
+use baton_test_kit::poll::poll_until;
 
 use crate::driver::{
     FirstDispatchOfStep, Orders, RUN_TIMEOUT, RunExecutionTrace, drive, instance, no_op, pom, restart_instance,

@@ -8,11 +8,12 @@ pub use baton_crashes::{
     dispatch_observer::FirstDispatchOfStep, drive::RunExecutionTrace, log_events::ClusterLogReader as Orders,
 };
 use baton_lab::{
-    cluster::{BatonBinaries, poll_until},
+    cluster::BatonBinaries,
     horizon,
     pom::{AVAILABILITY_GROUP, AvayaPomLab, AvayaPomLabOptions, DATABASE, GROUP, POM_SERVERS, SERVERS, SERVICE},
     sqlserver::{self, world},
 };
+use baton_test_kit::poll::poll_until;
 
 /// Timeout for a run including its injected faults, on a loaded machine.
 pub const RUN_TIMEOUT: Duration = Duration::from_secs(180);

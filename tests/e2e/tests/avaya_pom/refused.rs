@@ -3,10 +3,10 @@
 use std::process::Output;
 
 use baton_lab::{
-    cluster::poll_until,
     pom::{AvayaPomLab, GROUP, POM_SERVERS, SERVERS, SERVICE},
     story::{command::newest_run, pom::effects},
 };
+use baton_test_kit::poll::poll_until;
 
 use crate::driver::{
     RUN_TIMEOUT, drive, no_op, pom, request_run, restart_instance, start_resume, start_switchover, stop, track_orders,

@@ -16,12 +16,13 @@ use std::{
 };
 
 use baton_lab::{
-    cluster::{BatonBinaries, OPERATOR, TestBatonCluster, TestClusterNetwork, poll_until},
+    cluster::{BatonBinaries, OPERATOR, TestBatonCluster, TestClusterNetwork},
     horizon::LoopbackAddressRange,
     namespaces::clocks::{FakeClocks, FaketimeCleanupGuard},
     processes::TestProcessRegistry,
 };
 use baton_system_tests::CommandOutput;
+use baton_test_kit::poll::poll_until;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

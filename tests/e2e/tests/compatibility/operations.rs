@@ -6,8 +6,9 @@
 
 use std::{fs, process::Command, time::Duration};
 
-use baton_lab::cluster::{BatonBinaries, poll_until};
+use baton_lab::cluster::BatonBinaries;
 use baton_system_tests::{WAIT_TIMEOUT, eventually};
+use baton_test_kit::poll::poll_until;
 use serde_json::{Value, json};
 
 use crate::{

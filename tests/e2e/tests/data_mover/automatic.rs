@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use baton_lab::{
-    cluster::poll_until,
     data_mover::{
         DataMoverComponentToKill, DataMoverInstallation, DataMoverJobClient, DataMoverSite, checker, installation::NAME,
     },
@@ -15,6 +14,7 @@ use baton_lab::{
         },
     },
 };
+use baton_test_kit::poll::poll_until;
 
 use crate::driver::{self, DataMoverGroupOptions};
 

@@ -7,7 +7,6 @@ use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::ensure;
 use baton_lab::{
-    cluster::poll_until,
     data_mover::{
         DataMoverInstallation, DataMoverJobClient, DataMoverSite, checker,
         installation::{ACCEPT_DATA_LOSS, NAME},
@@ -15,6 +14,7 @@ use baton_lab::{
     },
     story::command,
 };
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use crate::driver::{self, DataMoverGroupOptions, drive};

@@ -6,7 +6,6 @@ use std::{path::Path, time::Duration};
 
 use anyhow::{Result, ensure};
 use baton_lab::{
-    cluster::poll_until,
     data_mover::{
         DataMoverComponentToKill, DataMoverInstallation, DataMoverSite,
         installation::{ACCEPT_DATA_LOSS, NAME},
@@ -16,6 +15,7 @@ use baton_lab::{
     story::command,
 };
 use baton_system_tests::table_tests;
+use baton_test_kit::poll::poll_until;
 use rustix::process::Signal;
 
 use crate::driver::{self, DataMoverGroupOptions, drive};

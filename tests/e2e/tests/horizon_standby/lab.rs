@@ -4,12 +4,13 @@ use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};
 
 use anyhow::ensure;
 use baton_lab::{
-    cluster::{BatonBinaries, poll_until},
+    cluster::BatonBinaries,
     horizon::{self, ApplianceDatabase, HorizonAppliance, appliance::ApplianceService, power::ApplianceBootOptions},
     installation::{HorizonEnvironmentSize, HorizonInstallation},
     packages,
     story::{RunOutputVerbosity, ScenarioReporter, command},
 };
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 pub const PROVIDER: &str = "desktone-provider";

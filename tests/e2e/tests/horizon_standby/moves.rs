@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use anyhow::ensure;
-use baton_lab::cluster::poll_until;
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use crate::lab::{HorizonTestEnvironment, PROVIDER, TENANT, WAIT_TIMEOUT};

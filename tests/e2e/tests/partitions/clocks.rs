@@ -7,13 +7,11 @@ use std::{
 };
 
 use anyhow::ensure;
-use baton_lab::{
-    cluster::poll_until,
-    namespaces::{
-        NamespaceLabOptions,
-        network::{COORDINATORS, HOSTS},
-    },
+use baton_lab::namespaces::{
+    NamespaceLabOptions,
+    network::{COORDINATORS, HOSTS},
 };
+use baton_test_kit::poll::poll_until;
 
 use crate::{UnwrapWithErrorChain, build_namespace_lab};
 

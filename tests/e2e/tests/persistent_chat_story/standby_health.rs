@@ -5,7 +5,6 @@ use std::{collections::BTreeSet, fs};
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::{
-    cluster::poll_until,
     persistent_chat::{DATABASE, GROUP, PersistentChatLab, PersistentChatSite},
     sqlserver::{
         SERVICE, SqlServerWriter,
@@ -18,6 +17,7 @@ use baton_lab::{
     },
 };
 use baton_system_tests::table_tests;
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use super::{TIMEOUT, WRITE_INTERVAL, assert_succeeds, build};

@@ -4,11 +4,12 @@ use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::{
-    cluster::{BatonBinaries, poll_until},
+    cluster::BatonBinaries,
     packages,
     postgresql::{NAME, PostgresServer, PostgresServersWithBaton, PostgresTestServers},
     story::command,
 };
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 use tokio::{runtime::Runtime, task::JoinHandle};
 

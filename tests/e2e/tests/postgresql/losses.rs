@@ -14,11 +14,11 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::{
-    cluster::poll_until,
     postgresql::{HOSTS, MEMBERS, NAME, PostgresServer, PostgresWriteClients},
     story::command,
 };
 use baton_model::data_loss::DataLossEstimate;
+use baton_test_kit::poll::poll_until;
 
 use crate::{
     failovers::GRACE,

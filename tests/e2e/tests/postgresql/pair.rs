@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use baton_lab::{
-    cluster::{BatonBinaries, poll_until},
+    cluster::BatonBinaries,
     packages::{self, DatabaseBinaries},
     postgresql::{
         HOSTS, MEMBERS, NAME, PostgresServer, PostgresServersWithBaton, PostgresTestServers, PostgresWriteClients,
@@ -24,6 +24,7 @@ use baton_system_tests::{
     seed,
     small_disk::{self, SizeLimitedTmpfs},
 };
+use baton_test_kit::poll::poll_until;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::Value;
 

@@ -11,10 +11,12 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::{
-    cluster::{BatonBinaries, poll_until},
+    cluster::BatonBinaries,
     namespaces::network::{HOSTS, OUTSIDE, address},
     virtual_host::VirtualHost,
 };
+use baton_test_kit::poll::poll_until;
+use baton_test_kit::repository;
 
 use crate::{
     host::{self, AGENT},
@@ -22,7 +24,7 @@ use crate::{
     world::VirtualHostTestEnvironment,
 };
 
-const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/products/postgresql-clients.md");
+const MANUAL: &str = "docs/products/postgresql-clients.md";
 const DATABASE_POLICY: &str = include_str!("../../../../deploy/runbooks/postgresql/policy.toml");
 const SECTION: &str = "PgBouncer with a virtual IP";
 const PLANNED_MOVES: usize = 20;
@@ -58,7 +60,7 @@ ExecStart=/bin/sleep infinity
 
 /// Returns the first code block in `language` of a section of the manual.
 fn manual_block(section: &str, language: &str) -> Result<String> {
-    let manual = fs::read_to_string(MANUAL)?;
+    let manual = repository::read(MANUAL);
     let (_, text) = manual.split_once(&format!("\n## {section}\n")).context("the manual lacks the section")?;
     let text = text.split("\n##").next().unwrap_or(text);
     let (_, block) = text.split_once(&format!("```{language}\n")).context("the section lacks the code block")?;

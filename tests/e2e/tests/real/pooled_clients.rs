@@ -10,7 +10,8 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use baton_lab::{cluster::poll_until, namespaces::network};
+use baton_lab::namespaces::network;
+use baton_test_kit::poll::poll_until;
 use tokio::runtime::{Builder, Runtime};
 use tokio_postgres::{Config, NoTls};
 

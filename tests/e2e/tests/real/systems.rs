@@ -11,10 +11,10 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use baton_lab::{
-    cluster::poll_until,
     namespaces::network::HOSTS,
     virtual_host::{self, VirtualHost},
 };
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use crate::{

@@ -3,7 +3,8 @@
 use std::{fs, process::Command, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::{cluster::poll_until, namespaces::network::HOSTS};
+use baton_lab::namespaces::network::HOSTS;
+use baton_test_kit::poll::poll_until;
 use serde_json::json;
 
 use crate::{

@@ -14,7 +14,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use baton_lab::{
-    cluster::{BatonBinaries, OPERATOR, PORT, TestBatonCluster, TestClusterNetwork, poll_until},
+    cluster::{BatonBinaries, OPERATOR, PORT, TestBatonCluster, TestClusterNetwork},
     namespaces::{
         LinuxNamespaceNetwork,
         network::{COORDINATORS, HOSTS, OUTSIDE, address},
@@ -22,6 +22,7 @@ use baton_lab::{
     processes::TestProcessRegistry,
     virtual_host::{self, VirtualHost},
 };
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use crate::{

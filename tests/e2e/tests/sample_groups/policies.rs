@@ -21,6 +21,7 @@ use baton_model::{
     time::Moment,
 };
 use baton_planner::{GroupPlanningState, PlanRequest, assign, sample};
+use baton_test_kit::repository;
 
 /// What the agent of one host will check against its policy.
 #[derive(Default)]
@@ -178,7 +179,7 @@ fn list_directory(directory: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn policies_of_product_examples_are_complete_and_minimal() {
-    let products = list_directory(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/products"));
+    let products = list_directory(&repository::path("deploy/products"));
     let files =
         products.iter().flat_map(|product| list_directory(product)).flat_map(|version| list_directory(&version));
     let is_example =

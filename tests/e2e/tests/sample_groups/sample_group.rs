@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use baton_lab::{cluster::TestAgentConfig, processes::TestChildProcess};
 use baton_system_tests::{CommandOutput, TestInstallation, eventually};
+use baton_test_kit::repository;
 use serde_json::Value;
 
 pub const PASSWORD: &str = "sample-password";
@@ -35,7 +36,7 @@ impl ExampleGroupFixture {
     }
 
     fn shipped(&self, file: &str) -> String {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/samples").join(self.directory).join(file);
+        let path = repository::path("deploy/samples").join(self.directory).join(file);
         fs::read_to_string(path).expect("a shipped file")
     }
 

@@ -3,11 +3,11 @@
 
 use std::{fs, time::Duration};
 
-use baton_lab::cluster::poll_until;
 use baton_system_tests::{
     TestInstallation, eventually,
     procedure::{HOSTS, gate, write},
 };
+use baton_test_kit::poll::poll_until;
 use rustix::process::Signal;
 use serde_json::Value;
 

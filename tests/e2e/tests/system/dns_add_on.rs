@@ -7,9 +7,10 @@ use baton_lab::{
     cluster::TestAgentConfig,
 };
 use baton_system_tests::TestInstallation;
+use baton_test_kit::repository;
 
 const NAME: &str = "orders.example.test";
-const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/actions/dns.md");
+const MANUAL: &str = "docs/reference/actions/dns.md";
 
 /// Starts an installation whose hosts `db1` and `db2` may change `NAME`.
 fn start_installation() -> TestInstallation {
@@ -61,7 +62,7 @@ runbooks: {{ switchover: switchover.yaml, failover: failover.yaml }}
 fn abort_restores_the_record_in_the_example_of_the_manual() {
     let bind = BindTestServer::start(&["orders 60 A 10.0.0.21"]).expect("BIND starts");
     let world = start_installation();
-    let manual = fs::read_to_string(MANUAL).expect("the manual");
+    let manual = repository::read(MANUAL);
     let example = manual.split("```yaml\n").nth(1).and_then(|text| text.split("```").next()).expect("the example");
     let example = example.replace("10.0.0.53", &format!("{ADDRESS}\n    port: {}", bind.port));
     let example = example.replace("shop.example.com", NAME).replace("example.com", ZONE);

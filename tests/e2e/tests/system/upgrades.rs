@@ -5,6 +5,7 @@ use std::{fs, path::Path, time::SystemTime};
 use baton_model::time::Moment;
 use baton_platform::identity::OperatorRole;
 use baton_system_tests::{TestInstallation, world::CommandOutput};
+use baton_test_kit::repository;
 use serde_json::json;
 
 const SHOP: &str = "group: shop\nprimary: a\nmembers:\n  a: { hosts: { database: db1 } }\n  b: { hosts: { database: db2 } }\n\
@@ -56,7 +57,7 @@ fn stored_files_are_read_back_and_apply_unchanged() {
 #[test]
 fn copied_runbooks_are_replaced_by_product_after_readable_diff() {
     let world = TestInstallation::start(&[]);
-    let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy");
+    let deploy = repository::path("deploy");
     for entry in fs::read_dir(deploy.join("runbooks/postgresql")).expect("the shipped runbooks") {
         let path = entry.expect("an entry").path();
         let text = fs::read_to_string(&path).expect("a shipped file").replace("10.0.0.", "127.0.0.");

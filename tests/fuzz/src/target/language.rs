@@ -14,6 +14,7 @@ use baton_model::{
     yaml,
 };
 use baton_planner::{GroupPlanningState, PlanRequest};
+use baton_test_kit::repository;
 use serde_json::{Value, json};
 
 use super::{FuzzTarget, combine_shapes, shape, shape_of, text};
@@ -101,7 +102,7 @@ fn assert_round_trip<T: serde::Serialize + serde::de::DeserializeOwned + Partial
 /// Returns the shipped example group, which has the host roles that the fuzzed runbooks refer to.
 fn sample_group() -> &'static Group {
     static GROUP: LazyLock<Group> = LazyLock::new(|| {
-        let text = std::fs::read_to_string(corpus::root().join("deploy/runbooks/avaya-pom/group.yaml"));
+        let text = std::fs::read_to_string(repository::path("deploy/runbooks/avaya-pom/group.yaml"));
         parse_group("group.yaml", &text.expect("the shipped group")).expect("the shipped group is valid")
     });
     &GROUP

@@ -48,7 +48,7 @@ fn timed_out(last: anyhow::Error, timeout: Duration, description: &str) -> anyho
 
 /// Returns how long to pause after a failed check. Most checks spawn a process, so a long wait would take CPU time from
 /// the servers that it waits for. The pause therefore grows with the wait, and is never shorter than the check.
-pub fn poll_pause(wait_started: Instant, check_started: Instant) -> Duration {
+fn poll_pause(wait_started: Instant, check_started: Instant) -> Duration {
     let backoff = (wait_started.elapsed() / 4).clamp(Duration::from_millis(30), Duration::from_millis(400));
     backoff.max(check_started.elapsed())
 }

@@ -8,11 +8,9 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use baton_test_kit::poll::poll_until;
 
-use crate::{
-    cluster::poll_until,
-    processes::{TestChildProcess, TestProcessRegistry},
-};
+use crate::processes::{TestChildProcess, TestProcessRegistry};
 
 pub const ADDRESS: Ipv4Addr = Ipv4Addr::LOCALHOST;
 pub const ZONE: &str = "example.test";

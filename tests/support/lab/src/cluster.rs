@@ -19,6 +19,7 @@ use baton_platform::{
     clock::SystemClock,
     identity::{IdentityName, OperatorRole},
 };
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use crate::processes::{TestChildProcess, TestProcessRegistry};
@@ -426,26 +427,4 @@ fn create_private_directory(path: &Path) -> Result<()> {
         .mode(0o700)
         .create(path)
         .with_context(|| format!("cannot create directory {}", path.display()))
-}
-
-/// Returns how long to pause after a failed check. Most checks spawn a process, so a long wait would take CPU time from
-/// the servers that it waits for. The pause therefore grows with the wait, and is never shorter than the check.
-pub fn poll_pause(wait_started: Instant, check_started: Instant) -> Duration {
-    let backoff = (wait_started.elapsed() / 4).clamp(Duration::from_millis(30), Duration::from_millis(400));
-    backoff.max(check_started.elapsed())
-}
-
-/// Polls until the check succeeds or times out.
-pub fn poll_until<T>(timeout: Duration, description: &str, mut check: impl FnMut() -> Result<T>) -> Result<T> {
-    let started = Instant::now();
-    loop {
-        let attempt_started = Instant::now();
-        match check() {
-            Ok(value) => return Ok(value),
-            Err(error) if started.elapsed() > timeout => {
-                return Err(error.context(format!("timed out after {timeout:?} waiting for: {description}")));
-            }
-            Err(_) => std::thread::sleep(poll_pause(started, attempt_started)),
-        }
-    }
 }

@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use baton_model::outcome::DryRunObservation;
+use baton_test_kit::poll::wait_for;
 use serde_json::json;
 use tokio::time::Instant;
 
 use crate::action::ActionFailure;
-use crate::action::test_support::{ActionTestFixture, action, is_root, wait_for};
+use crate::action::test_support::{ActionTestFixture, action, is_root};
 use crate::host::processes;
 
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -7,11 +7,12 @@ use baton_model::{
     outcome::DryRunObservation,
     policy::{PolicyRequirement, policy_requirements},
 };
+use baton_test_kit::poll::wait_for;
 use serde_json::{Value, json};
 
 use crate::action::{
     ActionFailure, ActionSuccess,
-    test_support::{ActionTestFixture, action, wait_for},
+    test_support::{ActionTestFixture, action},
 };
 
 const TIMEOUT: Duration = Duration::from_secs(20);

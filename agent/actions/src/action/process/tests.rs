@@ -1,6 +1,8 @@
 //! Tests with real processes: one that ignores TERM, one that a watchdog restarts, one with
 //! children.
 
+use baton_test_kit::poll::block_until;
+
 use super::*;
 
 use std::os::unix::fs::PermissionsExt;
@@ -32,7 +34,7 @@ impl ProcessFixture {
         let pid = child.id() as i32;
         self.children.push(child);
         // Wait for the script's ready file, which shows that bash is running the script and has set its signal traps.
-        wait_for(|| ready_file(path).exists());
+        block_until("the process", || ready_file(path).exists());
         pid
     }
 }
@@ -60,14 +62,6 @@ impl Drop for ProcessFixture {
 /// The file that a script creates when it is ready.
 fn ready_file(path: &Path) -> PathBuf {
     PathBuf::from(format!("{}.up", path.display()))
-}
-
-fn wait_for(condition: impl Fn() -> bool) {
-    let end = std::time::Instant::now() + Duration::from_secs(20);
-    while !condition() {
-        assert!(std::time::Instant::now() < end, "timed out waiting for the condition");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 /// Whether the process has exec'd `sleep`. During the exec it has no arguments.
@@ -139,7 +133,7 @@ async fn containerized_process_is_neither_terminated_nor_reported_stopped() {
     let path = fixture.script("worker", "mkfifo $0.fifo; exec 3<> $0.fifo; : > $0.up; read -r _ <&3");
     let mut contained = Command::new("unshare");
     fixture.children.push(contained.args(["--pid", "--fork", "--kill-child"]).arg(&path).spawn().unwrap());
-    wait_for(|| ready_file(&path).exists());
+    block_until("the process", || ready_file(&path).exists());
     let params = stop_of(&path);
     let mut observed = vec![observe_stop(&params).await.unwrap()];
     for running in [true, false] {
@@ -165,7 +159,7 @@ async fn process_exiting_on_sigterm_is_observed_as_stopped() {
     let child = Command::new(&path).spawn().unwrap();
     let pid = child.id() as i32;
     fixture.children.push(child);
-    wait_for(|| is_sleeping(pid));
+    block_until("the process", || is_sleeping(pid));
     let params = stop_of(&path);
     assert!(
         matches!(observe_stop(&params).await.unwrap(), DryRunObservation::Differs { change } if change.contains(&format!("worker[{pid}]")))
@@ -196,7 +190,7 @@ async fn process_stop_error_names_watchdog_that_restarted_process() {
     let worker = fixture.script("worker", "touch $0.up; exec -a $0 sleep 1000");
     let watchdog = fixture.script("watchdog", WATCHDOG);
     let pid = fixture.start(&watchdog);
-    wait_for(|| ready_file(&worker).exists());
+    block_until("the process", || ready_file(&worker).exists());
     let params = ProcessStopParams { settle: TimeSpan(20_000), ..stop_of(&worker) };
     let fault = perform(&params).await.unwrap_err();
     assert_eq!(fault.code, "BTN-0513");
@@ -209,7 +203,7 @@ async fn listed_watchdogs_are_terminated_before_their_workers() {
     let worker = fixture.script("worker", "touch $0.up; exec -a $0 sleep 1000");
     let watchdog = fixture.script("watchdog", WATCHDOG);
     let pid = fixture.start(&watchdog);
-    wait_for(|| ready_file(&worker).exists());
+    block_until("the process", || ready_file(&worker).exists());
     let program = Some(watchdog.to_str().unwrap().to_owned());
     let params = ProcessStopParams {
         watchdogs: vec![ProcessSelector { program, ..ProcessSelector::default() }],
@@ -226,7 +220,7 @@ async fn process_selector_requires_matching_user_and_arguments() {
     let mut fixture = ProcessFixture::new();
     let path = fixture.script("worker", "touch $0.up; exec -a $0 sleep 1000");
     let pid = fixture.start(&path);
-    wait_for(|| is_sleeping(pid));
+    block_until("the process", || is_sleeping(pid));
     let is_root = rustix::process::geteuid().is_root();
     let (own, other) = (rustix::process::geteuid().as_raw().to_string(), if is_root { "nobody" } else { "root" });
     let own = own.as_str();
@@ -258,7 +252,7 @@ async fn reused_pid_is_not_signalled() {
     let mut fixture = ProcessFixture::new();
     let path = fixture.script("worker", "touch $0.up; exec -a $0 sleep 1000");
     let pid = fixture.start(&path);
-    wait_for(|| is_sleeping(pid));
+    block_until("the process", || is_sleeping(pid));
     let observed = processes::read_process(pid).unwrap();
     let earlier = ProcessInfo { started_ticks: observed.started_ticks - 1, ..observed.clone() };
     assert!(ProcessHandle::open(&earlier).unwrap().is_none(), "got a handle to another process with the same pid");

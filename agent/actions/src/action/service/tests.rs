@@ -8,6 +8,7 @@ use std::{
 
 use async_trait::async_trait;
 use baton_model::outcome::DryRunObservation;
+use baton_test_kit::poll::wait_for;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -17,7 +18,7 @@ use tokio::{
 use crate::{
     action::{
         ActionFailure, HostAction,
-        test_support::{ActionTestFixture, action, wait_for},
+        test_support::{ActionTestFixture, action},
     },
     host::StrayProcessDetector,
 };

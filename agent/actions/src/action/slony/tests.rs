@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use baton_test_kit::poll::wait_for;
 use serde_json::{Value, json};
 
 use super::{
@@ -14,7 +15,7 @@ use super::{
 };
 use crate::action::{
     ActionFailure,
-    test_support::{ActionTestFixture, action, wait_for},
+    test_support::{ActionTestFixture, action},
 };
 
 const LONG: Duration = Duration::from_secs(20);

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use baton_model::action::wait::ReadinessProbe;
 use baton_model::outcome::DryRunObservation;
+use baton_test_kit::poll::wait_for;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::probe::{ProbeOutcome, run_probe_with_resolver};
 use crate::action::ActionFailure;
-use crate::action::test_support::{ActionTestFixture, action, wait_for};
+use crate::action::test_support::{ActionTestFixture, action};
 use crate::host::loopback::{StaticDnsResolver, UnresponsiveListener};
 
 const LONG: Duration = Duration::from_secs(20);

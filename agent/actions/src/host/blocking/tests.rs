@@ -1,9 +1,9 @@
 //! Tests of blocking calls. To simulate a hung network share, they open a FIFO that has no writer, which blocks until
 //! the test releases it.
 
-use super::*;
+use baton_test_kit::poll::wait_for;
 
-use crate::action::test_support::wait_for;
+use super::*;
 
 const SHORT: Duration = Duration::from_millis(50);
 const LONG: Duration = Duration::from_secs(60);

@@ -6,10 +6,11 @@ use std::{
 };
 
 use baton_model::action::process::ProcessSelector;
+use baton_test_kit::poll::wait_for;
 use rustix::io::Errno;
 
 use super::*;
-use crate::action::test_support::{is_root, wait_for};
+use crate::action::test_support::is_root;
 
 fn selector(program: &str) -> ProcessSelector {
     ProcessSelector { program: Some(program.to_owned()), ..ProcessSelector::default() }

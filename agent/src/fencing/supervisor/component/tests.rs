@@ -15,6 +15,7 @@ use baton_model::{
     time::TimeSpan,
 };
 use baton_platform::clock::ManualClock;
+use baton_test_kit::poll::wait_for;
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -25,7 +26,7 @@ use crate::{
     ledger::{AcceptedLeader, JournalContents, StoredRoleAssignments},
     policy::Policy,
     secrets::SecretStore,
-    test_support::{DummyServerProcess, exclusive_component, wait_for},
+    test_support::{DummyServerProcess, exclusive_component},
 };
 
 mod refused;

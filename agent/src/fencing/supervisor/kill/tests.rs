@@ -1,6 +1,7 @@
 use std::{path::Path, sync::Arc};
 
 use baton_model::assignment::AssignedComponent;
+use baton_test_kit::poll::wait_for;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -10,7 +11,7 @@ use crate::{
     host::HostServiceEnvironment,
     policy::Policy,
     secrets::SecretStore,
-    test_support::{DummyServerProcess, exclusive_component, wait_for},
+    test_support::{DummyServerProcess, exclusive_component},
 };
 
 /// A host without a system bus, whose policy allows everything.

@@ -10,7 +10,8 @@ use std::{
 };
 
 use anyhow::{Result, bail, ensure};
-use baton_lab::{cluster::poll_until, postgresql::PostgresServer};
+use baton_lab::postgresql::PostgresServer;
+use baton_test_kit::poll::poll_until;
 use tokio::{
     runtime::Runtime,
     time::{sleep, timeout},

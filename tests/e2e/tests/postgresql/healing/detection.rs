@@ -9,7 +9,8 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use baton_lab::{cluster::poll_until, postgresql::NAME};
+use baton_lab::postgresql::NAME;
+use baton_test_kit::poll::poll_until;
 
 use super::fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, with_group};
 

@@ -17,7 +17,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::{
-    cluster::{BatonBinaries, PORT, TestAgentConfig, TestBatonCluster, TestClusterNetwork, poll_until},
+    cluster::{BatonBinaries, PORT, TestAgentConfig, TestBatonCluster, TestClusterNetwork},
     group_file::LabGroupFile,
     namespaces::network::{self, COORDINATORS, LinuxNamespaceNetwork, OUTSIDE},
     postgresql::{NAME, PostgresServer, PostgresServerOptions, servers},
@@ -25,6 +25,7 @@ use baton_lab::{
     story::command,
 };
 use baton_system_tests::small_disk::{self, BindMount};
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 

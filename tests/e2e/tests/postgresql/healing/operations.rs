@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use baton_lab::cluster::poll_until;
+use baton_test_kit::poll::poll_until;
 
 use super::fixture::{HealingOptions, RECOVERY_TIMEOUT, with_group};
 

@@ -3,7 +3,8 @@
 use std::{fs, time::Instant};
 
 use anyhow::{Result, ensure};
-use baton_lab::{cluster::poll_until, postgresql::NAME};
+use baton_lab::postgresql::NAME;
+use baton_test_kit::poll::poll_until;
 
 use super::fixture::{HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
 

@@ -3,7 +3,8 @@
 use std::{env, fs, time::Instant};
 
 use anyhow::ensure;
-use baton_lab::{cluster::poll_until, postgresql::NAME};
+use baton_lab::postgresql::NAME;
+use baton_test_kit::poll::poll_until;
 
 use super::fixture::{HOSTS, HealingOptions, RECOVERY_TIMEOUT, with_group};
 

@@ -9,10 +9,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::{
-    cluster::poll_until,
-    postgresql::{PostgresServer, PostgresServerOptions, servers},
-};
+use baton_lab::postgresql::{PostgresServer, PostgresServerOptions, servers};
+use baton_test_kit::poll::poll_until;
 
 use super::fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, with_group};
 

@@ -3,7 +3,8 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::{cluster::poll_until, postgresql::NAME, story::command};
+use baton_lab::{postgresql::NAME, story::command};
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use super::{PostgresTestCluster, TIMEOUT, with_cluster};

@@ -10,16 +10,14 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::{
-    cluster::{TestAgentConfig, poll_until},
-    postgresql::servers::chown_to_postgres,
-    processes::TestChildProcess,
-};
+use baton_lab::{cluster::TestAgentConfig, postgresql::servers::chown_to_postgres, processes::TestChildProcess};
+use baton_test_kit::poll::poll_until;
+use baton_test_kit::repository;
 use tokio_postgres::{Config, NoTls};
 
 use super::{PostgresTestCluster, TIMEOUT, with_cluster};
 
-const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/products/postgresql-clients.md");
+const MANUAL: &str = "docs/products/postgresql-clients.md";
 
 /// The code blocks of the manual's section on PgBouncer.
 fn recipe(manual: &str) -> Vec<&str> {
@@ -39,7 +37,7 @@ fn install(cluster: &mut PostgresTestCluster) -> Result<(TestChildProcess, Confi
         let text = text.replace("10.0.0.11", &primary.address).replace("10.0.0.12", &cluster.server(1).address);
         text.replace("port=5432", &format!("port={}", primary.port))
     };
-    let blocks: Vec<String> = recipe(&fs::read_to_string(MANUAL)?).iter().map(localize).collect();
+    let blocks: Vec<String> = recipe(&repository::read(MANUAL)).iter().map(localize).collect();
     let [settings, policy, products] = blocks.try_into().ok().context("the recipe has three blocks")?;
 
     fs::create_dir(&home)?;

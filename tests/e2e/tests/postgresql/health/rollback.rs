@@ -2,7 +2,7 @@
 //! primary accepting writes.
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::cluster::poll_until;
+use baton_test_kit::poll::poll_until;
 
 use super::{PostgresTestCluster, TIMEOUT, with_cluster};
 

@@ -4,12 +4,12 @@ use std::{fs, os::unix::fs::symlink, process::Command, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::{
-    cluster::poll_until,
     horizon::find_lab_binary,
     processes::{TestChildProcess, TestProcessRegistry},
     virtual_host,
 };
 use baton_system_tests::{CommandOutput, code_blocks::read_code_blocks};
+use baton_test_kit::poll::poll_until;
 use rustix::process::Signal;
 
 const TIMEOUT: Duration = Duration::from_secs(300);

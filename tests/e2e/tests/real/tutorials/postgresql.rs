@@ -3,8 +3,9 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use baton_lab::{cluster::poll_until, virtual_host};
+use baton_lab::virtual_host;
 use baton_system_tests::code_blocks::{ManualCodeBlock, read_code_blocks, read_page};
+use baton_test_kit::poll::poll_until;
 
 use super::site::{DATABASE_HOSTS, PASSWORD, TIMEOUT, TutorialSite, with_test_addresses};
 use crate::postgresql::CONFIGURATION;

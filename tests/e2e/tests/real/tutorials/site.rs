@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::{
-    cluster::{BatonBinaries, poll_until},
+    cluster::BatonBinaries,
     namespaces::{
         LinuxNamespaceNetwork,
         network::{OUTSIDE, address},
@@ -21,6 +21,7 @@ use baton_lab::{
     virtual_host::VirtualHost,
 };
 use baton_system_tests::{CommandOutput, code_blocks::ManualCodeBlock};
+use baton_test_kit::poll::poll_until;
 
 pub const TIMEOUT: Duration = Duration::from_secs(90);
 /// The password in the tutorials. It is also typed into every command on a host.

@@ -4,11 +4,12 @@ use std::{fs, process::Command};
 
 use anyhow::{Result, ensure};
 use baton_lab::{
-    cluster::{BatonBinaries, poll_until},
+    cluster::BatonBinaries,
     packages::{self, DebianPackage},
     virtual_host,
 };
 use baton_system_tests::code_blocks::read_code_blocks;
+use baton_test_kit::poll::poll_until;
 
 use super::{
     postgresql,

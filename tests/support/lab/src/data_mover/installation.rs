@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use super::{
@@ -18,7 +19,7 @@ use super::{
     side::{AGENT, AGENT_PROPERTIES, BROKER, COPIES, DAEMON, DSA, PROPERTIES, REST, SYNC},
 };
 use crate::{
-    cluster::{BatonBinaries, TestBatonCluster, poll_until},
+    cluster::{BatonBinaries, TestBatonCluster},
     group_file::LabGroupFile,
     horizon::LoopbackAddressRange,
     machine::TestAgentPolicy,

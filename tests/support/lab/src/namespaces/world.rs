@@ -17,6 +17,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use crate::{
@@ -394,5 +395,5 @@ impl Drop for NetworkNamespaceLab {
 
 /// Polls until the check succeeds, with the default timeout.
 pub fn until<T>(description: &str, check: impl FnMut() -> Result<T>) -> Result<T> {
-    crate::cluster::poll_until(WAIT_TIMEOUT, description, check)
+    poll_until(WAIT_TIMEOUT, description, check)
 }

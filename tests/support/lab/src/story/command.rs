@@ -10,10 +10,11 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use baton_model::view::SiteMoveView;
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use super::{RunSummary, ScenarioReporter};
-use crate::cluster::{TestBatonCluster, poll_until};
+use crate::cluster::TestBatonCluster;
 
 /// Steps that take longer than this are reported as slow.
 const SLOW_STEP_MS: u64 = 2_000;

@@ -19,10 +19,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use baton_test_kit::poll::poll_until;
 
 use super::{RunOutputVerbosity, ScenarioReporter, command};
 use crate::{
-    cluster::poll_until,
     data_mover::{
         DataMoverComponentToKill, DataMoverInstallation, DataMoverJobClient, DataMoverSite, checker,
         client::DataMoverJobHistory,

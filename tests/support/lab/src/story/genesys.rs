@@ -10,11 +10,11 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
+use baton_test_kit::poll::poll_until;
 use futures::future::try_join_all;
 use serde_json::Value;
 
 use crate::{
-    cluster::poll_until,
     genesys::{
         GenesysInstallation, GenesysSite,
         installation::{ACCEPT_DATA_LOSS, NAME},

@@ -7,10 +7,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use baton_test_kit::poll::poll_until;
 use futures::future::join_all;
 
 use crate::{
-    cluster::poll_until,
     horizon::{
         ApplianceDatabase, HorizonOrganization, PositionInAppliancePair, power::ApplianceBootOptions, verification,
     },

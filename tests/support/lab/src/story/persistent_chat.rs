@@ -9,11 +9,11 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use super::{RunOutputVerbosity, RunSummary, ScenarioReporter, command};
 use crate::{
-    cluster::poll_until,
     persistent_chat::{
         COMPLIANCE, DATABASE, GROUP, PersistentChatLab, PersistentChatSite, log_backups::is_unbroken_chain,
     },

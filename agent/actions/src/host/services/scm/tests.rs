@@ -5,6 +5,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use baton_model::outcome::{DryRunObservation, Fault};
+use baton_test_kit::poll::wait_for;
 use serde_json::json;
 
 use super::{
@@ -16,7 +17,7 @@ use super::{
 use crate::{
     action::{
         ActionContext, ActionFailure,
-        test_support::{ActionTestFixture, action, wait_for},
+        test_support::{ActionTestFixture, action},
     },
     host::{
         services::{PROCESSES_UNTRACKED, ServiceManager as _},

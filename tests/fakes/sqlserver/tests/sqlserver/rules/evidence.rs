@@ -6,13 +6,14 @@ use std::{
 };
 
 use baton_sqlserver_kit::comparison::compare_recording;
+use baton_test_kit::repository;
 use serde_json::{Value as Json, json};
 
 /// The conformance kit, and the vendor products that use only SQL Server databases.
 const PRODUCTS: [&str; 4] = ["sqlserver", "avaya-pom", "genesys-framework", "persistent-chat"];
 
 fn recordings() -> Vec<(PathBuf, Json)> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../recordings");
+    let directory = repository::path("tests/fakes/recordings");
     let paths =
         fs::read_dir(directory).expect("the directory is readable").map(|entry| entry.expect("an entry").path());
     paths

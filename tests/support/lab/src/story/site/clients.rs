@@ -6,9 +6,9 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use baton_test_kit::poll::poll_until;
 
 use crate::{
-    cluster::poll_until,
     genesys::{GenesysSite, installation::NAME as FRAMEWORK},
     machine::availability::outage,
     persistent_chat::{self, PersistentChatSite},
