@@ -7,7 +7,6 @@ mod clients;
 
 mod sql;
 mod world;
-mod tds;
 
 mod rules;
 mod properties;

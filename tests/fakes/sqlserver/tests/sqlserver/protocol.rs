@@ -10,4 +10,3 @@ mod requests;
 mod attention;
 mod session_end;
 mod values;
-mod garbage;
