@@ -40,7 +40,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: tests/run
+      - run: .ci/run
       - run: tests/long workflow
 
   sqlserver:

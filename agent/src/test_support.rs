@@ -3,12 +3,10 @@
 use std::{
     process::{Child, Command},
     sync::atomic::{AtomicU32, Ordering},
-    time::Duration,
 };
 
 use baton_model::{action::process::ProcessSelector, assignment::AssignedComponent, outcome::Fault, time::TimeSpan};
 use baton_test_kit::poll::wait_for;
-use tokio::time::Instant;
 
 use crate::host::processes;
 

@@ -231,75 +231,6 @@ async fn forced_failover_lists_exactly_the_lost_rows() {
     }
 }
 
-/// `slony.copy` copies whole databases between servers. The vendor's manual prescribes such a copy for recovery when
-/// the old primary's database is still accessible.
-#[tokio::test(flavor = "multi_thread")]
-async fn slony_copy_transfers_everything_except_slony_schema() {
-    let fixture = SlonyFixture::replicated().await;
-    let (a, b) = (&fixture.a, &fixture.b);
-    let copy = json!({ "from": a.server(), "to": b.server() });
-    fixture.assert_fails_with("slony.copy", copy.clone(), "BTN-0786").await;
-    fixture.stop_slons(a).await;
-    fixture.stop_slons(b).await;
-    // Add data that Slony would not replicate: rows in a table without a primary key, and rows written after the last
-    // SYNC.
-    for database in DATABASES {
-        let sql = "INSERT INTO session (note) SELECT 'late ' || n FROM generate_series(1, 500) n;
-                   INSERT INTO keyless VALUES ('x'), (NULL); UPDATE appliance SET capabilities = 7 WHERE name = 'B'";
-        a.client(database).await.batch_execute(sql).await.expect("written");
-    }
-    b.client("fdb").await.batch_execute("INSERT INTO keyless VALUES ('only on B')").await.expect("written");
-    fixture.assert_changes("slony.drop", json!({ "server": b.server() })).await;
-    let copied = fixture.assert_changes("slony.copy", copy.clone()).await;
-    let saved = copied.data["fdb"]["saved_to"].as_str().expect("the replaced tables are saved");
-    let restored = std::process::Command::new("pg_restore").args(["-f", "-", saved]).output().expect("it starts");
-    assert!(String::from_utf8_lossy(&restored.stdout).contains("only on B"), "{restored:?}");
-    assert_eq!(copied.data["fdb"]["sha256"].as_str().map(str::len), Some(64), "{copied:?}");
-    for database in DATABASES {
-        assert_eq!(ids(a, database).await, ids(b, database).await);
-        let client = b.client(database).await;
-        let sql =
-            "SELECT to_regnamespace('_slony') IS NULL, (SELECT count(*) FROM pg_trigger WHERE tgname LIKE '\\_slony%'),
-            (SELECT count(*) FROM keyless)";
-        let row = client.query_one(sql, &[]).await.expect("a row");
-        assert_eq!((row.get(0), row.get(1), row.get(2)), (true, 0i64, 2i64), "{database}");
-        client
-            .execute("INSERT INTO session (note) VALUES ('on B')", &[])
-            .await
-            .expect("B takes writes, with a free key");
-    }
-    // The checksum query uses `t` as its table alias. Create a table with a column that is also named `t`, and make the
-    // servers differ only in the other column. The checksum must cover the whole row and detect the difference.
-    for (appliance, note) in [(a, "of A"), (b, "of B")] {
-        let sql = format!("CREATE TABLE odd (t text, note text); INSERT INTO odd VALUES ('same', '{note}')");
-        appliance.client(DATABASES[0]).await.batch_execute(&sql).await.expect("made");
-    }
-    let observed = format!("{:?}", fixture.observe("slony.copy", copy.clone()).await);
-    assert!(
-        observed.contains("session has 501 rows instead of 500") && observed.contains("odd has different contents"),
-        "{observed}"
-    );
-    a.kill();
-    let observed = fixture.observe("slony.copy", copy.clone()).await;
-    assert!(matches!(observed, Ok(baton_model::outcome::DryRunObservation::CannotTell { .. })), "{observed:?}");
-    fixture.assert_fails_with("slony.copy", copy, "BTN-0710").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn truncated_list_of_lost_rows_is_marked_incomplete() {
-    let fixture = SlonyFixture::replicated().await;
-    let (a, b) = (&fixture.a, &fixture.b);
-    fixture.stop_slons(a).await;
-    let evidence = fixture.act("slony.evidence", json!({ "server": b.server() })).await.expect("evidence").data;
-    let sql = "INSERT INTO keyless SELECT repeat('x', 1 << 20) FROM generate_series(1, 70)";
-    a.client("fdb").await.batch_execute(sql).await.expect("written");
-    let lost =
-        fixture.act("slony.lost_rows", json!({ "server": a.server(), "evidence": evidence })).await.expect("a list");
-    assert_eq!((&lost.data["fdb"]["complete"], &lost.data["edb"]["complete"]), (&json!(false), &json!(true)));
-    assert!(lost.data["rows"] == 70 && lost.summary.contains("INCOMPLETE"), "{lost:?}");
-    assert!(fixture.task_file("lost-rows-fdb.csv").contains("incomplete,,6 more rows of public.keyless"));
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn slony_switchover_and_switchback_lose_no_concurrent_writes() {
     let fixture = SlonyFixture::replicated().await;
@@ -344,31 +275,6 @@ async fn slony_switchover_and_switchback_lose_no_concurrent_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slony_verify_detects_split_brain_missed_by_origin_check() {
-    let fixture = SlonyFixture::replicated().await;
-    let (a, b) = (&fixture.a, &fixture.b);
-    // `slony.failover` is refused while the old origin is still reachable.
-    let failover = json!({ "failed": a.server(), "backup": b.server() });
-    fixture.assert_fails_with("slony.failover", failover.clone(), "BTN-0774").await;
-    fixture.stop_slons(a).await;
-    fixture.stop_slons(b).await;
-    a.kill();
-    fixture.assert_changes("slony.failover", failover).await;
-    // Slony's FAILOVER does not fence the old origin, so after a restart it also reports that it is the origin.
-    a.start();
-    for appliance in [a, b] {
-        fixture
-            .act("slony.origin", json!({ "server": appliance.server() }))
-            .await
-            .expect("both nodes report that they are the origin");
-    }
-    let fault = fixture
-        .assert_fails_with("slony.verify", json!({ "origin": b.server(), "subscriber": a.server() }), "BTN-0776")
-        .await;
-    assert!(fault.message.contains("split brain"), "{fault}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn frozen_server_causes_error_instead_of_hang() {
     let fixture = SlonyFixture::start().await;
     let a = &fixture.a;
@@ -381,31 +287,6 @@ async fn frozen_server_causes_error_instead_of_hang() {
     let fault = fixture.assert_fails_with("slony.evidence", json!({ "server": a.server() }), "BTN-0710").await;
     assert!(started.elapsed() < Duration::from_secs(8) && fault.message.contains("frozen"), "{fault}");
     postmaster.iter().for_each(|pid| signal(*pid, libc::SIGCONT));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn slony_start_is_idempotent_and_stop_kills_orphaned_workers() {
-    let fixture = SlonyFixture::replicated().await;
-    let b = &fixture.b;
-    let start = json!({ "server": b.server(), "scripts": b.scripts() });
-    let before = b.slon_pids();
-    fixture.assert_unchanged("slony.start", start).await;
-    assert_eq!(b.slon_pids(), before, "no second slon");
-    // Kill the slon watchdog processes. Their worker processes keep running and ignore SIGTERM.
-    let watchdogs: Vec<i32> = DATABASES
-        .iter()
-        .map(|database| {
-            std::fs::read_to_string(fixture.home.path().join(format!("B/slon_{database}.pid")))
-                .expect("a pid file")
-                .trim()
-                .parse()
-                .expect("a pid")
-        })
-        .collect();
-    watchdogs.iter().for_each(|pid| signal(*pid, libc::SIGKILL));
-    block_until("the watchdogs are dead", || b.slon_pids().len() == 2);
-    fixture.stop_slons(b).await;
-    assert!(b.slon_pids().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -472,5 +353,130 @@ async fn sql_exec_runs_one_transaction_with_bound_parameters() {
     while sleepers().await > 0 {
         assert!(tokio::time::Instant::now() < deadline, "the query is still running on the server");
         tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+mod long {
+    use super::*;
+
+    /// `slony.copy` copies whole databases between servers. The vendor's manual prescribes such a copy for recovery when
+    /// the old primary's database is still accessible.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn slony_copy_transfers_everything_except_slony_schema() {
+        let fixture = SlonyFixture::replicated().await;
+        let (a, b) = (&fixture.a, &fixture.b);
+        let copy = json!({ "from": a.server(), "to": b.server() });
+        fixture.assert_fails_with("slony.copy", copy.clone(), "BTN-0786").await;
+        fixture.stop_slons(a).await;
+        fixture.stop_slons(b).await;
+        // Add data that Slony would not replicate: rows in a table without a primary key, and rows written after the last
+        // SYNC.
+        for database in DATABASES {
+            let sql = "INSERT INTO session (note) SELECT 'late ' || n FROM generate_series(1, 500) n;
+                   INSERT INTO keyless VALUES ('x'), (NULL); UPDATE appliance SET capabilities = 7 WHERE name = 'B'";
+            a.client(database).await.batch_execute(sql).await.expect("written");
+        }
+        b.client("fdb").await.batch_execute("INSERT INTO keyless VALUES ('only on B')").await.expect("written");
+        fixture.assert_changes("slony.drop", json!({ "server": b.server() })).await;
+        let copied = fixture.assert_changes("slony.copy", copy.clone()).await;
+        let saved = copied.data["fdb"]["saved_to"].as_str().expect("the replaced tables are saved");
+        let restored = std::process::Command::new("pg_restore").args(["-f", "-", saved]).output().expect("it starts");
+        assert!(String::from_utf8_lossy(&restored.stdout).contains("only on B"), "{restored:?}");
+        assert_eq!(copied.data["fdb"]["sha256"].as_str().map(str::len), Some(64), "{copied:?}");
+        for database in DATABASES {
+            assert_eq!(ids(a, database).await, ids(b, database).await);
+            let client = b.client(database).await;
+            let sql =
+                "SELECT to_regnamespace('_slony') IS NULL, (SELECT count(*) FROM pg_trigger WHERE tgname LIKE '\\_slony%'),
+            (SELECT count(*) FROM keyless)";
+            let row = client.query_one(sql, &[]).await.expect("a row");
+            assert_eq!((row.get(0), row.get(1), row.get(2)), (true, 0i64, 2i64), "{database}");
+            client
+                .execute("INSERT INTO session (note) VALUES ('on B')", &[])
+                .await
+                .expect("B takes writes, with a free key");
+        }
+        // The checksum query uses `t` as its table alias. Create a table with a column that is also named `t`, and make the
+        // servers differ only in the other column. The checksum must cover the whole row and detect the difference.
+        for (appliance, note) in [(a, "of A"), (b, "of B")] {
+            let sql = format!("CREATE TABLE odd (t text, note text); INSERT INTO odd VALUES ('same', '{note}')");
+            appliance.client(DATABASES[0]).await.batch_execute(&sql).await.expect("made");
+        }
+        let observed = format!("{:?}", fixture.observe("slony.copy", copy.clone()).await);
+        assert!(
+            observed.contains("session has 501 rows instead of 500") && observed.contains("odd has different contents"),
+            "{observed}"
+        );
+        a.kill();
+        let observed = fixture.observe("slony.copy", copy.clone()).await;
+        assert!(matches!(observed, Ok(baton_model::outcome::DryRunObservation::CannotTell { .. })), "{observed:?}");
+        fixture.assert_fails_with("slony.copy", copy, "BTN-0710").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn truncated_list_of_lost_rows_is_marked_incomplete() {
+        let fixture = SlonyFixture::replicated().await;
+        let (a, b) = (&fixture.a, &fixture.b);
+        fixture.stop_slons(a).await;
+        let evidence = fixture.act("slony.evidence", json!({ "server": b.server() })).await.expect("evidence").data;
+        let sql = "INSERT INTO keyless SELECT repeat('x', 1 << 20) FROM generate_series(1, 70)";
+        a.client("fdb").await.batch_execute(sql).await.expect("written");
+        let lost = fixture
+            .act("slony.lost_rows", json!({ "server": a.server(), "evidence": evidence }))
+            .await
+            .expect("a list");
+        assert_eq!((&lost.data["fdb"]["complete"], &lost.data["edb"]["complete"]), (&json!(false), &json!(true)));
+        assert!(lost.data["rows"] == 70 && lost.summary.contains("INCOMPLETE"), "{lost:?}");
+        assert!(fixture.task_file("lost-rows-fdb.csv").contains("incomplete,,6 more rows of public.keyless"));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn slony_verify_detects_split_brain_missed_by_origin_check() {
+        let fixture = SlonyFixture::replicated().await;
+        let (a, b) = (&fixture.a, &fixture.b);
+        // `slony.failover` is refused while the old origin is still reachable.
+        let failover = json!({ "failed": a.server(), "backup": b.server() });
+        fixture.assert_fails_with("slony.failover", failover.clone(), "BTN-0774").await;
+        fixture.stop_slons(a).await;
+        fixture.stop_slons(b).await;
+        a.kill();
+        fixture.assert_changes("slony.failover", failover).await;
+        // Slony's FAILOVER does not fence the old origin, so after a restart it also reports that it is the origin.
+        a.start();
+        for appliance in [a, b] {
+            fixture
+                .act("slony.origin", json!({ "server": appliance.server() }))
+                .await
+                .expect("both nodes report that they are the origin");
+        }
+        let fault = fixture
+            .assert_fails_with("slony.verify", json!({ "origin": b.server(), "subscriber": a.server() }), "BTN-0776")
+            .await;
+        assert!(fault.message.contains("split brain"), "{fault}");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn slony_start_is_idempotent_and_stop_kills_orphaned_workers() {
+        let fixture = SlonyFixture::replicated().await;
+        let b = &fixture.b;
+        let start = json!({ "server": b.server(), "scripts": b.scripts() });
+        let before = b.slon_pids();
+        fixture.assert_unchanged("slony.start", start).await;
+        assert_eq!(b.slon_pids(), before, "no second slon");
+        // Kill the slon watchdog processes. Their worker processes keep running and ignore SIGTERM.
+        let watchdogs: Vec<i32> = DATABASES
+            .iter()
+            .map(|database| {
+                std::fs::read_to_string(fixture.home.path().join(format!("B/slon_{database}.pid")))
+                    .expect("a pid file")
+                    .trim()
+                    .parse()
+                    .expect("a pid")
+            })
+            .collect();
+        watchdogs.iter().for_each(|pid| signal(*pid, libc::SIGKILL));
+        block_until("the watchdogs are dead", || b.slon_pids().len() == 2);
+        fixture.stop_slons(b).await;
+        assert!(b.slon_pids().is_empty());
     }
 }

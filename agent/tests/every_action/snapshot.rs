@@ -1,12 +1,6 @@
 //! Helpers for comparing system state as text snapshots, and for waiting on a condition.
 
-use std::{
-    fmt::Write as _,
-    fs,
-    os::unix::fs::MetadataExt as _,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{fmt::Write as _, fs, os::unix::fs::MetadataExt as _, path::Path};
 
 /// Fails with the first line that differs.
 pub fn assert_same(actual: &str, expected: &str, label: &str) {

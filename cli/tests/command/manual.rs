@@ -9,11 +9,7 @@ mod page;
 mod sources;
 mod table;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs,
-    path::Path,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use baton_test_kit::repository::read;
 use page::UserManualSection;

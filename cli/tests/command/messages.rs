@@ -1,9 +1,6 @@
 //! Checks that every `baton …` command suggested in a message or in the manual parses.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{fs, path::PathBuf};
 
 use baton_cli::arguments::BatonCliArgs;
 use baton_test_kit::repository;

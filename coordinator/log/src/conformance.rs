@@ -56,17 +56,21 @@ async fn openraft_storage_suite_passes_with_file_backend() {
     run_suite(|directory| StorageOptions::file(directory.path().join("log.redb"))).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openraft_storage_suite_passes_with_uncached_file_backend() {
-    run_suite(|directory| StorageOptions::file(directory.path().join("log.redb")).tail_bytes_max(0)).await;
-}
-
-#[tokio::test]
-async fn openraft_storage_suite_passes_with_inline_commits() {
-    run_suite(|_| StorageOptions::backend(SimulatedDisk::default().open()).inline_commit()).await;
-}
-
 #[tokio::test]
 async fn openraft_storage_suite_passes_with_uncached_inline_commits() {
     run_suite(|_| StorageOptions::backend(SimulatedDisk::default().open()).inline_commit().tail_bytes_max(0)).await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn openraft_storage_suite_passes_with_uncached_file_backend() {
+        run_suite(|directory| StorageOptions::file(directory.path().join("log.redb")).tail_bytes_max(0)).await;
+    }
+
+    #[tokio::test]
+    async fn openraft_storage_suite_passes_with_inline_commits() {
+        run_suite(|_| StorageOptions::backend(SimulatedDisk::default().open()).inline_commit()).await;
+    }
 }

@@ -181,15 +181,6 @@ async fn inline_commits_survive_power_loss() {
     }
 }
 
-/// This test is slow, so it is run by the `tests/long` script.
-#[tokio::test]
-async fn acknowledged_writes_survive_power_loss_with_many_seeds() {
-    for seed in 10..100 {
-        check_recovery_after_power_losses(seed, false).await;
-        check_recovery_after_power_losses(seed + 100, true).await;
-    }
-}
-
 async fn check_recovery_after_power_losses(seed: u64, inline: bool) {
     let mut rng = SeededRng(seed);
     let disk = SimulatedDisk::default();
@@ -348,4 +339,17 @@ async fn concurrent_appends_share_one_fsync() {
     }
     let syncs = disk.syncs() - before;
     assert!((1..100).contains(&syncs), "200 appends took {syncs} syncs");
+}
+
+mod long {
+    use super::*;
+
+    /// This test is slow, so it is run by the `tests/long` script.
+    #[tokio::test]
+    async fn acknowledged_writes_survive_power_loss_with_many_seeds() {
+        for seed in 10..100 {
+            check_recovery_after_power_losses(seed, false).await;
+            check_recovery_after_power_losses(seed + 100, true).await;
+        }
+    }
 }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::{cluster, processes::TestChildProcess};
+use baton_lab::processes::TestChildProcess;
 use baton_test_kit::poll::poll_until;
 
 use crate::{

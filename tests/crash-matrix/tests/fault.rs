@@ -26,31 +26,35 @@ touch "$home/lived"
 exec "$(dirname "$0")/baton-agent-itself" "$@"
 "#;
 
-#[test]
-fn crash_matrix_detects_agent_repeating_action_after_restart() {
-    let crashes = Path::new(env!("CARGO_BIN_EXE_baton-crashes"));
-    let built = crashes.parent().expect("the binary has a parent directory");
-    // Create the directory on the same file system as the binaries, so that they can be hard-linked into it.
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
-    let link = |program: &str, name: &str| {
-        fs::hard_link(built.join(program), directory.path().join(name))
-            .unwrap_or_else(|error| panic!("{program}: {error}"));
-    };
-    PROGRAMS.iter().for_each(|program| link(program, program));
-    link("baton-agent", "baton-agent-itself");
-    let faulty = directory.path().join("baton-agent");
-    fs::write(&faulty, FAULTY_AGENT_SCRIPT).expect("a script");
-    fs::set_permissions(&faulty, Permissions::from_mode(0o755)).expect("a program");
+mod long {
+    use super::*;
 
-    let selected = ["--only", "avaya-pom/start", "--party", "agent", "--moment", "after"];
-    let run = Command::new(directory.path().join("baton-crashes")).args(selected).args(["--jobs", "1"]).output();
-    let run = run.expect("baton-crashes starts");
-    let (stderr, table) = (String::from_utf8_lossy(&run.stderr), String::from_utf8_lossy(&run.stdout));
-    assert_eq!(run.status.code(), Some(1), "{stderr}\n{table}");
-    assert!(stderr.contains("avaya-pom/start baseline: ") && !stderr.contains("baseline: RED"), "{stderr}");
-    assert!(table.contains("1 cells: 0 green, 1 red"), "{table}");
-    // The crash test must have failed for the right reason. Either the deliberate bug caused an extra start or stop of
-    // Avaya POM, or it halted the run.
-    assert!(table.contains(" of POM on pom") || table.contains("the run halted"), "{table}");
-    assert!(table.contains("rerun: cargo crashes --only avaya-pom/start --party agent --moment after"), "{table}");
+    #[test]
+    fn crash_matrix_detects_agent_repeating_action_after_restart() {
+        let crashes = Path::new(env!("CARGO_BIN_EXE_baton-crashes"));
+        let built = crashes.parent().expect("the binary has a parent directory");
+        // Create the directory on the same file system as the binaries, so that they can be hard-linked into it.
+        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
+        let link = |program: &str, name: &str| {
+            fs::hard_link(built.join(program), directory.path().join(name))
+                .unwrap_or_else(|error| panic!("{program}: {error}"));
+        };
+        PROGRAMS.iter().for_each(|program| link(program, program));
+        link("baton-agent", "baton-agent-itself");
+        let faulty = directory.path().join("baton-agent");
+        fs::write(&faulty, FAULTY_AGENT_SCRIPT).expect("a script");
+        fs::set_permissions(&faulty, Permissions::from_mode(0o755)).expect("a program");
+
+        let selected = ["--only", "avaya-pom/start", "--party", "agent", "--moment", "after"];
+        let run = Command::new(directory.path().join("baton-crashes")).args(selected).args(["--jobs", "1"]).output();
+        let run = run.expect("baton-crashes starts");
+        let (stderr, table) = (String::from_utf8_lossy(&run.stderr), String::from_utf8_lossy(&run.stdout));
+        assert_eq!(run.status.code(), Some(1), "{stderr}\n{table}");
+        assert!(stderr.contains("avaya-pom/start baseline: ") && !stderr.contains("baseline: RED"), "{stderr}");
+        assert!(table.contains("1 cells: 0 green, 1 red"), "{table}");
+        // The crash test must have failed for the right reason. Either the deliberate bug caused an extra start or stop of
+        // Avaya POM, or it halted the run.
+        assert!(table.contains(" of POM on pom") || table.contains("the run halted"), "{table}");
+        assert!(table.contains("rerun: cargo crashes --only avaya-pom/start --party agent --moment after"), "{table}");
+    }
 }

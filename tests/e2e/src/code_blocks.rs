@@ -1,7 +1,5 @@
 //! Reads the fenced code blocks of a manual page, so that tests use its commands and files as printed.
 
-use std::{fs, path::Path};
-
 use baton_test_kit::repository;
 
 /// A fenced code block of the manual.

@@ -1,7 +1,5 @@
 //! Reads the numbered procedures of the manual, so that tests run their commands as printed.
 
-use std::{fs, path::Path};
-
 use baton_test_kit::repository;
 
 /// The page with the disaster recovery procedures, relative to `docs/`.

@@ -1,7 +1,7 @@
 //! Table-driven tests that generate one test per case.
 
 /// Declares a constant that lists the test cases, and a module with one async test per case. Each test calls the given
-/// check function with its case.
+/// check function with its case. They are long tests, because each builds a whole installation.
 #[macro_export]
 macro_rules! table_tests {
     (
@@ -14,14 +14,16 @@ macro_rules! table_tests {
         const $table: &[$case] = &[$($value),+];
 
         mod $module {
-            use super::*;
+            mod long {
+                use super::super::*;
 
-            $(
-                #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-                async fn $name() {
-                    $check($value).await;
-                }
-            )+
+                $(
+                    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+                    async fn $name() {
+                        $check($value).await;
+                    }
+                )+
+            }
         }
     };
 }

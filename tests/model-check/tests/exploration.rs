@@ -37,23 +37,8 @@ fn tasks_from_deposed_leader_are_rejected() {
 }
 
 #[test]
-fn task_runs_at_most_once_despite_crash_or_timeout() {
-    assert_holds("orders-doubt", &[NO_ABORT]);
-}
-
-#[test]
-fn timed_out_task_never_overlaps_its_retry() {
-    assert_holds("orders-retry", &[NO_DEPOSED]);
-}
-
-#[test]
 fn task_skipped_for_unreachable_host_never_executes_later() {
     assert_holds("orders-left-out", &[NO_ABORT]);
-}
-
-#[test]
-fn delayed_tasks_from_previous_runbook_run_have_no_effect() {
-    assert_holds("orders-twice", &[NO_ABORT]);
 }
 
 #[test]
@@ -67,23 +52,8 @@ fn fencing_holds_with_two_deposed_leaders() {
 }
 
 #[test]
-fn failover_waits_until_unreachable_primary_has_stopped() {
-    assert_holds("lease-silence", &[]);
-}
-
-#[test]
 fn agent_restart_does_not_extend_primary_lease() {
     assert_holds("lease-death", &[]);
-}
-
-#[test]
-fn retried_failover_keeps_waiting_until_old_primary_has_stopped() {
-    assert_holds("lease-hang", &[]);
-}
-
-#[test]
-fn host_with_outdated_group_config_is_not_assumed_fenced() {
-    assert_holds("lease-file", &[]);
 }
 
 #[test]
@@ -162,48 +132,8 @@ fn failover_without_lease_wait_causes_split_brain() {
 }
 
 #[test]
-fn starting_lease_timer_when_renewal_arrives_causes_split_brain() {
-    assert_violates(
-        lease_without(lease::DisabledLeaseSafeguard::CountedFromReceipt),
-        &[SINGLE_SERVING_HOST, SINGLE_LEASE_HOLDER],
-    );
-}
-
-#[test]
 fn ignoring_leases_renewed_by_previous_leader_causes_split_brain() {
     assert_violates(lease_without(lease::DisabledLeaseSafeguard::NewLeaderTrustsAtOnce), &[SINGLE_SERVING_HOST]);
-}
-
-#[test]
-fn lease_renewal_without_quorum_causes_split_brain() {
-    assert_violates(
-        lease_without(lease::DisabledLeaseSafeguard::RenewedUnconfirmed),
-        &[SINGLE_SERVING_HOST, SINGLE_LEASE_HOLDER],
-    );
-}
-
-#[test]
-fn retried_failover_causes_split_brain_if_running_old_primary_is_forgotten() {
-    let budget = lease::LeaseModelEventLimits { hangs: 1, retries: 1, ..LEASE.budget };
-    let extent = lease::LeaseModelBounds {
-        switch: lease::DisabledLeaseSafeguard::StillRunningReportForgotten,
-        terms: 1,
-        budget,
-        ..LEASE
-    };
-    assert_violates(ModelCheckBounds::Lease(extent), &[SINGLE_SERVING_HOST]);
-}
-
-#[test]
-fn trusting_host_with_outdated_config_causes_split_brain() {
-    for switch in
-        [lease::DisabledLeaseSafeguard::StricterFileIgnored, lease::DisabledLeaseSafeguard::StaleReportAccepted]
-    {
-        assert_violates(
-            ModelCheckBounds::Lease(lease::LeaseModelBounds { switch, terms: 1, lenient: true, ..LEASE }),
-            &[SINGLE_SERVING_HOST],
-        );
-    }
 }
 
 #[test]
@@ -226,11 +156,6 @@ fn skipped_task_can_still_run_if_its_dispatch_is_not_logged() {
 #[test]
 fn failover_during_standby_set_change_loses_no_commit() {
     assert_holds("standby-set-change", &[]);
-}
-
-#[test]
-fn second_failover_after_rejoin_loses_no_commit() {
-    assert_holds("standby-set-rejoin", &[]);
 }
 
 /// Asserts that the bug loses a commit in one failover, with this many changes of the set and restores before it.
@@ -278,4 +203,83 @@ fn promotion_without_synchronous_setting_loses_commit() {
 #[test]
 fn listing_diverged_server_loses_commit() {
     assert_loses_commit(InjectedStandbySetBug::DivergedServerListed, true, 1, 0);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn task_runs_at_most_once_despite_crash_or_timeout() {
+        assert_holds("orders-doubt", &[NO_ABORT]);
+    }
+
+    #[test]
+    fn timed_out_task_never_overlaps_its_retry() {
+        assert_holds("orders-retry", &[NO_DEPOSED]);
+    }
+
+    #[test]
+    fn delayed_tasks_from_previous_runbook_run_have_no_effect() {
+        assert_holds("orders-twice", &[NO_ABORT]);
+    }
+
+    #[test]
+    fn failover_waits_until_unreachable_primary_has_stopped() {
+        assert_holds("lease-silence", &[]);
+    }
+
+    #[test]
+    fn retried_failover_keeps_waiting_until_old_primary_has_stopped() {
+        assert_holds("lease-hang", &[]);
+    }
+
+    #[test]
+    fn host_with_outdated_group_config_is_not_assumed_fenced() {
+        assert_holds("lease-file", &[]);
+    }
+
+    #[test]
+    fn starting_lease_timer_when_renewal_arrives_causes_split_brain() {
+        assert_violates(
+            lease_without(lease::DisabledLeaseSafeguard::CountedFromReceipt),
+            &[SINGLE_SERVING_HOST, SINGLE_LEASE_HOLDER],
+        );
+    }
+
+    #[test]
+    fn lease_renewal_without_quorum_causes_split_brain() {
+        assert_violates(
+            lease_without(lease::DisabledLeaseSafeguard::RenewedUnconfirmed),
+            &[SINGLE_SERVING_HOST, SINGLE_LEASE_HOLDER],
+        );
+    }
+
+    #[test]
+    fn retried_failover_causes_split_brain_if_running_old_primary_is_forgotten() {
+        let budget = lease::LeaseModelEventLimits { hangs: 1, retries: 1, ..LEASE.budget };
+        let extent = lease::LeaseModelBounds {
+            switch: lease::DisabledLeaseSafeguard::StillRunningReportForgotten,
+            terms: 1,
+            budget,
+            ..LEASE
+        };
+        assert_violates(ModelCheckBounds::Lease(extent), &[SINGLE_SERVING_HOST]);
+    }
+
+    #[test]
+    fn trusting_host_with_outdated_config_causes_split_brain() {
+        for switch in
+            [lease::DisabledLeaseSafeguard::StricterFileIgnored, lease::DisabledLeaseSafeguard::StaleReportAccepted]
+        {
+            assert_violates(
+                ModelCheckBounds::Lease(lease::LeaseModelBounds { switch, terms: 1, lenient: true, ..LEASE }),
+                &[SINGLE_SERVING_HOST],
+            );
+        }
+    }
+
+    #[test]
+    fn second_failover_after_rejoin_loses_no_commit() {
+        assert_holds("standby-set-rejoin", &[]);
+    }
 }

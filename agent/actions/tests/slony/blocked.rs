@@ -7,131 +7,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::appliances::{self, DATABASES, SlonyFixture, SlonyTestServer, signal};
 
-#[tokio::test(flavor = "multi_thread")]
-async fn interrupted_slony_move_set_is_rolled_back_or_resumed() {
-    let fixture = SlonyFixture::replicated().await;
-    let (a, b) = (&fixture.a, &fixture.b);
-    let forward = json!({ "old_origin": a.server(), "new_origin": b.server() });
-
-    // An open transaction blocks LOCK SET, and slonik is killed while it waits.
-    let holder = a.client("postgres").await;
-    holder.batch_execute("BEGIN; SELECT txid_current()").await.expect("a transaction");
-    let moving = {
-        let context = fixture.context(CancellationToken::new(), Duration::from_secs(90));
-        let action = SlonyFixture::action(
-            "slony.move_set",
-            json!({ "databases": ["fdb"], "old_origin": forward["old_origin"], "new_origin": forward["new_origin"] }),
-        );
-        tokio::spawn(async move { action.act(&context).await })
-    };
-    let locked = async || {
-        let row = a
-            .client("fdb")
-            .await
-            .query_one("SELECT set_locked IS NOT NULL FROM _slony.sl_set", &[])
-            .await
-            .expect("a row");
-        row.get::<_, bool>(0)
-    };
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
-    while !locked().await {
-        assert!(tokio::time::Instant::now() < deadline, "never locked");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    let own_pid = std::process::id();
-    let slonik = || appliances::processes(|arguments| arguments.first().is_some_and(|name| name.ends_with("slonik")));
-    let is_own_child = |pid: &i32| {
-        std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| {
-            stat.rsplit(')').next().is_some_and(|rest| rest.split_whitespace().nth(1) == Some(&own_pid.to_string()))
-        })
-    };
-    let pids: Vec<i32> = slonik().into_iter().filter(is_own_child).collect();
-    assert_eq!(pids.len(), 1, "one slonik waits for the open transaction");
-    signal(pids[0], libc::SIGKILL);
-    let failure = moving.await.expect("no panic").expect_err("slonik was killed");
-    assert!(failure.to_string().contains("all sets that had not moved were unlocked"), "{failure}");
-    assert!(!locked().await, "the set was unlocked again");
-    holder.batch_execute("COMMIT").await.expect("ended");
-    a.client("fdb")
-        .await
-        .execute("INSERT INTO session (note) VALUES ('after')", &[])
-        .await
-        .expect("A takes writes again");
-
-    // Simulate an agent that died and left the replication set locked on server A. When the run is aborted, it calls
-    // `slony.move_set` to make A the origin again. A is still the origin, so the action only unlocks the set.
-    let back = json!({ "old_origin": b.server(), "new_origin": a.server() });
-    a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
-    fixture.assert_changes("slony.move_set", back.clone()).await;
-    assert!(!locked().await, "nothing was moved, and A takes writes");
-
-    // A move that fails, here because the slon daemons are stopped, must also unlock the replication set. A later
-    // attempt then succeeds.
-    a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
-    fixture.stop_slons(b).await;
-    fixture.assert_fails_with("slony.move_set", forward.clone(), "BTN-0771").await;
-    assert!(!locked().await, "nothing was moved, and A takes writes");
-    fixture.start_slons(b).await;
-    a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
-    let observed = fixture.observe("slony.move_set", forward.clone()).await.expect("an observation");
-    assert!(format!("{observed:?}").contains("from A, where an earlier attempt left the set locked"), "{observed:?}");
-    fixture.assert_changes("slony.move_set", forward.clone()).await;
-
-    // Simulate a MOVE SET that was sent while the new origin's slon daemon was down. No node is then the origin. Test
-    // two ways to continue. An abort must wait for that daemon and then move the set back. A retry must find that the
-    // set has already moved.
-    for (is_abort, next) in [(true, &forward), (false, &back)] {
-        fixture.stop_slons(a).await;
-        for database in DATABASES {
-            let client = b.client(database).await;
-            client.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
-            client.batch_execute("SELECT _slony.moveSet(1, 1)").await.expect("sent");
-        }
-        let observed = fixture.observe("slony.move_set", next.clone()).await.expect("an observation");
-        assert!(format!("{observed:?}").contains("no node is the origin"), "{observed:?}");
-        if is_abort {
-            let fault = fixture.assert_fails_with("slony.move_set", next.clone(), "BTN-0772").await;
-            assert!(fault.message.contains("connected to A"), "{fault}");
-        }
-        let (settled, ()) = tokio::join!(fixture.act("slony.move_set", next.clone()), fixture.start_slons(a));
-        settled.expect("the move completes once the slon daemons run");
-        fixture.assert_unchanged("slony.move_set", next.clone()).await;
-    }
-
-    // Kill the subscriber after the replication set was locked. Aborting must still work, because it needs only the
-    // origin.
-    a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
-    b.kill();
-    fixture.assert_changes("slony.move_set", back).await;
-    assert!(!locked().await, "A takes writes");
-    fixture.assert_fails_with("slony.move_set", forward, "BTN-0710").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn blocked_slony_schema_drop_reports_blocking_session() {
-    let fixture = SlonyFixture::replicated().await;
-    let b = &fixture.b;
-    fixture.stop_slons(b).await;
-    let reader = b.client("fdb").await;
-    reader.batch_execute("BEGIN; SELECT * FROM session").await.expect("a reader");
-    let pid: i32 = reader.query_one("SELECT pg_backend_pid()", &[]).await.expect("a row").get(0);
-    let blocked = json!({ "server": b.server(), "lock_timeout": "1s" });
-    let fault = fixture.assert_fails_with("slony.drop", blocked.clone(), "BTN-0749").await;
-    assert!(
-        fault.message.contains(&format!("pid {pid} "))
-            && fault.message.contains("application test")
-            && fault.message.contains("SELECT pg_backend_pid"),
-        "{fault}"
-    );
-    let state = fixture.act("slony.state", json!({ "server": b.server() })).await.expect("a state").data;
-    assert_eq!(state["fdb"]["role"], "subscriber", "nothing was dropped");
-    assert_eq!(state["fdb"]["view"]["sets"][0]["tables"], 3);
-    let mut ending = blocked;
-    ending["end_blockers"] = json!(true);
-    fixture.assert_changes("slony.drop", ending).await;
-    reader.query("SELECT 1", &[]).await.expect_err("the blocker was ended");
-}
-
 /// Spawns a session that deadlocks with the drop of the Slony schema. The session locks one table, and waits until the
 /// drop is blocked on that lock. It then requests a table that the drop has already locked.
 async fn spawn_deadlocking_session(b: &SlonyTestServer) -> tokio::task::JoinHandle<String> {
@@ -158,17 +33,150 @@ async fn spawn_deadlocking_session(b: &SlonyTestServer) -> tokio::task::JoinHand
     })
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn slony_drop_is_retried_after_deadlock() {
-    let fixture = SlonyFixture::replicated().await;
-    let b = &fixture.b;
-    fixture.stop_slons(b).await;
-    // The schema drop checks for a deadlock only once, after `deadlock_timeout`. Raise that timeout, so that the other
-    // session has time to create the deadlock first.
-    b.client("postgres").await.batch_execute("ALTER DATABASE fdb SET deadlock_timeout = '3s'").await.expect("set");
-    let user = spawn_deadlocking_session(b).await;
-    let effect = fixture.assert_changes("slony.drop", json!({ "server": b.server(), "lock_timeout": "60s" })).await;
-    let used = user.await.expect("the user's session");
-    assert!(used.ends_with("Ok(())"), "{used}");
-    assert!(effect.summary.contains("dropped"), "{effect:?}");
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn interrupted_slony_move_set_is_rolled_back_or_resumed() {
+        let fixture = SlonyFixture::replicated().await;
+        let (a, b) = (&fixture.a, &fixture.b);
+        let forward = json!({ "old_origin": a.server(), "new_origin": b.server() });
+
+        // An open transaction blocks LOCK SET, and slonik is killed while it waits.
+        let holder = a.client("postgres").await;
+        holder.batch_execute("BEGIN; SELECT txid_current()").await.expect("a transaction");
+        let moving = {
+            let context = fixture.context(CancellationToken::new(), Duration::from_secs(90));
+            let action = SlonyFixture::action(
+                "slony.move_set",
+                json!({ "databases": ["fdb"], "old_origin": forward["old_origin"], "new_origin": forward["new_origin"] }),
+            );
+            tokio::spawn(async move { action.act(&context).await })
+        };
+        let locked = async || {
+            let row = a
+                .client("fdb")
+                .await
+                .query_one("SELECT set_locked IS NOT NULL FROM _slony.sl_set", &[])
+                .await
+                .expect("a row");
+            row.get::<_, bool>(0)
+        };
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
+        while !locked().await {
+            assert!(tokio::time::Instant::now() < deadline, "never locked");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        let own_pid = std::process::id();
+        let slonik =
+            || appliances::processes(|arguments| arguments.first().is_some_and(|name| name.ends_with("slonik")));
+        let is_own_child = |pid: &i32| {
+            std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| {
+                stat.rsplit(')').next().is_some_and(|rest| rest.split_whitespace().nth(1) == Some(&own_pid.to_string()))
+            })
+        };
+        let pids: Vec<i32> = slonik().into_iter().filter(is_own_child).collect();
+        assert_eq!(pids.len(), 1, "one slonik waits for the open transaction");
+        signal(pids[0], libc::SIGKILL);
+        let failure = moving.await.expect("no panic").expect_err("slonik was killed");
+        assert!(failure.to_string().contains("all sets that had not moved were unlocked"), "{failure}");
+        assert!(!locked().await, "the set was unlocked again");
+        holder.batch_execute("COMMIT").await.expect("ended");
+        a.client("fdb")
+            .await
+            .execute("INSERT INTO session (note) VALUES ('after')", &[])
+            .await
+            .expect("A takes writes again");
+
+        // Simulate an agent that died and left the replication set locked on server A. When the run is aborted, it calls
+        // `slony.move_set` to make A the origin again. A is still the origin, so the action only unlocks the set.
+        let back = json!({ "old_origin": b.server(), "new_origin": a.server() });
+        a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
+        fixture.assert_changes("slony.move_set", back.clone()).await;
+        assert!(!locked().await, "nothing was moved, and A takes writes");
+
+        // A move that fails, here because the slon daemons are stopped, must also unlock the replication set. A later
+        // attempt then succeeds.
+        a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
+        fixture.stop_slons(b).await;
+        fixture.assert_fails_with("slony.move_set", forward.clone(), "BTN-0771").await;
+        assert!(!locked().await, "nothing was moved, and A takes writes");
+        fixture.start_slons(b).await;
+        a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
+        let observed = fixture.observe("slony.move_set", forward.clone()).await.expect("an observation");
+        assert!(
+            format!("{observed:?}").contains("from A, where an earlier attempt left the set locked"),
+            "{observed:?}"
+        );
+        fixture.assert_changes("slony.move_set", forward.clone()).await;
+
+        // Simulate a MOVE SET that was sent while the new origin's slon daemon was down. No node is then the origin. Test
+        // two ways to continue. An abort must wait for that daemon and then move the set back. A retry must find that the
+        // set has already moved.
+        for (is_abort, next) in [(true, &forward), (false, &back)] {
+            fixture.stop_slons(a).await;
+            for database in DATABASES {
+                let client = b.client(database).await;
+                client.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
+                client.batch_execute("SELECT _slony.moveSet(1, 1)").await.expect("sent");
+            }
+            let observed = fixture.observe("slony.move_set", next.clone()).await.expect("an observation");
+            assert!(format!("{observed:?}").contains("no node is the origin"), "{observed:?}");
+            if is_abort {
+                let fault = fixture.assert_fails_with("slony.move_set", next.clone(), "BTN-0772").await;
+                assert!(fault.message.contains("connected to A"), "{fault}");
+            }
+            let (settled, ()) = tokio::join!(fixture.act("slony.move_set", next.clone()), fixture.start_slons(a));
+            settled.expect("the move completes once the slon daemons run");
+            fixture.assert_unchanged("slony.move_set", next.clone()).await;
+        }
+
+        // Kill the subscriber after the replication set was locked. Aborting must still work, because it needs only the
+        // origin.
+        a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
+        b.kill();
+        fixture.assert_changes("slony.move_set", back).await;
+        assert!(!locked().await, "A takes writes");
+        fixture.assert_fails_with("slony.move_set", forward, "BTN-0710").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn blocked_slony_schema_drop_reports_blocking_session() {
+        let fixture = SlonyFixture::replicated().await;
+        let b = &fixture.b;
+        fixture.stop_slons(b).await;
+        let reader = b.client("fdb").await;
+        reader.batch_execute("BEGIN; SELECT * FROM session").await.expect("a reader");
+        let pid: i32 = reader.query_one("SELECT pg_backend_pid()", &[]).await.expect("a row").get(0);
+        let blocked = json!({ "server": b.server(), "lock_timeout": "1s" });
+        let fault = fixture.assert_fails_with("slony.drop", blocked.clone(), "BTN-0749").await;
+        assert!(
+            fault.message.contains(&format!("pid {pid} "))
+                && fault.message.contains("application test")
+                && fault.message.contains("SELECT pg_backend_pid"),
+            "{fault}"
+        );
+        let state = fixture.act("slony.state", json!({ "server": b.server() })).await.expect("a state").data;
+        assert_eq!(state["fdb"]["role"], "subscriber", "nothing was dropped");
+        assert_eq!(state["fdb"]["view"]["sets"][0]["tables"], 3);
+        let mut ending = blocked;
+        ending["end_blockers"] = json!(true);
+        fixture.assert_changes("slony.drop", ending).await;
+        reader.query("SELECT 1", &[]).await.expect_err("the blocker was ended");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn slony_drop_is_retried_after_deadlock() {
+        let fixture = SlonyFixture::replicated().await;
+        let b = &fixture.b;
+        fixture.stop_slons(b).await;
+        // The schema drop checks for a deadlock only once, after `deadlock_timeout`. Raise that timeout, so that the other
+        // session has time to create the deadlock first.
+        b.client("postgres").await.batch_execute("ALTER DATABASE fdb SET deadlock_timeout = '3s'").await.expect("set");
+        let user = spawn_deadlocking_session(b).await;
+        let effect = fixture.assert_changes("slony.drop", json!({ "server": b.server(), "lock_timeout": "60s" })).await;
+        let used = user.await.expect("the user's session");
+        assert!(used.ends_with("Ok(())"), "{used}");
+        assert!(effect.summary.contains("dropped"), "{effect:?}");
+    }
 }

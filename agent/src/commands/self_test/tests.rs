@@ -1,6 +1,6 @@
 //! Checks each product's self-test checklist against the shipped group files.
 
-use std::{fs, path::Path};
+use std::fs;
 
 use baton_test_kit::repository;
 

@@ -1,6 +1,6 @@
 //! Plans the shipped Avaya POM runbooks for the shipped group, and tests the prechecks and the rollback.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::collections::BTreeMap;
 
 use baton_model::{
     expression::{Expression, TemplateRenderer},

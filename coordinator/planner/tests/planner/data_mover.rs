@@ -1,11 +1,7 @@
 //! Tests the shipped Teradata Data Mover runbooks: configured checks run, and group files without newer variables still
 //! work.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs,
-    path::Path,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
     expression::{Expression, ExpressionScope},

@@ -1,6 +1,6 @@
 //! Tests the Genesys Framework runbooks: step order, and the effect of group variables.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::collections::BTreeMap;
 
 use baton_model::{
     expression::{Expression, ExpressionScope},

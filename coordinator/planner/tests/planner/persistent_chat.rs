@@ -1,6 +1,6 @@
 //! Tests the Persistent Chat runbooks: the steps before the point of no return, and the length of the outage.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::collections::BTreeMap;
 
 use baton_model::{
     expression::{Expression, TemplateRenderer},

@@ -1,6 +1,6 @@
 //! Tests the PostgreSQL runbooks: the checks before the role transfer, and their order.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::collections::BTreeMap;
 
 use baton_model::{
     expression::{Expression, ExpressionScope, TemplateRenderer},

@@ -1,10 +1,6 @@
 //! Plans the shipped Horizon DaaS runbooks, including for groups that they were not written for.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs,
-    path::Path,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
     group::Group,

@@ -1,9 +1,6 @@
 //! Checks the example groups and runbooks shipped under `deploy`.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{fs, path::PathBuf};
 
 use baton_model::{
     group::{AutomaticFailoverSetting, FailoverPolicyMode, Group},

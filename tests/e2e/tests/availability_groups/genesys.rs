@@ -121,97 +121,6 @@ async fn check_forced_failover((fault, remedy): (ReplicaFault, Option<&str>)) {
     assert_serving(&lab, GenesysSite::Two);
 }
 
-/// Despite its name, the `switchback` runbook performs every planned switchover of Genesys Framework, in either
-/// direction.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn switchback_to_unhealthy_secondary_leaves_services_running() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let lab = install_with_load(directory.path()).await;
-    let (operator, secondary) = (operator(&lab), node2(&lab, "logs1"));
-    let stops = || lab.genesys.effects().expect("the journals").into_iter().filter(|effect| effect.2 == "stop").count();
-
-    for &(fault, _) in CASES {
-        eprintln!("{fault:?}");
-        operator.wait_for_assessment("site2", "ready", "");
-        secondary.inject(fault);
-        let (assessment, reason) = fault.expected_status();
-        operator.wait_for_assessment("site2", assessment, reason);
-        operator.wait_for_alert("standby/site2");
-        operator.assert_refused(&["failover", NAME], "BTN-0");
-        match fault {
-            ReplicaFault::SendStalled => abort_switchback_at(&lab, "Wait until node2 is Synchronized"),
-            ReplicaFault::Disconnected => abort_switchback_at(&lab, "Wait until node1 is Synchronized"),
-            ReplicaFault::Frozen => abort_switchback_at(&lab, "Check that node2 is Secondary"),
-            ReplicaFault::Suspect | ReplicaFault::NotJoined => {
-                operator.assert_refused(&SWITCHBACK, "baton run framework reseed")
-            }
-            // For a stopped SQL Server instance, test a failover instead of a switchback. A switchback would simply
-            // start the instance.
-            ReplicaFault::Stopped => operator.assert_refused(&FAILOVER, "Start SQL Server"),
-            // The suspended replica is tested after this loop.
-            ReplicaFault::Suspended => {}
-            ReplicaFault::RedoStalled => unreachable!("not in this table"),
-        }
-        assert_eq!(stops(), 0);
-        assert_serving(&lab, GenesysSite::One);
-        match fault {
-            ReplicaFault::NotJoined => {
-                drop(operator.run_to(&[&RESEED[..], &["-i", "databases=logs1"]].concat(), "succeeded"))
-            }
-            _ => secondary.repair(fault).await,
-        }
-    }
-
-    // A switchback resumes data movement for a suspended database before it stops any service.
-    operator.wait_for_assessment("site2", "ready", "");
-    secondary.inject(ReplicaFault::Suspended);
-    operator.wait_for_assessment("site2", "not_ready", "suspended");
-    refuse_next_failover(lab.genesys.instances.control(), "NODE2");
-    // The run ends as "aborted" rather than "rolled back", because resuming data movement and taking backups cannot be
-    // undone.
-    operator.run_to(&SWITCHBACK, "aborted");
-    assert_serving(&lab, GenesysSite::One);
-    operator.wait_for_alert("rollback");
-    operator.wait_for_assessment("site2", "ready", "");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn switchback_after_abort_writes_new_backup_files() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let lab = install(directory.path()).await;
-    lab.genesys.instances.control().set_load("logs1", 5).expect("a load");
-    node2(&lab, "logs1").inject(ReplicaFault::SendStalled);
-    abort_switchback_at(&lab, "Wait until node2 is Synchronized");
-    node2(&lab, "logs1").repair(ReplicaFault::SendStalled).await;
-    operator(&lab).run_to(&SWITCHBACK, "succeeded");
-    assert_serving(&lab, GenesysSite::Two);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn switchback_discards_unreplicated_writes_only_if_loss_is_accepted() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let lab = install(directory.path()).await;
-    let (operator, control) = (operator(&lab), lab.genesys.instances.control());
-    let config = lab.genesys.database(GenesysSite::One, "config");
-    writer::prepare(&config).await.expect("a table");
-    node2(&lab, "config").inject(ReplicaFault::SendStalled);
-    let client = SqlServerWriter::start(vec![config], Duration::from_millis(25));
-    client.wait_for_writes(3, WAIT_TIMEOUT).await.expect("writes");
-    let acknowledged = client.stop().await.acknowledged;
-    lab.genesys.fleet.kill("node1", SERVICE).expect("killed");
-    operator.run_to(&FAILOVER, "succeeded");
-    control.heal().expect("healed");
-    lab.genesys.fleet.service("node1", SERVICE, "start").await.expect("started");
-
-    operator.assert_refused(&SWITCHBACK, "--accept-data-loss");
-    operator.assert_refused(&RESEED, "--accept-data-loss");
-    operator.wait_for_assessment("site1", "not_ready", "");
-    assert!(acknowledged.is_subset(&writer::hardened(control, "NODE1", "config").expect("the rows")));
-
-    operator.run_to(&[&SWITCHBACK[..], &[ACCEPT_DATA_LOSS]].concat(), "succeeded");
-    assert_serving(&lab, GenesysSite::One);
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forced_failover_reports_database_missing_from_availability_group() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -236,28 +145,124 @@ async fn forced_failover_reports_database_missing_from_availability_group() {
     .expect("status names the database");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn forced_failover_halts_when_pacemaker_manages_availability_group() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let lab = install(directory.path()).await;
-    let set_cluster_type = |cluster: AvailabilityGroupClusterType| {
-        let changed = lab.genesys.instances.control().change(|world| {
-            world.groups.get_mut(GROUP).expect("the availability group").cluster = cluster;
-        });
-        changed.expect("the simulator's state");
-    };
-    lab.genesys.fleet.kill("node1", SERVICE).expect("killed");
+mod long {
+    use super::*;
 
-    set_cluster_type(AvailabilityGroupClusterType::External);
-    let view = operator(&lab).run_to(&FAILOVER, "halted");
-    assert!(baton_crashes::drive::summarize_run(&view).contains("cluster_type != 'EXTERNAL'"), "{}", view["why"]);
-    assert!(
-        lab.genesys.fleet.is_running("conf1", CONFIG)
-            && lab.genesys.instances.requests_containing("NODE2", "force_failover").is_empty()
-    );
-    operator(&lab).abort(view["id"].as_str().expect("the run's id"));
+    /// Despite its name, the `switchback` runbook performs every planned switchover of Genesys Framework, in either
+    /// direction.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn switchback_to_unhealthy_secondary_leaves_services_running() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let lab = install_with_load(directory.path()).await;
+        let (operator, secondary) = (operator(&lab), node2(&lab, "logs1"));
+        let stops =
+            || lab.genesys.effects().expect("the journals").into_iter().filter(|effect| effect.2 == "stop").count();
 
-    set_cluster_type(AvailabilityGroupClusterType::None);
-    operator(&lab).run_to(&FAILOVER, "succeeded");
-    assert_serving(&lab, GenesysSite::Two);
+        for &(fault, _) in CASES {
+            eprintln!("{fault:?}");
+            operator.wait_for_assessment("site2", "ready", "");
+            secondary.inject(fault);
+            let (assessment, reason) = fault.expected_status();
+            operator.wait_for_assessment("site2", assessment, reason);
+            operator.wait_for_alert("standby/site2");
+            operator.assert_refused(&["failover", NAME], "BTN-0");
+            match fault {
+                ReplicaFault::SendStalled => abort_switchback_at(&lab, "Wait until node2 is Synchronized"),
+                ReplicaFault::Disconnected => abort_switchback_at(&lab, "Wait until node1 is Synchronized"),
+                ReplicaFault::Frozen => abort_switchback_at(&lab, "Check that node2 is Secondary"),
+                ReplicaFault::Suspect | ReplicaFault::NotJoined => {
+                    operator.assert_refused(&SWITCHBACK, "baton run framework reseed")
+                }
+                // For a stopped SQL Server instance, test a failover instead of a switchback. A switchback would simply
+                // start the instance.
+                ReplicaFault::Stopped => operator.assert_refused(&FAILOVER, "Start SQL Server"),
+                // The suspended replica is tested after this loop.
+                ReplicaFault::Suspended => {}
+                ReplicaFault::RedoStalled => unreachable!("not in this table"),
+            }
+            assert_eq!(stops(), 0);
+            assert_serving(&lab, GenesysSite::One);
+            match fault {
+                ReplicaFault::NotJoined => {
+                    drop(operator.run_to(&[&RESEED[..], &["-i", "databases=logs1"]].concat(), "succeeded"))
+                }
+                _ => secondary.repair(fault).await,
+            }
+        }
+
+        // A switchback resumes data movement for a suspended database before it stops any service.
+        operator.wait_for_assessment("site2", "ready", "");
+        secondary.inject(ReplicaFault::Suspended);
+        operator.wait_for_assessment("site2", "not_ready", "suspended");
+        refuse_next_failover(lab.genesys.instances.control(), "NODE2");
+        // The run ends as "aborted" rather than "rolled back", because resuming data movement and taking backups cannot be
+        // undone.
+        operator.run_to(&SWITCHBACK, "aborted");
+        assert_serving(&lab, GenesysSite::One);
+        operator.wait_for_alert("rollback");
+        operator.wait_for_assessment("site2", "ready", "");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn switchback_after_abort_writes_new_backup_files() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let lab = install(directory.path()).await;
+        lab.genesys.instances.control().set_load("logs1", 5).expect("a load");
+        node2(&lab, "logs1").inject(ReplicaFault::SendStalled);
+        abort_switchback_at(&lab, "Wait until node2 is Synchronized");
+        node2(&lab, "logs1").repair(ReplicaFault::SendStalled).await;
+        operator(&lab).run_to(&SWITCHBACK, "succeeded");
+        assert_serving(&lab, GenesysSite::Two);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn switchback_discards_unreplicated_writes_only_if_loss_is_accepted() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let lab = install(directory.path()).await;
+        let (operator, control) = (operator(&lab), lab.genesys.instances.control());
+        let config = lab.genesys.database(GenesysSite::One, "config");
+        writer::prepare(&config).await.expect("a table");
+        node2(&lab, "config").inject(ReplicaFault::SendStalled);
+        let client = SqlServerWriter::start(vec![config], Duration::from_millis(25));
+        client.wait_for_writes(3, WAIT_TIMEOUT).await.expect("writes");
+        let acknowledged = client.stop().await.acknowledged;
+        lab.genesys.fleet.kill("node1", SERVICE).expect("killed");
+        operator.run_to(&FAILOVER, "succeeded");
+        control.heal().expect("healed");
+        lab.genesys.fleet.service("node1", SERVICE, "start").await.expect("started");
+
+        operator.assert_refused(&SWITCHBACK, "--accept-data-loss");
+        operator.assert_refused(&RESEED, "--accept-data-loss");
+        operator.wait_for_assessment("site1", "not_ready", "");
+        assert!(acknowledged.is_subset(&writer::hardened(control, "NODE1", "config").expect("the rows")));
+
+        operator.run_to(&[&SWITCHBACK[..], &[ACCEPT_DATA_LOSS]].concat(), "succeeded");
+        assert_serving(&lab, GenesysSite::One);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn forced_failover_halts_when_pacemaker_manages_availability_group() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let lab = install(directory.path()).await;
+        let set_cluster_type = |cluster: AvailabilityGroupClusterType| {
+            let changed = lab.genesys.instances.control().change(|world| {
+                world.groups.get_mut(GROUP).expect("the availability group").cluster = cluster;
+            });
+            changed.expect("the simulator's state");
+        };
+        lab.genesys.fleet.kill("node1", SERVICE).expect("killed");
+
+        set_cluster_type(AvailabilityGroupClusterType::External);
+        let view = operator(&lab).run_to(&FAILOVER, "halted");
+        assert!(baton_crashes::drive::summarize_run(&view).contains("cluster_type != 'EXTERNAL'"), "{}", view["why"]);
+        assert!(
+            lab.genesys.fleet.is_running("conf1", CONFIG)
+                && lab.genesys.instances.requests_containing("NODE2", "force_failover").is_empty()
+        );
+        operator(&lab).abort(view["id"].as_str().expect("the run's id"));
+
+        set_cluster_type(AvailabilityGroupClusterType::None);
+        operator(&lab).run_to(&FAILOVER, "succeeded");
+        assert_serving(&lab, GenesysSite::Two);
+    }
 }

@@ -1,7 +1,10 @@
 //! Avaya POM and Genesys Framework on the SQL Server simulator: unhealthy secondaries, rollback, and data loss.
 
-mod clusterless;
 mod faults;
 mod genesys;
 mod operator;
 mod pom;
+
+mod long {
+    mod clusterless;
+}

@@ -11,34 +11,6 @@ use super::{assert_recovered, finish_run, make_leader, start_gated_run};
 const EXHAUSTED_FILE_LIMIT: u64 = 8;
 
 #[test]
-fn leader_out_of_file_descriptors_keeps_existing_sessions() {
-    let (mut world, run) = start_gated_run();
-    let number = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
-    let target = ProcessUnderTest::Coordinator(number);
-    let log = target.log(&world).len();
-    let before = target.limit_files(&world, EXHAUSTED_FILE_LIMIT);
-    // A new client gets no response from this coordinator, and the log says why.
-    let address = world.cluster.coordinator_address(number).to_string();
-    let output = world.baton(&["--coordinator", &address, "--timeout", "2s", "status"]);
-    assert_eq!(output.code, 6, "the new connection must fail: {output:?}");
-    target.wait_for_log_line(&world, log, &["BTN-0334", "Too many open files", "LimitNOFILE"]);
-    // The run continues over the existing sessions.
-    for gate in ["first", "second", "third"] {
-        world.wait_for_gate(gate, 1);
-        world.release(gate);
-    }
-    eventually("the last effect", || if world.effects("third") == 1 { Ok(()) } else { Err(String::new()) });
-    target.limit_files(&world, before);
-    assert_recovered(&mut world);
-    make_leader(&world, number);
-    let output = world.baton(&["--coordinator", &address, "status"]);
-    assert_eq!(output.code, 0, "the coordinator must accept connections again: {output:?}");
-    finish_run(&world, &run);
-    let refusals = target.log(&world).matches("BTN-0334").count();
-    assert!(refusals < 10, "the error must be rate-limited in the log: {refusals}");
-}
-
-#[test]
 fn task_fails_when_agent_runs_out_of_file_descriptors() {
     let (mut world, run) = start_gated_run();
     let target = ProcessUnderTest::Agent("db2");
@@ -60,4 +32,36 @@ fn task_fails_when_agent_runs_out_of_file_descriptors() {
 fn retry(world: &TestInstallation, run: &str) {
     let output = world.baton(&["retry", run]);
     assert_eq!(output.code, 0, "{output:?}");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn leader_out_of_file_descriptors_keeps_existing_sessions() {
+        let (mut world, run) = start_gated_run();
+        let number = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
+        let target = ProcessUnderTest::Coordinator(number);
+        let log = target.log(&world).len();
+        let before = target.limit_files(&world, EXHAUSTED_FILE_LIMIT);
+        // A new client gets no response from this coordinator, and the log says why.
+        let address = world.cluster.coordinator_address(number).to_string();
+        let output = world.baton(&["--coordinator", &address, "--timeout", "2s", "status"]);
+        assert_eq!(output.code, 6, "the new connection must fail: {output:?}");
+        target.wait_for_log_line(&world, log, &["BTN-0334", "Too many open files", "LimitNOFILE"]);
+        // The run continues over the existing sessions.
+        for gate in ["first", "second", "third"] {
+            world.wait_for_gate(gate, 1);
+            world.release(gate);
+        }
+        eventually("the last effect", || if world.effects("third") == 1 { Ok(()) } else { Err(String::new()) });
+        target.limit_files(&world, before);
+        assert_recovered(&mut world);
+        make_leader(&world, number);
+        let output = world.baton(&["--coordinator", &address, "status"]);
+        assert_eq!(output.code, 0, "the coordinator must accept connections again: {output:?}");
+        finish_run(&world, &run);
+        let refusals = target.log(&world).matches("BTN-0334").count();
+        assert!(refusals < 10, "the error must be rate-limited in the log: {refusals}");
+    }
 }

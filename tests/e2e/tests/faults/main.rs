@@ -11,14 +11,17 @@ use baton_system_tests::{
 };
 use serde_json::Value;
 
-mod reconnect_storm;
 mod damaged_file;
 mod descriptors;
 mod full_disk;
 mod invalid_messages;
 mod lost_permission;
-mod slow;
 mod unauthenticated;
+
+mod long {
+    mod reconnect_storm;
+    mod slow;
+}
 
 /// Returns a runbook with three steps that block until the test releases them: two on the application host and one on a
 /// database host.

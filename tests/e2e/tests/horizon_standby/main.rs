@@ -3,4 +3,7 @@
 
 mod lab;
 mod moves;
-mod unhealthy;
+
+mod long {
+    mod unhealthy;
+}

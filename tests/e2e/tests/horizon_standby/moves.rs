@@ -24,40 +24,6 @@ async fn create_table_outside_the_set(lab: &HorizonTestEnvironment) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rows_not_replicated_by_slony_are_recoverable_after_failover_and_rejoin() {
-    let mut lab = HorizonTestEnvironment::build(false).await;
-    create_table_outside_the_set(&lab).await;
-    lab.wait_for_standby(PROVIDER, "b", "not_ready", "table fdb.public.upgrade");
-    lab.assert_refused(&["switchover", PROVIDER]);
-
-    lab.crash("sp-a");
-    lab.assert_refused(&["failover", PROVIDER]);
-    lab.run(&["failover", PROVIDER, "--accept-data-loss=desktone-provider"]);
-    lab.assert_serves("sp-b").await;
-
-    // Boot the old primary, which still considers itself the Slony origin. The new primary has no Slony schema yet.
-    lab.boot("sp-a").await;
-    let alert = lab.wait_for_alert(PROVIDER, "drift");
-    assert!(alert.contains("TWO ACTIVE"), "{alert}");
-    lab.run(&["run", PROVIDER, "promote"]);
-    // Insert a row on the old primary. The `promote` runbook has dropped that server's Slony log, so the row is not
-    // queued for replication.
-    lab.sql("sp-a", "insert into canary values ('after the promotion')").await;
-
-    let rejoin = lab.run(&["run", PROVIDER, "rejoin", "-i", "member=a"]);
-    assert_eq!(lab.count("sp-a", "upgrade").await, 0, "the subscription has replaced the rows");
-    let listed = lab.installation.cluster.baton(&["lost-rows", &rejoin, "--format", "sql"]).expect("baton starts");
-    lab.sql("sp-b", &String::from_utf8_lossy(&listed.stdout)).await;
-    assert_eq!(lab.count("sp-b", "upgrade where note = 'it''s row ' || id").await, 50);
-    assert_eq!(lab.count("sp-b", "canary where id = 'after the promotion'").await, 1);
-    let dump = saved_dump(&lab.newest_run(PROVIDER));
-    let restored = Command::new("pg_restore").args(["-a", "-t", "upgrade", "-f", "-", &dump]).output();
-    assert_eq!(String::from_utf8_lossy(&restored.expect("pg_restore starts").stdout).matches("it's row").count(), 50);
-    lab.wait_for_standby(PROVIDER, "a", "ready", "replicating");
-    lab.wait_for_no_alerts(PROVIDER);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_switchover_leaves_service_running() {
     let lab = HorizonTestEnvironment::build(false).await;
 
@@ -102,34 +68,75 @@ async fn switchover_prechecks_pass_on_healthy_pair_under_write_load() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn horizon_tenant_promotion_requires_current_provider_primary_as_input() {
-    let mut lab = HorizonTestEnvironment::build(true).await;
-    lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
-    lab.wait_for_standby(TENANT, "b", "ready", "replicating");
-    // Switch the service provider's servers over to sp-b. Horizon's own `appliance` table still lists sp-a as the
-    // primary afterwards.
-    lab.run(&["switchover", PROVIDER]);
-    lab.crash("ta-a");
-    for wrong in ["provider=sp-a", "provider=ta-b"] {
-        let refusal = lab.assert_refused(&["failover", TENANT, "-i", "permanent=true", "-i", wrong]);
-        assert!(refusal.contains("current primary"), "{refusal}");
-    }
-    lab.run(&["failover", TENANT]);
-    let refusal = lab.assert_refused(&["run", TENANT, "promote", "-i", "provider=sp-a"]);
-    assert!(refusal.contains("current primary"), "{refusal}");
-    lab.run(&["run", TENANT, "promote", "-i", "provider=sp-b"]);
-    assert_eq!(lab.count("sp-b", "appliance where name = 'ta-b' and capabilities & 192 = 192").await, 1);
+mod long {
+    use super::*;
 
-    // Fail over the service provider pair, then boot its old primary. That server comes back as a second Slony origin.
-    lab.wait_for_standby(PROVIDER, "a", "ready", "replicating");
-    lab.crash("sp-b");
-    lab.run(&["failover", PROVIDER, "-i", "permanent=true"]);
-    lab.boot("sp-b").await;
-    lab.wait_for_alert(PROVIDER, "drift");
-    let stops = lab.service_stops();
-    let (_, output) = lab.attempt(&["run", TENANT, "promote", "-i", "provider=sp-b"]);
-    assert_eq!(lab.service_stops(), stops, "{output}");
-    lab.abort_halted_run(TENANT);
-    lab.run(&["run", TENANT, "promote", "-i", "provider=sp-a"]);
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn rows_not_replicated_by_slony_are_recoverable_after_failover_and_rejoin() {
+        let mut lab = HorizonTestEnvironment::build(false).await;
+        create_table_outside_the_set(&lab).await;
+        lab.wait_for_standby(PROVIDER, "b", "not_ready", "table fdb.public.upgrade");
+        lab.assert_refused(&["switchover", PROVIDER]);
+
+        lab.crash("sp-a");
+        lab.assert_refused(&["failover", PROVIDER]);
+        lab.run(&["failover", PROVIDER, "--accept-data-loss=desktone-provider"]);
+        lab.assert_serves("sp-b").await;
+
+        // Boot the old primary, which still considers itself the Slony origin. The new primary has no Slony schema yet.
+        lab.boot("sp-a").await;
+        let alert = lab.wait_for_alert(PROVIDER, "drift");
+        assert!(alert.contains("TWO ACTIVE"), "{alert}");
+        lab.run(&["run", PROVIDER, "promote"]);
+        // Insert a row on the old primary. The `promote` runbook has dropped that server's Slony log, so the row is not
+        // queued for replication.
+        lab.sql("sp-a", "insert into canary values ('after the promotion')").await;
+
+        let rejoin = lab.run(&["run", PROVIDER, "rejoin", "-i", "member=a"]);
+        assert_eq!(lab.count("sp-a", "upgrade").await, 0, "the subscription has replaced the rows");
+        let listed = lab.installation.cluster.baton(&["lost-rows", &rejoin, "--format", "sql"]).expect("baton starts");
+        lab.sql("sp-b", &String::from_utf8_lossy(&listed.stdout)).await;
+        assert_eq!(lab.count("sp-b", "upgrade where note = 'it''s row ' || id").await, 50);
+        assert_eq!(lab.count("sp-b", "canary where id = 'after the promotion'").await, 1);
+        let dump = saved_dump(&lab.newest_run(PROVIDER));
+        let restored = Command::new("pg_restore").args(["-a", "-t", "upgrade", "-f", "-", &dump]).output();
+        assert_eq!(
+            String::from_utf8_lossy(&restored.expect("pg_restore starts").stdout).matches("it's row").count(),
+            50
+        );
+        lab.wait_for_standby(PROVIDER, "a", "ready", "replicating");
+        lab.wait_for_no_alerts(PROVIDER);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn horizon_tenant_promotion_requires_current_provider_primary_as_input() {
+        let mut lab = HorizonTestEnvironment::build(true).await;
+        lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+        lab.wait_for_standby(TENANT, "b", "ready", "replicating");
+        // Switch the service provider's servers over to sp-b. Horizon's own `appliance` table still lists sp-a as the
+        // primary afterwards.
+        lab.run(&["switchover", PROVIDER]);
+        lab.crash("ta-a");
+        for wrong in ["provider=sp-a", "provider=ta-b"] {
+            let refusal = lab.assert_refused(&["failover", TENANT, "-i", "permanent=true", "-i", wrong]);
+            assert!(refusal.contains("current primary"), "{refusal}");
+        }
+        lab.run(&["failover", TENANT]);
+        let refusal = lab.assert_refused(&["run", TENANT, "promote", "-i", "provider=sp-a"]);
+        assert!(refusal.contains("current primary"), "{refusal}");
+        lab.run(&["run", TENANT, "promote", "-i", "provider=sp-b"]);
+        assert_eq!(lab.count("sp-b", "appliance where name = 'ta-b' and capabilities & 192 = 192").await, 1);
+
+        // Fail over the service provider pair, then boot its old primary. That server comes back as a second Slony origin.
+        lab.wait_for_standby(PROVIDER, "a", "ready", "replicating");
+        lab.crash("sp-b");
+        lab.run(&["failover", PROVIDER, "-i", "permanent=true"]);
+        lab.boot("sp-b").await;
+        lab.wait_for_alert(PROVIDER, "drift");
+        let stops = lab.service_stops();
+        let (_, output) = lab.attempt(&["run", TENANT, "promote", "-i", "provider=sp-b"]);
+        assert_eq!(lab.service_stops(), stops, "{output}");
+        lab.abort_halted_run(TENANT);
+        lab.run(&["run", TENANT, "promote", "-i", "provider=sp-a"]);
+    }
 }

@@ -20,11 +20,13 @@ use baton_lab::{
 use baton_system_tests::namespaces::{UnwrapWithErrorChain, build_namespace_lab};
 use serde_json::Value;
 
-mod backup;
-mod wan;
-mod endurance;
-mod lost_majority;
-mod replaced;
+mod long {
+    mod backup;
+    mod endurance;
+    mod lost_majority;
+    mod replaced;
+    mod wan;
+}
 
 /// The test service counts as stopped once it has written nothing for this long. A shorter silence could be just a
 /// stall on a busy machine.

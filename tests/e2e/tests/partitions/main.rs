@@ -6,14 +6,17 @@ use baton_lab::namespaces::{
 };
 use baton_system_tests::namespaces::{UnwrapWithErrorChain, build_namespace_lab};
 
-mod clocks;
-mod faults;
-mod one_coordinator;
-mod one_way;
-mod in_flight_order;
 mod health_endpoints;
 mod primary_cut;
 mod stopped_agent;
+
+mod long {
+    mod clocks;
+    mod faults;
+    mod in_flight_order;
+    mod one_coordinator;
+    mod one_way;
+}
 
 /// Builds the network namespace test environment with the settings that most tests need.
 fn build_default_lab() -> NetworkNamespaceLab {

@@ -228,92 +228,100 @@ async fn failover_to_unhealthy_secondary_requires_accepting_data_loss() -> Resul
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn failback_backs_up_diverged_database_only_once() -> Result<()> {
-    let directory = tempfile::tempdir()?;
-    let mut chat = build(directory.path(), false).await;
-    let reporter = ScenarioReporter::new(GROUP);
-    chat.ship(ATLANTA, DALLAS)?;
-    let mut lost = write_rows(&chat, ATLANTA, 0, 3).await?;
-    crash_atlanta(&mut chat)?;
-    assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &FAILOVER)?);
+mod long {
+    use super::*;
 
-    // Boot the old primary in Atlanta and write more rows there. Its next log backup then ends at a later LSN than the
-    // log of the new primary in Dallas.
-    chat.boot(ATLANTA).await?;
-    lost.extend(write_rows(&chat, ATLANTA, 1000, 40).await?);
-    chat.run_job(ATLANTA, LogShippingJobType::Backup)?;
-    let stale = chat.backups_on_share()?.pop_last().context("a log backup")?;
-    assert!(wait_for_alert(&chat, "drift")?.contains("TWO ACTIVE"));
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn failback_backs_up_diverged_database_only_once() -> Result<()> {
+        let directory = tempfile::tempdir()?;
+        let mut chat = build(directory.path(), false).await;
+        let reporter = ScenarioReporter::new(GROUP);
+        chat.ship(ATLANTA, DALLAS)?;
+        let mut lost = write_rows(&chat, ATLANTA, 0, 3).await?;
+        crash_atlanta(&mut chat)?;
+        assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &FAILOVER)?);
 
-    // Make the first failback attempt fail midway. At that point the service is down, and the failback has already
-    // overwritten the chat database `mgc` in Atlanta.
-    let what = StatementFaultKind::Refuse { number: 3201, text: None };
-    let (instance, statement) = (Some(ATLANTA.instance()), "RESTORE LOG".to_owned());
-    chat.control().add_fault(StatementFault { instance, statement, times: None, what })?;
-    let view = follow(&chat, &reporter, RunOutputVerbosity::Quiet, &start_run(&chat, &reporter, &FAILBACK)?)?;
-    assert_eq!(view["phase"], "aborted", "{}", first_failure(&view));
-    wait_for_alert(&chat, "rollback")?;
-    assert_eq!(chat.topology().active()?, DALLAS.chat());
-    let kept = write_rows(&chat, DALLAS, 2000, 1).await?;
-    chat.control().heal()?;
+        // Boot the old primary in Atlanta and write more rows there. Its next log backup then ends at a later LSN than the
+        // log of the new primary in Dallas.
+        chat.boot(ATLANTA).await?;
+        lost.extend(write_rows(&chat, ATLANTA, 1000, 40).await?);
+        chat.run_job(ATLANTA, LogShippingJobType::Backup)?;
+        let stale = chat.backups_on_share()?.pop_last().context("a log backup")?;
+        assert!(wait_for_alert(&chat, "drift")?.contains("TWO ACTIVE"));
 
-    assert_refused(&chat, &FAILBACK, &[], &["-i attempt=2"]);
-    assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &[&FAILBACK[..], &["-i", "attempt=2"]].concat())?);
-    assert!(kept.is_subset(&chat.rows(ATLANTA)?));
-    assert!(lost.is_subset(&chat.saved_rows(ATLANTA, "failback-2-1").await?));
-    assert!(!stale.exists() && stale.with_extension("trn.diverged").exists());
-    wait_for_assessment(&chat, "ready", "");
-    poll_until(TIMEOUT, "end of the alerts", || {
-        // Some hosts in this test environment have no agent, so their alerts are expected.
-        let open: Vec<Value> =
-            alerts(&chat)?.into_iter().filter(|alert| alert["key"] != "persistent-chat/hosts").collect();
-        ensure!(open.is_empty(), "{open:?}");
+        // Make the first failback attempt fail midway. At that point the service is down, and the failback has already
+        // overwritten the chat database `mgc` in Atlanta.
+        let what = StatementFaultKind::Refuse { number: 3201, text: None };
+        let (instance, statement) = (Some(ATLANTA.instance()), "RESTORE LOG".to_owned());
+        chat.control().add_fault(StatementFault { instance, statement, times: None, what })?;
+        let view = follow(&chat, &reporter, RunOutputVerbosity::Quiet, &start_run(&chat, &reporter, &FAILBACK)?)?;
+        assert_eq!(view["phase"], "aborted", "{}", first_failure(&view));
+        wait_for_alert(&chat, "rollback")?;
+        assert_eq!(chat.topology().active()?, DALLAS.chat());
+        let kept = write_rows(&chat, DALLAS, 2000, 1).await?;
+        chat.control().heal()?;
+
+        assert_refused(&chat, &FAILBACK, &[], &["-i attempt=2"]);
+        assert_succeeds(
+            &chat,
+            &reporter,
+            &start_run(&chat, &reporter, &[&FAILBACK[..], &["-i", "attempt=2"]].concat())?,
+        );
+        assert!(kept.is_subset(&chat.rows(ATLANTA)?));
+        assert!(lost.is_subset(&chat.saved_rows(ATLANTA, "failback-2-1").await?));
+        assert!(!stale.exists() && stale.with_extension("trn.diverged").exists());
+        wait_for_assessment(&chat, "ready", "");
+        poll_until(TIMEOUT, "end of the alerts", || {
+            // Some hosts in this test environment have no agent, so their alerts are expected.
+            let open: Vec<Value> =
+                alerts(&chat)?.into_iter().filter(|alert| alert["key"] != "persistent-chat/hosts").collect();
+            ensure!(open.is_empty(), "{open:?}");
+            Ok(())
+        })?;
+
+        // The two failback attempts left files on the backup share. These files must not block the next failover.
+        crash_atlanta(&mut chat)?;
+        assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &FAILOVER)?);
+        assert!(kept.is_subset(&chat.rows(DALLAS)?));
         Ok(())
-    })?;
+    }
 
-    // The two failback attempts left files on the backup share. These files must not block the next failover.
-    crash_atlanta(&mut chat)?;
-    assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &FAILOVER)?);
-    assert!(kept.is_subset(&chat.rows(DALLAS)?));
-    Ok(())
-}
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn risky_failover_and_failback_steps_require_explicit_operator_input() -> Result<()> {
+        let directory = tempfile::tempdir()?;
+        let mut chat = build(directory.path(), false).await;
+        let reporter = ScenarioReporter::new(GROUP);
+        chat.ship(ATLANTA, DALLAS)?;
+        LogShippingSecondaryFault::Recovered.inject(&chat).await?;
+        write_rows(&chat, ATLANTA, 0, 5).await?;
+        crash_atlanta(&mut chat)?;
+        let away = chat.fleet.directory().join("away");
+        fs::rename(chat.share(), &away)?;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn risky_failover_and_failback_steps_require_explicit_operator_input() -> Result<()> {
-    let directory = tempfile::tempdir()?;
-    let mut chat = build(directory.path(), false).await;
-    let reporter = ScenarioReporter::new(GROUP);
-    chat.ship(ATLANTA, DALLAS)?;
-    LogShippingSecondaryFault::Recovered.inject(&chat).await?;
-    write_rows(&chat, ATLANTA, 0, 5).await?;
-    crash_atlanta(&mut chat)?;
-    let away = chat.fleet.directory().join("away");
-    fs::rename(chat.share(), &away)?;
+        assert_refused(&chat, &FAILOVER, &[ACCEPT], &["BTN-0262", "from a full backup"]);
+        let forced = [ACCEPT, "--override", "standby=nothing else is left"];
+        assert_refused(&chat, &FAILOVER, &forced, &["-i use_recovered_copy=true"]);
+        assert!(chat.shipped_to(DALLAS)?.is_some(), "nothing was removed");
+        let command = [&FAILOVER[..], &forced, &["-i", "use_recovered_copy=true"]].concat();
+        assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &command)?);
 
-    assert_refused(&chat, &FAILOVER, &[ACCEPT], &["BTN-0262", "from a full backup"]);
-    let forced = [ACCEPT, "--override", "standby=nothing else is left"];
-    assert_refused(&chat, &FAILOVER, &forced, &["-i use_recovered_copy=true"]);
-    assert!(chat.shipped_to(DALLAS)?.is_some(), "nothing was removed");
-    let command = [&FAILOVER[..], &forced, &["-i", "use_recovered_copy=true"]].concat();
-    assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &command)?);
+        fs::rename(&away, chat.share())?;
+        chat.boot(ATLANTA).await?;
+        set_state(&chat, ATLANTA, DatabaseState::Suspect)?;
+        assert_refused(&chat, &FAILBACK, &[], &["-i discard_old_database=true"]);
+        assert_refused(&chat, &FAILBACK, &["-i", "discard_old_database=true"], &["BTN-0170"]);
 
-    fs::rename(&away, chat.share())?;
-    chat.boot(ATLANTA).await?;
-    set_state(&chat, ATLANTA, DatabaseState::Suspect)?;
-    assert_refused(&chat, &FAILBACK, &[], &["-i discard_old_database=true"]);
-    assert_refused(&chat, &FAILBACK, &["-i", "discard_old_database=true"], &["BTN-0170"]);
-
-    // Add an invalid backup file, which makes the restore job fail. The run must report the failure instead of waiting
-    // for its timeout.
-    let obstacle = chat.copy_destination(DALLAS).join("mgc_0.trn");
-    fs::write(&obstacle, "not a backup")?;
-    let run = start_run(&chat, &reporter, &[&FAILBACK[..], &["-i", "discard_old_database=true", ACCEPT]].concat())?;
-    let view = follow(&chat, &reporter, RunOutputVerbosity::Quiet, &run)?;
-    assert!(view["phase"] == "halted" && first_failure(&view).contains("3241"), "{}", first_failure(&view));
-    fs::remove_file(&obstacle)?;
-    chat.run_job(DALLAS, LogShippingJobType::Restore)?;
-    chat.cluster.json(&["retry", &run, "--reason", "the file is removed"])?;
-    assert_succeeds(&chat, &reporter, &run);
-    Ok(())
+        // Add an invalid backup file, which makes the restore job fail. The run must report the failure instead of waiting
+        // for its timeout.
+        let obstacle = chat.copy_destination(DALLAS).join("mgc_0.trn");
+        fs::write(&obstacle, "not a backup")?;
+        let run = start_run(&chat, &reporter, &[&FAILBACK[..], &["-i", "discard_old_database=true", ACCEPT]].concat())?;
+        let view = follow(&chat, &reporter, RunOutputVerbosity::Quiet, &run)?;
+        assert!(view["phase"] == "halted" && first_failure(&view).contains("3241"), "{}", first_failure(&view));
+        fs::remove_file(&obstacle)?;
+        chat.run_job(DALLAS, LogShippingJobType::Restore)?;
+        chat.cluster.json(&["retry", &run, "--reason", "the file is removed"])?;
+        assert_succeeds(&chat, &reporter, &run);
+        Ok(())
+    }
 }

@@ -3,12 +3,15 @@
 mod clients;
 mod detection;
 mod failsafe;
-mod faults;
 mod fixture;
 mod manual_changes;
 mod operations;
 mod rebuilds;
 mod recovery;
 mod slots;
-mod special_standbys;
 mod stray_copies;
+
+mod long {
+    mod faults;
+    mod special_standbys;
+}

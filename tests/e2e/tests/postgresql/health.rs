@@ -18,8 +18,11 @@ mod failover;
 mod pgbouncer;
 mod rollback;
 mod stray_copies;
-mod topology;
 mod unfit_standby;
+
+mod long {
+    mod topology;
+}
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 const ACCEPT_DATA_LOSS: &str = "--accept-data-loss=orders";

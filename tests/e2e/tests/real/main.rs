@@ -5,13 +5,16 @@ mod clients;
 mod group;
 mod host;
 mod moves;
-mod packages;
 mod pgbouncer;
 mod pooled_clients;
-mod postgresql;
 mod record;
 mod service;
-mod systems;
 mod tutorials;
-mod virtual_ip;
 mod world;
+
+mod long {
+    mod packages;
+    mod postgresql;
+    mod systems;
+    mod virtual_ip;
+}

@@ -161,48 +161,55 @@ fn group_file_of_the_manual_has_at_most_twenty_lines() {
     assert!(group.contains("use: [postgresql@1, virtual-ip@1, pgbouncer@1]\n") && group.contains("service.restart"));
 }
 
-#[test]
-fn clients_see_no_error_in_switchovers_and_reconnect_after_failover() {
-    let Some(world) = VirtualHostTestEnvironment::build(&[]) else { return };
-    world.run_scenario(|world| {
-        install_databases(world)?;
-        install_application_host(world)?;
-        world.cluster.wait_for_agents(&[HOSTS[0], HOSTS[1], APPLICATION_HOST], TIMEOUT)?;
-        let file = world.cluster.directory().join("orders.yaml");
-        fs::write(&file, localize(&manual_block(SECTION, "yaml")?))?;
-        world.run_cli(&["apply", &file.display().to_string(), "--reason", "a test"])?;
-        run(world, "start")?;
-        wait_for_standby(world, 1)?;
-        run(world, "synchronous")?;
+mod long {
+    use super::*;
 
-        let mut config = tokio_postgres::Config::new();
-        config.host("127.0.0.1").port(6432).user("shop").password(PASSWORD).dbname("orders");
-        let clients = PooledClients::start(File::open(world.network.file(APPLICATION_HOST))?, &config)?;
-        clients.wait_for_writes(TIMEOUT)?;
-        let mut primary = 0;
-        for number in 1..=PLANNED_MOVES {
-            primary = 1 - primary;
-            wait_for_standby(world, primary)?;
-            run(world, "switchover").with_context(|| format!("move {number}"))?;
+    #[test]
+    fn clients_see_no_error_in_switchovers_and_reconnect_after_failover() {
+        let Some(world) = VirtualHostTestEnvironment::build(&[]) else { return };
+        world.run_scenario(|world| {
+            install_databases(world)?;
+            install_application_host(world)?;
+            world.cluster.wait_for_agents(&[HOSTS[0], HOSTS[1], APPLICATION_HOST], TIMEOUT)?;
+            let file = world.cluster.directory().join("orders.yaml");
+            fs::write(&file, localize(&manual_block(SECTION, "yaml")?))?;
+            world.run_cli(&["apply", &file.display().to_string(), "--reason", "a test"])?;
+            run(world, "start")?;
+            wait_for_standby(world, 1)?;
+            run(world, "synchronous")?;
+
+            let mut config = tokio_postgres::Config::new();
+            config.host("127.0.0.1").port(6432).user("shop").password(PASSWORD).dbname("orders");
+            let clients = PooledClients::start(File::open(world.network.file(APPLICATION_HOST))?, &config)?;
             clients.wait_for_writes(TIMEOUT)?;
-            let errors = clients.history().errors.clone();
-            ensure!(errors.is_empty(), "clients saw errors in move {number}: {errors:?}");
-            let has_moved = has_virtual_ip(world, HOSTS[primary])? && !has_virtual_ip(world, HOSTS[1 - primary])?;
-            ensure!(has_moved, "after move {number}, the virtual IP is not on {} alone", HOSTS[primary]);
-        }
-        let writes = check_no_write_is_lost(&world.hosts[HOSTS[primary]], &clients)?;
-        let slowest = clients.history().slowest_write;
-        println!("{PLANNED_MOVES} switchovers: {writes} writes, no error; the slowest took {slowest:.1?}");
+            let mut primary = 0;
+            for number in 1..=PLANNED_MOVES {
+                primary = 1 - primary;
+                wait_for_standby(world, primary)?;
+                run(world, "switchover").with_context(|| format!("move {number}"))?;
+                clients.wait_for_writes(TIMEOUT)?;
+                let errors = clients.history().errors.clone();
+                ensure!(errors.is_empty(), "clients saw errors in move {number}: {errors:?}");
+                let has_moved = has_virtual_ip(world, HOSTS[primary])? && !has_virtual_ip(world, HOSTS[1 - primary])?;
+                ensure!(has_moved, "after move {number}, the virtual IP is not on {} alone", HOSTS[primary]);
+            }
+            let writes = check_no_write_is_lost(&world.hosts[HOSTS[primary]], &clients)?;
+            let slowest = clients.history().slowest_write;
+            println!("{PLANNED_MOVES} switchovers: {writes} writes, no error; the slowest took {slowest:.1?}");
 
-        wait_for_standby(world, 1 - primary)?;
-        world.cut_power(HOSTS[primary])?;
-        run(world, "failover")?;
-        clients.wait_for_writes(TIMEOUT)?;
-        let writes = check_no_write_is_lost(&world.hosts[HOSTS[1 - primary]], &clients)?;
-        println!("after the failover: {writes} writes, none lost; errors: {:?}", clients.history().errors);
+            wait_for_standby(world, 1 - primary)?;
+            world.cut_power(HOSTS[primary])?;
+            run(world, "failover")?;
+            clients.wait_for_writes(TIMEOUT)?;
+            let writes = check_no_write_is_lost(&world.hosts[HOSTS[1 - primary]], &clients)?;
+            println!("after the failover: {writes} writes, none lost; errors: {:?}", clients.history().errors);
 
-        let starts = world.run_on_host(APPLICATION_HOST, &["cat", "/var/log/shop"])?.lines().count();
-        ensure!(starts == PLANNED_MOVES + 2, "expected one restart in start and in each move, but counted {starts}");
-        Ok(())
-    });
+            let starts = world.run_on_host(APPLICATION_HOST, &["cat", "/var/log/shop"])?.lines().count();
+            ensure!(
+                starts == PLANNED_MOVES + 2,
+                "expected one restart in start and in each move, but counted {starts}"
+            );
+            Ok(())
+        });
+    }
 }

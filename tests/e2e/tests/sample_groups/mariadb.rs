@@ -98,47 +98,6 @@ fn start_with_automatic_failover() -> MariaDbPair {
 }
 
 #[test]
-fn unhealthy_mariadb_replica_is_promoted_only_with_accepted_data_loss() {
-    let mut db = start_with_automatic_failover();
-    db.sql(0, "CREATE TABLE shop.customers (id SERIAL)");
-    for (name, statements, assessment, reason) in REPLICA_FAULTS {
-        eprintln!("case: {name}");
-        let (primary, replica) = roles(&db);
-        db.sql(replica, statements);
-        assert_moves_are_refused(&db, primary, assessment, reason);
-        assert_no_automatic_failover(&mut db, primary);
-        force_failover_and_rejoin(&mut db, primary);
-        db.group.wait_until_healthy();
-        db.sql(replica, "SET GLOBAL replicate_ignore_table = ''");
-    }
-}
-
-#[test]
-fn unresponsive_mariadb_replica_is_promoted_only_after_repair() {
-    let mut db = start_with_automatic_failover();
-
-    eprintln!("case: blocked by a lock");
-    let (_, replica) = roles(&db);
-    let session = db.lock(replica, "LOCK TABLES shop.orders READ");
-    check_case_with_remedy(&mut db, "lagging", "KILL", |db| db.unlock(replica, session));
-
-    eprintln!("case: frozen");
-    let (_, replica) = roles(&db);
-    db.servers[replica].signal(Signal::STOP);
-    check_case_with_remedy(&mut db, "unknown", "Start MariaDB", |db| {
-        db.servers[replica].signal(Signal::CONT);
-    });
-
-    eprintln!("case: down");
-    let (_, replica) = roles(&db);
-    db.servers[replica].kill();
-    check_case_with_remedy(&mut db, "unknown", "Start MariaDB", |db| {
-        db.restart(replica);
-        db.group.wait_for_assessment(replica, "lagging", "");
-    });
-}
-
-#[test]
 fn mariadb_switchover_failover_and_rejoin_lose_no_data() {
     let mut db = MariaDbPair::start();
     rejoin_copies_table_that_innodb_strict_mode_would_reject(&db);
@@ -239,4 +198,49 @@ fn start_runbook_makes_restarted_primary_writable(db: &mut MariaDbPair) {
     assert!(!db.insert_order(primary, "read-only"));
     assert_exit(&db.group.world.baton(&["run", "shopdb", "start", "--yes"]), 0);
     assert!(db.insert_order(primary, "writable"));
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn unhealthy_mariadb_replica_is_promoted_only_with_accepted_data_loss() {
+        let mut db = start_with_automatic_failover();
+        db.sql(0, "CREATE TABLE shop.customers (id SERIAL)");
+        for (name, statements, assessment, reason) in REPLICA_FAULTS {
+            eprintln!("case: {name}");
+            let (primary, replica) = roles(&db);
+            db.sql(replica, statements);
+            assert_moves_are_refused(&db, primary, assessment, reason);
+            assert_no_automatic_failover(&mut db, primary);
+            force_failover_and_rejoin(&mut db, primary);
+            db.group.wait_until_healthy();
+            db.sql(replica, "SET GLOBAL replicate_ignore_table = ''");
+        }
+    }
+
+    #[test]
+    fn unresponsive_mariadb_replica_is_promoted_only_after_repair() {
+        let mut db = start_with_automatic_failover();
+
+        eprintln!("case: blocked by a lock");
+        let (_, replica) = roles(&db);
+        let session = db.lock(replica, "LOCK TABLES shop.orders READ");
+        check_case_with_remedy(&mut db, "lagging", "KILL", |db| db.unlock(replica, session));
+
+        eprintln!("case: frozen");
+        let (_, replica) = roles(&db);
+        db.servers[replica].signal(Signal::STOP);
+        check_case_with_remedy(&mut db, "unknown", "Start MariaDB", |db| {
+            db.servers[replica].signal(Signal::CONT);
+        });
+
+        eprintln!("case: down");
+        let (_, replica) = roles(&db);
+        db.servers[replica].kill();
+        check_case_with_remedy(&mut db, "unknown", "Start MariaDB", |db| {
+            db.restart(replica);
+            db.group.wait_for_assessment(replica, "lagging", "");
+        });
+    }
 }

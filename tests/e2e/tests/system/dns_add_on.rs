@@ -1,6 +1,6 @@
 //! Tests the add-on `dns@1`, and the manual's example of `dns.record`, against a real BIND server.
 
-use std::{collections::BTreeMap, fs};
+use std::collections::BTreeMap;
 
 use baton_lab::{
     bind::{ADDRESS, BindTestServer, KEY_SECRET, ZONE},

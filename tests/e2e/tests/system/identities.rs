@@ -43,41 +43,45 @@ fn revoking_enrolled_host_certificate_closes_its_session() {
     });
 }
 
-/// This test is slow and mostly idle, because agents and coordinators poll for CA changes at intervals of up to a
-/// minute.
-#[test]
-fn ca_rotation_completes_without_interrupting_cluster() {
-    let mut world = TestInstallation::start(&["db1"]);
-    let directory = world.cluster.directory().to_owned();
-    let [old, new] = ["ca", "new"].map(|name| directory.join(name).display().to_string());
-    let authorities = |owner: &str| {
-        let material = TlsMaterial::load(&directory.join(owner).join("identity")).expect("an identity");
-        material.authorities().to_vec()
-    };
-    let before = authorities("db1");
-    let wait = |description: &str, owner: &[&str], condition: &dyn Fn(Vec<String>) -> bool| {
-        eventually(description, || {
-            let late: Vec<&&str> = owner.iter().filter(|owner_name| !condition(authorities(owner_name))).collect();
-            if late.is_empty() { Ok(()) } else { Err(format!("not {late:?}")) }
-        });
-    };
-    let replace = |more: &[&str]| {
-        let mut arguments = vec!["ca", "replace", old.as_str(), new.as_str()];
-        arguments.extend(more);
-        let output = world.baton(&arguments);
-        if output.code == 0 { Ok(()) } else { Err(format!("{output:?}")) }
-    };
+mod long {
+    use super::*;
 
-    replace(&[]).expect_err("no process trusts the new CA yet");
-    wait("all processes trust both CAs", &["db1", "c1", "c2", "c3"], &|now| now.len() == 2);
-    eventually("db1 has a certificate from the new CA", || replace(&[]));
-    assert_ne!(authorities("db1")[0], before[0]);
-    replace(&["--finish"]).expect_err("coordinators come last");
-    wait("the coordinators have certificates from the new CA", &["c1", "c2", "c3"], &|now| now[0] != before[0]);
-    eventually("the old CA is retired", || replace(&["--finish"]));
-    wait("no process trusts the old CA", &["db1", "c1", "c2", "c3"], &|now| now.len() == 1 && now != before);
+    /// This test is slow and mostly idle, because agents and coordinators poll for CA changes at intervals of up to a
+    /// minute.
+    #[test]
+    fn ca_rotation_completes_without_interrupting_cluster() {
+        let mut world = TestInstallation::start(&["db1"]);
+        let directory = world.cluster.directory().to_owned();
+        let [old, new] = ["ca", "new"].map(|name| directory.join(name).display().to_string());
+        let authorities = |owner: &str| {
+            let material = TlsMaterial::load(&directory.join(owner).join("identity")).expect("an identity");
+            material.authorities().to_vec()
+        };
+        let before = authorities("db1");
+        let wait = |description: &str, owner: &[&str], condition: &dyn Fn(Vec<String>) -> bool| {
+            eventually(description, || {
+                let late: Vec<&&str> = owner.iter().filter(|owner_name| !condition(authorities(owner_name))).collect();
+                if late.is_empty() { Ok(()) } else { Err(format!("not {late:?}")) }
+            });
+        };
+        let replace = |more: &[&str]| {
+            let mut arguments = vec!["ca", "replace", old.as_str(), new.as_str()];
+            arguments.extend(more);
+            let output = world.baton(&arguments);
+            if output.code == 0 { Ok(()) } else { Err(format!("{output:?}")) }
+        };
 
-    world.cluster.kill_agent("db1");
-    world.cluster.start_agent(&world.registry, "db1").expect("the agent starts");
-    world.wait_for_agents(&["db1"]);
+        replace(&[]).expect_err("no process trusts the new CA yet");
+        wait("all processes trust both CAs", &["db1", "c1", "c2", "c3"], &|now| now.len() == 2);
+        eventually("db1 has a certificate from the new CA", || replace(&[]));
+        assert_ne!(authorities("db1")[0], before[0]);
+        replace(&["--finish"]).expect_err("coordinators come last");
+        wait("the coordinators have certificates from the new CA", &["c1", "c2", "c3"], &|now| now[0] != before[0]);
+        eventually("the old CA is retired", || replace(&["--finish"]));
+        wait("no process trusts the old CA", &["db1", "c1", "c2", "c3"], &|now| now.len() == 1 && now != before);
+
+        world.cluster.kill_agent("db1");
+        world.cluster.start_agent(&world.registry, "db1").expect("the agent starts");
+        world.wait_for_agents(&["db1"]);
+    }
 }

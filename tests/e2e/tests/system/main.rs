@@ -18,7 +18,6 @@ mod detached_members;
 mod loss;
 mod members;
 mod misuse;
-mod mixed;
 mod moved_plans;
 mod newer_entry;
 mod notifications;
@@ -35,3 +34,7 @@ mod unreachable;
 mod upgrades;
 mod windows;
 mod run_commands;
+
+mod long {
+    mod mixed;
+}

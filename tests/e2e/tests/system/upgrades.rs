@@ -1,6 +1,6 @@
 //! Tests upgrading a group's files on a real cluster: reading them back, the diff of a dry run, and the warnings.
 
-use std::{fs, path::Path, time::SystemTime};
+use std::{fs, time::SystemTime};
 
 use baton_model::time::Moment;
 use baton_platform::identity::OperatorRole;

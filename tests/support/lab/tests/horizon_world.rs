@@ -85,66 +85,6 @@ fn target(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn simulated_horizon_replicates_all_writes_and_leaves_no_processes_behind() {
-    let directory = directory();
-    let world = SimulatedHorizon::build(options(directory.path()).await).await.unwrap();
-    eprintln!("{:?}", world.timings());
-
-    // Write to all four databases concurrently, then check that every write reaches the subscriber.
-    let ledger = CommitLedger::open(&directory.path().join("ledger")).unwrap();
-    let start = |pair: &horizon::replication::SlonyReplicationPair<'_>| {
-        LedgerWriter::start(&ledger, target(&world, pair.origin.organization, pair.database))
-    };
-    let writers: Vec<LedgerWriter> = world.pairs().iter().map(start).collect();
-    assert_eq!(writers.len(), 4);
-    until("each writer has 50 commits", async || writers.iter().all(|writer| writer.counts().acknowledged >= 50)).await;
-    for writer in writers {
-        writer.stop().await.unwrap();
-    }
-    let entries = ledger.entries().unwrap();
-    for pair in world.pairs() {
-        world.catch_up(&pair).await.unwrap();
-        let subscriber = world.superuser(pair.subscriber, pair.database);
-        let place = format!("{:?}/{}", pair.origin.organization, pair.database);
-        let compared = ledger::compare(&entries, &place, &subscriber).await.unwrap();
-        assert!(compared.is_exact(), "{place}: {}", compared.summary());
-        assert!(compared.acknowledged >= 50, "{place}: {}", compared.summary());
-        let origin = world.superuser(pair.origin, pair.database);
-        let (first, second) = tokio::join!(verification::contents(&origin), verification::contents(&subscriber));
-        let (first, second) = (first.unwrap(), second.unwrap());
-        assert_eq!(first, second, "{place}");
-        assert!(first.len() >= 6, "{place} has tables");
-        world.verify(pair.origin, pair.subscriber, pair.database).await.unwrap();
-        // Verification from the subscriber to the origin must fail, because replication runs only the other way.
-        let wrong = world.verify(pair.subscriber, pair.origin, pair.database).await;
-        assert!(matches!(wrong, Err(TestEnvironmentError::NotReplicating { .. })), "{wrong:?}");
-    }
-
-    // The services on both appliances write to the primary's database, and each service was started once.
-    for appliance in world.appliances() {
-        for service in ApplianceService::ALL {
-            let body = world.wait_until_ready(appliance, service, EVENT_TIMEOUT).await.unwrap();
-            let primary = world.appliance(appliance.organization, PositionInAppliancePair::A).server().to_string();
-            assert!(body.contains(&primary), "{}: {body}", appliance.name);
-            world.service(appliance, service, "start").await.unwrap();
-            let verbs: Vec<String> = world
-                .effects(appliance)
-                .unwrap()
-                .into_iter()
-                .filter(|effect| effect.subject == service.name())
-                .map(|effect| effect.verb)
-                .collect();
-            assert_eq!(verbs, ["start", "start-again"], "{} of {}", service.name(), appliance.name);
-        }
-    }
-
-    // Many processes must be running now. Otherwise, finding none after the teardown would prove nothing.
-    assert!(processes_using(directory.path()).len() > 40);
-    world.tear_down().unwrap();
-    assert_eq!(processes_using(directory.path()), Vec::<String>::new());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commit_ledger_detects_rows_lost_when_primary_crashes() {
     let directory = directory();
     let world = SimulatedHorizon::build(provider_only_options(directory.path()).await).await.unwrap();
@@ -335,65 +275,6 @@ async fn simulated_horizon_services_use_whichever_database_server_accepts_writes
     assert!(horizon::application::get_health(b.health(ApplianceService::DtService)).await.is_err());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replication_check_detects_stalled_or_misconfigured_slony() {
-    let directory = directory();
-    let world = SimulatedHorizon::build(provider_only_options(directory.path()).await).await.unwrap();
-    let (a, b) = (
-        world.appliance(HorizonOrganization::Provider, PositionInAppliancePair::A),
-        world.appliance(HorizonOrganization::Provider, PositionInAppliancePair::B),
-    );
-    let (first, second) = (world.superuser(a, ApplianceDatabase::Fdb), world.superuser(b, ApplianceDatabase::Fdb));
-    let findings = async || verification::find_replication_problems(&first, &second).await.unwrap().join("; ");
-    assert_eq!(findings().await, "");
-    assert_eq!(verification::primaries(&second).await.unwrap()[&1000], ["sp-a"]);
-
-    // Stop the Slony daemons, so that replication is configured correctly but makes no progress.
-    world.stop_slons(a).unwrap();
-    assert_eq!(findings().await, "");
-    let stalled = verification::verify_replication(&first, &second, Duration::from_secs(3)).await;
-    assert!(matches!(stalled, Err(TestEnvironmentError::WaitTimeout { .. })), "{stalled:?}");
-    world.start_slons(a).await.unwrap();
-
-    // Disable the write protection of one table on the subscriber.
-    second.run("open", "alter table session disable trigger _slony_denyaccess").await.unwrap();
-    assert!(findings().await.contains("the subscriber is Contradictory"), "{}", findings().await);
-    second.run("close", "alter table session enable trigger _slony_denyaccess").await.unwrap();
-
-    // Mark the Slony subscription as inactive on the subscriber only. The origin still records it as active.
-    let activate = |state: bool| format!("update _slony.sl_subscribe set sub_active = {state}");
-    second.run("deactivate", &activate(false)).await.unwrap();
-    assert!(findings().await.contains("no active subscription"), "{}", findings().await);
-    second.run("activate", &activate(true)).await.unwrap();
-
-    // Create a table with a sequence, without adding either to the Slony replication set.
-    let new = "create table forgotten(id serial primary key)";
-    first.run("add a table", new).await.unwrap();
-    assert!(
-        findings().await.contains("not replicated on the origin: forgotten, forgotten_id_seq"),
-        "{}",
-        findings().await
-    );
-    first.run("drop the table", "drop table forgotten").await.unwrap();
-    assert_eq!(findings().await, "");
-
-    // Set up Slony again, with an empty replication set and no subscriber. The vendor's verification query still
-    // returns its expected row in that state.
-    for endpoint in [&second, &first] {
-        world.stop_slons(a).unwrap();
-        world.stop_slons(b).unwrap();
-        endpoint.run("drop", "drop schema _slony cascade").await.unwrap();
-    }
-    let pair = world.pairs().remove(0);
-    let empty = pair.initialization(&horizon::replication::ReplicatedRelations::default());
-    world.slonik("an empty set", &empty, EVENT_TIMEOUT).await.unwrap();
-    let rows = verification::vendor_rows(&first).await.unwrap();
-    assert!(rows.len() == 1 && rows[0].master_node && rows[0].local_id == 1, "{rows:?}");
-    let found = findings().await;
-    assert!(found.contains("the set of the origin is empty") && found.contains("no active subscription"), "{found}");
-    assert!(found.contains("the subscriber accepts writes"), "{found}");
-}
-
 /// This is a helper, not a real test. The cleanup test below runs it as a child process and kills it. It builds the
 /// appliances, prints a marker line, and waits forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -428,40 +309,170 @@ fn start_predecessor(directory: &Path) -> std::process::Child {
     child
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn processes_of_killed_test_environment_are_cleaned_up() {
-    let directory = directory();
-    let path = directory.path().join("world/processes");
-    let _swept = ProcessCleanupGuard(path.clone());
+mod long {
+    use super::*;
 
-    // Start a test environment in a child process and kill that process. The separate cleanup process must then kill
-    // the environment's processes.
-    let mut lab = start_predecessor(directory.path());
-    assert!(registry::survivors(&path).unwrap().len() > 8);
-    lab.kill().unwrap();
-    lab.wait().unwrap();
-    until("the cleanup process has killed the lab's processes", async || {
-        registry::survivors(&path).unwrap().is_empty()
-    })
-    .await;
-    until("the cleanup process has exited", async || processes_using(&directory.path().join("world")).is_empty()).await;
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn simulated_horizon_replicates_all_writes_and_leaves_no_processes_behind() {
+        let directory = directory();
+        let world = SimulatedHorizon::build(options(directory.path()).await).await.unwrap();
+        eprintln!("{:?}", world.timings());
 
-    // Now kill the cleanup process too. The test environment's processes keep running until a new environment is built
-    // in the same directory.
-    let mut lab = start_predecessor(directory.path());
-    let keeper = |process: &&processes::ProcessInfo| process.command.get(1).is_some_and(|name| name == "world-keeper");
-    let all = table::all();
-    let keeper = all.iter().filter(keeper).find(|process| process.parent == i32::try_from(lab.id()).unwrap()).unwrap();
-    processes::signal(keeper.id, Signal::KILL);
-    lab.kill().unwrap();
-    lab.wait().unwrap();
-    let left = registry::survivors(&path).unwrap();
-    assert!(left.len() > 8, "{left:?}");
+        // Write to all four databases concurrently, then check that every write reaches the subscriber.
+        let ledger = CommitLedger::open(&directory.path().join("ledger")).unwrap();
+        let start = |pair: &horizon::replication::SlonyReplicationPair<'_>| {
+            LedgerWriter::start(&ledger, target(&world, pair.origin.organization, pair.database))
+        };
+        let writers: Vec<LedgerWriter> = world.pairs().iter().map(start).collect();
+        assert_eq!(writers.len(), 4);
+        until("each writer has 50 commits", async || writers.iter().all(|writer| writer.counts().acknowledged >= 50))
+            .await;
+        for writer in writers {
+            writer.stop().await.unwrap();
+        }
+        let entries = ledger.entries().unwrap();
+        for pair in world.pairs() {
+            world.catch_up(&pair).await.unwrap();
+            let subscriber = world.superuser(pair.subscriber, pair.database);
+            let place = format!("{:?}/{}", pair.origin.organization, pair.database);
+            let compared = ledger::compare(&entries, &place, &subscriber).await.unwrap();
+            assert!(compared.is_exact(), "{place}: {}", compared.summary());
+            assert!(compared.acknowledged >= 50, "{place}: {}", compared.summary());
+            let origin = world.superuser(pair.origin, pair.database);
+            let (first, second) = tokio::join!(verification::contents(&origin), verification::contents(&subscriber));
+            let (first, second) = (first.unwrap(), second.unwrap());
+            assert_eq!(first, second, "{place}");
+            assert!(first.len() >= 6, "{place} has tables");
+            world.verify(pair.origin, pair.subscriber, pair.database).await.unwrap();
+            // Verification from the subscriber to the origin must fail, because replication runs only the other way.
+            let wrong = world.verify(pair.subscriber, pair.origin, pair.database).await;
+            assert!(matches!(wrong, Err(TestEnvironmentError::NotReplicating { .. })), "{wrong:?}");
+        }
 
-    let world = SimulatedHorizon::build(provider_only_options(directory.path()).await).await.unwrap();
-    assert!(left.iter().all(|process| !process.id.alive()), "the predecessor's processes are gone");
-    let pair = world.pairs().remove(0);
-    world.verify(pair.origin, pair.subscriber, pair.database).await.unwrap();
-    world.tear_down().unwrap();
-    assert_eq!(processes_using(&directory.path().join("world")), Vec::<String>::new());
+        // The services on both appliances write to the primary's database, and each service was started once.
+        for appliance in world.appliances() {
+            for service in ApplianceService::ALL {
+                let body = world.wait_until_ready(appliance, service, EVENT_TIMEOUT).await.unwrap();
+                let primary = world.appliance(appliance.organization, PositionInAppliancePair::A).server().to_string();
+                assert!(body.contains(&primary), "{}: {body}", appliance.name);
+                world.service(appliance, service, "start").await.unwrap();
+                let verbs: Vec<String> = world
+                    .effects(appliance)
+                    .unwrap()
+                    .into_iter()
+                    .filter(|effect| effect.subject == service.name())
+                    .map(|effect| effect.verb)
+                    .collect();
+                assert_eq!(verbs, ["start", "start-again"], "{} of {}", service.name(), appliance.name);
+            }
+        }
+
+        // Many processes must be running now. Otherwise, finding none after the teardown would prove nothing.
+        assert!(processes_using(directory.path()).len() > 40);
+        world.tear_down().unwrap();
+        assert_eq!(processes_using(directory.path()), Vec::<String>::new());
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn replication_check_detects_stalled_or_misconfigured_slony() {
+        let directory = directory();
+        let world = SimulatedHorizon::build(provider_only_options(directory.path()).await).await.unwrap();
+        let (a, b) = (
+            world.appliance(HorizonOrganization::Provider, PositionInAppliancePair::A),
+            world.appliance(HorizonOrganization::Provider, PositionInAppliancePair::B),
+        );
+        let (first, second) = (world.superuser(a, ApplianceDatabase::Fdb), world.superuser(b, ApplianceDatabase::Fdb));
+        let findings = async || verification::find_replication_problems(&first, &second).await.unwrap().join("; ");
+        assert_eq!(findings().await, "");
+        assert_eq!(verification::primaries(&second).await.unwrap()[&1000], ["sp-a"]);
+
+        // Stop the Slony daemons, so that replication is configured correctly but makes no progress.
+        world.stop_slons(a).unwrap();
+        assert_eq!(findings().await, "");
+        let stalled = verification::verify_replication(&first, &second, Duration::from_secs(3)).await;
+        assert!(matches!(stalled, Err(TestEnvironmentError::WaitTimeout { .. })), "{stalled:?}");
+        world.start_slons(a).await.unwrap();
+
+        // Disable the write protection of one table on the subscriber.
+        second.run("open", "alter table session disable trigger _slony_denyaccess").await.unwrap();
+        assert!(findings().await.contains("the subscriber is Contradictory"), "{}", findings().await);
+        second.run("close", "alter table session enable trigger _slony_denyaccess").await.unwrap();
+
+        // Mark the Slony subscription as inactive on the subscriber only. The origin still records it as active.
+        let activate = |state: bool| format!("update _slony.sl_subscribe set sub_active = {state}");
+        second.run("deactivate", &activate(false)).await.unwrap();
+        assert!(findings().await.contains("no active subscription"), "{}", findings().await);
+        second.run("activate", &activate(true)).await.unwrap();
+
+        // Create a table with a sequence, without adding either to the Slony replication set.
+        let new = "create table forgotten(id serial primary key)";
+        first.run("add a table", new).await.unwrap();
+        assert!(
+            findings().await.contains("not replicated on the origin: forgotten, forgotten_id_seq"),
+            "{}",
+            findings().await
+        );
+        first.run("drop the table", "drop table forgotten").await.unwrap();
+        assert_eq!(findings().await, "");
+
+        // Set up Slony again, with an empty replication set and no subscriber. The vendor's verification query still
+        // returns its expected row in that state.
+        for endpoint in [&second, &first] {
+            world.stop_slons(a).unwrap();
+            world.stop_slons(b).unwrap();
+            endpoint.run("drop", "drop schema _slony cascade").await.unwrap();
+        }
+        let pair = world.pairs().remove(0);
+        let empty = pair.initialization(&horizon::replication::ReplicatedRelations::default());
+        world.slonik("an empty set", &empty, EVENT_TIMEOUT).await.unwrap();
+        let rows = verification::vendor_rows(&first).await.unwrap();
+        assert!(rows.len() == 1 && rows[0].master_node && rows[0].local_id == 1, "{rows:?}");
+        let found = findings().await;
+        assert!(
+            found.contains("the set of the origin is empty") && found.contains("no active subscription"),
+            "{found}"
+        );
+        assert!(found.contains("the subscriber accepts writes"), "{found}");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn processes_of_killed_test_environment_are_cleaned_up() {
+        let directory = directory();
+        let path = directory.path().join("world/processes");
+        let _swept = ProcessCleanupGuard(path.clone());
+
+        // Start a test environment in a child process and kill that process. The separate cleanup process must then kill
+        // the environment's processes.
+        let mut lab = start_predecessor(directory.path());
+        assert!(registry::survivors(&path).unwrap().len() > 8);
+        lab.kill().unwrap();
+        lab.wait().unwrap();
+        until("the cleanup process has killed the lab's processes", async || {
+            registry::survivors(&path).unwrap().is_empty()
+        })
+        .await;
+        until("the cleanup process has exited", async || processes_using(&directory.path().join("world")).is_empty())
+            .await;
+
+        // Now kill the cleanup process too. The test environment's processes keep running until a new environment is built
+        // in the same directory.
+        let mut lab = start_predecessor(directory.path());
+        let keeper =
+            |process: &&processes::ProcessInfo| process.command.get(1).is_some_and(|name| name == "world-keeper");
+        let all = table::all();
+        let keeper =
+            all.iter().filter(keeper).find(|process| process.parent == i32::try_from(lab.id()).unwrap()).unwrap();
+        processes::signal(keeper.id, Signal::KILL);
+        lab.kill().unwrap();
+        lab.wait().unwrap();
+        let left = registry::survivors(&path).unwrap();
+        assert!(left.len() > 8, "{left:?}");
+
+        let world = SimulatedHorizon::build(provider_only_options(directory.path()).await).await.unwrap();
+        assert!(left.iter().all(|process| !process.id.alive()), "the predecessor's processes are gone");
+        let pair = world.pairs().remove(0);
+        world.verify(pair.origin, pair.subscriber, pair.database).await.unwrap();
+        world.tear_down().unwrap();
+        assert_eq!(processes_using(&directory.path().join("world")), Vec::<String>::new());
+    }
 }

@@ -98,24 +98,6 @@ fn agent_restart_causes_no_failover() {
     });
 }
 
-#[test]
-fn step_on_lost_standby_is_skipped_after_unreachable_after() {
-    with_tuned_group(|group| {
-        let standby = if group.cluster.leader()? == 1 { 2 } else { 1 };
-        let started = Instant::now();
-        group.power_off(standby)?;
-        // The repair that updates the setting first queries all standbys.
-        poll_until(RECOVERY_TIMEOUT, "removal of the standby", || {
-            ensure!(!group.query(0, "current_setting('synchronous_standby_names')")?.contains(HOSTS[standby]));
-            Ok(())
-        })?;
-        let elapsed = started.elapsed();
-        println!("the lost standby left the synchronous set after {elapsed:.2?}");
-        ensure!(elapsed < Duration::from_secs(10), "the repair waited for the delivery timeout");
-        Ok(())
-    });
-}
-
 /// Fails unless the agent on the first host responds to the health check with this status.
 fn expect_status(group: &HealingGroup, check: &str, status: u16) -> Result<()> {
     let mut stream = TcpStream::connect((group.servers[0].address.as_str(), HTTP_PORT))?;
@@ -143,4 +125,26 @@ fn isolated_primary_fails_health_checks_before_lease_expires() {
         let primary = group.clients.wait_for_commit(Instant::now(), OUTAGE_LIMIT)?;
         group.check_commits(primary)
     });
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn step_on_lost_standby_is_skipped_after_unreachable_after() {
+        with_tuned_group(|group| {
+            let standby = if group.cluster.leader()? == 1 { 2 } else { 1 };
+            let started = Instant::now();
+            group.power_off(standby)?;
+            // The repair that updates the setting first queries all standbys.
+            poll_until(RECOVERY_TIMEOUT, "removal of the standby", || {
+                ensure!(!group.query(0, "current_setting('synchronous_standby_names')")?.contains(HOSTS[standby]));
+                Ok(())
+            })?;
+            let elapsed = started.elapsed();
+            println!("the lost standby left the synchronous set after {elapsed:.2?}");
+            ensure!(elapsed < Duration::from_secs(10), "the repair waited for the delivery timeout");
+            Ok(())
+        });
+    }
 }

@@ -26,30 +26,6 @@ fn wait_until_primary_stops(group: &HealingGroup) -> Result<()> {
     })
 }
 
-/// `BATON_OUTAGE_SECONDS` sets the length of the outage.
-#[test]
-fn primary_survives_coordinator_outage_and_agent_crash() {
-    let seconds = env::var("BATON_OUTAGE_SECONDS").map_or(300, |text| text.parse().expect("a number of seconds"));
-    with_group(&HealingOptions::with_overrides(FAILSAFE), |group| {
-        let (server_started, outage_started) = (start_time(group)?, Instant::now());
-        group.kill_coordinators();
-        thread::sleep(Duration::from_secs(seconds) / 3);
-        for _ in 0..2 {
-            group.cluster.kill_agent(HOSTS[0]);
-            group.cluster.start_agent(&group.registry, HOSTS[0])?;
-            thread::sleep(Duration::from_secs(seconds) / 3);
-        }
-        group.start_coordinators()?;
-        group.wait_until_healthy()?;
-        // No connection was closed, so no write has failed.
-        ensure!(start_time(group)? == server_started, "the primary was restarted");
-        let gap = group.clients.longest_outage(outage_started);
-        println!("longest time between commits in {seconds} s without coordinators: {gap:.2?}");
-        ensure!(gap < Duration::from_secs(3), "no commit for {gap:?}");
-        Ok(())
-    });
-}
-
 #[test]
 fn primary_stops_when_a_standby_is_lost_during_coordinator_outage() {
     with_group(&HealingOptions::with_overrides(FAILSAFE), |group| {
@@ -95,4 +71,32 @@ fn force_across_partition_never_has_two_writers() {
 #[test]
 fn force_waits_a_full_lease_after_target_stops_replication() {
     with_group(&HealingOptions::with_overrides(FAILSAFE), |group| force_past_partitioned_primary(group, false));
+}
+
+mod long {
+    use super::*;
+
+    /// `BATON_OUTAGE_SECONDS` sets the length of the outage.
+    #[test]
+    fn primary_survives_coordinator_outage_and_agent_crash() {
+        let seconds = env::var("BATON_OUTAGE_SECONDS").map_or(300, |text| text.parse().expect("a number of seconds"));
+        with_group(&HealingOptions::with_overrides(FAILSAFE), |group| {
+            let (server_started, outage_started) = (start_time(group)?, Instant::now());
+            group.kill_coordinators();
+            thread::sleep(Duration::from_secs(seconds) / 3);
+            for _ in 0..2 {
+                group.cluster.kill_agent(HOSTS[0]);
+                group.cluster.start_agent(&group.registry, HOSTS[0])?;
+                thread::sleep(Duration::from_secs(seconds) / 3);
+            }
+            group.start_coordinators()?;
+            group.wait_until_healthy()?;
+            // No connection was closed, so no write has failed.
+            ensure!(start_time(group)? == server_started, "the primary was restarted");
+            let gap = group.clients.longest_outage(outage_started);
+            println!("longest time between commits in {seconds} s without coordinators: {gap:.2?}");
+            ensure!(gap < Duration::from_secs(3), "no commit for {gap:?}");
+            Ok(())
+        });
+    }
 }

@@ -48,78 +48,12 @@ fn primary_running_on_old_copy_is_replaced() {
     });
 }
 
-#[test]
-fn operator_can_keep_restored_primary() {
-    with_group(&HealingOptions::default(), |group| {
-        restart_primary_on_backup(group)?;
-        ensure!(group.run("rejoin", &["-i", "member=a2"]).is_err(), "a2 was overwritten without acceptance");
-        for member in ["member=a2", "member=a3"] {
-            group.run("rejoin", &["-i", member, &format!("--accept-data-loss={NAME}")])?;
-        }
-        group.command(&["auto", "resume", NAME])?;
-        poll_until(RECOVERY_TIMEOUT, "synchronous standbys", || {
-            ensure!(group.query(0, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'")? == "2");
-            Ok(())
-        })?;
-        ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 0, "a1 is not the primary");
-        Ok(())
-    });
-}
-
-#[test]
-fn standby_without_application_name_becomes_synchronous() {
-    with_group(&HealingOptions::default(), |group| {
-        let conninfo = format!("host={} user=postgres", group.servers[0].address);
-        let receiver = group.query(2, "SELECT pid FROM pg_stat_wal_receiver")?;
-        group.sql(2, &format!("ALTER SYSTEM SET primary_conninfo = '{conninfo}'"))?;
-        group.sql(2, "SELECT pg_reload_conf()")?;
-        poll_until(RECOVERY_TIMEOUT, "reconnect", || {
-            ensure!(group.query(2, "SELECT pid FROM pg_stat_wal_receiver")? != receiver);
-            Ok(())
-        })?;
-        group.wait_until_healthy().map(drop)
-    });
-}
-
 fn wait_for_standby_names(group: &HealingGroup, names: &str) -> Result<()> {
     poll_until(RECOVERY_TIMEOUT, names, || {
         ensure!(group.query(0, "current_setting('synchronous_standby_names')")? == names);
         ensure!(group.status()?["open_run"].is_null());
         Ok(())
     })
-}
-
-#[test]
-fn paused_standby_does_not_prevent_failover() {
-    with_group(&HealingOptions::default(), |group| {
-        group.sql(1, "SELECT pg_wal_replay_pause()")?;
-        wait_for_standby_names(group, r#"ANY 1 ("pg3")"#)?;
-        group.power_off(0)?;
-        ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 2, "a3 is not the primary");
-        group.check_commits(2)
-    });
-}
-
-#[test]
-fn queries_that_block_replay_do_not_prevent_failover() {
-    let server_settings = "max_standby_streaming_delay = -1".to_owned();
-    with_group(&HealingOptions { server_settings, ..HealingOptions::default() }, |group| {
-        group.sql(0, "SET synchronous_commit = remote_apply; CREATE TABLE report ()")?;
-        let mut sessions = Vec::new();
-        for host in [1, 2] {
-            poll_until(RECOVERY_TIMEOUT, "table", || group.query(host, "SELECT count(*) FROM report"))?;
-            let session = group.runtime.block_on(group.servers[host].client())?;
-            group.runtime.block_on(session.batch_execute("BEGIN; SELECT FROM report"))?;
-            sessions.push(session);
-        }
-        group.sql(0, "ALTER TABLE report ADD total int")?;
-        poll_until(RECOVERY_TIMEOUT, "blocked replay", || {
-            ensure!(group.status()?.to_string().contains("WAL replay is blocked"));
-            Ok(())
-        })?;
-        group.power_off(0)?;
-        group.check_commits(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?)
-    });
 }
 
 #[test]
@@ -171,16 +105,6 @@ fn break_configuration(group: &HealingGroup, host: usize) -> Result<()> {
 }
 
 #[test]
-fn standby_that_cannot_reload_leaves_the_set() {
-    with_group(&HealingOptions::default(), |group| {
-        break_configuration(group, 2)?;
-        wait_for_standby_names(group, r#"ANY 1 ("pg2")"#)?;
-        ensure!(group.status()?.to_string().contains("cannot reload its configuration: syntax error"));
-        Ok(())
-    });
-}
-
-#[test]
 fn standby_that_ignores_reload_reports_no_final_position() {
     with_group(&HealingOptions::default(), |group| {
         group.reconfigure("automatic: { mode: observe }")?;
@@ -194,4 +118,84 @@ fn standby_that_ignores_reload_reports_no_final_position() {
         })?;
         group.check_commits(primary)
     });
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn operator_can_keep_restored_primary() {
+        with_group(&HealingOptions::default(), |group| {
+            restart_primary_on_backup(group)?;
+            ensure!(group.run("rejoin", &["-i", "member=a2"]).is_err(), "a2 was overwritten without acceptance");
+            for member in ["member=a2", "member=a3"] {
+                group.run("rejoin", &["-i", member, &format!("--accept-data-loss={NAME}")])?;
+            }
+            group.command(&["auto", "resume", NAME])?;
+            poll_until(RECOVERY_TIMEOUT, "synchronous standbys", || {
+                ensure!(group.query(0, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'")? == "2");
+                Ok(())
+            })?;
+            ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 0, "a1 is not the primary");
+            Ok(())
+        });
+    }
+
+    #[test]
+    fn standby_without_application_name_becomes_synchronous() {
+        with_group(&HealingOptions::default(), |group| {
+            let conninfo = format!("host={} user=postgres", group.servers[0].address);
+            let receiver = group.query(2, "SELECT pid FROM pg_stat_wal_receiver")?;
+            group.sql(2, &format!("ALTER SYSTEM SET primary_conninfo = '{conninfo}'"))?;
+            group.sql(2, "SELECT pg_reload_conf()")?;
+            poll_until(RECOVERY_TIMEOUT, "reconnect", || {
+                ensure!(group.query(2, "SELECT pid FROM pg_stat_wal_receiver")? != receiver);
+                Ok(())
+            })?;
+            group.wait_until_healthy().map(drop)
+        });
+    }
+
+    #[test]
+    fn paused_standby_does_not_prevent_failover() {
+        with_group(&HealingOptions::default(), |group| {
+            group.sql(1, "SELECT pg_wal_replay_pause()")?;
+            wait_for_standby_names(group, r#"ANY 1 ("pg3")"#)?;
+            group.power_off(0)?;
+            ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 2, "a3 is not the primary");
+            group.check_commits(2)
+        });
+    }
+
+    #[test]
+    fn queries_that_block_replay_do_not_prevent_failover() {
+        let server_settings = "max_standby_streaming_delay = -1".to_owned();
+        with_group(&HealingOptions { server_settings, ..HealingOptions::default() }, |group| {
+            group.sql(0, "SET synchronous_commit = remote_apply; CREATE TABLE report ()")?;
+            let mut sessions = Vec::new();
+            for host in [1, 2] {
+                poll_until(RECOVERY_TIMEOUT, "table", || group.query(host, "SELECT count(*) FROM report"))?;
+                let session = group.runtime.block_on(group.servers[host].client())?;
+                group.runtime.block_on(session.batch_execute("BEGIN; SELECT FROM report"))?;
+                sessions.push(session);
+            }
+            group.sql(0, "ALTER TABLE report ADD total int")?;
+            poll_until(RECOVERY_TIMEOUT, "blocked replay", || {
+                ensure!(group.status()?.to_string().contains("WAL replay is blocked"));
+                Ok(())
+            })?;
+            group.power_off(0)?;
+            group.check_commits(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?)
+        });
+    }
+
+    #[test]
+    fn standby_that_cannot_reload_leaves_the_set() {
+        with_group(&HealingOptions::default(), |group| {
+            break_configuration(group, 2)?;
+            wait_for_standby_names(group, r#"ANY 1 ("pg2")"#)?;
+            ensure!(group.status()?.to_string().contains("cannot reload its configuration: syntax error"));
+            Ok(())
+        });
+    }
 }

@@ -24,53 +24,6 @@ fn switchover_and_switchback_keep_both_synchronous_standbys() {
 }
 
 #[test]
-fn paused_switchover_does_not_resume_after_loss_of_target() {
-    with_group(&HealingOptions::default(), |group| {
-        group.reconfigure("hooks: { before_stop: [{ confirm: Continue }] }")?;
-        group.run("switchover", &["--to", "a2", "--detach"])?;
-        let run = poll_until(RECOVERY_TIMEOUT, "request for confirmation", || {
-            let run = &group.status()?["open_run"];
-            ensure!(run["waiting"] == true, "{run}");
-            Ok(run["id"].as_str().context("no run")?.to_owned())
-        })?;
-        group.command(&["pause", &run])?;
-        group.command(&["confirm", &run])?;
-        group.power_off(1)?;
-        poll_until(RECOVERY_TIMEOUT, "loss of a2", || {
-            let status = group.status()?;
-            ensure!(status["members"][1]["hosts"][0]["reached_by"].as_array().is_some_and(Vec::is_empty), "{status}");
-            Ok(())
-        })?;
-        let refusal = group.command(&["resume", &run]).err().context("the run was resumed")?;
-        ensure!(refusal.to_string().contains("its target pg2 is unreachable"), "{refusal}");
-        group.command(&["abort", &run])?;
-        ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 0, "a1 is not the primary");
-        group.boot(1)?;
-        group.wait_until_healthy().map(drop)
-    });
-}
-
-#[test]
-fn repair_leaves_disabled_synchronous_replication_off() {
-    with_group(&HealingOptions::default(), |group| {
-        group.run("synchronous", &["-i", "on=false"])?;
-        // The rejoin of this standby ends with an update of the synchronous standbys.
-        group.servers[2].power_off()?;
-        poll_until(RECOVERY_TIMEOUT, "rejoin", || {
-            ensure!(group.query(2, "SELECT status FROM pg_stat_wal_receiver")? == "streaming");
-            ensure!(group.status()?["open_run"].is_null());
-            Ok(())
-        })?;
-        // Leave time for a repair that must not start.
-        thread::sleep(Duration::from_secs(3));
-        let names = group.query(0, "current_setting('synchronous_standby_names')")?;
-        ensure!(names.is_empty(), "synchronous_standby_names is {names}");
-        group.run("synchronous", &[])?;
-        group.wait_until_healthy().map(drop)
-    });
-}
-
-#[test]
 fn writes_resume_after_coordinator_outage_without_failsafe_mode() {
     with_group(&HealingOptions::default(), |group| {
         group.kill_coordinators();
@@ -84,4 +37,58 @@ fn writes_resume_after_coordinator_outage_without_failsafe_mode() {
         println!("writes resumed {:.1?} after the coordinators", restarted.elapsed());
         group.wait_until_healthy().map(drop)
     });
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn paused_switchover_does_not_resume_after_loss_of_target() {
+        with_group(&HealingOptions::default(), |group| {
+            group.reconfigure("hooks: { before_stop: [{ confirm: Continue }] }")?;
+            group.run("switchover", &["--to", "a2", "--detach"])?;
+            let run = poll_until(RECOVERY_TIMEOUT, "request for confirmation", || {
+                let run = &group.status()?["open_run"];
+                ensure!(run["waiting"] == true, "{run}");
+                Ok(run["id"].as_str().context("no run")?.to_owned())
+            })?;
+            group.command(&["pause", &run])?;
+            group.command(&["confirm", &run])?;
+            group.power_off(1)?;
+            poll_until(RECOVERY_TIMEOUT, "loss of a2", || {
+                let status = group.status()?;
+                ensure!(
+                    status["members"][1]["hosts"][0]["reached_by"].as_array().is_some_and(Vec::is_empty),
+                    "{status}"
+                );
+                Ok(())
+            })?;
+            let refusal = group.command(&["resume", &run]).err().context("the run was resumed")?;
+            ensure!(refusal.to_string().contains("its target pg2 is unreachable"), "{refusal}");
+            group.command(&["abort", &run])?;
+            ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 0, "a1 is not the primary");
+            group.boot(1)?;
+            group.wait_until_healthy().map(drop)
+        });
+    }
+
+    #[test]
+    fn repair_leaves_disabled_synchronous_replication_off() {
+        with_group(&HealingOptions::default(), |group| {
+            group.run("synchronous", &["-i", "on=false"])?;
+            // The rejoin of this standby ends with an update of the synchronous standbys.
+            group.servers[2].power_off()?;
+            poll_until(RECOVERY_TIMEOUT, "rejoin", || {
+                ensure!(group.query(2, "SELECT status FROM pg_stat_wal_receiver")? == "streaming");
+                ensure!(group.status()?["open_run"].is_null());
+                Ok(())
+            })?;
+            // Leave time for a repair that must not start.
+            thread::sleep(Duration::from_secs(3));
+            let names = group.query(0, "current_setting('synchronous_standby_names')")?;
+            ensure!(names.is_empty(), "synchronous_standby_names is {names}");
+            group.run("synchronous", &[])?;
+            group.wait_until_healthy().map(drop)
+        });
+    }
 }

@@ -52,49 +52,6 @@ fn misconfigured_standby_is_not_rebuilt() {
 }
 
 #[test]
-fn useless_base_backup_is_not_repeated() {
-    with_group(&HealingOptions::default(), |group| {
-        // PostgreSQL reads this file so late that the failure looks like one of recovery.
-        with_broken_file(group, "pg_hba.conf", "nonsense", || wait_for_output(group, "runs", "BTN-0847"))?;
-        ensure!(count_old_directories(group)? == 1);
-        // The limit has ended, because the standby has streamed.
-        let server = &group.servers[STANDBY];
-        server.stop_immediately()?;
-        fs::remove_dir_all(server.data().join("pg_wal"))?;
-        group.wait_until_healthy()?;
-        ensure!(count_old_directories(group)? == 2);
-        Ok(())
-    });
-}
-
-#[test]
-fn standby_paused_by_low_setting_names_it() {
-    with_group(&HealingOptions::default(), |group| {
-        group.command(&["auto", "pause", NAME])?;
-        group.sql(0, "ALTER SYSTEM SET max_connections = 120")?;
-        ["stop", "start"].into_iter().try_for_each(|action| group.servers[0].run_init_script(action))?;
-        wait_for_output(group, "status", "max_connections is 100, but 120 on the primary")
-    });
-}
-
-#[test]
-fn empty_data_directory_rejoins_after_manual_base_backup() {
-    with_group(&HealingOptions::default(), |group| {
-        let (server, primary) = (&group.servers[STANDBY], &group.servers[0].address);
-        let (data, lost) = (server.data(), server.data().with_extension("lost"));
-        server.stop_immediately()?;
-        fs::rename(&data, &lost)?;
-        wait_for_output(group, "status", "no repair can start")?;
-        let target = data.display().to_string();
-        group.command(&["auto", "pause", NAME])?;
-        server.postgres("pg_basebackup", &["-R", "-D", &target, "-h", primary, "-U", "postgres", "-c", "fast"])?;
-        fs::copy(lost.join("postgresql.conf"), data.join("postgresql.conf"))?;
-        group.command(&["auto", "resume", NAME])?;
-        group.wait_until_healthy().map(drop)
-    });
-}
-
-#[test]
 fn halted_rejoin_does_not_prevent_failover() {
     with_group(&HealingOptions::with_overrides("automatic: { repairs: { rejoin: { for: 1h } } }"), |group| {
         let server = &group.servers[STANDBY];
@@ -112,4 +69,51 @@ fn halted_rejoin_does_not_prevent_failover() {
         ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 1, "a2 is not the primary");
         group.check_commits(1)
     });
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn useless_base_backup_is_not_repeated() {
+        with_group(&HealingOptions::default(), |group| {
+            // PostgreSQL reads this file so late that the failure looks like one of recovery.
+            with_broken_file(group, "pg_hba.conf", "nonsense", || wait_for_output(group, "runs", "BTN-0847"))?;
+            ensure!(count_old_directories(group)? == 1);
+            // The limit has ended, because the standby has streamed.
+            let server = &group.servers[STANDBY];
+            server.stop_immediately()?;
+            fs::remove_dir_all(server.data().join("pg_wal"))?;
+            group.wait_until_healthy()?;
+            ensure!(count_old_directories(group)? == 2);
+            Ok(())
+        });
+    }
+
+    #[test]
+    fn standby_paused_by_low_setting_names_it() {
+        with_group(&HealingOptions::default(), |group| {
+            group.command(&["auto", "pause", NAME])?;
+            group.sql(0, "ALTER SYSTEM SET max_connections = 120")?;
+            ["stop", "start"].into_iter().try_for_each(|action| group.servers[0].run_init_script(action))?;
+            wait_for_output(group, "status", "max_connections is 100, but 120 on the primary")
+        });
+    }
+
+    #[test]
+    fn empty_data_directory_rejoins_after_manual_base_backup() {
+        with_group(&HealingOptions::default(), |group| {
+            let (server, primary) = (&group.servers[STANDBY], &group.servers[0].address);
+            let (data, lost) = (server.data(), server.data().with_extension("lost"));
+            server.stop_immediately()?;
+            fs::rename(&data, &lost)?;
+            wait_for_output(group, "status", "no repair can start")?;
+            let target = data.display().to_string();
+            group.command(&["auto", "pause", NAME])?;
+            server.postgres("pg_basebackup", &["-R", "-D", &target, "-h", primary, "-U", "postgres", "-c", "fast"])?;
+            fs::copy(lost.join("postgresql.conf"), data.join("postgresql.conf"))?;
+            group.command(&["auto", "resume", NAME])?;
+            group.wait_until_healthy().map(drop)
+        });
+    }
 }

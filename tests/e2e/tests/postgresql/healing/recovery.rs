@@ -1,6 +1,6 @@
 //! Recovery from interrupted runs, restored data and failures in the middle of a repair.
 
-use std::{env, fs, time::Instant};
+use std::{fs, time::Instant};
 
 use anyhow::ensure;
 use baton_lab::postgresql::NAME;
@@ -79,22 +79,24 @@ fn promotions_never_share_a_timeline() {
     });
 }
 
-#[test]
-fn standby_with_restore_command_is_refused_on_version_13() {
-    if env::var_os("BATON_POSTGRESQL").is_none() {
-        return eprintln!("NOT TRIED: run \"tests/long servers\", which sets BATON_POSTGRESQL");
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs other PostgreSQL versions, which tests/long servers downloads"]
+    fn standby_with_restore_command_is_refused_on_version_13() {
+        with_group(&HealingOptions { version: 13, ..HealingOptions::default() }, |group| {
+            group.sql(2, "ALTER SYSTEM SET restore_command = 'false'")?;
+            ["stop", "start"].into_iter().try_for_each(|action| group.servers[2].run_init_script(action))?;
+            poll_until(RECOVERY_TIMEOUT, "refusal of a3", || {
+                let status = group.status()?;
+                ensure!(status.to_string().contains("PostgreSQL 13 cannot turn off"));
+                ensure!(status["replication"]["standbys"] == serde_json::json!(["pg2"]), "a3 is still synchronous");
+                Ok(())
+            })?;
+            group.power_off(0)?;
+            ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 1, "a2 is not the primary");
+            group.check_commits(1)
+        });
     }
-    with_group(&HealingOptions { version: 13, ..HealingOptions::default() }, |group| {
-        group.sql(2, "ALTER SYSTEM SET restore_command = 'false'")?;
-        ["stop", "start"].into_iter().try_for_each(|action| group.servers[2].run_init_script(action))?;
-        poll_until(RECOVERY_TIMEOUT, "refusal of a3", || {
-            let status = group.status()?;
-            ensure!(status.to_string().contains("PostgreSQL 13 cannot turn off"));
-            ensure!(status["replication"]["standbys"] == serde_json::json!(["pg2"]), "a3 is still synchronous");
-            Ok(())
-        })?;
-        group.power_off(0)?;
-        ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 1, "a2 is not the primary");
-        group.check_commits(1)
-    });
 }

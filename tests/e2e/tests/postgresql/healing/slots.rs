@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    env, fs,
+    fs,
     os::unix::fs::{MetadataExt as _, chown},
     path::{Path, PathBuf},
     process::Command,
@@ -206,9 +206,6 @@ fn with_consumers(
     overrides: &str,
     test: impl FnOnce(&mut HealingGroup, &SlotConsumers) -> Result<()> + Send,
 ) {
-    if version != 15 && env::var_os("BATON_POSTGRESQL").is_none() {
-        return eprintln!("NOT TRIED: run \"tests/long healing\", which sets BATON_POSTGRESQL");
-    }
     with_group(&options(version, overrides), |group| {
         let consumers = SlotConsumers::start(group, version)?;
         if overrides == NO_REPAIR {
@@ -267,21 +264,6 @@ fn consumers_resume_after_two_moves_on_version_15() {
     with_consumers(15, "", move_while_consumers_run);
 }
 
-#[test]
-fn consumers_resume_after_two_moves_on_version_18() {
-    with_consumers(18, "", move_while_consumers_run);
-}
-
-#[test]
-fn stopped_consumers_resume_after_three_moves_on_version_15() {
-    with_consumers(15, "", move_while_consumers_are_stopped);
-}
-
-#[test]
-fn stopped_consumers_resume_after_three_moves_on_version_18() {
-    with_consumers(18, "", move_while_consumers_are_stopped);
-}
-
 /// Replaces a standby's data directory, through a rejoin that finds an interrupted rewind.
 fn rebuild(group: &HealingGroup, host: usize) -> Result<()> {
     let server = &group.servers[host];
@@ -295,79 +277,100 @@ fn rebuild(group: &HealingGroup, host: usize) -> Result<()> {
     group.wait_until_healthy().map(drop)
 }
 
-#[test]
-fn failover_avoids_rebuilt_standby_until_it_has_copies() {
-    with_consumers(15, NO_REPAIR, |group, consumers| {
-        write_and_clean_up(group, 0)?;
-        rebuild(group, 1)?;
-        let failure = group.run("slots", &[]).err().context("the slots were copied without their WAL")?;
-        ensure!(failure.to_string().contains("needs WAL that this standby no longer has"), "{failure}");
-        let halted = group.status()?["open_run"]["id"].as_str().context("the run has not halted")?.to_owned();
-        let aborted = group.cluster.baton(&["abort", &halted, "--reason", "test"])?;
-        ensure!(aborted.status.success(), "cannot abort {halted}: {aborted:?}");
-        group.wait_until_healthy()?;
+mod long {
+    use super::*;
 
-        ensure!(fail_over(group, 0)? == 2, "the standby without copies was promoted");
-        group.end_faults()?;
-        group.wait_until_healthy()?;
-        // A logical slot releases its WAL in steps.
-        for _ in 0..2 {
+    #[test]
+    #[ignore = "needs other PostgreSQL versions, which tests/long servers downloads"]
+    fn consumers_resume_after_two_moves_on_version_18() {
+        with_consumers(18, "", move_while_consumers_run);
+    }
+
+    #[test]
+    fn stopped_consumers_resume_after_three_moves_on_version_15() {
+        with_consumers(15, "", move_while_consumers_are_stopped);
+    }
+
+    #[test]
+    #[ignore = "needs other PostgreSQL versions, which tests/long servers downloads"]
+    fn stopped_consumers_resume_after_three_moves_on_version_18() {
+        with_consumers(18, "", move_while_consumers_are_stopped);
+    }
+
+    #[test]
+    fn failover_avoids_rebuilt_standby_until_it_has_copies() {
+        with_consumers(15, NO_REPAIR, |group, consumers| {
+            write_and_clean_up(group, 0)?;
+            rebuild(group, 1)?;
+            let failure = group.run("slots", &[]).err().context("the slots were copied without their WAL")?;
+            ensure!(failure.to_string().contains("needs WAL that this standby no longer has"), "{failure}");
+            let halted = group.status()?["open_run"]["id"].as_str().context("the run has not halted")?.to_owned();
+            let aborted = group.cluster.baton(&["abort", &halted, "--reason", "test"])?;
+            ensure!(aborted.status.success(), "cannot abort {halted}: {aborted:?}");
+            group.wait_until_healthy()?;
+
+            ensure!(fail_over(group, 0)? == 2, "the standby without copies was promoted");
+            group.end_faults()?;
+            group.wait_until_healthy()?;
+            // A logical slot releases its WAL in steps.
+            for _ in 0..2 {
+                write_and_clean_up(group, 2)?;
+                consumers.catch_up(group, 2)?;
+            }
+            group.sql(2, "CHECKPOINT")?;
+            group.run("slots", &[])?;
+            wait_for_copies(group)?;
             write_and_clean_up(group, 2)?;
-            consumers.catch_up(group, 2)?;
-        }
-        group.sql(2, "CHECKPOINT")?;
-        group.run("slots", &[])?;
-        wait_for_copies(group)?;
-        write_and_clean_up(group, 2)?;
-        switch_over(group, 1)?;
-        consumers.catch_up(group, 1)
-    });
-}
+            switch_over(group, 1)?;
+            consumers.catch_up(group, 1)
+        });
+    }
 
-#[test]
-fn promotion_drops_unverified_copy_and_warns() {
-    with_consumers(15, NO_REPAIR, |group, _| {
-        // After a rejoin, the standby streams without its slot.
-        group.servers[1].stop_immediately()?;
-        poll_until(RECOVERY_TIMEOUT, "rejoin", || {
-            ensure!(group.query(1, "current_setting('primary_slot_name')")?.is_empty());
-            Ok(())
-        })?;
-        group.wait_until_healthy()?;
-        let refusal = group.run("switchover", &["--to", "a2"]).err().context("the switchover was not refused")?;
-        ensure!(refusal.to_string().contains("no usable copy of the permanent slot cdc"), "{refusal}");
+    #[test]
+    fn promotion_drops_unverified_copy_and_warns() {
+        with_consumers(15, NO_REPAIR, |group, _| {
+            // After a rejoin, the standby streams without its slot.
+            group.servers[1].stop_immediately()?;
+            poll_until(RECOVERY_TIMEOUT, "rejoin", || {
+                ensure!(group.query(1, "current_setting('primary_slot_name')")?.is_empty());
+                Ok(())
+            })?;
+            group.wait_until_healthy()?;
+            let refusal = group.run("switchover", &["--to", "a2"]).err().context("the switchover was not refused")?;
+            ensure!(refusal.to_string().contains("no usable copy of the permanent slot cdc"), "{refusal}");
 
-        group.run("failover", &["--to", "a2"])?;
-        let slots = group.query(1, USABLE_SLOTS)?;
-        ensure!(slots == "barman", "the new primary has the slots [{slots}]");
-        wait_for_warning(group, "permanent slot cdc is missing or invalidated on the primary, a2")
-    });
-}
+            group.run("failover", &["--to", "a2"])?;
+            let slots = group.query(1, USABLE_SLOTS)?;
+            ensure!(slots == "barman", "the new primary has the slots [{slots}]");
+            wait_for_warning(group, "permanent slot cdc is missing or invalidated on the primary, a2")
+        });
+    }
 
-#[test]
-fn switchover_is_refused_until_target_has_the_slots() {
-    with_group(&options(15, NO_REPAIR), |group| {
-        group.sql(0, "SELECT pg_create_physical_replication_slot('barman', true)")?;
-        group.sql(0, "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")?;
-        let refusal = group.run("switchover", &["--to", "a2"]).err().context("the switchover was not refused")?;
-        ensure!(refusal.to_string().contains("no usable copy of the permanent slot barman, cdc"), "{refusal}");
-        group.run("slots", &[])?;
-        wait_for_copies(group)?;
+    #[test]
+    fn switchover_is_refused_until_target_has_the_slots() {
+        with_group(&options(15, NO_REPAIR), |group| {
+            group.sql(0, "SELECT pg_create_physical_replication_slot('barman', true)")?;
+            group.sql(0, "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")?;
+            let refusal = group.run("switchover", &["--to", "a2"]).err().context("the switchover was not refused")?;
+            ensure!(refusal.to_string().contains("no usable copy of the permanent slot barman, cdc"), "{refusal}");
+            group.run("slots", &[])?;
+            wait_for_copies(group)?;
 
-        group.sql(1, "SELECT pg_drop_replication_slot('barman')")?;
-        group.run("switchover", &["--to", "a2", "--override", "slots=test"])?;
-        ensure!(group.wait_until_healthy()? == 1, "a2 is not the primary");
+            group.sql(1, "SELECT pg_drop_replication_slot('barman')")?;
+            group.run("switchover", &["--to", "a2", "--override", "slots=test"])?;
+            ensure!(group.wait_until_healthy()? == 1, "a2 is not the primary");
 
-        // Copies of slots that the primary no longer has would retain WAL.
-        group.sql(
-            1,
-            "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name !~ '^baton_'",
-        )?;
-        group.run("slots", &[])?;
-        for host in [0, 2] {
-            let slots = group.query(host, USABLE_SLOTS)?;
-            ensure!(slots.is_empty(), "{} still has the slots [{slots}]", HOSTS[host]);
-        }
-        wait_for_warning(group, "permanent slot barman is missing")
-    });
+            // Copies of slots that the primary no longer has would retain WAL.
+            group.sql(
+                1,
+                "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name !~ '^baton_'",
+            )?;
+            group.run("slots", &[])?;
+            for host in [0, 2] {
+                let slots = group.query(host, USABLE_SLOTS)?;
+                ensure!(slots.is_empty(), "{} still has the slots [{slots}]", HOSTS[host]);
+            }
+            wait_for_warning(group, "permanent slot barman is missing")
+        });
+    }
 }

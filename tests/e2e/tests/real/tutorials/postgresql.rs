@@ -97,33 +97,37 @@ fn postgresql_tutorial_stays_within_its_commands_and_words() {
     assert!(words <= WORDS_MAX, "{words} words");
 }
 
-#[test]
-fn postgresql_tutorial_works_as_printed() {
-    if !virtual_host::is_supported() {
-        return;
-    }
-    TutorialSite::run_scenario(|site| {
-        DATABASE_HOSTS.iter().try_for_each(|host| install_postgresql(site, host))?;
-        for block in read_code_blocks(PAGE) {
-            site.follow(&block)?;
-            if block.text.starts_with("baton cluster init") {
-                write_and_replicate(site, "db1", "db2", 1)?;
-                check_setup_scripts(site)?;
-                check_init_reports_other_programs(site)?;
-            } else if block.language == "yaml" {
-                check_generated_files(site, &block)?;
-            } else if block.language == "text" {
-                site.wait_for_output("baton status orders", &block.text)?;
-            }
-        }
-        write_and_replicate(site, "db2", "db1", 2)?;
-        // The generated policies do not allow discovery.
-        site.wait_for_output(INIT, "discovery = true")?;
+mod long {
+    use super::*;
 
-        site.run_on("db2", "systemctl kill --signal=KILL postgresql@15-orders")?;
-        site.run("baton failover orders --yes --reason 'the primary was killed'")?;
-        site.run("baton run orders rejoin -i member=db2 --accept-data-loss=orders --yes")?;
-        write_and_replicate(site, "db1", "db2", 3)?;
-        site.check_agent_logs()
-    });
+    #[test]
+    fn postgresql_tutorial_works_as_printed() {
+        if !virtual_host::is_supported() {
+            return;
+        }
+        TutorialSite::run_scenario(|site| {
+            DATABASE_HOSTS.iter().try_for_each(|host| install_postgresql(site, host))?;
+            for block in read_code_blocks(PAGE) {
+                site.follow(&block)?;
+                if block.text.starts_with("baton cluster init") {
+                    write_and_replicate(site, "db1", "db2", 1)?;
+                    check_setup_scripts(site)?;
+                    check_init_reports_other_programs(site)?;
+                } else if block.language == "yaml" {
+                    check_generated_files(site, &block)?;
+                } else if block.language == "text" {
+                    site.wait_for_output("baton status orders", &block.text)?;
+                }
+            }
+            write_and_replicate(site, "db2", "db1", 2)?;
+            // The generated policies do not allow discovery.
+            site.wait_for_output(INIT, "discovery = true")?;
+
+            site.run_on("db2", "systemctl kill --signal=KILL postgresql@15-orders")?;
+            site.run("baton failover orders --yes --reason 'the primary was killed'")?;
+            site.run("baton run orders rejoin -i member=db2 --accept-data-loss=orders --yes")?;
+            write_and_replicate(site, "db1", "db2", 3)?;
+            site.check_agent_logs()
+        });
+    }
 }

@@ -47,47 +47,51 @@ fn application_tutorial_files_are_valid() -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn application_tutorial_works_as_printed() {
-    if !virtual_host::is_supported() {
-        return;
-    }
-    // The hosts have no network access, so fill apt's cache before their overlay file systems exist.
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    runtime.block_on(packages::fetch(&REDIS, |line| println!("{line}"))).expect("Debian's Redis package");
-    TutorialSite::run_scenario(|site| {
-        let installation = read_code_blocks(postgresql::PAGE);
-        installation
-            .iter()
-            .filter(|block| block.section.starts_with("2. "))
-            .try_for_each(|block| site.follow(block))?;
+mod long {
+    use super::*;
 
-        let blocks = read_code_blocks(PAGE);
-        for section in blocks.chunk_by(|one, next| one.section == next.section) {
-            section.iter().try_for_each(|block| site.follow(block))?;
-            match section[0].section.split(' ').next() {
-                Some("1.") => write_and_replicate(site, "db1", "db2", 1)?,
-                Some("5.") => write_and_replicate(site, "db2", "db1", 2)?,
-                Some("6.") => write_and_replicate(site, "db1", "db2", 3)?,
-                Some("7.") => write_and_replicate(site, "db2", "db1", 4)?,
-                _ => {}
-            }
+    #[test]
+    fn application_tutorial_works_as_printed() {
+        if !virtual_host::is_supported() {
+            return;
         }
+        // The hosts have no network access, so fill apt's cache before their overlay file systems exist.
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        runtime.block_on(packages::fetch(&REDIS, |line| println!("{line}"))).expect("Debian's Redis package");
+        TutorialSite::run_scenario(|site| {
+            let installation = read_code_blocks(postgresql::PAGE);
+            installation
+                .iter()
+                .filter(|block| block.section.starts_with("2. "))
+                .try_for_each(|block| site.follow(block))?;
 
-        // The agent blocks writes on a second primary.
-        redis(site, "db1", "REPLICAOF NO ONE")?;
-        poll_until(TIMEOUT, "refused write on db1", || redis(site, "db1", "DEL probe 2>&1 | grep NOREPLICAS"))?;
+            let blocks = read_code_blocks(PAGE);
+            for section in blocks.chunk_by(|one, next| one.section == next.section) {
+                section.iter().try_for_each(|block| site.follow(block))?;
+                match section[0].section.split(' ').next() {
+                    Some("1.") => write_and_replicate(site, "db1", "db2", 1)?,
+                    Some("5.") => write_and_replicate(site, "db2", "db1", 2)?,
+                    Some("6.") => write_and_replicate(site, "db1", "db2", 3)?,
+                    Some("7.") => write_and_replicate(site, "db2", "db1", 4)?,
+                    _ => {}
+                }
+            }
 
-        // The last block has the lines to add for production.
-        let (file, lines) = (site.path("shop.yaml"), &blocks[blocks.len() - 1].text);
-        fs::write(&file, fs::read_to_string(&file)? + lines)?;
-        site.run("baton apply shop.yaml --reason 'add a lease'")?;
-        site.wait_for_output("baton status shop", "lease of 15s: db2")?;
+            // The agent blocks writes on a second primary.
+            redis(site, "db1", "REPLICAOF NO ONE")?;
+            poll_until(TIMEOUT, "refused write on db1", || redis(site, "db1", "DEL probe 2>&1 | grep NOREPLICAS"))?;
 
-        site.run_on("db2", "systemctl restart baton-agent")?;
-        site.wait_for_output("baton status shop || true", "baton plan shop start")?;
-        site.run("baton run shop start --yes")?;
-        redis(site, "db2", "INCR writes")?;
-        site.check_agent_logs()
-    });
+            // The last block has the lines to add for production.
+            let (file, lines) = (site.path("shop.yaml"), &blocks[blocks.len() - 1].text);
+            fs::write(&file, fs::read_to_string(&file)? + lines)?;
+            site.run("baton apply shop.yaml --reason 'add a lease'")?;
+            site.wait_for_output("baton status shop", "lease of 15s: db2")?;
+
+            site.run_on("db2", "systemctl restart baton-agent")?;
+            site.wait_for_output("baton status shop || true", "baton plan shop start")?;
+            site.run("baton run shop start --yes")?;
+            redis(site, "db2", "INCR writes")?;
+            site.check_agent_logs()
+        });
+    }
 }

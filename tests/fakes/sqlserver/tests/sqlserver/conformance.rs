@@ -48,18 +48,8 @@ async fn conformance_cases_pass_with_tiberius_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance_cases_pass_with_tiberius_when_unverified_server_behavior_is_inverted() {
-    run_all_cases(SqlClientDriver::Tiberius, SqlServerBehaviorAssumptions::opposite()).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conformance_cases_pass_with_pytds_client() {
     run_all_cases(SqlClientDriver::PyTds, SqlServerBehaviorAssumptions::default()).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance_cases_pass_with_pytds_when_unverified_server_behavior_is_inverted() {
-    run_all_cases(SqlClientDriver::PyTds, SqlServerBehaviorAssumptions::opposite()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -67,7 +57,21 @@ async fn conformance_cases_pass_with_pymssql_client() {
     run_all_cases(SqlClientDriver::PyMsSql, SqlServerBehaviorAssumptions::default()).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance_cases_pass_with_pymssql_when_unverified_server_behavior_is_inverted() {
-    run_all_cases(SqlClientDriver::PyMsSql, SqlServerBehaviorAssumptions::opposite()).await;
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn conformance_cases_pass_with_tiberius_when_unverified_server_behavior_is_inverted() {
+        run_all_cases(SqlClientDriver::Tiberius, SqlServerBehaviorAssumptions::opposite()).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn conformance_cases_pass_with_pytds_when_unverified_server_behavior_is_inverted() {
+        run_all_cases(SqlClientDriver::PyTds, SqlServerBehaviorAssumptions::opposite()).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn conformance_cases_pass_with_pymssql_when_unverified_server_behavior_is_inverted() {
+        run_all_cases(SqlClientDriver::PyMsSql, SqlServerBehaviorAssumptions::opposite()).await;
+    }
 }

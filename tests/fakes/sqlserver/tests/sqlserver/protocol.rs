@@ -1,4 +1,4 @@
-//! Tests the TDS protocol with real clients (tiberius, python-tds, pymssql) and with arbitrary bytes.
+//! Tests the TDS protocol with real clients (tiberius, python-tds, pymssql) and with a raw one.
 //!
 //! The TDS server under test is the real one, but the SQL engine behind it is a stub.
 

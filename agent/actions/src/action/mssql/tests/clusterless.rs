@@ -111,46 +111,55 @@ async fn clusterless_failover_warns_about_old_primary_that_was_not_demoted() {
     assert!(summary.contains("cannot reach S1") && summary.contains(SEQUENCE[5].1), "{summary}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn interrupted_clusterless_failover_is_finished_by_retry() {
-    for (instance, statement) in SEQUENCE {
-        let servers = start().await;
-        servers.interrupt_at(instance, statement).await;
-        let observation = servers.observe(FAILOVER, "S2", json!({})).await;
-        assert!(observation.starts_with("differs"), "{statement}: {observation}");
-        servers.act(FAILOVER, "S2", json!({}), 60).await.unwrap_or_else(|failure| panic!("{statement}: {failure:?}"));
-        servers.assert_settled("S2", statement);
-    }
-}
+mod long {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn interrupted_clusterless_failover_is_reverted_by_undo() {
-    for (instance, statement) in SEQUENCE {
-        let servers = start().await;
-        servers.interrupt_at(instance, statement).await;
-        // The undo of the shipped runbooks.
-        for (name, params) in
-            [("mssql.ag.resume", json!({})), ("mssql.ag.synchronized", json!({ "wait": true })), (FAILOVER, json!({}))]
-        {
-            let result = servers.bind_action(name, "S1", params).act(&servers.context("3/undo", 60)).await;
-            result.unwrap_or_else(|failure| panic!("{statement}: {name}: {failure:?}"));
+    #[tokio::test(flavor = "multi_thread")]
+    async fn interrupted_clusterless_failover_is_finished_by_retry() {
+        for (instance, statement) in SEQUENCE {
+            let servers = start().await;
+            servers.interrupt_at(instance, statement).await;
+            let observation = servers.observe(FAILOVER, "S2", json!({})).await;
+            assert!(observation.starts_with("differs"), "{statement}: {observation}");
+            servers
+                .act(FAILOVER, "S2", json!({}), 60)
+                .await
+                .unwrap_or_else(|failure| panic!("{statement}: {failure:?}"));
+            servers.assert_settled("S2", statement);
         }
-        servers.assert_settled("S1", statement);
     }
-}
 
-#[tokio::test(flavor = "multi_thread")]
-async fn interrupted_clusterless_failover_survives_instance_restart() {
-    for (instance, statement) in &SEQUENCE[..5] {
-        for kind in [StatementFaultKind::DieBefore, StatementFaultKind::DieAfter] {
-            let (servers, case) = (start().await, format!("{instance} {statement} {kind:?}"));
-            servers.inject_fault(instance, statement, kind);
-            let (result, ()) =
-                tokio::join!(servers.act(FAILOVER, "S2", json!({}), 90), servers.restart_after_exit(instance));
-            result.unwrap_or_else(|failure| panic!("{case}: {failure:?}"));
-            let simulation = servers.control.world().expect("read the simulation state");
-            assert_eq!(servers.control.primaries("ag1").expect("the primaries"), ["S2"], "{case}");
-            assert!(simulation.accepts_writes("S2", "db1"), "{case}");
+    #[tokio::test(flavor = "multi_thread")]
+    async fn interrupted_clusterless_failover_is_reverted_by_undo() {
+        for (instance, statement) in SEQUENCE {
+            let servers = start().await;
+            servers.interrupt_at(instance, statement).await;
+            // The undo of the shipped runbooks.
+            for (name, params) in [
+                ("mssql.ag.resume", json!({})),
+                ("mssql.ag.synchronized", json!({ "wait": true })),
+                (FAILOVER, json!({})),
+            ] {
+                let result = servers.bind_action(name, "S1", params).act(&servers.context("3/undo", 60)).await;
+                result.unwrap_or_else(|failure| panic!("{statement}: {name}: {failure:?}"));
+            }
+            servers.assert_settled("S1", statement);
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn interrupted_clusterless_failover_survives_instance_restart() {
+        for (instance, statement) in &SEQUENCE[..5] {
+            for kind in [StatementFaultKind::DieBefore, StatementFaultKind::DieAfter] {
+                let (servers, case) = (start().await, format!("{instance} {statement} {kind:?}"));
+                servers.inject_fault(instance, statement, kind);
+                let (result, ()) =
+                    tokio::join!(servers.act(FAILOVER, "S2", json!({}), 90), servers.restart_after_exit(instance));
+                result.unwrap_or_else(|failure| panic!("{case}: {failure:?}"));
+                let simulation = servers.control.world().expect("read the simulation state");
+                assert_eq!(servers.control.primaries("ag1").expect("the primaries"), ["S2"], "{case}");
+                assert!(simulation.accepts_writes("S2", "db1"), "{case}");
+            }
         }
     }
 }

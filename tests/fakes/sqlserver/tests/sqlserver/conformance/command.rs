@@ -95,20 +95,6 @@ async fn kit_passes_and_removes_only_its_own_objects() {
     assert!(output.printed.contains("needs cluster type wsfc"), "{}", output.printed);
 }
 
-#[tokio::test]
-async fn whole_kit_passes_with_every_cluster_type() {
-    let output =
-        assert_kit_passes("cluster_types = ['wsfc', 'none', 'external']\nallow_alert_job = true", 3, &[]).await;
-    assert!(output.printed.contains(" 0 differ, 0 skipped"), "{}", output.printed);
-    println!("{}", output.printed);
-}
-
-#[tokio::test]
-async fn whole_kit_passes_on_two_servers() {
-    let output = assert_kit_passes("cluster_types = ['wsfc']", 2, &[]).await;
-    assert!(output.printed.contains("needs three servers"), "{}", output.printed);
-}
-
 /// Forwards connections to `target`, and replaces the bytes `from` with `to` in its responses.
 async fn start_relay(target: SocketAddr, from: Vec<u8>, to: Vec<u8>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -229,5 +215,23 @@ fn shipped_servers_file_skips_only_cases_for_windows_clusters() {
     let file = ServersFile::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("real/servers.toml")).unwrap();
     for missing in all_cases().iter().filter_map(|case| case.needs.select(&file).err()) {
         assert!(missing.split(", ").next() == Some("cluster type wsfc"), "{missing}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn whole_kit_passes_with_every_cluster_type() {
+        let output =
+            assert_kit_passes("cluster_types = ['wsfc', 'none', 'external']\nallow_alert_job = true", 3, &[]).await;
+        assert!(output.printed.contains(" 0 differ, 0 skipped"), "{}", output.printed);
+        println!("{}", output.printed);
+    }
+
+    #[tokio::test]
+    async fn whole_kit_passes_on_two_servers() {
+        let output = assert_kit_passes("cluster_types = ['wsfc']", 2, &[]).await;
+        assert!(output.printed.contains("needs three servers"), "{}", output.printed);
     }
 }

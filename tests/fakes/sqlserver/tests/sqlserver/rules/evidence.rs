@@ -1,9 +1,6 @@
 //! Compares the answers recorded on real installations (`tests/fakes/recordings`) with the simulator's.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{fs, path::PathBuf};
 
 use baton_sqlserver_kit::comparison::compare_recording;
 use baton_test_kit::repository;

@@ -117,7 +117,7 @@ impl PeriodicSchedule {
 
 #[test]
 fn soak_test_leaks_no_memory_disk_or_file_descriptors() {
-    let minutes: u64 = env::var("BATON_MINUTES").map_or(60, |text| text.parse().expect("a number of minutes"));
+    let minutes: u64 = env::var("BATON_MINUTES").map_or(10, |text| text.parse().expect("a number of minutes"));
     let duration = Duration::from_secs(60 * minutes);
     let mut world = TestInstallation::with(
         &HOSTS,

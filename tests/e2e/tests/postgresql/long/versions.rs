@@ -14,7 +14,7 @@ use baton_lab::{
 use baton_system_tests::small_disk::{self, BindMount};
 
 use crate::{
-    failovers::DIVERGENT_WRITES_SQL,
+    long::failovers::DIVERGENT_WRITES_SQL,
     pair::{PostgresPairFixture, PrimaryChangeRound},
 };
 
@@ -125,6 +125,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
+#[ignore = "needs other PostgreSQL versions, which tests/long servers downloads"]
 fn postgresql_versions_match_documented_support() {
     if !small_disk::can_mount() {
         return;

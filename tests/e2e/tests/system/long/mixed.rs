@@ -78,6 +78,7 @@ fn assert_no_unknown_entries(world: &TestInstallation) {
 }
 
 #[test]
+#[ignore = "needs the released binaries that tests/long upgrade builds"]
 fn new_cluster_features_are_enabled_only_after_last_coordinator_is_upgraded() {
     let older = older_binaries().expect("BATON_OTHER_PROGRAMS names a directory with an older version's binaries");
     let newer = current_binaries();

@@ -193,6 +193,7 @@ fn boot(system: &Path, packages: &Path) -> Result<PackageTestHost> {
 }
 
 #[test]
+#[ignore = "needs the systems and packages that tests/long systems builds"]
 fn package_install_upgrade_and_removal_never_interrupt_primary() {
     if !virtual_host::is_supported() {
         return;

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use baton_lab::postgresql::NAME;
 use baton_test_kit::poll::poll_until;
 
-use super::fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, with_group};
+use crate::healing::fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, with_group};
 
 const OVERRIDES: &str = "automatic: { cooldown: 1s, grace: 3s, to: [a3, a2, a1] }";
 

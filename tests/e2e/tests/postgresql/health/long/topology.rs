@@ -4,7 +4,7 @@
 use anyhow::{Result, ensure};
 use baton_lab::postgresql::NAME;
 
-use super::{PostgresTestCluster, with_cluster};
+use crate::health::{PostgresTestCluster, with_cluster};
 
 fn synchronous_standbys(cluster: &PostgresTestCluster, primary: usize) -> Result<String> {
     cluster.query(primary, "current_setting('synchronous_standby_names')")

@@ -13,7 +13,7 @@ use crate::{
     world::VirtualHostTestEnvironment,
 };
 
-const EXAMPLE: &str = include_str!("../../../../deploy/products/virtual-ip/1/example.yaml");
+const EXAMPLE: &str = include_str!("../../../../../deploy/products/virtual-ip/1/example.yaml");
 const TIMEOUT: Duration = Duration::from_secs(90);
 const AUTOMATIC: &str = "automatic: { mode: on, grace: 3s }\n";
 /// An add-on whose step fails after the address has been removed, and before the role moves.

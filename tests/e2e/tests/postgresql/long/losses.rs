@@ -21,7 +21,7 @@ use baton_model::data_loss::DataLossEstimate;
 use baton_test_kit::poll::poll_until;
 
 use crate::{
-    failovers::GRACE,
+    long::failovers::GRACE,
     pair::{PostgresPairFixture, PrimaryChangeRound, round_count, run_scenario},
 };
 

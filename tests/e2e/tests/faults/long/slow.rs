@@ -14,7 +14,7 @@ use baton_lab::processes::{PidWithStartTime, signal};
 use baton_system_tests::{WAIT_TIMEOUT, eventually, fault_target::ProcessUnderTest};
 use rustix::process::Signal;
 
-use super::{assert_caught_up, assert_recovered, finish_run, follower, start_gated_run};
+use crate::{assert_caught_up, assert_recovered, finish_run, follower, start_gated_run};
 
 /// Slows a process down by repeatedly suspending and resuming it, until this value is dropped.
 struct ProcessThrottle {

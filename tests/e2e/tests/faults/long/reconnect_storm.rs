@@ -32,7 +32,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use super::{assert_recovered, finish_run, make_leader, start_gated_run};
+use crate::{assert_recovered, finish_run, make_leader, start_gated_run};
 
 /// Extra timeout per agent, long enough for a busy machine.
 const TIMEOUT_PER_AGENT: Duration = Duration::from_millis(60);

@@ -13,7 +13,7 @@ use baton_system_tests::seed;
 use baton_test_kit::poll::poll_until;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 
-use super::fixture::{HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
+use crate::healing::fixture::{HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
 
 const DEFAULT_MINUTES: f64 = 5.0;
 /// The product's limits assume that faults are rare.
