@@ -247,8 +247,10 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
         host_state.set_restart_time_problem(reason);
     }
     let random = RandomSource::from_system();
-    let mut host = host_from_config(&configuration);
-    let root = configuration.host_root.clone().unwrap_or_else(|| PathBuf::from("/"));
+    let mut host = host_from_config(&configuration)?;
+    // The drop-ins and start permits of a systemd that this agent does not use belong to another agent.
+    let root =
+        if host.use_systemd { configuration.host_root.clone().unwrap_or_else(|| "/".into()) } else { state.clone() };
     let permits = StartPermitFiles::new(root, host_state.clone());
     host.permits = Some(Arc::new(permits.clone()));
     host.stray_process_detector = Some(Arc::new(ProbeBasedStrayProcessDetector::new(host_state.clone())));
@@ -369,14 +371,19 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
     result
 }
 
-fn host_from_config(configuration: &AgentConfig) -> HostServiceEnvironment {
+fn host_from_config(configuration: &AgentConfig) -> anyhow::Result<HostServiceEnvironment> {
     let mut host = HostServiceEnvironment { bus: configuration.bus.clone(), ..HostServiceEnvironment::default() };
+    host.use_systemd = match std::env::var_os("BATON_SYSTEMD").unwrap_or_default() {
+        value if value.is_empty() => true,
+        value if value == "off" => false,
+        value => bail!("BTN-0481 the environment variable BATON_SYSTEMD is {value:?}: set it to \"off\", or unset it"),
+    };
     host.https_proxy = configuration.outbound.clone().map(Arc::new);
     host.powershell_script.clone_from(&configuration.powershell_script);
     if let Some(directory) = &configuration.init_scripts {
         host.init_scripts = directory.clone();
     }
-    host
+    Ok(host)
 }
 
 fn credentials() -> Option<PathBuf> {
@@ -393,7 +400,7 @@ async fn run_self_test(config: &Path, args: SelfTestArgs) -> anyhow::Result<()> 
     let (secrets, host_environment) = match config.exists() {
         true => {
             let configuration: AgentConfig = ConfigSource::read(config)?.parse()?;
-            (configuration.secret_store_options(credentials()), host_from_config(&configuration))
+            (configuration.secret_store_options(credentials()), host_from_config(&configuration)?)
         }
         false => {
             let directory = Some(Path::new(os::AGENT_CONFIGURATION).with_file_name("secrets"));

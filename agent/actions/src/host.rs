@@ -44,6 +44,8 @@ use start_condition::StartPermitProvider;
 /// override them.
 #[derive(Debug, Clone)]
 pub struct HostServiceEnvironment {
+    /// Whether the agent may talk to systemd. If not, it works as on a host that was booted without systemd.
+    pub use_systemd: bool,
     /// The D-Bus address of the system bus, or `None` for the default.
     pub bus: Option<String>,
     /// The directory of the SysV init scripts.
@@ -95,6 +97,7 @@ impl Default for HostServiceEnvironment {
     fn default() -> Self {
         let init_scripts = PathBuf::from("/etc/init.d");
         Self {
+            use_systemd: true,
             bus: None,
             init_scripts,
             powershell_script: None,

@@ -19,8 +19,12 @@ pub async fn manager(manager: &ServiceManagerSpec, context: &ActionContext) -> R
     let sysv = SysvServiceManager::new(&host.init_scripts);
     match manager {
         ServiceManagerSpec::Sysv => return Ok(Box::new(sysv)),
+        ServiceManagerSpec::Systemd if !host.use_systemd => {
+            let message = "this agent does not use systemd, because it was started with BATON_SYSTEMD=off";
+            return Err(Fault::new("BTN-0501", message, "Choose another manager in the step, or unset the variable."));
+        }
         ServiceManagerSpec::Systemd => return Ok(Box::new(SystemdManager::connect(host.bus.as_deref()).await?)),
-        ServiceManagerSpec::Auto if !is_booted(host) => return Ok(Box::new(sysv)),
+        ServiceManagerSpec::Auto if !has_systemd(host) => return Ok(Box::new(sysv)),
         // The caller has already handled `Commands`, the variant for custom start and stop commands.
         ServiceManagerSpec::Auto | ServiceManagerSpec::Commands { .. } => {}
     }
@@ -37,11 +41,11 @@ pub fn local_scm() -> Option<Arc<dyn ScmApi>> {
 
 /// Connects to systemd; `None` if the host uses another init system.
 pub async fn systemd_of(host: &HostServiceEnvironment) -> Result<Option<SystemdManager>, Fault> {
-    if is_booted(host) { SystemdManager::connect(host.bus.as_deref()).await.map(Some) } else { Ok(None) }
+    if has_systemd(host) { SystemdManager::connect(host.bus.as_deref()).await.map(Some) } else { Ok(None) }
 }
 
-/// Whether the host was booted with systemd, checked as in sd_booted(3). A responding D-Bus is not enough, because a
-/// container may have one without systemd.
-fn is_booted(host: &HostServiceEnvironment) -> bool {
-    host.bus.is_some() || Path::new("/run/systemd/system").is_dir()
+/// Whether the agent may use systemd, and the host was booted with it, checked as in sd_booted(3). A responding D-Bus
+/// is not enough, because a container may have one without systemd.
+fn has_systemd(host: &HostServiceEnvironment) -> bool {
+    host.use_systemd && (host.bus.is_some() || Path::new("/run/systemd/system").is_dir())
 }
