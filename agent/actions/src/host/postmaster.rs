@@ -430,16 +430,21 @@ impl LocalPgServer {
         Some(Path::new(DEBIAN_CONFIG_ROOT).join(&self.name).join("postgresql.conf")).filter(|file| file.is_file())
     }
 
-    /// The path of a program that belongs to the server's version.
+    /// The path of a program that belongs to the server's version. It is in a usual directory, or on the agent's `PATH`.
     pub fn program(&self, name: &str) -> Result<String, Fault> {
         let version = self.version.to_string();
-        let directories = VERSIONED_BIN_DIRECTORIES.iter().map(|server_spec| server_spec.replace("{}", &version));
-        let mut paths = directories
-            .chain(DEFAULT_BIN_DIRECTORIES.map(str::to_owned))
-            .map(|server_spec| format!("{server_spec}/{name}"));
+        let versioned = VERSIONED_BIN_DIRECTORIES.iter().map(|pattern| pattern.replace("{}", &version));
+        let search_path = std::env::var("PATH").unwrap_or_default();
+        let searched = search_path.split(':').filter(|directory| directory.starts_with('/'));
+        let mut others: Vec<String> = DEFAULT_BIN_DIRECTORIES.into_iter().chain(searched).map(str::to_owned).collect();
+        // A directory with a server comes first: Debian's /usr/bin has only wrappers for the packaged versions.
+        others.sort_by_key(|directory| !Path::new(directory).join("postgres").is_file());
+        let mut paths = versioned.chain(others).map(|directory| format!("{directory}/{name}"));
         paths.find(|path| Path::new(path).is_file()).ok_or_else(|| {
             let message = format!("program {name} of PostgreSQL {version} was not found on this host");
-            Fault::new("BTN-0830", message, "Install the package that provides it, such as postgresql-client.")
+            let remedy = "Install the package that provides it, such as postgresql-client, or add its directory to \
+                          the agent's PATH.";
+            Fault::new("BTN-0830", message, remedy)
         })
     }
 
