@@ -73,13 +73,14 @@ export class World {
   async build() {
     this.directory = realpathSync(mkdtempSync(join(tmpdir(), "baton-web-")));
     this.files = join(this.directory, "files");
-    mkdirSync(this.files);
     this.children = [];
     // A fake database endpoint that closes every connection.
     this.silent = createServer((socket) => socket.destroy());
     await new Promise((ready) => this.silent.listen(0, "127.0.0.1", ready));
     const lab = this.spawn("baton-lab", ["bare", "--agents", "3", "--directory", this.directory], process.env);
     this.environment = await line(lab, exportedEnvironment);
+    // The lab uses the directory itself only if it is empty.
+    mkdirSync(this.files);
     // SIGHUP would kill an agent that has not connected yet.
     await until("all agents to connect", () => {
       const hosts = this.json("hosts");

@@ -4,6 +4,7 @@
 mod clients;
 mod group;
 mod host;
+mod labs;
 mod moves;
 mod pgbouncer;
 mod pooled_clients;

@@ -35,6 +35,10 @@ pub use network::TestClusterNetwork;
 pub const PORT: u16 = 7400;
 /// The name of the operator's node in a [`TestClusterNetwork`].
 pub const OPERATOR: &str = "operator";
+/// Raft settings for a lab with many agents and servers. On a busy machine, the defaults cause constant elections, and
+/// leases expire.
+pub const BUSY_MACHINE_RAFT_TIMING: &str =
+    "\n[raft]\nheartbeat_ms = 300\nelection_min_ms = 1500\nelection_max_ms = 2500\n";
 
 /// Paths of the Baton binaries.
 #[derive(Debug, Clone)]
@@ -90,6 +94,8 @@ pub struct TestBatonCluster {
     authority: CertificateAuthority,
     coordinators: Vec<BatonClusterProcess>,
     agents: BTreeMap<String, BatonClusterProcess>,
+    /// The directories that come first in the agents' `PATH`.
+    agent_path: Vec<PathBuf>,
 }
 
 struct BatonClusterProcess {
@@ -132,6 +138,7 @@ impl TestBatonCluster {
             authority,
             coordinators: Vec::new(),
             agents: BTreeMap::new(),
+            agent_path: Vec::new(),
         };
         cluster.operator("operator", OperatorRole::Admin)?;
         for number in 0..3 {
@@ -247,6 +254,11 @@ impl TestBatonCluster {
         poll_until(timeout, "leader", || self.leader())
     }
 
+    /// Makes the agents that start from now on find PostgreSQL's and Slony's programs in this directory.
+    pub fn add_to_agent_path(&mut self, directory: &Path) {
+        self.agent_path.push(directory.to_owned());
+    }
+
     /// Creates and starts the agent of a host.
     pub fn add_agent(
         &mut self,
@@ -269,10 +281,13 @@ impl TestBatonCluster {
         fs::write(directory.join("policy.toml"), &agent_config.policy)?;
         let coordinators: Vec<String> = (0..3).map(|number| format!("\"{}\"", self.address(number))).collect();
         let config = directory.join("agent.toml");
+        // By default an agent arms the real machine's watchdog, so killing the agent would reset that machine.
+        let tables: toml::Table = agent_config.extra_tables.parse().context("cannot parse the agent's extra tables")?;
+        let watchdog = if tables.contains_key("watchdog") { "" } else { "[watchdog]\nmode = \"off\"\n\n" };
         fs::write(
             &config,
             format!(
-                "coordinators = [{}]\n{}identity = \"{}\"\nstate = \"{}\"\npolicy = \"{}\"\n\n[secrets]\ndirectory = \"{}\"\n\n{}",
+                "coordinators = [{}]\n{}identity = \"{}\"\nstate = \"{}\"\npolicy = \"{}\"\n\n[secrets]\ndirectory = \"{}\"\n\n{watchdog}{}",
                 coordinators.join(", "),
                 agent_config
                     .init_scripts
@@ -302,7 +317,11 @@ impl TestBatonCluster {
     pub fn start_agent(&mut self, registry: &TestProcessRegistry, host: &str) -> Result<()> {
         let node = self.agents.get_mut(host).with_context(|| format!("unknown agent {host}"))?;
         let mut command = self.network.command(&node.name, &node.program);
-        command.arg("--config").arg(&node.config);
+        // The machine's systemd does not run the simulated host. Agents of earlier releases ignore the variable.
+        command.arg("--config").arg(&node.config).env("BATON_SYSTEMD", "off");
+        let inherited = std::env::var_os("PATH").unwrap_or_default();
+        let directories = self.agent_path.iter().cloned().chain(std::env::split_paths(&inherited));
+        command.env("PATH", std::env::join_paths(directories)?);
         node.daemon = Some(TestChildProcess::start(registry, &node.name, node.machine.as_deref(), command, &node.log)?);
         Ok(())
     }

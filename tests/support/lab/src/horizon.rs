@@ -1,6 +1,6 @@
 //! Simulates VMware Horizon DaaS before 9.0.0 for the `horizon-daas` test environment. Horizon DaaS runs on virtual
 //! machines called appliances. Each simulated appliance has services, scripts and files like the vendor's, and a real
-//! PostgreSQL 15 server that replicates with real Slony-I.
+//! PostgreSQL server that replicates with real Slony-I.
 //!
 //! The simulation does not use Baton, so tests can use it to verify Baton's behaviour. It logs service starts and stops
 //! itself, queries the servers directly, and kills processes on request. It is based on the vendor's page "Database
@@ -10,7 +10,7 @@
 //! variables `DB_HOST` and `DB_PASSWORD`; the `capabilities` bits that mark a primary; the result of the query that
 //! verifies replication; the two lines of `application.properties`.
 //!
-//! **Not simulated, but real**: PostgreSQL 15, and Slony-I with its triggers and its replication daemons (slons).
+//! **Not simulated, but real**: PostgreSQL, and Slony-I with its triggers and its replication daemons (slons).
 //!
 //! **Assumed**: the key `db.hosts` and the other contents of the properties files; the ports and the HTTP health
 //! checks; what the `av-setup` script does, and that it leaves no record; the watchdog for the slons and its start
@@ -60,22 +60,15 @@ pub const SET_COMMENT: &str = "All tables and Sequences";
 /// An error in building or checking a lab environment.
 #[derive(Debug, thiserror::Error)]
 pub enum TestEnvironmentError {
-    /// Installing or locating programs failed.
-    #[error(transparent)]
-    Packages(#[from] crate::packages::PackageError),
+    /// Creating a PostgreSQL server failed.
+    #[error("{0:#}")]
+    Postgres(anyhow::Error),
     /// Listing, registering or killing processes failed.
     #[error(transparent)]
     Processes(#[from] crate::processes::TestProcessError),
     /// A file operation failed.
     #[error("cannot {verb} {}: {source}", path.display())]
     File { verb: &'static str, path: PathBuf, source: std::io::Error },
-    /// The OS user `postgres` cannot access the test directory. That user is needed because PostgreSQL refuses to run
-    /// as root.
-    #[error("user postgres cannot enter {}: make it executable for others, or choose another directory", path.display())]
-    InaccessibleDirectory { path: PathBuf },
-    /// The machine has no user `postgres`.
-    #[error("this machine has no user postgres, and PostgreSQL refuses to run as root")]
-    NoPostgresUser,
     /// No loopback address range is free.
     #[error("no free loopback addresses for the test environment: {reason}")]
     Network { reason: String },

@@ -26,6 +26,7 @@ use crate::{
     },
     ledger::{CommitLedger, LedgerWriter, LedgerWriterConfig, writer},
     packages::DatabaseBinaries,
+    shell,
 };
 
 /// A script that ships with Baton. It wraps the vendor's `av-setup` script, so that `av-setup` runs only once per
@@ -69,6 +70,7 @@ impl HorizonInstallation {
     ) -> Result<Self> {
         let network = LoopbackAddressRange::claim_any()?;
         let range = network.address(1).octets();
+        let program_directory = programs.postgres.clone();
         let options = HorizonBuildOptions {
             tenant: size.tenant,
             thousands: size.thousands,
@@ -79,6 +81,7 @@ impl HorizonInstallation {
         report_progress("starting three coordinators");
         let mut cluster =
             TestBatonCluster::start(world.registry(), &directory.join("baton"), [range[1], range[2]], binaries)?;
+        cluster.add_to_agent_path(&program_directory);
         report_progress("starting an agent on each appliance");
         let appliances = world.appliances().to_vec();
         for appliance in &appliances {
@@ -131,15 +134,18 @@ impl HorizonInstallation {
         let (roles, own_vars) = match organization {
             HorizonOrganization::Provider => (
                 String::new(),
-                "kind: provider
+                format!(
+                    "kind: provider
   av_setup: /usr/local/lib/baton/av-setup-once
   av_setup_done: /var/lib/baton/av-setup.done
-  pages: { dtService: { scheme: http, port: 8080, path: /console, status: 302 } }",
+  pages: {{ dtService: {{ scheme: http, port: {}, path: /console, status: 302 }} }}",
+                    ApplianceService::DtService.port()
+                ),
             ),
             HorizonOrganization::Tenant => {
                 let provider = pair(HorizonOrganization::Provider);
                 hosts.extend(provider.map(|host| format!("\n  {}: {{ address: {} }}", host.name, host.address)));
-                (format!("\nroles: {{ provider: {:?} }}", provider.map(|host| &host.name)), "kind: tenant")
+                (format!("\nroles: {{ provider: {:?} }}", provider.map(|host| &host.name)), "kind: tenant".to_owned())
             }
         };
         let ports = ApplianceService::ALL.map(|service| format!("{}: {}", service.name(), service.port()));
@@ -300,7 +306,7 @@ fn init_scripts(appliance: &HorizonAppliance) -> Result<()> {
 /// Installs the `av-setup-once` script as Baton's Horizon DaaS documentation describes, with the appliance's own paths.
 fn install_av_setup_once(appliance: &HorizonAppliance) -> Result<()> {
     let path = appliance.path("/usr/local/lib/baton/av-setup-once");
-    let text = AV_SETUP_ONCE.replace("=/", &format!("={}/", appliance.root.display()));
+    let text = AV_SETUP_ONCE.replace("=/", &format!("={}/", shell::quote(&appliance.root)));
     fs::create_dir_all(path.parent().context("the script path has no parent directory")?)?;
     fs::write(&path, text)?;
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
@@ -313,7 +319,7 @@ fn agent_config(world: &SimulatedHorizon, appliance: &HorizonAppliance) -> TestA
     let policy = format!(
         "services = [\"dtService\", \"av-manager\", \"diagnose\"]\n\
          paths = [\"{root}/**\"]\n\
-         programs = [\"{root}/usr/local/desktone/scripts/*\", \"{root}/usr/local/desktone/scripts/slon_watchdog\", \"{root}/usr/local/lib/baton/av-setup-once\", \"{root}/etc/init.d/*\", \"/bin/grep\", \"/usr/bin/grep\", \"/usr/bin/slon\", \"/usr/bin/slonik\"]\n\
+         programs = [\"{root}/usr/local/desktone/scripts/*\", \"{root}/usr/local/desktone/scripts/slon_watchdog\", \"{root}/usr/local/lib/baton/av-setup-once\", \"{root}/etc/init.d/*\", \"/bin/grep\", \"/usr/bin/grep\", \"/**/slon\", \"/**/slonik\"]\n\
          databases = [\"fdb\", \"edb\", \"avdb\"]\n\
          secrets = [\"slony\", \"database\"]\n"
     );

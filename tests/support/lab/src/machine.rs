@@ -44,9 +44,9 @@ impl SimulatedMachine {
         self.root.join(inside.trim_start_matches('/'))
     }
 
-    /// Returns the socket address of `port` on this machine.
+    /// Returns the socket address of the server on this machine whose usual port is `port`.
     pub fn at(&self, port: u16) -> SocketAddr {
-        SocketAddr::from((self.address, port))
+        SocketAddr::from((self.address, crate::ports::actual(port)))
     }
 
     /// Returns the path of the machine's service manager, which is run as `service NAME start|stop|restart|status`.

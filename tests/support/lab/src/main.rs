@@ -9,16 +9,20 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use baton_lab::{
-    cluster::{BatonBinaries, TestAgentConfig, TestBatonCluster},
+    cluster::{BUSY_MACHINE_RAFT_TIMING, BatonBinaries, TestAgentConfig, TestBatonCluster},
     data_mover, genesys, horizon,
     installation::{HorizonEnvironmentSize, HorizonInstallation},
-    packages, persistent_chat, pom, postgresql,
+    isolation::{self, IsolatedLab},
+    packages::{self, DatabasePackages},
+    persistent_chat, pom, postgresql,
     processes::TestProcessRegistry,
+    shell,
     site::SiteLab,
     sqlserver,
     story::{self, RunOutputVerbosity, ScenarioReporter},
 };
 use clap::{Parser, Subcommand};
+use tokio::runtime::Runtime;
 
 /// Demonstrate and test Baton on a simulated installation with real servers, on one machine.
 #[derive(Debug, Parser)]
@@ -62,7 +66,7 @@ enum DemoLabSubcommand {
         /// Open the web console on the lab.
         #[arg(long)]
         web: bool,
-        /// Directory for the lab's files. A temporary directory by default.
+        /// Directory for the lab's files; if it is not empty, the lab adds a subdirectory. Temporary by default.
         #[arg(long)]
         directory: Option<PathBuf>,
     },
@@ -79,7 +83,7 @@ struct LabScenarioOptions {
     /// Like --keep, and open the web console on the lab.
     #[arg(long)]
     web: bool,
-    /// Directory for the lab's files. A temporary directory by default.
+    /// Directory for the lab's files; if it is not empty, the lab adds a subdirectory. Temporary by default.
     #[arg(long)]
     directory: Option<PathBuf>,
 }
@@ -96,7 +100,6 @@ fn main() -> ExitCode {
     if let Some(exit_code) = horizon::run_hidden_subcommand(&arguments) {
         return exit_code;
     }
-    let runtime = tokio::runtime::Runtime::new().expect("build the tokio runtime");
     let result = match LabCliArgs::parse().lab {
         None => {
             // Use the name under which this program was started, because it differs between a cargo build and an
@@ -118,17 +121,7 @@ fn main() -> ExitCode {
             );
             return ExitCode::SUCCESS;
         }
-        Some(DemoLabSubcommand::AvayaPom(options)) => runtime.block_on(avaya_pom(&options)),
-        Some(DemoLabSubcommand::PersistentChat(options)) => runtime.block_on(persistent_chat(&options)),
-        Some(DemoLabSubcommand::HorizonDaas { options, thousands }) => {
-            runtime.block_on(horizon_daas(&options, thousands))
-        }
-        Some(DemoLabSubcommand::GenesysFramework(options)) => runtime.block_on(genesys_framework(&options)),
-        Some(DemoLabSubcommand::TeradataDataMover(options)) => runtime.block_on(teradata_data_mover(&options)),
-        Some(DemoLabSubcommand::Postgresql(options)) => runtime.block_on(postgresql(&options)),
-        Some(DemoLabSubcommand::Site(options)) => runtime.block_on(site(&options)),
-        Some(DemoLabSubcommand::Sqlserver(options)) => runtime.block_on(baton_sqlserver_kit::command::run(&options)),
-        Some(DemoLabSubcommand::Bare { agents, web, directory }) => runtime.block_on(bare(agents, web, directory)),
+        Some(lab) => run(lab),
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,
@@ -140,23 +133,38 @@ fn main() -> ExitCode {
     }
 }
 
-/// The root directory for the simulated installation's files. The OS user `postgres` must be able to enter it.
-struct LabDirectory {
-    path: PathBuf,
-    _temporary: Option<tempfile::TempDir>,
-}
-
-impl LabDirectory {
-    fn create(requested: Option<&Path>) -> Result<Self> {
-        use std::os::unix::fs::PermissionsExt as _;
-        let open = std::fs::Permissions::from_mode(0o755);
-        if let Some(path) = requested {
-            std::fs::create_dir_all(path)?;
-            return Ok(Self { path: std::path::absolute(path)?, _temporary: None });
+/// Runs a lab. Returns whether every check passed.
+fn run(lab: DemoLabSubcommand) -> Result<bool> {
+    let (directory, databases): (_, Option<&DatabasePackages>) = match &lab {
+        // This one tests the user's own servers, with the user's environment.
+        DemoLabSubcommand::Sqlserver(options) => {
+            return Runtime::new()?.block_on(baton_sqlserver_kit::command::run(options));
         }
-        let temporary = tempfile::Builder::new().prefix("baton-lab-").permissions(open).tempdir()?;
-        Ok(Self { path: temporary.path().to_owned(), _temporary: Some(temporary) })
-    }
+        DemoLabSubcommand::AvayaPom(options)
+        | DemoLabSubcommand::PersistentChat(options)
+        | DemoLabSubcommand::GenesysFramework(options) => (&options.directory, None),
+        DemoLabSubcommand::HorizonDaas { options, .. } => (&options.directory, Some(&packages::HORIZON)),
+        DemoLabSubcommand::TeradataDataMover(options) => (&options.directory, Some(&packages::DATA_MOVER)),
+        DemoLabSubcommand::Postgresql(options) | DemoLabSubcommand::Site(options) => {
+            (&options.directory, Some(&packages::POSTGRESQL))
+        }
+        DemoLabSubcommand::Bare { directory, .. } => (directory, None),
+    };
+    // SAFETY: the first other thread is started below, with the runtime.
+    let isolated = &unsafe { IsolatedLab::enter(directory.as_deref(), databases) }?;
+    Runtime::new()?.block_on(async {
+        match &lab {
+            DemoLabSubcommand::AvayaPom(options) => avaya_pom(isolated, options).await,
+            DemoLabSubcommand::PersistentChat(options) => persistent_chat(isolated, options).await,
+            DemoLabSubcommand::HorizonDaas { options, thousands } => horizon_daas(isolated, options, *thousands).await,
+            DemoLabSubcommand::GenesysFramework(options) => genesys_framework(isolated, options).await,
+            DemoLabSubcommand::TeradataDataMover(options) => teradata_data_mover(isolated, options).await,
+            DemoLabSubcommand::Postgresql(options) => postgresql(isolated, options).await,
+            DemoLabSubcommand::Site(options) => site(isolated, options).await,
+            DemoLabSubcommand::Bare { agents, web, .. } => bare(isolated, *agents, *web).await,
+            DemoLabSubcommand::Sqlserver(_) => unreachable!("it has returned above"),
+        }
+    })
 }
 
 /// The directory and binaries needed to build a simulated installation.
@@ -170,16 +178,16 @@ struct LabBuildContext<'a> {
 /// Builds a simulated installation and runs its demo scenario. Returns whether every check passed.
 async fn run_lab<World>(
     name: &'static str,
+    isolated: &IsolatedLab,
     options: &LabScenarioOptions,
     run_scenario: impl AsyncFnOnce(LabBuildContext<'_>, &mut ScenarioReporter) -> Result<(World, Result<()>)>,
     cluster: impl Fn(&World) -> &TestBatonCluster,
 ) -> Result<bool> {
     let helper = std::env::current_exe().context("cannot find the current executable")?;
     let binaries = BatonBinaries::locate()?;
-    let lab_directory = LabDirectory::create(options.directory.as_deref())?;
     let mut reporter = ScenarioReporter::new(name);
     reporter.chapter("Building the lab environment");
-    let context = LabBuildContext { directory: &lab_directory.path, helper, binaries };
+    let context = LabBuildContext { directory: &isolated.directory, helper, binaries };
     // Catch Ctrl-C, so that all processes can be cleaned up before exiting. The signal also interrupts any running
     // `baton` command. The scenario may therefore return an error before this task has noticed the signal.
     let mut interrupted = tokio::spawn(tokio::signal::ctrl_c());
@@ -200,8 +208,11 @@ async fn run_lab<World>(
     } else {
         println!("{}", reporter.record.table());
     }
+    if !passed && let Some(warning) = isolation::overload_warning() {
+        eprintln!("{warning}");
+    }
     if options.keep || options.web {
-        keep_running(cluster(&world), options.web).await?;
+        keep_running(isolated, cluster(&world), options.web).await?;
     }
     Ok(passed)
 }
@@ -211,7 +222,7 @@ fn print_progress(line: &str) {
     eprintln!("          {line}");
 }
 
-async fn avaya_pom(options: &LabScenarioOptions) -> Result<bool> {
+async fn avaya_pom(isolated: &IsolatedLab, options: &LabScenarioOptions) -> Result<bool> {
     // Simulated SQL Server operations take half as long as in a small real installation, to keep the demo short.
     let timing = sqlserver::world::SimulationTimings {
         failover_resolving_ms: 900,
@@ -226,10 +237,10 @@ async fn avaya_pom(options: &LabScenarioOptions) -> Result<bool> {
         let result = story::pom::run_scenario(&mut pom, reporter, options.verbosity(RunOutputVerbosity::Brief)).await;
         anyhow::Ok((pom, result))
     };
-    run_lab("avaya-pom", options, run_scenario, |pom| &pom.cluster).await
+    run_lab("avaya-pom", isolated, options, run_scenario, |pom| &pom.cluster).await
 }
 
-async fn persistent_chat(options: &LabScenarioOptions) -> Result<bool> {
+async fn persistent_chat(isolated: &IsolatedLab, options: &LabScenarioOptions) -> Result<bool> {
     let run_scenario = async |context: LabBuildContext<'_>, reporter: &mut ScenarioReporter| {
         let LabBuildContext { directory, helper, binaries } = context;
         let mut chat =
@@ -239,11 +250,11 @@ async fn persistent_chat(options: &LabScenarioOptions) -> Result<bool> {
                 .await;
         anyhow::Ok((chat, result))
     };
-    run_lab("persistent-chat", options, run_scenario, |chat| &chat.cluster).await
+    run_lab("persistent-chat", isolated, options, run_scenario, |chat| &chat.cluster).await
 }
 
-async fn horizon_daas(options: &LabScenarioOptions, thousands: u32) -> Result<bool> {
-    let programs = packages::ensure(&packages::HORIZON, |line| eprintln!("{line}")).await?;
+async fn horizon_daas(isolated: &IsolatedLab, options: &LabScenarioOptions, thousands: u32) -> Result<bool> {
+    let programs = isolated.programs()?;
     let size = HorizonEnvironmentSize { tenant: true, thousands };
     let run_scenario = async |context: LabBuildContext<'_>, reporter: &mut ScenarioReporter| {
         let LabBuildContext { directory, helper, binaries } = context;
@@ -253,10 +264,10 @@ async fn horizon_daas(options: &LabScenarioOptions, thousands: u32) -> Result<bo
             story::horizon::run_scenario(&mut horizon, reporter, options.verbosity(RunOutputVerbosity::Live)).await;
         anyhow::Ok((horizon, result))
     };
-    run_lab("horizon-daas", options, run_scenario, |horizon| &horizon.cluster).await
+    run_lab("horizon-daas", isolated, options, run_scenario, |horizon| &horizon.cluster).await
 }
 
-async fn genesys_framework(options: &LabScenarioOptions) -> Result<bool> {
+async fn genesys_framework(isolated: &IsolatedLab, options: &LabScenarioOptions) -> Result<bool> {
     let run_scenario = async |context: LabBuildContext<'_>, reporter: &mut ScenarioReporter| {
         let LabBuildContext { directory, helper, binaries } = context;
         let mut lab = genesys::GenesysInstallation::build(
@@ -271,12 +282,13 @@ async fn genesys_framework(options: &LabScenarioOptions) -> Result<bool> {
             story::genesys::run_scenario(&mut lab, reporter, options.verbosity(RunOutputVerbosity::Live)).await;
         anyhow::Ok((lab, result))
     };
-    run_lab("genesys-framework", options, run_scenario, |lab| &lab.cluster).await
+    run_lab("genesys-framework", isolated, options, run_scenario, |lab| &lab.cluster).await
 }
 
-async fn teradata_data_mover(options: &LabScenarioOptions) -> Result<bool> {
-    let programs = packages::ensure(&packages::DATA_MOVER, |line| eprintln!("{line}")).await?;
-    let setting = data_mover::installation::DataMoverGroupOptions::default();
+async fn teradata_data_mover(isolated: &IsolatedLab, options: &LabScenarioOptions) -> Result<bool> {
+    let programs = isolated.programs()?;
+    let setting =
+        data_mover::installation::DataMoverGroupOptions { raft_config: BUSY_MACHINE_RAFT_TIMING, ..Default::default() };
     let run_scenario = async |context: LabBuildContext<'_>, reporter: &mut ScenarioReporter| {
         let LabBuildContext { directory, helper, binaries } = context;
         let mut lab =
@@ -286,11 +298,11 @@ async fn teradata_data_mover(options: &LabScenarioOptions) -> Result<bool> {
             story::data_mover::run_scenario(&mut lab, reporter, options.verbosity(RunOutputVerbosity::Brief)).await;
         anyhow::Ok((lab, result))
     };
-    run_lab("teradata-data-mover", options, run_scenario, |lab| &lab.cluster).await
+    run_lab("teradata-data-mover", isolated, options, run_scenario, |lab| &lab.cluster).await
 }
 
-async fn postgresql(options: &LabScenarioOptions) -> Result<bool> {
-    let programs = packages::ensure(&packages::POSTGRESQL, |line| eprintln!("{line}")).await?;
+async fn postgresql(isolated: &IsolatedLab, options: &LabScenarioOptions) -> Result<bool> {
+    let programs = isolated.programs()?;
     let run_scenario = async |context: LabBuildContext<'_>, reporter: &mut ScenarioReporter| {
         print_progress("starting a PostgreSQL primary, a standby, and clients that write continuously");
         let world = postgresql::PostgresTestServers::build(context.directory, &programs).await?;
@@ -307,28 +319,27 @@ async fn postgresql(options: &LabScenarioOptions) -> Result<bool> {
             story::postgresql::run_scenario(&mut lab, reporter, options.verbosity(RunOutputVerbosity::Brief)).await;
         anyhow::Ok((lab, result))
     };
-    run_lab("postgresql", options, run_scenario, |lab| &lab.cluster).await
+    run_lab("postgresql", isolated, options, run_scenario, |lab| &lab.cluster).await
 }
 
-async fn site(options: &LabScenarioOptions) -> Result<bool> {
-    let programs = packages::ensure(&packages::POSTGRESQL, |line| eprintln!("{line}")).await?;
+async fn site(isolated: &IsolatedLab, options: &LabScenarioOptions) -> Result<bool> {
+    let programs = isolated.programs()?;
     let run_scenario = async |context: LabBuildContext<'_>, reporter: &mut ScenarioReporter| {
         let LabBuildContext { directory, helper, binaries } = context;
         let mut lab = SiteLab::build(directory, &programs, helper, binaries, print_progress).await?;
         let result = story::site::run_scenario(&mut lab, reporter, options.verbosity(RunOutputVerbosity::Brief)).await;
         anyhow::Ok((lab, result))
     };
-    run_lab("site", options, run_scenario, |lab| &lab.cluster).await
+    run_lab("site", isolated, options, run_scenario, |lab| &lab.cluster).await
 }
 
-async fn bare(agents: u16, web: bool, directory: Option<PathBuf>) -> Result<bool> {
+async fn bare(isolated: &IsolatedLab, agents: u16, web: bool) -> Result<bool> {
     let binaries = BatonBinaries::locate()?;
-    let lab_directory = LabDirectory::create(directory.as_deref())?;
-    let (registry, _) = TestProcessRegistry::create_with_cleanup(&lab_directory.path)?;
+    let (registry, _) = TestProcessRegistry::create_with_cleanup(&isolated.directory)?;
     let network = horizon::LoopbackAddressRange::claim_any()?;
     let range = network.address(1).octets();
     let mut cluster =
-        TestBatonCluster::start(&registry, &lab_directory.path.join("baton"), [range[1], range[2]], binaries)?;
+        TestBatonCluster::start(&registry, &isolated.directory.join("baton"), [range[1], range[2]], binaries)?;
     for number in 1..=agents {
         cluster.add_agent(&registry, &format!("h{number}"), &TestAgentConfig::default())?;
     }
@@ -337,18 +348,20 @@ async fn bare(agents: u16, web: bool, directory: Option<PathBuf>) -> Result<bool
          of the other hosts), then send the agent SIGHUP",
         cluster.directory().display()
     );
-    keep_running(&cluster, web).await?;
+    keep_running(isolated, &cluster, web).await?;
     registry.sweep()?;
     Ok(true)
 }
 
 /// Leaves everything running until Ctrl-C. With `web`, it also runs the web console, which prints its own address.
-async fn keep_running(cluster: &TestBatonCluster, web: bool) -> Result<()> {
+async fn keep_running(isolated: &IsolatedLab, cluster: &TestBatonCluster, web: bool) -> Result<()> {
     println!("The lab keeps running until Ctrl-C. In another shell:");
-    let variables: Vec<String> = cluster.environment().iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let variables: Vec<String> =
+        cluster.environment().iter().map(|(name, value)| format!("{name}={}", shell::quote(value))).collect();
     println!("  export {}", variables.join(" "));
     let console = async {
         let mut command = tokio::process::Command::from(cluster.command(&["web"]));
+        command.envs(isolated.desktop_environment());
         let status = command.kill_on_drop(true).status().await.context("cannot start \"baton web\"")?;
         ensure!(status.success(), "\"baton web\" failed: {status}");
         Ok(())

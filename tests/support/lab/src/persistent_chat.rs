@@ -24,6 +24,7 @@ use crate::{
     group_file::LabGroupFile,
     horizon::LoopbackAddressRange,
     machine::{ServiceDependency, SimulatedMachineFleet, SimulatedServiceDefinition, TestAgentPolicy},
+    ports,
     sqlserver::{
         self, SqlServerEndpoint, SqlServerInstances, SqlServerSimulationBuilder, SqlServerSimulationController, writer,
     },
@@ -300,6 +301,8 @@ members:{members}
 hosts:{hosts}
 vars:
   pool: {POOL}
+  sql_port: {sql_port}
+  chat_port: {chat_port}
   share: {share:?}
   separator: '{separator}'
   default_mirror_share: {mirror_share:?}
@@ -308,6 +311,8 @@ connections: {{ sql: {{ host: "${{host.address}}", user: {USER}, tls: trust }} }
 components: {{ database: {{ every: 1s }} }}
 samples: {{ log-shipping: {{ every: 1s }} }}
 "#,
+            sql_port = ports::actual(sqlserver::PORT),
+            chat_port = ports::actual(CHAT_PORT),
             share = self.host_path(&self.share()),
             separator = if self.wine.is_some() { '\\' } else { '/' },
             mirror_share = self.host_path(&self.directory.join("mirroring")),
@@ -325,7 +330,7 @@ fn copy_destination(directory: &Path, site: PersistentChatSite) -> PathBuf {
 }
 
 fn endpoint(fleet: &SimulatedMachineFleet, site: PersistentChatSite, database: &str) -> SqlServerEndpoint {
-    let address = SocketAddr::from((fleet.machine(&site.database()).address, sqlserver::PORT));
+    let address = fleet.machine(&site.database()).at(sqlserver::PORT);
     SqlServerEndpoint { address, database: database.to_owned(), user: USER.to_owned(), password: PASSWORD.to_owned() }
 }
 
@@ -347,7 +352,7 @@ fn instances(
     let mut world = SqlServerSimulationBuilder::new().options(sqlserver::world::SimulationTimings::quick());
     for site in PersistentChatSite::BOTH {
         let address = fleet.network().address(host_number(site, 0));
-        world = world.instance(&site.instance(), &format!("{address}:{}", sqlserver::PORT), PASSWORD);
+        world = world.instance(&site.instance(), &format!("{address}:{}", ports::actual(sqlserver::PORT)), PASSWORD);
     }
     for instance in &mut world.instances {
         instance.databases.push(COMPLIANCE.to_owned());
@@ -365,9 +370,7 @@ fn instances(
 }
 
 fn add_machines(fleet: &mut SimulatedMachineFleet, instances: &SqlServerInstances) -> Result<()> {
-    let address = |fleet: &SimulatedMachineFleet, site| {
-        SocketAddr::from((fleet.network().address(host_number(site, 0)), sqlserver::PORT))
-    };
+    let address = |fleet: &SimulatedMachineFleet, site| fleet.network().at(host_number(site, 0), sqlserver::PORT);
     let any_of: Vec<SocketAddr> = PersistentChatSite::BOTH.iter().map(|site| address(fleet, *site)).collect();
     for site in PersistentChatSite::BOTH {
         for (number, machine) in site.machines().iter().enumerate() {

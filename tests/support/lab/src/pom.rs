@@ -26,6 +26,7 @@ use crate::{
     group_file::LabGroupFile,
     horizon::LoopbackAddressRange,
     machine::{ServiceDependency, SimulatedMachineFleet, SimulatedServiceDefinition, TestAgentPolicy},
+    ports,
     sqlserver::{
         self, AvailabilityGroupSpec, AvailabilityReplicaSpec, SqlServerEndpoint, SqlServerInstances,
         SqlServerSimulationBuilder,
@@ -183,11 +184,12 @@ impl AvayaPomLab {
     /// Returns the group file. Its maintenance window opens in three hours.
     fn group_text(&self) -> String {
         let address = |machine: &str| self.fleet.machine(machine).address;
+        let port = ports::actual(sqlserver::PORT);
         let (mut hosts, mut connections) = (String::new(), String::new());
         for (machine, instance, _) in SERVERS {
             hosts += &format!("\n  {machine}: {{ address: {}, vars: {{ instance: {instance} }} }}", address(machine));
             // The simulated SQL Server instances use self-signed certificates.
-            connections += &format!("\n  {machine}: {{ tls: trust }}");
+            connections += &format!("\n  {machine}: {{ port: {port}, tls: trust }}");
         }
         for (machine, _) in POM_SERVERS {
             hosts += &format!("\n  {machine}: {{ address: {} }}", address(machine));
@@ -206,7 +208,7 @@ roles: {{ pom-primary: [pom1], pom-aux: [pom2, pom3] }}
 hosts:{hosts}
 vars:
   ag: {AVAILABILITY_GROUP}
-  listener: {{ host: {listener} }}
+  listener: {{ host: {listener}, port: {port} }}
   login: pom
   primary_services: {PRIMARY_SERVICES:?}
   aux_services: {AUX_SERVICES:?}
@@ -227,11 +229,11 @@ pub fn machines() -> Vec<&'static str> {
 }
 
 fn addresses(fleet: &SimulatedMachineFleet) -> Vec<SocketAddr> {
-    SERVERS.iter().map(|(_, _, host)| SocketAddr::from((fleet.network().address(*host), sqlserver::PORT))).collect()
+    SERVERS.iter().map(|(_, _, host)| fleet.network().at(*host, sqlserver::PORT)).collect()
 }
 
 fn listener(fleet: &SimulatedMachineFleet) -> SocketAddr {
-    SocketAddr::from((fleet.network().address(LISTENER), sqlserver::PORT))
+    fleet.network().at(LISTENER, sqlserver::PORT)
 }
 
 fn sql_server_builder(
@@ -292,7 +294,7 @@ fn pom_service(
     if machine == POM_SERVERS[0].0 {
         return service.with_parts(&PRIMARY_SERVICES, options.warm_up_ms);
     }
-    let address = SocketAddr::from((fleet.network().address(POM_SERVERS[0].1), PORT));
+    let address = fleet.network().at(POM_SERVERS[0].1, PORT);
     let director = ServiceDependency::Http { address, path: PRIMARY_SERVICES[0].to_owned() };
     service.with_dependency(director).with_parts(&AUX_SERVICES, options.warm_up_ms)
 }

@@ -1,9 +1,15 @@
 //! A test environment for PostgreSQL streaming replication: real servers, the built-in product, and continuously
 //! writing clients. For comparison, it can also perform the same switchover with a plain script instead of Baton.
 
-use std::{collections::BTreeMap, fs, path::Path, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Result, ensure};
+use baton_test_kit::postgresql::{find_programs, major_version};
 
 use crate::{
     cluster::{BatonBinaries, TestAgentConfig, TestBatonCluster},
@@ -34,6 +40,9 @@ pub struct PostgresTestServers {
     pub servers: Vec<PostgresServer>,
     pub registry: TestProcessRegistry,
     pub network: LoopbackAddressRange,
+    /// The directory with `pg_isready`.
+    client_programs: PathBuf,
+    version: u32,
 }
 
 impl PostgresTestServers {
@@ -58,7 +67,10 @@ impl PostgresTestServers {
             registry.add_data(&directory.canonicalize()?.join(name).join("data"))?;
         }
         let servers = servers::build(directory, &setting).await?;
-        Ok(Self { servers, registry, network })
+        // Some builds of old versions have only the server's programs.
+        let has_clients = programs.postgres_binary("pg_isready").is_file();
+        let client_programs = if has_clients { programs.postgres.clone() } else { find_programs()? };
+        Ok(Self { servers, registry, network, client_programs, version: major_version(&programs.postgres)? })
     }
 
     /// Performs a switchover as a hand-written script would: stops the old primary, promotes the standby, and restarts
@@ -73,7 +85,9 @@ impl PostgresTestServers {
         let file = old.data().join("postgresql.auto.conf");
         let settings = fs::read_to_string(&file)? + &format!("primary_conninfo = '{conninfo}'\n");
         fs::write(&file, settings)?;
-        fs::write(old.data().join("standby.signal"), "")?;
+        let signal = old.data().join("standby.signal");
+        fs::write(&signal, "")?;
+        servers::chown_to_postgres(&signal)?;
         old.run_init_script("start")
     }
 
@@ -84,9 +98,10 @@ impl PostgresTestServers {
 
     /// Starts an agent for each server, and waits until all are connected.
     pub fn add_agents(&self, cluster: &mut TestBatonCluster) -> Result<()> {
+        cluster.add_to_agent_path(&self.client_programs);
         for server in &self.servers {
             let location = server.data().display().to_string();
-            let isready = "/usr/lib/postgresql/15/bin/pg_isready";
+            let isready = self.client_programs.join("pg_isready");
             let policy = format!(
                 "postgres = [{location:?}]\nservices = [{:?}]\nsecrets = [\"replication\"]\nprograms = [{isready:?}]\n",
                 server.service()
@@ -122,12 +137,14 @@ use: postgresql@1
 primary: a1
 members:{members}
 hosts:{hosts}
-vars: {{ version: 15, port: {port}, replicator: postgres }}
+vars: {{ version: {version}, bin_dir: {bin_dir:?}, port: {port}, replicator: postgres }}
 components:
   writes: {{ every: 200ms, probe: {{ process: {{ arguments_contain: "${{host.vars.local_server.data}}" }} }} }}
 lease: {{ lasts: {lease}s, stop_within: 100ms }}
 automatic: {{ mode: {mode}, grace: 3s, cooldown: 1s{target} }}
 "#,
+            version = self.version,
+            bin_dir = self.client_programs,
             port = self.servers[0].port,
             lease = LEASE.as_secs(),
         )

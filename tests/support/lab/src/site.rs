@@ -10,7 +10,7 @@ use std::{
 use anyhow::Result;
 
 use crate::{
-    cluster::{BatonBinaries, TestBatonCluster, TestClusterNetwork},
+    cluster::{BUSY_MACHINE_RAFT_TIMING, BatonBinaries, TestBatonCluster, TestClusterNetwork},
     genesys::{GenesysSimulationSpeed, GenesysSite, SimulatedGenesys},
     group_file::LabGroupFile,
     horizon::LoopbackAddressRange,
@@ -26,8 +26,6 @@ use web::WebApplication;
 
 /// Timeout for any expected event.
 pub const EVENT_TIMEOUT: Duration = Duration::from_secs(120);
-/// Sixteen agents and their servers share the machine. If it is busy, the default timeouts cause constant elections.
-const RAFT_TIMING: &str = "\n[raft]\nheartbeat_ms = 300\nelection_min_ms = 1500\nelection_max_ms = 2500\n";
 const SITE_NAMES: [&str; 2] = ["east", "west"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +74,7 @@ pub struct LostSite {
 }
 
 impl SiteLab {
-    /// Builds both sites in `directory`, which the user `postgres` must be able to enter, and applies the four groups.
+    /// Builds both sites in `directory`, which PostgreSQL's OS user must be able to enter, and applies the four groups.
     pub async fn build(
         directory: &Path,
         programs: &DatabaseBinaries,
@@ -98,7 +96,7 @@ impl SiteLab {
         progress("starting three coordinators and the agents, and applying the groups");
         let [_, x, y, _] = postgres.network.address(1).octets();
         let mut network = TestClusterNetwork::loopback([x, y]);
-        network.timing_config += RAFT_TIMING;
+        network.timing_config += BUSY_MACHINE_RAFT_TIMING;
         let mut cluster = TestBatonCluster::start_on(network, &postgres.registry, &directory.join("baton"), binaries)?;
         postgres.add_agents(&mut cluster)?;
         let orders = LabGroupFile::new(postgres_home.join("files/group.yaml"));

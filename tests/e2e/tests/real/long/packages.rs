@@ -40,8 +40,6 @@ const SERVICES: [PackagedService; 4] = [
     },
 ];
 
-const CLIENT: [DebianPackage; 1] =
-    [DebianPackage { name: "mariadb-client-core", purpose: "client for writing to MariaDB from outside" }];
 const SERVERS: [DebianPackage; 4] = [
     DebianPackage { name: "mariadb-server", purpose: "server for failover tests, only on virtual hosts" },
     DebianPackage { name: "redis-server", purpose: "server for failover tests" },
@@ -62,14 +60,9 @@ const MARIADB_TABLE: &str = "create database trial; create table trial.written (
                              create user trial@'%' identified by ''; grant all on trial.* to trial@'%'";
 const REDIS: &str = "\nbind 0.0.0.0\nprotected-mode no\nsave \"\"\n";
 
-/// Installs the client package on the real machine. The server packages are only downloaded, not installed.
+/// Downloads the server packages, which only the virtual hosts install.
 fn fetch() -> Result<()> {
-    let print_line = |line: &str| println!("{line}");
-    tokio::runtime::Runtime::new()?.block_on(async {
-        packages::ensure(&CLIENT, print_line).await?;
-        packages::fetch(&SERVERS, print_line).await?;
-        Ok(())
-    })
+    tokio::runtime::Runtime::new()?.block_on(packages::fetch(&SERVERS, |line| println!("{line}")))
 }
 
 fn prepare(host: &VirtualHost) -> Result<()> {

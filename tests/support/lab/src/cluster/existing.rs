@@ -34,6 +34,7 @@ impl TestBatonCluster {
             network,
             coordinators: coordinators.into(),
             agents: hosts.iter().map(agent).collect(),
+            agent_path: Vec::new(),
             binaries,
         })
     }

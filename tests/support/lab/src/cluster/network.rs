@@ -14,6 +14,7 @@ use super::{
     PORT,
     windows::{self, WINE},
 };
+use crate::ports;
 
 /// Last octet of the first coordinator's address in a test environment's loopback range.
 const FIRST_COORDINATOR: u8 = 201;
@@ -36,7 +37,7 @@ impl TestClusterNetwork {
     pub fn loopback(network: [u8; 2]) -> Self {
         let address = |number| Ipv4Addr::new(127, network[0], network[1], FIRST_COORDINATOR + number);
         Self {
-            coordinators: [0, 1, 2].map(|number| SocketAddr::from((address(number), PORT))),
+            coordinators: [0, 1, 2].map(|number| SocketAddr::from((address(number), ports::actual(PORT)))),
             extra_coordinators: Vec::new(),
             timing_config: "[delivery]\nunreachable_after_ms = 5000\n".to_owned(),
             node_command: None,

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{net::TcpListener, signal::unix::Signal};
 
 use super::{DataMoverRepository, agent, broker, daemon, rest, side};
+use crate::ports;
 
 /// The kind and configuration of a simulated Data Mover component.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -55,7 +56,7 @@ impl DataMoverComponent {
         terminated: &mut Signal,
         started: impl FnOnce() -> Result<()>,
     ) -> Result<()> {
-        let port = self.port();
+        let port = ports::actual(self.port());
         let listener = TcpListener::bind((address, port)).await.with_context(|| format!("listen on {port}"))?;
         started()?;
         let work = async move {

@@ -16,14 +16,15 @@ use serde_json::Value;
 use super::{
     DataMoverJobClient, DataMoverSite, SimulatedDataMover,
     repository::{DATABASE, PUBLICATION, SUBSCRIPTION},
-    side::{AGENT, AGENT_PROPERTIES, BROKER, COPIES, DAEMON, DSA, PROPERTIES, REST, SYNC},
+    side::{self, AGENT, AGENT_PROPERTIES, BROKER, COPIES, DAEMON, DSA, PROPERTIES, REST, SYNC},
 };
 use crate::{
-    cluster::{BatonBinaries, TestBatonCluster},
+    cluster::{BatonBinaries, TestBatonCluster, TestClusterNetwork},
     group_file::LabGroupFile,
     horizon::LoopbackAddressRange,
     machine::TestAgentPolicy,
     packages::DatabaseBinaries,
+    ports,
     story::command,
 };
 
@@ -44,11 +45,13 @@ pub struct DataMoverGroupOptions {
     pub probe_interval: &'static str,
     /// The replication lag at which the secondary repository counts as lagging.
     pub max_lag: &'static str,
+    /// The coordinators' `[raft]` table, or nothing for the defaults.
+    pub raft_config: &'static str,
 }
 
 impl Default for DataMoverGroupOptions {
     fn default() -> Self {
-        Self { automatic: "on", lease_duration: "15s", probe_interval: "500ms", max_lag: "30s" }
+        Self { automatic: "on", lease_duration: "15s", probe_interval: "500ms", max_lag: "30s", raft_config: "" }
     }
 }
 
@@ -87,7 +90,9 @@ impl DataMoverInstallation {
         let world = SimulatedDataMover::build(directory, network, &programs, helper).await?;
         report_progress("starting three coordinators, and a Baton agent on each of the eight machines");
         let registry = world.fleet.registry();
-        let mut cluster = TestBatonCluster::start(registry, &directory.join("baton"), [range[1], range[2]], binaries)?;
+        let mut network = TestClusterNetwork::loopback([range[1], range[2]]);
+        network.timing_config += options.raft_config;
+        let mut cluster = TestBatonCluster::start_on(network, registry, &directory.join("baton"), binaries)?;
         let machines = DataMoverSite::BOTH.map(DataMoverSite::machines).concat();
         for machine in &machines {
             cluster.add_agent(
@@ -207,6 +212,8 @@ impl DataMoverInstallation {
     probe: {{ service: null, process: {{ program: baton-lab, arguments_contain: "${{host.vars.process}}{service}" }} }} }}"#
             )
         });
+        let [daemon, rest, agent, broker] =
+            [side::DAEMON_PORT, side::REST_PORT, side::AGENT_PORT, side::BROKER_PORT].map(ports::actual);
         format!(
             "group: {NAME}
 use: teradata-data-mover@1
@@ -220,7 +227,7 @@ vars:
   replication: {{ subscription: {SUBSCRIPTION}, slot: {SUBSCRIPTION}, publication: {PUBLICATION} }}
   shared_agents: false
   daemon_properties: {PROPERTIES}
-  ports: {{ repository: {port} }}
+  ports: {{ repository: {port}, daemon: {daemon}, rest: {rest}, agent: {agent}, activemq: {broker} }}
   repository: {{ sslmode: disable }}
   programs: {{ pg_dump: {pg_dump:?}, pg_restore: {pg_restore:?} }}
 connections:

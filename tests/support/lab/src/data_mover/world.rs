@@ -11,6 +11,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use baton_test_kit::postgresql::PostgresOsUser;
 
 use super::{
     DataMoverComponent, DataMoverRepository, DataMoverSite,
@@ -23,7 +24,7 @@ use super::{
 use crate::{
     horizon::{
         LoopbackAddressRange, PostgresEndpoint,
-        postgres::{PostgresOsUser, PostgresServerLocation, TestPostgresServer},
+        postgres::{PostgresServerLocation, TestPostgresServer},
     },
     machine::{SimulatedMachine, SimulatedMachineFleet, SimulatedServiceDefinition, SimulatedServiceKind},
     packages::DatabaseBinaries,
@@ -78,13 +79,8 @@ impl SimulatedDataMover {
     ) -> Result<Self> {
         let mut fleet = SimulatedMachineFleet::build(&directory.join("world"), network, helper)?;
         let user = PostgresOsUser::detect()?;
-        if let Some(user) = user {
-            user.check_access(fleet.directory())?;
-        }
         let (owner, superuser) = (random_password(), random_password());
-        let address = |fleet: &SimulatedMachineFleet, side: DataMoverSite, port| {
-            SocketAddr::from((fleet.network().address(side.host(0)), port))
-        };
+        let address = |fleet: &SimulatedMachineFleet, side: DataMoverSite, port| fleet.network().at(side.host(0), port);
         let port = fleet.network().database_port();
         let repositories: BTreeMap<DataMoverSite, DataMoverRepository> = DataMoverSite::BOTH
             .map(|side| (side, DataMoverRepository { address: address(&fleet, side, port), password: owner.clone() }))
@@ -121,10 +117,10 @@ impl SimulatedDataMover {
             servers.push(TestPostgresServer::new(
                 server_location(&machine, repositories[&side].address),
                 programs,
-                user,
+                &user,
             ));
         }
-        TestPostgresServer::initialize(&servers, &superuser).await?;
+        TestPostgresServer::initialize(&servers, &superuser)?;
         let servers: BTreeMap<DataMoverSite, TestPostgresServer> =
             DataMoverSite::BOTH.into_iter().zip(servers).collect();
         for (side, server) in &servers {

@@ -53,7 +53,7 @@ pub struct RequiredWritableDatabases {
 
 /// The offset from a component's service port to its lock port. The component keeps the lock port bound even while it
 /// is not serving, so that a second instance cannot start.
-const LOCK_PORT_OFFSET: u16 = 20_000;
+pub(crate) const LOCK_PORT_OFFSET: u16 = 20_000;
 const GREETING: &[u8] = b"welcome\n";
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);

@@ -15,7 +15,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::machine::SimulatedMachine;
+use crate::{machine::SimulatedMachine, ports};
 
 /// An upstream server in a component's settings, given by address or by DNS name.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -63,7 +63,7 @@ impl SimulatedDns {
     }
 
     pub fn server(&self, name: &str, port: u16) -> UpstreamServerAddress {
-        UpstreamServerAddress::Named { file: self.0.join(name), port }
+        UpstreamServerAddress::Named { file: self.0.join(name), port: ports::actual(port) }
     }
 
     /// Installs both DNS scripts on a machine.

@@ -24,6 +24,7 @@ use crate::{
     group_file::LabGroupFile,
     horizon::LoopbackAddressRange,
     machine::TestAgentPolicy,
+    ports,
     sqlserver::{self, SqlServerWriter, writer},
 };
 
@@ -138,6 +139,8 @@ impl SimulatedGenesys {
             let process = format!("{{ arguments_contain: \"${{host.vars.process}}{service}\" }}");
             format!("\n  {service}: {{ probe: {{ process: {process} }} }}")
         });
+        let [sql_port, config, scs, message, proxy] =
+            [sqlserver::PORT, CONFIG_PORT, SCS_PORT, MESSAGE_PORT, PROXY_PORT].map(ports::actual);
         let both = |machine: fn(GenesysSite) -> String| GenesysSite::BOTH.map(machine).join(", ");
         format!(
             r#"group: {NAME}
@@ -158,7 +161,7 @@ vars:
   programs: {{ config: baton-lab, scs: baton-lab, message-server: baton-lab }}
   components: {components:?}
   managers: {{ sql: sysv, site: sysv, controlled: sysv }}
-  ports: {{ config: {CONFIG_PORT}, scs: {SCS_PORT}, message-server: {MESSAGE_PORT}, config-proxy: {PROXY_PORT} }}
+  ports: {{ sql: {sql_port}, config: {config}, scs: {scs}, message-server: {message}, config-proxy: {proxy} }}
   names: {{ config: {CONFIG_NAME}, config-backup: {CONFIG_BACKUP_NAME} }}
   point_name: /usr/local/lib/baton/point-name
 connections:{connections}

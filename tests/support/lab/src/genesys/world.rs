@@ -20,6 +20,7 @@ use super::{
 use crate::{
     horizon::LoopbackAddressRange,
     machine::{SimulatedMachine, SimulatedMachineFleet, SimulatedServiceDefinition, SimulatedServiceKind},
+    ports,
     sqlserver::{
         self, AvailabilityGroupSpec, AvailabilityReplicaSpec, SqlServerEndpoint, SqlServerInstances,
         SqlServerSimulationBuilder,
@@ -142,7 +143,7 @@ impl SimulatedGenesys {
 }
 
 fn plan_sql_servers(network: &LoopbackAddressRange, timing: GenesysSimulationSpeed) -> SqlServerSimulationBuilder {
-    let address = |site: GenesysSite| SocketAddr::from((network.address(site.host(1)), sqlserver::PORT)).to_string();
+    let address = |site: GenesysSite| network.at(site.host(1), sqlserver::PORT).to_string();
     let options = match timing {
         GenesysSimulationSpeed::Demo => SimulationTimings { asynchronous_lag_ms: 1500, ..SimulationTimings::default() },
         GenesysSimulationSpeed::Quick => SimulationTimings { asynchronous_lag_ms: 400, ..SimulationTimings::quick() },
@@ -166,11 +167,12 @@ fn plan_sql_servers(network: &LoopbackAddressRange, timing: GenesysSimulationSpe
 }
 
 fn service(name: &str, component: GenesysComponent) -> SimulatedServiceDefinition {
+    let component = GenesysComponent { port: ports::actual(component.port), ..component };
     SimulatedServiceDefinition { name: name.to_owned(), work: SimulatedServiceKind::Genesys(component) }
 }
 
 fn socket_address(fleet: &SimulatedMachineFleet, site: GenesysSite, machine: u8, port: u16) -> SocketAddr {
-    SocketAddr::from((fleet.network().address(site.host(machine)), port))
+    fleet.network().at(site.host(machine), port)
 }
 
 fn databases(fleet: &SimulatedMachineFleet, site: GenesysSite) -> RequiredWritableDatabases {

@@ -9,6 +9,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use crate::ports;
+
 /// A database of an appliance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ApplianceDatabase {
@@ -105,11 +107,11 @@ impl ApplianceService {
 
     /// Returns the port of the HTTP health endpoint.
     pub fn port(self) -> u16 {
-        match self {
+        ports::actual(match self {
             Self::DtService => 8080,
             Self::AvManager => 8081,
             Self::Diagnose => 8082,
-        }
+        })
     }
 }
 

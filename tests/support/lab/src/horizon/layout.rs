@@ -10,6 +10,7 @@ use super::{
     TestEnvironmentError,
     appliance::{ApplianceDatabase, HorizonAppliance, HorizonOrganization, PositionInAppliancePair},
 };
+use crate::{ports, shell};
 
 /// The values that are the same for all appliances, to substitute into the templates of their files. Per-appliance
 /// values, such as the name and address, are passed separately.
@@ -92,9 +93,10 @@ fn fill_template(template: &str, appliance: &HorizonAppliance, values: &Applianc
         ("@DATABASES@", databases.join(" ")),
         ("@AV_DATABASE@", av_database.name().to_owned()),
         ("@SLON_OPTIONS@", values.slon_options.to_owned()),
-        ("@SLON@", values.slon.display().to_string()),
-        ("@PSQL@", values.psql.display().to_string()),
-        ("@HELPER@", values.helper.display().to_string()),
+        ("@SLON@", shell::quote(values.slon)),
+        ("@PSQL@", shell::quote(values.psql)),
+        ("@HELPER@", shell::quote(values.helper)),
+        ("@FIRST_PORT@", ports::first_port()),
         ("@REGISTRY@", values.registry.display().to_string()),
         ("@MARK@", values.mark.to_owned()),
     ];

@@ -8,14 +8,16 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use rand::RngExt;
 
 use super::TestEnvironmentError;
+use crate::ports;
 
 /// A loopback address range is reserved by listening on one address in it. This is the last octet of that address.
 const CLAIM_HOST: u8 = 254;
+pub(crate) const CLAIM_PORT: u16 = 5431;
 /// The candidate ports for PostgreSQL, starting with the vendor's port 5432. The first port that is free on all
 /// addresses is used.
-const DATABASE_PORTS: [u16; 3] = [5432, 15432, 25432];
+pub(crate) const DATABASE_PORTS: [u16; 3] = [5432, 15432, 25432];
 /// The ports of the services on every appliance.
-const SERVICE_PORTS: [u16; 3] = [8080, 8081, 8082];
+pub(crate) const SERVICE_PORTS: [u16; 3] = [8080, 8081, 8082];
 
 /// A range of loopback addresses that is reserved for one test environment.
 #[derive(Debug)]
@@ -30,13 +32,13 @@ impl LoopbackAddressRange {
     /// Reserves the address range `127.X.Y.0/24`. Fails if the range or the ports that it needs are in use.
     pub fn claim(x: u8, y: u8) -> Result<Self, TestEnvironmentError> {
         let refused = |reason: String| TestEnvironmentError::Network { reason };
-        let claim = TcpListener::bind((Ipv4Addr::new(127, x, y, CLAIM_HOST), DATABASE_PORTS[0] - 1))
+        let claim = TcpListener::bind((Ipv4Addr::new(127, x, y, CLAIM_HOST), ports::actual(CLAIM_PORT)))
             .map_err(|error| refused(format!("127.{x}.{y}.0/24 is in use by another lab ({error})")))?;
         let free = |port: u16| (1..=4).all(|host| TcpListener::bind((Ipv4Addr::new(127, x, y, host), port)).is_ok());
-        if let Some(port) = SERVICE_PORTS.iter().find(|port| !free(**port)) {
+        if let Some(port) = SERVICE_PORTS.into_iter().map(ports::actual).find(|port| !free(*port)) {
             return Err(refused(format!("port {port} is taken on 127.{x}.{y}.1-4")));
         }
-        let port = DATABASE_PORTS.iter().copied().find(|port| free(*port));
+        let port = DATABASE_PORTS.into_iter().map(ports::actual).find(|port| free(*port));
         let port = port.ok_or_else(|| refused(format!("ports {DATABASE_PORTS:?} are taken on 127.{x}.{y}.1-4")))?;
         Ok(Self { prefix: [x, y], port, _claim: claim })
     }
@@ -57,6 +59,11 @@ impl LoopbackAddressRange {
     /// The address of host number `host` (1 to 4).
     pub fn address(&self, host: u8) -> Ipv4Addr {
         Ipv4Addr::new(127, self.prefix[0], self.prefix[1], host)
+    }
+
+    /// Returns the address of the server on host number `host` whose usual port is `port`.
+    pub fn at(&self, host: u8, port: u16) -> SocketAddr {
+        SocketAddr::from((self.address(host), ports::actual(port)))
     }
 
     pub fn database_port(&self) -> u16 {

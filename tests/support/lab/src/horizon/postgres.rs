@@ -3,24 +3,22 @@
 //! `fsync` and `synchronous_commit` stay on, so that crashes are realistic. Only `initdb` skips its syncs, because
 //! there is no data to lose yet.
 
-use std::{
-    ffi::OsStr,
-    fs,
-    net::SocketAddr,
-    os::unix::fs::{MetadataExt, PermissionsExt, chown},
-    path::{Path, PathBuf},
-    process::Stdio,
-    time::Duration,
-};
+use std::{fs, net::SocketAddr, path::PathBuf, process::Stdio, time::Duration};
 
+use anyhow::Context as _;
+use baton_test_kit::postgresql::{PostgresDataDirectory, PostgresOsUser};
 use tokio::{process::Command, time::timeout};
 use tokio_postgres::{Client, NoTls};
 
-use super::{TestEnvironmentError, appliance::HorizonAppliance, layout};
+use super::{TestEnvironmentError, appliance::HorizonAppliance};
 use crate::packages::DatabaseBinaries;
 
 /// The connection timeout. It is needed because a frozen server accepts a connection and then never responds.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longer than the time for which `pg_ctl` itself waits.
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(70);
+const SETTINGS: &str = "max_connections = 80\nmax_wal_size = 256MB\nautovacuum_naptime = 20s\n\
+                        log_line_prefix = '%m [%p] %d %a '";
 
 /// The parameters of a PostgreSQL connection.
 #[derive(Clone, PartialEq, Eq)]
@@ -80,51 +78,6 @@ impl PostgresEndpoint {
     }
 }
 
-/// The OS user that runs the servers, because PostgreSQL refuses to run as root.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PostgresOsUser {
-    uid: u32,
-    gid: u32,
-}
-
-impl PostgresOsUser {
-    /// Returns the OS user `postgres` if this process runs as root. Otherwise returns `None`, and the servers run as
-    /// the current user.
-    pub fn detect() -> Result<Option<Self>, TestEnvironmentError> {
-        if !rustix::process::geteuid().is_root() {
-            return Ok(None);
-        }
-        let accounts = fs::read_to_string("/etc/passwd").unwrap_or_default();
-        let fields = accounts
-            .lines()
-            .find_map(|line| line.strip_prefix("postgres:"))
-            .ok_or(TestEnvironmentError::NoPostgresUser)?;
-        let mut fields = fields.split(':').skip(1).map(str::parse);
-        match (fields.next(), fields.next()) {
-            (Some(Ok(uid)), Some(Ok(gid))) => Ok(Some(Self { uid, gid })),
-            _ => Err(TestEnvironmentError::NoPostgresUser),
-        }
-    }
-
-    /// Checks that the user can enter the directory and all its ancestors.
-    pub fn check_access(self, directory: &Path) -> Result<(), TestEnvironmentError> {
-        for ancestor in directory.ancestors() {
-            let Ok(metadata) = fs::metadata(ancestor) else { continue };
-            let bit = if metadata.uid() == self.uid {
-                0o100
-            } else if metadata.gid() == self.gid {
-                0o010
-            } else {
-                0o001
-            };
-            if metadata.permissions().mode() & bit == 0 {
-                return Err(TestEnvironmentError::InaccessibleDirectory { path: ancestor.to_owned() });
-            }
-        }
-        Ok(())
-    }
-}
-
 /// The data directory, log file and address of a PostgreSQL server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PostgresServerLocation {
@@ -143,9 +96,8 @@ impl From<&HorizonAppliance> for PostgresServerLocation {
 /// The PostgreSQL server of one simulated host.
 #[derive(Debug, Clone)]
 pub struct TestPostgresServer {
-    programs: DatabaseBinaries,
-    user: Option<PostgresOsUser>,
-    location: PostgresServerLocation,
+    data: PostgresDataDirectory,
+    address: SocketAddr,
 }
 
 impl TestPostgresServer {
@@ -153,114 +105,36 @@ impl TestPostgresServer {
     pub fn new(
         location: impl Into<PostgresServerLocation>,
         programs: &DatabaseBinaries,
-        user: Option<PostgresOsUser>,
+        user: &PostgresOsUser,
     ) -> Self {
-        Self { programs: programs.clone(), user, location: location.into() }
+        let PostgresServerLocation { data: path, log, address } = location.into();
+        let data = PostgresDataDirectory { programs: programs.postgres.clone(), user: user.clone(), path, log };
+        Self { data, address }
     }
 
-    /// Initializes an empty data directory for each server, with the superuser `postgres`. `initdb` takes a second of
-    /// CPU time, so it runs only for the first server, and the other servers get a copy of the result.
-    pub async fn initialize(servers: &[Self], password: &str) -> Result<(), TestEnvironmentError> {
-        for server in servers {
-            let PostgresServerLocation { data, log, .. } = &server.location;
-            layout::create_directory(data)?;
-            layout::write_file(log, 0o600, "")?;
-            server.chown_to_server_user([data, log])?;
-        }
+    /// Initializes an empty data directory for each server, with the superuser `postgres`.
+    pub fn initialize(servers: &[Self], password: &str) -> anyhow::Result<()> {
         let Some((first, others)) = servers.split_first() else { return Ok(()) };
-        first.initdb(password).await?;
+        first.data.initdb("postgres", Some(password), &[])?;
         // Allow password logins from loopback addresses only.
-        first.write("pg_hba.conf", "host all all 127.0.0.0/8 scram-sha-256\n")?;
-        for other in others {
-            let mut copy = other.as_user("cp");
-            copy.arg("-a").arg(first.location.data.join(".")).arg(&other.location.data);
-            run_to_completion("cp", copy, Duration::from_secs(60)).await?;
-        }
-        for server in servers {
-            let path = server.location.data.join("postgresql.conf");
-            let defaults = fs::read_to_string(&path).map_err(|source| TestEnvironmentError::File {
-                verb: "read",
-                path,
-                source,
-            })?;
-            server.write("postgresql.conf", &(defaults + &configuration(server.location.address)))?;
-        }
-        Ok(())
-    }
-
-    async fn initdb(&self, password: &str) -> Result<(), TestEnvironmentError> {
-        let password_file = self.location.data.with_extension("password");
-        layout::write_file(&password_file, 0o600, password)?;
-        self.chown_to_server_user([&password_file])?;
-        let mut initdb = self.command("initdb");
-        initdb.args(["-U", "postgres", "-A", "scram-sha-256", "-E", "UTF8", "--locale=C.UTF-8", "--no-sync"]);
-        initdb.arg("--no-instructions").arg("--pwfile").arg(&password_file);
-        let result = run_to_completion("initdb", initdb, Duration::from_secs(60)).await;
-        drop(fs::remove_file(&password_file));
-        result.map(drop)
-    }
-
-    /// Changes the owner of `paths` to the user that runs the server.
-    fn chown_to_server_user<const N: usize>(&self, paths: [&PathBuf; N]) -> Result<(), TestEnvironmentError> {
-        let Some(user) = self.user else { return Ok(()) };
-        for path in paths {
-            let result = chown(path, Some(user.uid), Some(user.gid));
-            result.map_err(|source| TestEnvironmentError::File {
-                verb: "change the owner of",
-                path: path.clone(),
-                source,
-            })?;
-        }
-        Ok(())
+        let rules = "host all all 127.0.0.0/8 scram-sha-256\n";
+        fs::write(first.data.path.join("pg_hba.conf"), rules).context("cannot write pg_hba.conf")?;
+        others.iter().try_for_each(|other| other.data.copy_from(&first.data))?;
+        let configure =
+            |Self { data, address }: &Self| data.configure(&address.ip().to_string(), address.port(), SETTINGS);
+        servers.iter().try_for_each(configure)
     }
 
     /// Starts the server and waits until it accepts connections, including any crash recovery.
     pub async fn start(&self) -> Result<(), TestEnvironmentError> {
-        let mut start = self.command("pg_ctl");
-        start.args(["start", "-w", "-s", "-t", "60", "-l"]).arg(&self.location.log);
-        run_to_completion("pg_ctl start", start, Duration::from_secs(70)).await.map(drop)
+        run_to_completion("pg_ctl start", self.data.pg_ctl(&["start"]).into(), CONTROL_TIMEOUT).await.map(drop)
     }
 
     /// Stops the server cleanly with a fast shutdown.
     pub async fn stop(&self) -> Result<(), TestEnvironmentError> {
-        let mut stop = self.command("pg_ctl");
-        stop.args(["stop", "-w", "-s", "-m", "fast", "-t", "60"]);
-        run_to_completion("pg_ctl stop", stop, Duration::from_secs(70)).await.map(drop)
+        let stop = self.data.pg_ctl(&["stop", "-m", "fast"]);
+        run_to_completion("pg_ctl stop", stop.into(), CONTROL_TIMEOUT).await.map(drop)
     }
-
-    fn command(&self, program: &str) -> Command {
-        let mut command = self.as_user(self.programs.postgres_binary(program));
-        command.arg("-D").arg(&self.location.data);
-        command
-    }
-
-    fn as_user(&self, program: impl AsRef<OsStr>) -> Command {
-        let mut command = Command::new(program);
-        command.current_dir(&self.location.data).env_clear().env("LANG", "C.UTF-8").env("PATH", "/usr/bin:/bin");
-        if let Some(user) = self.user {
-            command.uid(user.uid).gid(user.gid);
-        }
-        command
-    }
-
-    fn write(&self, file: &str, text: &str) -> Result<(), TestEnvironmentError> {
-        let path = self.location.data.join(file);
-        fs::write(&path, text).map_err(|source| TestEnvironmentError::File { verb: "write", path, source })
-    }
-}
-
-fn configuration(address: SocketAddr) -> String {
-    format!(
-        "\n# The lab's own.\nlisten_addresses = '{}'\nport = {}\nunix_socket_directories = ''\n\
-         max_connections = 80\nshared_buffers = 32MB\nmax_wal_size = 256MB\nautovacuum_naptime = 20s\n\
-         # Files in the data directory: a killed server leaves nothing in /dev/shm.\n\
-         dynamic_shared_memory_type = mmap\n\
-         # No query here is worth compiling; loading the compiler costs every session more than its query.\n\
-         jit = off\n\
-         fsync = on\nsynchronous_commit = on\nlog_min_messages = warning\nlog_line_prefix = '%m [%p] %d %a '\n",
-        address.ip(),
-        address.port()
-    )
 }
 
 /// Runs a program to completion and returns its output. On failure, the error contains the last lines of the output.

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use baton_test_kit::postgresql::PostgresOsUser;
 use futures::future::try_join_all;
 use rand::RngExt;
 
@@ -14,7 +15,7 @@ use super::{
     appliance::{ApplianceService, ServiceEventLogEntry, read_effects},
     application,
     layout::{self, ApplianceTemplateValues},
-    postgres::{PostgresOsUser, TestPostgresServer},
+    postgres::TestPostgresServer,
     power::ApplianceBootOptions,
     replication::{self, ReplicatedRelations, SlonSyncIntervals, SlonikRunner, SlonyReplicationPair},
     schema, verification,
@@ -27,7 +28,7 @@ use crate::{
 /// Options for building the Horizon appliances.
 #[derive(Debug)]
 pub struct HorizonBuildOptions {
-    /// The root directory. If the lab runs as root, the user `postgres` must be able to enter it.
+    /// The root directory. If the lab runs as root, the servers' OS user must be able to enter it.
     pub directory: PathBuf,
     pub network: LoopbackAddressRange,
     /// The PostgreSQL and Slony binaries.
@@ -62,7 +63,7 @@ pub struct BuildPhaseTimings(pub Vec<(&'static str, Duration)>);
 pub struct SimulatedHorizon {
     options: HorizonBuildOptions,
     appliances: Vec<HorizonAppliance>,
-    user: Option<PostgresOsUser>,
+    user: PostgresOsUser,
     slonik: SlonikRunner,
     passwords: DatabasePasswords,
     timings: BuildPhaseTimings,
@@ -95,10 +96,7 @@ impl SimulatedHorizon {
     pub async fn build(options: HorizonBuildOptions) -> Result<Self, TestEnvironmentError> {
         let mut clock = BuildPhaseStopwatch::start();
         layout::create_directory(&options.directory)?;
-        let user = PostgresOsUser::detect()?;
-        if let Some(user) = user {
-            user.check_access(&options.directory)?;
-        }
+        let user = PostgresOsUser::detect().map_err(TestEnvironmentError::Postgres)?;
         let (registry, swept) = TestProcessRegistry::create(&options.directory)?;
         if swept > 0 {
             tracing::warn!(swept, directory = %options.directory.display(), "killed processes left by a crashed lab");
@@ -114,7 +112,7 @@ impl SimulatedHorizon {
         clock.lap("files");
         let servers: Vec<TestPostgresServer> =
             world.appliances.iter().map(|appliance| world.server(appliance)).collect();
-        TestPostgresServer::initialize(&servers, &world.passwords.superuser).await?;
+        TestPostgresServer::initialize(&servers, &world.passwords.superuser).map_err(TestEnvironmentError::Postgres)?;
         for appliance in &world.appliances {
             world.registry.add_data(&appliance.data())?;
         }
@@ -197,7 +195,7 @@ impl SimulatedHorizon {
 
     /// The database server of an appliance.
     pub fn server(&self, appliance: &HorizonAppliance) -> TestPostgresServer {
-        TestPostgresServer::new(appliance, &self.options.programs, self.user)
+        TestPostgresServer::new(appliance, &self.options.programs, &self.user)
     }
 
     /// Returns the replicated databases in their initial configuration, with appliance A as the Slony origin.

@@ -5,7 +5,7 @@ use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
 use anyhow::{Context as _, Result};
 
 use super::{SimulatedMachine, SimulatedServiceDefinition};
-use crate::processes::TestProcessRegistry;
+use crate::{ports, processes::TestProcessRegistry, shell};
 
 const SCRIPT_MODE: u32 = 0o755;
 const FILE_MODE: u32 = 0o644;
@@ -26,7 +26,8 @@ pub(super) fn write(machine: &SimulatedMachine, helper: &Path, registry: &TestPr
     }
     let substitutions = [
         ("@ROOT@", machine.root.display().to_string()),
-        ("@HELPER@", helper.display().to_string()),
+        ("@HELPER@", shell::quote(helper)),
+        ("@FIRST_PORT@", ports::first_port()),
         ("@REGISTRY@", registry.path().display().to_string()),
         ("@MARK@", registry.mark().to_owned()),
         ("@NAME@", machine.name.clone()),

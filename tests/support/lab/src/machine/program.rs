@@ -23,7 +23,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::service::{ServiceDependency, SimulatedServiceDefinition, SimulatedServiceKind};
-use crate::{site::web_server, sqlserver};
+use crate::{ports, site::web_server, sqlserver};
 
 /// The hidden subcommand that runs a simulated service: `baton-lab machine-service ROOT NAME PART…`. `ROOT` is the
 /// machine's directory and `NAME` is the service. Each `PART` names a sub-service, and is passed so that the name
@@ -89,6 +89,7 @@ async fn serve(root: &Path, name: &str) -> Result<()> {
         }
         SimulatedServiceKind::Application { port, parts, needs, warm_up_ms } => {
             let address = address_of(root)?;
+            let port = ports::actual(port);
             let listener = TcpListener::bind((address, port)).await.with_context(|| format!("listen on {port}"))?;
             record_start(root, name)?;
             let application =

@@ -5,18 +5,22 @@
 
 use std::{
     fs,
-    os::unix::fs::{PermissionsExt as _, chown},
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Command,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result, ensure};
+use baton_test_kit::postgresql::{PostgresDataDirectory, PostgresOsUser, run};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio_postgres::{Client, NoTls};
 
-use crate::processes::{self, ProcessInfo, kill_until_gone, registry, table};
+use crate::{
+    processes::{self, ProcessInfo, kill_until_gone, registry, table},
+    shell::quote,
+};
 
 /// Timeout for a server to exit or for its standbys to catch up.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,8 +32,7 @@ pub struct PostgresServer {
     pub address: String,
     pub port: u16,
     pub home: PathBuf,
-    /// The directory of PostgreSQL's programs.
-    programs: PathBuf,
+    files: PostgresDataDirectory,
     scripts: PathBuf,
 }
 
@@ -44,7 +47,7 @@ pub struct PostgresServerOptions {
 
 impl PostgresServer {
     pub fn data(&self) -> PathBuf {
-        self.home.join("data")
+        self.files.path.clone()
     }
 
     /// Returns the server's data directory and service name, in the JSON form that runbook steps use to identify a
@@ -82,7 +85,7 @@ impl PostgresServer {
 
     /// The last lines of the server log.
     pub fn log_tail(&self) -> String {
-        let log = fs::read_to_string(self.home.join("log")).unwrap_or_default();
+        let log = fs::read_to_string(&self.files.log).unwrap_or_default();
         let lines: Vec<&str> = log.lines().rev().take(5).collect();
         format!("last log lines of {}: {}", self.name, lines.into_iter().rev().collect::<Vec<_>>().join(" | "))
     }
@@ -229,14 +232,9 @@ impl PostgresServer {
         }
     }
 
-    /// Runs a PostgreSQL binary as the `postgres` user.
+    /// Runs a PostgreSQL binary as the server's OS user.
     pub fn postgres(&self, program: &str, arguments: &[&str]) -> Result<String> {
-        let mut command = Command::new("runuser");
-        command.args(["-u", "postgres", "--"]).arg(self.programs.join(program)).args(arguments);
-        let output = command.current_dir("/").stdin(Stdio::null()).output().context("start runuser")?;
-        let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        ensure!(output.status.success(), "{program} {arguments:?}: {}: {}", output.status, stderr.trim());
-        Ok(stdout.into_owned())
+        run(self.files.user.command(self.files.programs.join(program)).args(arguments))
     }
 
     /// Replaces the data directory with a base backup of `upstream`, and starts as its standby under this server's
@@ -264,52 +262,33 @@ impl PostgresServer {
     /// which can write connection options that an older server does not understand.
     fn follow(&self, upstream: &str) -> Result<()> {
         let upstream = format!("primary_conninfo = '{upstream}'\n");
-        if self.version()? < 12 {
+        if self.files.version()? < 12 {
             let file = self.data().join("recovery.conf");
             fs::write(&file, format!("standby_mode = 'on'\n{upstream}")).context("write recovery.conf")?;
-            return chown_to_postgres(&file);
+            return self.files.user.chown(&file);
         }
-        let file = self.data().join("postgresql.auto.conf");
-        let existing = fs::read_to_string(&file).context("read postgresql.auto.conf")?;
-        fs::write(&file, existing + &upstream).context("write postgresql.auto.conf")?;
+        self.files.append("postgresql.auto.conf", &upstream)?;
         let signal = self.data().join("standby.signal");
         fs::write(&signal, "").context("write standby.signal")?;
-        chown_to_postgres(&signal)
-    }
-
-    /// The server's major version.
-    fn version(&self) -> Result<u32> {
-        let version = fs::read_to_string(self.data().join("PG_VERSION")).context("read PG_VERSION")?;
-        version.trim().parse().with_context(|| format!("invalid PG_VERSION: {version:?}"))
+        self.files.user.chown(&signal)
     }
 
     fn configure(&self, fsync: bool) -> Result<()> {
-        let file = self.data().join("postgresql.conf");
-        let existing = fs::read_to_string(&file)?;
-        let version = self.version()?;
-        // `wal_keep_size` replaced `wal_keep_segments` in PostgreSQL 13, and `jit` exists only from PostgreSQL 11.
-        let log = if version < 13 { "wal_keep_segments = 16" } else { "wal_keep_size = 256MB" };
-        let compiler = if version < 11 { "" } else { "jit = off" };
-        let overrides = format!(
-            "\nlisten_addresses = '{}'\nport = {}\nunix_socket_directories = '{}'\nfsync = {fsync}\nshared_buffers = 32MB\n\
-             max_connections = 50\n{log}\ndynamic_shared_memory_type = mmap\n{compiler}\n\
-             wal_retrieve_retry_interval = 100ms\n",
-            self.address,
-            self.port,
+        // `wal_keep_size` replaced `wal_keep_segments` in PostgreSQL 13.
+        let log = if self.files.version()? < 13 { "wal_keep_segments = 16" } else { "wal_keep_size = 256MB" };
+        let settings = format!(
+            "unix_socket_directories = '{}'\nfsync = {fsync}\nmax_connections = 50\n{log}\n\
+             wal_retrieve_retry_interval = 100ms",
             self.home.display()
         );
-        // Append the overrides. A copied `postgresql.conf` also contains the upstream's settings, and PostgreSQL uses
-        // the last occurrence of each.
-        fs::write(&file, existing + &overrides).context("write postgresql.conf")
+        self.files.configure(&self.address, self.port, &settings)
     }
 
     fn write_script(&self) -> Result<()> {
-        let control = format!(
-            "runuser -u postgres -- {}/pg_ctl -D {} -l {}/log -w -t 60",
-            self.programs.display(),
-            self.data().display(),
-            self.home.display()
-        );
+        let (user, pg_ctl) = (&self.files.user, self.files.pg_ctl(&[]));
+        let switch = if user.is_current { String::new() } else { format!("runuser -u {} -- ", user.role()) };
+        let words: Vec<String> = std::iter::once(pg_ctl.get_program()).chain(pg_ctl.get_args()).map(quote).collect();
+        let control = switch + &words.join(" ");
         let text = format!(
             "#!/bin/sh\ncd /\ncase $1 in\nstart) {control} start >/dev/null 2>&1 </dev/null ;;\n\
              stop) {control} -m fast stop >/dev/null 2>&1 </dev/null; exit 0 ;;\nstatus) {control} status ;;\nesac\n"
@@ -320,49 +299,54 @@ impl PostgresServer {
     }
 }
 
-/// The UID and GID of the `postgres` user.
+/// The UID and GID of the servers' OS user.
 pub fn account() -> Result<(u32, u32)> {
-    let accounts = fs::read_to_string("/etc/passwd")?;
-    let line = accounts.lines().find(|line| line.starts_with("postgres:")).context("user postgres does not exist")?;
-    let mut numbers = line.split(':').skip(2).map(str::parse::<u32>);
-    let (Some(Ok(uid)), Some(Ok(gid))) = (numbers.next(), numbers.next()) else {
-        anyhow::bail!("cannot parse the UID and GID of user postgres: {line}");
-    };
-    Ok((uid, gid))
+    PostgresOsUser::detect().map(|user| (user.uid, user.gid))
 }
 
+/// Gives a file to the servers' OS user.
 pub fn chown_to_postgres(path: &Path) -> Result<()> {
-    let (uid, gid) = account()?;
-    chown(path, Some(uid), Some(gid)).with_context(|| format!("chown {} to postgres", path.display()))
+    PostgresOsUser::detect()?.chown(path)
 }
 
-/// Creates and starts the servers under the given directory, which must be accessible to the `postgres` user. The
+/// Creates and starts the servers under the given directory, which must be accessible to their OS user. The
 /// standbys stream from the first server, each under its own name.
 pub async fn build(directory: &Path, options: &PostgresServerOptions) -> Result<Vec<PostgresServer>> {
     let directory = directory.canonicalize()?;
-    let scripts = directory.join("init.d");
+    let (scripts, user) = (directory.join("init.d"), PostgresOsUser::detect()?);
     fs::create_dir_all(&scripts)?;
     let of = |(name, address, port): &(String, String, u16)| PostgresServer {
         name: name.clone(),
         address: address.clone(),
         port: *port,
         home: directory.join(name),
-        programs: options.programs.clone(),
+        files: PostgresDataDirectory {
+            programs: options.programs.clone(),
+            user: user.clone(),
+            path: directory.join(name).join("data"),
+            log: directory.join(name).join("log"),
+        },
         scripts: scripts.clone(),
     };
     let servers: Vec<PostgresServer> = options.endpoints.iter().map(of).collect();
     for server in &servers {
         fs::create_dir_all(&server.home)?;
-        chown_to_postgres(&server.home)?;
+        user.chown(&server.home)?;
         server.write_script()?;
     }
     let (first, others) = servers.split_first().context("at least one server is required")?;
-    let data = first.data().display().to_string();
-    first.postgres("initdb", &["-D", &data, "-U", "postgres", "-A", "trust", "-k", "--no-sync"])?;
-    let hba = "local all postgres peer\nhost all all 127.0.0.0/8 trust\nhost replication all 127.0.0.0/8 trust\n";
+    first.files.initdb("postgres", None, &["--data-checksums"])?;
+    // Agents log in at the socket with the role of the OS user. Peer authentication needs that role to be its name.
+    let (role, method) = (user.role(), if user.name.is_some() { "peer" } else { "trust" });
+    let hba = format!(
+        "local all \"{role}\" {method}\nhost all all 127.0.0.0/8 trust\nhost replication all 127.0.0.0/8 trust\n"
+    );
     fs::write(first.data().join("pg_hba.conf"), hba)?;
     first.configure(options.fsync)?;
     first.run_init_script("start")?;
+    if role != "postgres" {
+        first.run(&format!("CREATE ROLE \"{role}\" SUPERUSER LOGIN")).await?;
+    }
     for server in others {
         server.copy_from(first, options.fsync)?;
     }

@@ -21,6 +21,8 @@ use tokio::{
 };
 use tokio_postgres::{Client, NoTls};
 
+use crate::ports;
+
 pub const PORT: u16 = 8080;
 pub const TABLE: &str = "web_orders";
 /// Paths within the machine's directory.
@@ -58,7 +60,8 @@ pub async fn serve(
     let settings = serde_json::from_slice(&fs::read(root.join(SETTINGS_FILE))?).context("cannot parse the settings")?;
     let log = File::options().create(true).append(true).open(root.join(DATABASE_LOG))?;
     let mut server = WebServer { settings, client: None, log };
-    let listener = TcpListener::bind((address, PORT)).await.with_context(|| format!("cannot listen on port {PORT}"))?;
+    let port = ports::actual(PORT);
+    let listener = TcpListener::bind((address, port)).await.with_context(|| format!("cannot listen on port {port}"))?;
     started()?;
     server.log_database_state().await?;
     loop {

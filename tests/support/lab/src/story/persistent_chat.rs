@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::{RunOutputVerbosity, RunSummary, ScenarioReporter, command};
 use crate::{
     persistent_chat::{
-        COMPLIANCE, DATABASE, GROUP, PersistentChatLab, PersistentChatSite, log_backups::is_unbroken_chain,
+        CHAT_PORT, COMPLIANCE, DATABASE, GROUP, PersistentChatLab, PersistentChatSite, log_backups::is_unbroken_chain,
     },
     sqlserver::{SqlServerWriter, control::LogShippingJobType},
 };
@@ -74,7 +74,7 @@ pub async fn run_scenario(
     let run = start_run(chat, reporter, &[["failover", GROUP].as_slice(), &reason].concat())?;
     let view = follow(chat, reporter, show, &run)?;
     let answers = view["phase"] == "halted"
-        && first_failure(&view).contains(&format!("{}:5041", chat.fleet.machine(&dead.chat()[0]).address));
+        && first_failure(&view).contains(&chat.fleet.machine(&dead.chat()[0]).at(CHAT_PORT).to_string());
     reporter.check("the failover halts while a chat service still responds", answers, first_failure(&view));
     let untouched = chat.restore_history(new, DATABASE)?.len() == applied_before
         && chat.shipped_to(new)?.is_some()

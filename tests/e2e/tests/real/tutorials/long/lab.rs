@@ -6,7 +6,6 @@ use anyhow::{Context as _, Result, ensure};
 use baton_lab::{
     horizon::find_lab_binary,
     processes::{TestChildProcess, TestProcessRegistry},
-    virtual_host,
 };
 use baton_system_tests::{CommandOutput, code_blocks::read_code_blocks};
 use baton_test_kit::poll::poll_until;
@@ -16,10 +15,6 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[test]
 fn lab_tutorial_works_as_printed() -> Result<()> {
-    // The lab needs root, like a virtual host.
-    if !virtual_host::is_supported() {
-        return Ok(());
-    }
     let (directory, program) = (tempfile::tempdir()?, find_lab_binary().context("baton-lab is not built")?);
     fs::create_dir(directory.path().join("target"))?;
     symlink(program.parent().context("a directory")?, directory.path().join("target/lab"))?;

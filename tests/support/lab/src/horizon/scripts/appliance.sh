@@ -6,10 +6,11 @@ DB_PORT='@PORT@'
 DATABASES='@DATABASES@'
 AV_DATABASE='@AV_DATABASE@'
 SLON_OPTIONS='@SLON_OPTIONS@'
-SLON='@SLON@'
-PSQL='@PSQL@'
-HELPER='@HELPER@'
+SLON=@SLON@
+PSQL=@PSQL@
+HELPER=@HELPER@
 REGISTRY='@REGISTRY@'
+export BATON_LAB_FIRST_PORT='@FIRST_PORT@'
 # These two mark everything that is started from here as this appliance's, and children inherit them.
 BATON_LAB_WORLD='@MARK@'
 BATON_LAB_APPLIANCE='@NAME@'
