@@ -1,20 +1,12 @@
 //! Tests the SQL probe against a real PostgreSQL server: an expected result, an unexpected result, and a stopped
 //! server.
 
-use std::{
-    fs,
-    net::TcpListener,
-    os::unix::{fs::chown, process::CommandExt},
-    path::{Path, PathBuf},
-    process::{Command, Stdio},
-    sync::Arc,
-    time::Duration,
-};
+use std::{net::TcpListener, path::Path, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use baton_agent_actions::{
     action::{ActionContext, ActionContextOptions, ActionFailure, bind},
-    host::{HostServiceEnvironment, users},
+    host::HostServiceEnvironment,
     policy::Policy,
     probe::{HealthProbe, ProbeResult},
     secrets::{Secret, SecretProvider},
@@ -24,6 +16,7 @@ use baton_model::{
     ids::{StepId, TaskId},
     outcome::{DryRunObservation, Fault},
 };
+use baton_test_kit::postgresql::PostgresDataDirectory;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -64,63 +57,28 @@ fn context_of(step: Option<&str>) -> ActionContext {
 
 /// A PostgreSQL server that is stopped when the test ends.
 struct TestPostgresServer {
-    home: tempfile::TempDir,
+    data: PostgresDataDirectory,
     port: u16,
-}
-
-fn program(name: &str) -> PathBuf {
-    let versions = fs::read_dir("/usr/lib/postgresql").expect("PostgreSQL's server programs are installed");
-    let mut found: Vec<PathBuf> = versions.flatten().map(|version| version.path().join("bin").join(name)).collect();
-    found.retain(|path| path.exists());
-    found.sort();
-    found.pop().expect("PostgreSQL's server programs are installed")
+    _home: tempfile::TempDir,
 }
 
 impl TestPostgresServer {
     fn start() -> Self {
         let home = tempfile::tempdir().expect("a directory");
-        let mut server = Self { home, port: 0 };
-        if let Some(owner) = server.owner() {
-            chown(server.home.path(), Some(owner.0), Some(owner.1)).expect("to be root");
-        }
-        server.run("initdb", &["-U", "dm", "-A", "trust", "--no-sync"]);
+        let data = PostgresDataDirectory::below(home.path()).expect("PostgreSQL");
+        data.user.chown(home.path()).expect("the server's own directory");
+        data.initdb("dm", None, &[]).expect("initdb");
         let port = TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("a port").port();
-        server.port = port;
-        let options = format!(
-            "-c listen_addresses=127.0.0.1 -c port={port} -c unix_socket_directories= -c fsync=off -c dynamic_shared_memory_type=mmap"
-        );
-        server.run("pg_ctl", &["start", "-w", "-s", "-t", "60", "-o", &options]);
-        server
-    }
-
-    /// The user who runs the server, because PostgreSQL refuses to run as root.
-    fn owner(&self) -> Option<(u32, u32)> {
-        if !rustix::process::geteuid().is_root() {
-            return None;
-        }
-        let user = users::by_name("nobody").expect("the user nobody exists");
-        Some((user.uid, user.gid))
-    }
-
-    fn run(&self, name: &str, arguments: &[&str]) {
-        let mut command = Command::new(program(name));
-        command.arg("-D").arg(self.home.path().join("data")).args(arguments).current_dir(self.home.path());
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        if let Some((uid, gid)) = self.owner() {
-            command.uid(uid).gid(gid);
-        }
-        assert!(command.status().expect("it starts").success(), "{name} {arguments:?}");
+        data.configure("127.0.0.1", port, "fsync = off").expect("configured");
+        data.start().expect("it starts");
+        Self { data, port, _home: home }
     }
 }
 
 impl Drop for TestPostgresServer {
     fn drop(&mut self) {
-        let _ = Command::new(program("pg_ctl"))
-            .args(["stop", "-m", "immediate", "-D"])
-            .arg(self.home.path().join("data"))
-            .uid(self.owner().map_or(rustix::process::getuid().as_raw(), |owner| owner.0))
-            .stdout(Stdio::null())
-            .status();
+        // This fails if the test has already stopped the server.
+        let _ = self.data.pg_ctl(&["stop", "-m", "immediate"]).output();
     }
 }
 

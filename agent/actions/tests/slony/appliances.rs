@@ -4,12 +4,8 @@
 use std::{
     fs,
     net::TcpListener,
-    os::unix::{
-        fs::{PermissionsExt, chown},
-        process::CommandExt,
-    },
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -23,7 +19,7 @@ use baton_model::{
     action::Action,
     outcome::{DryRunObservation, Fault},
 };
-use baton_test_kit::poll::block_until;
+use baton_test_kit::{poll::block_until, postgresql::PostgresDataDirectory};
 use serde_json::{Value, json};
 use tokio_postgres::{Client, NoTls};
 use tokio_util::sync::CancellationToken;
@@ -36,7 +32,7 @@ pub struct SlonyTestServer {
     pub address: &'static str,
     pub port: u16,
     home: PathBuf,
-    owner: (u32, u32),
+    data: PostgresDataDirectory,
 }
 
 pub struct SlonyFixture {
@@ -54,61 +50,15 @@ impl SecretProvider for EmptySecretProvider {
     }
 }
 
-fn postgres(program: &str) -> PathBuf {
-    let mut versions: Vec<PathBuf> =
-        glob::glob(&format!("/usr/lib/postgresql/*/bin/{program}")).expect("a pattern").flatten().collect();
-    versions.sort();
-    versions.pop().expect("PostgreSQL's server programs are installed")
-}
-
 impl SlonyTestServer {
-    fn new(name: &'static str, address: &'static str, home: &Path, owner: (u32, u32)) -> Self {
+    fn new(name: &'static str, address: &'static str, home: &Path) -> Self {
         let port = TcpListener::bind((address, 0)).and_then(|socket| socket.local_addr()).expect("a free port").port();
         let home = home.join(name);
-        fs::create_dir(&home).expect("a directory");
-        chown(&home, Some(owner.0), Some(owner.1)).expect("to be root");
-        Self { name, address, port, home, owner }
-    }
-
-    fn run(&self, program: &str, arguments: &[&str]) {
-        let mut command = Command::new(postgres(program));
-        command.arg("-D").arg(self.home.join("data")).args(arguments).current_dir(&self.home).stdin(Stdio::null());
-        let log = fs::File::create(self.home.join("said.log")).expect("a file");
-        command.stdout(log.try_clone().expect("a file")).stderr(log).uid(self.owner.0).gid(self.owner.1);
-        let status = command.status().expect("it starts");
-        assert!(
-            status.success(),
-            "{program} {arguments:?}: {}{}",
-            fs::read_to_string(self.home.join("said.log")).expect("a file"),
-            fs::read_to_string(self.home.join("postgres.log")).unwrap_or_default()
-        );
-    }
-
-    fn initdb(&self) {
-        let password = self.home.join("password");
-        fs::write(&password, PASSWORD).expect("a file");
-        chown(&password, Some(self.owner.0), Some(self.owner.1)).expect("to be root");
-        self.run(
-            "initdb",
-            &["-U", "slony", "-A", "scram-sha-256", "--no-sync", "--pwfile", &password.display().to_string()],
-        );
-    }
-
-    /// Copies the other server's data directory, which saves the second of CPU time that `initdb` would take.
-    fn copy(&self, other: &Self) {
-        let mut copy = Command::new("cp");
-        copy.arg("-a").arg(other.home.join("data")).arg(&self.home).uid(self.owner.0).gid(self.owner.1);
-        assert!(copy.status().expect("it starts").success(), "{copy:?}");
+        Self { name, address, port, data: PostgresDataDirectory::below(&home).expect("PostgreSQL"), home }
     }
 
     fn configure_and_start(&self) {
-        let settings = format!(
-            "listen_addresses = '{}'\nport = {}\nunix_socket_directories = ''\nfsync = off\nshared_buffers = 16MB\nmax_connections = 60\n\
-             dynamic_shared_memory_type = mmap\njit = off\n",
-            self.address, self.port
-        );
-        let file = self.home.join("data/postgresql.conf");
-        fs::write(&file, fs::read_to_string(&file).expect("it is there") + &settings).expect("written");
+        self.data.configure(self.address, self.port, "fsync = off\nmax_connections = 60").expect("configured");
         let pgpass = self.home.join("pgpass");
         let escaped = PASSWORD.replace('\\', "\\\\").replace(':', "\\:");
         fs::write(&pgpass, format!("*:*:*:slony:{escaped}\n")).expect("a file");
@@ -137,10 +87,7 @@ impl SlonyTestServer {
     }
 
     pub fn start(&self) {
-        self.run(
-            "pg_ctl",
-            &["start", "-w", "-s", "-t", "60", "-l", &self.home.join("postgres.log").display().to_string()],
-        );
+        self.data.start().expect("it starts");
     }
 
     fn postmaster(&self) -> Option<i32> {
@@ -207,21 +154,13 @@ impl SlonyFixture {
     pub async fn start() -> Self {
         let home = tempfile::Builder::new().prefix("baton-slony-").tempdir().expect("a directory");
         fs::set_permissions(home.path(), fs::Permissions::from_mode(0o755)).expect("permissions");
-        let accounts = fs::read_to_string("/etc/passwd").expect("accounts");
-        let fields: Vec<&str> = accounts
-            .lines()
-            .find(|line| line.starts_with("postgres:"))
-            .expect("the user postgres")
-            .split(':')
-            .collect();
-        let owner = (fields[2].parse().expect("a number"), fields[3].parse().expect("a number"));
         let fixture = Self {
-            a: SlonyTestServer::new("A", "127.0.21.1", home.path(), owner),
-            b: SlonyTestServer::new("B", "127.0.21.2", home.path(), owner),
+            a: SlonyTestServer::new("A", "127.0.21.1", home.path()),
+            b: SlonyTestServer::new("B", "127.0.21.2", home.path()),
             home,
         };
-        fixture.a.initdb();
-        fixture.b.copy(&fixture.a);
+        fixture.a.data.initdb("slony", Some(PASSWORD), &[]).expect("initdb");
+        fixture.b.data.copy_from(&fixture.a.data).expect("a copy");
         std::thread::scope(|scope| {
             scope.spawn(|| fixture.a.configure_and_start());
             scope.spawn(|| fixture.b.configure_and_start());
