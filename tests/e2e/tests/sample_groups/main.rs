@@ -1,7 +1,7 @@
 //! The sample groups in `deploy/samples`, on real MariaDB and Redis servers, and the policies of the products' examples.
 
 mod mariadb;
-mod mariadb_servers;
+mod mariadb_pair;
 mod policies;
 mod redis;
 mod sample_group;

@@ -4,7 +4,7 @@
 use baton_system_tests::eventually;
 use rustix::process::Signal;
 
-use crate::{mariadb_servers::MariaDbPair, sample_group::assert_exit};
+use crate::{mariadb_pair::MariaDbPair, sample_group::assert_exit};
 
 /// Replica faults to inject. Each case holds a name, the SQL to run on the replica, the replication state that `baton
 /// status` must show, and a substring of the reason shown.

@@ -13,6 +13,7 @@ pub mod installation;
 pub mod isolation;
 pub mod ledger;
 pub mod machine;
+pub mod mariadb;
 pub mod namespaces;
 pub mod packages;
 pub mod persistent_chat;

@@ -131,6 +131,11 @@ impl PostgresWriteClients {
         self.acks().iter().filter(|ack| ack.server == server).map(|ack| ack.number).collect()
     }
 
+    /// When this server first acknowledged a write after `since`.
+    pub fn first_ack_since(&self, server: usize, since: Instant) -> Option<Instant> {
+        self.acks().iter().filter(|ack| ack.server == server).map(|ack| ack.at).find(|at| *at > since)
+    }
+
     /// When the first of these writes was acknowledged.
     pub fn first_of(&self, numbers: &BTreeSet<i64>) -> Option<Instant> {
         self.acks().iter().filter(|ack| numbers.contains(&ack.number)).map(|ack| ack.at).min()
