@@ -54,6 +54,16 @@ pub trait RunObserver<W: ?Sized> {
         bail!("the run halted: {reason}")
     }
 
+    /// Whether to abort the halted run instead of retrying it. Called after [`Self::on_halt`].
+    fn should_abort(&self, _world: &W) -> bool {
+        false
+    }
+
+    /// Called when the run has ended without success. Returns the name of a run that repeats it, which is driven next.
+    async fn on_failure(&mut self, _world: &mut W, run: &str, view: &Value) -> Result<String> {
+        bail!("{run}: {}", summarize_run(view))
+    }
+
     /// Called on every iteration of the driver loop.
     async fn on_tick(&mut self, _world: &mut W, _way: &RunExecutionTrace) -> Result<()> {
         Ok(())
@@ -75,7 +85,7 @@ pub struct RunExecutionTrace {
     pub begun: BTreeSet<String>,
     pub ended: BTreeSet<String>,
     pub asked: BTreeSet<String>,
-    /// The reason for each halt of the run.
+    /// The reason for each halt of the run, and for each repetition.
     pub halts: Vec<String>,
     pub view: Value,
 }
@@ -109,7 +119,7 @@ pub async fn drive<W: ClusterEnvironment + ?Sized>(
     timeout: Duration,
     observer: &mut impl RunObserver<W>,
 ) -> Result<RunExecutionTrace> {
-    let (started, mut trace) = (Instant::now(), RunExecutionTrace::default());
+    let (started, mut trace, mut run) = (Instant::now(), RunExecutionTrace::default(), run.to_owned());
     let (mut pending_poll, mut schedule) = (None, RunPollSchedule::from(started));
     // Status polls fail while the cluster has no leader, and are repeated. Keep the last error to show it if the run
     // times out.
@@ -125,13 +135,13 @@ pub async fn drive<W: ClusterEnvironment + ?Sized>(
             schedule.record_activity(Instant::now());
         }
         for event in &log_event {
-            if record_event(&mut trace, run, event) {
+            if record_event(&mut trace, &run, event) {
                 observer.on_event(world, event).await?;
             }
         }
         observer.on_tick(world, &trace).await?;
         if pending_poll.is_none() && schedule.is_due(Instant::now()) {
-            pending_poll = Some(poll_run(world.cluster(), run));
+            pending_poll = Some(poll_run(world.cluster(), &run));
         }
         if log_event.is_empty()
             && let Some(polled) = pending_poll.take_if(|pending_poll| pending_poll.is_finished())
@@ -142,16 +152,20 @@ pub async fn drive<W: ClusterEnvironment + ?Sized>(
                 Ok(view) => {
                     trace.view = view;
                     if trace.view["over"] == true {
-                        ensure!(trace.view["phase"] == "succeeded", "{run}: {}", summarize_run(&trace.view));
                         // Process the events logged since the last poll.
                         for event in events.read_events()? {
-                            if record_event(&mut trace, run, &event) {
+                            if record_event(&mut trace, &run, &event) {
                                 observer.on_event(world, &event).await?;
                             }
                         }
-                        return Ok(trace);
+                        if trace.view["phase"] == "succeeded" {
+                            return Ok(trace);
+                        }
+                        trace.halts.push(halt_reason(&trace.view));
+                        run = observer.on_failure(world, &run, &trace.view).await?;
+                        continue;
                     }
-                    match respond_as_operator(world, run, &mut trace, observer).await? {
+                    match respond_as_operator(world, &run, &mut trace, observer).await? {
                         // The run has resumed and may prompt again immediately, so reset the poll interval.
                         Ok(true) => schedule.record_activity(Instant::now()),
                         Ok(false) => {}
@@ -203,12 +217,13 @@ async fn respond_as_operator<W: ClusterEnvironment + ?Sized>(
     trace: &mut RunExecutionTrace,
     observer: &mut impl RunObserver<W>,
 ) -> Result<Result<bool>> {
-    if trace.view["phase"] == "halted" {
+    if trace.view["phase"] == "halted" || trace.view["phase"] == "abort halted" {
         let reason = halt_reason(&trace.view);
         trace.halts.push(reason.clone());
         ensure!(trace.halts.len() < HALTS_MAX, "{run} halted too many times: {:#?}", trace.halts);
         observer.on_halt(world, &reason).await?;
-        return Ok(world.cluster().json(&["retry", run, "--reason", "mended"]).map(|_| true));
+        let command = if observer.should_abort(world) { "abort" } else { "retry" };
+        return Ok(world.cluster().json(&[command, run, "--reason", "mended"]).map(|_| true));
     }
     let waiting = trace.view["steps"].as_array().into_iter().flatten().find(|step| step["state"] == "waiting");
     let Some(step) = waiting.and_then(|step| step["id"].as_str()).map(str::to_owned) else { return Ok(Ok(false)) };
@@ -248,11 +263,16 @@ fn poll_run(cluster: &TestBatonCluster, run: &str) -> JoinHandle<Result<Value>> 
     })
 }
 
-/// Returns the reason for a halt, with every task's error.
-fn halt_reason(view: &Value) -> String {
+/// Returns the tasks of a run that have an error, given the JSON output of `baton show`.
+pub fn failed_tasks(view: &Value) -> Vec<&Value> {
     let steps = view["steps"].as_array().into_iter().flatten();
     let tasks = steps.flat_map(|step| step["tasks"].as_array().into_iter().flatten());
-    let faults = tasks.filter(|task| !task["fault"].is_null()).map(|task| task["fault"].to_string());
+    tasks.filter(|task| !task["fault"].is_null()).collect()
+}
+
+/// Returns the reason why a run has halted or failed, with every task's error.
+pub fn halt_reason(view: &Value) -> String {
+    let faults = failed_tasks(view).into_iter().map(|task| task["fault"].to_string());
     format!("{} {}", view["why"].as_str().unwrap_or_default(), faults.collect::<Vec<_>>().join("; "))
 }
 

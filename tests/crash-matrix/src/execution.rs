@@ -18,14 +18,14 @@ use baton_test_kit::poll::poll_until;
 use crate::{
     cell::{CrashFreeBaselineRun, CrashTestPhaseDurations, CrashTestVerdict},
     crash_target::{CrashTiming, ProcessToCrash},
-    drive::{RunExecutionTrace, RunObserver, drive, start_run, step_count},
+    drive::{RunExecutionTrace, RunObserver, drive, step_count},
     end_state::ObservedEndState,
     environment::CrashTestEnvironment,
     injector::wait_for_leader,
     injector_set::CrashInjectorSet,
     limits::{FAST_ELECTION_CONFIG, RUN_TIMEOUT, SHORT_TIMEOUT, STABILIZE_TIMEOUT, STALL_TIMEOUT},
     log_events::ClusterLogReader,
-    procedure::{CrashTestBinaries, DynRunbookFixture, ShippedRunbook},
+    procedure::{CrashTestBinaries, DynRunbookFixture, ShippedRunbook, start_fixture_run},
     run_checks::{baseline_deviations, mistimed_kills},
     series::CrashTestRun,
 };
@@ -197,6 +197,7 @@ async fn run_with_crashes(
     verdicts: &mut [CrashTestVerdict],
     spent: &mut CrashTestPhaseDurations,
 ) -> Result<bool> {
+    world.prepare_for_kills(test_run.party)?;
     // Speed up leader elections, unless the group uses a lease and the kills can disconnect agents from the
     // coordinators. In that case, a delayed election could let the lease expire, and the agent would stop a component.
     if !(world.has_lease() && test_run.party.can_isolate_agents()) {
@@ -237,10 +238,13 @@ async fn run_with_crashes(
     let waits = Instant::now();
     let wanted = wanted()?;
     let waited = waits.elapsed().as_secs_f64();
-    fail_all(verdicts, &baseline_deviations(test_run.party, &trace, &wanted));
-    let more = poll_until(SHORT_TIMEOUT, "list of runs", || self::run_count(world))? - runs;
-    if more != 1 {
-        fail_all(verdicts, &[format!("expected one run, but {more} were started")]);
+    // Undo steps, conditional steps and the operator's other runs have no counterpart in the baseline.
+    if test_run.party != ProcessToCrash::Database || !world.needs_operator_after_database_crash() {
+        fail_all(verdicts, &baseline_deviations(test_run.party, &trace, &wanted));
+        let more = poll_until(SHORT_TIMEOUT, "list of runs", || self::run_count(world))? - runs;
+        if more != 1 {
+            fail_all(verdicts, &[format!("expected one run, but {more} were started")]);
+        }
     }
     let tolerances = world.tolerances(test_run.party);
     let end = wait_until_stable(world, |state| state.differences(&wanted.end_state, tolerances)).await?;
@@ -291,12 +295,6 @@ async fn wait_until_stable(
 fn run_count(world: &DynRunbookFixture) -> Result<usize> {
     let runs = world.cluster().json(&["runs", world.group()])?;
     Ok(runs.as_array().context("a list of runs")?.len())
-}
-
-/// Starts the run as an operator would, and returns its name.
-fn start_fixture_run(world: &DynRunbookFixture) -> Result<String> {
-    let args = world.start_args();
-    start_run(world.cluster(), &args.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 /// Starts the run in a test that kills the CLI. Launches the CLI repeatedly, and lets it live a little longer each time

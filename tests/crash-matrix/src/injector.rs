@@ -11,19 +11,22 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use baton_lab::cluster::TestBatonCluster;
+use baton_lab::cluster::{TestBatonCluster, poll_until};
 use serde_json::Value;
 
 use crate::{
     agent_log::AgentLogExcerpt,
     crash_target::{CrashTiming, ProcessToCrash},
-    drive::{RunExecutionTrace, RunObserver},
+    drive::{RunExecutionTrace, RunObserver, halt_reason, summarize_run},
     limits::{DATABASE_DOWNTIME, SHORT_TIMEOUT},
     log::LoggedTaskId,
     log_events::ClusterLogEvent,
-    procedure::DynRunbookFixture,
+    procedure::{DynRunbookFixture, start_fixture_run},
     run_checks::InjectedProcessKills,
 };
+
+/// How often a halted run is retried with all servers up, before the operator aborts it.
+const RETRIES_BEFORE_ABORT: usize = 2;
 
 /// Kills and restarts one kind of process at a chosen moment of every step.
 #[derive(Debug)]
@@ -42,6 +45,10 @@ pub struct CrashInjector {
     down_database: Option<KilledDatabaseServer>,
     /// All database servers killed so far.
     killed: BTreeSet<String>,
+    /// The number of halts since a database server was last killed.
+    halts_since_kill: usize,
+    /// Whether a database server was killed since the run was last started or repeated.
+    has_killed_in_run: bool,
     watcher: Option<Child>,
 }
 
@@ -82,6 +89,8 @@ impl CrashInjector {
             awaited: Vec::new(),
             down_database: None,
             killed: BTreeSet::new(),
+            halts_since_kill: 0,
+            has_killed_in_run: false,
             watcher: None,
         }
     }
@@ -92,13 +101,17 @@ impl CrashInjector {
         self.killed.extend(machines.iter().cloned());
     }
 
-    /// Cleans up after the run by restarting a database server that is still down.
+    /// Cleans up after the run by restarting a database server that is still down, and repairing what its crash
+    /// has left for the operator.
     ///
     /// The kills may also have disconnected an agent from the coordinators, which makes the agent stop its components.
     /// Such a component is restarted too, but only if it was stopped after the last runbook step that checks it.
     pub async fn finish(&mut self, world: &mut DynRunbookFixture, view: &Value) -> Result<()> {
         if let Some(down) = self.down_database.take() {
             world.start_database(&down.machine).await?;
+        }
+        if !self.killed.is_empty() {
+            world.repair_after_database_crash(view).await.context("repair the group after the run")?;
         }
         let pending = world.pending_statement_crashes()?;
         ensure!(pending.is_empty(), "the run never executed these statements, so no server died in them: {pending:?}");
@@ -148,6 +161,7 @@ impl CrashInjector {
                     return Ok(());
                 }
                 self.killed.insert(machine.clone());
+                (self.halts_since_kill, self.has_killed_in_run) = (0, true);
                 self.down_database = Some(KilledDatabaseServer { machine, since: Instant::now(), again });
             }
             ProcessToCrash::CommandLine => {
@@ -211,12 +225,8 @@ impl CrashInjector {
     async fn restart_database(&mut self, world: &mut DynRunbookFixture) -> Result<()> {
         let Some(down) = self.down_database.take() else { return Ok(()) };
         world.start_database(&down.machine).await?;
-        if down.again {
-            ensure!(
-                world.kill_database(&down.machine).await?,
-                "{} is not running although it was just started",
-                down.machine
-            );
+        // A step may have stopped the server already. The kill is then not counted, so too many of these fail the cell.
+        if down.again && world.kill_database(&down.machine).await? {
             self.kills.again += 1;
             self.down_database = Some(KilledDatabaseServer { since: Instant::now(), again: false, ..down });
         }
@@ -308,7 +318,24 @@ impl RunObserver<DynRunbookFixture> for CrashInjector {
                 world.start_database(machine).await?;
             }
         }
+        self.halts_since_kill += 1;
         world.wait_for_database_recovery().await
+    }
+
+    fn should_abort(&self, world: &DynRunbookFixture) -> bool {
+        world.needs_operator_after_database_crash() && self.halts_since_kill > RETRIES_BEFORE_ABORT
+    }
+
+    /// Repeats a run that a killed database server has ended. Each step kills only once, so each repetition gets further.
+    async fn on_failure(&mut self, world: &mut DynRunbookFixture, run: &str, view: &Value) -> Result<String> {
+        let has_killed = std::mem::take(&mut self.has_killed_in_run);
+        ensure!(has_killed && world.needs_operator_after_database_crash(), "{run}: {}", summarize_run(view));
+        self.on_halt(world, &halt_reason(view)).await?;
+        self.halts_since_kill = 0;
+        world.prepare_repeated_run().await.with_context(|| format!("prepare to repeat {run}"))?;
+        // Baton refuses the run until its samples show that the servers have recovered.
+        self.run = poll_until(SHORT_TIMEOUT, "a repeated run", || start_fixture_run(world))?;
+        Ok(self.run.clone())
     }
 
     async fn on_tick(&mut self, world: &mut DynRunbookFixture, trace: &RunExecutionTrace) -> Result<()> {

@@ -1,7 +1,7 @@
 //! Runs several crash injectors in one run. Each kills its process at a different point in a step. Several injectors
 //! are used only for a process that the run can continue without, such as the CLI.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use crate::{
@@ -58,6 +58,15 @@ impl RunObserver<DynRunbookFixture> for CrashInjectorSet {
             injector.on_halt(world, reason).await?;
         }
         Ok(())
+    }
+
+    fn should_abort(&self, world: &DynRunbookFixture) -> bool {
+        self.0.iter().any(|injector| injector.should_abort(world))
+    }
+
+    /// Asks the first injector. Only a database crash may end a run, and such a run has one injector.
+    async fn on_failure(&mut self, world: &mut DynRunbookFixture, run: &str, view: &Value) -> Result<String> {
+        self.0.first_mut().context("a run has an injector")?.on_failure(world, run, view).await
     }
 
     async fn on_tick(&mut self, world: &mut DynRunbookFixture, trace: &RunExecutionTrace) -> Result<()> {

@@ -153,30 +153,49 @@ fn git(arguments: &[&str]) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::{collections::BTreeSet, path::Path};
+    use std::{
+        collections::BTreeSet,
+        fs,
+        path::{Path, PathBuf},
+    };
 
     use super::*;
     use crate::series;
 
-    /// PostgreSQL's runbooks need real servers, root and packages: `cargo lab postgresql` tests them.
-    const EXCLUDED_PRODUCT: &str = "postgresql";
+    /// The runbooks without cells, and why.
+    const EXEMPT: [(&str, &str); 4] = [
+        ("postgresql@1/adjust-synchronous", "a repair with the same steps as healing-synchronous"),
+        ("postgresql@1/copy-slots", "a repair with the first steps of slots"),
+        ("postgresql@1/detach", "a repair that sends no task to a host, so no kill has a step to interrupt"),
+        ("postgresql@1/rearm", "a repair that sends no task to a host, so no kill has a step to interrupt"),
+    ];
+    /// The runbooks that have no file of their own, because `self_healing` replaces the blocks that they include.
+    const VARIANTS: [&str; 2] = ["postgresql@1/healing-switchover", "postgresql@1/healing-rejoin"];
 
-    /// The crash matrix must cover every runbook in `deploy/runbooks`, except those for PostgreSQL.
+    fn list(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+        fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path())
+    }
+
     #[test]
     fn crash_matrix_covers_every_shipped_runbook() {
-        let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks");
-        let mut found = BTreeSet::new();
-        let products = std::fs::read_dir(shipped).unwrap().flatten();
-        for product in products.filter(|product| product.file_name() != EXCLUDED_PRODUCT) {
-            for file in std::fs::read_dir(product.path()).unwrap().flatten() {
-                let name = file.file_name().into_string().unwrap();
-                if let Some(name) = name.strip_suffix(".yaml").filter(|name| !name.starts_with("group")) {
-                    found.insert(format!("{}/{name}", product.file_name().into_string().unwrap()));
-                }
+        let name = |path: &Path| path.file_stem().unwrap().to_str().unwrap().to_owned();
+        let mut shipped = BTreeSet::from(VARIANTS.map(str::to_owned));
+        for product in list(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/products")) {
+            for version in list(&product) {
+                let is_runbook =
+                    |file: &PathBuf| fs::read_to_string(file).unwrap().lines().any(|line| line.starts_with("runbook:"));
+                let id = |file: PathBuf| format!("{}@{}/{}", name(&product), name(&version), name(&file));
+                shipped.extend(list(&version).filter(is_runbook).map(id));
             }
         }
-        let known: BTreeSet<String> = RUNBOOKS.iter().map(|runbook| runbook.id()).collect();
-        assert_eq!(known, found);
+        for (runbook, reason) in EXEMPT {
+            assert!(shipped.remove(runbook), "{runbook} is exempt as {reason}, but is not shipped");
+        }
+        // Every fixture uses version 1 of its product.
+        let covered: BTreeSet<String> =
+            RUNBOOKS.iter().map(|runbook| format!("{}@1/{}", runbook.product, runbook.name)).collect();
+        let different: Vec<&String> = shipped.symmetric_difference(&covered).collect();
+        assert!(different.is_empty(), "RUNBOOKS in procedure.rs and deploy/products differ in {different:?}");
     }
 
     #[test]

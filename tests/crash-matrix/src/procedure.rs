@@ -23,7 +23,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{
     crash_target::ProcessToCrash,
-    drive::{ClusterEnvironment, RunExecutionTrace},
+    drive::{ClusterEnvironment, RunExecutionTrace, start_run},
     end_state::{AllowedEndStateDifference, ObservedEndState},
     limits::SHORT_TIMEOUT,
     log::LoggedTaskId,
@@ -31,9 +31,12 @@ use crate::{
 
 mod avaya_pom;
 mod data_mover;
+mod database_group;
 mod genesys_framework;
 mod horizon_daas;
+mod mariadb;
 mod persistent_chat;
+mod postgresql;
 
 /// The test environment of one shipped runbook. It is torn down on drop.
 #[async_trait(?Send)]
@@ -47,6 +50,11 @@ pub trait RunbookFixture: ClusterEnvironment {
     /// Whether the group uses a lease, so that agents stop components if no leader responds in time.
     fn has_lease(&self) -> bool {
         false
+    }
+
+    /// Adapts the group to the kind of process that the next run kills.
+    fn prepare_for_kills(&mut self, _party: ProcessToCrash) -> Result<()> {
+        Ok(())
     }
 
     /// Returns the handles needed to kill and start coordinators and agents.
@@ -81,6 +89,23 @@ pub trait RunbookFixture: ClusterEnvironment {
 
     /// Waits until a killed database has recovered, as an operator would before a retry.
     async fn wait_for_database_recovery(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Whether the product's manual expects more than a retry after a database crash: the run may be refused, roll back
+    /// or take a conditional step, and the operator may have to abort it, repeat it or run other runbooks.
+    fn needs_operator_after_database_crash(&self) -> bool {
+        false
+    }
+
+    /// Restores the conditions for repeating a run that a database crash has ended. All killed servers are up again.
+    async fn prepare_repeated_run(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Does what the manual asks of an operator if a server has crashed during a successful run. Implementations may
+    /// only run the product's runbooks, and none that discards data.
+    async fn repair_after_database_crash(&mut self, _view: &Value) -> Result<()> {
         Ok(())
     }
 
@@ -120,11 +145,12 @@ pub trait RunbookFixture: ClusterEnvironment {
 /// The fixture of any runbook.
 pub type DynRunbookFixture = dyn RunbookFixture;
 
-/// Describes one of the runbooks that ship with Baton in `deploy/runbooks`.
+/// Describes one of the runbooks that ship with Baton in `deploy/products`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShippedRunbook {
     pub product: &'static str,
-    /// The runbook's file name, without `.yaml`.
+    /// The runbook's file name, without `.yaml`. If `self_healing` changes the steps of a file, its variant has the
+    /// prefix `healing-`.
     pub name: &'static str,
     /// The reason why no step of this runbook uses a database server, or `None` if a step does.
     pub no_database: Option<&'static str>,
@@ -133,8 +159,8 @@ pub struct ShippedRunbook {
     after: Option<&'static str>,
 }
 
-/// All shipped runbooks except PostgreSQL's, which need real servers.
-pub const RUNBOOKS: [ShippedRunbook; 19] = [
+/// The shipped runbooks, grouped by product.
+pub const RUNBOOKS: [ShippedRunbook; 39] = [
     runbook(AVAYA_POM, "start").after("stop"),
     ShippedRunbook { no_database: Some("no step uses a database"), ..runbook(AVAYA_POM, "stop") },
     runbook(AVAYA_POM, "switchover").after("start"),
@@ -149,18 +175,40 @@ pub const RUNBOOKS: [ShippedRunbook; 19] = [
     runbook(HORIZON_DAAS, "promote-tenant"),
     runbook(HORIZON_DAAS, "rejoin").after("promote-provider"),
     runbook(HORIZON_DAAS, "switchover"),
+    runbook(MARIADB, "start"),
+    runbook(MARIADB, "switchover").after("start"),
+    runbook(MARIADB, "failover").after("switchover"),
+    runbook(MARIADB, "rejoin").after("failover"),
     runbook(PERSISTENT_CHAT, "failover"),
     runbook(PERSISTENT_CHAT, "failback").after("failover"),
+    runbook(POSTGRESQL, "synchronous"),
+    runbook(POSTGRESQL, "switchover").after("synchronous"),
+    runbook(POSTGRESQL, "switch-site").after("switchover"),
+    runbook(POSTGRESQL, "patch").after("switch-site"),
+    runbook(POSTGRESQL, "start").after("patch"),
+    runbook(POSTGRESQL, "failover").after("start"),
+    runbook(POSTGRESQL, "force").after("failover"),
+    runbook(POSTGRESQL, "rejoin").after("force"),
+    runbook(POSTGRESQL, "return"),
+    runbook(POSTGRESQL, "healing-synchronous"),
+    runbook(POSTGRESQL, "healing-switchover").after("healing-synchronous"),
+    runbook(POSTGRESQL, "healing-start").after("healing-switchover"),
+    runbook(POSTGRESQL, "healing-failover").after("healing-start"),
+    runbook(POSTGRESQL, "healing-force").after("healing-failover"),
+    runbook(POSTGRESQL, "healing-rejoin").after("healing-force"),
+    runbook(POSTGRESQL, "slots"),
     runbook(DATA_MOVER, "configure"),
     runbook(DATA_MOVER, "failover").after("configure"),
     runbook(DATA_MOVER, "switchback").after("failover"),
 ];
 
-// The product names, which are also the directory names in `deploy/runbooks`.
+// The product names, which are also the directory names in `deploy/products`.
 const AVAYA_POM: &str = "avaya-pom";
 const GENESYS_FRAMEWORK: &str = "genesys-framework";
 const HORIZON_DAAS: &str = "horizon-daas";
+const MARIADB: &str = "mariadb";
 const PERSISTENT_CHAT: &str = "persistent-chat";
+const POSTGRESQL: &str = "postgresql";
 const DATA_MOVER: &str = "teradata-data-mover";
 
 const fn runbook(product: &'static str, name: &'static str) -> ShippedRunbook {
@@ -225,11 +273,19 @@ impl ShippedRunbook {
             GENESYS_FRAMEWORK => genesys_framework::build(self.name, directory, programs).await,
             HORIZON_DAAS => horizon_daas::build(self.name, directory, programs).await,
             PERSISTENT_CHAT => persistent_chat::build(self.name, directory, programs).await,
+            MARIADB => mariadb::build(self.name, directory, programs).await,
+            POSTGRESQL => postgresql::build(self.name, directory, programs).await,
             DATA_MOVER => data_mover::build(self.name, directory, programs).await,
             other => unreachable!("unknown product {other}"),
         };
         built.with_context(|| format!("build the test environment for {}", self.id()))
     }
+}
+
+/// Starts the run as an operator would, and returns its name.
+pub fn start_fixture_run(world: &DynRunbookFixture) -> Result<String> {
+    let args = world.start_args();
+    start_run(world.cluster(), &args.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 /// Records the group's status from `baton status`: the primary, the epoch, any unfinished run, and the number of

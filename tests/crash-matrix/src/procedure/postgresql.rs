@@ -1,0 +1,375 @@
+//! Crash test fixture for `postgresql@1`: a real primary, two synchronous standbys, and clients that write to all three.
+//!
+//! The runbooks named `healing-*` and `slots` run in a group with `self_healing`. Automatic failovers and repairs only
+//! observe, because they would cancel the run under test.
+
+use std::{collections::BTreeSet, path::Path, time::Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use async_trait::async_trait;
+use baton_lab::{
+    cluster::{TestBatonCluster, poll_until},
+    packages,
+    postgresql::{NAME, PostgresServer, PostgresServersWithBaton, PostgresTestServers, PostgresWriteClients},
+    processes::TestProcessRegistry,
+};
+use serde_json::{Value, json};
+
+use super::{
+    CrashTestBinaries, DynRunbookFixture, RunbookFixture, args,
+    database_group::{self, DETACHED, InitialRoles, LOST_WRITES, REPLICATING, STRAY_WRITES, WRITABLE},
+};
+use crate::{
+    crash_target::ProcessToCrash,
+    drive::{ClusterEnvironment, complete, failed_tasks, start_run},
+    end_state::ObservedEndState,
+    limits::{SETUP_RUN_TIMEOUT, SHORT_TIMEOUT},
+    log::LoggedTaskId,
+};
+
+const MEMBERS: [&str; 3] = ["a1", "a2", "a3"];
+const ACCEPT_DATA_LOSS: &str = "--accept-data-loss=orders";
+const SLOT: &str = "barman";
+const SYNCHRONOUS_STANDBYS: &str = "synchronous standbys";
+const SERVERS_WITH_SLOT: &str = "servers with the permanent slot";
+
+struct PostgresFixture {
+    // This field is declared first so that the clients stop before the servers do.
+    clients: PostgresWriteClients,
+    lab: PostgresServersWithBaton,
+    is_self_healing: bool,
+    /// The runbook's name in the group, which has no `healing-` prefix.
+    runbook: &'static str,
+    before: InitialRoles,
+    /// When the initial state was ready.
+    since: Instant,
+}
+
+impl ClusterEnvironment for PostgresFixture {
+    fn cluster(&self) -> &TestBatonCluster {
+        &self.lab.cluster
+    }
+}
+
+pub async fn build(
+    name: &'static str,
+    directory: &Path,
+    programs: &CrashTestBinaries,
+) -> Result<Box<DynRunbookFixture>> {
+    let installed = packages::ensure(&packages::POSTGRESQL, |line| eprintln!("{line}")).await?;
+    let servers = PostgresTestServers::build_with_standbys(directory, &installed, 2).await?;
+    let lab = PostgresServersWithBaton::take_over(servers, directory, programs.binaries.clone(), |_| {})?;
+    let runbook = name.trim_start_matches("healing-");
+    let is_self_healing = runbook != name || runbook == "slots";
+    let mut vars = json!({
+        "self_healing": is_self_healing,
+        "patch": [installed.postgres_binary("pg_isready"), "--version"],
+    });
+    if runbook == "slots" {
+        vars["permanent_slots"] = json!([SLOT]);
+        lab.world.servers[0].run(&format!("SELECT pg_create_physical_replication_slot('{SLOT}', true)")).await?;
+    }
+    // The long lease outlasts repeated elections on a loaded machine.
+    let overrides = json!({
+        "vars": vars,
+        "lease": { "lasts": "25s", "stop_within": "10s" },
+        "samples": { "replication": { "every": "1s" } },
+    });
+    lab.group_file.apply_overrides(&lab.cluster, &overrides.to_string())?;
+    let clients = PostgresWriteClients::start(&lab.world.servers, 0).await?;
+    let (before, since) = (InitialRoles::default(), Instant::now());
+    let mut fixture = PostgresFixture { clients, lab, is_self_healing, runbook, before, since };
+    if runbook != "synchronous" {
+        fixture.run(&["run", NAME, "synchronous"]).await?;
+    }
+    if runbook == "rejoin" {
+        fixture.prepare_next("force").await?;
+        fixture.run(&fixture.start_args()).await?;
+    }
+    fixture.prepare_next(name).await?;
+    Ok(Box::new(fixture))
+}
+
+/// Returns the values of a query that selects one `bigint` column.
+async fn select_numbers(server: &PostgresServer, sql: &str) -> Result<BTreeSet<i64>> {
+    let rows = server.client().await?.query(sql, &[]).await.with_context(|| format!("{}: {sql}", server.name))?;
+    Ok(rows.iter().map(|row| row.get(0)).collect())
+}
+
+/// Counts the rows of `source`, which is a table with an optional `WHERE` clause.
+async fn count_rows(server: &PostgresServer, source: &str) -> Result<i64> {
+    select_numbers(server, &format!("SELECT count(*) FROM {source}")).await?.pop_first().context("a count")
+}
+
+impl PostgresFixture {
+    fn servers(&self) -> &[PostgresServer] {
+        &self.lab.world.servers
+    }
+
+    fn server(&self, host: &str) -> Result<&PostgresServer> {
+        self.servers().iter().find(|server| server.name == host).with_context(|| format!("unknown host {host}"))
+    }
+
+    /// Returns the state in which the runbook leaves the former primary, or `None` if the role does not move.
+    fn former_primary(&self) -> Option<&'static str> {
+        match self.runbook {
+            "switchover" | "switch-site" | "patch" | "return" => Some(REPLICATING),
+            "failover" | "force" => Some(DETACHED),
+            _ => None,
+        }
+    }
+
+    /// Returns the server that must be primary after the run.
+    fn final_primary(&self) -> usize {
+        if self.former_primary().is_some() { self.before.standby() } else { self.before.primary }
+    }
+
+    /// Returns the number of synchronous standbys after the run. Without `self_healing`, a promotion turns synchronous
+    /// replication off, and only some runbooks turn it on again.
+    fn final_synchronous_standbys(&self) -> usize {
+        match self.runbook {
+            "failover" if self.is_self_healing => 1,
+            "failover" | "force" => 0,
+            _ => 2,
+        }
+    }
+
+    /// Runs a runbook without faults.
+    async fn run(&mut self, words: &[impl AsRef<str>]) -> Result<()> {
+        let words: Vec<&str> = words.iter().map(AsRef::as_ref).collect();
+        complete(self, &words, SETUP_RUN_TIMEOUT).await.map(drop)
+    }
+
+    /// Makes a member a standby without changing its data.
+    async fn repoint(&mut self, member: usize) -> Result<()> {
+        let member = format!("member={}", MEMBERS[member]);
+        self.run(&["run", NAME, "rejoin", "-i", &member, "-i", "at_worst=follow"]).await
+    }
+
+    /// Waits until the primary acknowledges a write, and Baton considers both standbys ready.
+    async fn wait_until_healthy(&self) -> Result<()> {
+        self.clients.wait_for_ack(self.before.primary, Instant::now(), SHORT_TIMEOUT).await?;
+        self.servers()[self.before.primary].wait_for_standbys(2).await?;
+        database_group::wait_for_ready_standbys(&self.lab.cluster, NAME)
+    }
+
+    /// Kills the primary once both standbys have every write of the clients, because a standby that is ahead of the new
+    /// primary cannot follow it. If `diverge` is set, the primary first writes WAL that no standby receives, so that
+    /// its rejoin needs `pg_rewind`.
+    async fn kill_primary(&self, diverge: bool) -> Result<()> {
+        let primary = &self.servers()[self.before.primary];
+        let session = primary.client().await?;
+        session.batch_execute("BEGIN; LOCK TABLE writes IN EXCLUSIVE MODE").await?;
+        primary.wait_for_standbys(2).await?;
+        if diverge {
+            primary.pause_wal_senders();
+            primary.run("SET synchronous_commit = local; CREATE TABLE unreplicated ()").await?;
+        }
+        // The postmaster dies first. It would otherwise start crash recovery when it sees another process die.
+        primary.kill()
+    }
+
+    /// Leaves the primary read-only, as after its agent has stopped it and the host has rebooted.
+    fn restart_primary_as_standby(&self) -> Result<()> {
+        let primary = &self.servers()[self.before.primary];
+        primary.run_init_script("stop")?;
+        std::fs::write(primary.data().join("standby.signal"), "")?;
+        primary.run_init_script("start")
+    }
+
+    /// Aborts a switchover after the role has moved, and before the promotion.
+    fn abort_switchover_before_promotion(&self) -> Result<()> {
+        let (file, cluster) = (&self.lab.group_file, &self.lab.cluster);
+        let promotion = "      - { name: Promote the new primary, on: new.database, pg.promote:";
+        file.edit_product(cluster, "product.yaml", promotion, &format!("      - confirm: Promote\n{promotion}"))?;
+        // An automatic failover cannot use a runbook that waits for a confirmation.
+        file.apply_overrides(cluster, "automatic: null")?;
+        let run = start_run(cluster, &["switchover", NAME, "--to", MEMBERS[self.before.standby()]])?;
+        poll_until(SETUP_RUN_TIMEOUT, "the prompt before the promotion", || {
+            let view = cluster.json(&["show", &run])?;
+            ensure!(view["steps"].as_array().into_iter().flatten().any(|step| step["state"] == "waiting"), "{view}");
+            Ok(())
+        })?;
+        cluster.json(&["abort", &run, "--reason", "a test"])?;
+        poll_until(SETUP_RUN_TIMEOUT, "the end of the aborted switchover", || {
+            ensure!(cluster.json(&["show", &run])?["over"] == true, "{run} is still open");
+            Ok(())
+        })
+    }
+
+    async fn is_streaming(&self, standby: usize, primary: usize) -> Result<bool> {
+        let (standby, upstream) = (&self.servers()[standby], &self.servers()[primary].address);
+        let receivers = format!("pg_stat_wal_receiver WHERE status = 'streaming' AND sender_host = '{upstream}'");
+        Ok(standby.postmaster().is_some() && count_rows(standby, &receivers).await? == 1)
+    }
+
+    /// Returns a server's role. A standby replicates only if it has all `acknowledged` writes.
+    async fn observe_role(&self, index: usize, acknowledged: &BTreeSet<i64>) -> Result<&'static str> {
+        let server = &self.servers()[index];
+        if server.postmaster().is_some() && server.is_writable().await? {
+            return Ok(WRITABLE);
+        }
+        if !self.is_streaming(index, self.final_primary()).await? {
+            return Ok(DETACHED);
+        }
+        let present = select_numbers(server, "SELECT number FROM writes").await?;
+        let is_rewound = count_rows(server, "pg_tables WHERE tablename = 'unreplicated'").await? == 0;
+        Ok(if acknowledged.is_subset(&present) && is_rewound { REPLICATING } else { "has other rows than the primary" })
+    }
+}
+
+#[async_trait(?Send)]
+impl RunbookFixture for PostgresFixture {
+    fn group(&self) -> &str {
+        NAME
+    }
+
+    fn start_args(&self) -> Vec<String> {
+        let standby = MEMBERS[self.before.standby()];
+        match self.runbook {
+            "switchover" | "failover" => args(&[self.runbook, NAME, "--to", standby]),
+            "switch-site" | "patch" | "return" => args(&["run", NAME, self.runbook, "--to", standby]),
+            "force" => args(&["run", NAME, "force", "--to", standby, ACCEPT_DATA_LOSS]),
+            "rejoin" => args(&["run", NAME, "rejoin", "-i", &format!("member={standby}"), ACCEPT_DATA_LOSS]),
+            other => args(&["run", NAME, other]),
+        }
+    }
+
+    /// Removes the lease if agents are killed. A restarted agent stops the primary unless a leader responds within a
+    /// second, so the machine's load would decide the result.
+    fn prepare_for_kills(&mut self, party: ProcessToCrash) -> Result<()> {
+        if party.can_isolate_agents() {
+            self.lab.group_file.apply_overrides(&self.lab.cluster, "lease: null")?;
+        }
+        Ok(())
+    }
+
+    fn process_handles(&mut self) -> (&mut TestBatonCluster, &TestProcessRegistry) {
+        (&mut self.lab.cluster, &self.lab.world.registry)
+    }
+
+    /// Returns the task's host, or the final primary if that host's server is down.
+    fn database(&self, task: &LoggedTaskId) -> Result<Option<String>> {
+        let own = self.server(&task.host)?;
+        Ok(Some(if own.postmaster().is_some() { own } else { &self.servers()[self.final_primary()] }.name.clone()))
+    }
+
+    async fn kill_database(&mut self, machine: &str) -> Result<bool> {
+        let server = self.server(machine)?;
+        let was_running = server.postmaster().is_some();
+        if was_running {
+            server.power_off()?;
+        }
+        Ok(was_running)
+    }
+
+    async fn start_database(&mut self, machine: &str) -> Result<()> {
+        let server = self.server(machine)?;
+        // A step may start or stop the server at the same time, which makes this start fail.
+        poll_until(SHORT_TIMEOUT, "start of the killed server", || match server.postmaster() {
+            Some(_) => Ok(()),
+            None => server.run_init_script("start"),
+        })
+    }
+
+    /// Returns all hosts, because a step on one server also fails if its replication peer is down.
+    fn database_names(&self, _machine: &str) -> Vec<String> {
+        self.servers().iter().map(|server| server.name.clone()).collect()
+    }
+
+    /// Returns the error codes of a server that is down or has restarted: no connection to it or to its upstream, no
+    /// proof after an unclean shutdown, an unexpected state or role, a standby that does not stream, and an interrupted
+    /// promotion or `pg_rewind`.
+    fn tolerated_error_codes(&self) -> &'static [&'static str] {
+        &["BTN-0832", "BTN-0833", "BTN-0834", "BTN-0835", "BTN-0837", "BTN-0838", "BTN-0839", "BTN-0840", "BTN-0841"]
+    }
+
+    fn needs_operator_after_database_crash(&self) -> bool {
+        true
+    }
+
+    /// A planned move needs a primary. If it has restarted as a standby, the rollback halts and says to run `start`.
+    async fn prepare_repeated_run(&mut self) -> Result<()> {
+        if matches!(self.runbook, "switchover" | "switch-site" | "patch") {
+            if !self.servers()[self.before.primary].is_writable().await? {
+                self.run(&["run", NAME, "start"]).await?;
+            }
+            self.wait_until_healthy().await?;
+        }
+        Ok(())
+    }
+
+    /// Repeats the work of the steps with `on_failure: continue`, if the run reports that one has failed.
+    async fn repair_after_database_crash(&mut self, view: &Value) -> Result<()> {
+        let (primary, faults) = (self.final_primary(), failed_tasks(view));
+        for member in (0..MEMBERS.len()).filter(|member| *member != primary) {
+            let must_follow = member != self.before.primary || self.former_primary() == Some(REPLICATING);
+            let has_failed = faults.iter().any(|task| task["host"] == self.servers()[member].name);
+            if must_follow && has_failed && !self.is_streaming(member, primary).await? {
+                self.repoint(member).await?;
+            }
+        }
+        // A self-healing group silently leaves out a standby that is down, and expects a repair to add it again.
+        if self.final_synchronous_standbys() == 2 && (self.is_self_healing || !faults.is_empty()) {
+            self.servers()[primary].wait_for_standbys(2).await?;
+            self.run(&["run", NAME, "synchronous"]).await?;
+        }
+        Ok(())
+    }
+
+    async fn prepare_next(&mut self, next: &'static str) -> Result<()> {
+        self.before = InitialRoles::read(&self.lab.cluster, NAME)?;
+        let previous = std::mem::replace(&mut self.runbook, next.trim_start_matches("healing-"));
+        if (previous, self.runbook) == ("failover", "force") {
+            self.repoint(self.before.standby()).await?;
+        }
+        if self.runbook != "rejoin" {
+            self.wait_until_healthy().await?;
+        }
+        match self.runbook {
+            "failover" | "force" => self.kill_primary(self.runbook == "force").await?,
+            "start" => self.restart_primary_as_standby()?,
+            "return" => self.abort_switchover_before_promotion()?,
+            _ => {}
+        }
+        (self.before, self.since) = (InitialRoles::read(&self.lab.cluster, NAME)?, Instant::now());
+        Ok(())
+    }
+
+    async fn end_state(&mut self) -> Result<ObservedEndState> {
+        let mut state = ObservedEndState::default();
+        self.before.record_changes(&self.lab.cluster, NAME, &mut state)?;
+        let primary = self.final_primary();
+        self.clients.wait_for_ack(primary, Instant::now(), SHORT_TIMEOUT).await?;
+        let acknowledged: BTreeSet<i64> =
+            (0..MEMBERS.len()).flat_map(|server| self.clients.acknowledged_by(server)).collect();
+        let present = select_numbers(&self.servers()[primary], "SELECT number FROM writes").await?;
+        state.record(LOST_WRITES, acknowledged.difference(&present).count());
+        let took_over = self.clients.first_ack_since(primary, self.since).context("a write on the primary")?;
+        let others = (0..MEMBERS.len()).filter(|server| *server != primary);
+        let stray = others.filter_map(|server| self.clients.first_ack_since(server, took_over));
+        state.record(STRAY_WRITES, stray.count());
+        let mut with_slot = 0;
+        for (index, server) in self.servers().iter().enumerate() {
+            let role = self.observe_role(index, &acknowledged).await?;
+            state.record(self.before.fact(index), role);
+            if role != DETACHED {
+                with_slot += count_rows(server, &format!("pg_replication_slots WHERE slot_name = '{SLOT}'")).await?;
+            }
+        }
+        state.record(SERVERS_WITH_SLOT, with_slot);
+        let synchronous = "pg_stat_replication WHERE sync_state IN ('sync', 'quorum')";
+        state.record(SYNCHRONOUS_STANDBYS, count_rows(&self.servers()[primary], synchronous).await?);
+        Ok(state)
+    }
+
+    fn expected(&self) -> Vec<(&'static str, String)> {
+        let mut expected = database_group::expected(self.former_primary());
+        expected.extend([
+            (self.before.fact(2), REPLICATING.to_owned()),
+            (SYNCHRONOUS_STANDBYS, self.final_synchronous_standbys().to_string()),
+            (SERVERS_WITH_SLOT, if self.runbook == "slots" { MEMBERS.len() } else { 0 }.to_string()),
+        ]);
+        expected
+    }
+}
