@@ -197,7 +197,6 @@ async fn run_with_crashes(
     verdicts: &mut [CrashTestVerdict],
     spent: &mut CrashTestPhaseDurations,
 ) -> Result<bool> {
-    world.prepare_for_kills(test_run.party)?;
     // Speed up leader elections, unless the group uses a lease and the kills can disconnect agents from the
     // coordinators. In that case, a delayed election could let the lease expire, and the agent would stop a component.
     if !(world.has_lease() && test_run.party.can_isolate_agents()) {

@@ -70,10 +70,14 @@ struct KilledDatabaseServer {
     again: bool,
 }
 
+/// Returns the error codes of the tasks in the reason for a halt.
+fn error_codes(reason: &str) -> impl Iterator<Item = &str> {
+    reason.split("\"code\":\"").skip(1).filter_map(|rest| rest.split('"').next())
+}
+
 /// Whether the reason for a halted run contains at least one error code, and only codes from `tolerated_codes`.
 fn is_tolerated_halt(reason: &str, tolerated_codes: &[&str]) -> bool {
-    let codes: Vec<&str> = reason.split("\"code\":\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
-    !codes.is_empty() && codes.iter().all(|code| tolerated_codes.contains(code))
+    error_codes(reason).next().is_some() && error_codes(reason).all(|code| tolerated_codes.contains(&code))
 }
 
 impl CrashInjector {
@@ -302,11 +306,17 @@ impl RunObserver<DynRunbookFixture> for CrashInjector {
     }
 
     async fn on_halt(&mut self, world: &mut DynRunbookFixture, reason: &str) -> Result<()> {
-        // A halt is acceptable only if a killed database server caused it. The halt reason must name that server, and
-        // all its error codes must indicate a server that is down or recovering.
+        // A halt is acceptable only if a killed database server caused it. All its error codes must indicate a server
+        // that is down or recovering.
         let names: Vec<String> = self.killed.iter().flat_map(|machine| world.database_names(machine)).collect();
-        if !names.iter().any(|name| reason.contains(name)) || !is_tolerated_halt(reason, world.tolerated_error_codes())
-        {
+        let tolerated = world.tolerated_error_codes();
+        let is_explained = if world.needs_operator_after_database_crash() {
+            // The run may halt on the killed server's peer, or without a failed task if a step has found the server down.
+            self.has_killed_in_run && error_codes(reason).all(|code| tolerated.contains(&code))
+        } else {
+            names.iter().any(|name| reason.contains(name)) && is_tolerated_halt(reason, tolerated)
+        };
+        if !is_explained {
             bail!("the run halted for a reason not explained by the killed database servers ({names:?}): {reason}");
         }
         while self.down_database.is_some() {
@@ -328,10 +338,13 @@ impl RunObserver<DynRunbookFixture> for CrashInjector {
 
     /// Repeats a run that a killed database server has ended. Each step kills only once, so each repetition gets further.
     async fn on_failure(&mut self, world: &mut DynRunbookFixture, run: &str, view: &Value) -> Result<String> {
-        let has_killed = std::mem::take(&mut self.has_killed_in_run);
-        ensure!(has_killed && world.needs_operator_after_database_crash(), "{run}: {}", summarize_run(view));
+        ensure!(
+            self.has_killed_in_run && world.needs_operator_after_database_crash(),
+            "{run}: {}",
+            summarize_run(view)
+        );
         self.on_halt(world, &halt_reason(view)).await?;
-        self.halts_since_kill = 0;
+        (self.halts_since_kill, self.has_killed_in_run) = (0, false);
         world.prepare_repeated_run().await.with_context(|| format!("prepare to repeat {run}"))?;
         // Baton refuses the run until its samples show that the servers have recovered.
         self.run = poll_until(SHORT_TIMEOUT, "a repeated run", || start_fixture_run(world))?;

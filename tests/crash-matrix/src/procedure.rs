@@ -52,11 +52,6 @@ pub trait RunbookFixture: ClusterEnvironment {
         false
     }
 
-    /// Adapts the group to the kind of process that the next run kills.
-    fn prepare_for_kills(&mut self, _party: ProcessToCrash) -> Result<()> {
-        Ok(())
-    }
-
     /// Returns the handles needed to kill and start coordinators and agents.
     fn process_handles(&mut self) -> (&mut TestBatonCluster, &TestProcessRegistry);
 

@@ -213,9 +213,8 @@ impl RunbookFixture for MariaDbFixture {
         self.servers[server_index(machine)?].start(&self.registry)
     }
 
-    /// Returns both hosts, because a step on one server also fails if its replication peer is down.
-    fn database_names(&self, _machine: &str) -> Vec<String> {
-        args(&HOSTS)
+    fn database_names(&self, machine: &str) -> Vec<String> {
+        args(&[machine])
     }
 
     /// Returns the error codes of a client that cannot connect or loses its session, in `exec.run` and `exec.check`.

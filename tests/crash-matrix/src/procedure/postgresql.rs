@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
 use baton_lab::{
     cluster::{TestBatonCluster, poll_until},
+    group_file::LabGroupFile,
     packages,
     postgresql::{NAME, PostgresServer, PostgresServersWithBaton, PostgresTestServers, PostgresWriteClients},
     processes::TestProcessRegistry,
@@ -22,7 +23,7 @@ use super::{
 use crate::{
     crash_target::ProcessToCrash,
     drive::{ClusterEnvironment, complete, failed_tasks, start_run},
-    end_state::ObservedEndState,
+    end_state::{AllowedEndStateDifference, EndStateToleranceRule, ObservedEndState},
     limits::{SETUP_RUN_TIMEOUT, SHORT_TIMEOUT},
     log::LoggedTaskId,
 };
@@ -32,6 +33,11 @@ const ACCEPT_DATA_LOSS: &str = "--accept-data-loss=orders";
 const SLOT: &str = "barman";
 const SYNCHRONOUS_STANDBYS: &str = "synchronous standbys";
 const SERVERS_WITH_SLOT: &str = "servers with the permanent slot";
+const AFTER_DATABASE_CRASH: [AllowedEndStateDifference; 1] = [AllowedEndStateDifference {
+    prefix: database_group::ROLES[0],
+    rule: EndStateToleranceRule::Instead { of: DETACHED, is: REPLICATING },
+    reason: "a failover that lacks WAL starts the old primary as a standby, which may still name the new one as upstream",
+}];
 
 struct PostgresFixture {
     // This field is declared first so that the clients stop before the servers do.
@@ -57,8 +63,13 @@ pub async fn build(
     programs: &CrashTestBinaries,
 ) -> Result<Box<DynRunbookFixture>> {
     let installed = packages::ensure(&packages::POSTGRESQL, |line| eprintln!("{line}")).await?;
-    let servers = PostgresTestServers::build_with_standbys(directory, &installed, 2).await?;
-    let lab = PostgresServersWithBaton::take_over(servers, directory, programs.binaries.clone(), |_| {})?;
+    let world = PostgresTestServers::build_with_standbys(directory, &installed, 2).await?;
+    let [_, x, y, _] = world.network.address(1).octets();
+    let mut cluster =
+        TestBatonCluster::start(&world.registry, &directory.join("baton"), [x, y], programs.binaries.clone())?;
+    world.add_agents(&mut cluster)?;
+    let lab =
+        PostgresServersWithBaton { cluster, world, group_file: LabGroupFile::new(directory.join("files/group.yaml")) };
     let runbook = name.trim_start_matches("healing-");
     let is_self_healing = runbook != name || runbook == "slots";
     let mut vars = json!({
@@ -69,12 +80,10 @@ pub async fn build(
         vars["permanent_slots"] = json!([SLOT]);
         lab.world.servers[0].run(&format!("SELECT pg_create_physical_replication_slot('{SLOT}', true)")).await?;
     }
-    // The long lease outlasts repeated elections on a loaded machine.
-    let overrides = json!({
-        "vars": vars,
-        "lease": { "lasts": "25s", "stop_within": "10s" },
-        "samples": { "replication": { "every": "1s" } },
-    });
+    // With a lease, a new primary or a restarted agent has one second to reach a leader before the server is stopped.
+    // The machine's load would then decide the result of a cell.
+    let overrides = json!({ "vars": vars, "lease": null, "samples": { "replication": { "every": "1s" } } });
+    lab.write_group("observe")?;
     lab.group_file.apply_overrides(&lab.cluster, &overrides.to_string())?;
     let clients = PostgresWriteClients::start(&lab.world.servers, 0).await?;
     let (before, since) = (InitialRoles::default(), Instant::now());
@@ -235,15 +244,6 @@ impl RunbookFixture for PostgresFixture {
         }
     }
 
-    /// Removes the lease if agents are killed. A restarted agent stops the primary unless a leader responds within a
-    /// second, so the machine's load would decide the result.
-    fn prepare_for_kills(&mut self, party: ProcessToCrash) -> Result<()> {
-        if party.can_isolate_agents() {
-            self.lab.group_file.apply_overrides(&self.lab.cluster, "lease: null")?;
-        }
-        Ok(())
-    }
-
     fn process_handles(&mut self) -> (&mut TestBatonCluster, &TestProcessRegistry) {
         (&mut self.lab.cluster, &self.lab.world.registry)
     }
@@ -265,23 +265,33 @@ impl RunbookFixture for PostgresFixture {
 
     async fn start_database(&mut self, machine: &str) -> Result<()> {
         let server = self.server(machine)?;
-        // A step may start or stop the server at the same time, which makes this start fail.
+        let port = format!("--port={}", server.port);
+        // A step may start the server at the same time, which makes this start fail.
         poll_until(SHORT_TIMEOUT, "start of the killed server", || match server.postmaster() {
-            Some(_) => Ok(()),
+            Some(_) => server.postgres("pg_isready", &["-h", &server.address, &port]).map(drop),
             None => server.run_init_script("start"),
         })
     }
 
-    /// Returns all hosts, because a step on one server also fails if its replication peer is down.
-    fn database_names(&self, _machine: &str) -> Vec<String> {
-        self.servers().iter().map(|server| server.name.clone()).collect()
+    fn database_names(&self, machine: &str) -> Vec<String> {
+        args(&[machine])
     }
 
-    /// Returns the error codes of a server that is down or has restarted: no connection to it or to its upstream, no
-    /// proof after an unclean shutdown, an unexpected state or role, a standby that does not stream, and an interrupted
-    /// promotion or `pg_rewind`.
     fn tolerated_error_codes(&self) -> &'static [&'static str] {
-        &["BTN-0832", "BTN-0833", "BTN-0834", "BTN-0835", "BTN-0837", "BTN-0838", "BTN-0839", "BTN-0840", "BTN-0841"]
+        &[
+            "BTN-0503", // The init script fails, because the server is killed or started at the same time.
+            "BTN-0710", // A connection is refused.
+            "BTN-0714", // A session is lost.
+            "BTN-0832", // The local server is down.
+            "BTN-0833", // An unclean shutdown proves nothing.
+            "BTN-0834", // The server is not in the expected state.
+            "BTN-0835", // The standby is down, or does not stream.
+            "BTN-0837", // The server is down, or has restarted in another role.
+            "BTN-0838", // A promotion is interrupted.
+            "BTN-0839", // pg_rewind loses its source.
+            "BTN-0840", // The upstream is down.
+            "BTN-0841", // A synchronous standby is down.
+        ]
     }
 
     fn needs_operator_after_database_crash(&self) -> bool {
@@ -371,5 +381,9 @@ impl RunbookFixture for PostgresFixture {
             (SERVERS_WITH_SLOT, if self.runbook == "slots" { MEMBERS.len() } else { 0 }.to_string()),
         ]);
         expected
+    }
+
+    fn tolerances(&self, party: ProcessToCrash) -> &'static [AllowedEndStateDifference] {
+        if party == ProcessToCrash::Database && self.runbook == "failover" { &AFTER_DATABASE_CRASH } else { &[] }
     }
 }
