@@ -33,11 +33,19 @@ const ACCEPT_DATA_LOSS: &str = "--accept-data-loss=orders";
 const SLOT: &str = "barman";
 const SYNCHRONOUS_STANDBYS: &str = "synchronous standbys";
 const SERVERS_WITH_SLOT: &str = "servers with the permanent slot";
-const AFTER_DATABASE_CRASH: [AllowedEndStateDifference; 1] = [AllowedEndStateDifference {
-    prefix: database_group::ROLES[0],
-    rule: EndStateToleranceRule::Instead { of: DETACHED, is: REPLICATING },
-    reason: "a failover that lacks WAL starts the old primary as a standby, which may still name the new one as upstream",
-}];
+/// The allowed differences if a server is killed during `failover` or `force`.
+const AFTER_DATABASE_CRASH: [AllowedEndStateDifference; 2] = [
+    AllowedEndStateDifference {
+        prefix: database_group::ROLES[0],
+        rule: EndStateToleranceRule::Instead { of: DETACHED, is: REPLICATING },
+        reason: "a failover that lacks WAL starts the old primary as a standby, which may follow the new one",
+    },
+    AllowedEndStateDifference {
+        prefix: SYNCHRONOUS_STANDBYS,
+        rule: EndStateToleranceRule::Instead { of: "0", is: "1" },
+        reason: "the rejoin of a standby that the run could not repoint also turns synchronous replication on again",
+    },
+];
 
 struct PostgresFixture {
     // This field is declared first so that the clients stop before the servers do.
@@ -384,6 +392,7 @@ impl RunbookFixture for PostgresFixture {
     }
 
     fn tolerances(&self, party: ProcessToCrash) -> &'static [AllowedEndStateDifference] {
-        if party == ProcessToCrash::Database && self.runbook == "failover" { &AFTER_DATABASE_CRASH } else { &[] }
+        let is_forced = self.former_primary() == Some(DETACHED);
+        if party == ProcessToCrash::Database && is_forced { &AFTER_DATABASE_CRASH } else { &[] }
     }
 }
