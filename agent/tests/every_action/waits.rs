@@ -83,7 +83,7 @@ impl SystemUnderTest for HttpServerFixture {
     async fn inject_failure(&self) {
         self.close();
         // Wait for the port to close, because a child process that is being spawned may briefly hold the socket open.
-        snapshot::until("it is closed", || TcpStream::connect(self.address).is_err()).await;
+        baton_test_kit::poll::until("it is closed", || TcpStream::connect(self.address).is_err()).await;
     }
 }
 

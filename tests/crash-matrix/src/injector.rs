@@ -11,7 +11,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use baton_lab::cluster::{TestBatonCluster, poll_until};
+use baton_lab::cluster::TestBatonCluster;
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use crate::{

@@ -8,7 +8,7 @@ use std::{
 use baton_platform::ca::CertificateAuthority;
 use baton_test_kit::poll::until;
 
-use super::{AgentConnection, MockCoordinator, WAIT_TIMEOUT, agent_identity, create_ca};
+use super::{AgentConnection, MockCoordinator, agent_identity, create_ca};
 
 pub struct AgentTestEnv {
     pub directory: tempfile::TempDir,

@@ -53,7 +53,7 @@ fn collect_command(command: &Command, prefix: &str, found: &mut BTreeSet<String>
 
 /// Collects the flags of the agent or coordinator, which are defined only in that binary's source.
 fn collect_binary_flags(part: &str, found: &mut BTreeSet<String>) {
-    let text = read(&format!("{part}/src/main.rs"));
+    let text = read(format!("{part}/src/main.rs"));
     let mut lines = text.lines().map(str::trim);
     while lines.any(|line| line.starts_with("#[arg(long")) {
         let (field, _) =
@@ -104,7 +104,7 @@ fn collect_schema(owner: &str, schema: &Value, actions: &BTreeSet<&str>, found: 
 
 /// Collects the keys of a sample config file. Each binary's own tests ensure that the samples list every key.
 fn collect_sample(file: &str, found: &mut BTreeSet<String>) {
-    let text = read(&format!("deploy/samples/{file}"));
+    let text = read(format!("deploy/samples/{file}"));
     // A commented-out setting looks like "# key = " or "# [table]".
     let is_commented_setting = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();

@@ -13,7 +13,7 @@ use crate::{SITE, expand};
 #[test]
 fn horizon_tenant_finds_provider_primary_without_input() {
     let [provider, tenant] = [("provider", ""), ("tenant", "depends_on: [desktone-provider]\n")].map(|(kind, more)| {
-        let path = repository::path(&format!("deploy/products/horizon-daas/1/example-{kind}.yaml"));
+        let path = repository::path(format!("deploy/products/horizon-daas/1/example-{kind}.yaml"));
         let text = std::fs::read_to_string(path).expect("an example") + more;
         expand(&[("group.yaml", &text)]).unwrap_or_else(|errors| panic!("{errors}")).files
     });

@@ -82,7 +82,7 @@ fn find_matching_files(parts: &[&str], is_wanted: impl Fn(&str, &str) -> bool) -
         let text = fs::read_to_string(&file).expect("a source file is text");
         let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         let lines: Vec<&str> = product.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
-        let name = file.strip_prefix(&root).expect("the file is under the workspace root").to_str().expect("text");
+        let name = file.strip_prefix(root).expect("the file is under the workspace root").to_str().expect("text");
         if is_wanted(name, &lines.join("\n")) {
             found.insert(name.to_owned());
         }

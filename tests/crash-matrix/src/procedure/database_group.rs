@@ -2,10 +2,8 @@
 //! primary keeps moving, so all facts are relative to the state before the run.
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::{
-    cluster::{TestBatonCluster, poll_until},
-    story::command,
-};
+use baton_lab::{cluster::TestBatonCluster, story::command};
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use crate::{end_state::ObservedEndState, limits::SHORT_TIMEOUT};

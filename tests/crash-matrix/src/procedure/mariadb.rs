@@ -8,12 +8,13 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
 use baton_lab::{
-    cluster::{TestAgentConfig, TestBatonCluster, poll_until},
+    cluster::{TestAgentConfig, TestBatonCluster},
     group_file::LabGroupFile,
     horizon::LoopbackAddressRange,
     mariadb::{self, MariaDbServer, MariaDbWriteClients},
     processes::TestProcessRegistry,
 };
+use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use super::{

@@ -8,12 +8,13 @@ use std::{collections::BTreeSet, path::Path, time::Instant};
 use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
 use baton_lab::{
-    cluster::{TestBatonCluster, poll_until},
+    cluster::TestBatonCluster,
     group_file::LabGroupFile,
     packages,
     postgresql::{NAME, PostgresServer, PostgresServersWithBaton, PostgresTestServers, PostgresWriteClients},
     processes::TestProcessRegistry,
 };
+use baton_test_kit::poll::poll_until;
 use serde_json::{Value, json};
 
 use super::{

@@ -1,6 +1,6 @@
 //! Runs the tutorials in `docs/tutorials` as printed.
 
-mod postgresql;
+pub mod postgresql;
 mod site;
 mod your_application;
 

@@ -19,31 +19,12 @@ pub fn poll_until<T>(timeout: Duration, description: &str, mut check: impl FnMut
         let check_started = Instant::now();
         match check() {
             Ok(value) => return Ok(value),
-            Err(error) if started.elapsed() > timeout => return Err(timed_out(error, timeout, description)),
+            Err(error) if started.elapsed() > timeout => {
+                return Err(error.context(format!("timed out after {timeout:?} waiting for: {description}")));
+            }
             Err(_) => thread::sleep(poll_pause(started, check_started)),
         }
     }
-}
-
-/// Like [`poll_until`], for an asynchronous check.
-pub async fn poll_until_async<T, Check: Future<Output = Result<T>>>(
-    timeout: Duration,
-    description: &str,
-    mut check: impl FnMut() -> Check,
-) -> Result<T> {
-    let started = Instant::now();
-    loop {
-        let check_started = Instant::now();
-        match check().await {
-            Ok(value) => return Ok(value),
-            Err(error) if started.elapsed() > timeout => return Err(timed_out(error, timeout, description)),
-            Err(_) => tokio::time::sleep(poll_pause(started, check_started)).await,
-        }
-    }
-}
-
-fn timed_out(last: anyhow::Error, timeout: Duration, description: &str) -> anyhow::Error {
-    last.context(format!("timed out after {timeout:?} waiting for: {description}"))
 }
 
 /// Returns how long to pause after a failed check. Most checks spawn a process, so a long wait would take CPU time from

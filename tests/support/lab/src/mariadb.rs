@@ -8,12 +8,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use baton_test_kit::poll::poll_until;
 use rustix::process::Signal;
 
-use crate::{
-    cluster::poll_until,
-    processes::{TestChildProcess, TestProcessRegistry},
-};
+use crate::processes::{TestChildProcess, TestProcessRegistry};
 
 mod writer;
 

@@ -492,7 +492,7 @@ async fn sigkill_during_write_leaves_complete_old_or_new_file() {
             .unwrap();
         // Wait until the child process has replaced the file once, which shows that it is running. Then sleep for a
         // different time in each round, so that the kill hits a different point of the write.
-        crate::action::test_support::wait_for(|| inode() != before).await;
+        baton_test_kit::poll::wait_for(|| inode() != before).await;
         std::thread::sleep(Duration::from_micros(round * 7919 % 20_011));
         child.kill().unwrap();
         assert_eq!(child.wait().unwrap().signal(), Some(9), "the child exited before it was killed");

@@ -321,7 +321,7 @@ async fn cancelling_statement_on_frozen_server_closes_session() {
     session.set_limits(DeadlineAndCancellation { cancel: cancel.clone(), deadline: Instant::now() + TEST_TIMEOUT });
     let received = || instance.server.statements.lock().expect("not poisoned").iter().any(|text| text == "FROZEN");
     let cancelling = async {
-        crate::action::test_support::wait_for(received).await;
+        baton_test_kit::poll::wait_for(received).await;
         cancel.cancel();
     };
     let started = Instant::now();

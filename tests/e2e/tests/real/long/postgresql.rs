@@ -11,6 +11,7 @@ use crate::{
     moves,
     record::longest_gap,
     service::{ClientWriteProtocol, PackagedService},
+    tutorials::postgresql::CONFIGURATION,
     world::VirtualHostTestEnvironment,
 };
 
@@ -20,19 +21,6 @@ const WRAPPER: PackagedService =
 const SERVER: PackagedService = PackagedService { unit: "postgresql@15-main", ..WRAPPER };
 const CONFIG_DIRECTORY: &str = "/etc/postgresql/15/main";
 
-/// Settings for a small PostgreSQL server without fsync. Dynamic shared memory uses files in the data directory,
-/// because `/dev/shm` is shared with the real machine.
-pub const CONFIGURATION: &str = "
-listen_addresses = '*'
-dynamic_shared_memory_type = mmap
-shared_buffers = 8MB
-max_connections = 20
-min_wal_size = 4MB
-max_wal_size = 16MB
-fsync = off
-ssl = off
-autovacuum = off
-";
 /// A pg_hba.conf rule that trusts all clients in the test network.
 const HBA_RULE: &str = "host all all 10.77.0.0/24 trust\n";
 

@@ -8,9 +8,21 @@ use baton_system_tests::code_blocks::{ManualCodeBlock, read_code_blocks, read_pa
 use baton_test_kit::poll::poll_until;
 
 use super::site::{DATABASE_HOSTS, PASSWORD, TIMEOUT, TutorialSite, with_test_addresses};
-use crate::postgresql::CONFIGURATION;
 
 pub const PAGE: &str = "tutorials/postgresql.md";
+/// Settings for a small PostgreSQL server without fsync. Dynamic shared memory uses files in the data directory,
+/// because `/dev/shm` is shared with the real machine.
+pub const CONFIGURATION: &str = "
+listen_addresses = '*'
+dynamic_shared_memory_type = mmap
+shared_buffers = 8MB
+max_connections = 20
+min_wal_size = 4MB
+max_wal_size = 16MB
+fsync = off
+ssl = off
+autovacuum = off
+";
 const COMMANDS_MAX: usize = 10;
 const WORDS_MAX: usize = 1_200;
 const INIT: &str = "baton init postgresql --group orders db1 db2";
