@@ -20,7 +20,7 @@ use super::{
     agent::CrashableAgent,
     case::{ActionTestCase, SystemUnderTest},
     cycle::run_cycle,
-    snapshot::{self, files_below},
+    snapshot::files_below,
 };
 
 rows! {

@@ -277,15 +277,6 @@ fn recover_command_sends_reason_and_cluster_name() {
 }
 
 #[test]
-fn force_quorum_timeout_says_that_coordinator_is_restarting() {
-    let env = CliTestEnv::new();
-    let last = MockCoordinator::start(&env, MockCoordinatorState { restarts: true, ..MockCoordinatorState::default() });
-    let force = ["cluster", "force-quorum", "c3", "--gone", "c1,c2", "--reason", "it has burnt", "--cluster", "shop"];
-    let actual = env.run(&[&last], &[&force[..], &["--timeout", "10s"]].concat()).expect(6).stderr;
-    assert!(actual.contains("c3 accepted the command") && !actual.contains("--bootstrap"), "{actual}");
-}
-
-#[test]
 fn connection_settings_come_from_options_or_config_file() {
     let env = CliTestEnv::new();
     let (leader, mut gone) = (
@@ -373,5 +364,20 @@ fn drill_command_lists_starts_and_postpones_drills() {
         let act = script.acts.last().unwrap();
         let actual = (act.verb.as_str(), act.guard.as_str(), act.group.as_str(), act.reason.as_str());
         assert_eq!(actual, ("drill", verb, "pom", "audit"));
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn force_quorum_timeout_says_that_coordinator_is_restarting() {
+        let env = CliTestEnv::new();
+        let last =
+            MockCoordinator::start(&env, MockCoordinatorState { restarts: true, ..MockCoordinatorState::default() });
+        let force =
+            ["cluster", "force-quorum", "c3", "--gone", "c1,c2", "--reason", "it has burnt", "--cluster", "shop"];
+        let actual = env.run(&[&last], &[&force[..], &["--timeout", "10s"]].concat()).expect(6).stderr;
+        assert!(actual.contains("c3 accepted the command") && !actual.contains("--bootstrap"), "{actual}");
     }
 }

@@ -19,26 +19,6 @@ fn json(directory: &tempfile::TempDir, arguments: &[&str]) -> Value {
 }
 
 #[test]
-fn example_of_every_product_is_shown_and_passes_check_command() {
-    let directory = directory_with("");
-    let listed = json(&directory, &["product", "list"]);
-    assert!(run(directory.path(), &["product", "list"]).expect(0).stdout.contains("postgresql@1"));
-    for product in listed.as_array().unwrap() {
-        let id = product["product"].as_str().unwrap();
-        let shown = run(directory.path(), &["product", "show", id]).expect(0).stdout;
-        assert!(!product["examples"][0].is_null(), "{id} has no example");
-        for example in product["examples"].as_array().unwrap().iter().map(|example| example.as_str().unwrap()) {
-            assert!(shown.contains(example), "{shown}");
-            fs::write(directory.path().join("orders.yaml"), example).unwrap();
-            let checked = run(directory.path(), &["check", "orders.yaml"]).expect(0);
-            assert!(checked.stderr.ends_with("no problems found\n"), "{id}: {}", checked.stderr);
-        }
-    }
-    let unknown = run(directory.path(), &["product", "show", "postgres"]).expect(2);
-    assert!(unknown.stderr.contains("Did you mean postgresql?"), "{}", unknown.stderr);
-}
-
-#[test]
 fn two_files_that_define_the_same_group_are_rejected() {
     let directory = directory_with(ORDERS);
     fs::write(directory.path().join("copy.yaml"), ORDERS).unwrap();
@@ -123,4 +103,28 @@ fn editor_schema_lists_the_settings_of_a_product() {
     assert!(schema["properties"]["hooks"]["properties"]["fence"].is_object());
     assert!(schema["$defs"]["Step"]["properties"]["include"].is_object());
     run(directory.path(), &["schema", "runbook", "--use", "postgresql@1"]).expect(2);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn example_of_every_product_is_shown_and_passes_check_command() {
+        let directory = directory_with("");
+        let listed = json(&directory, &["product", "list"]);
+        assert!(run(directory.path(), &["product", "list"]).expect(0).stdout.contains("postgresql@1"));
+        for product in listed.as_array().unwrap() {
+            let id = product["product"].as_str().unwrap();
+            let shown = run(directory.path(), &["product", "show", id]).expect(0).stdout;
+            assert!(!product["examples"][0].is_null(), "{id} has no example");
+            for example in product["examples"].as_array().unwrap().iter().map(|example| example.as_str().unwrap()) {
+                assert!(shown.contains(example), "{shown}");
+                fs::write(directory.path().join("orders.yaml"), example).unwrap();
+                let checked = run(directory.path(), &["check", "orders.yaml"]).expect(0);
+                assert!(checked.stderr.ends_with("no problems found\n"), "{id}: {}", checked.stderr);
+            }
+        }
+        let unknown = run(directory.path(), &["product", "show", "postgres"]).expect(2);
+        assert!(unknown.stderr.contains("Did you mean postgresql?"), "{}", unknown.stderr);
+    }
 }

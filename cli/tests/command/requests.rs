@@ -26,22 +26,6 @@ fn cli_follows_redirect_from_follower_to_leader() {
 }
 
 #[test]
-fn unreachable_cluster_and_missing_leader_have_distinct_errors() {
-    let env = CliTestEnv::new();
-    let mut dead = MockCoordinator::start(&env, MockCoordinatorState::default());
-    dead.kill();
-    let gone = env.run(&[&dead], &["runs", "--timeout", "1s"]).expect(6);
-    assert!(gone.stderr.starts_with("BTN-0803 no coordinator can be reached (127.0.0.1:"), "{}", gone.stderr);
-    let leaderless = MockCoordinator::start(
-        &env,
-        MockCoordinatorState { redirect_to: Some(None), ..MockCoordinatorState::default() },
-    );
-    let no_leader = env.run(&[&leaderless, &dead], &["runs", "--timeout", "10s"]).expect(6);
-    assert!(no_leader.stderr.starts_with("BTN-0804 the reachable coordinators had no leader"), "{}", no_leader.stderr);
-    assert!(no_leader.stderr.contains("--bootstrap"), "{}", no_leader.stderr);
-}
-
-#[test]
 fn rejected_request_sets_exit_code_and_prints_text_or_json_error() {
     let env = CliTestEnv::new();
     let fault =
@@ -148,4 +132,28 @@ fn group_without_fencing_passes_check_and_apply_with_warning() {
     let applied = env.run(&[&leader], &["apply", "pom.yaml"]).expect(0);
     assert_eq!(applied.stderr, "pom: BTN-0012 nothing stops an old primary; add a lease.\n");
     assert_eq!(leader.state.lock().unwrap().applied.len(), 1);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn unreachable_cluster_and_missing_leader_have_distinct_errors() {
+        let env = CliTestEnv::new();
+        let mut dead = MockCoordinator::start(&env, MockCoordinatorState::default());
+        dead.kill();
+        let gone = env.run(&[&dead], &["runs", "--timeout", "1s"]).expect(6);
+        assert!(gone.stderr.starts_with("BTN-0803 no coordinator can be reached (127.0.0.1:"), "{}", gone.stderr);
+        let leaderless = MockCoordinator::start(
+            &env,
+            MockCoordinatorState { redirect_to: Some(None), ..MockCoordinatorState::default() },
+        );
+        let no_leader = env.run(&[&leaderless, &dead], &["runs", "--timeout", "10s"]).expect(6);
+        assert!(
+            no_leader.stderr.starts_with("BTN-0804 the reachable coordinators had no leader"),
+            "{}",
+            no_leader.stderr
+        );
+        assert!(no_leader.stderr.contains("--bootstrap"), "{}", no_leader.stderr);
+    }
 }

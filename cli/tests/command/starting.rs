@@ -53,19 +53,6 @@ fn unanswered_start_is_retried_with_same_request_id() {
 }
 
 #[test]
-fn unanswered_start_is_reported_as_unknown_outcome() {
-    let env = CliTestEnv::new();
-    let leader = leader(&env, RunbookKind::Planned);
-    leader.state.lock().unwrap().starts_unanswered = usize::MAX;
-    let unknown = env.run(&[&leader], &["switchover", "pom", "--yes", "--timeout", "10s"]).expect(6);
-    assert!(
-        unknown.stderr.contains("BTN-0805 no response within 10s; the change may or may not"),
-        "{}",
-        unknown.stderr
-    );
-}
-
-#[test]
 fn non_interactive_switchover_is_rejected_if_plan_predicts_failing_step() {
     let env = CliTestEnv::new();
     let begin = |kind: RunbookKind| {
@@ -137,4 +124,21 @@ fn overriding_safety_check_twice_joins_both_reasons() {
     env.run(&[&leader], &reasons).expect(0);
     let script = leader.state.lock().unwrap();
     assert_eq!(script.plans[0].overrides["window"], "no power; the boss");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn unanswered_start_is_reported_as_unknown_outcome() {
+        let env = CliTestEnv::new();
+        let leader = leader(&env, RunbookKind::Planned);
+        leader.state.lock().unwrap().starts_unanswered = usize::MAX;
+        let unknown = env.run(&[&leader], &["switchover", "pom", "--yes", "--timeout", "10s"]).expect(6);
+        assert!(
+            unknown.stderr.contains("BTN-0805 no response within 10s; the change may or may not"),
+            "{}",
+            unknown.stderr
+        );
+    }
 }

@@ -62,20 +62,6 @@ fn watch_survives_leader_failure() {
 }
 
 #[test]
-fn watch_reports_lost_coordinators_as_connection_error_not_run_failure() {
-    let env = CliTestEnv::new();
-    let mut only = MockCoordinator::start(&env, state_with_run_views(vec![documents::running()]));
-    let mut watching = env.command(&[&only], &["watch", "pom-17", "--timeout", "10s"]).spawn().unwrap();
-    let mut lines = BufReader::new(watching.stdout.take().unwrap()).lines();
-    assert!(lines.any(|line| line.unwrap().ends_with("pom-17 is running")));
-    only.kill();
-    assert_eq!(watching.wait().unwrap().code(), Some(6));
-    let mut stderr = String::new();
-    watching.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
-    assert!(stderr.contains("BTN-0806 cannot watch pom-17") && stderr.contains("The run continues"), "{stderr}");
-}
-
-#[test]
 fn ctrl_c_stops_watching_without_affecting_run() {
     let env = CliTestEnv::new();
     let leader = MockCoordinator::start(&env, state_with_run_views(vec![documents::running()]));
@@ -89,4 +75,22 @@ fn ctrl_c_stops_watching_without_affecting_run() {
     watching.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
     assert_eq!(stderr, "Stopped watching; pom-17 continues. Watch it again with \"baton watch pom-17\".\n");
     assert!(leader.state.lock().unwrap().acts.is_empty());
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn watch_reports_lost_coordinators_as_connection_error_not_run_failure() {
+        let env = CliTestEnv::new();
+        let mut only = MockCoordinator::start(&env, state_with_run_views(vec![documents::running()]));
+        let mut watching = env.command(&[&only], &["watch", "pom-17", "--timeout", "10s"]).spawn().unwrap();
+        let mut lines = BufReader::new(watching.stdout.take().unwrap()).lines();
+        assert!(lines.any(|line| line.unwrap().ends_with("pom-17 is running")));
+        only.kill();
+        assert_eq!(watching.wait().unwrap().code(), Some(6));
+        let mut stderr = String::new();
+        watching.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
+        assert!(stderr.contains("BTN-0806 cannot watch pom-17") && stderr.contains("The run continues"), "{stderr}");
+    }
 }

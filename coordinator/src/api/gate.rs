@@ -42,11 +42,11 @@ impl Caller {
         if self.has_role_for(call) {
             return Ok(());
         }
-        let (Self { actor, role }, required) = (self, call.required_role());
+        let (Self { actor, role: held }, role) = (self, call.required_role());
         Err(error_status(
             "BTN-0305",
-            format!("{actor} has the role {role}, but this operation requires {required}."),
-            &format!("Use a certificate with that role: \"baton ca operator NAME --role {required}\"."),
+            format!("{actor} has the role {held}, but this operation requires {role}."),
+            &format!("Use a certificate with that role: \"baton ca operator NAME --role {role}\"."),
         ))
     }
 }

@@ -371,20 +371,24 @@ fn stored_bytes(level: u32, seed: u64) -> Vec<u8> {
 }
 
 #[test]
-fn serialized_state_never_changes_for_already_released_feature_levels() {
-    let digest = |(level, sequences, _): (u32, u64, &str)| {
-        let digests = (0..sequences).map(|seed| Digest::of_bytes(&stored_bytes(level, seed)).to_string());
-        Digest::of_bytes(digests.collect::<String>().as_bytes()).to_string()
-    };
-    assert_eq!(RECORDED.map(digest), RECORDED.map(|(_, _, digest)| digest));
-}
-
-#[test]
 fn stored_messages_use_new_wording_only_from_feature_level_7() {
     let stored = |level| (0..10).flat_map(|seed| stored_bytes(level, seed)).collect::<Vec<u8>>();
     let [released, current] = [6, 7].map(|level| String::from_utf8(stored(level)).expect("JSON is UTF-8"));
     for (old, new) in [("the run is over: ", "run finished: "), (" has begun, by ", " started, by ")] {
         assert!(released.contains(old) && !released.contains(new), "{old}");
         assert!(current.contains(new) && !current.contains(old), "{new}");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn serialized_state_never_changes_for_already_released_feature_levels() {
+        let digest = |(level, sequences, _): (u32, u64, &str)| {
+            let digests = (0..sequences).map(|seed| Digest::of_bytes(&stored_bytes(level, seed)).to_string());
+            Digest::of_bytes(digests.collect::<String>().as_bytes()).to_string()
+        };
+        assert_eq!(RECORDED.map(digest), RECORDED.map(|(_, _, digest)| digest));
     }
 }

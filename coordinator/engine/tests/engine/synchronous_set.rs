@@ -241,7 +241,8 @@ fn with_senders(level: u32, senders: &[(&str, u64)]) -> EngineFixture {
         "standbys": senders.iter().map(sender).collect::<Vec<_>>(),
         "replica": { "is_primary": true, "position": position(200), "quorum": quorum(1, &["h2", "h3"]) },
     });
-    let sampled = TimestampedHostSample::new(fixture.now, data);
+    let mut sampled = TimestampedHostSample::new(fixture.now, data);
+    sampled.progress.primary = true;
     fixture.propose(LogCommand::RecordSample { group: group(), sample: name("wal"), host: name("h1"), sampled });
     fixture
 }

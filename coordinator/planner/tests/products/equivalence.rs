@@ -44,26 +44,6 @@ fn avaya_pom_product_yields_same_plans_as_standalone_runbooks() {
 }
 
 #[test]
-fn genesys_framework_product_yields_same_plans_as_standalone_runbooks() {
-    assert_equivalent("genesys-framework", "");
-}
-
-#[test]
-fn horizon_daas_provider_product_yields_same_plans_as_standalone_runbooks() {
-    assert_equivalent("horizon-daas", "-provider");
-}
-
-#[test]
-fn horizon_daas_tenant_product_yields_same_plans_as_standalone_runbooks() {
-    assert_equivalent("horizon-daas", "-tenant");
-}
-
-#[test]
-fn persistent_chat_product_yields_same_plans_as_standalone_runbooks() {
-    assert_equivalent("persistent-chat", "");
-}
-
-#[test]
 fn teradata_data_mover_product_yields_same_plans_as_standalone_runbooks() {
     assert_equivalent("teradata-data-mover", "");
 }
@@ -348,5 +328,29 @@ fn assert_same(place: &str, plain: &Value, short: &Value) {
             assert_eq!(expected.len(), actual.len(), "{place}: different lengths");
         }
         _ => panic!("{place}:\nplain: {plain}\nshort: {short}"),
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn genesys_framework_product_yields_same_plans_as_standalone_runbooks() {
+        assert_equivalent("genesys-framework", "");
+    }
+
+    #[test]
+    fn horizon_daas_provider_product_yields_same_plans_as_standalone_runbooks() {
+        assert_equivalent("horizon-daas", "-provider");
+    }
+
+    #[test]
+    fn horizon_daas_tenant_product_yields_same_plans_as_standalone_runbooks() {
+        assert_equivalent("horizon-daas", "-tenant");
+    }
+
+    #[test]
+    fn persistent_chat_product_yields_same_plans_as_standalone_runbooks() {
+        assert_equivalent("persistent-chat", "");
     }
 }

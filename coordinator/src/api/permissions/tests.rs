@@ -229,78 +229,6 @@ impl<'a> TlsTestServer<'a> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn operator_calls_are_authorized_by_role_and_access_file() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let api = api(directory.path(), UNFENCED).await;
-    let access = baton_model::parse::parse_access("access.yaml", ACCESS).expect("a valid access file");
-    let define = LogCommand::DefineAccess { access };
-    api.proposer.propose(api.proposer.local_actor(), "", None, define).await.expect("the access rules are applied");
-    let server = TlsTestServer::serve(directory.path(), api.clone()).await;
-    let channels: Vec<Channel> = CALLERS.iter().map(|(name, role)| server.channel(name, role)).collect();
-    let mut clients: Vec<TestOperatorClient> = channels.iter().cloned().map(TestOperatorClient::new).collect();
-    let mut found = String::from("\n");
-    for row in &PERMISSION_RULES {
-        found.push_str(&format!("{:<31}", row.name));
-        for (client, channel) in clients.iter_mut().zip(&channels) {
-            let allowed = try_call(client, channel, row.call).await;
-            found.push(match (allowed.contains(&true), allowed.contains(&false)) {
-                (true, false) => '+',
-                (false, true) => '-',
-                _ => '?',
-            });
-        }
-        found.push('\n');
-    }
-    assert_eq!(found, EXPECTED_PERMISSIONS);
-    let revoke = ActRequest { verb: "revoke".to_owned(), ..ActRequest::default() };
-    let refused = TestOperatorClient::new(server.channel("vic", "viewer"))
-        .act(revoke)
-        .await
-        .expect_err("a viewer may not revoke");
-    assert!(refused.message().contains("requires admin"), "the error names the required role: {refused}");
-
-    // This request names both a group and a run that belongs to another group. Permission for only one of the two
-    // groups is not enough.
-    let both = ActRequest {
-        verb: "auto".to_owned(),
-        group: "shop".to_owned(),
-        run: "bank-9".to_owned(),
-        ..Default::default()
-    };
-    for client in [4, 5] {
-        assert!(is_refused(&clients[client].act(both.clone()).await.expect_err("one of the groups is not granted")));
-    }
-
-    // Lists contain only what the operator may see.
-    let mut visible = Vec::new();
-    for client in [4, 5] {
-        let client = &mut clients[client];
-        let status = client.get(GetRequest { kind: "status".to_owned(), ..GetRequest::default() }).await;
-        let status: SystemStatusView =
-            serde_json::from_slice(&status.expect("a status").get_ref().json).expect("a document");
-        let hosts = client.list(ListRequest { kind: "hosts".to_owned(), ..ListRequest::default() }).await;
-        let hosts: Vec<HostView> = serde_json::from_slice(&hosts.expect("hosts").get_ref().json).expect("a document");
-        visible.push((status.groups.len(), hosts.len()));
-    }
-    assert_eq!(visible, [(1, 2), (0, 0)]);
-
-    // A person with two certificates cannot start a run with one and approve it with the other.
-    let plan = api.make_plan(&plan_request("failover")).expect("a plan");
-    let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-    api.proposer.propose(ChangeActor::Operator("otto".to_owned()), "", None, start).await.expect("the run starts");
-    let approve = ActRequest { verb: "approve".to_owned(), run: "shop-1".to_owned(), ..ActRequest::default() };
-    let mut codes = Vec::new();
-    for name in ["olga", "anna"] {
-        let refused = TestOperatorClient::new(server.channel(name, "approver"))
-            .act(approve.clone())
-            .await
-            .expect_err("no step waits for approval");
-        codes.push(from_status(&refused).expect("a fault").code);
-    }
-    assert_eq!(codes, ["BTN-0117", "BTN-0116"]);
-}
-
 #[test]
 fn access_file_restricts_operators_to_listed_groups_and_runbooks() {
     let access = baton_model::parse::parse_access("access.yaml", &format!("{ACCESS}others: viewer\n"));
@@ -391,4 +319,83 @@ fn permission_rules_follow_enum_order() {
         PERMISSION_RULES.iter().enumerate().all(|(at, row)| row.call as usize == at),
         "the table is not in the order of the enum"
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn operator_calls_are_authorized_by_role_and_access_file() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let api = api(directory.path(), UNFENCED).await;
+        let access = baton_model::parse::parse_access("access.yaml", ACCESS).expect("a valid access file");
+        let define = LogCommand::DefineAccess { access };
+        api.proposer.propose(api.proposer.local_actor(), "", None, define).await.expect("the access rules are applied");
+        let server = TlsTestServer::serve(directory.path(), api.clone()).await;
+        let channels: Vec<Channel> = CALLERS.iter().map(|(name, role)| server.channel(name, role)).collect();
+        let mut clients: Vec<TestOperatorClient> = channels.iter().cloned().map(TestOperatorClient::new).collect();
+        let mut found = String::from("\n");
+        for row in &PERMISSION_RULES {
+            found.push_str(&format!("{:<31}", row.name));
+            for (client, channel) in clients.iter_mut().zip(&channels) {
+                let allowed = try_call(client, channel, row.call).await;
+                found.push(match (allowed.contains(&true), allowed.contains(&false)) {
+                    (true, false) => '+',
+                    (false, true) => '-',
+                    _ => '?',
+                });
+            }
+            found.push('\n');
+        }
+        assert_eq!(found, EXPECTED_PERMISSIONS);
+        let revoke = ActRequest { verb: "revoke".to_owned(), ..ActRequest::default() };
+        let refused = TestOperatorClient::new(server.channel("vic", "viewer"))
+            .act(revoke)
+            .await
+            .expect_err("a viewer may not revoke");
+        assert!(refused.message().contains("requires admin"), "the error names the required role: {refused}");
+
+        // This request names both a group and a run that belongs to another group. Permission for only one of the two
+        // groups is not enough.
+        let both = ActRequest {
+            verb: "auto".to_owned(),
+            group: "shop".to_owned(),
+            run: "bank-9".to_owned(),
+            ..Default::default()
+        };
+        for client in [4, 5] {
+            assert!(is_refused(
+                &clients[client].act(both.clone()).await.expect_err("one of the groups is not granted")
+            ));
+        }
+
+        // Lists contain only what the operator may see.
+        let mut visible = Vec::new();
+        for client in [4, 5] {
+            let client = &mut clients[client];
+            let status = client.get(GetRequest { kind: "status".to_owned(), ..GetRequest::default() }).await;
+            let status: SystemStatusView =
+                serde_json::from_slice(&status.expect("a status").get_ref().json).expect("a document");
+            let hosts = client.list(ListRequest { kind: "hosts".to_owned(), ..ListRequest::default() }).await;
+            let hosts: Vec<HostView> =
+                serde_json::from_slice(&hosts.expect("hosts").get_ref().json).expect("a document");
+            visible.push((status.groups.len(), hosts.len()));
+        }
+        assert_eq!(visible, [(1, 2), (0, 0)]);
+
+        // A person with two certificates cannot start a run with one and approve it with the other.
+        let plan = api.make_plan(&plan_request("failover")).expect("a plan");
+        let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
+        api.proposer.propose(ChangeActor::Operator("otto".to_owned()), "", None, start).await.expect("the run starts");
+        let approve = ActRequest { verb: "approve".to_owned(), run: "shop-1".to_owned(), ..ActRequest::default() };
+        let mut codes = Vec::new();
+        for name in ["olga", "anna"] {
+            let refused = TestOperatorClient::new(server.channel(name, "approver"))
+                .act(approve.clone())
+                .await
+                .expect_err("no step waits for approval");
+            codes.push(from_status(&refused).expect("a fault").code);
+        }
+        assert_eq!(codes, ["BTN-0117", "BTN-0116"]);
+    }
 }

@@ -41,34 +41,6 @@ async fn tinyproxy(directory: &Path) -> (Child, u16) {
 }
 
 #[tokio::test]
-async fn webhook_passes_a_proxy_only_with_its_login() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let (tls, (_proxy, proxy)) = (private_ca_tls(directory.path()), tinyproxy(directory.path()).await);
-    let secrets = secrets_table(directory.path(), &[("proxy", "hunter2")]);
-    let ca_file = directory.path().join("pager/ca.pem");
-    let tables = format!("{secrets}[notices]\nproxy = '127.0.0.1:{proxy}'\nno_proxy = []\nca_file = {ca_file:?}\n");
-    let login = format!("{tables}proxy_login = {{ user = 'ana', password_secret = 'proxy' }}\n");
-    for (scheme, tls) in [("http", None), ("https", Some(tls))] {
-        let (port, received) = receiver(ACCEPTED, tls).await;
-        let to = channel(json!({ "webhook": format!("{scheme}://127.0.0.1:{port}/alerts") }));
-        let refused = test_sender(&tables).send(&to, &[notification()]).await.expect_err("no login").to_string();
-        assert!(refused.starts_with("BTN-0252") && refused.contains("responded with 407"), "{refused}");
-        test_sender(&login).send(&to, &[notification()]).await.expect("the webhook is delivered");
-        let received = received.await.expect("a request").to_lowercase();
-        assert!(received.starts_with("post /alerts ") && !received.contains("proxy-authorization"), "{received}");
-    }
-}
-
-#[tokio::test]
-async fn webhook_to_this_host_bypasses_the_proxy_by_default() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let ((_proxy, proxy), (port, _received)) = (tinyproxy(directory.path()).await, receiver(ACCEPTED, None).await);
-    let to = channel(json!({ "webhook": format!("http://127.0.0.1:{port}/") }));
-    let sender = test_sender(&format!("[notices]\nproxy = '127.0.0.1:{proxy}'\n"));
-    sender.send(&to, &[notification()]).await.expect("the proxy, which needs a login, is not asked");
-}
-
-#[tokio::test]
 async fn secrets_in_headers_and_body_are_sent_but_never_quoted() {
     let directory = tempfile::tempdir().expect("a directory");
     let stored = [("token", "hunter2"), ("key", "hun\"ter3"), ("lines", "a\r\nx-other: b")];
@@ -152,5 +124,37 @@ async fn escalation_opens_a_new_incident_and_then_closes_the_old() {
             assert!(request.contains(part), "no {part} in {request}");
         }
         assert!(received.is_empty(), "{form}");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn webhook_passes_a_proxy_only_with_its_login() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (tls, (_proxy, proxy)) = (private_ca_tls(directory.path()), tinyproxy(directory.path()).await);
+        let secrets = secrets_table(directory.path(), &[("proxy", "hunter2")]);
+        let ca_file = directory.path().join("pager/ca.pem");
+        let tables = format!("{secrets}[notices]\nproxy = '127.0.0.1:{proxy}'\nno_proxy = []\nca_file = {ca_file:?}\n");
+        let login = format!("{tables}proxy_login = {{ user = 'ana', password_secret = 'proxy' }}\n");
+        for (scheme, tls) in [("http", None), ("https", Some(tls))] {
+            let (port, received) = receiver(ACCEPTED, tls).await;
+            let to = channel(json!({ "webhook": format!("{scheme}://127.0.0.1:{port}/alerts") }));
+            let refused = test_sender(&tables).send(&to, &[notification()]).await.expect_err("no login").to_string();
+            assert!(refused.starts_with("BTN-0252") && refused.contains("responded with 407"), "{refused}");
+            test_sender(&login).send(&to, &[notification()]).await.expect("the webhook is delivered");
+            let received = received.await.expect("a request").to_lowercase();
+            assert!(received.starts_with("post /alerts ") && !received.contains("proxy-authorization"), "{received}");
+        }
+    }
+
+    #[tokio::test]
+    async fn webhook_to_this_host_bypasses_the_proxy_by_default() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let ((_proxy, proxy), (port, _received)) = (tinyproxy(directory.path()).await, receiver(ACCEPTED, None).await);
+        let to = channel(json!({ "webhook": format!("http://127.0.0.1:{port}/") }));
+        let sender = test_sender(&format!("[notices]\nproxy = '127.0.0.1:{proxy}'\n"));
+        sender.send(&to, &[notification()]).await.expect("the proxy, which needs a login, is not asked");
     }
 }
