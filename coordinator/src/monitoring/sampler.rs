@@ -25,7 +25,7 @@ use baton_model::{
     data_loss::{GroupSamples, HostSamples, TimestampedHostSample, format_duration, limit_sample_size},
     ids::{GroupName, HostName, MemberName, SampleName},
     outcome::Fault,
-    replication::MemberReplicationStatus,
+    replication::{MemberReplicationStatus, record_confirmed_wal},
     time::{Moment, TimeSpan},
 };
 use baton_planner::{
@@ -320,6 +320,8 @@ impl HostStatusSampler {
             let (queries, samples) = (self.group_queries(group), self.samples(group));
             let progress = replication::progress(query, &response, &queries, &samples, times, self.proposer.now());
             response.progress = progress.unwrap_or_default();
+            let previous = samples.get(&query.sample).and_then(|hosts| hosts.get(&query.host)?.primary());
+            record_confirmed_wal(&mut response.data, previous.map(|previous| &previous.data));
         }
         response
     }

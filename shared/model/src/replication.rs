@@ -21,7 +21,8 @@ pub use assessment::{
 };
 pub use expressions::{ReplicationStatusExpressions, output_scope};
 pub use postgresql::{
-    confirmed_position, shared_standby_names, void_contradicted_proof, void_proof, voided_proof_time,
+    confirmed_position, record_confirmed_wal, shared_standby_names, void_contradicted_proof, void_proof,
+    voided_proof_time,
 };
 pub use progress::ReplicationProgress;
 pub use replica::{CommitQuorum, REPLICA_KEY, ReplicaState, ReplicationPosition, StreamPosition};

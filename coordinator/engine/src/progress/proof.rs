@@ -69,7 +69,7 @@ pub(super) fn find(level: FeatureLevel, group: &Group, run: &Run) -> Result<Prom
     Err(format!("the old primary has not reported its final position, and {reason}"))
 }
 
-/// Returns the position that the primary last saw its synchronous standbys confirm. If the real standbys end before it,
+/// Returns the position that the primary has seen its synchronous standbys confirm. If the real standbys end before it,
 /// another server has confirmed commits under one of their names.
 fn last_confirmed(group: &Group) -> Option<ReplicationPosition> {
     let host = group.definition.replication.as_ref()?.hosts.get(&group.primary)?;

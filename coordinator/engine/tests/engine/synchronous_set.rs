@@ -242,6 +242,7 @@ fn with_senders(level: u32, senders: &[(&str, u64)]) -> EngineFixture {
         "replica": { "is_primary": true, "position": position(200), "quorum": quorum(1, &["h2", "h3"]) },
     });
     let mut sampled = TimestampedHostSample::new(fixture.now, data);
+    baton_model::replication::record_confirmed_wal(&mut sampled.data, None);
     sampled.progress.primary = true;
     fixture.propose(LogCommand::RecordSample { group: group(), sample: name("wal"), host: name("h1"), sampled });
     fixture

@@ -44,6 +44,9 @@ struct PgServerState {
     standbys: Vec<WalSender>,
     #[serde(default)]
     slots: Vec<ReplicationSlot>,
+    /// See [`record_confirmed_wal`].
+    #[serde(default)]
+    confirmed: BTreeMap<String, u64>,
     replica: Option<super::ReplicaState>,
     taken_ms: Option<i64>,
 }
@@ -199,14 +202,14 @@ fn standby_status(host: &HostName, server: &PgServerState, primary: Option<&PgSe
     }
 }
 
-/// Whether a disconnected synchronous standby is behind the position that the primary last saw under its name. In a
+/// Whether a disconnected synchronous standby is behind a position that the primary has seen under its name. In a
 /// group with a `replication` section, the proof for a promotion checks [`confirmed_position`] instead.
 fn lacks_confirmed_wal(standby: &PgServerState, primary: &PgServerState) -> bool {
     let Some((name, wal)) = standby.name.as_ref().zip(standby.wal) else { return false };
     standby.replica.is_none()
         && standby.upstream.is_none()
         && primary.always_waits_for(name)
-        && primary.senders_of(name).any(|sender| sender.replayed > wal)
+        && primary.confirmed.iter().any(|(listed, confirmed)| listed.eq_ignore_ascii_case(name) && *confirmed > wal)
 }
 
 /// Returns the names under which several servers replicate from this primary. Only those count that are synchronous or
@@ -220,14 +223,33 @@ pub fn shared_standby_names<'a>(data: &Value, hosts: impl IntoIterator<Item = &'
     names.into_iter().filter(|name| primary.is_name_shared(name)).map(str::to_owned).collect()
 }
 
+/// Adds `confirmed` to a primary's sample: the highest replay position that was ever sampled under each synchronous
+/// standby's name. `previous` is the server's last sample as primary. The server itself forgets a standby's position
+/// when it disconnects.
+pub fn record_confirmed_wal(data: &mut Value, previous: Option<&Value>) {
+    let Some(primary) = PgServerState::parse(data).filter(|server| server.role == "primary") else { return };
+    let previous = previous.and_then(PgServerState::parse);
+    let previous = previous.filter(|old| old.system == primary.system && old.timeline == primary.timeline);
+    let highest = |name: &str| {
+        let earlier = previous.as_ref().and_then(|previous| previous.confirmed.get(name).copied());
+        // A primary that ends before that position was restored, and will write other records there.
+        let earlier = earlier.filter(|earlier| primary.wal >= Some(*earlier));
+        Some((name.to_owned(), primary.senders_of(name).map(|sender| sender.replayed).chain(earlier).max()?))
+    };
+    let confirmed: BTreeMap<String, u64> = primary.synchronous_standbys().1.into_iter().filter_map(highest).collect();
+    if !confirmed.is_empty() {
+        data["confirmed"] = serde_json::json!(confirmed);
+    }
+}
+
 /// Returns the position that a quorum of this primary's synchronous standbys had replayed. `data` is a result of
 /// `replica.status`.
 pub fn confirmed_position(data: &Value) -> Option<ReplicationPosition> {
     let primary = PgServerState::parse(data)?;
     let replica = primary.replica.as_ref()?;
     let (quorum, mut position) = (replica.quorum.as_ref()?, replica.position.clone()?);
-    let senders = quorum.standbys.iter().flat_map(|name| primary.senders_of(name));
-    let mut replayed: Vec<u64> = senders.map(|sender| sender.replayed).collect();
+    let mut replayed: Vec<u64> =
+        quorum.standbys.iter().filter_map(|name| primary.confirmed.get(name).copied()).collect();
     replayed.sort_unstable();
     position.streams.get_mut("wal")?.offset =
         *replayed.iter().nth_back(usize::from(quorum.required_acks).checked_sub(1)?)?;
@@ -383,6 +405,21 @@ mod tests {
             let raises_alert = is_voided && data["timeline"] == 2;
             assert_eq!(voided_proof_time(&[("waited".to_owned(), fact)].into()), raises_alert.then_some(Moment(5)));
         }
+    }
+
+    #[test]
+    fn confirmed_wal_outlives_its_sender_but_not_a_restore_or_promotion() {
+        let sender = json!({ "name": "pg2", "state": "streaming", "sync": "sync", "replayed": 90 });
+        let mut first = primary("pg2", json!({ "wal": 100, "standbys": [sender] }));
+        record_confirmed_wal(&mut first, None);
+        let confirmed_after = |changes: Value| {
+            let mut next = primary("pg2", changes);
+            record_confirmed_wal(&mut next, Some(&first));
+            next["confirmed"]["pg2"].as_u64()
+        };
+        assert_eq!(confirmed_after(json!({ "wal": 100 })), Some(90));
+        assert_eq!(confirmed_after(json!({ "wal": 80 })), None);
+        assert_eq!(confirmed_after(json!({ "wal": 100, "timeline": 3 })), None);
     }
 
     #[test]

@@ -125,7 +125,7 @@ pub(super) struct WalSenderState {
 
 /// Whether two servers replicate under the same `application_name`, for example a standby and a copy of it. Either can
 /// then confirm a commit, and Baton cannot tell which did. Their addresses may be equal, so the connection that a
-/// standby left behind counts too, until it times out. `pg_basebackup` reports no flush position and confirms nothing.
+/// standby left behind counts too, until it times out. A sender without a flush position confirms nothing.
 pub(super) fn is_name_shared(name: &str, senders: &[WalSenderState]) -> bool {
     senders.iter().filter(|sender| sender.name.eq_ignore_ascii_case(name) && sender.flushed > Lsn(0)).count() > 1
 }

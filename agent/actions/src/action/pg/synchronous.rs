@@ -266,7 +266,7 @@ mod tests {
         let behind = wal_sender("PG2", "potential", "catchup");
         assert_eq!(not_yet_synchronous(&names, &[first.clone(), behind]), names);
         let backup = WalSenderState { flushed: Lsn(0), ..copy };
-        assert_eq!(not_yet_synchronous(&names, &[first, backup]), [""; 0], "pg_basebackup confirms nothing");
+        assert_eq!(not_yet_synchronous(&names, &[first, backup]), [""; 0], "a sender without a flush position");
     }
 
     #[test]

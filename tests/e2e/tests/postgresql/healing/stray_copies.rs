@@ -72,6 +72,9 @@ fn failover_fetches_commits_that_only_a_copy_confirmed() {
         group.sql(0, "SET synchronous_commit = remote_apply; CREATE TABLE newer ()")?;
         // A switchover plan takes a fresh sample of the primary.
         group.cluster.baton(&["plan", NAME, "switchover", "--to", "a3"])?;
+        copy.stop()?;
+        wait_for_senders(group, "pg3")?;
+        group.cluster.baton(&["plan", NAME, "switchover", "--to", "a3"])?;
         group.power_off(0)?;
         let start = ["run", NAME, "failover", "--to", "a3", "--yes", "--detach"];
         poll_until(RECOVERY_TIMEOUT, "start of the failover", || group.command(&start))?;

@@ -32,6 +32,8 @@ fn standby_that_a_copy_stood_in_for_is_not_promoted() {
         cluster.sql(0, "SET synchronous_commit = remote_apply; INSERT INTO orders DEFAULT VALUES")?;
         // A switchover plan takes a fresh sample of the primary.
         cluster.baton(&["plan", "orders", "switchover"])?;
+        copy.stop()?;
+        cluster.wait_for_alert("commits-blocked", true)?;
         cluster.lab.crash(0)?;
         cluster.server(1).boot()?;
         cluster.wait_for_member(1, "running standby", |replication| replication["role"] == "standby")?;
