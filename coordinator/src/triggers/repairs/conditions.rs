@@ -166,11 +166,20 @@ impl<'a> GroupObservations<'a> {
         let is_replaying = self.replicas.get(&standby.host).is_some_and(|own| own.is_delayed && !own.is_starved);
         match (standby.problem, standby.status.state) {
             (Some(StandbyProblem::NotSampled), _) | (_, ReplicationState::Paused) => None,
-            (_, ReplicationState::Disconnected) => Some(is_replaying),
+            (_, ReplicationState::Disconnected) => self.primary_outlived_connection(standby).then_some(is_replaying),
             (_, state) => {
                 Some(standby.status.role == ReplicationRole::Standby && state == ReplicationState::Replicating)
             }
         }
+    }
+
+    /// Whether the primary has answered since this standby stopped replicating. Until then, the primary may be the one
+    /// that failed, and detaching the standby would take away the target of the failover.
+    fn primary_outlived_connection(&self, standby: &MemberReplicationStatus) -> bool {
+        let sampled = self.samples.get(&standby.sample).and_then(|hosts| hosts.get(&standby.host));
+        let interrupted = sampled.and_then(|sampled| sampled.latest.progress.interrupted_since);
+        let answered = self.replication.get(&self.group.primary).and_then(|primary| primary.seen);
+        interrupted.zip(answered).is_none_or(|(interrupted, answered)| answered > interrupted)
     }
 
     /// Whether a standby's copies of the permanent replication slots are missing or behind.

@@ -59,45 +59,6 @@ fn primary_lost_with_leader_is_replaced_without_grace_period() {
     with_tuned_group(|group| lose_primary_on(group, group.cluster.leader()?));
 }
 
-/// The coordinator on the primary's host is cut off from the leader too, so only one coordinator vouches for the host.
-#[test]
-fn primary_keeps_its_lease_when_cut_off_from_the_leader() {
-    with_group(&HealingOptions::default(), |group| {
-        thread::sleep(WARM_UP);
-        let leader = group.cluster.leader()?;
-        let primary = (leader + 1) % HOSTS.len();
-        if primary != 0 {
-            group.run("switchover", &["--to", MEMBERS[primary]])?;
-            group.wait_until_healthy()?;
-        }
-        let server_started = group.query(primary, "pg_postmaster_start_time()")?;
-        group.cut(primary, leader)?;
-        thread::sleep(TWO_DEFAULT_LEASES);
-        ensure!(group.query(primary, "pg_postmaster_start_time()")? == server_started, "the primary was restarted");
-        group.end_faults()?;
-        ensure!(group.wait_until_healthy()? == primary, "the primary has moved");
-        Ok(())
-    });
-}
-
-#[test]
-fn agent_restart_causes_no_failover() {
-    // The grace period is over, so only the standbys' logins prevent the failover.
-    let options = HealingOptions::with_overrides(&TUNED.replace("grace: 30s", "grace: 3s"));
-    with_group(&options, |group| {
-        thread::sleep(WARM_UP);
-        for _ in 0..3 {
-            group.cluster.kill_agent(HOSTS[0]);
-            thread::sleep(Duration::from_secs(2));
-            group.cluster.start_agent(&group.registry, HOSTS[0])?;
-            group.cluster.wait_for_agents(&HOSTS, RECOVERY_TIMEOUT)?;
-            thread::sleep(Duration::from_secs(1));
-            ensure!(group.wait_until_healthy()? == 0, "the primary has moved");
-        }
-        Ok(())
-    });
-}
-
 /// Fails unless the agent on the first host responds to the health check with this status.
 fn expect_status(group: &HealingGroup, check: &str, status: u16) -> Result<()> {
     let mut stream = TcpStream::connect((group.servers[0].address.as_str(), HTTP_PORT))?;
@@ -127,6 +88,19 @@ fn isolated_primary_fails_health_checks_before_lease_expires() {
     });
 }
 
+/// The standbys lose their connections at once, while the primary's host still counts as reachable.
+#[test]
+fn standbys_are_not_detached_when_primary_fails_behind_silent_agent() {
+    with_group(&HealingOptions::with_overrides("automatic: { unreachable_after: 4s }"), |group| {
+        ensure!(group.cluster.signal_agent(HOSTS[0], rustix::process::Signal::STOP), "the agent is not running");
+        group.servers[0].power_off()?;
+        let primary = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT);
+        let runs = group.cluster.json(&["runs", NAME])?.to_string();
+        ensure!(!runs.contains(r#""runbook":"detach""#), "a standby was detached: {runs}");
+        group.check_commits(primary?)
+    });
+}
+
 mod long {
     use super::*;
 
@@ -144,6 +118,45 @@ mod long {
             let elapsed = started.elapsed();
             println!("the lost standby left the synchronous set after {elapsed:.2?}");
             ensure!(elapsed < Duration::from_secs(10), "the repair waited for the delivery timeout");
+            Ok(())
+        });
+    }
+
+    /// The coordinator on the primary's host is cut off from the leader too, so only one coordinator vouches for the host.
+    #[test]
+    fn primary_keeps_its_lease_when_cut_off_from_the_leader() {
+        with_group(&HealingOptions::default(), |group| {
+            thread::sleep(WARM_UP);
+            let leader = group.cluster.leader()?;
+            let primary = (leader + 1) % HOSTS.len();
+            if primary != 0 {
+                group.run("switchover", &["--to", MEMBERS[primary]])?;
+                group.wait_until_healthy()?;
+            }
+            let server_started = group.query(primary, "pg_postmaster_start_time()")?;
+            group.cut(primary, leader)?;
+            thread::sleep(TWO_DEFAULT_LEASES);
+            ensure!(group.query(primary, "pg_postmaster_start_time()")? == server_started, "the primary was restarted");
+            group.end_faults()?;
+            ensure!(group.wait_until_healthy()? == primary, "the primary has moved");
+            Ok(())
+        });
+    }
+
+    #[test]
+    fn agent_restart_causes_no_failover() {
+        // The grace period is over, so only the standbys' logins prevent the failover.
+        let options = HealingOptions::with_overrides(&TUNED.replace("grace: 30s", "grace: 3s"));
+        with_group(&options, |group| {
+            thread::sleep(WARM_UP);
+            for _ in 0..3 {
+                group.cluster.kill_agent(HOSTS[0]);
+                thread::sleep(Duration::from_secs(2));
+                group.cluster.start_agent(&group.registry, HOSTS[0])?;
+                group.cluster.wait_for_agents(&HOSTS, RECOVERY_TIMEOUT)?;
+                thread::sleep(Duration::from_secs(1));
+                ensure!(group.wait_until_healthy()? == 0, "the primary has moved");
+            }
             Ok(())
         });
     }
