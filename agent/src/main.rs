@@ -169,6 +169,7 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
     warnings.extend_from_slice(policy.warnings());
     let outdated = os_version::version_warnings();
     warnings.extend_from_slice(&outdated);
+    let mut host = host_from_config(&configuration)?;
     if arguments.check_config {
         warnings.extend(configuration.check_state_directory(&source)?);
         println!("{}: configuration is valid for host {host_name}", arguments.config.display());
@@ -247,7 +248,6 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
         host_state.set_restart_time_problem(reason);
     }
     let random = RandomSource::from_system();
-    let mut host = host_from_config(&configuration)?;
     // The drop-ins and start permits of a systemd that this agent does not use belong to another agent.
     let root =
         if host.use_systemd { configuration.host_root.clone().unwrap_or_else(|| "/".into()) } else { state.clone() };

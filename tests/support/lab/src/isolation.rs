@@ -13,11 +13,14 @@ use anyhow::{Context as _, Result, ensure};
 use baton_test_kit::postgresql::{OS_USER_VARIABLE, PostgresOsUser};
 use rustix::fs::{Mode, StatVfsMountFlags};
 
+use self::temporary_directory::TemporaryDirectory;
 use crate::{
     packages::{self, DatabaseBinaries, DatabasePackages},
     ports,
     processes::WORLD_VARIABLE,
 };
+
+mod temporary_directory;
 
 const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The programs that the simulated hosts' scripts run besides coreutils, each with its Debian package.
@@ -35,7 +38,7 @@ pub struct IsolatedLab {
     pub directory: PathBuf,
     programs: Option<DatabaseBinaries>,
     caller_environment: Vec<(OsString, OsString)>,
-    _temporary: Option<tempfile::TempDir>,
+    _temporary: Option<TemporaryDirectory>,
 }
 
 impl IsolatedLab {
@@ -110,7 +113,7 @@ fn check_tools() -> Result<()> {
 }
 
 /// Returns an empty directory, and its guard if it is temporary.
-fn create_directory(requested: Option<&Path>) -> Result<(PathBuf, Option<tempfile::TempDir>)> {
+fn create_directory(requested: Option<&Path>) -> Result<(PathBuf, Option<TemporaryDirectory>)> {
     let create_in = |parent: &Path| {
         let mode = fs::Permissions::from_mode(0o755);
         let created = tempfile::Builder::new().prefix("baton-lab-").permissions(mode).tempdir_in(parent);
@@ -118,7 +121,7 @@ fn create_directory(requested: Option<&Path>) -> Result<(PathBuf, Option<tempfil
     };
     let Some(path) = requested else {
         let temporary = create_in(&env::temp_dir())?;
-        return Ok((temporary.path().canonicalize()?, Some(temporary)));
+        return Ok((temporary.path().canonicalize()?, Some(TemporaryDirectory::guard(temporary)?)));
     };
     let entries = fs::create_dir_all(path).and_then(|()| fs::read_dir(path));
     let mut entries = entries.with_context(|| format!("cannot create {}: pass another --directory", path.display()))?;

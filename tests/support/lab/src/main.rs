@@ -26,7 +26,7 @@ use tokio::runtime::Runtime;
 
 /// Demonstrate and test Baton on a simulated installation with real servers, on one machine.
 #[derive(Debug, Parser)]
-#[command(name = "baton-lab")]
+#[command(name = "baton-lab", version)]
 struct LabCliArgs {
     #[command(subcommand)]
     lab: Option<DemoLabSubcommand>,
@@ -96,7 +96,8 @@ impl LabScenarioOptions {
 }
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let arguments: Vec<String> =
+        std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned()).collect();
     if let Some(exit_code) = horizon::run_hidden_subcommand(&arguments) {
         return exit_code;
     }

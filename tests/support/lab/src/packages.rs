@@ -75,11 +75,11 @@ pub fn provide(wanted: &DatabasePackages, progress: impl FnMut(&str)) -> Result<
     private_copy::open(*wanted, progress).context(match wanted {
         DatabasePackages::Postgresql => {
             "this lab needs a PostgreSQL server, version 13 or later. Install one, or run the lab avaya-pom, which \
-             needs none. The download failed"
+             needs none. A private copy could not be made"
         }
         DatabasePackages::PostgresqlWithSlony => {
             "this lab needs Debian's packages of PostgreSQL and Slony-I (postgresql-VERSION-slony1-2, slony1-2-bin). \
-             Install them, or run the lab avaya-pom, which needs none. The download failed"
+             Install them, or run the lab avaya-pom, which needs none. A private copy could not be made"
         }
     })
 }

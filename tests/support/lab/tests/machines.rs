@@ -6,7 +6,7 @@ use std::{
     os::unix::fs::PermissionsExt as _,
     path::Path,
     process::{Command, Stdio},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use baton_lab::{
@@ -18,6 +18,7 @@ use baton_lab::{
         SqlServerSimulationBuilder, SqlServerWriter, world,
     },
 };
+use baton_test_kit::poll::block_until;
 
 const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
 const PASSWORD: &str = "a Password 1";
@@ -83,11 +84,25 @@ fn killing_test_process_also_kills_its_daemons() {
     killed.kill().expect("killed");
     killed.wait().expect("gone");
     assert_eq!(started.len(), 1, "{started:?}");
-    let until = Instant::now() + EVENT_TIMEOUT;
-    while started[0].id.alive() {
-        assert!(Instant::now() < until, "still running: {started:?}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    block_until("the end of the daemon", || !started[0].id.alive());
+}
+
+#[test]
+fn killed_lab_leaves_no_files() {
+    let directory = temp_dir();
+    let mut lab = Command::new(env!("CARGO_BIN_EXE_baton-lab"))
+        .args(["bare", "--agents", "1"])
+        .env("TMPDIR", directory.path())
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("started");
+    let mut lines = BufReader::new(lab.stdout.take().expect("the lab's stdout is piped")).lines();
+    assert!(lines.any(|line| line.expect("a line").contains("export BATON_COORDINATORS")));
+    let count_files = || directory.path().read_dir().expect("a directory").count();
+    assert_eq!(count_files(), 1);
+    lab.kill().expect("killed");
+    lab.wait().expect("gone");
+    block_until("the removal of the lab's files", || count_files() == 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
