@@ -303,6 +303,10 @@ fn check_switchover(installation: &RecordedInstallation, observe: ResponseCompar
         "switchover shop --to a --yes --detach -r back",
         observe,
     );
+    eventually("shop-4 asks for the confirmation", || {
+        let run = installation.document(&["show", "shop-4"])["stdout"].take();
+        if run["waiting"] == true { Ok(()) } else { Err(run["phase"].to_string()) }
+    });
     check_command(installation, ResponseComparisonMode::Mutation, "confirm shop-4 --watch", observe);
     check_command(
         installation,
