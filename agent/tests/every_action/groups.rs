@@ -16,7 +16,7 @@ use super::{
 };
 
 rows! {
-    side by side;
+    side by side in long;
     availability_group_failover_is_idempotent("mssql.ag.failover");
     forced_availability_group_failover_is_idempotent("mssql.ag.force_failover");
     suspending_data_movement_is_idempotent("mssql.ag.suspend");

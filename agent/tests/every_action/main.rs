@@ -17,14 +17,18 @@ use baton_agent::{host, policy, secrets};
 /// action cannot be listed without being tested.
 ///
 /// With `side by side`, the listed tests run concurrently inside one test function. This suits tests that mostly wait
-/// for servers.
+/// for servers. That function is in the module that follows, which decides its tier.
 macro_rules! rows {
-    (side by side; $($test:ident($($action:literal),+);)+) => {
+    (side by side in $tier:ident; $($test:ident($($action:literal),+);)+) => {
         pub const ROWS: &[&str] = &[$($($action),+),+];
 
-        #[test]
-        fn actions_are_idempotent_and_survive_agent_crash() {
-            $crate::run_concurrently(&[$((stringify!($test), || $crate::block_on_test_case($test($($action),+)))),+]);
+        mod $tier {
+            use super::*;
+
+            #[test]
+            fn actions_are_idempotent_and_survive_agent_crash() {
+                $crate::run_concurrently(&[$((stringify!($test), || $crate::block_on_test_case($test($($action),+)))),+]);
+            }
         }
     };
     ($($test:ident($($action:literal),+);)+) => {

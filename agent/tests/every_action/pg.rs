@@ -26,7 +26,7 @@ use super::{
 };
 
 rows! {
-    side by side;
+    side by side in long;
     pg_promote_and_follow_are_idempotent("pg.promote", "pg.force_promote", "pg.follow");
     pg_stop_and_start_are_idempotent("pg.stop", "pg.start");
     pg_sync_slots_is_idempotent("pg.sync_slots");

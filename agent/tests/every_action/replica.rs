@@ -20,7 +20,7 @@ use super::{
 };
 
 rows! {
-    side by side;
+    side by side in long;
     promotions_are_idempotent("replica.promote", "replica.force_promote");
     stop_replication_and_catch_up_are_idempotent("replica.stop_replication", "replica.catch_up");
     resume_replication_is_idempotent("replica.resume_replication");

@@ -24,7 +24,7 @@ use super::{
 };
 
 rows! {
-    side by side;
+    side by side in slow;
     database_backup_is_idempotent("mssql.backup");
     database_restore_is_idempotent("mssql.restore");
     killing_database_connections_is_idempotent("mssql.kill_connections");

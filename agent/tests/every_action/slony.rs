@@ -22,7 +22,7 @@ use super::{
 };
 
 rows! {
-    side by side;
+    side by side in long;
     slony_move_set_is_idempotent("slony.move_set");
     slony_init_and_drop_are_idempotent("slony.init", "slony.drop");
     slony_start_stop_and_join_are_idempotent("slony.start", "slony.stop", "slony.join");

@@ -407,38 +407,42 @@ fn replay(state: &mut ReplicatedState, log: &[(baton_engine::apply::LogPosition,
         .collect()
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
+mod slow {
+    use super::*;
 
-    #[test]
-    fn random_command_sequences_preserve_invariants(first in prop::collection::vec(prop::collection::vec(step_spec(), 1..3), 1..5), operations in prop::collection::vec(operation(), 1..60)) {
-        let mut fixture = EngineFixture::new();
-        apply_operation(&mut fixture, &RandomEngineOperation::Start(first));
-        for operation_kind in &operations {
-            apply_operation(&mut fixture, operation_kind);
-            let work = fixture.due();
-            prop_assert_eq!(&pending_work(&fixture.state, fixture.now), &work);
-            for order in work.orders {
-                let run = &fixture.state.runs[&order.task.run];
-                prop_assert!(order.index <= run.mark && baton_engine::due::fence_on_host(run, &order.task.host).is_none_or(|mark| mark <= order.index));
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
+
+        #[test]
+        fn random_command_sequences_preserve_invariants(first in prop::collection::vec(prop::collection::vec(step_spec(), 1..3), 1..5), operations in prop::collection::vec(operation(), 1..60)) {
+            let mut fixture = EngineFixture::new();
+            apply_operation(&mut fixture, &RandomEngineOperation::Start(first));
+            for operation_kind in &operations {
+                apply_operation(&mut fixture, operation_kind);
+                let work = fixture.due();
+                prop_assert_eq!(&pending_work(&fixture.state, fixture.now), &work);
+                for order in work.orders {
+                    let run = &fixture.state.runs[&order.task.run];
+                    prop_assert!(order.index <= run.mark && baton_engine::due::fence_on_host(run, &order.task.host).is_none_or(|mark| mark <= order.index));
+                }
             }
+            let whole = codec::encode_state(&fixture.state);
+            prop_assert_eq!(&codec::decode_state(&whole).expect("the encoded value decodes"), &fixture.state);
+            let mut again = ReplicatedState::default();
+            let answers = replay(&mut again, &fixture.log);
+            prop_assert_eq!(&codec::encode_state(&again), &whole);
+            // Restoring a snapshot and replaying the rest of the log must give the same results as replaying the whole log.
+            // Test this with snapshots taken at one, two and three quarters of the log.
+            let (mut upto, mut applied) = (ReplicatedState::default(), 0);
+            for part in 1..4 {
+                let cut = fixture.log.len() * part / 4;
+                replay(&mut upto, &fixture.log[applied..cut]);
+                applied = cut;
+                let mut restored = codec::decode_state(&codec::encode_state(&upto)).expect("the encoded value decodes");
+                prop_assert_eq!(&replay(&mut restored, &fixture.log[cut..]), &answers[cut..].to_vec());
+                prop_assert_eq!(&codec::encode_state(&restored), &whole, "cut at {}", cut);
+            }
+            prop_assert!(fixture.run_to_completion(), "stuck: {:#?}", fixture.state.runs.values().last());
         }
-        let whole = codec::encode_state(&fixture.state);
-        prop_assert_eq!(&codec::decode_state(&whole).expect("the encoded value decodes"), &fixture.state);
-        let mut again = ReplicatedState::default();
-        let answers = replay(&mut again, &fixture.log);
-        prop_assert_eq!(&codec::encode_state(&again), &whole);
-        // Restoring a snapshot and replaying the rest of the log must give the same results as replaying the whole log.
-        // Test this with snapshots taken at one, two and three quarters of the log.
-        let (mut upto, mut applied) = (ReplicatedState::default(), 0);
-        for part in 1..4 {
-            let cut = fixture.log.len() * part / 4;
-            replay(&mut upto, &fixture.log[applied..cut]);
-            applied = cut;
-            let mut restored = codec::decode_state(&codec::encode_state(&upto)).expect("the encoded value decodes");
-            prop_assert_eq!(&replay(&mut restored, &fixture.log[cut..]), &answers[cut..].to_vec());
-            prop_assert_eq!(&codec::encode_state(&restored), &whole, "cut at {}", cut);
-        }
-        prop_assert!(fixture.run_to_completion(), "stuck: {:#?}", fixture.state.runs.values().last());
     }
 }

@@ -67,12 +67,6 @@ fn force_across_partition_never_has_two_writers() {
     with_group(&HealingOptions::with_overrides(FAILSAFE), |group| force_past_partitioned_primary(group, true));
 }
 
-/// The last renewal is older than the lease here, and the target confirms the old primary until the run stops it.
-#[test]
-fn force_waits_a_full_lease_after_target_stops_replication() {
-    with_group(&HealingOptions::with_overrides(FAILSAFE), |group| force_past_partitioned_primary(group, false));
-}
-
 mod long {
     use super::*;
 
@@ -98,5 +92,11 @@ mod long {
             ensure!(gap < Duration::from_secs(3), "no commit for {gap:?}");
             Ok(())
         });
+    }
+
+    /// The last renewal is older than the lease here, and the target confirms the old primary until the run stops it.
+    #[test]
+    fn force_waits_a_full_lease_after_target_stops_replication() {
+        with_group(&HealingOptions::with_overrides(FAILSAFE), |group| force_past_partitioned_primary(group, false));
     }
 }

@@ -104,22 +104,6 @@ fn break_configuration(group: &HealingGroup, host: usize) -> Result<()> {
     Ok(fs::write(&file, fs::read_to_string(&file)? + "work_mem = 64 MB\n")?)
 }
 
-#[test]
-fn standby_that_ignores_reload_reports_no_final_position() {
-    with_group(&HealingOptions::default(), |group| {
-        group.reconfigure("automatic: { mode: observe }")?;
-        break_configuration(group, 2)?;
-        let run = group.command(&["run", NAME, "failover", "--to", "a2", "--yes", "--detach"])?;
-        let primary = poll_until(RECOVERY_TIMEOUT, "refusal on pg3", || {
-            let shown = group.cluster.baton(&["show", &run, "-o", "json"])?.stdout;
-            ensure!(String::from_utf8_lossy(&shown).contains("a reload did not clear primary_conninfo"));
-            ensure!(group.query(1, "pg_is_in_recovery()")? == "false");
-            Ok(1)
-        })?;
-        group.check_commits(primary)
-    });
-}
-
 mod long {
     use super::*;
 
@@ -196,6 +180,22 @@ mod long {
             wait_for_standby_names(group, r#"ANY 1 ("pg2")"#)?;
             ensure!(group.status()?.to_string().contains("cannot reload its configuration: syntax error"));
             Ok(())
+        });
+    }
+
+    #[test]
+    fn standby_that_ignores_reload_reports_no_final_position() {
+        with_group(&HealingOptions::default(), |group| {
+            group.reconfigure("automatic: { mode: observe }")?;
+            break_configuration(group, 2)?;
+            let run = group.command(&["run", NAME, "failover", "--to", "a2", "--yes", "--detach"])?;
+            let primary = poll_until(RECOVERY_TIMEOUT, "refusal on pg3", || {
+                let shown = group.cluster.baton(&["show", &run, "-o", "json"])?.stdout;
+                ensure!(String::from_utf8_lossy(&shown).contains("a reload did not clear primary_conninfo"));
+                ensure!(group.query(1, "pg_is_in_recovery()")? == "false");
+                Ok(1)
+            })?;
+            group.check_commits(primary)
         });
     }
 }

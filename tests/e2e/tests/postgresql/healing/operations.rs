@@ -23,22 +23,6 @@ fn switchover_and_switchback_keep_both_synchronous_standbys() {
     });
 }
 
-#[test]
-fn writes_resume_after_coordinator_outage_without_failsafe_mode() {
-    with_group(&HealingOptions::default(), |group| {
-        group.kill_coordinators();
-        poll_until(RECOVERY_TIMEOUT, "expiry of the lease", || {
-            ensure!(group.servers[0].postmaster().is_none(), "the primary is running");
-            Ok(())
-        })?;
-        let restarted = Instant::now();
-        group.start_coordinators()?;
-        group.clients.wait_for_commit(restarted, RECOVERY_TIMEOUT)?;
-        println!("writes resumed {:.1?} after the coordinators", restarted.elapsed());
-        group.wait_until_healthy().map(drop)
-    });
-}
-
 mod long {
     use super::*;
 
@@ -88,6 +72,22 @@ mod long {
             let names = group.query(0, "current_setting('synchronous_standby_names')")?;
             ensure!(names.is_empty(), "synchronous_standby_names is {names}");
             group.run("synchronous", &[])?;
+            group.wait_until_healthy().map(drop)
+        });
+    }
+
+    #[test]
+    fn writes_resume_after_coordinator_outage_without_failsafe_mode() {
+        with_group(&HealingOptions::default(), |group| {
+            group.kill_coordinators();
+            poll_until(RECOVERY_TIMEOUT, "expiry of the lease", || {
+                ensure!(group.servers[0].postmaster().is_none(), "the primary is running");
+                Ok(())
+            })?;
+            let restarted = Instant::now();
+            group.start_coordinators()?;
+            group.clients.wait_for_commit(restarted, RECOVERY_TIMEOUT)?;
+            println!("writes resumed {:.1?} after the coordinators", restarted.elapsed());
             group.wait_until_healthy().map(drop)
         });
     }

@@ -22,40 +22,6 @@ fn detached_synchronous_standby_completes_proof() {
 }
 
 #[test]
-fn aborted_failover_resumes_replication() {
-    with_group(&HealingOptions::with_overrides("lease: { lasts: 2m }"), |group| {
-        group.command(&["auto", "pause", NAME])?;
-        // Without its agent, the primary keeps running while the failover waits for its lease.
-        group.cluster.kill_agent(HOSTS[0]);
-        let run = group.command(&["run", NAME, "failover", "--to", "a2", "--yes", "--detach"])?;
-        poll_until(RECOVERY_TIMEOUT, "blocked commits", || {
-            ensure!(group.query(0, "SELECT count(*) FROM pg_stat_replication")? == "0");
-            Ok(())
-        })?;
-        group.command(&["abort", &run])?;
-        ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 0, "a1 is not the primary");
-        group.wait_until_healthy().map(drop)
-    });
-}
-
-#[test]
-fn restored_primary_is_replaced_by_standby() {
-    // The `start` repair comes before the failover, as it does during the cooldown.
-    with_group(&HealingOptions::with_overrides("automatic: { for: 8s }"), |group| {
-        let server = &group.servers[0];
-        let (data, backup) = (server.data(), server.data().with_extension("backup"));
-        let target = backup.display().to_string();
-        server.postgres("pg_basebackup", &["-D", &target, "-h", &server.address, "-U", "postgres", "-c", "fast"])?;
-        group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
-        server.stop_immediately()?;
-        fs::rename(&data, data.with_extension("lost"))?;
-        fs::rename(&backup, &data)?;
-        ensure!(group.wait_until_healthy()? != 0, "the restored server is the primary");
-        Ok(())
-    });
-}
-
-#[test]
 fn promotions_never_share_a_timeline() {
     with_group(&HealingOptions::default(), |group| {
         group.command(&["auto", "pause", NAME])?;
@@ -97,6 +63,41 @@ mod long {
             group.power_off(0)?;
             ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 1, "a2 is not the primary");
             group.check_commits(1)
+        });
+    }
+
+    #[test]
+    fn aborted_failover_resumes_replication() {
+        with_group(&HealingOptions::with_overrides("lease: { lasts: 2m }"), |group| {
+            group.command(&["auto", "pause", NAME])?;
+            // Without its agent, the primary keeps running while the failover waits for its lease.
+            group.cluster.kill_agent(HOSTS[0]);
+            let run = group.command(&["run", NAME, "failover", "--to", "a2", "--yes", "--detach"])?;
+            poll_until(RECOVERY_TIMEOUT, "blocked commits", || {
+                ensure!(group.query(0, "SELECT count(*) FROM pg_stat_replication")? == "0");
+                Ok(())
+            })?;
+            group.command(&["abort", &run])?;
+            ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 0, "a1 is not the primary");
+            group.wait_until_healthy().map(drop)
+        });
+    }
+
+    #[test]
+    fn restored_primary_is_replaced_by_standby() {
+        // The `start` repair comes before the failover, as it does during the cooldown.
+        with_group(&HealingOptions::with_overrides("automatic: { for: 8s }"), |group| {
+            let server = &group.servers[0];
+            let (data, backup) = (server.data(), server.data().with_extension("backup"));
+            let target = backup.display().to_string();
+            server
+                .postgres("pg_basebackup", &["-D", &target, "-h", &server.address, "-U", "postgres", "-c", "fast"])?;
+            group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
+            server.stop_immediately()?;
+            fs::rename(&data, data.with_extension("lost"))?;
+            fs::rename(&backup, &data)?;
+            ensure!(group.wait_until_healthy()? != 0, "the restored server is the primary");
+            Ok(())
         });
     }
 }

@@ -259,11 +259,6 @@ fn move_while_consumers_run(group: &mut HealingGroup, consumers: &SlotConsumers)
     write_and_consume(group, primary)
 }
 
-#[test]
-fn consumers_resume_after_two_moves_on_version_15() {
-    with_consumers(15, "", move_while_consumers_run);
-}
-
 /// Replaces a standby's data directory, through a rejoin that finds an interrupted rewind.
 fn rebuild(group: &HealingGroup, host: usize) -> Result<()> {
     let server = &group.servers[host];
@@ -372,5 +367,10 @@ mod long {
             }
             wait_for_warning(group, "permanent slot barman is missing")
         });
+    }
+
+    #[test]
+    fn consumers_resume_after_two_moves_on_version_15() {
+        with_consumers(15, "", move_while_consumers_run);
     }
 }
