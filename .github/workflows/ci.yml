@@ -7,6 +7,8 @@ on:
     branches: [main]
   pull_request:
   workflow_dispatch:
+  schedule:
+    - cron: "0 3 * * 0"
 
 permissions:
   contents: read
@@ -22,9 +24,9 @@ env:
 
 jobs:
   debian:
-    name: tests/run on Debian 12
+    name: Tests on Debian 12
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 240
     container:
       image: rust:1.95.0-bookworm
       # The tests boot systemd in their own namespaces, leave orphaned processes to init, and write to /dev/shm.
@@ -33,6 +35,8 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          # tests/long upgrade builds the released commits.
+          fetch-depth: 0
       - name: Trust the checkout, which another user owns
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
@@ -41,7 +45,8 @@ jobs:
         with:
           init-shell: none
       - run: .ci/run
-      - run: tests/long workflow
+      - run: tests/long upgrade systems windows mutations
+        if: github.event_name == 'schedule'
 
   sqlserver:
     name: Conformance kit on SQL Server containers

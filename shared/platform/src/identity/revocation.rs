@@ -4,7 +4,7 @@
 //! subject is accepted only if it contains the ID. An earlier certificate cannot contain it, so no clock is needed to
 //! tell old certificates from new ones.
 //!
-//! A CA that cannot reach the coordinators does not know the ID. When it is told to replace a certificate, it writes a
+//! A CA that cannot reach the coordinators does not know the ID. When it replaces a certificate, it writes a
 //! [`ReplacementTime`] instead, which must be later than the revocation. Renewals copy that time, so a certificate that
 //! was renewed from a revoked one is revoked too.
 //!

@@ -66,7 +66,7 @@ fn has_slony_module(libraries: &Path) -> bool {
     fs::read_dir(libraries).is_ok_and(|entries| entries.flatten().any(is_module))
 }
 
-/// Returns the programs of `wanted`, and downloads them if the machine lacks them. `progress` is told before each
+/// Returns the programs of `wanted`, and downloads them if the machine lacks them. `progress` is called before each
 /// download.
 pub fn provide(wanted: &DatabasePackages, progress: impl FnMut(&str)) -> Result<DatabaseBinaries> {
     if let Some(programs) = DatabaseBinaries::find_installed(*wanted) {
