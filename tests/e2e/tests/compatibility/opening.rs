@@ -95,12 +95,12 @@ fn current_binaries_run_on_data_directories_from_earlier_releases() {
             }
         }
         recorded.iter_mut().for_each(remove_sample_timing);
-        // The leader records the end of an outage at its next probe, which may come after the run has responded.
+        // The leader records an outage at its next probes, which may come after the run has responded.
         for previous in &mut recorded {
             if previous["question"].as_str().is_some_and(|question| question.ends_with("--watch")) {
-                for outage in ["/answer/stdout/outage", "/answer/stdout/transfer/outage"] {
-                    if let Some(Value::Object(outage)) = previous.pointer_mut(outage) {
-                        outage.remove("to");
+                for parent in ["/answer/stdout", "/answer/stdout/transfer"] {
+                    if let Some(Value::Object(parent)) = previous.pointer_mut(parent) {
+                        parent.remove("outage");
                     }
                 }
             }
