@@ -12,6 +12,7 @@ use baton_engine::{
 };
 use baton_log::RaftLog;
 use baton_model::{
+    action::Capability,
     error_code,
     ids::{HostName, MemberName, RunId},
     outcome::Fault,
@@ -185,9 +186,7 @@ impl RunAdmissionChecker<'_> {
         let unreachable_target_host = target_hosts.find(|host| !self.is_connected(plan, host)).cloned();
         let can_stop_old_primary = plan.steps().flat_map(PlanStep::tasks).any(|task| {
             let is_on_old = plan.member_of(&task.host).as_ref() == Some(&plan.old);
-            ["pg.stop", baton_model::action::replica::STOP].contains(&task.action.as_str())
-                && is_on_old
-                && self.is_connected(plan, &task.host)
+            task.spec().has(Capability::StopsServer) && is_on_old && self.is_connected(plan, &task.host)
         });
         let is_managed = self.log.with(|replica| {
             replica.state.groups.get(&plan.group).is_some_and(|group| group.definition.replication.is_some())

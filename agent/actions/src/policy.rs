@@ -22,7 +22,7 @@ mod search_paths;
 mod nonblocking;
 mod urls;
 
-pub use baton_model::policy::{PolicyRequirement, policy_requirements, requirements};
+pub use baton_model::policy::{PolicyRequirement, policy_requirements};
 
 use crate::host::{
     paths::{self, NAME_MATCH_OPTIONS, PATH_MATCH_OPTIONS, is_ancestor, is_normal},

@@ -2,7 +2,7 @@
 //! response is lost if the session closes first.
 
 use baton_model::{
-    action::{Action, is_read_only},
+    action::Action,
     outcome::{DryRunObservation, Fault},
     time::TimeSpan,
 };
@@ -40,7 +40,7 @@ impl ReadOnlyQueryKind {
                 // lease.
                 if matches!(observed, Ok(DryRunObservation::Differs { .. } | DryRunObservation::CannotTell { .. }))
                     && let Err(fault) = host_state.may_take_over(None)
-                    && !is_read_only(action.name())
+                    && !action.spec().is_read_only()
                 {
                     observed = Err(fault);
                 }

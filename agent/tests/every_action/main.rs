@@ -121,7 +121,7 @@ fn run_concurrently(rows: &[(&'static str, fn())]) {
 
 #[test]
 fn every_action_has_a_test_case() {
-    let registered: BTreeSet<&str> = baton_model::action::catalogue().iter().map(|entry| entry.name).collect();
+    let registered: BTreeSet<&str> = baton_model::action::SPECS.iter().map(|entry| entry.name).collect();
     let tested: BTreeSet<&str> = tested_action_names().into_iter().collect();
     let without: Vec<_> = registered.difference(&tested).collect();
     assert!(without.is_empty(), "no test case in agent/tests/every_action: {without:?}");

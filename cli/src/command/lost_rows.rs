@@ -4,6 +4,7 @@
 //! later run than the failover itself.
 
 use baton_model::{
+    action::{ActionSpec, Capability},
     ids::RunId,
     plan::RunbookKind,
     view::{RunSummary, RunView, TaskView},
@@ -20,9 +21,6 @@ use crate::{
     terminal::StdOutputStream,
     values::OutputFormat,
 };
-
-/// The action that produces the list of lost rows.
-const ACTION: &str = "slony.lost_rows";
 
 /// List the rows lost in a failover
 ///
@@ -147,7 +145,8 @@ fn database_of(file: &str) -> Option<&str> {
 fn find_in_run(view: &RunView) -> Option<LostRowsSourceTask> {
     let mut tasks = view.steps.iter().flat_map(|step| step.tasks.iter().map(move |task| (step, task)));
     let lists = |task: &TaskView| {
-        task.action == ACTION && task.attachments.iter().any(|file| database_of(&file.name).is_some())
+        ActionSpec::of(&task.action).has(Capability::ListsLostRows)
+            && task.attachments.iter().any(|file| database_of(&file.name).is_some())
     };
     let (step, task) = tasks.rfind(|(_, task)| lists(task))?;
     Some(LostRowsSourceTask { run: view.summary.id.clone(), step: step.id.0.clone(), task: task.clone() })

@@ -4,7 +4,6 @@
 use std::collections::{HashMap, HashSet};
 
 use baton_model::{
-    action::is_read_only,
     ids::{HostName, StepId},
     outcome::DryRunObservation,
     plan::{
@@ -284,7 +283,7 @@ impl PlanRenderer<'_> {
                     let change = change.trim_end();
                     // The dry run found that the host is not in the desired state. A step that changes the host would
                     // fix that. A precheck cannot, so it would fail now.
-                    let (glyph, paint, verb) = match (precheck, is_read_only(&task.action)) {
+                    let (glyph, paint, verb) = match (precheck, task.spec().is_read_only()) {
                         (true, _) => (StatusGlyph::Failed, TextColor::Warn, "check fails now"),
                         // A read-only step's condition is not met yet, but earlier steps may still satisfy it.
                         (false, true) => (StatusGlyph::Pending, TextColor::Plain, unmet_condition_text(step)),

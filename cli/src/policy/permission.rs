@@ -3,7 +3,7 @@
 
 use baton_model::{
     action::Action,
-    policy::{PolicyRequirement, policy_requirements},
+    policy::{PolicyRequirement, PolicyRequirements, RunTimeRequirement},
 };
 use baton_planner::policy::has_placeholder;
 
@@ -76,23 +76,18 @@ pub(super) enum Permission {
 }
 
 pub(super) fn list_permissions(action: &Action) -> Vec<Permission> {
-    let mut permissions: Vec<Permission> = policy_requirements(action).into_iter().filter_map(declared).collect();
-    match action {
-        Action::FileDigest(digest) => permissions = digest.paths.iter().cloned().map(Permission::FilePattern).collect(),
-        Action::MssqlLogShippingCopy(copy) => {
-            permissions.extend([&copy.source, &copy.destination].map(|path| Permission::Directory(path.clone())));
-        }
-        // The action renames log backups that were left over from an abandoned recovery fork.
-        Action::MssqlLogShippingSecondary(secondary) => permissions
-            .extend([&secondary.source, &secondary.destination].map(|path| Permission::ServerDirectory(path.clone()))),
-        Action::ProcessStop(stop)
-            if stop.program.is_none() || stop.watchdogs.iter().any(|one| one.program.is_none()) =>
-        {
-            permissions.push(Permission::UnnamedProcesses);
-        }
-        _ => {}
-    }
-    permissions
+    let needs = PolicyRequirements::of(action);
+    // A pattern is listed as a pattern, and not also as a literal path.
+    let is_pattern = |path: &String| needs.at_run_time.contains(&RunTimeRequirement::FilePattern(path.clone()));
+    let listed =
+        needs.declared.into_iter().filter(|need| !matches!(need, PolicyRequirement::Path(path) if is_pattern(path)));
+    let at_run_time = needs.at_run_time.iter().cloned().map(|need| match need {
+        RunTimeRequirement::FilePattern(pattern) => Permission::FilePattern(pattern),
+        RunTimeRequirement::Directory(path) => Permission::Directory(path),
+        RunTimeRequirement::ServerDirectory(path) => Permission::ServerDirectory(path),
+        RunTimeRequirement::UnnamedProcesses => Permission::UnnamedProcesses,
+    });
+    listed.filter_map(declared).chain(at_run_time).collect()
 }
 
 fn declared(requirement: PolicyRequirement) -> Option<Permission> {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
     action::Action,
+    action::Capability,
     assignment::{AssignedComponent, HostRole, RoleAssignment, StopAction},
     expression::{Expression, ExpressionScope},
     group::{ComponentProbe, Group, GroupConfigIssue, MonitoredComponent},
@@ -219,12 +220,12 @@ pub fn unverifiable_stops(group: &Group, before: Option<&Group>) -> Vec<GroupCon
 }
 
 fn has_unverifiable_stop(component: &MonitoredComponent) -> bool {
-    let Some((action, params)) = component.stop_action().filter(|_| component.exclusive) else { return false };
+    let Some((_, params)) = component.stop_action_that(Capability::RunsProgram) else { return false };
     let is_given = |key: &str| params.get(key).is_some_and(|value| !value.is_null());
     let mut probes = component.probe.as_object().into_iter().flat_map(|probe| probe.keys());
     let probes_port = probes.any(|kind| ["tcp", "http", "sql"].contains(&kind.as_str()));
     let is_repeatable = params.get("repeatable").and_then(|value| value.as_bool()).unwrap_or(false);
-    action == "exec.run" && is_repeatable && probes_port && !is_given("unless") && !is_given("creates")
+    component.exclusive && is_repeatable && probes_port && !is_given("unless") && !is_given("creates")
 }
 
 /// Returns whether the stop action's result cannot be checked. That is the case for an `exec.run` that has no `unless`

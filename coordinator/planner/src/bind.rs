@@ -1,12 +1,8 @@
 //! Binds runbook steps to plan steps: resolves hosts, evaluates expressions and expands `for` loops.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::LazyLock,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    action,
     expression::{Expression, ExpressionScope},
     group::Group,
     ids::{ComponentName, HostName, MemberName, StepId},
@@ -36,10 +32,6 @@ pub const TASKS_MAX: usize = 20_000;
 /// Maximum number of endpoints in a `coordinators.unreachable` step. It is limited because the Raft log stores one
 /// result per coordinator and endpoint.
 pub const ENDPOINTS_MAX: usize = 64;
-
-/// Default timeout of each action. Cached because building the action catalog's schemas is expensive.
-static TIMEOUTS: LazyLock<BTreeMap<&'static str, TimeSpan>> =
-    LazyLock::new(|| baton_model::schema::actions().iter().map(|entry| (entry.name, entry.timeout)).collect());
 
 /// Turns runbook steps into plan steps. Holds the inputs shared by all steps, and the state accumulated from earlier
 /// steps.
@@ -89,7 +81,7 @@ pub(crate) fn blocks(runbook: &Runbook) -> impl Iterator<Item = (String, bool, &
 /// have rejected them.
 pub(crate) fn check_data_loss_is_forced(runbook: &Runbook) -> Result<(), Fault> {
     let is_forbidden =
-        |action: &ActionDefinition| runbook.kind != RunbookKind::Forced && action::loses_data(&action.name);
+        |action: &ActionDefinition| runbook.kind != RunbookKind::Forced && action.spec().needs_forced_run();
     match runbook.all_actions().find(|(_, action)| is_forbidden(action)) {
         None => Ok(()),
         Some((step, action)) => Err(Fault::new(
@@ -266,9 +258,7 @@ impl<'a> RunbookStepResolver<'a> {
         });
         let window = window.transpose().map_err(StepResolutionError::Runbook)?;
         let timeout = step.timeout.unwrap_or_else(|| match &step.work {
-            StepOperationDefinition::Action(action) => {
-                TIMEOUTS.get(action.name.as_str()).copied().unwrap_or(TimeSpan::from_secs(60))
-            }
+            StepOperationDefinition::Action(action) => action.spec().timeout,
             // This step checks that the coordinators cannot connect to some endpoints. Its default timeout applies to
             // each connection attempt, not to the whole step.
             StepOperationDefinition::Unreachable { .. } => TimeSpan::from_secs(5),

@@ -20,7 +20,7 @@ pub mod validate;
 pub mod policy;
 pub mod expand;
 
-use baton_model::{action::loses_data, group::Group, outcome::Fault, plan::ExecutionPlan, runbook::Runbook};
+use baton_model::{group::Group, outcome::Fault, plan::ExecutionPlan, runbook::Runbook};
 use serde_json::Value;
 
 pub use request::{DependencyPrimaries, GroupPlanningState, MemberUnavailableReason, PlanRequest};
@@ -63,7 +63,7 @@ pub fn plan(
         scope,
         stages,
     };
-    let loses = plan.tasks().any(|task| loses_data(&task.action));
+    let loses = plan.tasks().any(|task| task.spec().needs_forced_run());
     plan.loses_data = loses;
     rule::check_primary_not_rejoined(&plan)?;
     Ok(plan)

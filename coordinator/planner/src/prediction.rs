@@ -5,7 +5,9 @@
 //! needs.
 
 use baton_model::{
-    action::is_read_only,
+    action::Capability::{
+        self, ConnectsToDatabase, EditsFiles, Follows, StartsServer, StartsService, UsesLocalServer, Waits,
+    },
     error_code,
     outcome::Fault,
     plan::{ExecutionPlan, PlanStep, PlannedTask, StepCondition, UnreachableHostPolicy},
@@ -13,9 +15,9 @@ use baton_model::{
     view::TaskDryRunResult,
 };
 
-/// Name prefixes of the actions that query a database server. A dry run cannot predict their results, because the run
-/// stops, starts and promotes servers.
-const DATABASE_ACTION_PREFIXES: [&str; 5] = ["mssql", "pg", "slony", "sql", "wait"];
+/// The actions that query a server. A dry run cannot predict their results, because the run stops, starts and promotes
+/// servers.
+const QUERIES_SERVER: [Capability; 3] = [ConnectsToDatabase, UsesLocalServer, Waits];
 /// JSON pointers to the action parameters that name a file, program or service which the action needs.
 const RESOURCE_POINTERS: [&str; 6] = ["/path", "/from", "/name", "/argv/0", "/directory", "/shell"];
 
@@ -54,26 +56,26 @@ fn family(task: &PlannedTask) -> &str {
 }
 
 fn may_create_missing_resource(earlier: &PlannedTask, task: &PlannedTask, fault: &Fault) -> bool {
-    if is_read_only(&earlier.action) {
+    if earlier.spec().is_read_only() {
         return false;
     }
     if fault.code == error_code::REPLICATION_CONNECTION_FAILED {
         return may_enable_replication_login(earlier, task);
     }
     let lacks_program = fault.is_unstartable_program() && task.params.pointer("/argv/0").is_some();
-    if DATABASE_ACTION_PREFIXES.contains(&family(task)) && !lacks_program {
-        return family(earlier) == family(task) || (earlier.host == task.host && family(earlier) != "file");
+    if task.spec().has_any(&QUERIES_SERVER) && !lacks_program {
+        return family(earlier) == family(task) || (earlier.host == task.host && !earlier.spec().has(EditsFiles));
     }
     // Ignore earlier `service` actions, because stopping or starting a service cannot install a missing one.
-    earlier.host == task.host && family(earlier) != "service" && mentions_resource(earlier, task)
+    earlier.host == task.host && !earlier.spec().manages_service() && mentions_resource(earlier, task)
 }
 
 /// Returns whether `earlier` may start the upstream server of `task`, or change who may log in to it. A standby accepts
 /// the same replication connections as a primary, so a promotion does not count.
 fn may_enable_replication_login(earlier: &PlannedTask, task: &PlannedTask) -> bool {
-    match earlier.action.as_str() {
-        "pg.start" | "service.start" | "service.restart" => earlier.host != task.host,
-        "pg.follow" => earlier.params["upstream"]["host"] != task.params["upstream"]["host"],
+    match earlier.spec() {
+        spec if spec.has_any(&[StartsServer, StartsService]) => earlier.host != task.host,
+        spec if spec.has(Follows) => earlier.params["upstream"]["host"] != task.params["upstream"]["host"],
         _ => earlier.params.to_string().contains("pg_hba"),
     }
 }

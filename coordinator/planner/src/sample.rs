@@ -4,27 +4,24 @@
 use std::{collections::BTreeMap, fmt};
 
 use baton_model::{
-    action::Action,
+    action::{Action, ActionSpec, Capability},
     data_loss::FailoverHosts,
+    database::{SampledDatabase, output_scope},
     expression::{Expression, ExpressionError, ExpressionScope, render},
     group::{Group, HostSampleDefinition},
     ids::{HostName, MemberName, SampleName},
     outcome::Fault,
     parse::format_names,
     plan::ExecutionPlan,
-    replication::{ReplicationRole, ReplicationStatusSource, output_scope},
+    replication::ReplicationRole,
     time::TimeSpan,
 };
 use serde_json::Value;
 
 use crate::{GroupPlanningState, bind::render_expectations, scope};
 
-/// The actions whose results feed the data-loss estimate.
-const DATA_LOSS_ACTIONS: [&str; 3] = ["mssql.ag.sample", POSTGRESQL_STATE_ACTION, baton_model::action::replica::STATUS];
-const POSTGRESQL_STATE_ACTION: &str = "pg.state";
-
 /// A periodic status query for one host. All of its parameters except secrets are already resolved.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone)]
 pub struct HostStatusQuery {
     pub sample: SampleName,
     pub host: HostName,
@@ -40,9 +37,9 @@ pub struct HostStatusQuery {
     pub replication: Option<ReplicationStatusQuery>,
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone)]
 pub struct ReplicationStatusQuery {
-    pub source: ReplicationStatusSource,
+    pub database: SampledDatabase,
     pub max_lag: Option<TimeSpan>,
     pub member: MemberName,
     /// Whether Baton records this member as the group's primary.
@@ -55,21 +52,21 @@ impl HostStatusQuery {
         if let Some(role) = &self.role {
             return Some(holds(role, result));
         }
-        self.replication.as_ref().filter(|replication| replication.source.identifies_primary())?;
+        self.replication.as_ref().filter(|replication| replication.database.rules().identifies_primary)?;
         self.reports_primary_role(result).map(Ok)
     }
 
     /// Whether the replication status in the result shows the primary role. `None` if there is no status.
     pub fn reports_primary_role(&self, result: &Value) -> Option<bool> {
         let replication = self.replication.as_ref()?;
-        let role = replication.source.read(&self.host, result, None)?.role;
+        let role = replication.database.status(&self.host, result, None)?.role;
         Some(role == ReplicationRole::Primary || (role == ReplicationRole::Standalone && replication.of_primary))
     }
 
     /// Whether this query's result can tell if the host is the primary.
     pub fn identifies_primary(&self) -> bool {
         self.role.is_some()
-            || self.replication.as_ref().is_some_and(|replication| replication.source.identifies_primary())
+            || self.replication.as_ref().is_some_and(|replication| replication.database.rules().identifies_primary)
     }
 
     /// Whether the host reports that it replicates from the primary. An evaluation error counts as false.
@@ -117,7 +114,7 @@ fn build_queries(
         let read = |text: &str| Expression::parse(text).ok().map(Expression::with_numeric_coercion);
         let (role, follows) =
             (sample.primary_expression().and_then(read), sample.replicating_expression().and_then(read));
-        let source = ReplicationStatusSource::of(sample);
+        let database = SampledDatabase::of(sample);
         for host in group.hosts_with_role(&sample.on) {
             scope.insert("host".to_owned(), scope::host(group, host));
             let action = bind_sample(group, sample, &scope);
@@ -129,8 +126,8 @@ fn build_queries(
                 Fault::new("BTN-0174", message, "Fix the group file and apply it again.")
             });
             let replication =
-                source.clone().zip(group.member_of(host)).map(|(source, member)| ReplicationStatusQuery {
-                    source,
+                database.clone().zip(group.member_of(host)).map(|(database, member)| ReplicationStatusQuery {
+                    database,
                     max_lag: sample.max_lag,
                     member: member.clone(),
                     of_primary: *member == group_state.primary,
@@ -225,14 +222,16 @@ pub(crate) fn resolve(group: &Group, params: &Value, scope: &ExpressionScope) ->
 pub fn data_loss_hosts_for_plan(group: &Group, plan: &ExecutionPlan) -> FailoverHosts {
     let forced_hosts = plan.losing_hosts();
     let mut failover_hosts = data_loss_hosts(group, &plan.old, plan.new.as_ref());
-    // Ignore PostgreSQL status queries that run on none of the hosts where the plan forces a promotion. A promotion
+    // Ignore the queries of local servers that run on none of the hosts where the plan forces a promotion. A promotion
     // runs on the database server's own host, so those queries describe unrelated databases.
-    let is_postgresql = |name: &SampleName| {
-        group.samples[name].action_and_params().is_some_and(|(action, _)| action == POSTGRESQL_STATE_ACTION)
+    let is_local = |name: &SampleName| {
+        group.samples[name]
+            .action_and_params()
+            .is_some_and(|(action, _)| ActionSpec::of(action).has(Capability::UsesLocalServer))
     };
     failover_hosts
         .sampled_hosts
-        .retain(|name, hosts| !is_postgresql(name) || hosts.iter().any(|host| forced_hosts.contains(host)));
+        .retain(|name, hosts| !is_local(name) || hosts.iter().any(|host| forced_hosts.contains(host)));
     // Use the hosts that run the forced promotion as the failover target, but only if Baton polls the status of at
     // least one of them. Otherwise the action may be controlling a database on another machine.
     let mut sampled_hosts = group.samples.values().flat_map(|sample| group.hosts_with_role(&sample.on));
@@ -247,7 +246,7 @@ pub fn data_loss_hosts(group: &Group, old: &MemberName, new: Option<&MemberName>
     let hosts_of = |member| group.members.get(member).into_iter().flat_map(|member| member.hosts.values());
     // The data-loss estimate uses only the status samples that report the WAL or transaction log position.
     let is_relevant = |sample: &HostSampleDefinition| {
-        sample.action_and_params().is_some_and(|(action, _)| DATA_LOSS_ACTIONS.contains(&action))
+        sample.built_in_database().is_some_and(|database| database.rules().estimates_loss)
     };
     let samples = group.samples.iter().filter(|(_, sample)| is_relevant(sample));
     let hosts = |sample: &HostSampleDefinition| group.hosts_with_role(&sample.on).into_iter().cloned().collect();

@@ -7,6 +7,7 @@ use std::{
 };
 
 use baton_model::{
+    action::Capability,
     ids::{HostName, MemberName},
     outcome::Fault,
     plan::{ExecutionPlan, OverwrittenData, OverwrittenDataOwner, RunbookKind, StepOperation},
@@ -238,7 +239,7 @@ fn target_problem<'a>(
             let starts_it = plan
                 .steps()
                 .flat_map(|step| step.tasks())
-                .any(|task| task.host == target.host && task.action == "pg.start");
+                .any(|task| task.host == target.host && task.spec().has(Capability::StartsServer));
             starts_it && primary_role != Some(ReplicationRole::Primary)
         }
         StandbyProblem::NoAnswer
@@ -287,8 +288,9 @@ fn old_primary_refusal(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>
 /// `pg.promote` turns synchronous replication off, and the runbooks turn it on again only if Baton had enabled it.
 fn asynchronous_afterwards_warning(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>) -> Option<String> {
     let target = evidence.replication.get(plan.new.as_ref()?)?;
-    let runs = |action: &str| plan.steps().flat_map(|step| step.tasks()).any(|task| task.action == action);
-    let is_turned_off = plan.kind == RunbookKind::Planned && runs("pg.promote") && !runs("pg.synchronous");
+    let is_turned_off = plan.kind == RunbookKind::Planned
+        && plan.runs(Capability::ResetsSynchronous)
+        && !plan.runs(Capability::SetsSynchronous);
     (is_turned_off && target.status.mode == Some(ReplicationMode::Synchronous)).then(|| {
         format!(
             "replication is synchronous now, but will be asynchronous afterwards; to keep it, first run \"baton run {} \

@@ -2,11 +2,12 @@
 
 use baton_engine::state::Group;
 use baton_model::{
+    action::Capability,
     data_loss::GroupSamples,
     ids::MemberName,
     outcome::Fault,
     plan::{ExecutionPlan, PlanStep, RunbookKind},
-    replication::slots::{SLOTS_GUARD, SYNC_ACTION, SlotsSample, missing_copies, unusable_slots},
+    replication::slots::{SLOTS_GUARD, SlotsSample, missing_copies, unusable_slots},
 };
 
 use crate::state::definitions;
@@ -52,7 +53,7 @@ pub(super) fn refusal(group: &Group, plan: &ExecutionPlan, samples: &GroupSample
     let is_guarded = plan.kind == RunbookKind::Planned
         && !plan.overrides.contains_key(SLOTS_GUARD)
         && plan.transfer_stage().is_some()
-        && plan.steps().flat_map(PlanStep::tasks).any(|task| task.action == SYNC_ACTION);
+        && plan.runs(Capability::CopiesSlots);
     let target = plan.new.as_ref().filter(|_| is_guarded)?;
     let definition = definitions::group_of(group).ok()?;
     let (primary, standby) = (latest_slots(group, &plan.old, samples)?, latest_slots(group, target, samples)?);

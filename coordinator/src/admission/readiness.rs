@@ -30,8 +30,6 @@ use crate::state::definitions;
 const MAX_TARGETS: usize = 12;
 /// The maximum number of characters of a host's response to quote in a "not ready" message.
 const MAX_QUOTED_CHARS: usize = 300;
-/// Actions whose dry run only queries the service manager.
-const SERVICE_ACTIONS: [&str; 4] = ["service.reload", "service.restart", "service.start", "service.stop"];
 /// The maximum number of configuration differences to list in a "not ready" message.
 const MAX_LISTED_DIFFERENCES: usize = 3;
 
@@ -200,8 +198,7 @@ impl RunbookReadinessPlan {
         // Also check the later steps that start or stop services, because a renamed service would halt the run halfway.
         for step in steps(false).filter(|step| step.on_failure != StepFailurePolicy::Continue) {
             let StepOperation::Act { tasks } = &step.work else { continue };
-            let managed =
-                tasks.iter().filter(|task| SERVICE_ACTIONS.contains(&task.action.as_str()) && !is_on_lost_host(task));
+            let managed = tasks.iter().filter(|task| task.spec().manages_service() && !is_on_lost_host(task));
             let checks = managed.filter_map(|task| HostTaskDryRun::for_task(step, task));
             self.checks.extend(checks.map(|check| HostTaskDryRun { is_precheck: false, ..check }));
         }

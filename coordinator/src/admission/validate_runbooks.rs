@@ -12,6 +12,7 @@ use baton_engine::{
     state,
 };
 use baton_model::{
+    action::ActionSpec,
     diagnostic::ConfigDiagnostic,
     expression::Expression,
     group::Group,
@@ -73,41 +74,43 @@ fn file(source: &DefinitionSource) -> ConfigSourceFile<'_> {
     ConfigSourceFile { path: &source.path, text: &source.text }
 }
 
-/// Actions that require feature level 4. The feature level is the cluster-wide compatibility version.
-const LEVEL_4_ACTIONS: [&str; 4] = ["exec.check", "file.digest", "host.room", "wait.pause"];
-/// Parameters that were added to existing actions in feature level 4, by action.
-const LEVEL_4_PARAMETERS: [(&str, &[&str]); 5] = [
-    ("file.line", &["encoding"]),
-    ("file.replace", &["encoding"]),
-    ("file.template", &["owner"]),
-    ("slony.start", &["arguments_contain", "watchdogs"]),
-    ("wait.until", &["environment", "user", "directory", "stdin", "expect"]),
-];
-
-/// The `(action or probe, parameter)` pairs that check a program's output. They require cluster feature level 5.
-const LEVEL_5_OUTPUT_CHECKS: [(&str, &str); 2] = [("exec.run", "expect"), ("command", "stopped")];
-
-/// The prefix of the PostgreSQL replication actions, which all require feature level 5.
-const POSTGRESQL_ACTION_PREFIX: &str = "pg.";
-
 /// Returns the feature level (cluster-wide compatibility version) that the coordinators need to read the group's files.
 /// `None` if Baton's first release can read them.
 pub fn required_level(definition: &GroupDefinition) -> Option<FeatureLevel> {
     let sources = definition.runbooks.values().chain([&definition.source]);
-    let roots: Vec<YamlNode> = sources.filter_map(|source| yaml::parse(&source.path, &source.text).ok()).collect();
-    if roots.iter().any(requires_level_7) {
-        return Some(GatedClusterFeature::AutomaticRollback.level());
-    }
-    let is_of_level_5 = |root: &YamlNode| {
-        has_output_check(root)
-            || has_readiness_keys(root)
-            || ["objective", "drills"].iter().any(|key| root.entry(key).is_some())
-            || contains_entry(root, &|entry| entry.key.starts_with(POSTGRESQL_ACTION_PREFIX))
+    let roots = sources.filter_map(|source| yaml::parse(&source.path, &source.text).ok());
+    let levels = roots.map(|root| actions_level(&root).max(syntax_level(&root)));
+    levels.max().filter(|level| !level.is_first())
+}
+
+/// Returns the highest level that an action under `node`, or one of its parameters, requires.
+fn actions_level(node: &YamlNode) -> FeatureLevel {
+    let own = |entry: &YamlEntry| {
+        let spec = ActionSpec::of(&entry.key);
+        let used =
+            spec.parameter_levels.iter().filter(|(_, keys)| keys.iter().any(|key| entry.node.entry(key).is_some()));
+        FeatureLevel(used.map(|(level, _)| *level).fold(spec.level, u32::max))
     };
-    if roots.iter().any(is_of_level_5) {
-        return Some(GatedClusterFeature::PostgresActions.level());
+    let entries = node.entries().iter().map(|entry| own(entry).max(actions_level(&entry.node)));
+    entries.chain(node.items().iter().map(actions_level)).max().unwrap_or_default()
+}
+
+/// Returns the level that the rest of a file requires.
+fn syntax_level(root: &YamlNode) -> FeatureLevel {
+    let has_output_check =
+        |entry: &YamlEntry| (entry.key == "command" && entry.node.entry("stopped").is_some()) || reads_stderr(entry);
+    if requires_level_7(root) {
+        GatedClusterFeature::AutomaticRollback.level()
+    } else if contains_entry(root, &has_output_check)
+        || has_readiness_keys(root)
+        || ["objective", "drills"].iter().any(|key| root.entry(key).is_some())
+    {
+        GatedClusterFeature::PostgresActions.level()
+    } else if requires_level_4(root) {
+        GatedClusterFeature::HostCheckActions.level()
+    } else {
+        FeatureLevel::FIRST
     }
-    roots.iter().any(requires_level_4).then_some(GatedClusterFeature::HostCheckActions.level())
 }
 
 const LEVEL_7_CONNECTION_KEYS: [&str; 2] = ["authentication", "instance_name"];
@@ -133,14 +136,8 @@ fn requires_level_7(root: &YamlNode) -> bool {
         return true;
     }
     let is_new = |entry: &YamlEntry| match entry.key.as_str() {
-        "overwrites_data" | "depends_on_earlier_steps" | "pg.logical.state" => true,
-        "dns.record" | "pg.sync_slots" => true,
-        key if key.starts_with(baton_model::action::replica::FAMILY_PREFIX) => true,
-        "http.request" | "service.reload" | "wait.log" => true,
-        "wait.http" => ["headers", "expect"].iter().any(|key| entry.node.entry(key).is_some()),
-        "net.virtual_ip" => true,
+        "overwrites_data" | "depends_on_earlier_steps" => true,
         "probe" => entry.node.entry("virtual_ip").is_some(),
-        "file.edit" => true,
         "run" | "get" => {
             entry.node.entry("cmdlet").is_some()
                 && ["credentials", "secure_strings", "properties"].iter().any(|key| entry.node.entry(key).is_some())
@@ -172,7 +169,7 @@ fn requires_level_4(root: &YamlNode) -> bool {
         samples.iter().any(|sample| sample.node.entry("primary").is_some())
     };
     let has_newer_key = ["defaults", "alike"].iter().any(|key| root.entry(key).is_some());
-    has_newer_key || has_member_input() || reports_role() || has_newer_action(root)
+    has_newer_key || has_member_input() || reports_role()
 }
 
 /// Returns whether a file uses the runbook readiness keys `ready` or `holds`, which require feature level 5.
@@ -185,26 +182,11 @@ fn has_readiness_keys(root: &YamlNode) -> bool {
             .any(|step| has(step) || step.get("together").map_or(&[][..], YamlNode::items).iter().any(has))
 }
 
-fn has_newer_action(node: &YamlNode) -> bool {
-    contains_entry(node, &|entry| {
-        let added =
-            LEVEL_4_PARAMETERS.iter().find(|(action, _)| *action == entry.key).map_or(&[][..], |(_, keys)| *keys);
-        LEVEL_4_ACTIONS.contains(&entry.key.as_str()) || added.iter().any(|key| entry.node.entry(key).is_some())
-    })
-}
-
-fn has_output_check(root: &YamlNode) -> bool {
-    let is_output_check = |entry: &YamlEntry| {
-        LEVEL_5_OUTPUT_CHECKS.iter().any(|(of, key)| *of == entry.key && entry.node.entry(key).is_some())
-    };
-    contains_entry(root, &|entry| is_output_check(entry) || reads_stderr(entry))
-}
-
 /// Returns whether an `expect` expression reads `stderr`. Older coordinators support the `expect` key, but not that
 /// variable.
 fn reads_stderr(entry: &YamlEntry) -> bool {
     let expect = entry.node.get("expect").and_then(YamlNode::text);
-    let expect = expect.filter(|_| ["exec.check", "wait.until"].contains(&entry.key.as_str()));
+    let expect = expect.filter(|_| ActionSpec::of(&entry.key).expect.is_some_and(|own| own.names.contains(&"stderr")));
     let read = expect.and_then(|text| Expression::parse(text).ok());
     read.is_some_and(|expression| expression.references().contains("stderr"))
 }

@@ -25,7 +25,7 @@ use baton_model::{
     data_loss::{GroupSamples, HostSamples, TimestampedHostSample, format_duration, limit_sample_size},
     ids::{GroupName, HostName, MemberName, SampleName},
     outcome::Fault,
-    replication::{MemberReplicationStatus, record_confirmed_wal},
+    replication::MemberReplicationStatus,
     time::{Moment, TimeSpan},
 };
 use baton_planner::{
@@ -313,7 +313,7 @@ impl HostStatusSampler {
         query: &HostStatusQuery,
         mut response: TimestampedHostSample,
     ) -> TimestampedHostSample {
-        if query.replication.is_some()
+        if let Some(status_query) = &query.replication
             && self.log.with(|replica| replica.state.level).has(GatedClusterFeature::ReplicationProgress)
             && let Some((_, times)) = self.primary_and_times(group)
         {
@@ -321,7 +321,7 @@ impl HostStatusSampler {
             let progress = replication::progress(query, &response, &queries, &samples, times, self.proposer.now());
             response.progress = progress.unwrap_or_default();
             let previous = samples.get(&query.sample).and_then(|hosts| hosts.get(&query.host)?.primary());
-            record_confirmed_wal(&mut response.data, previous.map(|previous| &previous.data));
+            status_query.database.carry_over(&mut response.data, previous.map(|previous| &previous.data));
         }
         response
     }

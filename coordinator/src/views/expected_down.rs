@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use baton_engine::state::{self, Run, RunPhase, run::StepStatus};
 use baton_model::{
-    action::is_read_only,
+    action::{
+        ActionSpec,
+        Capability::{EditsFiles, Follows, StopsProcesses, StopsServer, StopsService},
+    },
     assignment::{AssignedComponent, ComponentHealth, HostRole},
     group::{ComponentProbe, Group},
     plan::RunbookKind,
@@ -66,15 +69,15 @@ fn may_stop(action: &str, params: &Value, watched: &AssignedComponent, moves_rol
     }
     let service = match (&watched.probe, &watched.stop) {
         (Ok(ComponentProbe::Service(service)), _) => Some(service.name.as_str()),
-        (_, Some(stop)) if stop.action == "service.stop" => stop.params["name"].as_str(),
+        (_, Some(stop)) if ActionSpec::of(&stop.action).has(StopsService) => stop.params["name"].as_str(),
         _ => None,
     };
-    match action {
+    match ActionSpec::of(action) {
         // Normally only the component's own service counts. In a run that moves the primary role, stopping any service
         // counts as intentionally stopping this component, because one service may take others down with it.
-        "service.stop" | "service.restart" => moves_role || service.is_none_or(|service| params["name"] == service),
-        "process.stop" | "pg.stop" | "replica.stop" | "pg.follow" | "slony.stop" => true,
-        _ => moves_role && !is_read_only(action) && !action.starts_with("file."),
+        spec if spec.has(StopsService) => moves_role || service.is_none_or(|service| params["name"] == service),
+        spec if spec.has_any(&[StopsProcesses, StopsServer, Follows]) => true,
+        spec => moves_role && !spec.is_read_only() && !spec.has(EditsFiles),
     }
 }
 

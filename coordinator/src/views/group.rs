@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use baton_engine::state::{Group, MemberUnavailability, ReplicatedState};
 use baton_model::{
+    database::voided_proof_time,
     group::{HostNameList, RecoveryObjective},
     ids::{GroupName, HostName, MemberName, RunId, RunbookName},
     outage::Outage,
     outcome::Fault,
     plan::SkippedHostTasks,
     readiness::RunbookReadiness,
-    replication::{StandbyProblem, voided_proof_time},
+    replication::StandbyProblem,
     runbook::{Runbook, StepOperationDefinition},
     time::{Moment, TimeSpan},
     view::{

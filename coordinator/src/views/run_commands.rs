@@ -7,7 +7,6 @@ use baton_engine::{
     state::{Run, RunPhase, TaskStatus, run::StepStatus},
 };
 use baton_model::{
-    action::is_read_only,
     group::DEPENDENCIES,
     ids::{HostName, StepId},
     plan::StepOperation,
@@ -104,7 +103,7 @@ fn describe_skip(work: Option<&StepOperation>, host: Option<&HostName>) -> Strin
             "continue although the endpoint responds or could not be checked: this risks split brain".to_owned()
         }
         Some(StepOperation::Approval { .. }) => "continue without the approval".to_owned(),
-        Some(StepOperation::Act { tasks }) if tasks.iter().all(|task| is_read_only(&task.action)) => {
+        Some(StepOperation::Act { tasks }) if tasks.iter().all(|task| task.spec().is_read_only()) => {
             let on = host.map_or_else(String::new, |host| format!(" on {host}"));
             format!("continue although this check failed{on}")
         }

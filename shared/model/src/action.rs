@@ -54,7 +54,140 @@ use schemars::{Schema, schema_for};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::time::TimeSpan;
+macro_rules! actions {
+    ($d:tt $($variant:ident($type:ty),)*) => {
+        /// Evaluates an expression with the parameters of an [`Action`], whatever their type.
+        #[macro_export]
+        macro_rules! with_params {
+            ($d action:expr, $d params:ident => $d body:expr) => {
+                match $d action { $(Action::$variant($d params) => $d body,)* }
+            };
+        }
+
+        /// All actions, in documentation order.
+        pub static SPECS: &[ActionSpec] = &[$(<$type>::SPEC,)*];
+
+        /// An action and its parameters, with all values resolved except secrets.
+        ///
+        /// Coordinator and agent both build it by parsing the name and the parameters, so the agent understands
+        /// everything that the planner accepted.
+        #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+        pub enum Action {
+            $($variant($type),)*
+        }
+
+        impl Action {
+            /// Parses without type coercion. The error names the unknown key or wrong type.
+            fn strict(name: &str, params: &Value) -> Result<Self, ActionError> {
+                $(if name == <$type>::SPEC.name {
+                    return serde_json::from_value(params.clone()).map(Action::$variant)
+                        .map_err(|error| ActionError::Params { action: name.to_owned(), error: error.to_string() });
+                })*
+                Err(ActionError::Unknown(name.to_owned()))
+            }
+
+            pub fn spec(&self) -> &'static ActionSpec {
+                match self { $(Action::$variant(_) => &<$type>::SPEC,)* }
+            }
+        }
+
+        /// Returns all actions with their schemas, which are expensive to generate.
+        pub fn catalogue() -> Vec<ActionCatalogueEntry> {
+            vec![$(ActionCatalogueEntry { spec: &<$type>::SPEC, schema: schema_for!($type) },)*]
+        }
+    };
+}
+
+// The `$` lets the macro define another macro.
+actions! { $
+    ServiceStart(service::ServiceStartParams),
+    ServiceStop(service::ServiceStopParams),
+    ServiceRestart(service::ServiceRestartParams),
+    ServiceReload(service::ServiceReloadParams),
+    ServiceRunning(service::ServiceRunningParams),
+    ServiceStopped(service::ServiceStoppedParams),
+    ProcessStop(process::ProcessStopParams),
+    ProcessRunning(process::ProcessRunningParams),
+    HostRoom(host::HostResourcesParams),
+    NetVirtualIp(virtual_ip::VirtualIpParams),
+    DnsRecord(dns::DnsRecordParams),
+    FileProperties(file::FilePropertiesParams),
+    FileEdit(file::edit::FileEditParams),
+    FileLine(file::FileLineParams),
+    FileReplace(file::FileReplaceParams),
+    FileTemplate(file::FileTemplateParams),
+    FileCopy(file::FileCopyParams),
+    FileBackup(file::FileBackupParams),
+    FileRestore(file::FileRestoreParams),
+    FileDigest(file::FileDigestParams),
+    ExecRun(exec::ExecRunParams),
+    ExecCheck(exec::ExecCheckParams),
+    ExecPowershell(exec::ExecPowershellParams),
+    HttpRequest(http::HttpRequestParams),
+    SqlExec(sql::SqlExecParams),
+    SqlQuery(sql::SqlQueryParams),
+    SlonyState(slony::SlonyStateParams),
+    SlonyEvidence(slony::SlonyEvidenceParams),
+    SlonyAdvanceSequences(slony::SlonyAdvanceSequencesParams),
+    SlonyDrop(slony::SlonyDropParams),
+    SlonyCopy(slony::SlonyCopyParams),
+    SlonyStart(slony::SlonyStartParams),
+    SlonyStop(slony::SlonyStopParams),
+    SlonyInit(slony::SlonyInitParams),
+    SlonyJoin(slony::SlonyJoinParams),
+    SlonySubscribe(slony::SlonySubscribeParams),
+    SlonyCaughtUp(slony::SlonyCaughtUpParams),
+    SlonyMoveSet(slony::SlonyMoveSetParams),
+    SlonyFailover(slony::SlonyFailoverParams),
+    SlonyOrigin(slony::SlonyOriginParams),
+    SlonyVerify(slony::SlonyVerifyParams),
+    SlonyLostRows(slony::SlonyLostRowsParams),
+    PgState(pg::PgStateParams),
+    PgReady(pg::PgReadyParams),
+    PgStop(pg::PgStopParams),
+    PgStart(pg::PgStartParams),
+    PgPromote(pg::PgPromoteParams),
+    PgForcePromote(pg::PgForcePromoteParams),
+    PgFollow(pg::PgFollowParams),
+    PgSynchronous(pg::PgSynchronousParams),
+    PgSyncSlots(pg::PgSyncSlotsParams),
+    PgLogicalState(pg::PgLogicalStateParams),
+    ReplicaStatus(replica::ReplicaStatusParams),
+    ReplicaCheckUpstream(replica::ReplicaCheckUpstreamParams),
+    ReplicaStop(replica::ReplicaStopParams),
+    ReplicaStopReplication(replica::ReplicaStopReplicationParams),
+    ReplicaResumeReplication(replica::ReplicaResumeReplicationParams),
+    ReplicaCatchUp(replica::ReplicaCatchUpParams),
+    ReplicaPromote(replica::ReplicaPromoteParams),
+    ReplicaForcePromote(replica::ReplicaForcePromoteParams),
+    ReplicaSetSynchronous(replica::ReplicaSetSynchronousParams),
+    MssqlAgSynchronized(mssql::AgSynchronizedParams),
+    MssqlAgRole(mssql::AgRoleParams),
+    MssqlAgSample(mssql::AgSampleParams),
+    MssqlAgFailover(mssql::AgFailoverParams),
+    MssqlAgForceFailover(mssql::AgForceFailoverParams),
+    MssqlAgResume(mssql::AgResumeParams),
+    MssqlAgSuspend(mssql::AgSuspendParams),
+    MssqlAgSetMode(mssql::AgSetModeParams),
+    MssqlAgAdd(mssql::AgAddParams),
+    MssqlAgJoin(mssql::AgJoinParams),
+    MssqlAgLeave(mssql::AgLeaveParams),
+    MssqlBackup(mssql::MssqlBackupParams),
+    MssqlRestore(mssql::MssqlRestoreParams),
+    MssqlKillConnections(mssql::KillConnectionsParams),
+    MssqlLogShippingState(mssql::LogShippingStateParams),
+    MssqlLogShippingRemove(mssql::LogShippingRemoveParams),
+    MssqlLogShippingCopy(mssql::LogShippingCopyParams),
+    MssqlLogShippingApply(mssql::LogShippingApplyParams),
+    MssqlLogShippingRecover(mssql::LogShippingRecoverParams),
+    MssqlLogShippingPrimary(mssql::LogShippingPrimaryParams),
+    MssqlLogShippingSecondary(mssql::LogShippingSecondaryParams),
+    WaitTcp(wait::WaitTcpParams),
+    WaitHttp(wait::WaitHttpParams),
+    WaitLog(wait_log::WaitLogParams),
+    WaitUntil(wait::WaitUntilParams),
+    WaitPause(wait::WaitPauseParams),
+}
 
 pub mod dns;
 pub mod exec;
@@ -71,48 +204,28 @@ pub mod sql;
 pub mod virtual_ip;
 pub mod wait;
 pub mod wait_log;
-mod validate;
 mod coerce;
+pub(crate) mod requirements;
+mod spec;
+mod validate;
 
 pub(crate) use coerce::coerce_scalars;
 pub use coerce::schema_alternatives;
+pub use spec::{ActionEffect, ActionParams, ActionSpec, Capability, ExpectVariables, ReplicaOperation};
 pub use validate::InvalidActionParams;
 pub(crate) use validate::is_absolute;
 
-macro_rules! actions {
-    ($($variant:ident($type:ty) = $name:literal, $timeout:expr, $effect:ident;)*) => {
-        /// An action and its parameters, with all values resolved except secrets.
-        ///
-        /// Coordinator and agent both build it by parsing the name and the parameters, so the agent understands
-        /// everything that the planner accepted.
-        #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-        pub enum Action {
-            $($variant($type),)*
-        }
-
-        impl Action {
-            /// Parses without type coercion. The error names the unknown key or wrong type.
-            fn strict(name: &str, params: &Value) -> Result<Self, ActionError> {
-                match name {
-                    $($name => serde_json::from_value(params.clone()).map(Action::$variant)
-                        .map_err(|error| ActionError::Params { action: name.to_owned(), error: error.to_string() }),)*
-                    _ => Err(ActionError::Unknown(name.to_owned())),
-                }
-            }
-            /// The action's name, e.g. `service.stop`.
-            pub fn name(&self) -> &'static str {
-                match self { $(Action::$variant(_) => $name,)* }
-            }
-        }
-
-        /// All available actions, in documentation order.
-        pub fn catalogue() -> Vec<ActionCatalogueEntry> {
-            vec![$(ActionCatalogueEntry { name: $name, timeout: $timeout, effect: ActionEffect::$effect, schema: schema_for!($type) },)*]
-        }
-    };
-}
-
 impl Action {
+    /// The action's name, e.g. `service.stop`.
+    pub fn name(&self) -> &'static str {
+        self.spec().name
+    }
+
+    /// Whether the action only checks or waits. See [`ActionSpec::is_check`].
+    pub fn is_check(&self) -> bool {
+        self.spec().is_check() || matches!(self, Self::ExecPowershell(shell) if shell.get.as_ref() == Some(&shell.run))
+    }
+
     /// Parses the parameters. The error names the unknown key or wrong type. Numbers and booleans are accepted where a
     /// string is expected.
     pub fn parse(name: &str, params: &Value) -> Result<Self, ActionError> {
@@ -129,26 +242,15 @@ impl Action {
 }
 
 fn coerce_to_strings(name: &str, params: &Value) -> Value {
-    let entry = crate::schema::actions().iter().find(|entry| entry.name == name);
+    let entry = crate::schema::actions().iter().find(|entry| entry.spec.name == name);
     entry.map_or(Value::Null, |entry| coerce_scalars(entry.schema.as_value(), entry.schema.as_value(), params))
 }
 
 #[derive(Debug, Clone)]
 pub struct ActionCatalogueEntry {
-    pub name: &'static str,
-    /// Default timeout, used if the step sets no `timeout`.
-    pub timeout: TimeSpan,
-    pub effect: ActionEffect,
+    pub spec: &'static ActionSpec,
     /// The schema of the parameters. Its description is the action's documentation.
     pub schema: Schema,
-}
-
-/// Whether an action can change the host or is read-only. Only read-only actions may be used to poll replication status
-/// or to compare host configurations.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ActionEffect {
-    ReadOnly,
-    Mutating,
 }
 
 /// An unknown action or invalid action parameters.
@@ -158,108 +260,4 @@ pub enum ActionError {
     Unknown(String),
     #[error("{action}: {error}")]
     Params { action: String, error: String },
-}
-
-const MINUTE: TimeSpan = TimeSpan::from_secs(60);
-
-actions! {
-    ServiceStart(service::ServiceStartParams) = "service.start", TimeSpan::from_secs(300), Mutating;
-    ServiceStop(service::ServiceStopParams) = "service.stop", TimeSpan::from_secs(300), Mutating;
-    ServiceRestart(service::ServiceRestartParams) = "service.restart", TimeSpan::from_secs(300), Mutating;
-    ServiceReload(service::ServiceReloadParams) = "service.reload", TimeSpan::from_secs(300), Mutating;
-    ServiceRunning(service::ServiceRunningParams) = "service.running", MINUTE, ReadOnly;
-    ServiceStopped(service::ServiceStoppedParams) = "service.stopped", MINUTE, ReadOnly;
-    ProcessStop(process::ProcessStopParams) = "process.stop", MINUTE, Mutating;
-    ProcessRunning(process::ProcessRunningParams) = "process.running", MINUTE, ReadOnly;
-    HostRoom(host::HostResourcesParams) = "host.room", MINUTE, ReadOnly;
-    NetVirtualIp(virtual_ip::VirtualIpParams) = "net.virtual_ip", MINUTE, Mutating;
-    DnsRecord(dns::DnsRecordParams) = "dns.record", MINUTE, Mutating;
-    FileProperties(file::FilePropertiesParams) = "file.properties", MINUTE, Mutating;
-    FileEdit(file::edit::FileEditParams) = "file.edit", MINUTE, Mutating;
-    FileLine(file::FileLineParams) = "file.line", MINUTE, Mutating;
-    FileReplace(file::FileReplaceParams) = "file.replace", MINUTE, Mutating;
-    FileTemplate(file::FileTemplateParams) = "file.template", MINUTE, Mutating;
-    FileCopy(file::FileCopyParams) = "file.copy", MINUTE, Mutating;
-    FileBackup(file::FileBackupParams) = "file.backup", MINUTE, Mutating;
-    FileRestore(file::FileRestoreParams) = "file.restore", MINUTE, Mutating;
-    FileDigest(file::FileDigestParams) = "file.digest", MINUTE, ReadOnly;
-    ExecRun(exec::ExecRunParams) = "exec.run", TimeSpan::from_secs(600), Mutating;
-    ExecCheck(exec::ExecCheckParams) = "exec.check", MINUTE, ReadOnly;
-    ExecPowershell(exec::ExecPowershellParams) = "exec.powershell", TimeSpan::from_secs(600), Mutating;
-    HttpRequest(http::HttpRequestParams) = "http.request", MINUTE, Mutating;
-    SqlExec(sql::SqlExecParams) = "sql.exec", MINUTE, Mutating;
-    SqlQuery(sql::SqlQueryParams) = "sql.query", MINUTE, ReadOnly;
-    SlonyState(slony::SlonyStateParams) = "slony.state", MINUTE, ReadOnly;
-    SlonyEvidence(slony::SlonyEvidenceParams) = "slony.evidence", MINUTE, Mutating;
-    SlonyAdvanceSequences(slony::SlonyAdvanceSequencesParams) = "slony.advance_sequences", MINUTE, Mutating;
-    SlonyDrop(slony::SlonyDropParams) = "slony.drop", TimeSpan::from_secs(120), Mutating;
-    SlonyCopy(slony::SlonyCopyParams) = "slony.copy", TimeSpan::from_secs(3600), Mutating;
-    SlonyStart(slony::SlonyStartParams) = "slony.start", TimeSpan::from_secs(120), Mutating;
-    SlonyStop(slony::SlonyStopParams) = "slony.stop", TimeSpan::from_secs(120), Mutating;
-    SlonyInit(slony::SlonyInitParams) = "slony.init", TimeSpan::from_secs(300), Mutating;
-    SlonyJoin(slony::SlonyJoinParams) = "slony.join", TimeSpan::from_secs(300), Mutating;
-    SlonySubscribe(slony::SlonySubscribeParams) = "slony.subscribe", TimeSpan::from_secs(900), Mutating;
-    SlonyCaughtUp(slony::SlonyCaughtUpParams) = "slony.caught_up", TimeSpan::from_secs(300), Mutating;
-    SlonyMoveSet(slony::SlonyMoveSetParams) = "slony.move_set", TimeSpan::from_secs(300), Mutating;
-    SlonyFailover(slony::SlonyFailoverParams) = "slony.failover", TimeSpan::from_secs(300), Mutating;
-    SlonyOrigin(slony::SlonyOriginParams) = "slony.origin", MINUTE, ReadOnly;
-    SlonyVerify(slony::SlonyVerifyParams) = "slony.verify", TimeSpan::from_secs(300), Mutating;
-    SlonyLostRows(slony::SlonyLostRowsParams) = "slony.lost_rows", TimeSpan::from_secs(300), Mutating;
-    PgState(pg::PgStateParams) = "pg.state", MINUTE, ReadOnly;
-    PgReady(pg::PgReadyParams) = "pg.ready", MINUTE, ReadOnly;
-    PgStop(pg::PgStopParams) = "pg.stop", MINUTE, Mutating;
-    PgStart(pg::PgStartParams) = "pg.start", MINUTE, Mutating;
-    PgPromote(pg::PgPromoteParams) = "pg.promote", MINUTE, Mutating;
-    PgForcePromote(pg::PgForcePromoteParams) = "pg.force_promote", MINUTE, Mutating;
-    PgFollow(pg::PgFollowParams) = "pg.follow", MINUTE, Mutating;
-    PgSynchronous(pg::PgSynchronousParams) = "pg.synchronous", MINUTE, Mutating;
-    PgSyncSlots(pg::PgSyncSlotsParams) = "pg.sync_slots", MINUTE, Mutating;
-    PgLogicalState(pg::PgLogicalStateParams) = "pg.logical.state", MINUTE, ReadOnly;
-    ReplicaStatus(replica::ReplicaStatusParams) = "replica.status", MINUTE, ReadOnly;
-    ReplicaCheckUpstream(replica::ReplicaCheckUpstreamParams) = "replica.check_upstream", MINUTE, ReadOnly;
-    ReplicaStop(replica::ReplicaStopParams) = "replica.stop", MINUTE, Mutating;
-    ReplicaStopReplication(replica::ReplicaStopReplicationParams) = "replica.stop_replication", MINUTE, Mutating;
-    ReplicaResumeReplication(replica::ReplicaResumeReplicationParams) = "replica.resume_replication", MINUTE, Mutating;
-    ReplicaCatchUp(replica::ReplicaCatchUpParams) = "replica.catch_up", MINUTE, Mutating;
-    ReplicaPromote(replica::ReplicaPromoteParams) = "replica.promote", MINUTE, Mutating;
-    ReplicaForcePromote(replica::ReplicaForcePromoteParams) = "replica.force_promote", MINUTE, Mutating;
-    ReplicaSetSynchronous(replica::ReplicaSetSynchronousParams) = "replica.set_synchronous", MINUTE, Mutating;
-    MssqlAgSynchronized(mssql::AgSynchronizedParams) = "mssql.ag.synchronized", TimeSpan::from_secs(900), ReadOnly;
-    MssqlAgRole(mssql::AgRoleParams) = "mssql.ag.role", TimeSpan::from_secs(120), ReadOnly;
-    MssqlAgSample(mssql::AgSampleParams) = "mssql.ag.sample", TimeSpan::from_secs(30), ReadOnly;
-    MssqlAgFailover(mssql::AgFailoverParams) = "mssql.ag.failover", TimeSpan::from_secs(600), Mutating;
-    MssqlAgForceFailover(mssql::AgForceFailoverParams) = "mssql.ag.force_failover", TimeSpan::from_secs(600), Mutating;
-    MssqlAgResume(mssql::AgResumeParams) = "mssql.ag.resume", TimeSpan::from_secs(300), Mutating;
-    MssqlAgSuspend(mssql::AgSuspendParams) = "mssql.ag.suspend", TimeSpan::from_secs(300), Mutating;
-    MssqlAgSetMode(mssql::AgSetModeParams) = "mssql.ag.set_mode", TimeSpan::from_secs(300), Mutating;
-    MssqlAgAdd(mssql::AgAddParams) = "mssql.ag.add", TimeSpan::from_secs(300), Mutating;
-    MssqlAgJoin(mssql::AgJoinParams) = "mssql.ag.join", TimeSpan::from_secs(300), Mutating;
-    MssqlAgLeave(mssql::AgLeaveParams) = "mssql.ag.leave", TimeSpan::from_secs(300), Mutating;
-    MssqlBackup(mssql::MssqlBackupParams) = "mssql.backup", TimeSpan::from_secs(4 * 3600), Mutating;
-    MssqlRestore(mssql::MssqlRestoreParams) = "mssql.restore", TimeSpan::from_secs(4 * 3600), Mutating;
-    MssqlKillConnections(mssql::KillConnectionsParams) = "mssql.kill_connections", TimeSpan::from_secs(120), Mutating;
-    MssqlLogShippingState(mssql::LogShippingStateParams) = "mssql.log_shipping.state", MINUTE, ReadOnly;
-    MssqlLogShippingRemove(mssql::LogShippingRemoveParams) = "mssql.log_shipping.remove", TimeSpan::from_secs(300), Mutating;
-    MssqlLogShippingCopy(mssql::LogShippingCopyParams) = "mssql.log_shipping.copy", TimeSpan::from_secs(3600), Mutating;
-    MssqlLogShippingApply(mssql::LogShippingApplyParams) = "mssql.log_shipping.apply", TimeSpan::from_secs(4 * 3600), Mutating;
-    MssqlLogShippingRecover(mssql::LogShippingRecoverParams) = "mssql.log_shipping.recover", TimeSpan::from_secs(3600), Mutating;
-    MssqlLogShippingPrimary(mssql::LogShippingPrimaryParams) = "mssql.log_shipping.primary", TimeSpan::from_secs(300), Mutating;
-    MssqlLogShippingSecondary(mssql::LogShippingSecondaryParams) = "mssql.log_shipping.secondary", TimeSpan::from_secs(300), Mutating;
-    WaitTcp(wait::WaitTcpParams) = "wait.tcp", TimeSpan::from_secs(300), ReadOnly;
-    WaitHttp(wait::WaitHttpParams) = "wait.http", TimeSpan::from_secs(300), ReadOnly;
-    WaitLog(wait_log::WaitLogParams) = "wait.log", TimeSpan::from_secs(300), ReadOnly;
-    WaitUntil(wait::WaitUntilParams) = "wait.until", TimeSpan::from_secs(300), ReadOnly;
-    WaitPause(wait::WaitPauseParams) = "wait.pause", TimeSpan::from_secs(3600), ReadOnly;
-}
-
-/// Whether an action can lose commits that the old primary acknowledged. Such an action is allowed only in a runbook of
-/// kind `forced`, and an operator must accept the data loss.
-pub fn loses_data(name: &str) -> bool {
-    ["mssql.ag.force_failover", "pg.force_promote", replica::FORCE_PROMOTE].contains(&name)
-}
-
-/// Whether the catalogue marks an action as read-only.
-pub fn is_read_only(name: &str) -> bool {
-    let entry = crate::schema::actions().iter().find(|entry| entry.name == name);
-    entry.is_some_and(|entry| entry.effect == ActionEffect::ReadOnly)
 }

@@ -3,14 +3,8 @@
 //! It uses only the replication status that the hosts reported earlier (samples). A value that was never observed is
 //! *unknown*, and ranks as worse than any number.
 //!
-//! The rules for SQL Server follow Microsoft's documentation on monitoring availability groups and on forced failover.
-//! The target is the replica that would become primary. The loss is the time between the target's last commit and the
-//! primary's last commit. Both times come from the primary's clock. To tell an idle primary from a lagging target, the
-//! target's hardened LSN is compared with the primary's end of log. The `is_failover_ready` flag rules out data loss
-//! only if the target was up when the primary failed.
-//!
-//! The database with the largest loss determines the result, because a forced failover moves all databases. The
-//! `server` module has the rules for PostgreSQL.
+//! The rules of each database are in [`crate::database`]. The database with the largest loss determines the result,
+//! because a forced failover moves all databases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,20 +13,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
+    database::{FailoverSamples, SELF_DESCRIBING},
     group::SAMPLE_BYTES_MAX,
     ids::{HostName, SampleName},
     replication::{MemberReplicationStatus, ReplicationProgress, StandbyProblem},
     time::{Moment, TimeSpan},
 };
 
-mod sample;
-mod sqlserver;
-mod server;
 mod display;
 
 pub use display::format_duration;
-use sample::DataLossEstimator;
-pub(crate) use sqlserver::parse_timestamp_ms as server_time_ms;
 
 /// A status sample from a host, such as its replication position. The coordinator takes the timestamp before it sends
 /// the request, so that the sample's age is never understated.
@@ -69,13 +59,11 @@ impl TimestampedHostSample {
     }
 }
 
-/// If a replication status sample exceeds [`SAMPLE_BYTES_MAX`], drops the rows that describe replicas on other hosts.
-/// If the sample is still too large, returns its size as the error.
+/// Shrinks a replication status sample that exceeds [`SAMPLE_BYTES_MAX`]. If it is still too large, returns its size as
+/// the error.
 pub fn limit_sample_size(mut data: Value) -> Result<Value, usize> {
-    if data.to_string().len() > SAMPLE_BYTES_MAX
-        && let Some(rows) = data.get_mut("databases").and_then(Value::as_array_mut)
-    {
-        rows.retain(|row| row.get("is_local").and_then(Value::as_bool) == Some(true));
+    if data.to_string().len() > SAMPLE_BYTES_MAX {
+        SELF_DESCRIBING.iter().for_each(|database| database.shrink(&mut data));
     }
     match data.to_string().len() {
         bytes if bytes > SAMPLE_BYTES_MAX => Err(bytes),
@@ -146,10 +134,10 @@ pub enum ObservedOrUnknown<T> {
 }
 
 impl<T> ObservedOrUnknown<T> {
-    fn of(value: Option<T>, seen: Moment) -> Self {
+    pub(crate) fn of(value: Option<T>, seen: Moment) -> Self {
         value.map_or(ObservedOrUnknown::Unknown, |value| ObservedOrUnknown::Known { value, seen })
     }
-    fn or(self, other: impl FnOnce() -> Self) -> Self {
+    pub(crate) fn or(self, other: impl FnOnce() -> Self) -> Self {
         match self {
             ObservedOrUnknown::Known { .. } => self,
             ObservedOrUnknown::Unknown => other(),
@@ -217,7 +205,7 @@ pub struct ReplicaPosition {
 }
 
 impl ReplicaPosition {
-    const NEVER_SEEN: ReplicaPosition = ReplicaPosition {
+    pub(crate) const NEVER_SEEN: ReplicaPosition = ReplicaPosition {
         replica: None,
         host: None,
         seen: None,
@@ -300,7 +288,14 @@ impl DataLossEstimate {
         let empty = BTreeMap::new();
         for (name, hosts) in &failover_hosts.sampled_hosts {
             let stored = samples.get(name).unwrap_or(&empty);
-            DataLossEstimator { name, hosts, samples: stored, failover_hosts, now }.add_to(&mut estimate);
+            for host in hosts.iter().filter(|host| !stored.contains_key(*host)) {
+                estimate.cautions.push(format!("sample {name}: no data from {host}"));
+            }
+            if !hosts.iter().any(|host| failover_hosts.target.contains(host)) {
+                estimate.cautions.push(format!("sample {name} does not cover any host of the failover target"));
+            }
+            let samples = FailoverSamples { name, hosts, samples: stored, failover_hosts, now };
+            SELF_DESCRIBING.iter().find(|database| database.estimate_loss(&samples, &mut estimate));
         }
         estimate
             .databases

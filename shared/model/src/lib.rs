@@ -10,6 +10,7 @@ pub mod audit;
 pub mod author;
 pub mod backup;
 pub mod data_loss;
+pub mod database;
 pub mod lint;
 pub mod diagnostic;
 pub mod digest;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
-    action::loses_data,
+    action::ActionSpec,
     digest::Digest,
     ids::{Epoch, GroupName, HostName, MemberName, RunbookName, StepId},
     passwords,
@@ -97,7 +97,7 @@ impl ExecutionPlan {
     }
     /// The hosts that would be promoted despite possible data loss.
     pub fn losing_hosts(&self) -> BTreeSet<HostName> {
-        self.tasks().filter(|task| loses_data(&task.action)).map(|task| task.host.clone()).collect()
+        self.tasks().filter(|task| task.spec().needs_forced_run()).map(|task| task.host.clone()).collect()
     }
     /// Whether the plan has an unconditional step that marks `member` as a valid standby again, before the primary role
     /// is transferred. Steps with a `when` condition do not count.
@@ -278,6 +278,12 @@ pub struct PlannedTask {
     pub params: Value,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deferred: bool,
+}
+
+impl PlannedTask {
+    pub fn spec(&self) -> &'static ActionSpec {
+        ActionSpec::of(&self.action)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

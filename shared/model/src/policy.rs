@@ -3,7 +3,6 @@
 
 mod component;
 pub mod environment;
-pub mod requirements;
 
+pub use crate::action::requirements::{PolicyRequirement, PolicyRequirements, RunTimeRequirement, policy_requirements};
 pub use component::{probe_action, systemd_services};
-pub use requirements::{PolicyRequirement, policy_requirements};

@@ -1,30 +1,20 @@
 //! Replication health: one technology-independent status per host, and one assessment per standby of whether it is
 //! ready for promotion.
 //!
-//! A [`ReplicationStatusSource`] converts the result of a periodic status query (a sample) into a
+//! A [`crate::database::Database`] converts the result of a periodic status query (a sample) into a
 //! [`ReplicationStatus`]. [`assess`] compares the standbys with the primary. Its assessment is used by the status
 //! output, alerts, metrics, the data-loss estimate, and the checks before a run.
 
 mod assessment;
-mod availability_group;
-mod expressions;
-mod postgresql;
 mod progress;
 mod replica;
 pub mod slots;
-mod source;
 mod status;
 
 pub use assessment::{
     GroupReplicationSamples, HostReplicationSample, MemberReplicationStatus, StandbyProblem, StandbyPromotionReadiness,
     assess,
 };
-pub use expressions::{ReplicationStatusExpressions, output_scope};
-pub use postgresql::{
-    confirmed_position, record_confirmed_wal, shared_standby_names, void_contradicted_proof, void_proof,
-    voided_proof_time,
-};
 pub use progress::ReplicationProgress;
 pub use replica::{CommitQuorum, REPLICA_KEY, ReplicaState, ReplicationPosition, StreamPosition};
-pub use source::ReplicationStatusSource;
 pub use status::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus, STATUS_KEY};

@@ -12,10 +12,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
+    action::{ActionSpec, Capability},
     digest::Digest,
     ids::{HostRole, RunbookName},
     plan::{RetryPolicy, RunbookKind, StepFailurePolicy, UnreachableHostPolicy},
-    replication::slots::{SLOTS_GUARD, SYNC_ACTION},
+    replication::slots::SLOTS_GUARD,
     time::TimeSpan,
 };
 
@@ -75,7 +76,8 @@ impl Runbook {
 
     /// All safety checks that an operator can override when starting this runbook.
     pub fn overridable_guards(&self) -> Vec<&str> {
-        let slots_guard = self.all_actions().any(|(_, action)| action.name == SYNC_ACTION).then_some(SLOTS_GUARD);
+        let slots_guard =
+            self.all_actions().any(|(_, action)| action.spec().has(Capability::CopiesSlots)).then_some(SLOTS_GUARD);
         BUILT_IN_GUARDS
             .into_iter()
             .chain([MOVED_GUARD, STANDBY_GUARD])
@@ -247,6 +249,12 @@ pub struct ActionDefinition {
     /// The action's name, as listed in [`crate::action::catalogue`].
     pub name: String,
     pub params: Value,
+}
+
+impl ActionDefinition {
+    pub fn spec(&self) -> &'static ActionSpec {
+        ActionSpec::of(&self.name)
+    }
 }
 
 /// Selects the hosts on which a step runs.

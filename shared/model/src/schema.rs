@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     access::AccessRules,
-    action::{self, sql::Connection},
+    action::{self, ActionSpec, Capability, sql::Connection},
     group::{ComponentProbe, ConfigDriftCheckDefinition, Group, HostSampleDefinition, MonitoredComponent},
     notifications::NotificationConfig,
     runbook::{
@@ -45,10 +45,6 @@ types! {
     unreached_types = UnreachableCheckParams;
 }
 
-/// Actions whose results can be compared between hosts to detect configuration drift. See
-/// [`crate::config_drift::parse_settings`].
-pub(crate) const COMPARABLE_ACTIONS: [&str; 2] = ["sql.query", "file.digest"];
-
 /// The action catalog, cached because generating its schemas is expensive.
 pub fn actions() -> &'static [action::ActionCatalogueEntry] {
     static ACTIONS: LazyLock<Vec<action::ActionCatalogueEntry>> = LazyLock::new(action::catalogue);
@@ -60,32 +56,27 @@ fn template_schema() -> Value {
     json!({ "type": "string", "pattern": r"\$\{" })
 }
 
+/// The schema of a mapping that holds one of the selected actions.
+fn single_action(description: &str, selects: fn(&ActionSpec) -> bool, definitions: &mut Map<String, Value>) -> Value {
+    let selected = actions().iter().filter(|entry| selects(entry.spec));
+    let properties: Map<String, Value> =
+        selected.map(|entry| (entry.spec.name.to_owned(), published_action(entry, definitions))).collect();
+    json!({
+        "description": description,
+        "type": "object", "properties": properties, "additionalProperties": false, "minProperties": 1, "maxProperties": 1
+    })
+}
+
 /// The JSON Schema of a group file.
 pub fn group_schema() -> Value {
     let mut schema = group_types().clone();
     let mut definitions = Map::new();
-    let read_only_actions: Map<String, Value> = action::catalogue()
-        .iter()
-        .filter(|entry| entry.effect == action::ActionEffect::ReadOnly)
-        .map(|entry| (entry.name.to_owned(), published_action(entry, &mut definitions)))
-        .collect();
-    if let Some(action) = schema.pointer_mut("/$defs/Sample/properties/action") {
-        *action = json!({
-            "description": "A single read-only action and its parameters.",
-            "type": "object", "properties": read_only_actions, "additionalProperties": false, "minProperties": 1, "maxProperties": 1
-        });
-    }
-    let compared: Map<String, Value> = action::catalogue()
-        .iter()
-        .filter(|entry| COMPARABLE_ACTIONS.contains(&entry.name))
-        .map(|entry| (entry.name.to_owned(), published_action(entry, &mut definitions)))
-        .collect();
-    if let Some(action) = schema.pointer_mut("/$defs/Likeness/properties/action") {
-        *action = json!({
-            "description": "A single action that returns the names and values to compare.",
-            "type": "object", "properties": compared, "additionalProperties": false, "minProperties": 1, "maxProperties": 1
-        });
-    }
+    let read_only = "A single read-only action and its parameters.";
+    let read_only = single_action(read_only, ActionSpec::is_read_only, &mut definitions);
+    let compared = "A single action that returns the names and values to compare.";
+    let compared = single_action(compared, |spec| spec.has(Capability::Comparable), &mut definitions);
+    schema["$defs"]["Sample"]["properties"]["action"] = read_only;
+    schema["$defs"]["Likeness"]["properties"]["action"] = compared;
     let probe = published(probe_types(), &mut definitions, "probe");
     // Let a SQL probe refer to its connection by name. The schema of the probe's query is an `anyOf` with two
     // alternatives: the query object and a `${…}` template. Patch the first one.
@@ -95,16 +86,8 @@ pub fn group_schema() -> Value {
     }
     if let Some(component) = schema.pointer_mut("/$defs/Component/properties") {
         component["probe"] = probe;
-        let stops = ["service.stop", "process.stop", "exec.run", "pg.stop", "net.virtual_ip"];
-        let stops: Map<String, Value> = action::catalogue()
-            .iter()
-            .filter(|entry| stops.contains(&entry.name))
-            .map(|entry| (entry.name.to_owned(), published_action(entry, &mut definitions)))
-            .collect();
-        component["stop"] = json!({
-            "description": "The action that stops the component. Default: stop the probe's service or process.",
-            "type": "object", "properties": stops, "additionalProperties": false, "minProperties": 1, "maxProperties": 1
-        });
+        let stop = "The action that stops the component. Default: stop the probe's service or process.";
+        component["stop"] = single_action(stop, |spec| spec.has(Capability::StopsComponent), &mut definitions);
     }
     let connection = published(connection_types(), &mut definitions, "connection");
     schema["properties"]["connections"]["additionalProperties"] = connection;
@@ -128,7 +111,7 @@ pub fn runbook_schema() -> Value {
     let mut definitions = Map::new();
     let mut actions = Map::new();
     for entry in action::catalogue() {
-        actions.insert(entry.name.to_owned(), published_action(&entry, &mut definitions));
+        actions.insert(entry.spec.name.to_owned(), published_action(&entry, &mut definitions));
     }
     // An action's required parameters are optional under the runbook's `defaults` key, because each step can supply
     // them.
@@ -229,7 +212,7 @@ pub fn notices_schema() -> Value {
 
 /// The schema of an action's parameters, also allowing connections to be referenced by name.
 fn published_action(entry: &action::ActionCatalogueEntry, definitions: &mut Map<String, Value>) -> Value {
-    let mut own = published(entry.schema.as_value(), definitions, entry.name);
+    let mut own = published(entry.schema.as_value(), definitions, entry.spec.name);
     for pointer in ["/properties/connection", "/properties/replicas/items", "/properties/replicas/anyOf/0/items"] {
         if let Some(connection) = own.pointer_mut(pointer) {
             *connection = allow_connection_name(connection);

@@ -8,7 +8,7 @@ use crate::host::supported_actions;
 /// Creates the `HostAction` that executes an `Action` from a runbook. Invalid parameters (an empty selector, a relative
 /// path) fail here with `BTN-0498`, before the host is inspected.
 pub fn bind(action: &Action) -> Result<Box<dyn HostAction>, Fault> {
-    supported_actions::check(action.name())?;
+    supported_actions::check(action.spec())?;
     match action {
         Action::ServiceStart(params) => service::bind::start(params),
         Action::ServiceStop(params) => service::bind::stop(params),

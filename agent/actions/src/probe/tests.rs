@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 
 use super::{HealthProbe, ProbeResult, is_out_of_files};
 use crate::action::test_support::{ActionTestFixture, is_root};
-use crate::policy::requirements::{PolicyRequirement, policy_requirements};
+use crate::policy::{PolicyRequirement, policy_requirements};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 

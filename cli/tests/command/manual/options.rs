@@ -65,8 +65,7 @@ fn collect_binary_flags(part: &str, found: &mut BTreeSet<String>) {
 /// Collects the keys of the configuration file schemas and the parameters of each action. Each is named `OWNER.KEY`,
 /// such as `group.connections`. `OWNER` is the file, type, parent key or action that contains the key.
 fn collect_schemas(found: &mut BTreeSet<String>) {
-    let catalogue = action::catalogue();
-    let actions: BTreeSet<&str> = catalogue.iter().map(|action| action.name).collect();
+    let actions: BTreeSet<&str> = action::SPECS.iter().map(|action| action.name).collect();
     let (group, runbook) = (schema::group_schema(), schema::runbook_schema());
     let (access, notices) = (schema::access_schema(), schema::notices_schema());
     for (file, schema) in [("group", &group), ("runbook", &runbook), ("access", &access), ("notices", &notices)] {

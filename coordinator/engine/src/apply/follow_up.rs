@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
+    action::ActionSpec,
     ids::{HostName, RunId},
     plan::{PlanStep, SkippedHostTasks, SkippedTask, StepFailurePolicy, StepOperation, UnreachableHostPolicy},
     runbook::CATCH_UP,
@@ -93,7 +94,7 @@ fn mutating_tasks(run: &Run) -> impl Iterator<Item = (&PlanStep, &TaskState)> {
     let tasks = run.plan.steps().flat_map(|step| {
         run.steps.get(&step.id).into_iter().flat_map(|state| &state.tasks).map(move |task| (step, task))
     });
-    tasks.filter(|(_, task)| task.attempt > 0 && changes_host(&task.action))
+    tasks.filter(|(_, task)| task.attempt > 0 && changes_host(task))
 }
 
 fn skipped_tasks(run: &Run) -> BTreeMap<HostName, Vec<SkippedTask>> {
@@ -118,6 +119,5 @@ fn skipped_tasks(run: &Run) -> BTreeMap<HostName, Vec<SkippedTask>> {
 
 /// Whether these steps only concern replication that the coordinators manage. Running them later would be wrong.
 fn is_repaired(group: &Group, tasks: &[SkippedTask]) -> bool {
-    group.definition.replication.is_some()
-        && tasks.iter().any(|task| task.action.starts_with(baton_model::action::replica::FAMILY_PREFIX))
+    group.definition.replication.is_some() && tasks.iter().any(|task| ActionSpec::of(&task.action).replica.is_some())
 }

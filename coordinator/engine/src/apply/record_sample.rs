@@ -6,10 +6,10 @@
 
 use baton_model::{
     data_loss::{HostSamples, TimestampedHostSample},
+    database::void_contradicted_proof,
     group::{SAMPLE_BYTES_MAX, SAMPLED_HOSTS_MAX},
     ids::{GroupName, HostName, SampleName},
     outcome::Fault,
-    replication::void_contradicted_proof,
 };
 
 use crate::{command::ProposalResult, level::GatedClusterFeature, state::ReplicatedState};

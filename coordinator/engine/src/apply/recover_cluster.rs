@@ -5,9 +5,9 @@
 //! a host may have seen. A group's primary role cannot move until an operator has confirmed which member is primary.
 
 use baton_model::{
+    database::void_proof,
     ids::{Epoch, GroupName, RunId},
     outcome::Fault,
-    replication::void_proof,
 };
 
 use crate::{

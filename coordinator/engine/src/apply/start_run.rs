@@ -7,7 +7,6 @@ use std::{
 };
 
 use baton_model::{
-    action,
     data_loss::DataLossAcceptance,
     digest::Digest,
     ids::{RunId, SiteMoveId},
@@ -282,7 +281,7 @@ fn check_well_formed(plan: &ExecutionPlan, level: FeatureLevel) -> Result<(), Fa
             match &step.work {
                 StepOperation::Act { tasks } => {
                     let mut hosts = BTreeSet::new();
-                    let losing = tasks.iter().chain(&step.undo).find(|task| action::loses_data(&task.action));
+                    let losing = tasks.iter().chain(&step.undo).find(|task| task.spec().needs_forced_run());
                     if let Some(task) = losing.filter(|_| plan.kind != RunbookKind::Forced) {
                         return reject(text!(
                             level,

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use baton_model::{
+    action::ActionEffect,
     ids::HostName,
     outcome::TaskOutcome,
     plan::{PlanStep, UnreachableHostPolicy},
@@ -14,10 +15,6 @@ use crate::{
     level::{FeatureLevel, GatedClusterFeature},
     state::{Run, TaskState, TaskStatus},
 };
-
-/// Actions with no lasting effect, which need no undo. Listed here because every coordinator version must reach the
-/// same decision.
-const TRANSIENT_ACTIONS: [&str; 3] = ["mssql.kill_connections", "slony.caught_up", "slony.verify"];
 
 /// Returns whether any attempt of the task may have changed its host. The last attempt alone is not enough: a retry may
 /// report no change because a failed earlier attempt already made it.
@@ -58,14 +55,16 @@ pub(super) fn without_undo(run: &Run) -> impl Iterator<Item = (&PlanStep, &TaskS
 fn tasks_with_effect<'r>(run: &'r Run, step: &'r PlanStep) -> impl Iterator<Item = &'r TaskState> {
     let tasks = run.steps.get(&step.id).into_iter().flat_map(|state| &state.tasks);
     tasks.filter(move |task| {
-        changes_host(&task.action)
+        changes_host(task)
             && !unknown_outcome::only_waits(task)
             && may_have_had_an_effect(step, task, GatedClusterFeature::PreciseUndo.level())
     })
 }
 
 /// Whether the action can have a lasting effect on its host.
-pub(crate) fn changes_host(action: &str) -> bool {
-    !unknown_outcome::is_read_only(action, GatedClusterFeature::LogicalReplicationActions.level())
-        && !TRANSIENT_ACTIONS.contains(&action)
+pub(crate) fn changes_host(task: &TaskState) -> bool {
+    match task.spec().effect {
+        ActionEffect::ReadOnly | ActionEffect::Probing | ActionEffect::Transient => false,
+        ActionEffect::Recording | ActionEffect::Mutating => true,
+    }
 }

@@ -4,11 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    data_loss::HostSamples,
-    group::FencingMode,
-    ids::HostName,
-    replication::{ReplicationPosition, confirmed_position},
-    runbook::ADOPT,
+    data_loss::HostSamples, database::CommitEvidence, group::FencingMode, ids::HostName,
+    replication::ReplicationPosition, runbook::ADOPT,
 };
 
 use crate::{
@@ -75,8 +72,10 @@ fn last_confirmed(group: &Group) -> Option<ReplicationPosition> {
     let host = group.definition.replication.as_ref()?.hosts.get(&group.primary)?;
     let samples = group.samples.values().filter_map(|hosts| hosts.get(host).and_then(HostSamples::primary));
     let mut current = samples.filter(|sample| sample.seen > group.replication.since);
-    let (confirmed, baseline) =
-        (current.find_map(|sample| confirmed_position(&sample.data))?, group.replication.set.baseline.as_ref()?);
+    let (confirmed, baseline) = (
+        current.find_map(|sample| CommitEvidence::of(&sample.data).confirmed)?,
+        group.replication.set.baseline.as_ref()?,
+    );
     // An offset before the baseline may belong to an earlier timeline.
     (confirmed.timeline() == baseline.timeline() && confirmed.covers(baseline)).then_some(confirmed)
 }

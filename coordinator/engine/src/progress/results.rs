@@ -4,6 +4,7 @@
 //! A step that was skipped or had nothing to do does not erase an existing value.
 
 use baton_model::{
+    action::Capability,
     ids::{GroupName, RunId, TaskId},
     outcome::{TaskOutcome, TaskReport},
     plan::PlanStep,
@@ -15,12 +16,6 @@ use crate::{
     level::{FeatureLevel, GatedClusterFeature},
     state::{FACTS_MAX, ReplicatedState, Run, STEP_RESULT_BYTES_MAX, StepState, run::StepStatus},
 };
-
-/// Actions that do nothing if their work is already done. The host then reports no result data, so the engine reuses
-/// the result from the earlier run that did the work.
-///
-/// The list is hard-coded because every coordinator version must reach the same decision.
-const RUN_ONCE_ACTIONS: [&str; 3] = ["exec.run", "exec.powershell", "sql.exec"];
 
 /// Stores the step's result when its stage finishes. Returns `false`, and fails the step, if the result exceeds the
 /// state's limits.
@@ -149,10 +144,9 @@ pub(crate) fn previous_result(state: &ReplicatedState, run: &Run, id: &TaskId, r
     if !state.level.has(GatedClusterFeature::KeepKnownValues) || report.outcome != TaskOutcome::Unchanged {
         return None;
     }
-    let task = run.task(id).filter(|task| RUN_ONCE_ACTIONS.contains(&task.action.as_str()))?;
-    // If the report has data, do not look for an earlier result. The exception is `exec.run`: when it skips its
-    // command, it reports a dummy success code. The real exit code is in the earlier run that executed the command.
-    if !report.data.is_null() && task.action != "exec.run" {
+    let task = run.task(id).filter(|task| task.spec().has(Capability::RunsOnce))?;
+    // A skipped program reports a dummy success code. The real exit code is in the earlier run that executed it.
+    if !report.data.is_null() && !task.spec().has(Capability::RunsProgram) {
         return None;
     }
     run.planned_step(&id.step).filter(|step| step.register.is_some() || step.keep.is_some())?;

@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 
 use baton_model::{
-    action::replica,
+    action::ReplicaOperation::{CatchUp, ForcePromote, Promote, SetSynchronous, Stop, StopReplication},
     data_loss::TimestampedHostSample,
+    database::CommitEvidence,
     ids::{HostName, MemberName, TaskId},
     plan::PlanStep,
-    replication::{ReplicaState, ReplicationPosition, shared_standby_names},
+    replication::{ReplicaState, ReplicationPosition},
     time::Moment,
 };
 use serde_json::{Value, json};
@@ -20,8 +21,10 @@ use crate::state::{Group, PromotionProof, ReplicatedState, ReplicationRule, Run,
 
 /// Sets the parameters that the engine decides in the tasks of a step that is about to start.
 pub(super) fn prepare_step(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep) -> Result<(), String> {
-    const PREPARED: [&str; 4] = [replica::CATCH_UP, replica::PROMOTE, replica::FORCE_PROMOTE, replica::SET_SYNCHRONOUS];
-    for (index, task) in step.tasks().iter().enumerate().filter(|(_, task)| PREPARED.contains(&task.action.as_str())) {
+    for (index, task) in step.tasks().iter().enumerate() {
+        let Some(operation @ (CatchUp | Promote | ForcePromote | SetSynchronous)) = task.spec().replica else {
+            continue;
+        };
         let group = state.groups.get_mut(&run.id.group).ok_or("the group was removed")?;
         let rule = group.definition.replication.clone();
         let rule =
@@ -30,12 +33,12 @@ pub(super) fn prepare_step(state: &mut ReplicatedState, run: &mut Run, step: &Pl
         if !params.is_object() {
             return Err(format!("the parameters of {} must be a map, not {params}", task.action));
         }
-        match task.action.as_str() {
-            replica::CATCH_UP => params["until"] = json!(proof::find(state.level, group, run)?.position),
-            action if rule.hosts.get(&group.primary) != Some(&task.host) => {
-                return Err(format!("{action} must run on the primary {}, not on {}", group.primary, task.host));
+        match operation {
+            CatchUp => params["until"] = json!(proof::find(state.level, group, run)?.position),
+            _ if rule.hosts.get(&group.primary) != Some(&task.host) => {
+                return Err(format!("{} must run on the primary {}, not on {}", task.action, group.primary, task.host));
             }
-            replica::SET_SYNCHRONOUS => {
+            SetSynchronous => {
                 outdated_primary::require_current_data(group, &task.host)?;
                 if let Some(enabled) = params["enabled"].as_bool() {
                     group.replication.is_disabled = !enabled;
@@ -45,13 +48,13 @@ pub(super) fn prepare_step(state: &mut ReplicatedState, run: &mut Run, step: &Pl
                 let next = next.ok_or("no earlier replica.status step found the primary running")?;
                 params["quorum"] = begin_change(group, run, next);
             }
-            replica::PROMOTE if !run.transferred => {
+            Promote if !run.transferred => {
                 outdated_primary::require_current_data(group, &task.host)?;
                 params["until"] = json!(proof::for_restart(group, run, &task.host)?);
                 let next = set_after_restart(group, &rule, run);
                 params["quorum"] = begin_change(group, run, next);
             }
-            replica::FORCE_PROMOTE if !run.transferred => {
+            ForcePromote if !run.transferred => {
                 return Err(format!("{} requires an earlier role.transfer step", task.action));
             }
             // The role has moved without a proof, so only the promotion's report can supply a baseline.
@@ -59,14 +62,14 @@ pub(super) fn prepare_step(state: &mut ReplicatedState, run: &mut Run, step: &Pl
                 let next = group.replication.set_of(&rule, BTreeMap::new());
                 params["quorum"] = begin_change(group, run, next);
             }
-            action => {
+            _ => {
                 params["quorum"] = json!(group.replication.set.quorum());
-                if action == replica::PROMOTE {
+                if operation == Promote {
                     params["until"] = json!(group.replication.set.baseline);
                 }
             }
         }
-        if [replica::PROMOTE, replica::FORCE_PROMOTE].contains(&task.action.as_str()) {
+        if matches!(operation, Promote | ForcePromote) {
             params["last_timeline"] = json!(allocate_timeline(group, run, &task.host));
         }
         if let Some(step) = run.steps.get_mut(&step.id) {
@@ -114,10 +117,9 @@ pub(crate) fn record_replica_report(
 ) {
     let Some(group) = state.groups.get_mut(&run.id.group) else { return };
     let Some(rule) = group.definition.replication.as_ref() else { return };
-    let Some(task) = run.task(id).filter(|task| task.action.starts_with(replica::FAMILY_PREFIX)) else { return };
+    let Some(operation) = run.task(id).and_then(|task| task.spec().replica) else { return };
     let Some(reported) = ReplicaState::from_result(data) else { return };
-    let applies_setting =
-        [replica::SET_SYNCHRONOUS, replica::PROMOTE, replica::FORCE_PROMOTE].contains(&task.action.as_str());
+    let applies_setting = matches!(operation, SetSynchronous | Promote | ForcePromote);
     let is_in_effect = |next: &mut SynchronousSet| {
         applies_setting && reported.position.is_some() && reported.quorum == Some(next.quorum())
     };
@@ -135,7 +137,7 @@ pub(crate) fn record_replica_report(
 
 /// Returns the value that a step registers instead of its hosts' results, if it stops a server or its replication.
 pub(super) fn registered_proof(state: &ReplicatedState, run: &Run, step: &PlanStep) -> Option<Value> {
-    step.tasks().iter().find(|task| [replica::STOP, replica::STOP_REPLICATION].contains(&task.action.as_str()))?;
+    step.tasks().iter().find(|task| matches!(task.spec().replica, Some(Stop | StopReplication)))?;
     Some(json!(proof::find(state.level, state.groups.get(&run.id.group)?, run).ok()))
 }
 
@@ -214,7 +216,7 @@ pub(crate) fn weaken_contradicted_set(
     }
     let Some(seen) = ReplicaState::from_result(&sample.data).and_then(|state| state.quorum) else { return };
     let set = &mut group.replication.set;
-    let is_impersonated = counts_senders && !shared_standby_names(&sample.data, []).is_empty();
+    let is_impersonated = counts_senders && CommitEvidence::of(&sample.data).has_shared_name;
     if is_impersonated || seen.required_acks < set.required_acks || !seen.standbys.is_subset(&set.quorum().standbys) {
         // Commits since the change may be on the primary alone, or on servers that Baton does not know.
         set.weaken(&SynchronousSet::default());

@@ -1,6 +1,7 @@
 //! Ends runs that must not wait for an operator: repairs, and automatic failovers of a group that repairs itself.
 
 use baton_model::{
+    action::Capability,
     author::ChangeAuthor,
     ids::StepId,
     outcome::TaskOutcome,
@@ -31,7 +32,7 @@ pub fn can_expire_early(state: &ReplicatedState, run: &Run, step: &StepId, task:
         && run.source_step(step).is_some_and(is_optional)
         && task.dispatched
         && matches!(task.status, TaskStatus::Due { .. } | TaskStatus::Fencing { .. })
-        && ["pg.follow", "pg.sync_slots", "replica.status"].contains(&task.action.as_str())
+        && task.spec().has(Capability::ConcernsStandby)
 }
 
 /// Ends the run at once. Its unfinished tasks get an unknown outcome, and nothing is undone.

@@ -7,7 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    action::replica,
+    action::{
+        ActionSpec, Capability,
+        ReplicaOperation::{ResumeReplication, StopReplication},
+    },
     ids::{HostName, MemberName},
     replication::{ReplicaState, ReplicationPosition},
 };
@@ -73,7 +76,7 @@ impl Group {
         }
         match final_position(run, target) {
             Some(position) => FailsafeFence::TargetStopped(position.clone()),
-            None => missing(format!("{target} has not reported a final position to {}", replica::STOP_REPLICATION)),
+            None => missing(format!("{target} has not reported a final position to replica.stop_replication")),
         }
     }
 
@@ -130,10 +133,11 @@ impl Group {
 /// Returns the position at which `host` has stopped replication, unless a later step may have resumed it.
 fn final_position<'a>(run: &'a Run, host: &HostName) -> Option<&'a ReplicationPosition> {
     let tasks = run.plan.steps().filter_map(|step| run.steps.get(&step.id)).flat_map(|step| &step.tasks);
-    // `pg.follow` reports no replica state, so the stored state would still look final.
-    let changes_upstream =
-        |action: &str| [replica::STOP_REPLICATION, replica::RESUME_REPLICATION, "pg.follow"].contains(&action);
-    let last = tasks.filter(|task| task.host == *host && task.attempt > 0 && changes_upstream(&task.action)).last()?;
-    let state = run.replication.replicas.get(host).filter(|_| last.action == replica::STOP_REPLICATION)?;
+    // An action that only follows reports no replica state, so the stored state would still look final.
+    let changes_upstream = |spec: &ActionSpec| {
+        matches!(spec.replica, Some(StopReplication | ResumeReplication)) || spec.has(Capability::Follows)
+    };
+    let last = tasks.filter(|task| task.host == *host && task.attempt > 0 && changes_upstream(task.spec())).last()?;
+    let state = run.replication.replicas.get(host).filter(|_| last.spec().replica == Some(StopReplication))?;
     state.position.as_ref().filter(|_| state.is_final)
 }

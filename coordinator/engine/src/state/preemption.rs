@@ -1,6 +1,7 @@
 //! Decides when a failover or a repair may end the group's unfinished run.
 
 use baton_model::{
+    action::Capability,
     group::RepairRateLimit,
     ids::GroupName,
     plan::{RunbookKind, StepOperation},
@@ -41,11 +42,12 @@ impl ReplicatedState {
     /// have failed since, and the outage must not last until an operator aborts the run.
     ///
     /// That is safe only if every promotion needs a proof that no commit is lost: in a group with a `replication`
-    /// section, or after `pg.promote`.
+    /// section, or after a promotion that checks its own proof.
     pub fn has_stalled_switchover(&self, name: &GroupName) -> bool {
         let Some((run, group)) = self.open_run(name).zip(self.groups.get(name)) else { return false };
         let is_promotion = |task: &TaskState| {
-            task.action == "pg.promote" && matches!(task.status, TaskStatus::Ended { outcome } if outcome.is_success())
+            [Capability::PromotesWithProof, Capability::UsesLocalServer].iter().all(|own| task.spec().has(*own))
+                && matches!(task.status, TaskStatus::Ended { outcome } if outcome.is_success())
         };
         let has_promoted = || run.steps.values().flat_map(|step| &step.tasks).any(is_promotion);
         self.level.has(GatedClusterFeature::RunFollowUp)

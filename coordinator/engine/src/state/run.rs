@@ -6,6 +6,7 @@ use std::{
 };
 
 use baton_model::{
+    action::ActionSpec,
     author::ChangeAuthor,
     data_loss::DataLossAcceptance,
     digest::Digest,
@@ -303,6 +304,10 @@ impl TaskStatus {
 }
 
 impl TaskState {
+    pub fn spec(&self) -> &'static ActionSpec {
+        ActionSpec::of(&self.action)
+    }
+
     /// Changes the status. Panics if the transition is illegal.
     pub fn set(&mut self, next: TaskStatus) {
         assert!(

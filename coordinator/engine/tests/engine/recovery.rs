@@ -376,6 +376,6 @@ fn lost_log_entries_invalidate_proof_of_synchronous_replication() {
     ] {
         let mut fixture = before.clone();
         fixture.propose(command);
-        assert!(baton_model::replication::voided_proof_time(&fixture.state.groups[&group()].facts).is_some());
+        assert!(baton_model::database::voided_proof_time(&fixture.state.groups[&group()].facts).is_some());
     }
 }

@@ -6,7 +6,6 @@ use baton_engine::{
     state::ReplicationState,
 };
 use baton_model::{
-    action::replica,
     data_loss::{DataLossAcceptance, TimestampedHostSample},
     group::Lease,
     ids::RunId,
@@ -104,8 +103,8 @@ fn apply_setting(fixture: &mut EngineFixture) {
 /// Advances a change of the set until the primary's order is due. The other standbys are connected, but have diverged.
 fn begin_change(fixture: &mut EngineFixture, params: Value, streaming: &[&str]) -> RunId {
     let primary = fixture.primary().0.replace("db", "h");
-    let set = replica_step("2", replica::SET_SYNCHRONOUS, &[&primary], params);
-    let run = fixture.start(vec![vec![query_step("1", replica::STATUS, &HOSTS)], vec![set]]);
+    let set = replica_step("2", "replica.set_synchronous", &[&primary], params);
+    let run = fixture.start(vec![vec![query_step("1", "replica.status", &HOSTS)], vec![set]]);
     for host in HOSTS {
         let state = match host == primary {
             true => json!({ "is_primary": true, "downstreams": HOSTS }),
@@ -123,7 +122,7 @@ fn change_set(fixture: &mut EngineFixture, params: Value, streaming: &[&str]) {
 
 fn failover_stages(stopped_hosts: &[&str], promote: &str) -> Vec<Vec<PlanStep>> {
     vec![
-        vec![query_step("1", replica::STOP_REPLICATION, stopped_hosts)],
+        vec![query_step("1", "replica.stop_replication", stopped_hosts)],
         vec![transfer("2", true)],
         vec![replica_step("3", promote, &["h2"], json!({}))],
     ]
@@ -132,7 +131,7 @@ fn failover_stages(stopped_hosts: &[&str], promote: &str) -> Vec<Vec<PlanStep>> 
 /// Starts an operator's failover to `db2`, and answers the orders to stop replication.
 fn fail_over(fixture: &mut EngineFixture, answers: &[(&str, Option<Value>)]) -> RunId {
     let hosts: Vec<&str> = answers.iter().map(|(host, _)| *host).collect();
-    let run = fixture.start(failover_stages(&hosts, replica::PROMOTE));
+    let run = fixture.start(failover_stages(&hosts, "replica.promote"));
     for (host, state) in answers {
         answer(fixture, host, state.clone());
     }
@@ -147,7 +146,7 @@ fn end_lease(fixture: &mut EngineFixture) {
 
 /// Forces a failover to `db2` while the other hosts are unreachable. Returns the setting of the promotion.
 fn force(fixture: &mut EngineFixture) -> Value {
-    let plan = fixture.plan(failover_stages(&["h2"], replica::FORCE_PROMOTE));
+    let plan = fixture.plan(failover_stages(&["h2"], "replica.force_promote"));
     let plan = Box::new(ExecutionPlan { kind: RunbookKind::Forced, loses_data: true, ..plan });
     let acceptance = Some(Box::new(DataLossAcceptance { typed: "pom".to_owned(), bill: data_loss_estimate(fixture) }));
     started(fixture.propose(LogCommand::StartRun { digest: plan.digest(), plan, acceptance, cause: None }));
@@ -161,8 +160,8 @@ fn force(fixture: &mut EngineFixture) -> Value {
 /// Starts the primary's server again, after it and `h2` have reported these offsets. `h3` is unreachable.
 fn restart_primary(fixture: &mut EngineFixture, own: u64, standby: u64) -> RunId {
     let run = fixture.start(vec![
-        vec![query_step("1", replica::STOP_REPLICATION, &["h1"]), query_step("2", replica::STATUS, &["h2", "h3"])],
-        vec![replica_step("3", replica::PROMOTE, &["h1"], json!({}))],
+        vec![query_step("1", "replica.stop_replication", &["h1"]), query_step("2", "replica.status", &["h2", "h3"])],
+        vec![replica_step("3", "replica.promote", &["h1"], json!({}))],
     ]);
     answer(fixture, "h1", stopped(own));
     answer(fixture, "h2", Some(json!({ "incarnation": "first", "position": position(standby) })));
@@ -242,7 +241,7 @@ fn with_senders(level: u32, senders: &[(&str, u64)]) -> EngineFixture {
         "replica": { "is_primary": true, "position": position(200), "quorum": quorum(1, &["h2", "h3"]) },
     });
     let mut sampled = TimestampedHostSample::new(fixture.now, data);
-    baton_model::replication::record_confirmed_wal(&mut sampled.data, None);
+    baton_model::database::Database::carry_over(&baton_model::database::PostgreSql, &mut sampled.data, None);
     sampled.progress.primary = true;
     fixture.propose(LogCommand::RecordSample { group: group(), sample: name("wal"), host: name("h1"), sampled });
     fixture
@@ -325,7 +324,7 @@ fn detached_member_leaves_set_and_does_not_block_failover() {
 #[test]
 fn automatic_failover_without_proof_ends_and_stays_armed() {
     let mut fixture = replicated("quorum", 0);
-    let run = start_failover(&mut fixture, failover_stages(&["h2"], replica::PROMOTE));
+    let run = start_failover(&mut fixture, failover_stages(&["h2"], "replica.promote"));
     answer(&mut fixture, "h2", stopped(120));
     assert_eq!(fixture.phase(&run), "aborted");
     assert!(fixture.state.groups[&group()].automatic.limited.is_none());

@@ -33,7 +33,7 @@ impl RunbookStepResolver<'_> {
                 params = Action::normalize_params(&action.name, params)
                     .map_err(|error| StepResolutionError::in_step(step, format!("on {host}: {error}"), &action.name))?;
                 self.validate_params(step, action, &params)?;
-            } else if let Some(known) = without_log_offset(action, &params) {
+            } else if let Some(known) = without_run_time_parameter(action, &params) {
                 self.validate_params(step, action, &known)?;
             }
             let deferred = rendered.deferred;
@@ -173,13 +173,10 @@ fn is_endpoint(text: &str) -> bool {
         && port.parse::<u16>().is_ok_and(|port| port > 0)
 }
 
-/// Returns the parameters of a `wait.log` step with an empty `since`, unless others are also known only at run time.
-/// `since` always comes from an earlier step, and would otherwise hide an invalid pattern until the step runs.
-fn without_log_offset(action: &ActionDefinition, params: &Value) -> Option<Value> {
-    if action.name != "wait.log" {
-        return None;
-    }
-    let mut known = params.clone();
-    *known.get_mut("since")? = Value::from("");
+/// Returns the parameters with the action's run-time parameter empty, unless others are also known only at run time.
+/// That parameter would otherwise hide an invalid value of another until the step runs.
+fn without_run_time_parameter(action: &ActionDefinition, params: &Value) -> Option<Value> {
+    let (key, mut known) = (action.spec().run_time_parameter?, params.clone());
+    *known.get_mut(key)? = Value::from("");
     (!known.to_string().contains("${")).then_some(known)
 }

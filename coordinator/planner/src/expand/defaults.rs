@@ -24,10 +24,11 @@ impl ActionDefaults {
         let mut entries: Vec<&YamlEntry> = entries.iter().collect();
         entries.sort_by_key(|entry| (!is_wildcard(&entry.key), entry.key.len()));
         for entry in entries {
-            let actions: Vec<_> = schema::actions().iter().filter(|action| matches(&entry.key, action.name)).collect();
+            let actions: Vec<_> =
+                schema::actions().iter().filter(|action| matches(&entry.key, action.spec.name)).collect();
             if actions.is_empty() {
                 let message = format!("no action matches {:?} in defaults", entry.key);
-                let known = schema::actions().iter().map(|action| action.name);
+                let known = schema::actions().iter().map(|action| action.spec.name);
                 return Err(unknown_name(entry.at, code::UNKNOWN_KEY, message, &entry.key, known));
             }
             let params = names.substitute(&entry.node)?;
@@ -42,7 +43,7 @@ impl ActionDefaults {
             for action in actions {
                 let accepted =
                     params.entries().iter().filter(|param| parameter_names(action).any(|name| name == param.key));
-                self.0.insert(0, (action.name, tree::map(params.at, accepted.cloned().collect())));
+                self.0.insert(0, (action.spec.name, tree::map(params.at, accepted.cloned().collect())));
             }
         }
         Ok(())

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    action::loses_data, diagnostic::code, expression::Expression, group::DEPENDENCIES, parse::ROOTS, yaml::YamlNode,
+    action::ActionSpec, diagnostic::code, expression::Expression, group::DEPENDENCIES, parse::ROOTS, yaml::YamlNode,
 };
 use serde_json::json;
 
@@ -194,8 +194,11 @@ fn check_marker(marker: &YamlNode, is_precheck: bool) -> ExpandResult<HookPoint>
 /// Makes a hook step independent of the runbooks that it is inserted into. The step must not change member roles or the
 /// values stored for later runs. It can read only the results of earlier hook steps from the same file.
 fn isolate(step: &YamlNode, registered: &NamedValues, prefix: &str) -> ExpandResult<YamlNode> {
-    let is_forbidden =
-        |key: &str| key.starts_with("role.") || matches!(key, "automatic.rearm" | "keep" | "hook") || loses_data(key);
+    let is_forbidden = |key: &str| {
+        key.starts_with("role.")
+            || matches!(key, "automatic.rearm" | "keep" | "hook")
+            || ActionSpec::of(key).needs_forced_run()
+    };
     if let Some(entry) = step.entries().iter().find(|entry| is_forbidden(&entry.key)) {
         let message = format!("a hook cannot use {:?}", entry.key);
         return Err(error(entry.at, code::CONTRADICTION, message, "put this step into a runbook of your own"));

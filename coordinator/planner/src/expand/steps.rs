@@ -4,9 +4,9 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use baton_model::{
+    action::SPECS,
     diagnostic::code,
     expression::ExpressionScope,
-    schema,
     yaml::{YamlEntry, YamlNode},
 };
 
@@ -207,7 +207,7 @@ pub fn substitute_step(step: &YamlNode, names: &NamedValues) -> ExpandResult<Yam
 }
 
 fn is_action(key: &str) -> bool {
-    schema::actions().iter().any(|action| action.name == key)
+    SPECS.iter().any(|action| action.name == key)
 }
 
 /// Converts a step, or each step under its `together`.

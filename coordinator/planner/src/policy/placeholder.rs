@@ -46,7 +46,7 @@ pub(super) fn render_params(
     is_unknown: &dyn Fn(&Expression) -> bool,
 ) -> Result<Value, ExpressionError> {
     let params = render(&insert_placeholders(params, is_unknown)?, scope, &BTreeSet::new())?.value;
-    let schema = schema::actions().iter().find(|entry| entry.name == action).map(|entry| entry.schema.as_value());
+    let schema = schema::actions().iter().find(|entry| entry.spec.name == action).map(|entry| entry.schema.as_value());
     Ok(schema.and_then(|schema| fit_to_schema(schema, schema, &params)).unwrap_or(params))
 }
 

@@ -121,15 +121,12 @@ fn newer_runbook_syntax_requires_upgraded_coordinators() {
 }
 
 #[test]
-fn each_action_documents_its_required_feature_level() {
+fn each_action_requires_the_feature_level_of_its_spec() {
     let (_, group) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
-    for entry in baton_model::schema::actions() {
+    for spec in baton_model::action::SPECS {
         let mut definition = GroupDefinition::clone(&group.definition);
-        definition.source.text = format!("steps: [{{ {}: {{}} }}]", entry.name);
-        let description = entry.schema.as_value()["description"].as_str().unwrap_or_default();
-        let documented = description.lines().find_map(|line| line.strip_prefix("- Feature level: "));
-        let required = required_level(&definition).map(|level| format!("{}.", level.0));
-        assert_eq!(documented, required.as_deref(), "{}", entry.name);
+        definition.source.text = format!("steps: [{{ {}: {{}} }}]", spec.name);
+        assert_eq!(required_level(&definition).unwrap_or_default().0, spec.level, "{}", spec.name);
     }
 }
 

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use baton_encoding::join_truncated;
 use baton_engine::{apply::start_blocker, state::site_move::SITE_MOVE_GROUPS_MAX};
 use baton_model::{
-    action::is_read_only,
     author::ChangeActor,
     error_code,
     ids::{GroupName, MemberName, SiteName},
@@ -292,7 +291,7 @@ impl SitePlan {
                 ));
             }
             let before_transfer = plan.steps().filter(is_enabled).filter(|step| plan.is_before_transfer(step));
-            let stops_nothing = before_transfer.flat_map(PlanStep::tasks).all(|task| is_read_only(&task.action));
+            let stops_nothing = before_transfer.flat_map(PlanStep::tasks).all(|task| task.spec().is_read_only());
             if !self.forced && stops_nothing && !self.moving_dependencies(group).is_empty() {
                 warnings.push(format!(
                     "{name} keeps running while its dependencies move: runbook {} stops nothing before role.transfer",

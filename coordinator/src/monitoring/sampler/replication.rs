@@ -34,7 +34,7 @@ pub(super) fn progress(
     times: ReplicationSampleCutoffTimes,
     now: Moment,
 ) -> Option<ReplicationProgress> {
-    let source = &query.replication.as_ref()?.source;
+    let database = &query.replication.as_ref()?.database;
     if query.reports_primary_role(&response.data)? {
         return Some(ReplicationProgress::of_primary());
     }
@@ -44,8 +44,8 @@ pub(super) fn progress(
     };
     let primary = queries.iter().filter(of_primary).filter_map(|other| Some((&other.host, stored(other)?.primary()?)));
     let primary = primary.filter(|(_, last)| last.seen >= times.primary_since).max_by_key(|(_, last)| last.seen);
-    let primary_status = primary.and_then(|(host, last)| Some((source.read(host, &last.data, None)?, last.seen)));
-    let status = source.read(&query.host, &response.data, primary.map(|(_, last)| &last.data))?;
+    let primary_status = primary.and_then(|(host, last)| Some((database.status(host, &last.data, None)?, last.seen)));
+    let status = database.status(&query.host, &response.data, primary.map(|(_, last)| &last.data))?;
     let before = stored(query).map(|stored| &stored.latest).filter(|latest| latest.seen >= times.last_success);
     let before_seen = before.map_or(times.last_success.max(times.primary_since), |latest| latest.seen);
     let before = before.map(|latest| latest.progress.clone()).unwrap_or_default();
@@ -69,7 +69,7 @@ pub(super) fn assess_group<'a>(
         let stale_after = TimeSpan(query.every.0.saturating_mul(3)).max(TimeSpan::from_secs(15));
         let sample = evidence.entry(&query.sample).or_insert_with(|| GroupReplicationSamples {
             name: &query.sample,
-            source: &replication.source,
+            database: &*replication.database,
             max_lag: replication.max_lag,
             stale_after: stale_after.min(now.since(times.last_run_end)),
             hosts: Vec::new(),

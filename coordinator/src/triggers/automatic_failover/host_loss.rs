@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use baton_engine::failure_detection::{StandbyLogins, detect_host_loss};
 use baton_model::{
-    action::replica::{CHECK_UPSTREAM, STATUS},
+    action::{ActionParams as _, ActionSpec, ReplicaOperation, replica::ReplicaCheckUpstreamParams},
     ids::{GroupName, HostName},
     time::TimeSpan,
 };
@@ -154,8 +154,10 @@ impl AutomaticFailoverMonitor {
         let queries = &self.sampler.group_queries(name);
         let attempts = standbys.into_iter().map(|host| async move {
             let mut actions = queries.iter().filter(|query| query.host == host).flat_map(|query| &query.action);
-            let params = json!({ "server": actions.find(|query| query.action == STATUS)?.params.get("server")? });
-            let response = self.sessions.sample(&host, CHECK_UPSTREAM, &params, timeout).await;
+            let status =
+                actions.find(|query| ActionSpec::of(&query.action).replica == Some(ReplicaOperation::Status))?;
+            let params = json!({ "server": status.params.get("server")? });
+            let response = self.sessions.sample(&host, ReplicaCheckUpstreamParams::SPEC.name, &params, timeout).await;
             let response = response.inspect_err(|fault| tracing::debug!(%host, %fault, "cannot check the upstream"));
             Some((host, response.ok()?.get("reachable")?.as_bool()?))
         });

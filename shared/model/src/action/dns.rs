@@ -11,7 +11,7 @@ use std::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::validate::InvalidActionParams;
+use super::{requirements::PolicyRequirement, spec::spec, validate::InvalidActionParams};
 use crate::{text::TextWithSecrets, time::TimeSpan};
 
 /// The largest TTL that RFC 2181 allows.
@@ -23,7 +23,6 @@ const USE_DNS_NAME: &str = "write a name such as db.example.com, with ASCII lett
 /// - Observed by: a query to the same server.
 /// - Policy: the name, under `dns_names`.
 /// - Registers: `previous` (a list of the previous values) and `previous_ttl`.
-/// - Feature level: 7.
 ///
 /// The agent connects over TCP, and requests and responses are signed with TSIG. The server applies the update only if
 /// the records have not changed since the agent read them.
@@ -73,6 +72,15 @@ pub struct DnsRecordParams {
     pub ttl: Option<TimeSpan>,
     /// The key that signs the update.
     pub key: TsigKey,
+}
+
+spec! {
+    DnsRecordParams = "dns.record", Mutating, level: 7, timeout: 60, [];
+    policy: |p, needs| {
+        needs.declared.push(PolicyRequirement::DnsName(normalize_dns_name(&p.name)));
+        needs.text(&p.key.secret);
+    };
+    check: |p, _| p.find_invalid_params();
 }
 
 /// A TSIG key with the algorithm HMAC-SHA256, as `tsig-keygen` prints it.

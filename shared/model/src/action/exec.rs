@@ -13,8 +13,17 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::InvalidActionParams;
+use super::{
+    ExpectVariables, InvalidActionParams, requirements::PolicyRequirement, spec::spec, validate::check_program,
+};
 use crate::text::TextWithSecrets;
+
+/// The variables that expose a command's exit code and output to an expression.
+pub(crate) const COMMAND_VARIABLES: ExpectVariables = ExpectVariables {
+    names: &["output", "lines", "stderr", "exit_code"],
+    examples: "output == 'ready', size(lines), exit_code == 0",
+};
+pub(super) const COMMAND_RESULT_FIELDS: [&str; 4] = ["output", "exit_code", "lines", "fields"];
 
 /// Exit codes that do not show the state of a server. Client programs also return them when authentication fails, and
 /// shells when the command is not found.
@@ -105,6 +114,20 @@ pub struct ExecRunParams {
     pub repeatable: bool,
 }
 
+spec! {
+    ExecRunParams = "exec.run", Mutating, level: 1, timeout: 600, [RunsProgram, RunsOnce, StopsComponent],
+        parameter_levels: &[(5, &["expect"])],
+        expect: Some(COMMAND_VARIABLES);
+    policy: |p, needs| {
+        needs.command(&p.command());
+        p.stdin.iter().for_each(|text| needs.text(text));
+        p.unless.iter().for_each(|command| needs.command(command));
+        p.creates.iter().for_each(|path| needs.path(path));
+    };
+    check: |p, name| check_program(name, &p.argv)
+        .or_else(|| check_program("\"unless\" of exec.run", &p.unless.as_ref()?.argv));
+}
+
 impl ExecRunParams {
     pub fn command(&self) -> CommandSpec {
         CommandSpec {
@@ -119,7 +142,6 @@ impl ExecRunParams {
 /// Runs a read-only command once, and checks its result.
 ///
 /// - Registers: `exit_code`, `output` (the first 8 KiB) and `left_out` (the number of further bytes).
-/// - Feature level: 4.
 ///
 /// As a precheck with `refuse`, it prevents a run from starting unless it passes. To repeat a command until it passes,
 /// use `wait.until`.
@@ -152,6 +174,14 @@ pub struct ExecCheckParams {
     /// command must also exit with 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect: Option<String>,
+}
+
+spec! {
+    ExecCheckParams = "exec.check", ReadOnly, level: 4, timeout: 60, [],
+        expect: Some(COMMAND_VARIABLES),
+        result_fields: &COMMAND_RESULT_FIELDS;
+    policy: |p, needs| needs.check(p);
+    check: |p, name| check_program(name, &p.argv);
 }
 
 impl ExecCheckParams {
@@ -269,4 +299,19 @@ pub struct ExecPowershellParams {
     /// Set to true if the cmdlet is safe to run twice.
     #[serde(default)]
     pub repeatable: bool,
+}
+
+spec! {
+    ExecPowershellParams = "exec.powershell", Mutating, level: 1, timeout: 600, [RunsOnce];
+    policy: |p, needs| {
+        needs.program(std::slice::from_ref(&p.shell));
+        for cmdlet in std::iter::once(&p.run).chain(&p.get) {
+            needs.declared.push(PolicyRequirement::Cmdlet(cmdlet.cmdlet.clone()));
+            cmdlet.credentials.values().for_each(|credential| needs.text(&credential.password));
+            cmdlet.secure_strings.values().for_each(|text| needs.text(text));
+        }
+    };
+    check: |p, name| check_program(name, std::slice::from_ref(&p.shell)).or_else(|| {
+        std::iter::once(&p.run).chain(&p.get).find_map(|one| one.find_repeated_parameter())
+    });
 }

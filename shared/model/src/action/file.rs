@@ -16,6 +16,11 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::{
+    ExpectVariables,
+    spec::spec,
+    validate::{check_mode, check_path, check_regex},
+};
 use crate::text::TextWithSecrets;
 
 pub mod edit;
@@ -52,6 +57,23 @@ pub struct FilePropertiesParams {
     pub add_to_list: BTreeMap<String, Vec<String>>,
 }
 
+spec! {
+    FilePropertiesParams = "file.properties", Mutating, level: 1, timeout: 60, [EditsFiles];
+    policy: |p, needs| {
+        needs.path(&p.path);
+        p.set.values().for_each(|text| needs.text(text));
+    };
+    check: |p, name| {
+        let has_no_edits = p.set.is_empty()
+            && p.unset.is_empty()
+            && p.remove_from_list.is_empty()
+            && p.add_to_list.is_empty();
+        let no_edits = has_no_edits
+            .then(|| (format!("{name} specifies no edit"), "add set, unset, add_to_list or remove_from_list"));
+        no_edits.or_else(|| check_path(name, &p.path))
+    };
+}
+
 /// Ensures that a line is present in a text file, or absent from it.
 ///
 /// The file keeps its encoding, which can be UTF-8, UTF-16 with a byte order mark, or any encoding that includes ASCII.
@@ -75,6 +97,13 @@ pub struct FileLineParams {
     /// UTF-16. Requires feature level 4. Default: detected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encoding: Option<String>,
+}
+
+spec! {
+    FileLineParams = "file.line", Mutating, level: 1, timeout: 60, [EditsFiles],
+        parameter_levels: &[(4, &["encoding"])];
+    policy: |p, needs| needs.path(&p.path);
+    check: |p, name| check_path(name, &p.path).or_else(|| check_regex(p.matching.as_deref()?));
 }
 
 /// Replaces text in a file.
@@ -109,6 +138,13 @@ pub struct FileReplaceParams {
     pub encoding: Option<String>,
 }
 
+spec! {
+    FileReplaceParams = "file.replace", Mutating, level: 1, timeout: 60, [EditsFiles],
+        parameter_levels: &[(4, &["encoding"])];
+    policy: |p, needs| needs.path(&p.path);
+    check: |p, name| check_path(name, &p.path);
+}
+
 /// Writes a whole file, in UTF-8.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -126,6 +162,16 @@ pub struct FileTemplateParams {
     pub owner: Option<String>,
 }
 
+spec! {
+    FileTemplateParams = "file.template", Mutating, level: 1, timeout: 60, [EditsFiles],
+        parameter_levels: &[(4, &["owner"])];
+    policy: |p, needs| {
+        needs.path(&p.path);
+        needs.text(&p.content);
+    };
+    check: |p, name| check_path(name, &p.path).or_else(|| check_mode(p.mode.as_deref()?));
+}
+
 /// Copies a file on the host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -136,12 +182,27 @@ pub struct FileCopyParams {
     pub to: String,
 }
 
+spec! {
+    FileCopyParams = "file.copy", Mutating, level: 1, timeout: 60, [EditsFiles];
+    policy: |p, needs| {
+        needs.path(&p.from);
+        needs.path(&p.to);
+    };
+    check: |p, name| check_path(name, &p.from).or_else(|| check_path(name, &p.to));
+}
+
 /// Saves a copy of a file with the run, for `file.restore`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FileBackupParams {
     /// The absolute path of the file, such as `/etc/shop/db.conf`.
     pub path: String,
+}
+
+spec! {
+    FileBackupParams = "file.backup", Mutating, level: 1, timeout: 60, [EditsFiles];
+    policy: |p, needs| needs.path(&p.path);
+    check: |p, name| check_path(name, &p.path);
 }
 
 /// Restores content that this run has replaced. Use it to undo the other file actions.
@@ -155,10 +216,15 @@ pub struct FileRestoreParams {
     pub path: String,
 }
 
+spec! {
+    FileRestoreParams = "file.restore", Mutating, level: 1, timeout: 60, [EditsFiles];
+    policy: |p, needs| needs.path(&p.path);
+    check: |p, name| check_path(name, &p.path);
+}
+
 /// Computes a digest of each file's content, so that hosts can be compared.
 ///
 /// - Registers: `files`, which maps each path to its digest.
-/// - Feature level: 4.
 ///
 /// Equal digests mean equal content. Use the action under `alike` in the [group file](../group-file.md) to detect
 /// configuration drift.
@@ -171,4 +237,14 @@ pub struct FileDigestParams {
     /// A CEL expression over `files` that must be true, such as `size(files) == 3`.
     #[serde(default)]
     pub expect: Option<String>,
+}
+
+spec! {
+    FileDigestParams = "file.digest", ReadOnly, level: 4, timeout: 60, [Comparable],
+        expect: Some(ExpectVariables { names: &["files"], examples: "files['/etc/x'], size(files)" });
+    policy: |p, needs| p.paths.iter().for_each(|pattern| needs.file_pattern(pattern));
+    check: |p, name| match p.paths.as_slice() {
+        [] => Some((format!("{name} specifies no files"), "add paths")),
+        paths => paths.iter().find_map(|one| check_path(name, one)),
+    };
 }

@@ -3,13 +3,13 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::{spec::spec, validate::check_path};
 use crate::size::ByteSize;
 
 /// Checks that the host has enough free disk space and memory, and is not overloaded.
 ///
 /// - Policy: no entry is needed, because no file is opened.
 /// - Registers: `disk_bytes`, `disk_free_bytes`, `memory_bytes`, `memory_free_bytes`, `processors` and `load`.
-/// - Feature level: 4.
 ///
 /// Without limits, the action only registers the values. Write a size like `20GiB`, `1.5TB` or `500M`, or as a number
 /// of bytes. The number can come from an earlier step:
@@ -36,4 +36,14 @@ pub struct HostResourcesParams {
     /// Maximum one-minute load average per processor.
     #[serde(default)]
     pub load: Option<f64>,
+}
+
+spec! {
+    HostResourcesParams = "host.room", ReadOnly, level: 4, timeout: 60, [];
+    // Querying free space opens no file.
+    policy: |_, _| {};
+    check: |p, name| match (&p.path, p.free) {
+        (None, Some(_)) => Some((format!("{name} sets \"free\" without a path"), "add path")),
+        (at, _) => check_path(name, at.as_deref()?),
+    };
 }

@@ -7,12 +7,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::validate::{InvalidActionParams, check_path, invalid_expression};
+use super::{
+    ExpectVariables,
+    requirements::PolicyRequirement,
+    spec::spec,
+    validate::{InvalidActionParams, check_path, invalid_expression},
+};
 use crate::text::TextWithSecrets;
 
 mod url;
 
 pub use url::{ParsedHttpUrl, percent_decode};
+
+pub(super) const RESPONSE_VARIABLES: ExpectVariables = ExpectVariables {
+    names: &["status", "body", "json"],
+    examples: "status == 204, body.contains('ready'), json.role == 'primary'",
+};
 
 /// Headers that only the HTTP client sets. They select the server behind an address, or decide where the request ends.
 const RESERVED_HEADERS: [&str; 5] = ["connection", "content-length", "host", "transfer-encoding", "upgrade"];
@@ -37,7 +47,6 @@ pub enum HttpMethod {
 /// - Policy: each URL under `urls`, and `ca_file` under `paths`.
 /// - Registers: `status` and `json`. For a skipped request, they come from the response to `unless`. `json` is null if
 ///   the body exceeds 16 KiB, and fields such as `password` and `token` are replaced by `[hidden]`.
-/// - Feature level: 7.
 ///
 /// ```yaml
 /// - on: new.database
@@ -87,6 +96,18 @@ pub struct HttpRequestParams {
     /// Set to true if the request may be sent again after a crash, even without `unless`.
     #[serde(default)]
     pub repeatable: bool,
+}
+
+spec! {
+    HttpRequestParams = "http.request", Mutating, level: 7, timeout: 60, [],
+        expect: Some(RESPONSE_VARIABLES);
+    policy: |p, needs| {
+        needs.declared.push(PolicyRequirement::Url(p.url.clone()));
+        needs.declared.extend(p.unless.iter().map(|unless| PolicyRequirement::Url(unless.url.clone())));
+        p.headers.values().chain(&p.body).for_each(|text| needs.text(text));
+        p.ca_file.iter().for_each(|path| needs.path(path));
+    };
+    check: |p, _| p.find_invalid_params();
 }
 
 /// A GET request that observes the state. It carries the step's `headers` if it has the same scheme, host and port as

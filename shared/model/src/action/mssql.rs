@@ -47,8 +47,11 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::sql::Connection;
-use crate::time::TimeSpan;
+use super::{requirements::RunTimeRequirement, spec::spec, sql::Connection};
+use crate::{
+    database::{AvailabilityGroup, Reported},
+    time::TimeSpan,
+};
 
 /// Declares the parameters of an availability group action: the group, the target instance, and the instances queried
 /// to verify the result.
@@ -128,6 +131,12 @@ of_group!(
     /// ```
     AgFailoverParams {}
 );
+
+spec! {
+    AgFailoverParams = "mssql.ag.failover", Mutating, level: 1, timeout: 600, [ConnectsToDatabase];
+    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+}
+
 of_group!(
     /// Makes the instance the primary even if data may be lost. It is allowed only in a runbook of `kind: forced`.
     ///
@@ -159,6 +168,14 @@ of_group!(
         pub accept_data_loss: bool,
     }
 );
+
+spec! {
+    AgForceFailoverParams = "mssql.ag.force_failover", Mutating, level: 1, timeout: 600,
+        [ConnectsToDatabase, LosesData],
+        planned_alternative: Some("mssql.ag.failover");
+    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+}
+
 of_group!(
     /// Resumes data movement for the instance's suspended databases.
     ///
@@ -177,6 +194,12 @@ of_group!(
         pub databases: Vec<String>,
     }
 );
+
+spec! {
+    AgResumeParams = "mssql.ag.resume", Mutating, level: 1, timeout: 300, [ConnectsToDatabase, DiscardsDivergedWrites];
+    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+}
+
 of_group!(
     /// Suspends data movement for the instance's databases. On the primary, this affects every secondary.
     ///
@@ -187,6 +210,12 @@ of_group!(
         pub databases: Vec<String>,
     }
 );
+
+spec! {
+    AgSuspendParams = "mssql.ag.suspend", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+}
+
 of_group!(
     /// Sets the availability mode and the failover mode of a replica.
     ///
@@ -206,6 +235,12 @@ of_group!(
         pub failover: Option<AgFailoverMode>,
     }
 );
+
+spec! {
+    AgSetModeParams = "mssql.ag.set_mode", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+}
+
 of_group!(
     /// Checks that every database of the instance's replica has all commits that the primary acknowledged.
     ///
@@ -225,6 +260,12 @@ of_group!(
         pub state: AgSynchronizationState,
     }
 );
+
+spec! {
+    AgSynchronizedParams = "mssql.ag.synchronized", ReadOnly, level: 1, timeout: 900, [ConnectsToDatabase];
+    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+}
+
 of_group!(
     /// Reports the role, health and databases of every replica, and checks them.
     ///
@@ -249,6 +290,12 @@ of_group!(
         pub wait: bool,
     }
 );
+
+spec! {
+    AgRoleParams = "mssql.ag.role", ReadOnly, level: 1, timeout: 120, [ConnectsToDatabase];
+    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+}
+
 of_group!(
     /// Reads the replication progress of one instance, for
     /// [standby health and the data-loss estimate](../../concepts/standby-health.md).
@@ -264,6 +311,13 @@ of_group!(
     /// `log-truncation`. The login needs VIEW ANY DATABASE for it, which every login has by default.
     AgSampleParams {}
 );
+
+spec! {
+    AgSampleParams = "mssql.ag.sample", ReadOnly, level: 1, timeout: 30, [ConnectsToDatabase],
+        database: Some(&AvailabilityGroup);
+    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+}
+
 of_group!(
     /// Adds a database to the availability group. The statement runs on the current primary.
     AgAddParams {
@@ -271,6 +325,12 @@ of_group!(
         pub database: String,
     }
 );
+
+spec! {
+    AgAddParams = "mssql.ag.add", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+}
+
 of_group!(
     /// Joins a database that was restored WITH NORECOVERY on the instance to the availability group.
     ///
@@ -282,6 +342,12 @@ of_group!(
         pub database: String,
     }
 );
+
+spec! {
+    AgJoinParams = "mssql.ag.join", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+}
+
 of_group!(
     /// Removes the instance's secondary database from the availability group, and leaves it in the restoring state. It
     /// fails on the primary.
@@ -290,6 +356,11 @@ of_group!(
         pub database: String,
     }
 );
+
+spec! {
+    AgLeaveParams = "mssql.ag.leave", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -351,6 +422,12 @@ of_database!(
         pub verify: bool,
     }
 );
+
+spec! {
+    MssqlBackupParams = "mssql.backup", Mutating, level: 1, timeout: 4 * 3600, [ConnectsToDatabase];
+    policy: |p, needs| needs.database(&p.connection, &p.database);
+}
+
 of_database!(
     /// Restores a database from the newest full backup among the files, and from every log backup that continues it by
     /// LSN.
@@ -387,6 +464,13 @@ of_database!(
         pub leave_out_unproven: bool,
     }
 );
+
+spec! {
+    MssqlRestoreParams = "mssql.restore", Mutating, level: 1, timeout: 4 * 3600, [ConnectsToDatabase],
+        overwrites_data: |params| params["replace"] == true;
+    policy: |p, needs| needs.database(&p.connection, &p.database);
+}
+
 of_database!(
     /// Kills all sessions of a database, and repeats this until none is left.
     ///
@@ -397,6 +481,12 @@ of_database!(
     /// take the only connection. If a client reconnects faster than it is killed, stop that client first.
     KillConnectionsParams {}
 );
+
+spec! {
+    KillConnectionsParams = "mssql.kill_connections", Transient, level: 1, timeout: 120, [ConnectsToDatabase];
+    policy: |p, needs| needs.database(&p.connection, &p.database);
+}
+
 of_database!(
     /// Reports the log shipping status of a primary or secondary database. Use it as a replication sample on both.
     ///
@@ -420,6 +510,13 @@ of_database!(
     /// `restore_threshold`.
     LogShippingStateParams {}
 );
+
+spec! {
+    LogShippingStateParams = "mssql.log_shipping.state", ReadOnly, level: 1, timeout: 60, [ConnectsToDatabase],
+        database: Some(&Reported { identifies_primary: true });
+    policy: |p, needs| needs.database(&p.connection, &p.database);
+}
+
 of_database!(
     /// Removes the log shipping configuration of a secondary with `sp_delete_log_shipping_secondary_database`.
     ///
@@ -431,6 +528,12 @@ of_database!(
     /// registers the saved values.
     LogShippingRemoveParams {}
 );
+
+spec! {
+    LogShippingRemoveParams = "mssql.log_shipping.remove", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    policy: |p, needs| needs.database(&p.connection, &p.database);
+}
+
 of_database!(
     /// Copies the log backups that the secondary lacks from the share to its directory.
     ///
@@ -454,6 +557,17 @@ of_database!(
         pub source_may_be_down: bool,
     }
 );
+
+spec! {
+    LogShippingCopyParams = "mssql.log_shipping.copy", Mutating, level: 1, timeout: 3600, [ConnectsToDatabase];
+    policy: |p, needs| {
+        needs.database(&p.connection, &p.database);
+        needs.path(&p.source);
+        needs.path(&p.destination);
+        needs.at_run_time.extend([&p.source, &p.destination].map(|path| RunTimeRequirement::Directory(path.clone())));
+    };
+}
+
 of_database!(
     /// Restores all log backups in a directory that follow the last applied LSN, in LSN order and WITH NORECOVERY.
     ///
@@ -478,6 +592,15 @@ of_database!(
         pub until_lsn: Option<String>,
     }
 );
+
+spec! {
+    LogShippingApplyParams = "mssql.log_shipping.apply", Mutating, level: 1, timeout: 4 * 3600, [ConnectsToDatabase];
+    policy: |p, needs| {
+        needs.database(&p.connection, &p.database);
+        needs.path(&p.directory);
+    };
+}
+
 of_database!(
     /// Brings a secondary database online WITH RECOVERY. No further log backups can be applied afterwards.
     ///
@@ -488,6 +611,12 @@ of_database!(
     /// backup may leave the database in the restoring state.
     LogShippingRecoverParams {}
 );
+
+spec! {
+    LogShippingRecoverParams = "mssql.log_shipping.recover", Mutating, level: 1, timeout: 3600, [ConnectsToDatabase];
+    policy: |p, needs| needs.database(&p.connection, &p.database);
+}
+
 of_database!(
     /// Configures an online database as a log shipping primary.
     ///
@@ -514,6 +643,12 @@ of_database!(
         pub secondary_database: Option<String>,
     }
 );
+
+spec! {
+    LogShippingPrimaryParams = "mssql.log_shipping.primary", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    policy: |p, needs| needs.database(&p.connection, &p.database);
+}
+
 of_database!(
     /// Configures a database that was restored WITH NORECOVERY as a log shipping secondary.
     ///
@@ -544,6 +679,15 @@ of_database!(
         pub retention: TimeSpan,
     }
 );
+
+spec! {
+    LogShippingSecondaryParams = "mssql.log_shipping.secondary", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    policy: |p, needs| {
+        needs.database(&p.connection, &p.database);
+        // The action renames log backups that were left over from an abandoned recovery fork.
+        needs.at_run_time.extend([&p.source, &p.destination].map(|path| RunTimeRequirement::ServerDirectory(path.clone())));
+    };
+}
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]

@@ -23,8 +23,17 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use super::sql::Connection;
-use crate::{size::ByteSize, text::TextWithSecrets};
+use super::{
+    ExpectVariables,
+    spec::spec,
+    sql::{Connection, DatabaseKind},
+    validate::{check_connection, check_pg_server},
+};
+use crate::{
+    database::{PostgreSql, Reported},
+    size::ByteSize,
+    text::TextWithSecrets,
+};
 
 /// A PostgreSQL server on this host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -110,7 +119,6 @@ params!(
     /// - Registers: `role`, `system`, `version`, `timeline`, `wal` (the end of WAL, in bytes), `replayed`, `upstream`,
     ///   `streaming`, `synchronous`, `standbys` (each `{ name, address, state, sync, behind, replayed, name_is_shared }`)
     ///   and `slots` (each `{ name, active, status, keeps, logical }`).
-    /// - Feature level: 5.
     ///
     /// The `role` of a running server is `primary` or `standby`. If the server is not running, it is `stopped` (a
     /// primary that was shut down cleanly), `dead` (a primary that was not) or `ended` (a standby). The task's summary
@@ -132,11 +140,20 @@ params!(
         pub expect: Option<String>,
     }
 );
+
+spec! {
+    PgStateParams = "pg.state", ReadOnly, level: 5, timeout: 60, [UsesLocalServer, LinuxOnly],
+        expect: Some(ExpectVariables { names: &EXPECT_FIELDS, examples: "role == 'standby', size(standbys)" }),
+        result_fields: &EXPECT_FIELDS,
+        database: Some(&PostgreSql);
+    policy: |p, needs| needs.postgres(&p.server);
+    check: |p, name| check_pg_server(name, &p.server);
+}
+
 params!(
     /// Checks that a standby could be promoted now.
     ///
     /// - Registers: `wal`.
-    /// - Feature level: 5.
     ///
     /// The check lists every problem that it finds:
     ///
@@ -159,11 +176,17 @@ params!(
         pub proof: Option<Value>,
     }
 );
+
+spec! {
+    PgReadyParams = "pg.ready", ReadOnly, level: 5, timeout: 60, [UsesLocalServer, LinuxOnly];
+    policy: |p, needs| needs.postgres(&p.server);
+    check: |p, name| check_pg_server(name, &p.server);
+}
+
 params!(
     /// Stops a server that accepts writes. A standby is left running.
     ///
     /// - Registers: a [proof](pg.md#proofs), if the server shut down cleanly or `read_log` found the end of its WAL.
-    /// - Feature level: 5.
     ///
     /// PostgreSQL shuts down once its standbys have received all WAL. A standby that is not receiving anything is
     /// disconnected first, so that it does not block the shutdown.
@@ -185,11 +208,18 @@ params!(
         pub read_log: bool,
     }
 );
+
+spec! {
+    PgStopParams = "pg.stop", Mutating, level: 5, timeout: 60,
+        [UsesLocalServer, StopsServer, StopsComponent, LinuxOnly];
+    policy: |p, needs| needs.postgres(&p.server);
+    check: |p, name| check_pg_server(name, &p.server);
+}
+
 params!(
     /// Starts a server as a primary or as a standby, and waits until it accepts connections.
     ///
     /// - Registers: for a standby, a [proof](pg.md#proofs) with the end of its WAL.
-    /// - Feature level: 5.
     ///
     /// A server that last ran as a standby is not started as a primary (BTN-0837), because it may lack commits. Use
     /// `pg.promote`, which requires a proof.
@@ -198,11 +228,17 @@ params!(
         pub role: PgRole,
     }
 );
+
+spec! {
+    PgStartParams = "pg.start", Mutating, level: 5, timeout: 60, [UsesLocalServer, StartsServer, LinuxOnly];
+    policy: |p, needs| needs.postgres(&p.server);
+    check: |p, name| check_pg_server(name, &p.server);
+}
+
 params!(
     /// Promotes a standby, given a proof that it has every acknowledged commit.
     ///
     /// - Registers: `timeline`.
-    /// - Feature level: 5.
     ///
     /// Without a valid proof, the step fails with BTN-0833. A query that blocks WAL replay for one second is
     /// terminated. The checkpoint after the promotion runs while clients are already connected. The task's summary
@@ -216,20 +252,35 @@ params!(
         pub proof: Value,
     }
 );
+
+spec! {
+    PgPromoteParams = "pg.promote", Mutating, level: 5, timeout: 60,
+        [UsesLocalServer, PromotesWithProof, ResetsSynchronous, LinuxOnly],
+        managed_alternative: Some("replica.promote");
+    policy: |p, needs| needs.postgres(&p.server);
+    check: |p, name| check_pg_server(name, &p.server);
+}
+
 params!(
     /// Promotes a standby even if commits may be lost. It is allowed only in a runbook of `kind: forced`.
-    ///
-    /// - Feature level: 5.
     PgForcePromoteParams {
         /// Whether an operator has accepted data loss for this run. Write `${accepted_data_loss}`.
         pub accept_data_loss: bool,
     }
 );
+
+spec! {
+    PgForcePromoteParams = "pg.force_promote", Mutating, level: 5, timeout: 60, [UsesLocalServer, LosesData, LinuxOnly],
+        planned_alternative: Some("pg.promote"),
+        managed_alternative: Some("replica.force_promote");
+    policy: |p, needs| needs.postgres(&p.server);
+    check: |p, name| check_pg_server(name, &p.server);
+}
+
 params!(
     /// Makes a server a standby of `upstream`, and waits until it is streaming.
     ///
     /// - Registers: `how` (the method that was used) and `why`.
-    /// - Feature level: 5.
     ///
     /// The server keeps its data if it can follow the upstream as it is. Otherwise `at_worst` limits what the action
     /// may do:
@@ -280,11 +331,22 @@ params!(
         pub limit_rebuilds: bool,
     }
 );
+
+spec! {
+    PgFollowParams = "pg.follow", Mutating, level: 5, timeout: 60,
+        [UsesLocalServer, Follows, ConcernsStandby, LinuxOnly],
+        overwrites_data: |params| matches!(params["at_worst"].as_str(), Some("rewind" | "copy"));
+    policy: |p, needs| {
+        needs.postgres(&p.server);
+        p.upstream.password.iter().for_each(|text| needs.text(text));
+    };
+    check: |p, name| check_pg_server(name, &p.server);
+}
+
 params!(
     /// Turns on synchronous replication from the primary to the named standbys, or turns it off.
     ///
     /// - Registers: a [proof](pg.md#proofs).
-    /// - Feature level: 5.
     ///
     /// Run the action on the primary. Each commit then waits for all of the standbys, so commits block while one of
     /// them is unavailable. The proof is valid as long as the `host` that it names is the primary, and no later
@@ -294,11 +356,19 @@ params!(
         pub standbys: Vec<String>,
     }
 );
+
+spec! {
+    PgSynchronousParams = "pg.synchronous", Mutating, level: 5, timeout: 60,
+        [UsesLocalServer, SetsSynchronous, LinuxOnly],
+        managed_alternative: Some("replica.set_synchronous");
+    policy: |p, needs| needs.postgres(&p.server);
+    check: |p, name| check_pg_server(name, &p.server);
+}
+
 params!(
     /// Keeps copies of the primary's permanent replication slots on a standby, so that they survive a move.
     ///
     /// - Registers: on the primary, the state of its slots.
-    /// - Feature level: 7.
     ///
     /// Run the action on the primary first, and pass its result to each standby as `primary`. A copy is advanced only
     /// to the position that its consumer has confirmed. No permanent slot is ever created on a primary.
@@ -325,6 +395,13 @@ params!(
         pub primary: Option<Value>,
     }
 );
+
+spec! {
+    PgSyncSlotsParams = "pg.sync_slots", Mutating, level: 7, timeout: 60,
+        [UsesLocalServer, ConcernsStandby, CopiesSlots, LinuxOnly];
+    policy: |p, needs| needs.postgres(&p.server);
+    check: |p, name| check_pg_server(name, &p.server);
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -367,7 +444,6 @@ fn default_true() -> bool {
 ///
 /// - Policy: the connection, as for `sql.query`.
 /// - Registers: `replication`.
-/// - Feature level: 7.
 ///
 /// Use the action as a sample on both the publisher and the subscriber. A database that has the subscription is a
 /// standby, and any other database is a primary. A server that refuses the TCP connection is down. A standby is in one
@@ -397,6 +473,16 @@ pub struct PgLogicalStateParams {
     /// Tables that need not be replicated, as `schema.table`. Spell them as `baton status` shows them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ignore_tables: Vec<String>,
+}
+
+spec! {
+    PgLogicalStateParams = "pg.logical.state", ReadOnly, level: 7, timeout: 60, [ConnectsToDatabase, LinuxOnly],
+        database: Some(&Reported { identifies_primary: false });
+    policy: |p, needs| needs.connection(&p.connection);
+    check: |p, name| match p.connection.kind {
+        DatabaseKind::Postgres => check_connection(&p.connection),
+        _ => Some((format!("{name} cannot use a SQL Server connection"), "name a PostgreSQL connection")),
+    };
 }
 
 /// The fields of the `pg.state` result that an `expect` expression may use. Three newer result fields are deliberately

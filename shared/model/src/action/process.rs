@@ -9,6 +9,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::{spec::spec, validate::check_process_selector};
 use crate::time::TimeSpan;
 
 /// Selects processes. At least one condition is required, and all given conditions must match.
@@ -62,6 +63,16 @@ pub struct ProcessStopParams {
     pub settle: TimeSpan,
 }
 
+spec! {
+    ProcessStopParams = "process.stop", Mutating, level: 1, timeout: 60, [StopsProcesses, StopsComponent];
+    policy: |p, needs| {
+        needs.selector(&p.selector());
+        p.watchdogs.iter().for_each(|watchdog| needs.selector(watchdog));
+    };
+    check: |p, name| check_process_selector(name, &p.selector())
+        .or_else(|| p.watchdogs.iter().find_map(|one| check_process_selector("watchdogs", one)));
+}
+
 fn grace() -> TimeSpan {
     TimeSpan::from_secs(10)
 }
@@ -89,6 +100,13 @@ pub struct ProcessRunningParams {
     /// Set to `false` to require that no matching process is running.
     #[serde(default = "default_true")]
     pub running: bool,
+}
+
+spec! {
+    ProcessRunningParams = "process.running", ReadOnly, level: 1, timeout: 60, [];
+    // Reading the process table needs no permission.
+    policy: |_, _| {};
+    check: |p, name| check_process_selector(name, &p.selector());
 }
 
 fn default_true() -> bool {

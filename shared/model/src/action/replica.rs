@@ -16,19 +16,16 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::pg::{PgServer, PgUpstream};
-use crate::replication::{CommitQuorum, ReplicationPosition};
-
-pub const FAMILY_PREFIX: &str = "replica.";
-pub const STATUS: &str = "replica.status";
-pub const CHECK_UPSTREAM: &str = "replica.check_upstream";
-pub const STOP: &str = "replica.stop";
-pub const STOP_REPLICATION: &str = "replica.stop_replication";
-pub const RESUME_REPLICATION: &str = "replica.resume_replication";
-pub const CATCH_UP: &str = "replica.catch_up";
-pub const PROMOTE: &str = "replica.promote";
-pub const FORCE_PROMOTE: &str = "replica.force_promote";
-pub const SET_SYNCHRONOUS: &str = "replica.set_synchronous";
+use super::{
+    ReplicaOperation,
+    pg::{EXPECT_FIELDS, PgServer, PgUpstream},
+    spec::spec,
+    validate::check_pg_server,
+};
+use crate::{
+    database::PostgreSql,
+    replication::{CommitQuorum, ReplicationPosition},
+};
 
 macro_rules! params {
     ($(#[$doc:meta])* $name:ident { $($fields:tt)* }) => {
@@ -47,25 +44,38 @@ params!(
     /// Reports the role, position and standbys of a server. Use it as the group's replication sample.
     ///
     /// - Registers: the fields of `pg.state`, and `replica`.
-    /// - Feature level: 7.
     ///
     /// It fails on a PostgreSQL 13 standby that has a `restore_command`, because its replication cannot be stopped.
     ReplicaStatusParams {}
 );
 
+spec! {
+    ReplicaStatusParams = "replica.status", ReadOnly, level: 7, timeout: 60, [ConcernsStandby, LinuxOnly],
+        result_fields: &EXPECT_FIELDS,
+        database: Some(&PostgreSql),
+        replica: Some(ReplicaOperation::Status);
+    policy: |p, needs| needs.postgres(&p.server);
+    check: |p, name| check_pg_server(name, &p.server);
+}
+
 params!(
     /// Tries to log in to a standby's upstream. The coordinators use it to confirm that the primary's host is lost.
     ///
     /// - Registers: `reachable`, which is true if the upstream responded within the timeout, even with an error.
-    /// - Feature level: 7.
     ReplicaCheckUpstreamParams {}
 );
+
+spec! {
+    ReplicaCheckUpstreamParams = "replica.check_upstream", ReadOnly, level: 7, timeout: 60, [LinuxOnly],
+        replica: Some(ReplicaOperation::CheckUpstream);
+    policy: |p, needs| needs.postgres(&p.server);
+    check: |p, name| check_pg_server(name, &p.server);
+}
 
 params!(
     /// Stops a server that accepts writes, as `pg.stop` does, and reports where its WAL ends.
     ///
     /// - Registers: the [proof](replica.md#proofs).
-    /// - Feature level: 7.
     ReplicaStopParams {
         /// Run a checkpoint first, to shorten the downtime. With `false`, a server that has not shut down after a
         /// third of the step's timeout is killed.
@@ -74,28 +84,44 @@ params!(
     }
 );
 
+spec! {
+    ReplicaStopParams = "replica.stop", Mutating, level: 7, timeout: 60, [StopsServer, LinuxOnly],
+        replica: Some(ReplicaOperation::Stop);
+    policy: |p, needs| needs.postgres(&p.server);
+    check: |p, name| check_pg_server(name, &p.server);
+}
+
 params!(
     /// Disconnects a standby from its upstream, waits until it has replayed its WAL, and reports its final position.
     ///
     /// - Registers: the [proof](replica.md#proofs).
-    /// - Feature level: 7.
     ///
     /// The standby stays disconnected after a restart, until `pg.follow` or `replica.resume_replication` runs. A
     /// delayed standby is disconnected, but reports no position.
     ReplicaStopReplicationParams {}
 );
 
+spec! {
+    ReplicaStopReplicationParams = "replica.stop_replication", Mutating, level: 7, timeout: 60, [LinuxOnly],
+        replica: Some(ReplicaOperation::StopReplication);
+    policy: |p, needs| needs.postgres(&p.server);
+    check: |p, name| check_pg_server(name, &p.server);
+}
+
 params!(
     /// Undoes `replica.stop_replication`: the standby reconnects to its earlier upstream once that is available.
-    ///
-    /// - Feature level: 7.
     ReplicaResumeReplicationParams {}
 );
 
+spec! {
+    ReplicaResumeReplicationParams = "replica.resume_replication", Mutating, level: 7, timeout: 60, [LinuxOnly],
+        replica: Some(ReplicaOperation::ResumeReplication);
+    policy: |p, needs| needs.postgres(&p.server);
+    check: |p, name| check_pg_server(name, &p.server);
+}
+
 params!(
     /// Brings a standby to the position of the run's proof.
-    ///
-    /// - Feature level: 7.
     ReplicaCatchUpParams {
         /// The server to fetch missing WAL from. Replication stops again afterwards. Default: keep the current upstream.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -106,10 +132,18 @@ params!(
     }
 );
 
+spec! {
+    ReplicaCatchUpParams = "replica.catch_up", Mutating, level: 7, timeout: 60, [LinuxOnly],
+        replica: Some(ReplicaOperation::CatchUp);
+    policy: |p, needs| {
+        needs.postgres(&p.server);
+        p.upstream.iter().flat_map(|upstream| &upstream.password).for_each(|text| needs.text(text));
+    };
+    check: |p, name| check_pg_server(name, &p.server);
+}
+
 params!(
     /// Promotes the member that has the primary role. Synchronous replication is in effect from its first commit.
-    ///
-    /// - Feature level: 7.
     ///
     /// Without a `role.transfer` before it, the step restarts the current primary. It then fails if that server is
     /// behind the last recorded position, or behind a standby that the run has queried.
@@ -126,10 +160,15 @@ params!(
     }
 );
 
+spec! {
+    ReplicaPromoteParams = "replica.promote", Mutating, level: 7, timeout: 60, [PromotesWithProof, LinuxOnly],
+        replica: Some(ReplicaOperation::Promote);
+    policy: |p, needs| needs.postgres(&p.server);
+    check: |p, name| check_pg_server(name, &p.server);
+}
+
 params!(
     /// Promotes the target even if commits may be lost. It is allowed only in a runbook of `kind: forced`.
-    ///
-    /// - Feature level: 7.
     ReplicaForcePromoteParams {
         /// The highest timeline that an earlier promotion may have started. The coordinators set it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -140,10 +179,16 @@ params!(
     }
 );
 
+spec! {
+    ReplicaForcePromoteParams = "replica.force_promote", Mutating, level: 7, timeout: 60, [LosesData, LinuxOnly],
+        replica: Some(ReplicaOperation::ForcePromote),
+        planned_alternative: Some("replica.promote");
+    policy: |p, needs| needs.postgres(&p.server);
+    check: |p, name| check_pg_server(name, &p.server);
+}
+
 params!(
     /// Makes the healthy, direct standbys the primary's synchronous standbys.
-    ///
-    /// - Feature level: 7.
     ///
     /// The coordinators choose the standbys from the results of earlier `replica.status` steps of the run, which must
     /// cover the primary and the standbys.
@@ -156,6 +201,13 @@ params!(
         pub quorum: Option<CommitQuorum>,
     }
 );
+
+spec! {
+    ReplicaSetSynchronousParams = "replica.set_synchronous", Mutating, level: 7, timeout: 60, [LinuxOnly],
+        replica: Some(ReplicaOperation::SetSynchronous);
+    policy: |p, needs| needs.postgres(&p.server);
+    check: |p, name| check_pg_server(name, &p.server);
+}
 
 fn default_true() -> bool {
     true

@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::TimeSpan;
 
-use super::{exec::CommandSpec, wait::ReadinessProbe};
+use super::{exec::CommandSpec, spec::spec, validate::check_service, wait::ReadinessProbe};
 
 /// The service manager is one of these values, or a mapping with the key `commands`:
 ///
@@ -103,6 +103,12 @@ pub struct ServiceStartParams {
     pub ready: Option<ServiceReadiness>,
 }
 
+spec! {
+    ServiceStartParams = "service.start", Mutating, level: 1, timeout: 300, [StartsService];
+    policy: |p, needs| needs.service(&p.name, &p.manager, p.ready.as_ref());
+    check: |p, name| check_service(name, &p.manager, p.ready.as_ref());
+}
+
 /// Stops a service, and waits until it and all its parts have stopped and left no process behind.
 ///
 /// - Observed by: the state of the service.
@@ -117,6 +123,12 @@ pub struct ServiceStopParams {
     /// The service manager.
     #[serde(default)]
     pub manager: ServiceManagerSpec,
+}
+
+spec! {
+    ServiceStopParams = "service.stop", Mutating, level: 1, timeout: 300, [StopsService, StopsComponent];
+    policy: |p, needs| needs.service(&p.name, &p.manager, None);
+    check: |p, name| check_service(name, &p.manager, None);
 }
 
 /// Stops a service and starts it again.
@@ -138,9 +150,13 @@ pub struct ServiceRestartParams {
     pub ready: Option<ServiceReadiness>,
 }
 
+spec! {
+    ServiceRestartParams = "service.restart", Mutating, level: 1, timeout: 300, [StartsService, StopsService];
+    policy: |p, needs| needs.service(&p.name, &p.manager, p.ready.as_ref());
+    check: |p, name| check_service(name, &p.manager, p.ready.as_ref());
+}
+
 /// Makes a running service reread its configuration, like `systemctl reload` or an init script's `reload`.
-///
-/// - Feature level: 7.
 ///
 /// A reload cannot be observed, so it runs every time. The step fails if the service is stopped, has no reload
 /// operation, reports an error, or exits. For a unit such as Debian's `postgresql`, the running servers that are part
@@ -161,6 +177,17 @@ pub struct ServiceReloadParams {
     pub ready: Option<ServiceReadiness>,
 }
 
+spec! {
+    ServiceReloadParams = "service.reload", Mutating, level: 7, timeout: 300, [ReloadsService];
+    policy: |p, needs| needs.service(&p.name, &p.manager, p.ready.as_ref());
+    check: |p, name| match p.manager {
+        ServiceManagerSpec::Commands { .. } => {
+            Some((format!("{name} cannot use manager.commands"), "run the reload command with exec.run"))
+        }
+        _ => check_service(name, &p.manager, p.ready.as_ref()),
+    };
+}
+
 /// Checks that a service is running and ready.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -175,6 +202,12 @@ pub struct ServiceRunningParams {
     pub ready: Option<ServiceReadiness>,
 }
 
+spec! {
+    ServiceRunningParams = "service.running", ReadOnly, level: 1, timeout: 60, [];
+    policy: |p, needs| needs.service(&p.name, &p.manager, p.ready.as_ref());
+    check: |p, name| check_service(name, &p.manager, p.ready.as_ref());
+}
+
 /// Checks that a service is stopped.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -184,6 +217,12 @@ pub struct ServiceStoppedParams {
     /// The service manager.
     #[serde(default)]
     pub manager: ServiceManagerSpec,
+}
+
+spec! {
+    ServiceStoppedParams = "service.stopped", ReadOnly, level: 1, timeout: 60, [];
+    policy: |p, needs| needs.service(&p.name, &p.manager, None);
+    check: |p, name| check_service(name, &p.manager, None);
 }
 
 /// Whether both names refer to the same systemd unit, such as `postgresql` and `postgresql.service`.

@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{text::TextWithSecrets, time::TimeSpan};
+use super::{requirements::PolicyRequirement, spec::spec};
+use crate::{database::Reported, text::TextWithSecrets, time::TimeSpan};
 
 /// The PostgreSQL server of a Slony node. The database names come from the action's `databases`.
 ///
@@ -119,6 +120,13 @@ params!(
         pub server: SlonyServer,
     }
 );
+
+spec! {
+    SlonyStateParams = "slony.state", ReadOnly, level: 1, timeout: 60, [ConnectsToDatabase],
+        database: Some(&Reported { identifies_primary: true });
+    policy: |p, needs| needs.servers(&[Some(&p.server)], &p.databases);
+}
+
 params!(
     /// Replaces each database with the one on an old origin that is still readable.
     ///
@@ -139,6 +147,13 @@ params!(
         pub to: SlonyServer,
     }
 );
+
+spec! {
+    SlonyCopyParams = "slony.copy", Mutating, level: 1, timeout: 3600, [ConnectsToDatabase],
+        overwrites_data: |_| true;
+    policy: |p, needs| needs.servers(&[Some(&p.from), Some(&p.to)], &p.databases);
+}
+
 params!(
     /// Records which of the origin's events a node has applied, and the positions of its sequences.
     ///
@@ -152,6 +167,12 @@ params!(
         pub server: SlonyServer,
     }
 );
+
+spec! {
+    SlonyEvidenceParams = "slony.evidence", Recording, level: 1, timeout: 60, [ConnectsToDatabase];
+    policy: |p, needs| needs.servers(&[Some(&p.server)], &p.databases);
+}
+
 params!(
     /// Advances the replicated sequences, so that values from lost transactions are not used again.
     ///
@@ -165,6 +186,12 @@ params!(
         pub by: u64,
     }
 );
+
+spec! {
+    SlonyAdvanceSequencesParams = "slony.advance_sequences", Mutating, level: 1, timeout: 60, [ConnectsToDatabase];
+    policy: |p, needs| needs.servers(&[Some(&p.server)], &p.databases);
+}
+
 params!(
     /// Drops the replication schema of each database.
     ///
@@ -185,6 +212,12 @@ params!(
         pub evidence: NullableActionParam,
     }
 );
+
+spec! {
+    SlonyDropParams = "slony.drop", Mutating, level: 1, timeout: 120, [ConnectsToDatabase];
+    policy: |p, needs| needs.servers(&[Some(&p.server)], &p.databases);
+}
+
 params!(
     /// Starts the slon daemons that are not running. It never starts a second daemon for a node.
     ///
@@ -207,6 +240,20 @@ params!(
         pub arguments_contain: Option<String>,
     }
 );
+
+spec! {
+    SlonyStartParams = "slony.start", Mutating, level: 1, timeout: 120, [ConnectsToDatabase, LinuxOnly],
+        parameter_levels: &[(4, &["arguments_contain", "watchdogs"])];
+    policy: |p, needs| {
+        needs.servers(&[Some(&p.server)], &p.databases);
+        p.scripts
+            .values()
+            .chain(p.watchdogs.values())
+            .for_each(|script| needs.declared.push(PolicyRequirement::Program(script.clone())));
+        p.user.iter().for_each(|user| needs.declared.push(PolicyRequirement::User(user.clone())));
+    };
+}
+
 params!(
     /// Stops the watchdogs, and then all slon daemons on the host, including orphaned workers.
     ///
@@ -228,6 +275,16 @@ params!(
         pub grace: TimeSpan,
     }
 );
+
+spec! {
+    SlonyStopParams = "slony.stop", Mutating, level: 1, timeout: 120, [ConnectsToDatabase, StopsProcesses, LinuxOnly];
+    policy: |p, needs| {
+        needs.servers(&[Some(&p.server)], &p.databases);
+        needs.declared.push(PolicyRequirement::Process("slon".to_owned()));
+        p.watchdogs.iter().for_each(|watchdog| needs.declared.push(PolicyRequirement::Process(watchdog.clone())));
+    };
+}
+
 params!(
     /// Creates a Slony cluster with the new origin as node 1, and one set of all tables and sequences.
     ///
@@ -248,6 +305,12 @@ params!(
         pub primary: String,
     }
 );
+
+spec! {
+    SlonyInitParams = "slony.init", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    policy: |p, needs| needs.servers(&[Some(&p.origin), p.subscriber.as_ref()], &p.databases);
+}
+
 params!(
     /// Adds a second node to the cluster, with the paths between the two nodes.
     SlonyJoinParams {
@@ -259,6 +322,12 @@ params!(
         pub primary: String,
     }
 );
+
+spec! {
+    SlonyJoinParams = "slony.join", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    policy: |p, needs| needs.servers(&[Some(&p.origin), Some(&p.subscriber)], &p.databases);
+}
+
 params!(
     /// Subscribes the second node, and waits until the initial copy is complete. **This replaces the subscriber's data
     /// with the origin's.**
@@ -282,6 +351,13 @@ params!(
         pub primary: String,
     }
 );
+
+spec! {
+    SlonySubscribeParams = "slony.subscribe", Mutating, level: 1, timeout: 900, [ConnectsToDatabase],
+        overwrites_data: |_| true;
+    policy: |p, needs| needs.servers(&[Some(&p.origin), Some(&p.subscriber)], &p.databases);
+}
+
 params!(
     /// Waits until the subscriber has applied everything that the origin had when the step began.
     ///
@@ -297,6 +373,12 @@ params!(
         pub subscriber: SlonyServer,
     }
 );
+
+spec! {
+    SlonyCaughtUpParams = "slony.caught_up", Probing, level: 1, timeout: 300, [ConnectsToDatabase];
+    policy: |p, needs| needs.servers(&[Some(&p.origin), Some(&p.subscriber)], &p.databases);
+}
+
 params!(
     /// Moves the origin to another node, without data loss.
     ///
@@ -314,6 +396,12 @@ params!(
         pub new_origin: SlonyServer,
     }
 );
+
+spec! {
+    SlonyMoveSetParams = "slony.move_set", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    policy: |p, needs| needs.servers(&[Some(&p.old_origin), Some(&p.new_origin)], &p.databases);
+}
+
 params!(
     /// Runs Slony's FAILOVER command. The step fails if the old origin still responds.
     SlonyFailoverParams {
@@ -323,6 +411,12 @@ params!(
         pub backup: SlonyServer,
     }
 );
+
+spec! {
+    SlonyFailoverParams = "slony.failover", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    policy: |p, needs| needs.servers(&[Some(&p.failed), Some(&p.backup)], &p.databases);
+}
+
 params!(
     /// Checks that a node is the origin of the set, or that it is not.
     SlonyOriginParams {
@@ -336,6 +430,12 @@ params!(
         pub local_id: Option<i64>,
     }
 );
+
+spec! {
+    SlonyOriginParams = "slony.origin", ReadOnly, level: 1, timeout: 60, [ConnectsToDatabase];
+    policy: |p, needs| needs.servers(&[Some(&p.server)], &p.databases);
+}
+
 params!(
     /// Verifies that replication works, and reports anything that it cannot verify.
     ///
@@ -352,6 +452,12 @@ params!(
         pub subscriber: Option<SlonyServer>,
     }
 );
+
+spec! {
+    SlonyVerifyParams = "slony.verify", Probing, level: 1, timeout: 300, [ConnectsToDatabase];
+    policy: |p, needs| needs.servers(&[Some(&p.origin), p.subscriber.as_ref()], &p.databases);
+}
+
 params!(
     /// Lists the rows on the old origin that never reached the new one.
     ///
@@ -371,6 +477,11 @@ params!(
         pub evidence: serde_json::Value,
     }
 );
+
+spec! {
+    SlonyLostRowsParams = "slony.lost_rows", Recording, level: 1, timeout: 300, [ConnectsToDatabase, ListsLostRows];
+    policy: |p, needs| needs.servers(&[Some(&p.server)], &p.databases);
+}
 
 fn default_increment() -> u64 {
     10_000

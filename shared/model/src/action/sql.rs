@@ -16,6 +16,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::{ExpectVariables, spec::spec, validate::check_connection};
 use crate::{text::TextWithSecrets, time::TimeSpan};
 
 mod impact;
@@ -201,6 +202,13 @@ pub struct SqlExecParams {
     pub lock_timeout: TimeSpan,
 }
 
+spec! {
+    SqlExecParams = "sql.exec", Mutating, level: 1, timeout: 60, [ConnectsToDatabase, RunsOnce],
+        query_parameter: Some(&["unless", "sql"]);
+    policy: |p, needs| needs.connection(&p.connection);
+    check: |p, _| check_connection(&p.connection);
+}
+
 fn lock_timeout() -> TimeSpan {
     TimeSpan::from_secs(10)
 }
@@ -235,6 +243,15 @@ pub struct SqlQueryParams {
     /// The maximum number of rows to register.
     #[serde(default = "rows_max")]
     pub rows_max: u32,
+}
+
+spec! {
+    SqlQueryParams = "sql.query", ReadOnly, level: 1, timeout: 60, [ConnectsToDatabase, Comparable],
+        expect: Some(ExpectVariables { names: &["rows"], examples: "rows[0].column, size(rows)" }),
+        result_fields: &["rows"],
+        query_parameter: Some(&["sql"]);
+    policy: |p, needs| needs.connection(&p.connection);
+    check: |p, _| check_connection(&p.connection);
 }
 
 fn rows_max() -> u32 {

@@ -6,7 +6,7 @@
 use serde_json::json;
 
 use super::{
-    Action,
+    Action, ActionParams,
     pg::PgServer,
     process::ProcessSelector,
     service::{ServiceManagerSpec, ServiceReadiness},
@@ -27,104 +27,7 @@ const USE_ABSOLUTE_PATH: &str = "use an absolute path";
 impl Action {
     /// Finds a parameter that is invalid on every host.
     pub fn find_invalid_params(&self) -> Option<InvalidActionParams> {
-        self.invalid_parameter().or_else(|| invalid_expression("expect", self.expectation()?))
-    }
-
-    fn expectation(&self) -> Option<&str> {
-        match self {
-            Action::ExecRun(run) => run.expect.as_deref(),
-            Action::ExecCheck(check) => check.expect.as_deref(),
-            Action::ExecPowershell(shell) => shell.expect.as_deref(),
-            Action::WaitUntil(until) => until.expect.as_deref(),
-            Action::WaitHttp(wait) => wait.expect.as_deref(),
-            Action::HttpRequest(request) => request.expect.as_deref(),
-            Action::FileDigest(digest) => digest.expect.as_deref(),
-            Action::SqlQuery(query) => query.expect.as_deref(),
-            Action::PgState(state) => state.expect.as_deref(),
-            Action::MssqlAgRole(role) => role.expect.as_deref(),
-            _ => None,
-        }
-    }
-
-    fn invalid_parameter(&self) -> Option<InvalidActionParams> {
-        let name = self.name();
-        match self {
-            Action::FileProperties(edits) => {
-                let has_no_edits = edits.set.is_empty()
-                    && edits.unset.is_empty()
-                    && edits.remove_from_list.is_empty()
-                    && edits.add_to_list.is_empty();
-                let no_edits = has_no_edits
-                    .then(|| (format!("{name} specifies no edit"), "add set, unset, add_to_list or remove_from_list"));
-                no_edits.or_else(|| check_path(name, &edits.path))
-            }
-            Action::FileEdit(edit) => check_path(name, &edit.path).or_else(|| edit.parse_targets().err()),
-            Action::FileLine(line) => check_path(name, &line.path).or_else(|| check_regex(line.matching.as_deref()?)),
-            Action::FileReplace(replace) => check_path(name, &replace.path),
-            Action::FileTemplate(template) => {
-                check_path(name, &template.path).or_else(|| check_mode(template.mode.as_deref()?))
-            }
-            Action::FileCopy(copy) => check_path(name, &copy.from).or_else(|| check_path(name, &copy.to)),
-            Action::FileBackup(backup) => check_path(name, &backup.path),
-            Action::FileRestore(restore) => check_path(name, &restore.path),
-            Action::FileDigest(digest) => match digest.paths.as_slice() {
-                [] => Some((format!("{name} specifies no files"), "add paths")),
-                paths => paths.iter().find_map(|one| check_path(name, one)),
-            },
-            Action::ExecRun(run) => check_program(name, &run.argv)
-                .or_else(|| check_program("\"unless\" of exec.run", &run.unless.as_ref()?.argv)),
-            Action::ExecCheck(check) => check_program(name, &check.argv),
-            Action::ExecPowershell(shell) => check_program(name, std::slice::from_ref(&shell.shell)).or_else(|| {
-                std::iter::once(&shell.run).chain(&shell.get).find_map(|one| one.find_repeated_parameter())
-            }),
-            Action::WaitUntil(until) => check_program(name, &until.argv),
-            Action::WaitHttp(params) => check_http_probe(&params.probe()).or_else(|| params.find_invalid_headers()),
-            Action::WaitLog(params) => params.find_invalid_params(),
-            Action::HttpRequest(params) => params.find_invalid_params(),
-            Action::ServiceReload(reload) if matches!(reload.manager, ServiceManagerSpec::Commands { .. }) => {
-                Some((format!("{name} cannot use manager.commands"), "run the reload command with exec.run"))
-            }
-            Action::ServiceReload(reload) => check_service(name, &reload.manager, reload.ready.as_ref()),
-            Action::ServiceStart(start) => check_service(name, &start.manager, start.ready.as_ref()),
-            Action::ServiceStop(stop) => check_service(name, &stop.manager, None),
-            Action::ServiceRestart(restart) => check_service(name, &restart.manager, restart.ready.as_ref()),
-            Action::ServiceRunning(running) => check_service(name, &running.manager, running.ready.as_ref()),
-            Action::ServiceStopped(stopped) => check_service(name, &stopped.manager, None),
-            Action::ProcessStop(stop) => check_process_selector(name, &stop.selector())
-                .or_else(|| stop.watchdogs.iter().find_map(|one| check_process_selector("watchdogs", one))),
-            Action::ProcessRunning(running) => check_process_selector(name, &running.selector()),
-            Action::HostRoom(room) => match (&room.path, room.free) {
-                (None, Some(_)) => Some((format!("{name} sets \"free\" without a path"), "add path")),
-                (at, _) => check_path(name, at.as_deref()?),
-            },
-            Action::DnsRecord(record) => record.find_invalid_params(),
-            Action::NetVirtualIp(params) => CidrAddress::parse_virtual(&params.address).err(),
-            Action::SqlExec(exec) => check_connection(&exec.connection),
-            Action::SqlQuery(query) => check_connection(&query.connection),
-            Action::PgLogicalState(state) if state.connection.kind != DatabaseKind::Postgres => {
-                Some((format!("{name} cannot use a SQL Server connection"), "name a PostgreSQL connection"))
-            }
-            Action::PgLogicalState(state) => check_connection(&state.connection),
-            Action::PgState(state) => check_pg_server(name, &state.server),
-            Action::PgReady(ready) => check_pg_server(name, &ready.server),
-            Action::PgStop(stop) => check_pg_server(name, &stop.server),
-            Action::PgStart(start) => check_pg_server(name, &start.server),
-            Action::PgPromote(promote) => check_pg_server(name, &promote.server),
-            Action::PgForcePromote(promote) => check_pg_server(name, &promote.server),
-            Action::PgFollow(follow) => check_pg_server(name, &follow.server),
-            Action::ReplicaStatus(params) => check_pg_server(name, &params.server),
-            Action::ReplicaCheckUpstream(params) => check_pg_server(name, &params.server),
-            Action::ReplicaStop(params) => check_pg_server(name, &params.server),
-            Action::ReplicaStopReplication(params) => check_pg_server(name, &params.server),
-            Action::ReplicaResumeReplication(params) => check_pg_server(name, &params.server),
-            Action::ReplicaCatchUp(params) => check_pg_server(name, &params.server),
-            Action::ReplicaPromote(params) => check_pg_server(name, &params.server),
-            Action::ReplicaForcePromote(params) => check_pg_server(name, &params.server),
-            Action::ReplicaSetSynchronous(params) => check_pg_server(name, &params.server),
-            Action::PgSyncSlots(params) => check_pg_server(name, &params.server),
-            Action::PgSynchronous(synchronous) => check_pg_server(name, &synchronous.server),
-            _ => None,
-        }
+        with_params!(self, params => params.find_invalid().or_else(|| invalid_expression("expect", json!(params)["expect"].as_str()?)))
     }
 }
 
@@ -170,7 +73,7 @@ pub(super) fn check_path(context: &str, path: &str) -> Option<InvalidActionParam
     (!is_absolute(path)).then(|| (format!("{context}: file {path:?} is not an absolute path"), USE_ABSOLUTE_PATH))
 }
 
-fn check_program(context: &str, argv: &[String]) -> Option<InvalidActionParams> {
+pub(super) fn check_program(context: &str, argv: &[String]) -> Option<InvalidActionParams> {
     match argv.first() {
         None => Some((format!("{context}: argv is empty"), "begin argv with the program's absolute path")),
         Some(program) if is_absolute(program) => None,
@@ -180,7 +83,7 @@ fn check_program(context: &str, argv: &[String]) -> Option<InvalidActionParams> 
 
 /// Checks that a regular expression compiles. The check uses the CEL evaluator, which accepts the same regex syntax as
 /// the agent, except for flags such as `(?-u)`. Patterns with flags are therefore accepted unchecked.
-fn check_regex(matching: &str) -> Option<InvalidActionParams> {
+pub(super) fn check_regex(matching: &str) -> Option<InvalidActionParams> {
     let scope: ExpressionScope = [("pattern".to_owned(), json!(matching))].into();
     let compiles = || Expression::parse("''.matches(pattern)").and_then(|matches| matches.evaluate(&scope)).is_ok();
     let is_valid = matching.contains("(?") || compiles();
@@ -189,12 +92,12 @@ fn check_regex(matching: &str) -> Option<InvalidActionParams> {
     })
 }
 
-fn check_mode(mode: &str) -> Option<InvalidActionParams> {
+pub(super) fn check_mode(mode: &str) -> Option<InvalidActionParams> {
     let is_mode = u32::from_str_radix(mode, 8).is_ok_and(|mode| mode <= 0o7777);
     (!is_mode).then(|| (format!("{mode:?} is not a valid file mode"), "use octal digits, such as \"0640\""))
 }
 
-fn check_http_probe(probe: &HttpProbe) -> Option<InvalidActionParams> {
+pub(super) fn check_http_probe(probe: &HttpProbe) -> Option<InvalidActionParams> {
     let (url, has_tls) = (&probe.url, probe.url.starts_with("https://"));
     let (message, remedy) = match (has_tls, probe.url.starts_with("http://")) {
         (false, false) => ("does not begin with http:// or https://", "write http://host:port/path"),
@@ -209,7 +112,7 @@ fn check_http_probe(probe: &HttpProbe) -> Option<InvalidActionParams> {
     Some((format!("the URL {url:?} {message}"), remedy))
 }
 
-fn check_service(
+pub(super) fn check_service(
     context: &str,
     manager: &ServiceManagerSpec,
     ready: Option<&ServiceReadiness>,
@@ -226,7 +129,7 @@ fn check_service(
     })
 }
 
-fn check_process_selector(context: &str, selector: &ProcessSelector) -> Option<InvalidActionParams> {
+pub(super) fn check_process_selector(context: &str, selector: &ProcessSelector) -> Option<InvalidActionParams> {
     let mut conditions = [&selector.program, &selector.arguments_contain, &selector.user].into_iter().flatten();
     let has_condition = conditions.any(|text| !text.is_empty());
     (!has_condition).then(|| {
@@ -236,7 +139,7 @@ fn check_process_selector(context: &str, selector: &ProcessSelector) -> Option<I
 
 /// Checks that a PostgreSQL server is given as a Debian cluster name such as `15/main`, not as a service or systemd
 /// unit name.
-fn check_pg_server(context: &str, server: &PgServer) -> Option<InvalidActionParams> {
+pub(super) fn check_pg_server(context: &str, server: &PgServer) -> Option<InvalidActionParams> {
     let name = match server {
         PgServer::Installation(installation) if installation.data.starts_with('/') => return None,
         PgServer::Installation(installation) => {
@@ -252,7 +155,7 @@ fn check_pg_server(context: &str, server: &PgServer) -> Option<InvalidActionPara
     (!is_valid).then(|| (format!("{context}: {name:?} is not a valid PostgreSQL cluster name"), remedy))
 }
 
-fn check_connection(connection: &Connection) -> Option<InvalidActionParams> {
+pub(super) fn check_connection(connection: &Connection) -> Option<InvalidActionParams> {
     if connection.port == Some(0) {
         return Some(("port 0 is not valid for a connection".to_owned(), "set the correct port, or remove \"port\""));
     }

@@ -8,12 +8,11 @@ use std::{fmt, net::IpAddr};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::validate::InvalidActionParams;
+use super::{requirements::PolicyRequirement, spec::spec, validate::InvalidActionParams};
 
 /// Assigns an IPv4 or IPv6 address to the host, or removes it. Linux only.
 ///
 /// - Policy: the address, under `virtual_ips`.
-/// - Feature level: 7.
 ///
 /// Before it assigns the address, the action probes the network for 0.3 seconds, and fails with BTN-0545 if another
 /// machine has the address. A dry run does not probe. The action then announces the address with gratuitous ARP or
@@ -37,6 +36,12 @@ pub struct VirtualIpParams {
     /// Remove the address from every interface of the host.
     #[serde(default)]
     pub absent: bool,
+}
+
+spec! {
+    VirtualIpParams = "net.virtual_ip", Mutating, level: 7, timeout: 60, [HoldsAddress, StopsComponent, LinuxOnly];
+    policy: |p, needs| needs.declared.push(PolicyRequirement::VirtualIp(CidrAddress::policy_entry(&p.address)));
+    check: |p, _| CidrAddress::parse_virtual(&p.address).err();
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

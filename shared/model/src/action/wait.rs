@@ -11,8 +11,11 @@ use crate::{text::TextWithSecrets, time::TimeSpan};
 
 use super::{
     InvalidActionParams,
-    exec::{CommandSpec, ExecCheckParams},
-    http::{self, HttpHeaders},
+    exec::{COMMAND_RESULT_FIELDS, COMMAND_VARIABLES, CommandSpec, ExecCheckParams},
+    http::{self, HttpHeaders, RESPONSE_VARIABLES},
+    requirements::PolicyRequirement,
+    spec::spec,
+    validate::{check_http_probe, check_program},
 };
 
 /// A check that the agent runs. Give exactly one of the keys.
@@ -93,6 +96,12 @@ pub struct WaitTcpParams {
     pub every: TimeSpan,
 }
 
+spec! {
+    WaitTcpParams = "wait.tcp", ReadOnly, level: 1, timeout: 300, [Waits];
+    // Probing a port needs no permission on this host.
+    policy: |_, _| {};
+}
+
 /// Waits until an HTTP endpoint gives the expected response.
 ///
 /// - Policy: `ca_file` under `paths`. With `headers`, also the URL under `urls`.
@@ -131,6 +140,19 @@ pub struct WaitHttpParams {
     /// The interval between attempts.
     #[serde(default = "default_interval")]
     pub every: TimeSpan,
+}
+
+spec! {
+    WaitHttpParams = "wait.http", ReadOnly, level: 1, timeout: 300, [Waits],
+        parameter_levels: &[(7, &["headers", "expect"])],
+        expect: Some(RESPONSE_VARIABLES);
+    policy: |p, needs| {
+        // Headers can carry a secret or a login, so they may be sent only to listed URLs.
+        needs.declared.extend((!p.headers.is_empty()).then(|| PolicyRequirement::Url(p.url.clone())));
+        p.headers.values().for_each(|text| needs.text(text));
+        p.ca_file.iter().for_each(|path| needs.path(path));
+    };
+    check: |p, _| check_http_probe(&p.probe()).or_else(|| p.find_invalid_headers());
 }
 
 impl WaitHttpParams {
@@ -193,6 +215,15 @@ pub struct WaitUntilParams {
     pub every: TimeSpan,
 }
 
+spec! {
+    WaitUntilParams = "wait.until", ReadOnly, level: 1, timeout: 300, [Waits],
+        parameter_levels: &[(4, &["environment", "user", "directory", "stdin", "expect"])],
+        expect: Some(COMMAND_VARIABLES),
+        result_fields: &COMMAND_RESULT_FIELDS;
+    policy: |p, needs| needs.check(&p.check());
+    check: |p, name| check_program(name, &p.argv);
+}
+
 impl WaitUntilParams {
     /// The check that is repeated.
     pub fn check(&self) -> ExecCheckParams {
@@ -208,11 +239,14 @@ impl WaitUntilParams {
 }
 
 /// Waits for a fixed time. Use it only if there is no condition to wait for.
-///
-/// - Feature level: 4.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WaitPauseParams {
     /// How long to wait.
     pub lasts: TimeSpan,
+}
+
+spec! {
+    WaitPauseParams = "wait.pause", ReadOnly, level: 4, timeout: 3600, [Waits];
+    policy: |_, _| {};
 }

@@ -4,14 +4,17 @@ use regex::Regex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::validate::{InvalidActionParams, check_path};
+use super::{
+    requirements::PolicyRequirement,
+    spec::spec,
+    validate::{InvalidActionParams, check_path},
+};
 
 /// Waits for a new line in a log file, or in the journal of a systemd unit.
 ///
 /// - Policy: the file under `paths`, or the unit under `services`.
 /// - Registers: `offset`. After a match, this is the position after the line, and `line` is the line with passwords
 ///   hidden.
-/// - Feature level: 7.
 ///
 /// Give either `path` or `unit`. Register the end of the log before the step that causes the line, and wait from that
 /// position. Without `since`, a line is missed if it is logged before the step starts, or while the agent restarts.
@@ -51,6 +54,16 @@ pub struct WaitLogParams {
     /// `${log[host.name].offset}`. Default: the end of the log when this step starts.
     #[serde(default)]
     pub since: Option<String>,
+}
+
+spec! {
+    WaitLogParams = "wait.log", ReadOnly, level: 7, timeout: 300, [Waits],
+        run_time_parameter: Some("since");
+    policy: |p, needs| {
+        p.path.iter().for_each(|path| needs.path(path));
+        needs.declared.extend(p.unit.clone().map(PolicyRequirement::Service));
+    };
+    check: |p, _| p.find_invalid_params();
 }
 
 impl WaitLogParams {

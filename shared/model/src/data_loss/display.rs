@@ -57,7 +57,7 @@ impl DatabaseLossEstimate {
     }
 
     /// Sort key that puts the worst database first.
-    pub(super) fn severity_key(&self) -> (u8, std::cmp::Reverse<u64>) {
+    pub(crate) fn severity_key(&self) -> (u8, std::cmp::Reverse<u64>) {
         let unfit = matches!(self.fitness, FailoverTargetEligibility::Unfit(_));
         match &self.loss {
             _ if unfit => (0, std::cmp::Reverse(0)),

@@ -8,6 +8,10 @@ use serde_json::{Value, json};
 
 use crate::{
     action::{
+        ActionParams as _, ActionSpec, Capability, process::ProcessStopParams, service::ServiceStopParams,
+        virtual_ip::VirtualIpParams,
+    },
+    action::{
         coerce_scalars,
         exec::CommandSpec,
         process::ProcessSelector,
@@ -92,6 +96,11 @@ impl MonitoredComponent {
         TimeSpan(self.max_probe_interval().0.saturating_add(self.timeout.0).saturating_mul(self.checks.into()))
     }
 
+    /// Returns the component's stop action if it has this capability.
+    pub fn stop_action_that(&self, capability: Capability) -> Option<(String, Value)> {
+        self.stop_action().filter(|(action, _)| ActionSpec::of(action).has(capability))
+    }
+
     /// The action that stops the component, with templates unresolved: its `stop`, or an action derived from its probe.
     pub fn stop_action(&self) -> Option<(String, Value)> {
         if let Some(stop) = &self.stop {
@@ -99,19 +108,19 @@ impl MonitoredComponent {
         }
         let (kind, params) = self.probe.as_object()?.iter().next()?;
         match kind.as_str() {
-            "service" => Some(("service.stop".to_owned(), params.clone())),
+            "service" => Some((ServiceStopParams::SPEC.name.to_owned(), params.clone())),
             "process" => {
                 let mut params = params.clone();
                 if let Some(fields) = params.as_object_mut() {
                     fields.insert("grace".to_owned(), json!("2s"));
                     fields.insert("settle".to_owned(), json!("0s"));
                 }
-                Some(("process.stop".to_owned(), params))
+                Some((ProcessStopParams::SPEC.name.to_owned(), params))
             }
             "virtual_ip" => {
                 let mut params = params.clone();
                 params.as_object_mut()?.insert("absent".to_owned(), json!(true));
-                Some(("net.virtual_ip".to_owned(), params))
+                Some((VirtualIpParams::SPEC.name.to_owned(), params))
             }
             _ => None,
         }

@@ -6,7 +6,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{ids::HostRole, replication::ReplicationStatusSource, time::TimeSpan};
+use crate::{
+    action::ActionSpec,
+    database::{Database, SampledDatabase},
+    ids::HostRole,
+    time::TimeSpan,
+};
 
 /// Maximum number of hosts that a group's periodic status queries (`samples`) may poll, to keep the replicated state
 /// small. A host counts once for each query that runs on it.
@@ -61,12 +66,6 @@ fn every() -> TimeSpan {
     TimeSpan::from_secs(10)
 }
 
-/// The action that samples an availability group.
-const AG_SAMPLE_ACTION: &str = "mssql.ag.sample";
-/// A CEL expression that is true for an availability group secondary whose databases are all replicating.
-const AG_SECONDARY_REPLICATING: &str = "role == 'SECONDARY' && size(databases) > 0 && databases.all(copy, copy.is_suspended == false \
-                       && copy.synchronization_state in ['SYNCHRONIZED', 'SYNCHRONIZING'])";
-
 impl HostSampleDefinition {
     /// Defines a sample that only collects the action's result, without any expressions that interpret it.
     pub fn new(on: HostRole, every: TimeSpan, action: BTreeMap<String, Value>) -> Self {
@@ -82,23 +81,24 @@ impl HostSampleDefinition {
     /// Returns the CEL expression that tells from the query's result whether the host is primary. `None` if this sample
     /// has no such expression.
     pub fn primary_expression(&self) -> Option<&str> {
-        self.primary.as_deref().or_else(|| self.is_availability_group_sample().then_some("role == 'PRIMARY'"))
+        self.primary.as_deref().or_else(|| self.built_in_database()?.rules().primary_expression)
     }
 
     /// Whether the results show which host is primary.
     pub fn identifies_primary(&self) -> bool {
         self.primary_expression().is_some()
-            || ReplicationStatusSource::of(self).is_some_and(|source| source.identifies_primary())
+            || SampledDatabase::of(self).is_some_and(|database| database.rules().identifies_primary)
     }
 
     /// Returns a CEL expression over the query's result that is true if all of the host's databases replicate from the
-    /// primary. Returns `None` unless this sample queries a SQL Server availability group.
+    /// primary.
     pub fn replicating_expression(&self) -> Option<&'static str> {
-        self.is_availability_group_sample().then_some(AG_SECONDARY_REPLICATING)
+        self.built_in_database()?.rules().replicating_expression
     }
 
-    fn is_availability_group_sample(&self) -> bool {
-        self.action_and_params().is_some_and(|(action, _)| action == AG_SAMPLE_ACTION)
+    /// The database that reads the action's result without expressions.
+    pub fn built_in_database(&self) -> Option<&'static dyn Database> {
+        ActionSpec::of(self.action_and_params()?.0).database
     }
 
     /// The age after which a result is considered stale.

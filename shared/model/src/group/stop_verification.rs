@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Group, GroupConfigIssue, MonitoredComponent};
 use crate::{
+    action::Capability,
     action::exec::AMBIGUOUS_EXIT_CODES,
     expression::{Expression, ExpressionScope},
     ids::ComponentName,
@@ -26,7 +27,7 @@ impl Group {
 }
 
 fn check_stop(name: &ComponentName, component: &MonitoredComponent) -> Option<GroupConfigIssue> {
-    let (_, params) = component.stop_action().filter(|(action, _)| action == "exec.run")?;
+    let (action, params) = component.stop_action_that(Capability::RunsProgram)?;
     let is_given = |params: &Value, key: &str| params.get(key).is_some_and(|value| !value.is_null());
     if ["unless", "creates"].iter().any(|key| is_given(&params, key)) {
         return None;
@@ -65,7 +66,7 @@ fn check_stop(name: &ComponentName, component: &MonitoredComponent) -> Option<Gr
     };
     let code = AMBIGUOUS_EXIT_CODES.into_iter().find(|code| is_listed(*code) && is_expected(*code))?;
     let key = if codes.is_some() { "exit_codes" } else { "expect" };
-    let key_path_parts = ["components", name.as_str(), "stop", "exec.run", key];
+    let key_path_parts = ["components", name.as_str(), "stop", &action, key];
     Some(GroupConfigIssue {
         code: UNVERIFIABLE_STOP,
         key_path: key_path_parts.map(str::to_owned).to_vec(),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use super::{ConfigFileKind, detect_file_kind};
 use crate::{
+    action::ActionSpec,
     action::sql::{DatabaseKind, SqlQuerySideEffect},
     diagnostic::ConfigDiagnostic,
     yaml::{self, SourcePosition, YamlEntry, YamlNode},
@@ -76,16 +77,19 @@ impl DatabaseUsageLinter<'_> {
     fn walk(&mut self, node: &YamlNode, read_only: bool) {
         node.items().iter().for_each(|item| self.walk(item, read_only));
         for entry in node.entries() {
+            match ActionSpec::of(&entry.key).query_parameter {
+                // A nested query decides whether the action runs.
+                Some([key, _]) => {
+                    entry.node.entry(key).into_iter().for_each(|nested| self.check_query(nested, &entry.node, true))
+                }
+                Some(_) => self.check_query(entry, &entry.node, read_only),
+                None => {}
+            }
             match entry.key.as_str() {
-                "sql.query" => self.check_query(entry, &entry.node, read_only),
                 // `sql: { sql: … }` is a component's SQL probe.
                 "sql" if entry.node.get("sql").is_some() => {
                     self.check_query(entry, &entry.node, true);
                     self.check_probe_keys(&entry.node);
-                }
-                "sql.exec" => {
-                    let unless = entry.node.entry("unless");
-                    unless.into_iter().for_each(|unless| self.check_query(unless, &entry.node, true));
                 }
                 "connection" => self.check_connection(&entry.node, "the action's connection", entry.at),
                 "replicas" => entry

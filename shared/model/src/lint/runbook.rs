@@ -166,7 +166,7 @@ impl RunbookLinter<'_> {
 
     /// Warns about inputs interpolated into SQL text, which allows SQL injection by the operator who starts the run.
     fn check_sql_injection(&mut self, step: &StepDefinition) {
-        for action in actions(step).filter(|action| action.name.starts_with("sql.")) {
+        for action in actions(step).filter(|action| action.spec().query_parameter.is_some()) {
             let several = action.params.get("statements").and_then(Value::as_array).into_iter().flatten();
             let all = several.chain(action.params.get("unless")).chain([&action.params]);
             for sql in all.filter_map(|statement| statement.get("sql")?.as_str()) {

@@ -1,23 +1,17 @@
 //! Checks a group's `replication` section and its repairs, against the group and against its runbooks.
 
 use crate::{
-    action::{loses_data, replica},
+    action::{ActionSpec, Capability, ReplicaOperation, SPECS},
     diagnostic::{closest_name, code},
     expression::Expression,
     group::{
         AutomaticFailoverSetting, FailoverPolicy, FencingMode, Group, GroupConfigIssue, ManagedReplication,
-        REPAIR_MEMBER_INPUT, REPAIR_VARIABLES,
+        MonitoredComponent, REPAIR_MEMBER_INPUT, REPAIR_VARIABLES,
     },
     runbook::{Runbook, StepOperationDefinition},
     time::TimeSpan,
 };
 
-/// These actions change the primary or its synchronous standbys without updating the synchronous standby set.
-const UNRECORDED_ACTIONS: [(&str, &str); 3] = [
-    ("pg.promote", replica::PROMOTE),
-    ("pg.force_promote", replica::FORCE_PROMOTE),
-    ("pg.synchronous", replica::SET_SYNCHRONOUS),
-];
 /// With a shorter timeout, a scheduler pause would look like a lost host.
 const UNREACHABLE_AFTER_MIN: TimeSpan = TimeSpan(300);
 
@@ -130,8 +124,8 @@ fn check_replication(group: &Group, section: &ManagedReplication) -> Vec<GroupCo
     }
     let mut actions =
         group.samples.values().filter(|sample| sample.on == *role).filter_map(|own| own.action_and_params());
-    if !actions.any(|(action, _)| action == replica::STATUS) {
-        let message = format!("\"replication\" requires a sample with {} on {role}", replica::STATUS);
+    if !actions.any(|(action, _)| ActionSpec::of(action).replica == Some(ReplicaOperation::Status)) {
+        let message = format!("\"replication\" requires a sample with replica.status on {role}");
         issues.push(issue(
             code::MISSING_KEY,
             &["replication"],
@@ -139,17 +133,16 @@ fn check_replication(group: &Group, section: &ManagedReplication) -> Vec<GroupCo
             "with postgresql@1, set self_healing: true in vars",
         ));
     }
-    let databases = group.components.values().filter(|component| {
-        let is_database = component.stop_action().is_some_and(|(action, _)| action == "pg.stop");
-        component.exclusive && component.on == *role && is_database
-    });
+    let is_database = |component: &MonitoredComponent| component.stop_action_that(Capability::StopsServer).is_some();
+    let databases = group
+        .components
+        .values()
+        .filter(|component| component.exclusive && component.on == *role && is_database(component));
     if section.failsafe_mode && (group.lease.is_none() || databases.count() != 1) {
         let message = "failsafe mode requires a lease, and one exclusive component that uses pg.stop".to_owned();
         issues.push(issue(code::CONTRADICTION, &["replication", "failsafe_mode"], message, "add them, or turn it off"));
     }
-    let mut others = group.components.iter().filter(|(_, component)| {
-        component.exclusive && component.stop_action().is_none_or(|(action, _)| action != "pg.stop")
-    });
+    let mut others = group.components.iter().filter(|(_, component)| component.exclusive && !is_database(component));
     if let Some((name, _)) = others.next().filter(|_| section.fencing == FencingMode::Quorum) {
         let message = format!("quorum fencing fences only the database, but component {name} is exclusive too");
         issues.push(issue(code::CONTRADICTION, &["replication", "fencing"], message, "use fencing: lease"));
@@ -160,8 +153,10 @@ fn check_replication(group: &Group, section: &ManagedReplication) -> Vec<GroupCo
 /// Checks the runbook that the group lists as `name`.
 pub(super) fn check_runbook(group: &Group, name: &str, runbook: &Runbook) -> Vec<GroupConfigIssue> {
     let mut issues = Vec::new();
-    for (action, replacement) in UNRECORDED_ACTIONS.into_iter().filter(|_| group.replication.is_some()) {
-        if runbook.all_actions().any(|(_, used)| used.name == action) {
+    for spec in SPECS.iter().filter(|_| group.replication.is_some()) {
+        if let (action, Some(replacement)) = (spec.name, spec.managed_alternative)
+            && runbook.all_actions().any(|(_, used)| used.name == action)
+        {
             let message = format!("runbook {name} uses {action}, which bypasses the \"replication\" section");
             issues.push(issue(code::CONTRADICTION, &["runbooks", name], message, format!("use {replacement}")));
         }
@@ -172,7 +167,7 @@ pub(super) fn check_runbook(group: &Group, name: &str, runbook: &Runbook) -> Vec
         let forbidden = runbook.all_steps().find_map(|step| match &step.work {
             StepOperationDefinition::Transfer { .. } => Some("moves the primary role"),
             StepOperationDefinition::Confirm(_) | StepOperationDefinition::Approval(_) => Some("waits for an operator"),
-            StepOperationDefinition::Action(action) if loses_data(&action.name) => Some("can lose data"),
+            StepOperationDefinition::Action(action) if action.spec().needs_forced_run() => Some("can lose data"),
             _ => None,
         });
         issues.extend(forbidden.map(|reason| {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ConfigFileKind, detect_file_kind, to_diagnostic};
 use crate::{
+    action::Capability,
     diagnostic::ConfigDiagnostic,
     group::{Group, GroupConfigIssue, MonitoredComponent},
     ids::{ComponentName, HostName},
@@ -63,8 +64,8 @@ pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
 
 /// Returns the systemd unit that stops a component, or `None` if its name is a template.
 fn unit_of(component: &MonitoredComponent) -> Option<String> {
-    let (action, params) = component.stop_action()?;
-    let name = params.get("name")?.as_str().filter(|name| action == "service.stop" && !name.contains("${"))?;
+    let (_, params) = component.stop_action_that(Capability::StopsService)?;
+    let name = params.get("name")?.as_str().filter(|name| !name.contains("${"))?;
     Some(name.strip_suffix(".service").unwrap_or(name).to_owned())
 }
 

@@ -6,12 +6,12 @@ use serde_json::{Map, Value};
 
 use super::{
     DiagnosticSink,
-    expectation::COMMAND_VARIABLES,
     names::{CrossFileReferences, NamesInScope, YamlStringMode, report_syntax_error},
     sample::{check_connections, read_single_action, reject_old_and_new},
     schema_check::SchemaValidator,
 };
 use crate::{
+    action::{ActionSpec, Capability, exec::COMMAND_VARIABLES},
     diagnostic::code,
     expression::Expression,
     group::{COMPONENTS_MAX, LASTS_MAX, LASTS_MIN},
@@ -23,9 +23,6 @@ use crate::{
 
 const EVERY_MIN: TimeSpan = TimeSpan(100);
 const EVERY_MAX: TimeSpan = TimeSpan::from_secs(3600);
-/// The actions that an agent may use to stop a component without a command from the coordinator. Each of them can
-/// verify that the component has stopped.
-const STOP_ACTIONS: [&str; 5] = ["service.stop", "process.stop", "exec.run", "pg.stop", "net.virtual_ip"];
 /// The probe kinds that name a service, process or address, so that Baton can stop the component without an explicit
 /// `stop` action.
 const STOPPABLE_PROBE_KINDS: [&str; 3] = ["service", "process", "virtual_ip"];
@@ -91,7 +88,7 @@ fn read_component(
     check_connections(&own, root, faults);
     uses.vars.append(&mut own.vars);
     if let Some(stop) = entry.node.entry("stop") {
-        let permitted = |name: &str| match STOP_ACTIONS.contains(&name) {
+        let permitted = |name: &str| match ActionSpec::of(name).has(Capability::StopsComponent) {
             true => Ok(()),
             false => Err((
                 format!("{name} cannot stop a component"),
@@ -99,14 +96,16 @@ fn read_component(
             )),
         };
         let action = read_single_action(stop, &format!("stop of {label}"), &permitted, root, uses, faults);
-        if let Some(expect) = stop.node.get("exec.run").and_then(|run| run.get("expect")) {
-            COMMAND_VARIABLES.check(expect, "expect", faults);
-        }
-        if let Some(params) = stop.node.get("net.virtual_ip")
-            && params.get("absent").is_none_or(|absent| absent.to_json() != true)
-        {
-            let message = format!("the stop action of {label} would assign the virtual IP instead of removing it");
-            faults.add(params.at, code::CONTRADICTION, message, "add absent: true");
+        for YamlEntry { key, node: params, .. } in stop.node.entries() {
+            let spec = ActionSpec::of(key);
+            if let Some((variables, expect)) = spec.expect.zip(params.get("expect")) {
+                variables.check(expect, "expect", faults);
+            }
+            if spec.has(Capability::HoldsAddress) && params.get("absent").is_none_or(|absent| absent.to_json() != true)
+            {
+                let message = format!("the stop action of {label} would assign the virtual IP instead of removing it");
+                faults.add(params.at, code::CONTRADICTION, message, "add absent: true");
+            }
         }
         if let Value::Object(fields) = &mut decoded {
             fields.insert("stop".to_owned(), action);

@@ -35,8 +35,8 @@ pub(super) fn apply_defaults(root: &YamlNode, faults: &mut DiagnosticSink<'_>) -
 /// Validates one action's defaults and drops unknown parameters. The values are checked in each step that uses them.
 fn validate_default(entry: &YamlEntry, faults: &mut DiagnosticSink<'_>) -> Option<YamlEntry> {
     let catalogue = schema::actions();
-    let Some(action) = catalogue.iter().find(|action| action.name == entry.key) else {
-        let remedy = match closest_name(&entry.key, catalogue.iter().map(|action| action.name)) {
+    let Some(action) = catalogue.iter().find(|action| action.spec.name == entry.key) else {
+        let remedy = match closest_name(&entry.key, catalogue.iter().map(|action| action.spec.name)) {
             Some(name) => format!("did you mean {name:?}?"),
             None => "defaults contains actions with their parameters, such as exec.run: { argv: [/path/to/program] }"
                 .to_owned(),

@@ -12,7 +12,7 @@ use super::{
     step::{self, RunbookStepContext},
 };
 use crate::{
-    action::loses_data,
+    action::ActionSpec,
     diagnostic::code,
     digest::Digest,
     plan::{RunbookKind, StepFailurePolicy},
@@ -265,13 +265,9 @@ fn reject_data_loss_actions(steps: Option<&YamlNode>, faults: &mut DiagnosticSin
         reject_data_loss_actions(step.get("together"), faults);
         let undo = step.get("undo");
         let undone = undo.into_iter().chain(undo.map_or(&[][..], YamlNode::items)).flat_map(YamlNode::entries);
-        for entry in step.entries().iter().chain(undone).filter(|entry| loses_data(&entry.key)) {
+        for entry in step.entries().iter().chain(undone).filter(|entry| ActionSpec::of(&entry.key).needs_forced_run()) {
             let message = format!("{} can lose data, but the runbook is not forced", entry.key);
-            let planned = match entry.key.split('.').next() {
-                Some("pg") => "pg.promote",
-                Some("replica") => "replica.promote",
-                _ => "mssql.ag.failover",
-            };
+            let planned = ActionSpec::of(&entry.key).planned_alternative.unwrap_or("another action");
             let remedy =
                 format!("move it to a separate runbook with kind: forced, or use {planned} for a planned switchover");
             faults.add(entry.at, code::CONTRADICTION, message, remedy);

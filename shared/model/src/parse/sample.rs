@@ -9,14 +9,13 @@ use super::{
     DiagnosticSink, format_names,
     names::{CrossFileReferences, NamesInScope, YamlStringMode, report_syntax_error},
     schema_check::SchemaValidator,
-    step::is_allowed_in_precheck,
 };
 use crate::{
+    action::{ActionParams as _, ActionSpec, Capability, file::FileDigestParams, mssql::AgSampleParams},
     diagnostic::{closest_name, code},
     expression::{Expression, StringTemplate},
     group::SAMPLED_HOSTS_MAX,
     ids::SampleName,
-    replication::ReplicationStatusSource,
     schema,
     time::TimeSpan,
     yaml::{YamlContent, YamlEntry, YamlNode},
@@ -41,8 +40,8 @@ pub(super) const SAMPLES: PeriodicQuerySectionSyntax = PeriodicQuerySectionSynta
     types: schema::sample_types,
     every_min: TimeSpan::from_secs(1),
     every_max: TimeSpan::from_secs(3600),
-    example: "mssql.ag.sample",
-    permits: |name| match is_allowed_in_precheck(name) {
+    example: AgSampleParams::SPEC.name,
+    permits: |name| match ActionSpec::of(name).is_allowed_in_precheck() {
         true => Ok(()),
         false => Err((
             format!("{name} is not read-only and cannot be used in a sample"),
@@ -57,8 +56,8 @@ pub(super) const COMPARISONS: PeriodicQuerySectionSyntax = PeriodicQuerySectionS
     types: schema::comparison_types,
     every_min: TimeSpan::from_secs(60),
     every_max: TimeSpan::from_secs(24 * 3600),
-    example: "file.digest",
-    permits: |name| match schema::COMPARABLE_ACTIONS.contains(&name) {
+    example: FileDigestParams::SPEC.name,
+    permits: |name| match ActionSpec::of(name).has(Capability::Comparable) {
         true => Ok(()),
         false => Err((
             format!("{name} cannot be used to compare hosts: it returns no named values"),
@@ -150,7 +149,7 @@ const STATUS_KEYS: [&str; 6] = ["healthy", "connected", "reason", "lag", "positi
 /// and `healthy` requires `primary`.
 fn check_replication_keys(sample: &YamlNode, action: Option<&YamlEntry>, faults: &mut DiagnosticSink<'_>) {
     let name = action.and_then(|action| action.node.entries().first()).map_or("", |action| action.key.as_str());
-    let is_built_in = ReplicationStatusSource::of_action(name).is_some();
+    let is_built_in = ActionSpec::of(name).database.is_some();
     let requirements = STATUS_KEYS[1..].iter().chain((!is_built_in).then_some(&"max_lag")).map(|key| (*key, "healthy"));
     let is_never_primary =
         sample.get("primary").and_then(YamlNode::text).is_some_and(|primary| primary.trim() == "false");
@@ -166,16 +165,6 @@ fn check_replication_keys(sample: &YamlNode, action: Option<&YamlEntry>, faults:
     }
 }
 
-/// Returns the field names of an action's result, if the action always returns the same fields.
-fn result_fields(action: &str) -> &'static [&'static str] {
-    match action {
-        "sql.query" => &["rows"],
-        "exec.check" | "wait.until" => &["output", "exit_code", "lines", "fields"],
-        "pg.state" | "replica.status" => &crate::action::pg::EXPECT_FIELDS,
-        _ => &[],
-    }
-}
-
 /// Validates one expression of a `samples` entry, such as `healthy` or `lag`. The expression may refer only to the
 /// result of the entry's action, because coordinators provide no other variables.
 fn check_expression(key: &str, node: &YamlNode, action: Option<&YamlEntry>, faults: &mut DiagnosticSink<'_>) {
@@ -187,7 +176,7 @@ fn check_expression(key: &str, node: &YamlNode, action: Option<&YamlEntry>, faul
     };
     let action_name =
         action.and_then(|action| action.node.entries().first()).map_or("", |action_name| action_name.key.as_str());
-    let known = result_fields(action_name);
+    let known = ActionSpec::of(action_name).result_fields;
     let roots = expression.references().into_iter().filter(|root| !known.contains(&root.as_str()));
     for root in roots.filter(|_| !known.is_empty()) {
         let message = format!("{text:?} refers to {root}, but {key} can use only the action's result");
@@ -218,8 +207,8 @@ pub(super) fn read_single_action(
         faults.add(entry.at, code::WRONG_VALUE, format!("{label} must have exactly one action"), remedy);
         return json!({});
     };
-    let Some(action) = catalogue.iter().find(|action| action.name == only.key) else {
-        let known = catalogue.iter().map(|action| action.name);
+    let Some(action) = catalogue.iter().find(|action| action.spec.name == only.key) else {
+        let known = catalogue.iter().map(|action| action.spec.name);
         let remedy = closest_name(&only.key, known).map_or(String::new(), |name| format!("did you mean {name:?}?"));
         faults.add(only.at, code::UNKNOWN_KEY, format!("unknown action {:?}", only.key), remedy);
         return json!({});

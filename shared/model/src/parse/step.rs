@@ -10,12 +10,11 @@ use naming::default_name;
 
 use super::{
     DiagnosticSink,
-    expectation::HostExpressionVariables,
     names::{CrossFileReferences, NamesInScope, YamlStringMode, report_syntax_error},
     schema_check::SchemaValidator,
 };
 use crate::{
-    action::{self, ActionCatalogueEntry as Action},
+    action::{self, ActionCatalogueEntry as Action, ActionSpec},
     diagnostic::{ConfigDiagnostic, closest_name, code},
     expression::{Expression, StringTemplate},
     plan::{RetryPolicy, StepFailurePolicy, UnreachableHostPolicy},
@@ -52,8 +51,7 @@ const NON_ACTION_STEPS: &[&str] = &[
 pub(super) const UNREACHABLE: &str = "coordinators.unreachable";
 /// The YAML keys of a step that this module parses by hand. All other keys are deserialized into [`StepOptions`].
 const OWN_KEYS: &[&str] = &["name", "on", "when", "for", "undo", "refuse", "overwrites_data", "saved_to"];
-/// Actions that a precheck may use although they are not marked as read-only.
-const PRECHECK_ACTIONS: &[&str] = &["slony.caught_up", "slony.verify"];
+
 struct StepParser<'a, 'f> {
     names: NamesInScope,
     uses: &'a mut CrossFileReferences,
@@ -161,7 +159,8 @@ impl StepParser<'_, '_> {
         entries: &'e [YamlEntry],
         catalogue: &[Action],
     ) -> Option<(&'e YamlEntry, StepOperationDefinition)> {
-        let is_work = |key: &str| NON_ACTION_STEPS.contains(&key) || catalogue.iter().any(|action| action.name == key);
+        let is_work =
+            |key: &str| NON_ACTION_STEPS.contains(&key) || catalogue.iter().any(|action| action.spec.name == key);
         let mut works = entries.iter().filter(|entry| is_work(&entry.key));
         let Some(first) = works.next() else {
             // A misspelled action has already been reported as an unknown key.
@@ -242,19 +241,16 @@ impl StepParser<'_, '_> {
 
     /// Parses an action's parameters. Any scalar may be a template.
     fn action(&mut self, entry: &YamlEntry, catalogue: &[Action]) -> ActionDefinition {
-        let schema = catalogue.iter().find(|action| action.name == entry.key).map(|action| action.schema.as_value());
+        let schema =
+            catalogue.iter().find(|action| action.spec.name == entry.key).map(|action| action.schema.as_value());
         let before = self.faults.list.len();
         let params = schema.map_or(Value::Null, |schema| self.params(entry, schema));
         self.explain_misplaced_keys(entry, before);
-        if let (Some(expect), Some(over)) = (entry.node.get("expect"), HostExpressionVariables::for_action(&entry.key))
-        {
-            over.check(expect, "expect", self.faults);
-        }
-        let unless_expect = entry.node.get("unless").and_then(|unless| unless.get("expect"));
-        if let (Some(expect), Some(over)) = (unless_expect, HostExpressionVariables::for_action(&entry.key))
-            && entry.key == "http.request"
-        {
-            over.check(expect, "unless.expect", self.faults);
+        if let Some(variables) = ActionSpec::of(&entry.key).expect {
+            let unless_expect = entry.node.get("unless").and_then(|unless| unless.get("expect"));
+            for (key, expect) in [("expect", entry.node.get("expect")), ("unless.expect", unless_expect)] {
+                expect.into_iter().for_each(|expect| variables.check(expect, key, self.faults));
+            }
         }
         // Validate the parameters fully only if all their values are known now. Templates are not resolved until later.
         // Neither are connection names, because they refer to the group file.
@@ -423,11 +419,11 @@ impl StepParser<'_, '_> {
         }
         let mut undo = Vec::new();
         for action in nodes.into_iter().flat_map(YamlNode::entries) {
-            if catalogue.iter().any(|known| known.name == action.key) {
+            if catalogue.iter().any(|known| known.spec.name == action.key) {
                 undo.push(self.action(action, catalogue));
                 continue;
             }
-            let remedy = match closest_name(&action.key, catalogue.iter().map(|known| known.name)) {
+            let remedy = match closest_name(&action.key, catalogue.iter().map(|known| known.spec.name)) {
                 Some(name) => format!("did you mean {name:?}?"),
                 None => "write it as in undo: { service.start: { name: NAME } }".to_owned(),
             };
@@ -449,7 +445,7 @@ impl StepParser<'_, '_> {
         context: RunbookStepContext,
     ) {
         match work {
-            StepOperationDefinition::Action(action) if context.precheck && !is_allowed_in_precheck(&action.name) => {
+            StepOperationDefinition::Action(action) if context.precheck && !action.spec().is_allowed_in_precheck() => {
                 let message = format!("{} is not allowed in prechecks, which must be read-only", action.name);
                 let remedy =
                     "move it to steps, or check with service.running, process.running, sql.query or exec.check";
@@ -488,9 +484,4 @@ impl StepParser<'_, '_> {
             }
         }
     }
-}
-
-/// Whether a precheck may use this action: it is read-only, or its side effects are harmless.
-pub(super) fn is_allowed_in_precheck(name: &str) -> bool {
-    PRECHECK_ACTIONS.contains(&name) || action::is_read_only(name)
 }

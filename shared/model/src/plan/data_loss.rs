@@ -2,11 +2,9 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use serde_json::Value;
-
 use super::{ExecutionPlan, PlanStep, PlannedTask, RunbookKind, StepCondition, StepOperation};
 use crate::{
-    action::{is_read_only, replica},
+    action::{ActionSpec, Capability},
     ids::{HostName, MemberName},
     runbook::ADOPT,
 };
@@ -48,23 +46,27 @@ impl ExecutionPlan {
         }
     }
 
-    /// Whether the plan guarantees that no data is lost. This is true if it promotes with `pg.promote` or `replica.promote` and runs no
-    /// other action that can lose data or that changes another database. `pg.promote` refuses to promote a standby that
-    /// may lack an acknowledged commit.
+    /// Whether the plan guarantees that no data is lost: its promotion needs a proof, and no other action can lose data
+    /// or changes another database.
     pub fn verifies_no_loss(&self) -> bool {
-        let tasks = || self.steps().flat_map(PlanStep::tasks).map(|task| task.action.as_str());
-        let changes_other_database = |action: &str| {
-            ["mssql.", "slony.", "sql."].iter().any(|family| action.starts_with(family)) && !is_read_only(action)
-        };
-        !self.loses_data
-            && tasks().any(|action| ["pg.promote", replica::PROMOTE].contains(&action))
-            && !tasks().any(changes_other_database)
+        let changes_other_database =
+            |spec: &ActionSpec| spec.has(Capability::ConnectsToDatabase) && !spec.is_read_only();
+        !self.loses_data && self.runs(Capability::PromotesWithProof) && !self.specs().any(changes_other_database)
+    }
+
+    /// Whether a step runs an action with this capability. Undo actions do not count.
+    pub fn runs(&self, capability: Capability) -> bool {
+        self.specs().any(|spec| spec.has(capability))
+    }
+
+    fn specs(&self) -> impl Iterator<Item = &'static ActionSpec> {
+        self.steps().flat_map(PlanStep::tasks).map(PlannedTask::spec)
     }
 
     /// Says what follows for a member that this plan detaches. The `replica.*` actions imply a `replication` section,
     /// with which a detached member does not keep the role from moving to another member.
     pub fn describe_detachment(&self) -> &'static str {
-        match self.steps().flat_map(PlanStep::tasks).any(|task| task.action.starts_with(replica::FAMILY_PREFIX)) {
+        match self.specs().any(|spec| spec.replica.is_some()) {
             true => "it must rejoin before it can take over",
             false => "it must rejoin before the role can move again",
         }
@@ -79,14 +81,15 @@ impl ExecutionPlan {
     }
 
     fn owners_overwritten_by(&self, step: &PlanStep) -> BTreeSet<OverwrittenDataOwner> {
-        // On a former SQL Server primary, `mssql.ag.resume` discards the transactions that the new primary lacks. It
-        // therefore counts as overwriting data.
         let rejoins =
             |task: &PlannedTask| self.member_of(&task.host).is_some_and(|member| self.rejoins_before_transfer(&member));
-        let discards =
-            |task: &PlannedTask| task.action == "mssql.ag.resume" && self.transfer_stage().is_some() && rejoins(task);
-        let tasks =
-            step.tasks().iter().filter(|task| step.overwrite.is_some() || overwrites_data(task) || discards(task));
+        let discards = |task: &PlannedTask| {
+            task.spec().has(Capability::DiscardsDivergedWrites) && self.transfer_stage().is_some() && rejoins(task)
+        };
+        let tasks = step
+            .tasks()
+            .iter()
+            .filter(|task| step.overwrite.is_some() || (task.spec().overwrites_data)(&task.params) || discards(task));
         // A shared host belongs to no member. Count its data as overwritten only if the step explicitly declares
         // `overwrites_data`. Do not infer it from a built-in action, because on a shared host such an action changes a
         // remote server and not the host itself.
@@ -101,15 +104,5 @@ impl ExecutionPlan {
     pub fn member_of(&self, host: &HostName) -> Option<MemberName> {
         let member = self.scope.get("hosts")?.get(host.as_str())?.get("member")?;
         MemberName::new(member.as_str()?).ok()
-    }
-}
-
-fn overwrites_data(task: &PlannedTask) -> bool {
-    let parameter = |key: &str| task.params.get(key).unwrap_or(&Value::Null);
-    match task.action.as_str() {
-        "slony.subscribe" | "slony.copy" => true,
-        "mssql.restore" => parameter("replace") == true,
-        "pg.follow" => matches!(parameter("at_worst").as_str(), Some("rewind" | "copy")),
-        _ => false,
     }
 }

@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use baton_encoding::join_truncated;
 use serde::{Deserialize, Serialize};
 
-use super::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus, ReplicationStatusSource};
+use super::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus};
 use crate::{
     data_loss::{HostSamples, TimestampedHostSample, format_duration},
+    database::{Database, ServerReport, ServerSample},
     error_code,
     ids::{HostName, MemberName, SampleName},
     outcome::Fault,
@@ -26,7 +27,7 @@ const NAMED_OBJECTS_MAX: usize = 5;
 /// The results of one replication status query on all hosts of a group.
 pub struct GroupReplicationSamples<'a> {
     pub name: &'a SampleName,
-    pub source: &'a ReplicationStatusSource,
+    pub database: &'a (dyn Database + 'static),
     pub max_lag: Option<TimeSpan>,
     /// Results older than this are ignored.
     pub stale_after: TimeSpan,
@@ -196,8 +197,8 @@ impl<'a> ReplicationAssessor<'a> {
             (Some(fault), _) => {
                 // If the result of a built-in status query was discarded for being too large, treat the host as not
                 // sampled instead of unhealthy. This can happen on a healthy server with many databases.
-                let is_too_large = fault.code == error_code::SAMPLE_DISCARDED
-                    && !matches!(self.sample.source, ReplicationStatusSource::Expressions(_));
+                let is_too_large =
+                    fault.code == error_code::SAMPLE_DISCARDED && !self.sample.database.rules().is_user_defined;
                 let problem = if fault.is_refusal() || fault.is_unsupported() || is_too_large {
                     StandbyProblem::NotSampled
                 } else {
@@ -217,7 +218,7 @@ impl<'a> ReplicationAssessor<'a> {
 
     fn baseline(&self, host: &HostReplicationSample<'a>) -> Option<LastKnownPrimaryStatus<'a>> {
         let sampled = host.results?.primary().filter(|sampled| sampled.seen >= self.primary_since)?;
-        let status = self.sample.source.read(host.host, &sampled.data, None)?;
+        let status = self.read(host, sampled, None)?.status;
         let is_up = self.current_sample(host).is_ok_and(|latest| latest.seen == sampled.seen);
         Some(LastKnownPrimaryStatus { sampled, status, is_up })
     }
@@ -225,9 +226,20 @@ impl<'a> ReplicationAssessor<'a> {
     /// Returns the error message if evaluating the user-defined replication expressions on the host's latest sample
     /// fails.
     fn evaluation_error(&self, host: &HostReplicationSample<'a>) -> Option<String> {
-        let ReplicationStatusSource::Expressions(expressions) = self.sample.source else { return None };
-        let status = expressions.read(&self.current_sample(host).ok()?.data);
-        (status.role == ReplicationRole::Unknown).then_some(status.reason)
+        let status = self.read(host, self.current_sample(host).ok()?, None)?.status;
+        (self.sample.database.rules().is_user_defined && status.role == ReplicationRole::Unknown)
+            .then_some(status.reason)
+    }
+
+    fn read(
+        &self,
+        host: &HostReplicationSample<'_>,
+        sampled: &TimestampedHostSample,
+        primary: Option<&LastKnownPrimaryStatus<'_>>,
+    ) -> Option<ServerReport> {
+        let peers: Vec<&HostName> = self.sample.hosts.iter().map(|peer| peer.host).collect();
+        let primary = primary.map(|primary| &primary.sampled.data);
+        self.sample.database.read(&ServerSample { host: host.host, data: &sampled.data, primary, peers: &peers })
     }
 
     fn member(&self, host: &HostReplicationSample<'_>, status: ReplicationStatus) -> MemberReplicationStatus {
@@ -247,19 +259,17 @@ impl<'a> ReplicationAssessor<'a> {
     }
 
     fn primary(&self, host: &HostReplicationSample<'a>) -> MemberReplicationStatus {
-        let source = self.sample.source;
-        let answer = match self.current_sample(host) {
-            Ok(sampled) => &sampled.data,
+        let mut report = match self.current_sample(host) {
+            Ok(sampled) => self.read(host, sampled, None).unwrap_or_default(),
             Err((_, reason)) => return self.member(host, ReplicationStatus { reason, ..ReplicationStatus::default() }),
         };
-        let mut status = source.read(host.host, answer, None).unwrap_or_default();
-        status.objects.clear();
+        report.status.objects.clear();
         MemberReplicationStatus {
-            blocked_commits: source.blocked_commits(answer),
-            cannot_follow: source.cannot_follow(answer),
-            blocked_log_truncation: source.blocked_log_truncation(answer),
-            shared_standby_names: super::shared_standby_names(answer, self.sample.hosts.iter().map(|host| host.host)),
-            ..self.member(host, status)
+            blocked_commits: report.blocked_commits,
+            cannot_follow: report.cannot_follow,
+            blocked_log_truncation: report.blocked_log_truncation,
+            shared_standby_names: report.shared_standby_names,
+            ..self.member(host, report.status)
         }
     }
 
@@ -268,11 +278,11 @@ impl<'a> ReplicationAssessor<'a> {
         host: &HostReplicationSample<'a>,
         primary: Option<&LastKnownPrimaryStatus<'_>>,
     ) -> MemberReplicationStatus {
+        let latest = host.results.and_then(|kept| self.read(host, &kept.latest, primary));
+        let has_diverged = latest.as_ref().is_some_and(|report| report.has_diverged);
         let read = self.current_sample(host).and_then(|sampled| {
-            let status =
-                self.sample.source.read(host.host, &sampled.data, primary.map(|primary| &primary.sampled.data));
             let too_old = || (StandbyProblem::NotSampled, format!("the agent on {} reports no status", host.host));
-            Ok((sampled, status.ok_or_else(too_old)?))
+            Ok((sampled, latest.ok_or_else(too_old)?.status))
         });
         let (mut status, problem) = match read {
             Err(problem) => (ReplicationStatus::default(), Some(problem)),
@@ -289,9 +299,6 @@ impl<'a> ReplicationAssessor<'a> {
             problem
         });
         let assessment = Some(problem.map_or(StandbyPromotionReadiness::Ready, StandbyProblem::assessment));
-        let latest = host.results.map(|kept| &kept.latest.data).zip(primary);
-        let has_diverged =
-            latest.is_some_and(|(own, primary)| self.sample.source.has_diverged(own, &primary.sampled.data));
         let has_own_writes = has_diverged || problem == Some(StandbyProblem::Writable);
         MemberReplicationStatus { assessment, problem, has_own_writes, ..self.member(host, status) }
     }
@@ -307,7 +314,8 @@ impl<'a> ReplicationAssessor<'a> {
         let failed_primary = primary.filter(|primary| !primary.is_up);
         let outage = failed_primary.map_or(TimeSpan(0), |primary| sampled.seen.since(primary.sampled.seen));
         let without_outage = |lag: TimeSpan| TimeSpan(lag.0.saturating_sub(outage.0));
-        let reported = if self.sample.source.lag_is_age() { status.lag.map(without_outage) } else { status.lag };
+        let reported =
+            if self.sample.database.rules().lag_is_age { status.lag.map(without_outage) } else { status.lag };
         let can_compare =
             primary.is_some_and(|primary| !primary.status.positions.is_empty()) && !status.positions.is_empty();
         let behind_for =
@@ -336,9 +344,8 @@ impl<'a> ReplicationAssessor<'a> {
             (_, ReplicationState::Paused) => return reported(StandbyProblem::Paused, "replication is paused"),
             (ReplicationRole::Standby, ReplicationState::Replicating | ReplicationState::Disconnected) => {}
         }
-        // Only a PostgreSQL standby counts as not ready because it is delayed. A SQL Server log shipping secondary is
-        // always delayed, and SQL Server has its own limit for that delay.
-        if status.mode == Some(ReplicationMode::Delayed) && self.sample.source == &ReplicationStatusSource::PostgreSql {
+        let rules = self.sample.database.rules();
+        if status.mode == Some(ReplicationMode::Delayed) && rules.delay_blocks_promotion {
             return reported(StandbyProblem::Delayed, "it is a delayed standby");
         }
         if !status.not_replicated.is_empty() {
@@ -348,10 +355,7 @@ impl<'a> ReplicationAssessor<'a> {
             ));
         }
         let is_disconnected = status.state == ReplicationState::Disconnected;
-        // A disconnected synchronous PostgreSQL standby misses no writes, because the primary blocks commits until it
-        // returns. SQL Server gives no such guarantee, because it resumes commits after a timeout.
-        let blocks_commits = status.mode == Some(ReplicationMode::Synchronous)
-            && self.sample.source == &ReplicationStatusSource::PostgreSql;
+        let blocks_commits = status.mode == Some(ReplicationMode::Synchronous) && rules.synchronous_blocks_commits;
         let interrupted = sampled.progress.interrupted_since;
         let interrupted = interrupted.filter(|since| primary.is_some_and(|primary| *since < primary.sampled.seen));
         if let Some(since) = interrupted.filter(|_| is_disconnected && !blocks_commits) {

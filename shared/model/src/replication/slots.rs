@@ -3,8 +3,6 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-/// The action that creates and advances the copies.
-pub const SYNC_ACTION: &str = "pg.sync_slots";
 /// The guard that refuses a switchover to a standby without a copy of every permanent slot.
 pub const SLOTS_GUARD: &str = "slots";
 /// Baton creates and drops the slots whose names start with this prefix.

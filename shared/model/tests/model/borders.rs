@@ -1,4 +1,4 @@
-//! Checks that OS-specific code is confined to a few modules, so that each can be ported.
+//! Checks that knowledge of operating systems, actions and databases is confined to their own modules.
 
 use std::{
     collections::BTreeSet,
@@ -120,4 +120,18 @@ fn linux_specific_hints_appear_only_in_linux_code() {
             && LINUX_ONLY_TERMS.iter().any(|word| code.contains(word))
     });
     assert!(advising.is_empty(), "use per-platform constants for these hints: {advising:?}");
+}
+
+/// Messages may suggest an action, so only a string that is a whole name or a prefix of names is refused.
+#[test]
+fn action_names_are_confined_to_action_modules() {
+    const ACTION_MODULES: [&str; 3] =
+        ["shared/model/src/action/", "shared/model/src/database", "agent/actions/src/action/"];
+    let names = baton_model::action::SPECS.iter().map(|spec| spec.name);
+    let prefixes = names.clone().flat_map(|name| name.match_indices('.').map(move |(dot, _)| &name[..=dot]));
+    let literals: BTreeSet<String> = names.chain(prefixes).map(|name| format!("{name:?}")).collect();
+    let found = find_matching_files(&["shared", "coordinator", "agent", "cli"], |file, code| {
+        !ACTION_MODULES.iter().any(|module| file.starts_with(module)) && literals.iter().any(|name| code.contains(name))
+    });
+    assert!(found.is_empty(), "ask the action's spec for a capability instead of naming the action: {found:#?}");
 }

@@ -165,7 +165,7 @@ fn action(case: &[u8]) -> u64 {
     let bound = action.as_ref().ok().map(|action| {
         // Work out what the host's policy must allow for this action before binding the action. The real agent uses the
         // same order.
-        let needs = baton_agent::policy::requirements::policy_requirements(action);
+        let needs = baton_agent::policy::policy_requirements(action);
         combine_shapes([shape(&format!("{needs:?}")), shape_of(baton_agent::action::bind(action).map(drop))])
     });
     combine_shapes([shape_of(action.map(drop)), bound.unwrap_or_default()])

@@ -10,7 +10,6 @@ use baton_engine::{
     state::{Group, MemberUnavailability, RepairRule, RepairTarget, ReplicatedState, ReplicationRule},
 };
 use baton_model::{
-    action::replica,
     author::{ChangeActor, ChangeAuthor},
     group::{FencingMode, RepairRateLimit, SynchronousSettings},
     ids::{HostName, MemberName},
@@ -198,8 +197,8 @@ impl StandbySetCommittedState {
     /// The steps of the product's `adjust-synchronous.yaml`.
     fn set_change_steps(&self) -> Vec<Vec<PlanStep>> {
         vec![
-            vec![optional(action_step(replica::STATUS, self.standbys().chain([self.primary]), json!({})))],
-            vec![action_step(replica::SET_SYNCHRONOUS, [self.primary], json!({}))],
+            vec![optional(action_step("replica.status", self.standbys().chain([self.primary]), json!({})))],
+            vec![action_step("replica.set_synchronous", [self.primary], json!({}))],
         ]
     }
 
@@ -207,12 +206,12 @@ impl StandbySetCommittedState {
     fn failover_steps(&self, target: usize, stops_old: bool) -> Vec<Vec<PlanStep>> {
         let others = self.standbys().filter(|member| *member != target);
         vec![
-            vec![optional(action_step(replica::STOP_REPLICATION, self.standbys(), json!({})))],
-            vec![action_step(replica::STOP, stops_old.then_some(self.primary), json!({}))],
-            vec![action_step(replica::CATCH_UP, [target], json!({}))],
+            vec![optional(action_step("replica.stop_replication", self.standbys(), json!({})))],
+            vec![action_step("replica.stop", stops_old.then_some(self.primary), json!({}))],
+            vec![action_step("replica.catch_up", [target], json!({}))],
             vec![step("transfer", StepOperation::Transfer { detach_old: true, because: None })],
             vec![
-                action_step(replica::PROMOTE, [target], json!({})),
+                action_step("replica.promote", [target], json!({})),
                 optional(action_step(FOLLOW, others, json!({ "upstream": NAMES[target] }))),
             ],
         ]
@@ -270,12 +269,12 @@ fn parse_order(order: &PendingTaskOrder) -> ServerOrder {
         SynchronousSetting { required_acks: quorum.required_acks, standbys }
     };
     match order.action.as_str() {
-        replica::STATUS => ServerOrder::Status,
-        replica::STOP => ServerOrder::Stop,
-        replica::STOP_REPLICATION => ServerOrder::StopReplication,
-        replica::CATCH_UP => ServerOrder::CatchUp { until: until().expect("the proof's position") },
-        replica::PROMOTE => ServerOrder::Promote { until: until(), setting: setting() },
-        replica::SET_SYNCHRONOUS => ServerOrder::SetSynchronous(setting()),
+        "replica.status" => ServerOrder::Status,
+        "replica.stop" => ServerOrder::Stop,
+        "replica.stop_replication" => ServerOrder::StopReplication,
+        "replica.catch_up" => ServerOrder::CatchUp { until: until().expect("the proof's position") },
+        "replica.promote" => ServerOrder::Promote { until: until(), setting: setting() },
+        "replica.set_synchronous" => ServerOrder::SetSynchronous(setting()),
         FOLLOW => ServerOrder::Follow { upstream: number_of(order.params["upstream"].as_str().expect("a member")) },
         other => panic!("no plan of this model uses {other}"),
     }

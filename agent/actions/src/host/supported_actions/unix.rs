@@ -1,7 +1,7 @@
 //! On Linux all actions work.
 
-use baton_model::outcome::Fault;
+use baton_model::{action::ActionSpec, outcome::Fault};
 
-pub fn check(_: &str) -> Result<(), Fault> {
+pub fn check(_: &ActionSpec) -> Result<(), Fault> {
     Ok(())
 }

@@ -1,21 +1,21 @@
-//! Rejects the actions that Windows does not support: managing PostgreSQL servers through their files, starting or
-//! stopping Slony's slon daemons, and virtual IPs.
+//! Rejects the actions that Windows does not support.
 
-use baton_model::outcome::Fault;
+use baton_model::{
+    action::{ActionSpec, Capability},
+    outcome::Fault,
+};
 
-pub fn check(action: &str) -> Result<(), Fault> {
-    if action == "net.virtual_ip" {
-        let message = "action net.virtual_ip requires a Linux host, but this host runs Windows.";
-        return Err(Fault::new("BTN-0562", message, "Move clients with dns.record or a load balancer instead."));
-    }
-    let is_postgres = action.starts_with("pg.") || action.starts_with("replica.");
-    if !is_postgres && !["slony.start", "slony.stop"].contains(&action) {
+pub fn check(action: &ActionSpec) -> Result<(), Fault> {
+    if !action.has(Capability::LinuxOnly) {
         return Ok(());
     }
-    let message = format!("action {action} requires a Linux host, but this host runs Windows.");
+    let remedy = match action.has(Capability::HoldsAddress) {
+        true => "Move clients with dns.record or a load balancer instead.",
+        false => "Run the step on another host, or use service.start and service.stop to control the server.",
+    };
     Err(Fault::new(
         "BTN-0562",
-        message,
-        "Run the step on another host, or use service.start and service.stop to control the server.",
+        format!("action {} requires a Linux host, but this host runs Windows.", action.name),
+        remedy,
     ))
 }

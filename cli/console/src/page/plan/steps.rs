@@ -3,7 +3,6 @@
 use std::collections::{BTreeSet, HashMap};
 
 use baton_model::{
-    action::is_read_only,
     ids::{HostName, StepId},
     outcome::DryRunObservation,
     plan::{
@@ -167,7 +166,7 @@ fn render_task(
             (Status::unknown("Unknown"), format!("cannot determine: {reason}"), None)
         }
         Some(Some(DryRunObservation::Differs { change })) => {
-            let (icon, text) = match (is_precheck, is_read_only(&task.action)) {
+            let (icon, text) = match (is_precheck, task.spec().is_read_only()) {
                 (true, _) => (Status::critical("Failed"), "check fails now"),
                 (false, true) if step.on_failure == StepFailurePolicy::Continue => {
                     (Status::pending("Pending"), "condition not met yet; the run continues even if it stays unmet")

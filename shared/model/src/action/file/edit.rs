@@ -6,11 +6,15 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
 use super::key_path::KeyPath;
-use crate::{action::validate::InvalidActionParams, text::TextWithSecrets};
+use crate::{
+    action::{
+        spec::spec,
+        validate::{InvalidActionParams, check_path},
+    },
+    text::TextWithSecrets,
+};
 
 /// Changes values in a JSON, YAML, XML or INI file.
-///
-/// - Feature level: 7.
 ///
 /// Give `set`, `unset` or both. Only the bytes of each value are replaced, so comments, order, line endings and
 /// encoding are preserved. The agent parses the result again, and writes it only if nothing else has changed.
@@ -62,6 +66,15 @@ pub struct FileEditParams {
     /// The file's encoding, as for `file.line`. An XML declaration is honoured. Default: detected.
     #[serde(default)]
     pub encoding: Option<String>,
+}
+
+spec! {
+    FileEditParams = "file.edit", Mutating, level: 7, timeout: 60, [EditsFiles];
+    policy: |p, needs| {
+        needs.path(&p.path);
+        p.set.values().filter_map(|value| value.text()).for_each(|text| needs.text(text));
+    };
+    check: |p, name| check_path(name, &p.path).or_else(|| p.parse_targets().err());
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use self::token::tokenize;
 use super::DatabaseKind;
+use crate::action::ActionSpec;
 
 mod token;
 mod postgres;
@@ -63,11 +64,7 @@ impl SqlQuerySideEffect {
 
 /// Why a dry run skips this action's query; `None` if the query is read-only or the action has no user-supplied query.
 pub fn dry_run_skip_reason(action: &str, params: &Value) -> Option<String> {
-    let sql = match action {
-        "sql.query" => params.get("sql"),
-        "sql.exec" => params.pointer("/unless/sql"),
-        _ => None,
-    };
+    let sql = ActionSpec::of(action).query_parameter?.iter().try_fold(params, |value, key| value.get(key));
     let kind = params
         .pointer("/connection/kind")
         .and_then(Value::as_str)

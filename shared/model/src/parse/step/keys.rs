@@ -5,6 +5,7 @@ use serde_json::{Map, Value};
 use super::{NON_ACTION_STEPS, OWN_KEYS, RunbookStepContext, StepParser, UNREACHABLE};
 use crate::{
     action::ActionCatalogueEntry as Action,
+    action::{ActionParams as _, exec::ExecRunParams, service::ServiceStartParams},
     diagnostic::{closest_name, code},
     parse::{
         format_names,
@@ -36,10 +37,10 @@ const FOREIGN_KEY_HINTS: &[(&str, &str)] = &[
     ("description", "name"),
     ("manual", "confirm"),
     ("pause", "confirm"),
-    ("shell", "exec.run"),
-    ("command", "exec.run"),
-    ("script", "exec.run"),
-    ("service", "service.start"),
+    ("shell", ExecRunParams::SPEC.name),
+    ("command", ExecRunParams::SPEC.name),
+    ("script", ExecRunParams::SPEC.name),
+    ("service", ServiceStartParams::SPEC.name),
 ];
 
 impl StepParser<'_, '_> {
@@ -58,7 +59,7 @@ impl StepParser<'_, '_> {
                 }
             } else if !OWN_KEYS.contains(&key)
                 && !NON_ACTION_STEPS.contains(&key)
-                && !catalogue.iter().any(|action| action.name == key)
+                && !catalogue.iter().any(|action| action.spec.name == key)
             {
                 self.unknown_key(entry, catalogue);
             }
@@ -81,7 +82,7 @@ impl StepParser<'_, '_> {
     pub(super) fn unknown_key(&mut self, entry: &YamlEntry, catalogue: &[Action]) {
         let schema = schema::step_types();
         let options = schema["properties"].as_object().into_iter().flat_map(Map::keys).map(String::as_str);
-        let actions = catalogue.iter().map(|action| action.name);
+        let actions = catalogue.iter().map(|action| action.spec.name);
         let known: Vec<&str> =
             OWN_KEYS.iter().copied().chain(options).chain(NON_ACTION_STEPS.iter().copied()).chain(actions).collect();
         let foreign = FOREIGN_KEY_HINTS.iter().find(|(theirs, _)| *theirs == entry.key).map(|(_, ours)| *ours);
@@ -107,7 +108,7 @@ impl StepParser<'_, '_> {
             }
             _ => {
                 let mut families: Vec<&str> =
-                    catalogue.iter().filter_map(|action| action.name.split('.').next()).collect();
+                    catalogue.iter().filter_map(|action| action.spec.name.split('.').next()).collect();
                 families.dedup();
                 format!(
                     "the action families are {}; other step keys are {}, {}",

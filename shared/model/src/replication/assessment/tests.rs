@@ -1,7 +1,10 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::replication::ReplicationProgress;
+use crate::{
+    database::{AvailabilityGroup, PostgreSql, Reported, SampledDatabase},
+    replication::ReplicationProgress,
+};
 
 /// One round of replication status queries: the time in seconds, the primary's result and the standby's result. Each
 /// result lists only the fields that differ from a healthy one, or is null if the host does not respond.
@@ -10,15 +13,15 @@ type ReplicationSamplingRound = (u64, Value, Value);
 /// Feeds the query results of each round into the sample history, as the coordinator leader does. Returns the resulting
 /// assessment of the standby.
 fn assess_standby(
-    source: &ReplicationStatusSource,
+    database: &(dyn Database + 'static),
     healthy: [&Value; 2],
     rounds: &[ReplicationSamplingRound],
 ) -> MemberReplicationStatus {
-    assess_with_limit(source, None, healthy, rounds)
+    assess_with_limit(database, None, healthy, rounds)
 }
 
 fn assess_with_limit(
-    source: &ReplicationStatusSource,
+    database: &(dyn Database + 'static),
     max_lag: Option<TimeSpan>,
     healthy: [&Value; 2],
     rounds: &[ReplicationSamplingRound],
@@ -34,10 +37,10 @@ fn assess_with_limit(
             let Some(changes) = changes.as_object() else { continue };
             let mut data = healthy[index].clone();
             changes.iter().for_each(|(key, value)| data[key] = value.clone());
-            let status = source.read(&hosts[index], &data, None).expect("a status");
+            let status = database.status(&hosts[index], &data, None).expect("a status");
             let baseline = history[0].as_ref().and_then(HostSamples::primary);
             let baseline =
-                baseline.map(|last| (source.read(&hosts[0], &last.data, None).expect("a status"), last.seen));
+                baseline.map(|last| (database.status(&hosts[0], &last.data, None).expect("a status"), last.seen));
             let (before, before_seen) = history[index]
                 .as_ref()
                 .map(|history| (history.latest.progress.clone(), history.latest.seen))
@@ -63,7 +66,8 @@ fn assess_with_limit(
     };
     let name = SampleName::new("replication").expect("a name");
     let stale_after = TimeSpan::from_secs(30);
-    let evidence = GroupReplicationSamples { name: &name, source, max_lag, stale_after, hosts: vec![host(0), host(1)] };
+    let evidence =
+        GroupReplicationSamples { name: &name, database, max_lag, stale_after, hosts: vec![host(0), host(1)] };
     let now = Moment(rounds.last().expect("a round").0 * 1000);
     assess(&[evidence], &members[0], Moment(0), now).remove(&members[1]).expect("the standby")
 }
@@ -132,7 +136,7 @@ fn postgresql_standby_problems_are_detected_from_successive_status_checks() {
         ("diverged", vec![(1, same(), json!({ "timeline": 3, "upstream": null }))], Some(Broken)),
     ];
     for (case, rounds, expected) in cases {
-        let member = assess_standby(&ReplicationStatusSource::PostgreSql, [&primary, &standby], &rounds);
+        let member = assess_standby(&PostgreSql, [&primary, &standby], &rounds);
         assert_eq!(member.problem, expected, "{case}: {member:?}");
         assert_eq!(member.assessment == Some(StandbyPromotionReadiness::Ready), expected.is_none(), "{case}");
     }
@@ -140,11 +144,11 @@ fn postgresql_standby_problems_are_detected_from_successive_status_checks() {
 
 #[test]
 fn standby_lag_accumulated_during_primary_outage_is_ignored() {
-    let source = ReplicationStatusSource::Reported { identifies_primary: true };
+    let database = Reported { identifies_primary: true };
     let primary = json!({ "replication": { "role": "primary", "objects": ["table a"] } });
     let standby = |lag: &str, objects: &[&str]| json!({ "replication": { "role": "standby", "state": "replicating", "lag": lag, "objects": objects } });
     let healthy = standby("1s", &["table a"]);
-    let assessed = |rounds: &[ReplicationSamplingRound]| assess_standby(&source, [&primary, &healthy], rounds);
+    let assessed = |rounds: &[ReplicationSamplingRound]| assess_standby(&database, [&primary, &healthy], rounds);
     assert_eq!(assessed(&[(1, json!({}), json!({})), (601, Value::Null, standby("601s", &["table a"]))]).problem, None);
     assert_eq!(assessed(&[(1, json!({}), standby("601s", &["table a"]))]).problem, Some(StandbyProblem::Lagging));
     assert_eq!(assessed(&[(1, json!({}), standby("1s", &[]))]).status.reason, "not replicated: table a");
@@ -159,7 +163,7 @@ fn user_defined_expressions_determine_whether_standby_is_ready() {
         "reason": "fields.error", "lag": "fields.lag", "position": "fields.at", "objects": "lines.filter(line, line.startsWith('table'))",
     }))
     .expect("a sample");
-    let source = ReplicationStatusSource::of(&sample).expect("a replication sample");
+    let database = SampledDatabase::of(&sample).expect("a replication sample");
     let healthy = "role: standby\nerror:\nlink: up\nlag: 0\nat: 7\ntable a";
     let primary = json!({ "output": healthy.replace("standby", "primary") });
     for (from, to, problem, reason) in [
@@ -177,7 +181,7 @@ fn user_defined_expressions_determine_whether_standby_is_ready() {
     ] {
         let standby = json!({ "output": healthy.replace(from, to) });
         let rounds = [1, 11].map(|second| (second, json!({}), json!({})));
-        let member = assess_with_limit(&source, sample.max_lag, [&primary, &standby], &rounds);
+        let member = assess_with_limit(&*database, sample.max_lag, [&primary, &standby], &rounds);
         assert!(member.problem == problem && member.status.reason.contains(reason), "{to}: {member:?}");
     }
     let standby = json!({ "output": healthy });
@@ -187,7 +191,7 @@ fn user_defined_expressions_determine_whether_standby_is_ready() {
         (json!({ "left_out": 9 }), json!({}), "cannot be compared with a: the sample's output is longer"),
         (json!({}), json!({ "left_out": 9 }), "the sample's output is longer"),
     ] {
-        let member = assess_standby(&source, [&primary, &standby], &[(1, of_primary, of_standby)]);
+        let member = assess_standby(&*database, [&primary, &standby], &[(1, of_primary, of_standby)]);
         assert!(member.problem == Some(NoAnswer) && member.status.reason.contains(reason), "{member:?}");
     }
 }
@@ -198,7 +202,7 @@ fn standby_reporting_null_lag_stays_ready_while_primary_is_down() {
         "on": "db", "action": { "exec.check": {} }, "primary": "writable", "healthy": "true", "lag": "lag", "position": "at",
     }))
     .expect("a sample");
-    let source = ReplicationStatusSource::of(&sample).expect("a replication sample");
+    let database = SampledDatabase::of(&sample).expect("a replication sample");
     let [primary, standby] = [true, false].map(|writable| json!({ "writable": writable, "lag": 0, "at": 7 }));
     let (same, nulls) = (|| json!({}), || json!({ "lag": null, "at": null }));
     for (rounds, expected) in [
@@ -208,7 +212,7 @@ fn standby_reporting_null_lag_stays_ready_while_primary_is_down() {
         (vec![(1, same(), same()), (11, Value::Null, nulls())], None),
         (vec![(1, same(), nulls()), (11, same(), nulls()), (21, Value::Null, nulls())], Some(StandbyProblem::Stale)),
     ] {
-        assert_eq!(assess_standby(&source, [&primary, &standby], &rounds).problem, expected, "{rounds:?}");
+        assert_eq!(assess_standby(&*database, [&primary, &standby], &rounds).problem, expected, "{rounds:?}");
     }
 }
 
@@ -221,7 +225,7 @@ fn blocked_log_truncation_in_sample_reaches_primary_status() {
         HostSamples::new(TimestampedHostSample { seen: Moment(1), data, progress: ReplicationProgress::of_primary() });
     let samples = GroupReplicationSamples {
         name: &SampleName::new("replication").expect("a name"),
-        source: &ReplicationStatusSource::AvailabilityGroup,
+        database: &AvailabilityGroup,
         max_lag: None,
         stale_after: TimeSpan::from_secs(30),
         hosts: vec![HostReplicationSample { member: &member, host: &host, results: Some(&history), failure: None }],

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
 use baton_model::{
-    action::{ActionCatalogueEntry, ActionEffect, schema_alternatives},
+    action::{ActionCatalogueEntry, schema_alternatives},
     lint, schema,
 };
 use serde_json::Value;
@@ -60,7 +60,7 @@ fn family_of(action: &str) -> &str {
 }
 
 fn actions_of(family: &str) -> impl Iterator<Item = &'static ActionCatalogueEntry> {
-    schema::actions().iter().filter(move |entry| family_of(entry.name) == family)
+    schema::actions().iter().filter(move |entry| family_of(entry.spec.name) == family)
 }
 
 fn action_link(action: &str) -> String {
@@ -69,8 +69,10 @@ fn action_link(action: &str) -> String {
 
 /// Links the first mention of each action other than `own`.
 fn link_actions(text: &str, own: &str) -> String {
-    let others = schema::actions().iter().filter(|entry| entry.name != own);
-    others.fold(text.to_owned(), |text, entry| text.replacen(&format!("`{}`", entry.name), &action_link(entry.name), 1))
+    let others = schema::actions().iter().filter(|entry| entry.spec.name != own);
+    others.fold(text.to_owned(), |text, entry| {
+        text.replacen(&format!("`{}`", entry.spec.name), &action_link(entry.spec.name), 1)
+    })
 }
 
 fn table_row(cells: &[&str]) -> String {
@@ -178,24 +180,25 @@ impl ReferenceRenderer {
     fn action_section(&self, entry: &ActionCatalogueEntry) -> String {
         let root = entry.schema.as_value();
         let (summary, rest) = split_first_paragraph(description(root));
-        assert!(!summary.is_empty(), "the parameter type of {} has no doc comment", entry.name);
+        assert!(!summary.is_empty(), "the parameter type of {} has no doc comment", entry.spec.name);
         let (documented, details) = if rest.starts_with("- ") { split_first_paragraph(rest) } else { ("", rest) };
-        let is_check = entry.effect == ActionEffect::ReadOnly;
-        let mut properties = vec![format!("- Timeout: {}.", entry.timeout)];
+        let is_check = entry.spec.is_read_only();
+        let mut properties = vec![format!("- Timeout: {}.", entry.spec.timeout)];
         if is_check {
             properties.push("- Check: yes.".to_owned());
         } else if !documented.contains("- Repeatable: ") {
             properties.push("- Repeatable: yes.".to_owned());
         }
         properties.extend(documented.lines().map(str::to_owned));
+        properties.extend((entry.spec.level > 1).then(|| format!("- Feature level: {}.", entry.spec.level)));
         let section = join_paragraphs([
-            format!("## {}", entry.name),
+            format!("## {}", entry.spec.name),
             summary.to_owned(),
             properties.join("\n"),
             self.parameter_table(root, root),
             details.to_owned(),
         ]);
-        link_actions(&section, entry.name)
+        link_actions(&section, entry.spec.name)
     }
 
     fn type_section(&self, name: &str, root: &Value) -> String {
@@ -244,7 +247,7 @@ fn index_page() -> String {
     let (_, rules) = split_first_paragraph(&doc);
     let (introduction, rules) = rules.split_once("\n\n## ").expect("a heading in the module's doc comment");
     let families = FAMILIES.map(|(family, title, _)| {
-        let actions: Vec<String> = actions_of(family).map(|entry| action_link(entry.name)).collect();
+        let actions: Vec<String> = actions_of(family).map(|entry| action_link(entry.spec.name)).collect();
         format!("- [{title}]({family}.md):\n  {}", actions.join(",\n  "))
     });
     let parts = [
@@ -262,8 +265,8 @@ fn index_page() -> String {
 /// Returns the text of each page by its file name.
 fn generate_pages() -> BTreeMap<String, String> {
     for entry in schema::actions() {
-        let has_page = FAMILIES.iter().any(|(family, _, _)| *family == family_of(entry.name));
-        assert!(has_page, "add the family of {} to FAMILIES", entry.name);
+        let has_page = FAMILIES.iter().any(|(family, _, _)| *family == family_of(entry.spec.name));
+        assert!(has_page, "add the family of {} to FAMILIES", entry.spec.name);
     }
     let renderer = ReferenceRenderer::new();
     let pages =

@@ -1,17 +1,20 @@
-//! Estimates data loss from one of a group's replication status samples: finds the primary's report and compares it
-//! with the failover target's.
+//! The data-loss estimate for an availability group: finds the primary's report and compares it with the target's.
+//!
+//! The rules follow Microsoft's documentation on monitoring availability groups and on forced failover. The loss is the
+//! time between the target's last commit and the primary's last commit. Both times come from the primary's clock. To
+//! tell an idle primary from a lagging target, the target's hardened LSN is compared with the primary's end of log. The
+//! `is_failover_ready` flag rules out data loss only if the target was up when the primary failed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use super::{
-    DataLossEstimate, DatabaseLossEstimate, EstimatedLoss, FailoverHosts, FailoverTargetEligibility, HostSamples, Lsn,
-    ObservedOrUnknown, ReplicaPosition, TimestampedHostSample,
-    display::format_duration,
-    server::{self, PgReplicationSample},
-    sqlserver::{self, DatabaseReplicaRow, SqlServerReplicaSample},
-};
+use super::state::{AvailabilityReplicaState, DatabaseReplicaRow, parse_timestamp_ms};
 use crate::{
-    ids::{HostName, SampleName},
+    data_loss::{
+        DataLossEstimate, DatabaseLossEstimate, EstimatedLoss, FailoverTargetEligibility, HostSamples, Lsn,
+        ObservedOrUnknown, ReplicaPosition, TimestampedHostSample, format_duration,
+    },
+    database::FailoverSamples,
+    ids::HostName,
     time::{Moment, TimeSpan},
 };
 
@@ -19,63 +22,51 @@ use crate::{
 /// together, either one may get the earlier timestamp.
 const SAMPLE_ROUND_TOLERANCE: TimeSpan = TimeSpan::from_secs(5);
 
-/// Estimates the data loss of the databases that one replication status sample covers.
-pub(super) struct DataLossEstimator<'a> {
-    pub(super) name: &'a SampleName,
-    pub(super) hosts: &'a [HostName],
-    pub(super) samples: &'a BTreeMap<HostName, HostSamples>,
-    pub(super) failover_hosts: &'a FailoverHosts,
-    pub(super) now: Moment,
+/// The state that one host reported.
+struct SqlServerReplicaSample {
+    host: HostName,
+    sampled_at: Moment,
+    state: AvailabilityReplicaState,
 }
 
-impl DataLossEstimator<'_> {
-    pub(super) fn add_to(&self, estimate: &mut DataLossEstimate) {
-        let targets: Vec<&HostName> =
-            self.hosts.iter().filter(|host| self.failover_hosts.target.contains(*host)).collect();
-        let others: Vec<&HostName> =
-            self.hosts.iter().filter(|host| !self.failover_hosts.target.contains(*host)).collect();
-        for host in self.hosts.iter().filter(|host| !self.samples.contains_key(*host)) {
-            estimate.cautions.push(format!("sample {}: no data from {host}", self.name));
-        }
-        if targets.is_empty() {
-            estimate.cautions.push(format!("sample {} does not cover any host of the failover target", self.name));
-        }
-        if let Some(line) = self.postgres_estimate() {
-            estimate.databases.push(line);
-            return;
-        }
+impl SqlServerReplicaSample {
+    fn parse(host: &HostName, sampled: &TimestampedHostSample) -> Result<Self, &'static str> {
+        let state = AvailabilityReplicaState::parse(&sampled.data)?;
+        Ok(Self { host: host.clone(), sampled_at: sampled.seen, state })
+    }
+
+    /// The replica and host for display, e.g. `SQL1 (db1)`.
+    fn display_name(&self) -> String {
+        self.state
+            .replica
+            .as_ref()
+            .map_or_else(|| self.host.to_string(), |replica| format!("{replica} ({})", self.host))
+    }
+}
+
+impl FailoverSamples<'_> {
+    pub(super) fn estimate_each_database(&self, estimate: &mut DataLossEstimate) {
+        let (targets, others): (Vec<&HostName>, Vec<&HostName>) =
+            self.hosts.iter().partition(|host| self.failover_hosts.target.contains(*host));
         let primary = self.primary(&others, estimate);
         let copies: Vec<SqlServerReplicaSample> =
             targets.iter().filter_map(|host| self.latest(host, estimate)).collect();
-        for copy in copies.iter().filter(|copy| copy.role.as_deref() == Some("PRIMARY")) {
+        for copy in copies.iter().filter(|copy| copy.state.role.as_deref() == Some("PRIMARY")) {
             let seen = format_duration(self.now.since(copy.sampled_at));
             estimate.cautions.push(format!("{} reported the PRIMARY role {seen} ago", copy.display_name()));
         }
-        let names: BTreeSet<&str> =
-            primary.iter().chain(&copies).flat_map(|reading| &reading.rows).map(|row| row.name.as_str()).collect();
+        let names: BTreeSet<&str> = primary
+            .iter()
+            .chain(&copies)
+            .flat_map(|reading| reading.state.joined())
+            .map(|row| row.name.as_str())
+            .collect();
         for name in names {
             // With several target hosts, use the worst estimate.
             let of = |copy: Option<&SqlServerReplicaSample>| self.database(name, primary.as_ref(), copy);
             let worst = copies.iter().map(|copy| of(Some(copy))).min_by_key(DatabaseLossEstimate::severity_key);
             estimate.databases.push(worst.unwrap_or_else(|| of(None)));
         }
-    }
-
-    /// Estimates the data loss of a whole PostgreSQL server. Returns `None` if no host returned PostgreSQL data.
-    fn postgres_estimate(&self) -> Option<DatabaseLossEstimate> {
-        let reports = |side: &BTreeSet<HostName>| -> Vec<PgReplicationSample> {
-            let hosts = self.hosts.iter().filter(|host| side.contains(*host));
-            hosts.filter_map(|host| PgReplicationSample::parse(host, &self.samples.get(host)?.latest)).collect()
-        };
-        let old = reports(&self.failover_hosts.old).into_iter().max_by_key(|report| report.sampled_at);
-        let line =
-            |target: Option<&PgReplicationSample>| server::estimate_loss(self.name, old.as_ref(), target, self.now);
-        let worst = reports(&self.failover_hosts.target)
-            .iter()
-            .map(Some)
-            .map(line)
-            .min_by_key(DatabaseLossEstimate::severity_key);
-        worst.or_else(|| old.is_some().then(|| line(None)))
     }
 
     /// Returns the newest replication status that a host reported while it was primary. If there is none, returns the
@@ -112,7 +103,7 @@ impl DataLossEstimator<'_> {
             if let Some(later) =
                 now.and_then(|stored| SqlServerReplicaSample::parse(&primary.host, &stored.latest).ok())
             {
-                let role = later.role.as_deref().unwrap_or("without a role");
+                let role = later.state.role.as_deref().unwrap_or("without a role");
                 estimate.cautions.push(format!(
                     "{} was {role} when last sampled {} ago; its last sample as PRIMARY is older",
                     later.display_name(),
@@ -133,7 +124,7 @@ impl DataLossEstimator<'_> {
             Some(last) => estimate.cautions.push(format!(
                 "no replica ever reported the PRIMARY role; {} was {}",
                 last.display_name(),
-                last.role.as_deref().unwrap_or("without a role")
+                last.state.role.as_deref().unwrap_or("without a role")
             )),
             None => estimate.cautions.push(format!("sample {}: the primary was never sampled", self.name)),
         }
@@ -157,13 +148,14 @@ impl DataLossEstimator<'_> {
         copy: Option<&SqlServerReplicaSample>,
     ) -> DatabaseLossEstimate {
         let mut cautions = Vec::new();
-        let primary_row = primary.and_then(|primary| primary.local(name));
-        let target_row = copy.and_then(|copy| copy.local(name));
+        let primary_row = primary.and_then(|primary| primary.state.local(name));
+        let target_row = copy.and_then(|copy| copy.state.local(name));
         // Find the failover target's log position as the primary last reported it. The primary's report is older than
         // the target's own report, so the target has reached at least this position.
-        let of_target = primary.zip(copy.and_then(|copy| copy.replica.as_deref())).and_then(|(primary, replica)| {
-            primary.rows.iter().find(|row| row.name == name && row.replica.as_deref() == Some(replica))
-        });
+        let of_target =
+            primary.zip(copy.and_then(|copy| copy.state.replica.as_deref())).and_then(|(primary, replica)| {
+                primary.state.joined().find(|row| row.name == name && row.replica.as_deref() == Some(replica))
+            });
         let old = replica_position(primary, |primary| {
             (
                 ObservedOrUnknown::of(primary_row.and_then(|row| row.end_of_log), primary.sampled_at),
@@ -255,7 +247,7 @@ impl DataLossEstimator<'_> {
             }
             return EstimatedLoss::AtMost { commits: TimeSpan(0), since: since(*seen) };
         }
-        let at = |side: &ReplicaPosition| side.last_commit.value().and_then(|text| sqlserver::parse_timestamp_ms(text));
+        let at = |side: &ReplicaPosition| side.last_commit.value().and_then(|text| parse_timestamp_ms(text));
         match (at(old), at(target), old.last_commit.observed_at()) {
             (Some(theirs), Some(ours), Some(seen)) => {
                 let commits = TimeSpan(u64::try_from(theirs.saturating_sub(ours)).unwrap_or(0));
@@ -303,7 +295,7 @@ fn replica_position(
     let Some(reading) = reading else { return ReplicaPosition::NEVER_SEEN };
     let (log, last_commit) = figures(reading);
     ReplicaPosition {
-        replica: reading.replica.clone(),
+        replica: reading.state.replica.clone(),
         host: Some(reading.host.clone()),
         seen: Some(reading.sampled_at),
         log,

@@ -2,17 +2,18 @@
 
 use serde_json::{Map, Value};
 
-use super::{ReplicationRole, ReplicationState, ReplicationStatus};
+use super::{Database, DatabaseRules, ServerReport, ServerSample};
 use crate::{
     expression::{Expression, ExpressionScope},
     group::HostSampleDefinition,
+    replication::{ReplicationRole, ReplicationState, ReplicationStatus},
     time::TimeSpan,
 };
 
 /// The parsed expressions that compute a replication status from the result of a user-defined query. Built only for a
 /// `samples` entry in the group file that has a `healthy` key.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ReplicationStatusExpressions {
+pub struct StatusExpressions {
     primary: Option<Expression>,
     healthy: Expression,
     connected: Option<Expression>,
@@ -37,7 +38,26 @@ pub fn output_scope(data: &Value) -> ExpressionScope {
     scope
 }
 
-impl ReplicationStatusExpressions {
+impl Database for StatusExpressions {
+    fn rules(&self) -> DatabaseRules {
+        DatabaseRules { identifies_primary: true, lag_is_age: true, is_user_defined: true, ..DatabaseRules::default() }
+    }
+
+    /// Truncated output or an evaluation error yields an unknown status.
+    fn read(&self, &ServerSample { data, .. }: &ServerSample<'_>) -> Option<ServerReport> {
+        let status = match data["left_out"].as_u64() {
+            None | Some(0) => self.evaluate(&output_scope(data)),
+            Some(_) if data.get("rows").is_some() => {
+                Err("the sample returned more rows than rows_max allows".to_owned())
+            }
+            Some(_) => Err("the sample's output is longer than 8 KiB".to_owned()),
+        };
+        let status = status.unwrap_or_else(|reason| ReplicationStatus { reason, ..ReplicationStatus::default() });
+        Some(ServerReport { status, ..ServerReport::default() })
+    }
+}
+
+impl StatusExpressions {
     pub(super) fn of(sample: &HostSampleDefinition) -> Option<Self> {
         // A database may return numbers as text.
         let parse =
@@ -51,18 +71,6 @@ impl ReplicationStatusExpressions {
             position: parse(&sample.position),
             objects: parse(&sample.objects),
         })
-    }
-
-    /// Evaluates the expressions. Truncated output or an evaluation error yields an unknown status.
-    pub(super) fn read(&self, data: &Value) -> ReplicationStatus {
-        let status = match data["left_out"].as_u64() {
-            None | Some(0) => self.evaluate(&output_scope(data)),
-            Some(_) if data.get("rows").is_some() => {
-                Err("the sample returned more rows than rows_max allows".to_owned())
-            }
-            Some(_) => Err("the sample's output is longer than 8 KiB".to_owned()),
-        };
-        status.unwrap_or_else(|reason| ReplicationStatus { reason, ..ReplicationStatus::default() })
     }
 
     fn evaluate(&self, scope: &ExpressionScope) -> Result<ReplicationStatus, String> {

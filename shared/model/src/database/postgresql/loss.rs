@@ -5,13 +5,15 @@
 //! standby replayed to the time when the primary was last polled. Both times come from the primary's clock. This
 //! overestimates after an idle period, but never underestimates.
 
-use serde::Deserialize;
+use std::collections::BTreeSet;
 
-use super::{
-    DatabaseLossEstimate, EstimatedLoss, FailoverTargetEligibility, Lsn, ObservedOrUnknown, ReplicaPosition,
-    TimestampedHostSample,
-};
+use super::state::PgServerState;
 use crate::{
+    data_loss::{
+        DatabaseLossEstimate, EstimatedLoss, FailoverTargetEligibility, Lsn, ObservedOrUnknown, ReplicaPosition,
+        TimestampedHostSample,
+    },
+    database::FailoverSamples,
     ids::{HostName, SampleName},
     time::{Moment, TimeSpan},
 };
@@ -19,31 +21,17 @@ use crate::{
 /// Shown in place of a database name.
 const NAME: &str = "all databases";
 
-/// The `pg.state` result fields that the data-loss estimate needs. Older agents omit some of them.
-#[derive(Deserialize)]
-struct PgStateReport {
-    role: String,
-    system: String,
-    timeline: u32,
-    wal: Option<u64>,
-    replayed: Option<u64>,
-    #[serde(default)]
-    paused: bool,
-    taken_ms: Option<i64>,
-    last_commit_ms: Option<i64>,
-}
-
 /// The replication status that one PostgreSQL host reported.
-pub(super) struct PgReplicationSample<'a> {
+struct PgReplicationSample<'a> {
     host: &'a HostName,
-    pub(super) sampled_at: Moment,
-    state: PgStateReport,
+    sampled_at: Moment,
+    state: PgServerState,
 }
 
 impl<'a> PgReplicationSample<'a> {
     /// Returns `None` if the sample is not a `pg.state` result.
-    pub(super) fn parse(host: &'a HostName, sampled: &TimestampedHostSample) -> Option<Self> {
-        Some(Self { host, sampled_at: sampled.seen, state: PgStateReport::deserialize(&sampled.data).ok()? })
+    fn parse(host: &'a HostName, sampled: &TimestampedHostSample) -> Option<Self> {
+        Some(Self { host, sampled_at: sampled.seen, state: PgServerState::parse(&sampled.data)? })
     }
 
     /// Returns the server's end-of-WAL position, but only if the server had the expected `role` when it was sampled.
@@ -75,8 +63,21 @@ impl<'a> PgReplicationSample<'a> {
     }
 }
 
+/// Returns the estimate for the worst target, or `None` if no host returned PostgreSQL data.
+pub(super) fn estimate(of: &FailoverSamples<'_>) -> Option<DatabaseLossEstimate> {
+    let reports = |side: &BTreeSet<HostName>| -> Vec<PgReplicationSample> {
+        let hosts = of.hosts.iter().filter(|host| side.contains(*host));
+        hosts.filter_map(|host| PgReplicationSample::parse(host, &of.samples.get(host)?.latest)).collect()
+    };
+    let old = reports(&of.failover_hosts.old).into_iter().max_by_key(|report| report.sampled_at);
+    let line = |target: Option<&PgReplicationSample>| estimate_loss(of.name, old.as_ref(), target, of.now);
+    let targets = reports(&of.failover_hosts.target);
+    let worst = targets.iter().map(Some).map(line).min_by_key(DatabaseLossEstimate::severity_key);
+    worst.or_else(|| old.is_some().then(|| line(None)))
+}
+
 /// What would be lost if `target` took over from `old`.
-pub(super) fn estimate_loss(
+fn estimate_loss(
     sample: &SampleName,
     old: Option<&PgReplicationSample>,
     target: Option<&PgReplicationSample>,

@@ -2,63 +2,73 @@
 
 use serde_json::Value;
 
-use super::{FailoverTargetEligibility, Lsn, TimestampedHostSample};
-use crate::{ids::HostName, time::Moment};
+use crate::data_loss::{FailoverTargetEligibility, Lsn};
 
 /// States in which a database cannot be failed over to: it is being seeded, reverted, or is damaged.
 const INELIGIBLE_STATES: &[&str] =
     &["INITIALIZING", "REVERTING", "SUSPECT", "RECOVERY PENDING", "EMERGENCY", "OFFLINE"];
 
-/// The replication status that one SQL Server host reported.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct SqlServerReplicaSample {
-    pub(super) host: HostName,
-    pub(super) sampled_at: Moment,
+/// The state of one replica, and of the databases on all replicas that it knows.
+pub(super) struct AvailabilityReplicaState {
     pub(super) replica: Option<String>,
     pub(super) role: Option<String>,
+    pub(super) is_asynchronous: Option<bool>,
+    pub(super) connected: Option<bool>,
     pub(super) rows: Vec<DatabaseReplicaRow>,
 }
 
 /// The state of one database on one replica, as reported by the sampled host.
-#[derive(Debug, Clone, PartialEq)]
 pub(super) struct DatabaseReplicaRow {
     pub(super) name: String,
     pub(super) replica: Option<String>,
     pub(super) local: bool,
+    /// A replica has no copy of a database that it has not joined.
+    pub(super) joined: bool,
     pub(super) state: Option<String>,
     pub(super) database_state: Option<String>,
     pub(super) failover_ready: Option<bool>,
     pub(super) suspended: Option<bool>,
+    pub(super) suspend_reason: Option<String>,
+    /// On a primary, the point at which its log forked from the previous primary's.
+    pub(super) fork_point: Option<Lsn>,
+    pub(super) last_commit_lsn: Option<Lsn>,
     pub(super) end_of_log: Option<Lsn>,
     pub(super) hardened: Option<Lsn>,
     pub(super) last_commit: Option<String>,
     pub(super) send_queue_kb: Option<u64>,
 }
 
-impl SqlServerReplicaSample {
-    pub(super) fn parse(host: &HostName, sampled: &TimestampedHostSample) -> Result<Self, String> {
-        let databases = sampled.data.get("databases").and_then(Value::as_array);
-        let databases = databases.ok_or_else(|| "it lists no databases".to_owned())?;
-        // A replica has no copy of a database that it has not joined.
-        let joined = databases.iter().filter(|row| row["is_joined"] != false);
-        let rows = joined.map(DatabaseReplicaRow::parse).collect::<Option<Vec<DatabaseReplicaRow>>>();
+impl AvailabilityReplicaState {
+    pub(super) fn parse(data: &Value) -> Result<Self, &'static str> {
+        let rows = data["databases"].as_array().ok_or("it lists no databases")?.iter().map(DatabaseReplicaRow::parse);
         Ok(Self {
-            host: host.clone(),
-            sampled_at: sampled.seen,
-            replica: text(&sampled.data, "replica"),
-            role: text(&sampled.data, "role"),
-            rows: rows.ok_or_else(|| "a database has no name".to_owned())?,
+            replica: text(data, "replica"),
+            role: text(data, "role"),
+            is_asynchronous: text(data, "availability_mode").map(|mode| mode != "SYNCHRONOUS_COMMIT"),
+            connected: data["connected"].as_bool(),
+            rows: rows.collect::<Option<_>>().ok_or("a database has no name")?,
         })
+    }
+
+    pub(super) fn joined(&self) -> impl Iterator<Item = &DatabaseReplicaRow> {
+        self.rows.iter().filter(|row| row.joined)
+    }
+
+    pub(super) fn local_copies(&self) -> impl Iterator<Item = &DatabaseReplicaRow> {
+        self.joined().filter(|row| row.local)
     }
 
     /// The row of a database on the sampled replica itself.
     pub(super) fn local(&self, name: &str) -> Option<&DatabaseReplicaRow> {
-        self.rows.iter().find(|row| row.local && row.name == name)
+        self.local_copies().find(|row| row.name == name)
     }
 
-    /// The replica and host for display, e.g. `SQL1 (db1)`.
-    pub(super) fn display_name(&self) -> String {
-        self.replica.as_ref().map_or_else(|| self.host.to_string(), |replica| format!("{replica} ({})", self.host))
+    pub(super) fn unjoined(&self) -> impl Iterator<Item = &DatabaseReplicaRow> {
+        self.rows.iter().filter(|row| row.local && !row.joined)
+    }
+
+    pub(super) fn suspended(&self) -> impl Iterator<Item = &DatabaseReplicaRow> {
+        self.local_copies().filter(|row| row.suspended == Some(true))
     }
 }
 
@@ -71,10 +81,14 @@ impl DatabaseReplicaRow {
             name: text(value, "name")?,
             replica: text(value, "replica"),
             local: flag("is_local") == Some(true),
+            joined: flag("is_joined") != Some(false),
             state: text(value, "synchronization_state"),
             database_state: text(value, "database_state"),
             failover_ready: flag("is_failover_ready"),
             suspended: flag("is_suspended"),
+            suspend_reason: text(value, "suspend_reason"),
+            fork_point: lsn("recovery_lsn"),
+            last_commit_lsn: lsn("last_commit_lsn"),
             end_of_log: lsn("end_of_log_lsn"),
             hardened: lsn("last_hardened_lsn"),
             // Treat an unparsable time as missing.
@@ -100,7 +114,7 @@ fn text(value: &Value, key: &str) -> Option<String> {
 
 /// Parses a server timestamp, with or without a UTC offset, into milliseconds. A timestamp without an offset is read as
 /// UTC. That is safe because only differences between times from the same server are used.
-pub(crate) fn parse_timestamp_ms(text: &str) -> Option<i64> {
+pub(super) fn parse_timestamp_ms(text: &str) -> Option<i64> {
     if let Ok(moment) = text.parse::<jiff::Timestamp>() {
         return Some(moment.as_millisecond());
     }

@@ -1,0 +1,228 @@
+//! The properties of an action, which [`spec!`] declares beside its parameters. Code outside the action modules asks
+//! for these, and never compares an action's name.
+//!
+//! The engine reads some of them, and every coordinator must compute the same state. A golden file therefore pins those
+//! of released actions.
+
+use serde_json::Value;
+
+use super::{InvalidActionParams, requirements::PolicyRequirements};
+use crate::{database::Database, time::TimeSpan};
+
+#[derive(Debug, Clone, Copy)]
+pub struct ActionSpec {
+    pub name: &'static str,
+    pub effect: ActionEffect,
+    /// The feature level that the coordinators need in order to read a file that uses the action.
+    pub level: u32,
+    /// Applies if the step sets no `timeout`.
+    pub timeout: TimeSpan,
+    pub capabilities: &'static [Capability],
+    /// The parameters that need a higher feature level than the action.
+    pub parameter_levels: &'static [(u32, &'static [&'static str])],
+    /// The variables of the `expect` parameter.
+    pub expect: Option<ExpectVariables>,
+    /// The fields that a sample's expressions may read, if the result always has the same ones.
+    pub result_fields: &'static [&'static str],
+    /// Reads the replication status from the result, if the action is used as a sample.
+    pub database: Option<&'static dyn Database>,
+    /// The action's part in the protocol by which the engine manages a group's replication.
+    pub replica: Option<ReplicaOperation>,
+    /// Whether the action replaces its host's copy of the data, given these parameters.
+    pub overwrites_data: fn(&Value) -> bool,
+    /// The path to the parameter with the user's query, which must have no side effects.
+    pub query_parameter: Option<&'static [&'static str]>,
+    /// A text parameter whose value always comes from an earlier step.
+    pub run_time_parameter: Option<&'static str>,
+    /// The action to use instead for a planned switchover, if this one loses data.
+    pub planned_alternative: Option<&'static str>,
+    /// The action to use instead in a group with a `replication` section, which this one would bypass.
+    pub managed_alternative: Option<&'static str>,
+}
+
+/// What an action does to its host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ActionEffect {
+    /// Only observes or waits.
+    ReadOnly,
+    /// Checks replication by sending a marker through it, which has no lasting effect.
+    Probing,
+    /// Reads a server, and saves its findings with the run.
+    Recording,
+    /// Changes the host, but leaves nothing to undo.
+    Transient,
+    Mutating,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Capability {
+    /// Starts the service in its `name` parameter.
+    StartsService,
+    /// Stops the service in its `name` parameter.
+    StopsService,
+    ReloadsService,
+    StopsProcesses,
+    /// Starts a local database server.
+    StartsServer,
+    /// Stops a local database server.
+    StopsServer,
+    /// May be the `stop` action of a component, because it can verify that the component has stopped.
+    StopsComponent,
+    /// Assigns an address, or removes it with `absent`.
+    HoldsAddress,
+    EditsFiles,
+    /// Runs the user's program. When it skips the program, it reports an exit code of success.
+    RunsProgram,
+    /// Reports no data if its work is already done, so the result of the run that did the work applies.
+    RunsOnce,
+    Waits,
+    /// Returns named values that can be compared between hosts.
+    Comparable,
+    /// Reaches a database server through a connection, possibly on another host.
+    ConnectsToDatabase,
+    /// Works on the database server of its own host, without the engine's knowledge.
+    UsesLocalServer,
+    /// Promotes a standby, and refuses one that may lack an acknowledged commit.
+    PromotesWithProof,
+    /// Can lose commits that the old primary acknowledged.
+    LosesData,
+    /// On a former primary, discards the transactions that the new primary lacks.
+    DiscardsDivergedWrites,
+    /// Points a standby at the server in its `upstream` parameter, and may restart it.
+    Follows,
+    /// After a role transfer it concerns only a standby, which a repair can rejoin later.
+    ConcernsStandby,
+    /// Turns synchronous replication off.
+    ResetsSynchronous,
+    SetsSynchronous,
+    /// Copies replication slots to a standby.
+    CopiesSlots,
+    /// Attaches the rows that a failover has lost.
+    ListsLostRows,
+    LinuxOnly,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReplicaOperation {
+    Status,
+    CheckUpstream,
+    Stop,
+    StopReplication,
+    ResumeReplication,
+    CatchUp,
+    Promote,
+    ForcePromote,
+    SetSynchronous,
+}
+
+/// The variables of an expression that an agent evaluates.
+#[derive(Debug, Clone, Copy)]
+pub struct ExpectVariables {
+    pub names: &'static [&'static str],
+    /// Expressions to show in an error.
+    pub examples: &'static str,
+}
+
+impl ActionSpec {
+    /// The spec of a name that is no action, and the source of the optional properties.
+    pub(super) const UNKNOWN: Self = Self {
+        name: "",
+        effect: ActionEffect::Mutating,
+        level: 1,
+        timeout: TimeSpan::from_secs(60),
+        capabilities: &[],
+        parameter_levels: &[],
+        expect: None,
+        result_fields: &[],
+        database: None,
+        replica: None,
+        overwrites_data: |_| false,
+        query_parameter: None,
+        run_time_parameter: None,
+        planned_alternative: None,
+        managed_alternative: None,
+    };
+
+    /// Returns the spec of the action with this name. An unknown name counts as mutating, and has no capabilities.
+    pub fn of(name: &str) -> &'static Self {
+        super::SPECS.iter().find(|spec| spec.name == name).unwrap_or(&Self::UNKNOWN)
+    }
+
+    pub fn has(&self, capability: Capability) -> bool {
+        self.capabilities.contains(&capability)
+    }
+
+    pub fn has_any(&self, capabilities: &[Capability]) -> bool {
+        capabilities.iter().any(|capability| self.has(*capability))
+    }
+
+    pub fn manages_service(&self) -> bool {
+        self.has_any(&[Capability::StartsService, Capability::StopsService, Capability::ReloadsService])
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.effect == ActionEffect::ReadOnly
+    }
+
+    /// Whether the action has no desired state. The agent performs it every time, and it ends as unchanged or failed.
+    pub fn is_check(&self) -> bool {
+        self.is_allowed_in_precheck() || self.effect == ActionEffect::Recording
+    }
+
+    pub fn is_allowed_in_precheck(&self) -> bool {
+        matches!(self.effect, ActionEffect::ReadOnly | ActionEffect::Probing)
+    }
+
+    /// Whether the action is allowed only in a runbook of kind `forced`, whose data loss an operator must accept.
+    pub fn needs_forced_run(&self) -> bool {
+        self.has(Capability::LosesData)
+    }
+}
+
+/// The parameters of an action. [`spec!`] implements it.
+pub trait ActionParams {
+    const SPEC: ActionSpec;
+
+    /// Adds what the host's policy must allow, in the order of the parameters.
+    fn require(&self, needs: &mut PolicyRequirements);
+
+    /// Finds a parameter that is well-typed but invalid on every host.
+    fn find_invalid(&self) -> Option<InvalidActionParams> {
+        None
+    }
+}
+
+/// Declares an action: its name, effect, feature level, timeout in seconds, capabilities and policy requirements.
+/// Other fields of [`ActionSpec`] may follow the capabilities. `check` gets the parameters and the action's name.
+macro_rules! spec {
+    (
+        $type:ty = $name:literal, $effect:ident, level: $level:literal, timeout: $seconds:expr,
+            [$($capability:ident),*] $(, $field:ident: $value:expr)*;
+        policy: $policy:expr;
+        $(check: $check:expr;)?
+    ) => {
+        impl $crate::action::ActionParams for $type {
+            const SPEC: $crate::action::ActionSpec = $crate::action::ActionSpec {
+                name: $name,
+                effect: $crate::action::ActionEffect::$effect,
+                level: $level,
+                timeout: $crate::time::TimeSpan::from_secs($seconds),
+                capabilities: &[$($crate::action::Capability::$capability),*],
+                $($field: $value,)*
+                ..$crate::action::ActionSpec::UNKNOWN
+            };
+
+            fn require(&self, needs: &mut $crate::action::requirements::PolicyRequirements) {
+                let require: fn(&Self, &mut $crate::action::requirements::PolicyRequirements) = $policy;
+                require(self, needs);
+            }
+
+            $(fn find_invalid(&self) -> Option<$crate::action::InvalidActionParams> {
+                let check: fn(&Self, &str) -> Option<$crate::action::InvalidActionParams> = $check;
+                check(self, $name)
+            })?
+        }
+    };
+}
+
+pub(super) use spec;

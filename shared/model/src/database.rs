@@ -1,0 +1,172 @@
+//! The interface to a replication technology. Only these modules know what a database's samples look like; everything
+//! else asks a [`Database`].
+//!
+//! An action names its database in its spec. A sample with a `healthy` key uses the group file's expressions instead,
+//! as MariaDB does.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Debug,
+    ops::Deref,
+};
+
+use serde_json::Value;
+
+use crate::{
+    data_loss::{DataLossEstimate, FailoverHosts, HostSamples},
+    group::HostSampleDefinition,
+    ids::{HostName, SampleName},
+    replication::{ReplicationPosition, ReplicationStatus},
+    time::Moment,
+};
+
+mod availability_group;
+mod expressions;
+mod postgresql;
+mod reported;
+
+pub use availability_group::AvailabilityGroup;
+pub use expressions::output_scope;
+pub use postgresql::{
+    PostgreSql,
+    stored_proof::{void_contradicted_proof, void_proof, voided_proof_time},
+};
+pub use reported::Reported;
+
+/// The databases that recognize their own samples. A stored sample does not name the action that produced it.
+pub(crate) const SELF_DESCRIBING: [&dyn Database; 2] = [&PostgreSql, &AvailabilityGroup];
+
+pub trait Database: Debug + Send + Sync {
+    fn rules(&self) -> DatabaseRules;
+
+    /// Parses one result. Returns `None` if it contains no status, as happens with an older agent.
+    fn read(&self, sample: &ServerSample<'_>) -> Option<ServerReport>;
+
+    /// Adds what a failover would lose to `estimate`. Returns `false` if the results are of another database.
+    fn estimate_loss(&self, _samples: &FailoverSamples<'_>, _estimate: &mut DataLossEstimate) -> bool {
+        false
+    }
+
+    /// Returns what a primary's result says about its synchronous standbys. The engine reads it, so a change requires a
+    /// feature level.
+    fn commit_evidence(&self, _data: &Value) -> Option<CommitEvidence> {
+        None
+    }
+
+    /// Adds to a result what the server has forgotten since `previous`, its last result as primary.
+    fn carry_over(&self, _data: &mut Value, _previous: Option<&Value>) {}
+
+    /// Drops the least useful parts of a result that is too large to store.
+    fn shrink(&self, _data: &mut Value) {}
+}
+
+impl dyn Database {
+    /// Returns the status in one host's result. See [`ServerSample`] for the parameters.
+    pub fn status(&self, host: &HostName, data: &Value, primary: Option<&Value>) -> Option<ReplicationStatus> {
+        Some(self.read(&ServerSample { host, data, primary, peers: &[] })?.status)
+    }
+}
+
+/// How a replication technology behaves.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct DatabaseRules {
+    /// Two members that report the primary role indicate a split brain. False for logical replication, where publisher
+    /// and subscriber both accept writes.
+    pub identifies_primary: bool,
+    /// The reported lag keeps growing while the primary is down.
+    pub lag_is_age: bool,
+    /// A delayed standby is not ready. False for log shipping, which is always delayed and has its own limit.
+    pub delay_blocks_promotion: bool,
+    /// Commits block while a synchronous standby is disconnected, so it misses no writes. SQL Server resumes commits
+    /// after a timeout.
+    pub synchronous_blocks_commits: bool,
+    /// [`Database::estimate_loss`] compares log positions. Otherwise the estimate is the standby's lag.
+    pub estimates_loss: bool,
+    /// The group file defines the query and its meaning, so a result that cannot be used is a fault to report.
+    pub is_user_defined: bool,
+    /// A CEL expression over a result that is true on the primary.
+    pub primary_expression: Option<&'static str>,
+    /// A CEL expression over a result that is true on a standby whose databases all replicate.
+    pub replicating_expression: Option<&'static str>,
+}
+
+/// The result of a status query on one host.
+pub struct ServerSample<'a> {
+    pub host: &'a HostName,
+    pub data: &'a Value,
+    /// For a standby, the primary's last result in which it still had the primary role.
+    pub primary: Option<&'a Value>,
+    /// The hosts of the group that the query runs on.
+    pub peers: &'a [&'a HostName],
+}
+
+/// Everything that one result says about its server. The optional facts concern a primary, and hold the explanation.
+#[derive(Debug, Default)]
+pub struct ServerReport {
+    pub status: ReplicationStatus,
+    /// Whether the server, running or not, has writes that the primary lacks.
+    pub has_diverged: bool,
+    /// Commits are blocked by a missing synchronous standby.
+    pub blocked_commits: Option<String>,
+    /// The server could not serve as a standby after a switchover.
+    pub cannot_follow: Option<String>,
+    /// A standby keeps the server from truncating its transaction log.
+    pub blocked_log_truncation: Option<String>,
+    /// The names of synchronous standbys and of peers under which several servers replicate.
+    pub shared_standby_names: BTreeSet<String>,
+}
+
+/// The stored results of one status query, on both sides of a failover.
+pub struct FailoverSamples<'a> {
+    pub name: &'a SampleName,
+    pub hosts: &'a [HostName],
+    pub samples: &'a BTreeMap<HostName, HostSamples>,
+    pub failover_hosts: &'a FailoverHosts,
+    pub now: Moment,
+}
+
+/// What a primary has seen of its synchronous standbys.
+#[derive(Debug, Default)]
+pub struct CommitEvidence {
+    /// The position that a quorum of them had replayed.
+    pub confirmed: Option<ReplicationPosition>,
+    /// Whether a second server replicates under the name of one of them.
+    pub has_shared_name: bool,
+}
+
+impl CommitEvidence {
+    pub fn of(data: &Value) -> Self {
+        SELF_DESCRIBING.iter().find_map(|database| database.commit_evidence(data)).unwrap_or_default()
+    }
+}
+
+/// The database that reads the results of one `samples` entry.
+#[derive(Debug, Clone)]
+pub enum SampledDatabase {
+    BuiltIn(&'static dyn Database),
+    Expressions(Box<expressions::StatusExpressions>),
+}
+
+impl SampledDatabase {
+    /// Returns `None` if the entry does not report a replication status.
+    pub fn of(sample: &HostSampleDefinition) -> Option<Self> {
+        // `primary: false` declares that the queried database does not fail over with the group, so Baton does not
+        // assess its replication.
+        if sample.primary.as_deref().is_some_and(|primary| primary.trim() == "false") {
+            return None;
+        }
+        let expressions = expressions::StatusExpressions::of(sample).map(Box::new).map(Self::Expressions);
+        expressions.or_else(|| sample.built_in_database().map(Self::BuiltIn))
+    }
+}
+
+impl Deref for SampledDatabase {
+    type Target = dyn Database;
+
+    fn deref(&self) -> &Self::Target {
+        match self {
+            Self::BuiltIn(database) => *database,
+            Self::Expressions(expressions) => expressions.as_ref(),
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! PostgreSQL streaming replication.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use super::{CommitEvidence, Database, DatabaseRules, FailoverSamples, ServerReport, ServerSample};
+use crate::{
+    data_loss::DataLossEstimate,
+    ids::HostName,
+    replication::{ReplicationMode, ReplicationPosition, ReplicationRole, ReplicationState, ReplicationStatus},
+    time::TimeSpan,
+};
+
+mod loss;
+mod state;
+pub(super) mod stored_proof;
+
+use state::{PgServerState, WalSender};
+
+const WAL_PAGE_BYTES: u64 = 8192;
+/// If the primary's flush LSN is on a WAL page boundary, a standby that is at most this many bytes behind counts as
+/// caught up. Such an LSN may be in the middle of a WAL record, which the standby cannot replay yet.
+const PARTIAL_RECORD_BYTES: u64 = 64 * 1024;
+
+#[derive(Debug)]
+pub struct PostgreSql;
+
+impl Database for PostgreSql {
+    fn rules(&self) -> DatabaseRules {
+        DatabaseRules {
+            identifies_primary: true,
+            delay_blocks_promotion: true,
+            synchronous_blocks_commits: true,
+            estimates_loss: true,
+            ..DatabaseRules::default()
+        }
+    }
+
+    fn read(&self, sample: &ServerSample<'_>) -> Option<ServerReport> {
+        let (server, primary) = (PgServerState::parse(sample.data)?, sample.primary.and_then(PgServerState::parse));
+        let cannot_follow = server.hot_standby == Some(false);
+        Some(ServerReport {
+            status: status(sample.host, &server, primary.as_ref()),
+            has_diverged: primary
+                .is_some_and(|primary| server.system != primary.system || server.timeline > primary.timeline),
+            blocked_commits: blocked_commits(&server),
+            cannot_follow: cannot_follow.then(|| "hot_standby is off. Set it to on and reload".to_owned()),
+            blocked_log_truncation: None,
+            shared_standby_names: shared_standby_names(&server, sample.peers),
+        })
+    }
+
+    fn estimate_loss(&self, samples: &FailoverSamples<'_>, estimate: &mut DataLossEstimate) -> bool {
+        loss::estimate(samples).map(|line| estimate.databases.push(line)).is_some()
+    }
+
+    fn commit_evidence(&self, data: &Value) -> Option<CommitEvidence> {
+        let primary = PgServerState::parse(data)?;
+        let has_shared_name = !shared_standby_names(&primary, &[]).is_empty();
+        Some(CommitEvidence { confirmed: confirmed_position(&primary), has_shared_name })
+    }
+
+    fn carry_over(&self, data: &mut Value, previous: Option<&Value>) {
+        let Some(primary) = PgServerState::parse(data).filter(|server| server.role == "primary") else { return };
+        let previous = previous.and_then(PgServerState::parse);
+        let previous = previous.filter(|old| old.system == primary.system && old.timeline == primary.timeline);
+        let highest = |name: &str| {
+            let earlier = previous.as_ref().and_then(|previous| previous.confirmed.get(name).copied());
+            // A primary that ends before that position was restored, and will write other records there.
+            let earlier = earlier.filter(|earlier| primary.wal >= Some(*earlier));
+            Some((name.to_owned(), primary.senders_of(name).map(|sender| sender.replayed).chain(earlier).max()?))
+        };
+        let confirmed: BTreeMap<String, u64> =
+            primary.synchronous_standbys().1.into_iter().filter_map(highest).collect();
+        if !confirmed.is_empty() {
+            data["confirmed"] = serde_json::json!(confirmed);
+        }
+    }
+}
+
+fn status(host: &HostName, server: &PgServerState, primary: Option<&PgServerState>) -> ReplicationStatus {
+    let mut status = match server.role.as_str() {
+        "primary" => primary_status(server),
+        "standby" => standby_status(host, server, primary),
+        _ => {
+            let advice = match primary.filter(|primary| server.timeline > primary.timeline) {
+                Some(_) => format!("It was promoted to timeline {}, so it must be rejoined", server.timeline),
+                None => "Start it".to_owned(),
+            };
+            let reason = format!("PostgreSQL is not running on {host}. {advice}");
+            ReplicationStatus { role: ReplicationRole::Down, reason, ..ReplicationStatus::default() }
+        }
+    };
+    let logical_slots = server.slots.iter().filter(|slot| slot.logical && !slot.permanent).map(|slot| match status.role {
+        ReplicationRole::Primary => format!(
+            "logical replication slot {:?} on {host} does not move with the primary role: its consumer will be cut off",
+            slot.name
+        ),
+        _ => format!("logical replication slot {:?} on {host} retains WAL. Drop it if it has no consumer", slot.name),
+    });
+    status.warnings = logical_slots.collect();
+    status
+}
+
+fn positions(wal: Option<u64>) -> BTreeMap<String, u64> {
+    wal.map(|wal| ("wal".to_owned(), wal)).into_iter().collect()
+}
+
+fn primary_status(server: &PgServerState) -> ReplicationStatus {
+    let replayable =
+        |wal: u64| if wal.is_multiple_of(WAL_PAGE_BYTES) { wal.saturating_sub(PARTIAL_RECORD_BYTES) } else { wal };
+    ReplicationStatus {
+        role: ReplicationRole::Primary,
+        positions: positions(server.wal.map(replayable)),
+        ..ReplicationStatus::default()
+    }
+}
+
+fn standby_status(host: &HostName, server: &PgServerState, primary: Option<&PgServerState>) -> ReplicationStatus {
+    let delay = server.delay_ms.filter(|delay| *delay > 0).map(TimeSpan);
+    // `replica.stop_replication` clears `primary_conninfo`, and with it the standby's name.
+    let name = server.name.as_deref().filter(|_| server.replica.is_none() || server.upstream.is_some());
+    let is_synchronous = |primary: &PgServerState| primary.is_synchronous(name.unwrap_or(host.as_str()));
+    let mode = match (delay, primary.map(is_synchronous)) {
+        (Some(_), _) => Some(ReplicationMode::Delayed),
+        (None, Some(true)) => Some(ReplicationMode::Synchronous),
+        (None, Some(false)) => Some(ReplicationMode::Asynchronous),
+        (None, None) => None,
+    };
+    let (state, reason) = if let Some(reason) = primary.and_then(|primary| divergence(server, primary)) {
+        (ReplicationState::Broken, reason)
+    } else if let Some(setting) = &server.low_setting {
+        (ReplicationState::Paused, format!("WAL replay is paused: {setting}. Raise it and restart the standby"))
+    } else if server.paused {
+        (ReplicationState::Paused, "WAL replay is paused. To resume it: SELECT pg_wal_replay_resume()".to_owned())
+    } else if let Some(blocker) = &server.replay_blocked_by {
+        (ReplicationState::Paused, format!("WAL replay is blocked: {blocker}"))
+    } else if primary.is_some_and(|primary| lacks_confirmed_wal(server, primary)) {
+        let reason = "it lacks WAL that was confirmed under its name. Unless it is still replaying, it was restored, or \
+                      another server uses its application_name";
+        (ReplicationState::Broken, reason.to_owned())
+    } else if server.upstream.is_none() {
+        (ReplicationState::Disconnected, "it is not streaming WAL".to_owned())
+    } else if let Some(name) = server.name.as_ref().filter(|name| server.replica.is_some() && *name != host.as_str()) {
+        // A group that manages synchronous replication finds its standbys by name.
+        (ReplicationState::Broken, format!("its application_name is {name:?} instead of \"{host}\". Rejoin it"))
+    } else {
+        let reason = delay.map(|delay| format!("recovery_min_apply_delay is {delay}"));
+        (ReplicationState::Replicating, reason.unwrap_or_default())
+    };
+    let behind = primary.and_then(|primary| Some(primary.wal?.saturating_sub(server.replayed?)));
+    ReplicationStatus {
+        role: ReplicationRole::Standby,
+        upstream: server.upstream.clone(),
+        state,
+        reason,
+        mode,
+        positions: positions(server.replayed),
+        lag_bytes: behind.filter(|_| state != ReplicationState::Broken),
+        ..ReplicationStatus::default()
+    }
+}
+
+/// Whether a disconnected synchronous standby is behind a position that the primary has seen under its name. In a
+/// group with a `replication` section, the proof for a promotion checks [`confirmed_position`] instead.
+fn lacks_confirmed_wal(standby: &PgServerState, primary: &PgServerState) -> bool {
+    let Some((name, wal)) = standby.name.as_ref().zip(standby.wal) else { return false };
+    standby.replica.is_none()
+        && standby.upstream.is_none()
+        && primary.always_waits_for(name)
+        && primary.confirmed.iter().any(|(listed, confirmed)| listed.eq_ignore_ascii_case(name) && *confirmed > wal)
+}
+
+/// Returns the names under which several servers replicate from this primary. Only those count that are synchronous or
+/// among `hosts`: asynchronous standbys often share a default name.
+fn shared_standby_names(primary: &PgServerState, hosts: &[&HostName]) -> BTreeSet<String> {
+    let names = primary.synchronous_standbys().1.into_iter().chain(hosts.iter().map(|host| host.as_str()));
+    names.filter(|name| primary.is_name_shared(name)).map(str::to_owned).collect()
+}
+
+/// Returns the position that a quorum of this primary's synchronous standbys had replayed.
+fn confirmed_position(primary: &PgServerState) -> Option<ReplicationPosition> {
+    let replica = primary.replica.as_ref()?;
+    let (quorum, mut position) = (replica.quorum.as_ref()?, replica.position.clone()?);
+    let mut replayed: Vec<u64> =
+        quorum.standbys.iter().filter_map(|name| primary.confirmed.get(name).copied()).collect();
+    replayed.sort_unstable();
+    position.streams.get_mut("wal")?.offset =
+        *replayed.iter().nth_back(usize::from(quorum.required_acks).checked_sub(1)?)?;
+    Some(position)
+}
+
+fn divergence(standby: &PgServerState, primary: &PgServerState) -> Option<String> {
+    if standby.system != primary.system {
+        return Some(format!("its system identifier is {}, and the primary's is {}", standby.system, primary.system));
+    }
+    // An older timeline does not mean divergence if the standby is streaming or is a delayed standby, because it will
+    // still switch to the primary's timeline.
+    let is_delayed = standby.delay_ms.is_some_and(|delay| delay > 0) && standby.timeline < primary.timeline;
+    (standby.upstream.is_none() && !is_delayed && standby.timeline != primary.timeline).then(|| {
+        format!("it is not streaming, and is on timeline {} instead of {}", standby.timeline, primary.timeline)
+    })
+}
+
+fn blocked_commits(primary: &PgServerState) -> Option<String> {
+    let confirms = |sender: &&WalSender| sender.state == "streaming" && matches!(&*sender.sync, "sync" | "quorum");
+    let (required, connected) = (primary.synchronous_standbys().0, primary.standbys.iter().filter(confirms).count());
+    (primary.role == "primary" && connected < required).then(|| {
+        let setting = &primary.synchronous;
+        format!(
+            "synchronous_standby_names is '{setting}', and {connected} of {required} required standbys are streaming"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{stored_proof::*, *};
+    use crate::time::Moment;
+
+    fn primary(setting: &str, changes: Value) -> Value {
+        let mut data =
+            json!({ "role": "primary", "system": "7", "timeline": 2, "synchronous": setting, "taken_ms": 20 });
+        changes.as_object().expect("fields").iter().for_each(|(key, value)| data[key] = value.clone());
+        data
+    }
+
+    #[test]
+    fn stored_sync_replication_record_is_invalidated_when_commits_become_asynchronous() {
+        let host = HostName::new("pg1").expect("a name");
+        let shared =
+            |name: &str| json!({ "standbys": [{ "name": name, "state": "", "sync": "", "name_is_shared": true }] });
+        for (data, is_voided) in [
+            (primary("2 (pg2, pg3)", shared("PG3")), true),
+            (primary("2 (pg2, pg3)", shared("walreceiver")), false),
+            (primary(r#"2 ("pg2", "pg3")"#, json!({})), false),
+            (primary("ANY 2 (PG2, pg3)", json!({})), false),
+            (primary("", json!({})), true),
+            (primary("pg2, pg3", json!({})), true),
+            (primary("FIRST 1 (pg2, pg3)", json!({})), true),
+            (primary("2 (pg2, *)", json!({})), true),
+            (primary("2 (pg2, pg3)", json!({ "synchronous_commit": "local" })), true),
+            (primary("", json!({ "taken_ms": 9 })), false),
+            (primary("2 (pg2, pg3)", json!({ "timeline": 3 })), true),
+            (primary("", json!({ "timeline": 1 })), false),
+            (primary("", json!({ "role": "dead" })), false),
+        ] {
+            let mut fact =
+                json!({ "host": "pg1", "system": "7", "timeline": 2, "standbys": ["pg2", "pg3"], "taken_ms": 10 });
+            assert_eq!(void_contradicted_proof(&mut fact, &host, &data, Moment(5), true), is_voided, "{data}");
+            assert_eq!(valid_proof(&fact).is_none(), is_voided);
+            let raises_alert = is_voided && data["timeline"] == 2;
+            assert_eq!(voided_proof_time(&[("waited".to_owned(), fact)].into()), raises_alert.then_some(Moment(5)));
+        }
+    }
+
+    #[test]
+    fn confirmed_wal_outlives_its_sender_but_not_a_restore_or_promotion() {
+        let sender = json!({ "name": "pg2", "state": "streaming", "sync": "sync", "replayed": 90 });
+        let mut first = primary("pg2", json!({ "wal": 100, "standbys": [sender] }));
+        PostgreSql.carry_over(&mut first, None);
+        let confirmed_after = |changes: Value| {
+            let mut next = primary("pg2", changes);
+            PostgreSql.carry_over(&mut next, Some(&first));
+            next["confirmed"]["pg2"].as_u64()
+        };
+        assert_eq!(confirmed_after(json!({ "wal": 100 })), Some(90));
+        assert_eq!(confirmed_after(json!({ "wal": 80 })), None);
+        assert_eq!(confirmed_after(json!({ "wal": 100, "timeline": 3 })), None);
+    }
+
+    #[test]
+    fn commits_are_blocked_without_enough_synchronous_standbys() {
+        let blocked = |data: Value| blocked_commits(&PgServerState::parse(&data).expect("a sample"));
+        let one = json!({ "standbys": [{ "name": "pg2", "state": "streaming", "sync": "sync" }] });
+        assert_eq!(blocked(primary("", json!({}))), None);
+        assert_eq!(blocked(primary("pg2, pg3", one.clone())), None);
+        assert!(blocked(primary("2 (pg2, pg3)", one)).is_some_and(|reason| reason.contains("1 of 2")));
+    }
+}
