@@ -10,7 +10,6 @@ pub mod table;
 
 pub mod data_loss;
 pub mod diff;
-mod stdin;
 pub mod plan;
 pub mod products;
 pub mod replication;

@@ -1,5 +1,6 @@
 //! Formats durations, counts and names for the pages.
 
+pub use baton_encoding::{count, shell_quote};
 use baton_model::time::TimeSpan;
 
 /// Formats as `20 ms`, `1.5 s`, `48 s` or `8 min 12 s`.
@@ -46,25 +47,13 @@ pub fn age(span: TimeSpan) -> String {
     }
 }
 
-pub fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
 pub fn capitalize(text: &str) -> String {
     let mut characters = text.chars();
     characters.next().into_iter().flat_map(char::to_uppercase).chain(characters).collect()
 }
 
 pub fn truncate(text: &str, characters: usize) -> String {
-    match text.chars().nth(characters) {
-        None => text.to_owned(),
-        Some(_) => text.chars().take(characters.saturating_sub(1)).chain(['…']).collect(),
-    }
-}
-
-pub fn shell_quote(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-/:@=,".contains(c);
-    if text.chars().all(is_plain) { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    baton_encoding::truncate(text, characters, "…")
 }
 
 #[cfg(test)]

@@ -4,7 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use baton_model::{outcome::Fault, view::SitePlanView};
+use baton_model::{
+    outcome::Fault,
+    view::{SitePlanView, site_move_kind},
+};
 use baton_proto::v1::{PlanRequest, ShownPlan, SiteGroupOptions, SitePlanRequest, SiteStartRequest};
 
 use crate::{
@@ -95,7 +98,7 @@ impl DisplayedSitePlan {
     /// Returns the equivalent CLI command.
     pub(crate) fn command(&self) -> String {
         let SitePlanView { from, to, forced, .. } = &self.view;
-        let mut command = format!("baton {} --from {from} --to {to}", kind_name(*forced));
+        let mut command = format!("baton {} --from {from} --to {to}", site_move_kind(*forced));
         command.extend(self.request.except.iter().map(|group| format!(" --except {}", shell_quote(group))));
         for SiteGroupOptions { groups, runbook, to, inputs, overrides } in &self.request.options {
             for (option, value) in [("--runbook", runbook), ("--member", to)] {
@@ -107,9 +110,4 @@ impl DisplayedSitePlan {
         }
         command + if self.request.accept_data_loss { " --reason … --accept-data-loss" } else { " --reason …" }
     }
-}
-
-/// The name of the command, and of the runbook that groups use by default.
-pub(crate) fn kind_name(forced: bool) -> &'static str {
-    if forced { "failover" } else { "switchover" }
 }

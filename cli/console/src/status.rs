@@ -2,7 +2,7 @@
 
 use baton_model::{
     alert::AlertSeverity,
-    view::{RunSummary, SiteMovePhase, StepDisplayState, StepView, TaskDisplayState},
+    view::{RunSummary, SiteMovePhase, StatusGlyph, StepView, TaskDisplayState, TextColor},
 };
 use maud::{Markup, Render, html};
 
@@ -26,6 +26,17 @@ impl Tone {
             Self::Idle => "idle",
             Self::Warning => "warn",
             Self::Critical => "crit",
+        }
+    }
+
+    pub fn of_color(color: TextColor) -> Option<Self> {
+        match color {
+            TextColor::Plain | TextColor::Bold => None,
+            TextColor::Dim => Some(Self::Idle),
+            TextColor::Good => Some(Self::Ok),
+            TextColor::Bad => Some(Self::Critical),
+            TextColor::Warn => Some(Self::Warning),
+            TextColor::Active => Some(Self::Info),
         }
     }
 
@@ -171,7 +182,7 @@ impl Status {
             "succeeded" => Self::ok(label),
             "rolled back" => Self::new(Tone::Warning, Icon::Skipped, label),
             _ if run.over => Self::critical(label),
-            _ if is_halted(run) => Self::new(Tone::Critical, Icon::Pause, label),
+            _ if run.is_halted() => Self::new(Tone::Critical, Icon::Pause, label),
             "paused" => Self::new(Tone::Warning, Icon::Pause, label),
             _ if run.waiting => Self::warning("Needs an operator"),
             "running" | "waiting" if !run.why.is_empty() => Self::new(Tone::Info, Icon::Pending, "Waiting"),
@@ -189,42 +200,24 @@ impl Status {
         }
     }
 
-    pub fn of_step(step: &StepView) -> Self {
-        match step.state {
-            StepDisplayState::Pending if step.waits_for.is_empty() => Self::pending("Not started"),
-            StepDisplayState::Pending | StepDisplayState::Waiting => Self::warning("Waiting"),
-            StepDisplayState::Running => Self::running("Running"),
-            StepDisplayState::Done => Self::ok("Done"),
-            StepDisplayState::Skipped => Self::new(Tone::Idle, Icon::Skipped, "Skipped"),
-            StepDisplayState::Failed => Self::critical("Failed"),
-            StepDisplayState::Unknown => Self::new(Tone::Warning, Icon::Unknown, "Unknown"),
+    pub fn of_glyph(glyph: StatusGlyph) -> Self {
+        match glyph {
+            StatusGlyph::Pending => Self::pending("Not started"),
+            StatusGlyph::Waiting => Self::warning("Waiting"),
+            StatusGlyph::Running => Self::running("Running"),
+            StatusGlyph::Done => Self::ok("Done"),
+            StatusGlyph::Skipped => Self::new(Tone::Idle, Icon::Skipped, "Skipped"),
+            StatusGlyph::Failed => Self::critical("Failed"),
+            StatusGlyph::Unknown => Self::new(Tone::Warning, Icon::Unknown, "Unknown"),
+            StatusGlyph::Change => Self::new(Tone::Info, Icon::Change, "Change"),
         }
+    }
+
+    pub fn of_step(step: &StepView) -> Self {
+        Self::of_glyph(step.glyph())
     }
 
     pub fn of_task(state: TaskDisplayState) -> Self {
-        let label = state.as_str();
-        match state {
-            TaskDisplayState::Pending => Self::pending(label),
-            TaskDisplayState::Dispatched | TaskDisplayState::Running | TaskDisplayState::Fencing => {
-                Self::running(label)
-            }
-            TaskDisplayState::Unchanged | TaskDisplayState::Changed => Self::ok(label),
-            TaskDisplayState::Failed | TaskDisplayState::Refused => Self::critical(label),
-            TaskDisplayState::Unknown => Self::new(Tone::Warning, Icon::Unknown, label),
-            TaskDisplayState::Skipped => Self::new(Tone::Idle, Icon::Skipped, label),
-        }
+        Self { label: state.as_str().to_owned(), ..Self::of_glyph(state.glyph()) }
     }
-}
-
-pub fn is_halted(run: &RunSummary) -> bool {
-    matches!(run.phase.as_str(), "halted" | "abort halted")
-}
-
-pub fn has_succeeded(run: &RunSummary) -> bool {
-    run.phase == "succeeded"
-}
-
-/// Whether the task failed, was refused, or has an unknown outcome.
-pub fn is_unsuccessful(state: TaskDisplayState) -> bool {
-    matches!(state, TaskDisplayState::Failed | TaskDisplayState::Refused | TaskDisplayState::Unknown)
 }

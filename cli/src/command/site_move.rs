@@ -48,7 +48,7 @@ pub async fn start(
     }
     let consent = obtain_consent(&plan, start)?;
     if !start.yes && !matches!(consent, DataLossConsent::Typed(_)) {
-        confirm(&site::summarize_plan(&plan), "Type yes to start it: ")?;
+        confirm(&plan.summarize(), "Type yes to start it: ")?;
     }
     if start.yes && !start.anyway && !forced {
         plan.groups.iter().try_for_each(|group| check_run_can_complete(&group.preview))?;

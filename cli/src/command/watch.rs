@@ -113,7 +113,7 @@ pub async fn follow(
 fn exit_of(view: &RunView) -> Option<CliExitStatus> {
     let summary = &view.summary;
     if summary.over {
-        return Some(if summary.phase == "succeeded" { CliExitStatus::Done } else { CliExitStatus::Failed });
+        return Some(if summary.has_succeeded() { CliExitStatus::Done } else { CliExitStatus::Failed });
     }
     let is_active =
         |state| matches!(state, TaskDisplayState::Dispatched | TaskDisplayState::Running | TaskDisplayState::Fencing);

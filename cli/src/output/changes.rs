@@ -57,12 +57,7 @@ pub fn between(before: Option<&RunView>, after: &RunView, style: &OutputStyle) -
     if before.is_none_or(changed) {
         let omit_reason = after.summary.why.is_empty() || is_prompting;
         let reason = if omit_reason { String::new() } else { format!(": {}", after.summary.why) };
-        let verb = match after.summary.phase.as_str() {
-            "succeeded" => "has",
-            "aborted" | "rolled back" => "was",
-            _ => "is",
-        };
-        log(format!("{id} {verb} {}{reason}", after.summary.state()));
+        log(format!("{}{reason}", after.summary.describe_state()));
     }
     lines
 }
@@ -88,7 +83,7 @@ fn describe_task_change(before: Option<&StepView>, step: &StepView, task: &TaskV
 
 fn describe_step(step: &StepView) -> String {
     let name = &step.name;
-    let note = if step.note.is_empty() { String::new() } else { format!(" ({})", step.note) };
+    let note = if step.note.is_empty() { String::new() } else { format!(" ({})", step.format_note()) };
     match step.state {
         StepDisplayState::Pending => format!("{name}: pending again"),
         StepDisplayState::Running => format!("{name}: running"),

@@ -4,6 +4,8 @@
 //! The live view of `baton watch` counts lines in order to redraw itself, so a line wrapped by the terminal would leave
 //! artifacts. A long line is therefore truncated, or [wrapped](StyledLine::wrap) if all of it must be readable.
 
+use baton_model::view::TextLine;
+
 use super::{
     style::{OutputStyle, TextColor},
     text,
@@ -127,4 +129,31 @@ fn end_of_line(characters: &[(TextColor, char)], width: usize) -> usize {
 /// Renders the lines, each followed by a newline.
 pub fn draw_all(lines: &[StyledLine], style: &OutputStyle) -> String {
     lines.iter().map(|line| line.draw(style) + "\n").collect()
+}
+
+/// Wraps text at spaces. Unlike [`StyledLine::wrap`], it keeps newlines.
+pub fn paragraph(message: &str, indent: usize, paint: TextColor, style: &OutputStyle) -> Vec<StyledLine> {
+    let wrapped = text::wrap(&text::printable(message), style.width.saturating_sub(indent));
+    wrapped.into_iter().map(|line| StyledLine::new(indent).with(paint, line)).collect()
+}
+
+/// Lays out one line of a diff, a script or a program's output.
+pub fn verbatim(line: &str, indent: usize, paint: TextColor, style: &OutputStyle) -> Vec<StyledLine> {
+    StyledLine::new(indent).with(TextColor::Dim, "| ").with(paint, line).wrap(indent + 4, style)
+}
+
+pub fn lay_out(given: &[TextLine], indent: usize, style: &OutputStyle) -> Vec<StyledLine> {
+    let mut lines = Vec::new();
+    for TextLine { color, glyph, hosts, text, block } in given {
+        lines.extend(match glyph.map(|glyph| style.glyph(glyph, 0)) {
+            None => paragraph(text, indent, *color, style),
+            Some((paint, glyph)) => {
+                let hosts = if hosts.is_empty() { " ".to_owned() } else { format!(" {}  ", hosts.join(", ")) };
+                let line = StyledLine::new(indent).with(paint, glyph.to_string()).with(TextColor::Plain, hosts);
+                line.with(*color, text).wrap(indent + 4, style)
+            }
+        });
+        lines.extend(block.iter().flat_map(|(paint, line)| verbatim(line, indent + 2, *paint, style)));
+    }
+    lines
 }

@@ -4,13 +4,12 @@ use baton_model::{
     author::ChangeAuthor,
     data_loss::DataLossAcceptance,
     ids::RunId,
-    view::{ChangeHistoryEntry, RunSummary, RunView, TaskView},
+    view::{ChangeHistoryEntry, RunSummary, RunView, TaskView, describe_options, describe_stdin},
 };
 
 use super::{
     data_loss,
-    line::{StyledLine, draw_all},
-    stdin,
+    line::{StyledLine, draw_all, lay_out, paragraph, verbatim},
     style::{OutputStyle, TextColor},
     table::TextTable,
     text, time, tree,
@@ -24,23 +23,20 @@ pub fn show(view: &RunView, style: &OutputStyle) -> String {
     let field = |name: &str, value: String| {
         StyledLine::new(0).with(TextColor::Dim, format!("{name:<8}  ")).with(TextColor::Plain, value).wrap(10, style)
     };
-    for (name, value) in &view.inputs {
-        lines.extend(field("input", format!("{name} = {}", text::format_unquoted(value))));
-    }
-    for (guard, reason) in &view.overrides {
-        lines.extend(field("override", format!("{guard}, reason: {reason}")));
-    }
+    lines.extend(
+        describe_options(&view.inputs, &view.overrides).into_iter().flat_map(|(name, value)| field(name, value)),
+    );
     lines.push(StyledLine::new(0));
     let id_width = view.steps.iter().map(|step| text::width(&step.id.0)).max().unwrap_or(1);
     let indent = id_width + 4;
     let mut section = tree::StepTreeSection::First;
     for step in &view.steps {
         lines.extend(section.heading(step));
-        lines.extend(tree::step_line(step, view.now, id_width, &step.note, style).wrap(indent, style));
+        lines.extend(tree::step_line(step, view.now, id_width, &step.format_note(), style).wrap(indent, style));
         if let Some(question) = step.question.as_ref().filter(|question| **question != step.name) {
             lines.extend(paragraph(question, indent, TextColor::Dim, style));
         }
-        lines.extend(stdin::lines(&step.stdin, indent, style));
+        lines.extend(lay_out(&describe_stdin(&step.stdin, ""), indent, style));
         let host_width = step.tasks.iter().map(|task| text::width(task.host.as_str())).max().unwrap_or(0);
         for task in &step.tasks {
             lines.extend(tree::task_line(step, task, view.now, indent, host_width, style).wrap(indent + 2, style));
@@ -48,7 +44,7 @@ pub fn show(view: &RunView, style: &OutputStyle) -> String {
             lines.extend(task_artifacts(task, indent + 2, style));
         }
     }
-    lines.extend(tree::footer_lines(view, style));
+    lines.extend(tree::footer::lines(view, view.now, style));
     let mut output = draw_all(&lines, style);
     if let Some(DataLossAcceptance { typed, bill }) = &view.accepted_loss {
         let ChangeAuthor { who, when, .. } = &view.summary.started;
@@ -68,21 +64,18 @@ pub fn show(view: &RunView, style: &OutputStyle) -> String {
 /// Renders a task's output, data and files.
 fn task_artifacts(task: &TaskView, indent: usize, style: &OutputStyle) -> Vec<StyledLine> {
     let mut lines = Vec::new();
-    let mut verbatim = |message: &str| {
-        for line in text::printable(message).trim_end_matches('\n').split('\n') {
-            lines.extend(
-                StyledLine::new(indent).with(TextColor::Dim, "| ").with(TextColor::Plain, line).wrap(indent + 4, style),
-            );
-        }
+    let mut quote = |message: &str| {
+        let quoted = message.trim_end_matches(['\r', '\n']).lines();
+        lines.extend(quoted.flat_map(|line| verbatim(line, indent, TextColor::Plain, style)));
     };
     if !task.output.head.is_empty() {
-        verbatim(&task.output.head);
+        quote(&task.output.head);
     }
     if task.output.omitted_bytes > 0 {
-        verbatim(&format!("[{} bytes omitted; \"baton output\" fetches the full output]", task.output.omitted_bytes));
+        quote(&format!("[{} bytes omitted; \"baton output\" fetches the full output]", task.output.omitted_bytes));
     }
     if !task.output.tail.is_empty() {
-        verbatim(&task.output.tail);
+        quote(&task.output.tail);
     }
     if !task.data.is_null() {
         lines.extend(paragraph(&format!("data {}", task.data), indent, TextColor::Dim, style));
@@ -92,11 +85,6 @@ fn task_artifacts(task: &TaskView, indent: usize, style: &OutputStyle) -> Vec<St
         lines.push(StyledLine::new(indent).with(TextColor::Dim, message));
     }
     lines
-}
-
-fn paragraph(message: &str, indent: usize, paint: TextColor, style: &OutputStyle) -> Vec<StyledLine> {
-    let wrapped = text::wrap(&text::printable(message), style.width.saturating_sub(indent));
-    wrapped.into_iter().map(|line| StyledLine::new(indent).with(paint, line)).collect()
 }
 
 /// Renders a history table. `run` is the run that the history belongs to, or `None` for a group's history.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use baton_encoding::join_truncated;
 use baton_model::{
     time::TimeSpan,
-    view::{SiteMoveGroupView, SiteMovePhase, SiteMoveView, SitePlanGroupView, SitePlanView},
+    view::{SiteMoveGroupView, SiteMovePhase, SiteMoveView, SitePlanView, site_move_kind},
 };
 
 use super::{
@@ -23,17 +23,13 @@ fn paragraph(color: TextColor, text: &str, style: &OutputStyle) -> String {
     draw_all(&StyledLine::new(0).with(color, text).wrap(2, style), style)
 }
 
-fn kind(forced: bool) -> &'static str {
-    if forced { "failover" } else { "switchover" }
-}
-
 /// Downtime is measured by sampling, so only an upper bound is known.
 fn format_downtime(downtime: TimeSpan) -> String {
     format!("at most {}", time::format_duration(downtime))
 }
 
 pub fn render_plan(plan: &SitePlanView, style: &OutputStyle) -> String {
-    let title = format!("{} of site {} {} {}", kind(plan.forced), plan.from, style.arrow(), plan.to);
+    let title = format!("{} of site {} {} {}", site_move_kind(plan.forced), plan.from, style.arrow(), plan.to);
     let mut sections = vec![paragraph(TextColor::Bold, &title, style), render_order(plan, style)];
     let blocked = plan.blocked.iter().map(|(group, fault)| (TextColor::Bad, format!("{group} cannot move: {fault}")));
     let excluded = BTreeSet::from_iter(plan.excluded.values()).into_iter().map(|reason| {
@@ -42,13 +38,16 @@ pub fn render_plan(plan: &SitePlanView, style: &OutputStyle) -> String {
     });
     sections.push(blocked.chain(excluded).map(|(color, line)| paragraph(color, &line, style)).collect());
     let unfinished = plan.unfinished.iter().map(|id| format!("{id} has not finished: see \"baton show {id}\""));
-    let warnings = unfinished.chain(plan.warnings.iter().cloned()).chain(plan.groups.iter().flat_map(list_warnings));
-    sections.push(warnings.map(|warning| paragraph(TextColor::Warn, &format!("! {warning}"), style)).collect());
+    let warnings = unfinished.chain(plan.warnings.iter().cloned()).map(|warning| (TextColor::Warn, warning));
+    let risks = plan.groups.iter().flat_map(|own| {
+        own.preview.risks().into_iter().map(|risk| (risk.color, format!("{}: {}", own.group, risk.text)))
+    });
+    sections.push(warnings.chain(risks).map(|(color, text)| paragraph(color, &format!("! {text}"), style)).collect());
     for (group, estimate) in plan.groups.iter().filter_map(|group| Some((&group.group, group.preview.bill.as_ref()?))) {
         let title = paragraph(TextColor::Bad, &format!("data-loss estimate of {group}"), style);
         sections.push(title + &data_loss::render(estimate, style));
     }
-    sections.push(paragraph(TextColor::Bold, &summarize_plan(plan), style));
+    sections.push(paragraph(TextColor::Bold, &plan.summarize(), style));
     sections.retain(|section| !section.is_empty());
     sections.join("\n")
 }
@@ -62,7 +61,7 @@ fn render_order(plan: &SitePlanView, style: &OutputStyle) -> String {
             (true, true) => "until it has moved".to_owned(),
             (false, _) => format!("while it and {} move", join_truncated(&group.depends_on, LISTED_NAMES_MAX)),
         };
-        let loss = match may_lose_data(group) {
+        let loss = match group.may_lose_data() {
             true => (TextColor::Bad, "possible"),
             false => (TextColor::Plain, "none expected"),
         };
@@ -79,49 +78,6 @@ fn render_order(plan: &SitePlanView, style: &OutputStyle) -> String {
     if plan.groups.is_empty() { String::new() } else { table.draw(style) }
 }
 
-fn may_lose_data(group: &SitePlanGroupView) -> bool {
-    group.preview.needs_acceptance() || group.preview.plan.may_lose_writes()
-}
-
-fn list_warnings(SitePlanGroupView { group, preview, .. }: &SitePlanGroupView) -> Vec<String> {
-    let halts =
-        preview.fails_after_move.iter().map(|failure| format!("would halt after the role has moved: {failure}"));
-    let is_unusual = !preview.plan.overwritten_data().is_empty() || !preview.plan.overrides.is_empty();
-    let overrides = preview.plan.overrides.iter().map(|(guard, reason)| format!("{guard} is overridden: {reason}"));
-    let mut warnings: Vec<String> =
-        halts.chain(overrides).chain(is_unusual.then(|| preview.consequence.clone())).collect();
-    // A lost site causes one such warning for each step on each of its hosts.
-    let (skipped, others): (Vec<_>, Vec<_>) =
-        preview.warnings.iter().cloned().partition(|warning| warning.contains(" would be skipped on "));
-    warnings.extend(others);
-    if !skipped.is_empty() {
-        warnings.push(format!("{} would be skipped on unreachable hosts", text::count(skipped.len(), "task")));
-    }
-    warnings.into_iter().map(|warning| format!("{group}: {warning}")).collect()
-}
-
-/// The sentences that an operator confirms.
-pub fn summarize_plan(plan: &SitePlanView) -> String {
-    let SitePlanView { from, to, groups, .. } = plan;
-    let blocked = join_truncated(plan.blocked.keys(), LISTED_NAMES_MAX);
-    if plan.start_blocker().is_some() {
-        return format!("The {} cannot start, because {blocked} cannot move.", kind(plan.forced));
-    }
-    if groups.is_empty() {
-        return format!("No group is left to move from {from}.");
-    }
-    let mut summary = format!("{} will move from {from} to {to}.", text::count(groups.len(), "group"));
-    let at_risk =
-        join_truncated(groups.iter().filter(|group| may_lose_data(group)).map(|group| &group.group), LISTED_NAMES_MAX);
-    if !at_risk.is_empty() {
-        summary += &format!(" Data may be lost in {at_risk}.");
-    }
-    if !blocked.is_empty() {
-        summary += &format!(" Left behind: {blocked}.");
-    }
-    summary + " A group does not fail over automatically until its run has ended."
-}
-
 fn phase_color(phase: SiteMovePhase) -> TextColor {
     phase_paint(phase.as_str(), phase.is_finished(), phase == SiteMovePhase::Waiting)
 }
@@ -131,7 +87,10 @@ pub fn render_move(view: &SiteMoveView, style: &OutputStyle) -> String {
     let lasted = time::format_duration(view.ended.unwrap_or(view.now).since(started.when));
     let title = StyledLine::new(0)
         .with(TextColor::Bold, id.to_string())
-        .with(TextColor::Plain, format!("  {} of site {} {} {}", kind(view.forced), view.from, style.arrow(), view.to))
+        .with(
+            TextColor::Plain,
+            format!("  {} of site {} {} {}", site_move_kind(view.forced), view.from, style.arrow(), view.to),
+        )
         .right(phase_color(view.phase), format!("{}  {lasted:>7}", view.phase.as_str()));
     let mut output = draw_all(&[title], style);
     for (verb, author) in
@@ -165,14 +124,13 @@ pub fn render_move(view: &SiteMoveView, style: &OutputStyle) -> String {
 fn list_notes(view: &SiteMoveView) -> Vec<String> {
     let mut notes: Vec<_> =
         view.left_behind.iter().map(|(group, reason)| format!("{group} was left behind: {reason}")).collect();
-    let open = view.groups.iter().filter_map(|group| group.summary.as_ref()).filter(|run| !run.over);
-    if open.clone().any(|run| run.pause_before.is_some()) {
+    if view.is_paused() {
         notes.push(format!("End the pause with \"baton resume {}\".", view.id));
     }
-    for run in open.filter(|run| run.waiting && run.state() != "paused").take(LISTED_NAMES_MAX) {
+    for run in view.open_runs().filter(|run| run.waiting && run.state() != "paused").take(LISTED_NAMES_MAX) {
         notes.push(format!("{} needs an operator: \"baton show {}\" lists the commands.", run.group, run.id));
     }
-    if view.aborted.is_some() && !view.phase.is_finished() && view.groups.iter().any(|group| group.transferred) {
+    if view.aborted.is_some() && !view.phase.is_finished() && view.moved_groups() > 0 {
         notes.push("The abort does not stop groups that have moved, or the groups that depend on them.".to_owned());
     }
     if view.phase.is_finished() && (!view.left_behind.is_empty() || view.groups.iter().any(|group| !group.transferred))
@@ -188,7 +146,8 @@ pub fn render_changes(before: Option<&SiteMoveView>, after: &SiteMoveView, style
         "" => format!("{} {}", group.run, group.state),
         detail => format!("{} {}: {detail}", group.run, group.state),
     };
-    let title = format!("{}: {} of site {} {} {}", after.id, kind(after.forced), after.from, style.arrow(), after.to);
+    let title =
+        format!("{}: {} of site {} {} {}", after.id, site_move_kind(after.forced), after.from, style.arrow(), after.to);
     let changed = after.groups.iter().map(describe).enumerate().filter(|(position, line)| {
         before.and_then(|view| view.groups.get(*position)).is_none_or(|group| describe(group) != *line)
     });
@@ -200,15 +159,14 @@ pub fn render_changes(before: Option<&SiteMoveView>, after: &SiteMoveView, style
 pub fn render_list(moves: &[SiteMoveView], style: &OutputStyle) -> String {
     let mut table = TextTable::new(&["SITE MOVE", "KIND", "TO", "STARTED", "BY", "STATE", "GROUPS MOVED"]);
     for view in moves {
-        let moved = view.groups.iter().filter(|group| group.transferred).count();
         table.row([
             (TextColor::Bold, view.id.to_string()),
-            (TextColor::Plain, kind(view.forced).to_owned()),
+            (TextColor::Plain, site_move_kind(view.forced).to_owned()),
             (TextColor::Plain, view.to.to_string()),
             (TextColor::Plain, time::format_datetime(view.started.when, &style.zone)),
             (TextColor::Plain, view.started.who.to_string()),
             (phase_color(view.phase), view.phase.as_str().to_owned()),
-            (TextColor::Plain, format!("{moved} of {}", view.groups.len() + view.left_behind.len())),
+            (TextColor::Plain, format!("{} of {}", view.moved_groups(), view.groups.len() + view.left_behind.len())),
         ]);
     }
     table.draw(style)

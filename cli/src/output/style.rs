@@ -1,5 +1,6 @@
 //! Output style: width, color, character set and time zone.
 
+pub use baton_model::view::{StatusGlyph, TextColor};
 use jiff::tz::TimeZone;
 
 /// Terminal output settings, passed to every renderer.
@@ -12,31 +13,6 @@ pub struct OutputStyle {
     pub unicode: bool,
     /// The user's time zone.
     pub zone: TimeZone,
-}
-
-/// The semantic color of a piece of text. Color only reinforces what a word or glyph already says.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TextColor {
-    Plain,
-    Bold,
-    Dim,
-    Good,
-    Bad,
-    /// Needs attention: waiting or unknown.
-    Warn,
-    Active,
-}
-
-/// The status character shown before a step or task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StatusGlyph {
-    Pending,
-    Running,
-    Waiting,
-    Done,
-    Skipped,
-    Failed,
-    Unknown,
 }
 
 impl OutputStyle {
@@ -69,6 +45,7 @@ impl OutputStyle {
             StatusGlyph::Skipped => (TextColor::Dim, '↷', '-'),
             StatusGlyph::Failed => (TextColor::Bad, '✘', 'x'),
             StatusGlyph::Unknown => (TextColor::Warn, '?', '?'),
+            StatusGlyph::Change => (TextColor::Active, '±', '~'),
         };
         (paint, if self.unicode { unicode } else { ascii })
     }

@@ -1,6 +1,6 @@
 //! Sanitizes, truncates and wraps text for terminal output.
 
-use serde_json::Value;
+pub use baton_encoding::{count, truncate};
 
 /// Replaces control characters, so that a host's output cannot manipulate the operator's terminal. Newlines and tabs
 /// are kept.
@@ -14,23 +14,9 @@ pub fn one_line(text: &str) -> String {
     printable(text).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Formats a value as it would be typed: strings have no quotes.
-pub fn format_unquoted(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
-
 /// Returns the width in characters. Wide (CJK) characters count as one, which is enough for host and service names.
 pub fn width(text: &str) -> usize {
     text.chars().count()
-}
-
-/// Truncates text to `width_max` characters, ending with an ellipsis.
-pub fn truncate(text: &str, width_max: usize, ellipsis: &str) -> String {
-    if width(text) <= width_max {
-        return text.to_owned();
-    }
-    let kept: String = text.chars().take(width_max.saturating_sub(width(ellipsis))).collect();
-    format!("{}{ellipsis}", kept.trim_end())
 }
 
 /// Wraps text at spaces to `width_max` characters. Existing newlines are kept.
@@ -72,11 +58,6 @@ pub fn hard_wrap(text: &str, width_max: usize) -> Vec<String> {
         lines.push(String::new());
     }
     lines
-}
-
-/// Formats a count with its noun, such as `3 hosts` or `1 host`.
-pub fn count(number: usize, noun: &str) -> String {
-    if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
 }
 
 #[cfg(test)]

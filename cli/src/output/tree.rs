@@ -9,12 +9,12 @@ use baton_model::{
 };
 
 use super::{
-    line::{StyledLine, draw_all},
+    line::{StyledLine, draw_all, paragraph},
     style::{OutputStyle, StatusGlyph, TextColor},
     text, time,
 };
 
-mod footer;
+pub(super) mod footer;
 
 /// Maximum number of tasks shown for a running step. Any further tasks appear only as a count.
 const TASKS_MAX: usize = 12;
@@ -90,11 +90,6 @@ pub(super) fn phase_paint(phase: &str, over: bool, waiting: bool) -> TextColor {
     }
 }
 
-/// Renders the footer below the steps.
-pub(super) fn footer_lines(view: &RunView, style: &OutputStyle) -> Vec<StyledLine> {
-    footer::lines(view, view.now, style)
-}
-
 struct RenderedStepLines {
     lines: Vec<StyledLine>,
     state: StepDisplayState,
@@ -125,35 +120,11 @@ impl StepTreeSection {
     }
 }
 
-pub(super) fn step_glyph(state: StepDisplayState) -> StatusGlyph {
-    match state {
-        StepDisplayState::Pending => StatusGlyph::Pending,
-        StepDisplayState::Running => StatusGlyph::Running,
-        StepDisplayState::Waiting => StatusGlyph::Waiting,
-        StepDisplayState::Done => StatusGlyph::Done,
-        StepDisplayState::Skipped => StatusGlyph::Skipped,
-        StepDisplayState::Failed => StatusGlyph::Failed,
-        StepDisplayState::Unknown => StatusGlyph::Unknown,
-    }
-}
-
-pub(super) fn task_glyph(state: TaskDisplayState) -> StatusGlyph {
-    match state {
-        TaskDisplayState::Pending => StatusGlyph::Pending,
-        TaskDisplayState::Dispatched | TaskDisplayState::Running | TaskDisplayState::Fencing => StatusGlyph::Running,
-        TaskDisplayState::Unchanged | TaskDisplayState::Changed => StatusGlyph::Done,
-        TaskDisplayState::Failed | TaskDisplayState::Refused => StatusGlyph::Failed,
-        TaskDisplayState::Unknown => StatusGlyph::Unknown,
-        TaskDisplayState::Skipped => StatusGlyph::Skipped,
-    }
-}
-
 /// Renders a step's line: glyph, ID, name and duration.
 pub(super) fn step_line(step: &StepView, now: Moment, id_width: usize, note: &str, style: &OutputStyle) -> StyledLine {
     // The spinner advances every 100 ms. A finished run has no spinner.
     let waits = !step.waits_for.is_empty();
-    let state = if waits { StatusGlyph::Waiting } else { step_glyph(step.state) };
-    let (sign_paint, sign) = style.glyph(state, now.0 / 100);
+    let (sign_paint, sign) = style.glyph(step.glyph(), now.0 / 100);
     let name_paint = match step.state {
         StepDisplayState::Pending if waits => TextColor::Bold,
         StepDisplayState::Pending | StepDisplayState::Skipped => TextColor::Dim,
@@ -195,7 +166,7 @@ fn step_lines(
     let note = match (step.note.as_str(), is_expanded) {
         ("", false) => collapsed_summary(step),
         ("", true) => String::new(),
-        (note, _) => note.to_owned(),
+        _ => step.format_note(),
     };
     let mut lines = vec![step_line(step, frame.now, id_width, &note, style)];
     if is_expanded {
@@ -248,9 +219,9 @@ pub(super) fn task_line(
     host_width: usize,
     style: &OutputStyle,
 ) -> StyledLine {
-    let (paint, sign) = style.glyph(task_glyph(task.state), now.0 / 100);
+    let (paint, sign) = style.glyph(task.state.glyph(), now.0 / 100);
     let text_color = match task.state {
-        TaskDisplayState::Failed | TaskDisplayState::Refused | TaskDisplayState::Unknown => paint,
+        state if state.is_unsuccessful() => paint,
         TaskDisplayState::Pending | TaskDisplayState::Skipped => TextColor::Dim,
         _ => TextColor::Plain,
     };
@@ -277,9 +248,7 @@ pub(super) fn task_error(task: &TaskView) -> Option<String> {
 
 /// Renders a task's error, wrapped to the screen width.
 pub(super) fn fault_lines(task: &TaskView, indent: usize, style: &OutputStyle) -> Vec<StyledLine> {
-    let fault = task_error(task).into_iter();
-    let wrapped = fault.flat_map(|fault| text::wrap(&fault, style.width.saturating_sub(indent + 1)));
-    wrapped.map(|line| StyledLine::new(indent).with(TextColor::Bad, line)).collect()
+    task_error(task).map_or_else(Vec::new, |fault| paragraph(&fault, indent, TextColor::Bad, style))
 }
 
 fn task_lines(step: &StepView, frame: &RunTreeRenderInput<'_>, indent: usize, style: &OutputStyle) -> Vec<StyledLine> {
@@ -287,10 +256,10 @@ fn task_lines(step: &StepView, frame: &RunTreeRenderInput<'_>, indent: usize, st
     // stable, so tasks in the same state stay in host order.
     let mut tasks: Vec<&TaskView> = step.tasks.iter().collect();
     if tasks.len() > TASKS_MAX {
-        tasks.sort_by_key(|task| match task_glyph(task.state) {
+        tasks.sort_by_key(|task| match task.state.glyph() {
             StatusGlyph::Failed | StatusGlyph::Unknown => 0,
             StatusGlyph::Running | StatusGlyph::Waiting => 1,
-            StatusGlyph::Pending | StatusGlyph::Skipped => 2,
+            StatusGlyph::Pending | StatusGlyph::Change | StatusGlyph::Skipped => 2,
             StatusGlyph::Done => 3,
         });
     }

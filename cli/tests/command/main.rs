@@ -8,6 +8,7 @@ mod clusters;
 mod help;
 mod messages;
 mod rendering;
+mod plan_text;
 mod signing;
 mod data_loss;
 mod prompts;

@@ -10,7 +10,7 @@ use baton_model::{
     outcome::Fault,
     plan::{ExecutionPlan, PlanStep, PlannedTask, StepCondition, UnreachableHostPolicy},
     runbook::collect_strings,
-    view::TaskDryRunResult,
+    view::{DryRunFailure, TaskDryRunResult},
 };
 
 /// Name prefixes of the actions that query a database server. A dry run cannot predict their results, because the run
@@ -25,8 +25,7 @@ pub fn failures_after_transfer(plan: &ExecutionPlan, observations: &[TaskDryRunR
         observations.iter().filter(move |observed| observed.step == step.id).filter_map(move |observed| {
             let fault = observed.fault.as_ref()?;
             let task = step.tasks().iter().find(|task| task.host == observed.host)?;
-            error_would_persist(plan, step, task, fault)
-                .then(|| format!("step {} \"{}\" on {}: {fault}", step.id, step.name, task.host))
+            error_would_persist(plan, step, task, fault).then(|| DryRunFailure { step, host: &task.host, fault }.halt())
         })
     });
     failures.collect()

@@ -8,13 +8,12 @@ use std::collections::{BTreeMap, HashMap};
 use baton_engine::{apply::check_data_loss_accepted, level::FeatureLevel};
 use baton_model::{
     data_loss::{DataLossAcceptance, DataLossEstimate},
-    error_code,
     expression::Expression,
     ids::{HostName, MemberName, StepId},
     outcome::Fault,
-    plan::{ExecutionPlan, PlanStep, StepCondition, StepOperation, UnreachableHostPolicy},
+    plan::{ExecutionPlan, PlanStep, StepCondition, StepOperation},
     runbook::{collect_strings, expressions_of},
-    view::TaskDryRunResult,
+    view::{DryRunFailure, TaskDryRunResult},
 };
 use serde_json::Value;
 
@@ -76,23 +75,8 @@ fn stray_character_warnings(inputs: &BTreeMap<String, Value>) -> impl Iterator<I
 
 /// Warnings to show the operator before the start.
 pub fn warnings(plan: &ExecutionPlan, observations: &[TaskDryRunResult]) -> Vec<String> {
-    let mut warnings: Vec<String> = stray_character_warnings(&plan.inputs).collect();
-    let steps = steps_by_id(plan);
-    for observed in observations {
-        let Some(fault) = observed.fault.as_ref().filter(|fault| fault.code != error_code::DEPENDS_ON_EARLIER_STEPS)
-        else {
-            continue;
-        };
-        let step = steps.get(&observed.step);
-        let name = step.map_or("", |step| step.name.as_str());
-        let effect = match step.map(|step| step.unreachable) {
-            Some(UnreachableHostPolicy::Skip) if fault.is_unreachable() => "would be skipped",
-            _ => "would fail now",
-        };
-        // The warning includes only the error code, because the full error is already shown next to its step.
-        warnings.push(format!("step {} \"{name}\" {effect} on {} ({})", observed.step, observed.host, fault.code));
-    }
-    warnings
+    let failures = DryRunFailure::list(plan, observations);
+    stray_character_warnings(&plan.inputs).chain(failures.iter().map(DryRunFailure::warning)).collect()
 }
 
 /// Builds the error for a plan that has changed since it was shown to the operator. `shown` is `None` if the earlier

@@ -1,6 +1,7 @@
 //! Lists the `baton` commands that an operator can currently give for a run (such as retry, skip and abort), and their
 //! effects. The engine accepts each command exactly as shown, if the operator has permission.
 
+use baton_encoding::shell_quote;
 use baton_engine::{
     level::FeatureLevel,
     progress::{self, RunBlocker},
@@ -165,12 +166,6 @@ fn command_view(
         role: "operator".to_owned(),
         refused: None,
     }
-}
-
-/// Quotes the text for a shell, which would expand `5[edb]` as a glob.
-fn shell_quote(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '/' | ':' | '@');
-    if text.chars().all(is_plain) { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 #[cfg(test)]

@@ -8,4 +8,4 @@ mod text;
 
 pub use decode::{REMEDY, TextDecodingError, decode, normalize_line_endings};
 pub use lookalike::{find_stray_character, hint_for_message, name_of, remedy};
-pub use text::{join_truncated, to_hex, truncate_bytes, truncate_chars, truncate_list};
+pub use text::{count, join_truncated, shell_quote, to_hex, truncate, truncate_bytes, truncate_chars, truncate_list};

@@ -1,4 +1,4 @@
-//! Formats bytes as hexadecimal, and shortens text and lists for messages.
+//! Formats bytes as hexadecimal, and counts, quotes and shortens text for messages.
 //!
 //! The engine stores these results in the replicated state, so their format must not change.
 
@@ -35,4 +35,24 @@ pub fn truncate_list(mut items: Vec<String>, items_max: usize) -> Vec<String> {
         items.push(format!("{more} more"));
     }
     items
+}
+
+/// Truncates text to `width_max` characters, including the ellipsis.
+pub fn truncate(text: &str, width_max: usize, ellipsis: &str) -> String {
+    if text.chars().nth(width_max).is_none() {
+        return text.to_owned();
+    }
+    let kept: String = text.chars().take(width_max.saturating_sub(ellipsis.chars().count())).collect();
+    format!("{}{ellipsis}", kept.trim_end())
+}
+
+/// Formats a count with its noun, such as `3 hosts` or `1 host`.
+pub fn count(number: usize, noun: &str) -> String {
+    if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
+}
+
+/// Quotes a word of a suggested command, because a shell would expand `5[edb]` as a glob.
+pub fn shell_quote(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-/:@=,".contains(c);
+    if text.chars().all(is_plain) { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

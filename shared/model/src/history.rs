@@ -18,6 +18,10 @@ pub enum HistoryLineKind<'a> {
     MembershipChange {
         request: &'a str,
     },
+    /// A step or task was skipped, because this `when` expression was false.
+    FalseCondition {
+        expression: &'a str,
+    },
     Other,
 }
 
@@ -33,6 +37,8 @@ pub fn classify(line: &str) -> HistoryLineKind<'_> {
         HistoryLineKind::StartedAsScheduled
     } else if let Some(request) = line.strip_prefix("change members: what ") {
         HistoryLineKind::MembershipChange { request }
+    } else if let Some(expression) = line.strip_prefix("when: ").and_then(|rest| rest.strip_suffix(" is false")) {
+        HistoryLineKind::FalseCondition { expression }
     } else if line.split_once(' ').is_some_and(|(_, rest)| rest.starts_with("is primary")) {
         HistoryLineKind::NewPrimary
     } else {

@@ -30,7 +30,12 @@ mod self_healing;
 mod site;
 mod endpoint;
 mod run_summary;
+mod line;
+mod condition;
+mod plan_text;
+mod run_waits;
 
+pub use display::{UNKNOWN_OUTCOME_ADVICE, describe_options, format_unquoted};
 pub use endpoint::{ClientEndpointKind, ClientEndpointView};
 pub use files::{GroupFilesView, StoredFileView};
 pub use group::{
@@ -39,16 +44,19 @@ pub use group::{
     MemberView, RollbackRecord, RunbookReadinessView, RunbookView, ScheduledRunView, SkippedHostView,
     UnexpectedPrimaryView,
 };
+pub use line::{StatusGlyph, TextColor, TextLine};
 pub use notifications::{
     AppliedNotificationConfig, ExternalMonitorHeartbeatView, FailingNotificationChannelView,
     LastNotificationDeliveryView, NotificationChannelView, NotificationTestResultView, NotificationsView,
 };
+pub use plan_text::{DryRunFailure, PlanStepText, PlanText, describe_stdin};
 pub use quarter::{GroupQuarterlyStats, LongestOutage, QuarterlyReportView};
 pub use run_summary::{RoleTransferView, RunTriggerKind};
+pub use run_waits::RunWaitText;
 pub use self_healing::{GroupReplicationView, RepairAttemptsView, RepairView};
 pub use site::{
     GateKind, GateView, SiteMoveGroupView, SiteMovePhase, SiteMoveView, SitePlanGroupView, SitePlanView,
-    site_blocked_error,
+    site_blocked_error, site_move_kind,
 };
 
 /// A plan together with the dry-run results from its hosts.

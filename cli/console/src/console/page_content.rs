@@ -18,7 +18,6 @@ use crate::{
     page::{self, PageBody, PageRenderContext},
     query::PageQuery,
     route::LivePageRoute,
-    status::is_halted,
 };
 
 /// A run's page needs only the host roles and objectives of its group, which rarely change.
@@ -42,7 +41,7 @@ impl WebConsole {
             }
             LivePageRoute::Group(group) => {
                 let (view, runs) = (backend.group(group).await?, backend.runs(Some(group)).await?);
-                let halted = view.open_run.as_ref().filter(|run| is_halted(run)).map(|run| &run.id);
+                let halted = view.open_run.as_ref().filter(|run| run.is_halted()).map(|run| &run.id);
                 page::group::render(&view, &runs, self.optional_run(halted).await?.as_ref(), context)
             }
             LivePageRoute::Run(run) => {

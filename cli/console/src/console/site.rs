@@ -7,7 +7,11 @@ use axum::{
     http::StatusCode,
     response::{Html, IntoResponse, Redirect, Response},
 };
-use baton_model::{ids::SiteMoveId, outcome::Fault, view::GroupView};
+use baton_model::{
+    ids::SiteMoveId,
+    outcome::Fault,
+    view::{GroupView, site_move_kind},
+};
 
 use super::{WebConsole, field, http_status, is_unavailable, lock, read_pages::download};
 use crate::{
@@ -15,7 +19,7 @@ use crate::{
     query::PageQuery,
     route::LivePageRoute,
     run_commands::{RunControlCommand, parse_form},
-    site_requests::{DisplayedSitePlan, build_site_request, group_request, kind_name},
+    site_requests::{DisplayedSitePlan, build_site_request, group_request},
 };
 
 fn parse_id(id: &str) -> Option<SiteMoveId> {
@@ -100,7 +104,7 @@ pub(super) async fn report(
 fn without_foreign_inputs(query: PageQuery, group: &GroupView) -> PageQuery {
     let request = group_request(&query, group.name.as_str());
     let chosen =
-        if request.runbook.is_empty() { kind_name(build_site_request(&query).forced) } else { &request.runbook };
+        if request.runbook.is_empty() { site_move_kind(build_site_request(&query).forced) } else { &request.runbook };
     let Some(runbook) = group.runbooks.iter().find(|runbook| runbook.name.as_str() == chosen) else { return query };
     let foreign =
         request.inputs.keys().filter(|name| !runbook.inputs.contains_key(*name) && !runbook.asks.contains(name));

@@ -13,7 +13,7 @@ use super::{
     axis::{Interval, TimeAxis},
     diamond, percent,
 };
-use crate::{run_facts::drawn_outage_start, status::has_succeeded};
+use crate::run_facts::drawn_outage_start;
 
 const HEIGHT: i32 = 64;
 /// The length of every phase in a chart that shows only the order.
@@ -67,7 +67,7 @@ impl<'a> SiteChart<'a> {
 
     /// Applies the order of a site move to the phases of each group's last run. `runs` is sorted newest first.
     pub fn estimate(plan: &'a SitePlanView, runs: &[RunSummary]) -> Self {
-        let succeeded = runs.iter().rev().filter(|run| has_succeeded(run) && run.transfer.is_some());
+        let succeeded = runs.iter().rev().filter(|run| run.has_succeeded() && run.transfer.is_some());
         let last_runs: BTreeMap<_, _> = succeeded.map(|run| ((&run.group, &run.runbook), run)).collect();
         let last = |group: &SitePlanGroupView| {
             Some(GroupPhases::of_run(last_runs.get(&(&group.group, &group.preview.plan.runbook))?, Moment(0)))

@@ -12,7 +12,7 @@ use super::{CHARACTER_WIDTH, axis::TimeAxis, diamond, fit, percent, text, time_l
 use crate::{
     format,
     run_facts::{RunFacts, drawn_outage_start, failed_step},
-    status::{Tone, is_halted},
+    status::Tone,
 };
 
 mod lanes;
@@ -206,7 +206,7 @@ impl Timeline<'_> {
             links.step.is_some_and(|own| own.id == step.id)
                 && links.host.map_or("", HostName::as_str) == lane.query.get("host")
         });
-        let halts = is_halted(&run.summary)
+        let halts = run.summary.is_halted()
             && bar.tone.problem().is_some()
             && failed_step(run).is_some_and(|own| own.id == step.id);
         let later = lane

@@ -8,11 +8,7 @@ use baton_model::{
 use maud::{Markup, html};
 
 use super::{PageRenderContext, widgets};
-use crate::{
-    plan_requests::plan_page_for_command,
-    run_facts::failed_step,
-    status::{Status, is_halted, is_unsuccessful},
-};
+use crate::{plan_requests::plan_page_for_command, run_facts::failed_step, status::Status};
 
 /// Further alerts are collapsed.
 const EXPANDED_MAX: usize = 5;
@@ -65,8 +61,8 @@ impl AlertList<'_> {
 }
 
 fn describe_failure(run: &RunView) -> Option<String> {
-    let step = failed_step(run).filter(|_| is_halted(&run.summary))?;
-    let task = step.tasks.iter().find(|task| is_unsuccessful(task.state))?;
+    let step = failed_step(run).filter(|_| run.summary.is_halted())?;
+    let task = step.tasks.iter().find(|task| task.state.is_unsuccessful())?;
     Some(format!(
         "Step {} of {} on {}: {}.",
         step.id,

@@ -15,15 +15,12 @@ use baton_model::{
 use maud::{Markup, html};
 
 use super::{PageBody, PageRenderContext, Tab, widgets};
-use crate::{
-    format,
-    status::{Status, has_succeeded},
-};
+use crate::{format, status::Status};
 
 /// Renders the drills page. `runs` must be sorted newest first.
 pub fn render(groups: &[GroupView], runs: &[RunSummary], now: Moment, context: &PageRenderContext) -> PageBody {
     let mut last: HashMap<(&GroupName, &RunbookName), &RunSummary> = HashMap::new();
-    for run in runs.iter().filter(|run| has_succeeded(run)) {
+    for run in runs.iter().filter(|run| run.has_succeeded()) {
         last.entry((&run.group, &run.runbook)).or_insert(run);
     }
     let mut rows = Vec::new();

@@ -7,7 +7,7 @@ use baton_model::{
     outcome::Fault,
     plan::RunbookKind,
     time::{Moment, display},
-    view::{GroupView, PlanView, RunbookView},
+    view::{GroupView, PlanView, RunbookView, TextColor},
 };
 use baton_platform::identity::OperatorRole;
 use baton_proto::v1::PlanRequest;
@@ -93,7 +93,11 @@ fn render_head(params: &PlanPageParams, view: Option<&PlanView>, context: &PageR
             }
         }
         (Status::new(Tone::Info, Icon::Note, "Plan").badge())
-        @if runbook.kind == RunbookKind::Forced { (Status::critical("Forced").badge()) }
+        @if runbook.kind == RunbookKind::Forced {
+            @let (color, kind) = view.map_or((TextColor::Bad, "forced"), PlanView::describe_kind);
+            @let status = if color == TextColor::Bad { Status::critical } else { Status::warning };
+            (status(capitalize(kind)).badge())
+        }
     };
     let subtitle = html! {
         @if !runbook.description.is_empty() { (runbook.description) " · " }
@@ -149,28 +153,14 @@ pub(super) fn render_point(status: &Status, content: Markup) -> Markup {
 
 /// Renders the plan's risks as list items.
 pub(super) fn render_warnings(view: &PlanView) -> Markup {
-    let (plan, group) = (&view.plan, &view.plan.group);
-    let overwritten = plan.overwritten_data().into_iter();
-    let overwritten = overwritten.map(|data| format!("Step {} can replace the data of {}.", data.step.id, data.owner));
-    let is_blocker = |warning: &String| view.blockers.iter().any(|blocker| warning.ends_with(&blocker.to_string()));
-    let lists: [(Status, Vec<String>); 4] = [
-        (
-            Status::critical(format!("{group} would halt after the role has moved, with no rollback")),
-            view.fails_after_move.clone(),
-        ),
-        (Status::critical(format!("This OVERWRITES DATA in {group}")), overwritten.collect()),
-        (
-            Status::warning(format!("Overridden safety checks of {group}")),
-            plan.overrides.iter().map(|(guard, reason)| format!("{guard}: {reason}")).collect(),
-        ),
-        (
-            Status::warning(format!("Warnings for {group}")),
-            view.warnings.iter().filter(|warning| !is_blocker(warning)).cloned().collect(),
-        ),
-    ];
+    let group = &view.plan.group;
     html! {
-        @for (status, lines) in lists {
-            @if !lines.is_empty() { (render_point(&status, html! { @for line in lines { p { (line) } } })) }
+        @for risks in view.risks().chunk_by(|risk, next| risk.color == next.color) {
+            @let status = match risks[0].color {
+                TextColor::Bad => Status::critical(format!("Risks for {group}")),
+                _ => Status::warning(format!("Warnings for {group}")),
+            };
+            (render_point(&status, html! { @for risk in risks { p { (risk.text) } } }))
         }
     }
 }

@@ -9,7 +9,7 @@ use baton_model::{
     author::{ChangeActor, ChangeAuthor},
     plan::RunbookKind,
     time::{Moment, display},
-    view::{GroupView, RunView, SiteMoveView, TaskView},
+    view::{GroupView, RunView, SiteMoveView, TaskView, site_move_kind},
 };
 use jiff::tz::TimeZone;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
@@ -29,7 +29,7 @@ pub fn render_document(run: &RunView, group: &GroupView, zone: &TimeZone) -> Str
 /// Renders the report of a site move: a summary, and then the report of each run that has not been pruned.
 pub fn render_site_document(site_move: &SiteMoveView, runs: &[(RunView, GroupView)], zone: &TimeZone) -> String {
     let SiteMoveView { started, from, to, .. } = site_move;
-    let kind = if site_move.forced { "Failover" } else { "Switchover" };
+    let kind = format::capitalize(site_move_kind(site_move.forced));
     let title = html! { h1 { (kind) " of site " (from) " to " (to) ": " (site_move.phase.as_str()) } };
     let body = html! {
         (widgets::page_head(&[], title, render_request(started, site_move.ended, &started.why, zone), html! {}))
@@ -174,7 +174,7 @@ fn render_steps(facts: &RunFacts) -> Markup {
                 thead { tr { th { "Step" } th { "Hosts" } th { "Result" } th.right { "Duration" } } }
                 @for step in &facts.run.steps {
                     tr.transfer[facts.is_transfer(step)] {
-                        td.full { span.muted { (step.id) } " " (facts.step_name(step)) small { (step.note) } }
+                        td.full { span.muted { (step.id) } " " (facts.step_name(step)) small { (step.format_note()) } }
                         td.full { (join_truncated(step.tasks.iter().map(host), HOSTS_MAX)) }
                         td { (Status::of_step(step)) }
                         td.right {

@@ -2,7 +2,7 @@
 
 use baton_model::{
     plan::RunbookKind,
-    view::{GroupView, RunView},
+    view::{GroupView, RunView, describe_options},
 };
 use maud::{Markup, html};
 
@@ -12,7 +12,7 @@ use crate::{
     format::capitalize,
     query::PageQuery,
     run_facts::RunFacts,
-    status::{Status, is_halted},
+    status::Status,
 };
 
 pub(super) mod figures;
@@ -42,13 +42,11 @@ pub fn render(view: &RunView, group: Option<&GroupView>, query: &PageQuery, cont
 
 pub fn title(view: &RunView) -> String {
     let summary = &view.summary;
-    let status = match summary.state() {
-        phase if summary.over => phase.to_owned(),
-        "running" if summary.waiting => "is waiting for an operator".to_owned(),
-        "running" if !summary.why.is_empty() => "is waiting".to_owned(),
-        phase => format!("is {phase}"),
-    };
-    format!("{} {status}", summary.id)
+    match summary.state() {
+        "running" if summary.waiting => format!("{} is waiting for an operator", summary.id),
+        "running" if !summary.why.is_empty() => format!("{} is waiting", summary.id),
+        _ => summary.describe_state(),
+    }
 }
 
 /// Whether the run is blocked and an operator command could unblock it.
@@ -80,7 +78,7 @@ fn render_head(view: &RunView, context: &PageRenderContext) -> Markup {
             a.button href={ (url) "/report" } { "Report" }
             @if run.waiting {
                 a.button.primary href={ (url) "#selected" } {
-                    @if is_halted(run) { "Go to failed step" } @else { "Go to commands" }
+                    @if run.is_halted() { "Go to failed step" } @else { "Go to commands" }
                 }
             }
         }
@@ -94,10 +92,7 @@ fn render_request(view: &RunView) -> Markup {
             header { h2 { "Request" } }
             dl.body.facts.listed {
                 dt { "Plan" } dd { code { (view.digest.short()) } ", from epoch " (view.epoch) }
-                @for (name, value) in &view.inputs {
-                    dt { "Input" } dd { (name) " = " @if let Some(text) = value.as_str() { (text) } @else { (value) } }
-                }
-                @for (guard, reason) in &view.overrides { dt { "Override" } dd { (guard) ": " (reason) } }
+                @for (name, value) in describe_options(&view.inputs, &view.overrides) { dt { (capitalize(name)) } dd { (value) } }
                 @if let Some(loss) = &view.accepted_loss {
                     dt { "Data loss" }
                     dd {

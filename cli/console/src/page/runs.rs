@@ -13,7 +13,7 @@ use super::{PageBody, PageRenderContext, Tab, widgets};
 use crate::{
     format,
     query::PageQuery,
-    status::{Icon, Status, has_succeeded},
+    status::{Icon, Status},
 };
 
 const STATES: [(&str, &str); 4] = [
@@ -37,7 +37,7 @@ const DETAIL_CHARACTERS_MAX: usize = 70;
 pub fn render(runs: &[RunSummary], query: &PageQuery, now: Moment, context: &PageRenderContext) -> PageBody {
     let is_routine = |run: &&RunSummary| {
         trigger(run) == RunTriggerKind::AutomaticRepair
-            && has_succeeded(run)
+            && run.has_succeeded()
             && !query.has("repairs")
             && !query.has("trigger")
     };
@@ -99,7 +99,7 @@ fn matches(run: &RunSummary, query: &PageQuery, now: Moment) -> bool {
     let state = match (run.over, run.waiting) {
         (false, true) => "attention",
         (false, false) => "running",
-        (true, _) if has_succeeded(run) => "succeeded",
+        (true, _) if run.has_succeeded() => "succeeded",
         (true, _) => "failed",
     };
     let values = [

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use baton_encoding::join_truncated;
 use baton_model::{
     ids::GroupName,
-    view::{AvailableRunCommandView, SiteMoveGroupView, SiteMoveView},
+    view::{AvailableRunCommandView, SiteMoveGroupView, SiteMoveView, site_move_kind},
 };
 use baton_platform::identity::OperatorRole;
 use maud::{Markup, html};
@@ -18,7 +18,6 @@ use crate::{
     },
     format,
     run_commands::RunControlCommand,
-    site_requests::kind_name,
     status::{Icon, Status, Tone},
 };
 
@@ -43,13 +42,13 @@ pub fn render(view: &SiteMoveView, context: &PageRenderContext) -> PageBody {
         ("chart", render_chart(&chart, "State", rows)),
         ("commands", render_commands(view, context)),
     ];
-    let is_waiting = view.groups.iter().filter_map(|group| group.summary.as_ref()).any(|run| run.waiting);
+    let is_waiting = view.open_runs().any(|run| run.waiting);
     PageBody::new(Tab::Runs, format!("{} {}", view.id, view.phase.as_str()), view.now, parts).with_form(is_waiting)
 }
 
 fn render_head(view: &SiteMoveView, context: &PageRenderContext) -> Markup {
     let title = html! {
-        h1 { "Site " (kind_name(view.forced)) ": " (view.from) " → " (view.to) } (Status::of_site_move(view.phase).badge())
+        h1 { "Site " (site_move_kind(view.forced)) ": " (view.from) " → " (view.to) } (Status::of_site_move(view.phase).badge())
     };
     let subtitle = html! {
         b { (view.id) }
@@ -63,10 +62,9 @@ fn render_head(view: &SiteMoveView, context: &PageRenderContext) -> Markup {
 }
 
 fn render_figures(view: &SiteMoveView, context: &PageRenderContext) -> Markup {
-    let moved = view.groups.iter().filter(|group| group.transferred).count();
+    let moved = view.moved_groups();
     let longest = view.groups.iter().filter_map(|own| Some((own.outage?.max_duration(view.now), &own.group))).max();
-    let waiting: Vec<_> =
-        view.groups.iter().filter_map(|group| group.summary.as_ref()).filter(|run| run.waiting).collect();
+    let waiting: Vec<_> = view.open_runs().filter(|run| run.waiting).collect();
     html! {
         dl.card.figures {
             div {
@@ -192,7 +190,7 @@ fn offer_abort(view: &SiteMoveView) -> AvailableRunCommandView {
 }
 
 pub fn abort_confirmation(view: &SiteMoveView) -> Confirmation {
-    let moved = view.groups.iter().filter(|group| group.transferred).count();
+    let moved = view.moved_groups();
     Confirmation {
         subject: view.id.to_string(),
         path: view.id.to_string(),
@@ -209,11 +207,7 @@ fn render_commands(view: &SiteMoveView, context: &PageRenderContext) -> Markup {
     if view.phase.is_finished() {
         return Markup::default();
     }
-    let is_paused = view
-        .groups
-        .iter()
-        .filter_map(|group| group.summary.as_ref())
-        .any(|run| !run.over && run.pause_before.is_some());
+    let is_paused = view.is_paused();
     let first = match is_paused {
         true => offer(view, "resume", "end the pause of every run"),
         false => offer(view, "pause", "hold every run before its next step; stopped services stay down"),

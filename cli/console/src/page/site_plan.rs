@@ -5,7 +5,7 @@ use baton_model::{
     error_code,
     ids::GroupName,
     outcome::Fault,
-    view::{GroupView, RunSummary, SitePlanGroupView, SitePlanView, SystemStatusView},
+    view::{GroupView, RunSummary, SitePlanGroupView, SitePlanView, SystemStatusView, site_move_kind},
 };
 use maud::{Markup, html};
 
@@ -18,7 +18,7 @@ use crate::{
     diagram::site_chart::SiteChart,
     format, health,
     query::PageQuery,
-    site_requests::{DisplayedSitePlan, kind_name},
+    site_requests::DisplayedSitePlan,
     status::{Icon, Status, Tone},
 };
 
@@ -43,7 +43,7 @@ impl SitePlanPage<'_> {
         let (now, view) = (self.status.cluster.now, self.plan.map(|plan| &plan.view));
         let title = view.map_or_else(
             || "Move site".to_owned(),
-            |view| format!("Site {}: {} → {}", kind_name(view.forced), view.from, view.to),
+            |view| format!("Site {}: {} → {}", site_move_kind(view.forced), view.from, view.to),
         );
         let heading =
             html! { h1 { (title) } @if view.is_some() { (Status::new(Tone::Info, Icon::Note, "Plan").badge()) } };
@@ -132,8 +132,6 @@ impl SitePlanPage<'_> {
     }
 
     fn render_notes(&self, view: &SitePlanView, context: &PageRenderContext) -> Markup {
-        let note =
-            |title: &str, text: &str| render_point(&Status::new(Tone::Idle, Icon::Note, title), html! { p { (text) } });
         let healthy = view
             .groups
             .iter()
@@ -160,8 +158,7 @@ impl SitePlanPage<'_> {
                         (render_point(&Status::warning("Warnings for the site"), html! { @for warning in &view.warnings { p { (warning) } } }))
                     }
                     @for group in &view.groups { (plan::render_warnings(&group.preview)) }
-                    (note("Automatic failover is suspended during the move", "This applies to each group until its run ends."))
-                    (note("Groups that have moved are not rolled back", "If a run halts, the groups that depend on it wait."))
+                    (render_point(&Status::new(Tone::Idle, Icon::Note, "Groups that have moved are not rolled back"), html! { p { "If a run halts, the groups that depend on it wait." } }))
                 }
             }
         }
@@ -185,8 +182,7 @@ fn render_figures(view: &SitePlanView, chart: &SiteChart) -> Markup {
     let late = downtimes.clone().filter(|(downtime, own)| own.rto.is_some_and(|rto| *downtime > rto));
     let late = join_truncated(late.map(|(_, own)| &own.group), NAMES_MAX);
     let (measured, longest) = (downtimes.clone().count(), downtimes.max_by_key(|(downtime, _)| *downtime));
-    let at_risk = view.groups.iter().filter(|own| own.preview.needs_acceptance() || own.preview.plan.may_lose_writes());
-    let at_risk = join_truncated(at_risk.map(|own| &own.group), NAMES_MAX);
+    let at_risk = view.describe_groups_losing_data();
     html! {
         dl.card.figures {
             div {

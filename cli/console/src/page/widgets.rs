@@ -1,12 +1,22 @@
 //! Small pieces of markup that several pages share.
 
-use baton_model::{outcome::Fault, time::Moment, time::TimeSpan, view::ChangeHistoryEntry};
+use baton_model::{
+    outcome::Fault,
+    time::Moment,
+    time::TimeSpan,
+    view::{ChangeHistoryEntry, TextLine},
+};
 use maud::{Markup, html};
 
 use super::PageRenderContext;
-use crate::{error_catalogue, format, query::PageQuery};
+use crate::{
+    error_catalogue, format,
+    query::PageQuery,
+    status::{Status, Tone},
+};
 
 const ROWS_PER_PAGE: usize = 50;
+const EXPANDED_HOSTS_MAX: usize = 12;
 
 /// `crumbs` holds the URL and the name of each page above this one.
 pub fn page_head(crumbs: &[(String, &str)], title: Markup, subtitle: Markup, actions: Markup) -> Markup {
@@ -32,6 +42,27 @@ pub fn plain_head(title: &str, subtitle: &str) -> Markup {
 pub fn command(line: &str) -> Markup {
     html! {
         code.command { @for (number, word) in line.split(' ').enumerate() { @if number > 0 { " " } span { (word) } } }
+    }
+}
+
+pub fn text_lines(lines: &[TextLine]) -> Markup {
+    html! {
+        @for TextLine { color, glyph, hosts, text, block } in lines {
+            div.result {
+                @if hosts.len() > EXPANDED_HOSTS_MAX { details { summary { (hosts.len()) " hosts" } (hosts.join(", ")) } }
+                @else if !hosts.is_empty() { span { (hosts.join(", ")) } }
+                div {
+                    p class=[Tone::of_color(*color).map(|tone| format!("toned {}", tone.class()))] {
+                        // The text says what the icon shows.
+                        @if let Some(status) = glyph.map(Status::of_glyph) { span.toned.(status.tone) { (status.icon) } " " }
+                        (text)
+                    }
+                    @if !block.is_empty() {
+                        pre.diff { @for (color, line) in block { span class=[Tone::of_color(*color)] { (line) } } }
+                    }
+                }
+            }
+        }
     }
 }
 

@@ -367,12 +367,18 @@ fn run_page_says_when_run_is_aborting_or_step_outcome_is_unknown() {
 #[test]
 fn waiting_run_page_shows_reason_and_remaining_time() {
     for (view, expected) in [
-        (documents::waiting(), "Step p1 asks: Log off all agents from the system. Is nobody working any more?"),
+        (
+            documents::waiting(),
+            "Step p1 is waiting for an operator: Log off all agents from the system. Is nobody working any more?",
+        ),
         (
             documents::transfer_blocked(),
-            "db3: out of reach, and may serve until its lease has certainly run out, for 12 s more",
+            "db3: out of reach, and may serve until its lease has certainly run out: 12 s more",
         ),
-        (documents::agent_disconnected(), "Step 2 waits for db2: its agent is not connected, for 1 min more"),
+        (
+            documents::agent_disconnected(),
+            "Step 2 waits for db2: its agent is not connected since 03:00:20. Check that baton-agent is running; the outcome becomes unknown in 1 min",
+        ),
         (documents::waiting_for_window(), "Step 2 waits for window maintenance, which opens 2026-11-22 01:00 UTC"),
     ] {
         let page = render_run(&view, &page_context(OperatorRole::Operator));

@@ -3,8 +3,8 @@
 use axum::http::{StatusCode, header};
 use baton_model::{
     ids::Epoch,
-    outcome::Fault,
-    plan::{RunbookKind, StepOperation},
+    outcome::{DryRunObservation, Fault},
+    plan::{RunbookKind, StepFailurePolicy, StepOperation},
     view::RunbookView,
 };
 use baton_platform::identity::OperatorRole;
@@ -31,10 +31,10 @@ async fn plan_page_passes_form_options_to_planner_and_shows_plan() {
     for expected in [
         "Switchover of pom: db1 → db2\n",
         "\npom-17 is halted: no other run can start in pom until it finishes\n",
-        "db2\n[change] file.properties: would change\n--- /etc/fdb.properties",
-        "db1\n[crit] service.stop: could not be checked: host db1 is out of reach. Start its agent.\n",
+        "db2\n[change] would change:\n--- /etc/fdb.properties",
+        "db1\n[crit] could not be checked: BTN-0140 host db1 is out of reach. Start its agent.\n",
         "[skipped] skipped: does not apply (input.copy_database is false)\n",
-        "Point of no return: db2 becomes primary, in epoch 5\n",
+        "point of no return: db2 becomes primary, epoch 5\n",
         ", shown to ben at 20",
         "db2 becomes primary of pom instead of db1; clients of db1 are cut off.\n",
         "baton switchover pom --to db1 --input mode=fast --override window=tonight --reason …",
@@ -48,6 +48,30 @@ async fn plan_page_passes_form_options_to_planner_and_shows_plan() {
         (plan.inputs.len(), plan.inputs["mode"].as_str(), plan.overrides["window"].as_str()),
         (1, "fast", "tonight")
     );
+}
+
+#[tokio::test]
+async fn plan_page_shows_stdin_parallelism_retries_and_rollback() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    {
+        let view = &mut browser.backend.0.lock().unwrap().plan;
+        view.observations[3].observation = Some(DryRunObservation::Differs { change: "POM is <b>active".into() });
+        let step = &mut view.plan.stages[2].steps[1];
+        (step.parallel, step.on_failure) = (Some(2), StepFailurePolicy::Rollback);
+        let StepOperation::Act { tasks } = &mut step.work else { panic!("the step runs an action") };
+        tasks[0].action = "exec.check".into();
+        tasks[0].params = serde_json::json!({ "stdin": "STOP SLAVE;\nSELECT '<script>';" });
+    }
+    let page = browser.get(&format!("{base}/group/pom/plan/switchover")).await.expect(StatusCode::OK).body;
+    let expected = [
+        "standard input:\nSTOP SLAVE; SELECT '<script>';\n",
+        "in parallel with the rest of its block",
+        "2 at a time",
+        "up to 3 attempts",
+        "rolls back on failure",
+        "this step fails if it stays unmet: POM is <b>active",
+    ];
+    text::assert_contains(&text::extract_text(&page), &expected);
 }
 
 #[tokio::test]
@@ -187,7 +211,7 @@ async fn plan_page_marks_steps_that_overwrite_data() {
     }
     text::assert_contains(
         &browser.get(&url).await.body,
-        &[">OVERWRITES DATA<", "can replace the data of db1", "button danger"],
+        &[">OVERWRITES DATA<", "OVERWRITES DATA: db2 becomes primary", "button danger"],
     );
 }
 

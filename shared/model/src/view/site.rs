@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use baton_encoding::join_truncated;
+use baton_encoding::{count, join_truncated};
 use serde::{Deserialize, Serialize};
 
 use super::{PlanView, RunSummary};
@@ -14,6 +14,13 @@ use crate::{
     outcome::Fault,
     time::{Moment, TimeSpan},
 };
+
+const LISTED_NAMES_MAX: usize = 4;
+
+/// The kind of a site move, which is also the name of its command and its default runbook.
+pub fn site_move_kind(forced: bool) -> &'static str {
+    if forced { "failover" } else { "switchover" }
+}
 
 /// The output of `baton plan --from SITE --to SITE`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -42,6 +49,33 @@ impl SitePlanView {
     pub fn start_blocker(&self) -> Option<Fault> {
         site_blocked_error(&self.from, &self.blocked).filter(|_| !self.forced || self.groups.is_empty())
     }
+
+    /// Names the groups that may lose data. Empty if there are none.
+    pub fn describe_groups_losing_data(&self) -> String {
+        let groups = self.groups.iter().filter(|group| group.may_lose_data());
+        join_truncated(groups.map(|group| &group.group), LISTED_NAMES_MAX)
+    }
+
+    /// The sentences that an operator confirms.
+    pub fn summarize(&self) -> String {
+        let Self { from, to, groups, .. } = self;
+        let blocked = join_truncated(self.blocked.keys(), LISTED_NAMES_MAX);
+        if self.start_blocker().is_some() {
+            return format!("The {} cannot start, because {blocked} cannot move.", site_move_kind(self.forced));
+        }
+        if groups.is_empty() {
+            return format!("No group is left to move from {from}.");
+        }
+        let mut summary = format!("{} will move from {from} to {to}.", count(groups.len(), "group"));
+        let at_risk = self.describe_groups_losing_data();
+        if !at_risk.is_empty() {
+            summary += &format!(" Data may be lost in {at_risk}.");
+        }
+        if !blocked.is_empty() {
+            summary += &format!(" Left behind: {blocked}.");
+        }
+        summary + " A group does not fail over automatically until its run has ended."
+    }
 }
 
 /// Builds the error for a site move with groups that cannot move. Returns `None` if there are none.
@@ -49,7 +83,7 @@ pub fn site_blocked_error(from: &SiteName, blocked: &BTreeMap<GroupName, Fault>)
     let mut causes = Vec::from_iter(blocked);
     causes.sort_by_key(|(_, cause)| cause.code == error_code::DEPENDENCY_CANNOT_MOVE);
     let causes = causes.into_iter().map(|(group, cause)| format!("{group} ({})", cause.message.trim_end_matches('.')));
-    let message = format!("these groups cannot leave site {from}: {}.", join_truncated(causes, 4));
+    let message = format!("these groups cannot leave site {from}: {}.", join_truncated(causes, LISTED_NAMES_MAX));
     let remedy = "Nothing was started. Fix the causes, or exclude the groups with --except GROUP.";
     (!blocked.is_empty()).then(|| Fault::new("BTN-0272", message, remedy))
 }
@@ -67,6 +101,12 @@ pub struct SitePlanGroupView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rto: Option<TimeSpan>,
     pub preview: PlanView,
+}
+
+impl SitePlanGroupView {
+    pub fn may_lose_data(&self) -> bool {
+        self.preview.needs_acceptance() || self.preview.plan.may_lose_writes()
+    }
 }
 
 /// The output of `baton show` and `baton watch` for a site move.
@@ -90,6 +130,20 @@ pub struct SiteMoveView {
     /// Set if the access file does not allow the caller to pause, resume or abort the move. Holds the reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
+}
+
+impl SiteMoveView {
+    pub fn moved_groups(&self) -> usize {
+        self.groups.iter().filter(|group| group.transferred).count()
+    }
+
+    pub fn open_runs(&self) -> impl Iterator<Item = &RunSummary> {
+        self.groups.iter().filter_map(|group| group.summary.as_ref()).filter(|run| !run.over)
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.open_runs().any(|run| run.pause_before.is_some())
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,7 +16,7 @@ use crate::{
     format,
     query::PageQuery,
     run_facts::RunFacts,
-    status::{Status, Tone, is_unsuccessful},
+    status::{Status, Tone},
 };
 
 const HOST_LANES_MAX: usize = 12;
@@ -113,7 +113,7 @@ pub fn list_lanes<'a>(facts: &RunFacts<'a>) -> Vec<Lane<'a>> {
     for step in &run.steps {
         for task in step.tasks.iter().filter(|task| step.state != StepDisplayState::Skipped || task.took.is_some()) {
             let (failed, busy) = hosts.entry(&task.host).or_default();
-            *failed |= is_unsuccessful(task.state);
+            *failed |= task.state.is_unsuccessful();
             busy.0 += task_interval(step, task, end).map_or(0, |(from, to)| to.since(from).0);
         }
     }

@@ -4,8 +4,7 @@ use std::cmp::Reverse;
 
 use baton_model::{
     outcome::Fault,
-    time::{Moment, TimeSpan},
-    view::{RunView, StepDisplayState, StepView, TaskDisplayState, TaskView},
+    view::{RunView, StepDisplayState, StepView, TaskDisplayState, TaskView, UNKNOWN_OUTCOME_ADVICE, describe_stdin},
 };
 use maud::{Markup, html};
 
@@ -14,12 +13,9 @@ use crate::{
     page::{PageRenderContext, output, run_buttons::render_buttons, widgets},
     query::PageQuery,
     run_facts::{RunFacts, failed_step},
-    status::{Status, Tone, has_succeeded, is_halted, is_unsuccessful},
+    status::{Status, Tone},
 };
 
-/// How long a run must have been waiting before the page says so. Moving the primary role normally involves a shorter
-/// wait, and its message would disappear before it could be read.
-const MIN_SHOWN_WAIT: TimeSpan = TimeSpan::from_secs(3);
 const OUTPUT_LINES_MAX: usize = 12;
 
 pub struct Selection<'a> {
@@ -35,7 +31,7 @@ impl<'a> Selection<'a> {
     /// Without a step in the query, selects the one that has stopped the run or is in progress.
     pub fn new(facts: &'a RunFacts<'a>, query: &'a PageQuery) -> Self {
         let (run, summary) = (facts.run, &facts.run.summary);
-        let has_stopped = is_halted(summary) || (summary.over && !has_succeeded(summary));
+        let has_stopped = summary.is_halted() || (summary.over && !summary.has_succeeded());
         let is_active = |step: &&StepView| {
             matches!(step.state, StepDisplayState::Running | StepDisplayState::Waiting) || !step.waits_for.is_empty()
         };
@@ -51,7 +47,7 @@ impl<'a> Selection<'a> {
 
     pub fn render(&self, context: &PageRenderContext) -> Markup {
         let (run, summary) = (self.facts.run, &self.facts.run.summary);
-        if self.step.is_none() && has_succeeded(summary) {
+        if self.step.is_none() && summary.has_succeeded() {
             return Markup::default();
         }
         let status = self.step.map_or_else(|| Status::of_run(summary), Status::of_step);
@@ -78,10 +74,11 @@ impl<'a> Selection<'a> {
                         @if !is_explained && !summary.why.is_empty() { p { (summary.why) } }
                         @if !summary.over { (render_waits(run, context)) }
                         @if let Some(step) = self.step {
-                            @if !step.note.is_empty() && step.waits_for.is_empty() { p { (step.note) } }
+                            @if !step.note.is_empty() && step.waits_for.is_empty() { p { (step.format_note()) } }
                             @else if step.tasks.is_empty() && step.state != StepDisplayState::Waiting {
                                 p.muted { (status.label) }
                             }
+                            (widgets::text_lines(&describe_stdin(&step.stdin, "")))
                             @if let Some(task) = self.task { (render_task(run, step, task, context)) }
                             @if self.tasks.len() > 1 { (self.render_task_list(step, context)) }
                         }
@@ -118,17 +115,13 @@ fn render_task(run: &RunView, step: &StepView, task: &TaskView, context: &PageRe
     let (id, query) = (&run.summary.id, PageQuery::of("step", &step.id).with("host", &task.host));
     html! {
         div.cause {
-            @if let Some(fault) = task.fault.as_ref().filter(|_| is_unsuccessful(task.state)) {
+            @if let Some(fault) = task.fault.as_ref().filter(|_| task.state.is_unsuccessful()) {
                 h3 { (widgets::fault_title(fault)) " on " (task.host) }
                 (widgets::fault_detail(&without_quoted_output(fault, shown), context))
             } @else {
                 p { (step.format_task_status(task, run.now)) }
             }
-            @if task.state == TaskDisplayState::Unknown {
-                p {
-                    "The outcome of the step is unknown. Check the host; a retry checks the current state before it acts."
-                }
-            }
+            @if task.state == TaskDisplayState::Unknown { p { (UNKNOWN_OUTCOME_ADVICE) } }
         }
         @if task.attempt > 0 {
             figure.output {
@@ -161,38 +154,12 @@ fn has_step_level_wait(view: &RunView) -> bool {
     view.summary.phase == "running" && view.steps.iter().any(waits)
 }
 
-/// Renders what the run is waiting for: an operator, a maintenance window, the old primary to stop, or a disconnected
-/// agent.
 fn render_waits(view: &RunView, context: &PageRenderContext) -> Markup {
-    let now = view.now;
-    let is_old = |since: Option<Moment>| since.is_none_or(|since| now.since(since) >= MIN_SHOWN_WAIT);
     html! {
-        @for step in &view.steps {
-            @if step.state == StepDisplayState::Waiting {
-                p { "Step " (step.id) " asks: " b { (step.question.as_ref().unwrap_or(&step.name)) } }
-            }
-            @if !step.waits_for.is_empty() { p { "Step " (step.id) " waits for " (step.waits_for) } }
-            @if !step.holders.is_empty() && is_old(step.began) {
-                p {
-                    "Step " (step.id) " waits until the old primary is confirmed stopped"
-                    @if let Some(halts) = step.gives_up { "; the run halts in " (context.until(halts, now)) }
-                }
-                ul {
-                    @for holder in &step.holders {
-                        li {
-                            b { (holder.host) } ": " (holder.why)
-                            @if let Some(until) = holder.until { ", for " (context.until(until, now)) " more" }
-                        }
-                    }
-                }
-            }
-            @for wait in step.waits.iter().filter(|wait| step.holders.is_empty() && is_old(wait.since)) {
-                @if let Some(host) = &wait.host {
-                    p {
-                        "Step " (step.id) " waits for " b { (host) } ": " (wait.what)
-                        @if let Some(until) = wait.until { ", for " (context.until(until, now)) " more" }
-                    }
-                }
+        @for wait in view.describe_waits(view.now, &context.zone) {
+            p.muted[wait.is_detail] {
+                @if wait.is_detail { (wait.text) } @else { (format::capitalize(&wait.text)) }
+                @if let Some((before, at, after)) = wait.countdown { (before) (context.until(at, view.now)) (after) }
             }
         }
     }

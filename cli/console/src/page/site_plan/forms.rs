@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use baton_model::view::GroupView;
+use baton_model::view::{GroupView, site_move_kind};
 use baton_platform::identity::OperatorRole;
 use maud::{Markup, html};
 
@@ -11,7 +11,7 @@ use crate::{
     format,
     page::{PageRenderContext, overview, runbook_form::RunbookForm, widgets},
     query::PageQuery,
-    site_requests::{DisplayedSitePlan, group_request, kind_name},
+    site_requests::{DisplayedSitePlan, group_request},
     status::Icon,
 };
 
@@ -46,7 +46,7 @@ fn hidden_fields(query: &PageQuery, is_kept: impl Fn(&str) -> bool) -> Markup {
 }
 
 pub fn render_group_options(shown: &DisplayedSitePlan, group: &GroupView, context: &PageRenderContext) -> Markup {
-    let (query, prefix, default) = (&shown.query, format!("{}:", group.name), kind_name(shown.view.forced));
+    let (query, prefix, default) = (&shown.query, format!("{}:", group.name), site_move_kind(shown.view.forced));
     let request = group_request(query, group.name.as_str());
     let chosen = if request.runbook.is_empty() { default } else { &request.runbook };
     let runbooks = group.runbooks.iter().filter(|runbook| runbook.transfers);
@@ -81,13 +81,13 @@ pub fn render_start(shown: &DisplayedSitePlan, context: &PageRenderContext) -> M
     html! {
         section.card.danger[is_dangerous].confirm[!is_dangerous] {
             header {
-                h2 { "Start the site " (kind_name(view.forced)) }
+                h2 { "Start the site " (site_move_kind(view.forced)) }
                 p.end {
                     @if view.forced { "A group whose plan changes is left behind" } @else { "Starts exactly this plan, or nothing" }
                 }
             }
             @if view.groups.is_empty() {
-                p.empty { "No group can move from " (view.from) "." }
+                p.empty { (view.summarize()) }
             } @else if view.start_blocker().is_some() {
                 // Leaving a group behind can add warnings, so the operator sees the plan again.
                 form.body action=(context.url("site")) {
@@ -107,6 +107,7 @@ pub fn render_start(shown: &DisplayedSitePlan, context: &PageRenderContext) -> M
                 form.body method="post" action=(context.url("site")) {
                     (widgets::ignore_enter())
                     input type="hidden" name="plan" value=(context.page_id);
+                    p { b { (view.summarize()) } }
                     (widgets::reason_field(&shown.request.reason, true))
                     @if accepts { (widgets::consent_field("source site’s", view.from.as_str(), denial.is_none())) }
                     div.buttons {
