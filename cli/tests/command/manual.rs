@@ -1,5 +1,6 @@
 //! Checks that every documented command, flag, parameter and configuration key has a test. The test must set a
-//! non-default value and check the documented behavior. `option-coverage.txt` lists these tests.
+//! non-default value and check the documented behavior. `option-coverage.txt` lists these tests. An action's
+//! parameter needs no line there if the action's test in `agent/tests/every_action` sets it.
 //!
 //! This check catches options that are parsed but ignored. It fails for a new option until that option has a test, and
 //! for a removed option until its line is deleted from the list.
@@ -36,6 +37,15 @@ fn contains_word(text: &str, word: &str) -> bool {
     text.match_indices(word).any(is_whole_word)
 }
 
+/// Whether `option` is a parameter of an action, and the file with the action's row in `every_action` sets it.
+fn is_set_in_action_test(option: &str) -> bool {
+    let Some((action, parameter)) = option.rsplit_once('.') else { return false };
+    let files = std::fs::read_dir(baton_test_kit::repository::path("agent/tests/every_action")).expect("a folder");
+    let mut texts = files.filter_map(|file| std::fs::read_to_string(file.expect("an entry").path()).ok());
+    baton_model::action::SPECS.iter().any(|spec| spec.name == action)
+        && texts.any(|text| text.contains(&format!("({action:?}")) && text.contains(&format!("{parameter:?}")))
+}
+
 #[test]
 fn every_documented_option_is_listed_in_test_coverage_table() {
     let (options, sections) = (options::all(), table::sections(include_str!("option-coverage.txt")));
@@ -62,7 +72,7 @@ fn every_documented_option_is_listed_in_test_coverage_table() {
             faults.extend(fault.map(|fault| format!("option-coverage.txt:{}: {} {fault}", row.line, row.option)));
         }
     }
-    let missing = options.iter().filter(|option| !listed.contains(option));
+    let missing = options.iter().filter(|option| !listed.contains(option) && !is_set_in_action_test(option));
     faults.extend(missing.map(|option| format!("{option} has no test: list one in option-coverage.txt")));
     for (stand_in, number) in &counts_by_mock {
         match *stand_in {

@@ -135,6 +135,8 @@ pub enum GatedClusterFeature {
     StandbyIdentityChecks,
     /// A revocation covers the replacement certificates in use, even if their CA's clock was ahead.
     RevokedReplacements,
+    /// An abort does not count an action that only records its findings as a change that needs an undo.
+    RecordingNeedsNoUndo,
 }
 
 impl GatedClusterFeature {
@@ -181,7 +183,7 @@ impl GatedClusterFeature {
             | Self::WebhookHeaders
             | Self::RevocationIds
             | Self::UniqueNodeIds => FeatureLevel(7),
-            Self::StandbyIdentityChecks | Self::RevokedReplacements => FeatureLevel(8),
+            Self::StandbyIdentityChecks | Self::RevokedReplacements | Self::RecordingNeedsNoUndo => FeatureLevel(8),
         }
     }
 }

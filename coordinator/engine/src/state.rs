@@ -364,7 +364,7 @@ impl ReplicatedState {
     /// that was aborted and left changes on hosts.
     pub fn last_significant_run(&self, group: &GroupName) -> Option<&Run> {
         let mut ended = self.runs_of(group).rev().filter(|run| run.phase.is_finished());
-        ended.find(|run| run.transferred || progress::left_changes(run))
+        ended.find(|run| run.transferred || progress::left_changes(run, self.level))
     }
 
     /// Returns the aborted run whose leftover changes on hosts have not been resolved yet.

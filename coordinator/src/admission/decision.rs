@@ -113,6 +113,9 @@ pub(super) fn decide(
     };
     decision.warnings.extend(lease_wait_warning(plan, evidence));
     decision.warnings.extend(asynchronous_afterwards_warning(plan, evidence));
+    let unforced = plan.tasks().filter(|_| plan.kind != RunbookKind::Forced);
+    let losses = unforced.filter_map(|task| task.spec().describe_unforced_loss());
+    decision.warnings.extend(losses.map(|(message, remedy)| format!("{message}: {remedy}")).take(1));
     decision.blockers.extend(evidence.state_refusal.clone());
     // Never start an automatic failover if the primary was changed outside Baton, because it might stop the real
     // primary. An operator may still start a forced run.

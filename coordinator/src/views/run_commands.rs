@@ -46,7 +46,7 @@ pub fn available_commands(run: &Run, level: FeatureLevel) -> Vec<AvailableRunCom
         let description = "continue with the database addresses in the plan, even if those servers are not primary";
         commands.push(override_command(run, DEPENDENCIES, description));
     }
-    commands.extend(abort_command(run));
+    commands.extend(abort_command(run, level));
     commands
 }
 
@@ -112,18 +112,20 @@ fn describe_skip(work: Option<&StepOperation>, host: Option<&HostName>) -> Strin
     }
 }
 
-fn abort_command(run: &Run) -> Option<AvailableRunCommandView> {
+fn abort_command(run: &Run, level: FeatureLevel) -> Option<AvailableRunCommandView> {
     let description = match &run.phase {
         RunPhase::Checking | RunPhase::Running | RunPhase::Halted { .. } if run.transferred => {
             let new = run.plan.new.as_ref().map_or("the target", |new| new.as_str());
             format!("end the run here; {new} stays primary, and the remaining steps are not run")
         }
-        RunPhase::Checking | RunPhase::Running | RunPhase::Halted { .. } => match progress::changes_without_undo(run) {
-            None => "roll back the changes and end the run".to_owned(),
-            Some(stays) => {
-                format!("roll back the changes and end the run; these have no undo and remain in effect: {stays}")
+        RunPhase::Checking | RunPhase::Running | RunPhase::Halted { .. } => {
+            match progress::changes_without_undo(run, level) {
+                None => "roll back the changes and end the run".to_owned(),
+                Some(stays) => {
+                    format!("roll back the changes and end the run; these have no undo and remain in effect: {stays}")
+                }
             }
-        },
+        }
         RunPhase::AbortHalted { .. } if is_undo_running(run) => return None,
         RunPhase::AbortHalted { .. } => "end the run; you must undo the remaining changes by hand".to_owned(),
         RunPhase::Aborting if run.is_blocked_at_gate() => {

@@ -37,31 +37,35 @@ pub(super) fn may_have_had_an_effect(step: &PlanStep, task: &TaskState, level: F
     }
 }
 
-/// Whether the role has moved or the run may have changed a host.
+/// Whether the role has moved or the run may have changed a host. For display only.
 pub fn may_have_changed(run: &Run) -> bool {
-    run.transferred || run.plan.steps().any(|step| tasks_with_effect(run, step).next().is_some())
+    run.transferred
+        || run.plan.steps().any(|step| tasks_with_effect(run, step, FeatureLevel::SUPPORTED).next().is_some())
 }
 
 /// Returns the tasks that may have changed a host and cannot be undone, because their step has no undo action for that
 /// host.
-pub(super) fn without_undo(run: &Run) -> impl Iterator<Item = (&PlanStep, &TaskState)> {
+pub(super) fn without_undo(run: &Run, level: FeatureLevel) -> impl Iterator<Item = (&PlanStep, &TaskState)> {
     run.plan.steps().flat_map(move |step| {
         let undo: BTreeSet<&HostName> = step.undo.iter().map(|task| &task.host).collect();
-        tasks_with_effect(run, step).filter(move |task| !undo.contains(&task.host)).map(move |task| (step, task))
+        tasks_with_effect(run, step, level).filter(move |task| !undo.contains(&task.host)).map(move |task| (step, task))
     })
 }
 
 /// Returns the tasks of a step that may have had a lasting effect.
-fn tasks_with_effect<'r>(run: &'r Run, step: &'r PlanStep) -> impl Iterator<Item = &'r TaskState> {
+fn tasks_with_effect<'r>(run: &'r Run, step: &'r PlanStep, level: FeatureLevel) -> impl Iterator<Item = &'r TaskState> {
     let tasks = run.steps.get(&step.id).into_iter().flat_map(|state| &state.tasks);
     tasks.filter(move |task| {
+        let only_records =
+            task.spec().effect == ActionEffect::Recording && level.has(GatedClusterFeature::RecordingNeedsNoUndo);
         changes_host(task)
+            && !only_records
             && !unknown_outcome::only_waits(task)
             && may_have_had_an_effect(step, task, GatedClusterFeature::PreciseUndo.level())
     })
 }
 
-/// Whether the action can have a lasting effect on its host.
+/// Whether the action can have a lasting effect on its host. A saved record counts, so a host that missed it owes it.
 pub(crate) fn changes_host(task: &TaskState) -> bool {
     match task.spec().effect {
         ActionEffect::ReadOnly | ActionEffect::Probing | ActionEffect::Transient => false,

@@ -168,9 +168,12 @@ fn rolled_back_dependency<'s>(
             return None;
         }
         if let Some(group) = moving {
-            state.runs.get(&group.run).filter(|other| other.rollback_cause.is_some() && !left_changes(other))?;
+            state
+                .runs
+                .get(&group.run)
+                .filter(|other| other.rollback_cause.is_some() && !left_changes(other, state.level))?;
             first.get_or_insert(&group.run);
         }
     }
-    first.filter(|_| changes_without_undo(run).is_none())
+    first.filter(|_| changes_without_undo(run, state.level).is_none())
 }

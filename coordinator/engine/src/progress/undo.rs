@@ -61,7 +61,7 @@ pub(super) fn advance(state: &mut ReplicatedState, run: &mut Run, author: &Chang
     }
     let phase = outcome(state, run, level);
     if !run.before.is_empty() {
-        let undone = is_fully_undone(run);
+        let undone = is_fully_undone(run, level);
         role::restore_statuses(state, run, author, undone);
     }
     finish_run(run, author, phase, level);
@@ -89,7 +89,7 @@ fn outcome(state: &ReplicatedState, run: &Run, level: FeatureLevel) -> RunPhase 
         }
     }
     // List the changes made by steps that have no undo action. Below feature level 4, such changes were not reported.
-    let remaining = if level.has(GatedClusterFeature::PreciseUndo) { changes_without_undo(run) } else { None };
+    let remaining = if level.has(GatedClusterFeature::PreciseUndo) { changes_without_undo(run, level) } else { None };
     if not_undone.is_empty() && remaining.is_none() {
         return match undone {
             0 => RunPhase::Aborted { note: "nothing had to be undone".to_owned() },
@@ -108,11 +108,11 @@ fn outcome(state: &ReplicatedState, run: &Run, level: FeatureLevel) -> RunPhase 
 }
 
 /// Whether the run was aborted before the role transfer and left changes on hosts.
-pub fn left_changes(run: &Run) -> bool {
+pub fn left_changes(run: &Run, level: FeatureLevel) -> bool {
     let mut undo = run.steps.iter().filter(|(id, _)| is_undo(id)).flat_map(|(_, state)| &state.tasks);
     matches!(run.phase, RunPhase::Aborted { .. })
         && !run.transferred
-        && (undo.any(|task| !has_succeeded(task)) || changes_without_undo(run).is_some())
+        && (undo.any(|task| !has_succeeded(task)) || changes_without_undo(run, level).is_some())
 }
 
 fn has_succeeded(task: &TaskState) -> bool {
@@ -120,7 +120,7 @@ fn has_succeeded(task: &TaskState) -> bool {
 }
 
 /// Lists the changes that remain after an abort because their steps have no undo action. `None` if there are none.
-pub fn changes_without_undo(run: &Run) -> Option<String> {
+pub fn changes_without_undo(run: &Run, level: FeatureLevel) -> Option<String> {
     // A failed task is assumed to have changed nothing, so it is not listed. A task that was attempted and then skipped
     // is listed, because the operator may have completed it manually.
     let has_failed = |task: &TaskState| {
@@ -132,7 +132,7 @@ pub fn changes_without_undo(run: &Run) -> Option<String> {
         ended == Some(TaskOutcome::Failed)
     };
     let mut steps: Vec<(&PlanStep, Vec<&HostName>)> = Vec::new();
-    for (step, task) in without_undo(run).filter(|(_, task)| !has_failed(task)) {
+    for (step, task) in without_undo(run, level).filter(|(_, task)| !has_failed(task)) {
         match steps.last_mut() {
             Some((last, hosts)) if last.id == step.id => hosts.push(&task.host),
             _ => steps.push((step, vec![&task.host])),
@@ -262,7 +262,7 @@ fn affected_hosts(run: &Run, step: &PlanStep, level: FeatureLevel) -> BTreeSet<H
 }
 
 /// Whether every change that the run may have made on hosts was undone.
-fn is_fully_undone(run: &Run) -> bool {
+fn is_fully_undone(run: &Run, level: FeatureLevel) -> bool {
     let mut undone = run.steps.iter().filter(|(id, _)| is_undo(id)).flat_map(|(_, state)| &state.tasks);
-    undone.all(has_succeeded) && without_undo(run).next().is_none()
+    undone.all(has_succeeded) && without_undo(run, level).next().is_none()
 }

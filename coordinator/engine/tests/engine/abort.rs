@@ -289,3 +289,21 @@ fn abort_after_role_transfer_undoes_nothing() {
     let why = "the role has moved: db2 is primary; to go back, run a switchover to db1";
     assert_eq!((fixture.phase(&run), fixture.halt_reason(&run).as_str()), ("aborted", why));
 }
+
+#[test]
+fn abort_reports_saved_evidence_as_a_change_only_below_level_8() {
+    let leaves_changes = |level| {
+        let mut fixture = EngineFixture::at_level(level);
+        let mut step = action_step("1", &["h1"]);
+        let StepOperation::Act { tasks } = &mut step.work else { panic!("an action step") };
+        tasks[0].action = "slony.evidence".to_owned();
+        let run = fixture.start(vec![vec![step], vec![action_step("2", &["h3"])]]);
+        fixture.report(&run, "1@h1#1", Failed);
+        fixture.retry(&run, None, None);
+        fixture.report(&run, "1@h1#2", Unchanged);
+        fixture.report(&run, "2@h3#1", Failed);
+        fixture.abort(&run);
+        baton_engine::progress::left_changes(fixture.run(&run), fixture.state.level)
+    };
+    assert_eq!([7, 8].map(leaves_changes), [true, false]);
+}

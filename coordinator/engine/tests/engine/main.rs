@@ -28,6 +28,7 @@ mod notifications;
 mod escalation;
 mod transitions;
 mod abort;
+mod action_specs;
 mod vocabulary;
 mod windows;
 mod pause;

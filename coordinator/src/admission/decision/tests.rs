@@ -115,3 +115,13 @@ fn overwriting_the_last_data_copy_without_backup_requires_consent() {
         assert_eq!(outcome(&decide(&plan, trigger, evidence)), expected, "{keys} {trigger:?}");
     }
 }
+
+#[test]
+fn planned_slony_failover_starts_with_a_warning() {
+    let node = "{ name: n, address: h, port: 1, user: u }";
+    let step = format!("{{ on: new.database, slony.failover: {{ databases: [d], failed: {node}, backup: {node} }} }}");
+    let (_, plan) = planned(&group_file(), &format!("{PLANNED}  - {step}\n"));
+    let decision = decide(&plan, RunTrigger::Operator, &RunAdmissionEvidence::default());
+    assert_eq!((outcome(&decision), plan.loses_data), ("starts", false));
+    assert!(decision.warnings.iter().any(|warning| warning.starts_with("slony.failover can lose data")));
+}

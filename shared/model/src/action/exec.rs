@@ -302,7 +302,9 @@ pub struct ExecPowershellParams {
 }
 
 spec! {
-    ExecPowershellParams = "exec.powershell", Mutating, level: 1, timeout: 600, [RunsOnce];
+    ExecPowershellParams = "exec.powershell", Mutating, level: 1, timeout: 600, [RunsOnce],
+        expect: Some(ExpectVariables { names: &["result"], examples: "result.State == 'Online'" }),
+        parser_checks_expect: false;
     policy: |p, needs| {
         needs.program(std::slice::from_ref(&p.shell));
         for cmdlet in std::iter::once(&p.run).chain(&p.get) {

@@ -47,7 +47,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{requirements::RunTimeRequirement, spec::spec, sql::Connection};
+use super::{ExpectVariables, requirements::RunTimeRequirement, spec::spec, sql::Connection};
 use crate::{
     database::{AvailabilityGroup, Reported},
     time::TimeSpan,
@@ -291,8 +291,13 @@ of_group!(
     }
 );
 
+/// The fields of the result that `expect` can read.
+pub const AG_ROLE_VARIABLES: [&str; 4] = ["primary", "cluster_type", "replicas", "paused"];
+
 spec! {
-    AgRoleParams = "mssql.ag.role", ReadOnly, level: 1, timeout: 120, [ConnectsToDatabase];
+    AgRoleParams = "mssql.ag.role", ReadOnly, level: 1, timeout: 120, [ConnectsToDatabase],
+        expect: Some(ExpectVariables { names: &AG_ROLE_VARIABLES, examples: "primary == 'SQL1', size(paused) == 0" }),
+        parser_checks_expect: false;
     policy: |p, needs| needs.group(&p.connection, &p.replicas);
 }
 

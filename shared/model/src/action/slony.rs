@@ -404,6 +404,9 @@ spec! {
 
 params!(
     /// Runs Slony's FAILOVER command. The step fails if the old origin still responds.
+    ///
+    /// Transactions that have not reached the subscriber are lost. Use it in a runbook of `kind: forced`: any other gets
+    /// a warning (BTN-0152).
     SlonyFailoverParams {
         /// The old origin.
         pub failed: SlonyServer,
@@ -413,7 +416,9 @@ params!(
 );
 
 spec! {
-    SlonyFailoverParams = "slony.failover", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    SlonyFailoverParams = "slony.failover", Mutating, level: 1, timeout: 300,
+        [ConnectsToDatabase, LosesData, AllowedUnforced],
+        planned_alternative: Some("slony.move_set");
     policy: |p, needs| needs.servers(&[Some(&p.failed), Some(&p.backup)], &p.databases);
 }
 

@@ -22,6 +22,9 @@ pub struct ActionSpec {
     pub parameter_levels: &'static [(u32, &'static [&'static str])],
     /// The variables of the `expect` parameter.
     pub expect: Option<ExpectVariables>,
+    /// Whether an unknown variable in `expect` keeps a runbook from parsing. If not, stored runbooks may have one, and
+    /// only validation reports it.
+    pub parser_checks_expect: bool,
     /// The fields that a sample's expressions may read, if the result always has the same ones.
     pub result_fields: &'static [&'static str],
     /// Reads the replication status from the result, if the action is used as a sample.
@@ -86,6 +89,8 @@ pub enum Capability {
     PromotesWithProof,
     /// Can lose commits that the old primary acknowledged.
     LosesData,
+    /// Although it loses data, stored runbooks of any kind may use it. They get a warning instead of a refusal.
+    AllowedUnforced,
     /// On a former primary, discards the transactions that the new primary lacks.
     DiscardsDivergedWrites,
     /// Points a standby at the server in its `upstream` parameter, and may restart it.
@@ -133,6 +138,7 @@ impl ActionSpec {
         capabilities: &[],
         parameter_levels: &[],
         expect: None,
+        parser_checks_expect: true,
         result_fields: &[],
         database: None,
         replica: None,
@@ -175,7 +181,17 @@ impl ActionSpec {
 
     /// Whether the action is allowed only in a runbook of kind `forced`, whose data loss an operator must accept.
     pub fn needs_forced_run(&self) -> bool {
-        self.has(Capability::LosesData)
+        self.has(Capability::LosesData) && !self.has(Capability::AllowedUnforced)
+    }
+
+    /// Returns the message and the remedy for a runbook that is not forced, if the action can lose data.
+    pub fn describe_unforced_loss(&self) -> Option<(String, String)> {
+        let planned = self.planned_alternative.unwrap_or("another action");
+        self.has(Capability::LosesData).then(|| {
+            let remedy =
+                format!("move it to a separate runbook with kind: forced, or use {planned} for a planned switchover");
+            (format!("{} can lose data, but the runbook is not forced", self.name), remedy)
+        })
     }
 }
 

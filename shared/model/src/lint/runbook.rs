@@ -10,7 +10,7 @@ use super::position::in_step;
 use crate::{
     diagnostic::{ConfigDiagnostic, code},
     expression::Expression,
-    plan::{StepFailurePolicy, UnreachableHostPolicy},
+    plan::{RunbookKind, StepFailurePolicy, UnreachableHostPolicy},
     runbook::{ActionDefinition, Runbook, StepDefinition, StepOperationDefinition, expressions_of},
     yaml::{self, YamlNode},
 };
@@ -28,6 +28,12 @@ pub(super) fn lint(path: &str, text: &str, runbook: &Runbook) -> Vec<ConfigDiagn
             linter.check_sql_injection(step);
         }
         block.steps().iter().for_each(|step| earlier.record(step));
+    }
+    // The parser has refused the actions that only a forced runbook may use.
+    for (step, action) in runbook.all_actions().filter(|_| runbook.kind != RunbookKind::Forced) {
+        if let Some((message, remedy)) = action.spec().describe_unforced_loss() {
+            linter.add(step, &action.name, "BTN-0152", message, remedy);
+        }
     }
     let first = runbook.steps.iter().flat_map(|block| block.steps()).next();
     if let (Some(first), "switchover" | "failover", None) = (first, runbook.name.as_str(), earlier.transferred) {

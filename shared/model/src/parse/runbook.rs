@@ -266,11 +266,9 @@ fn reject_data_loss_actions(steps: Option<&YamlNode>, faults: &mut DiagnosticSin
         let undo = step.get("undo");
         let undone = undo.into_iter().chain(undo.map_or(&[][..], YamlNode::items)).flat_map(YamlNode::entries);
         for entry in step.entries().iter().chain(undone).filter(|entry| ActionSpec::of(&entry.key).needs_forced_run()) {
-            let message = format!("{} can lose data, but the runbook is not forced", entry.key);
-            let planned = ActionSpec::of(&entry.key).planned_alternative.unwrap_or("another action");
-            let remedy =
-                format!("move it to a separate runbook with kind: forced, or use {planned} for a planned switchover");
-            faults.add(entry.at, code::CONTRADICTION, message, remedy);
+            if let Some((message, remedy)) = ActionSpec::of(&entry.key).describe_unforced_loss() {
+                faults.add(entry.at, code::CONTRADICTION, message, remedy);
+            }
         }
     }
 }

@@ -246,7 +246,8 @@ impl StepParser<'_, '_> {
         let before = self.faults.list.len();
         let params = schema.map_or(Value::Null, |schema| self.params(entry, schema));
         self.explain_misplaced_keys(entry, before);
-        if let Some(variables) = ActionSpec::of(&entry.key).expect {
+        let spec = ActionSpec::of(&entry.key);
+        if let Some(variables) = spec.expect.filter(|_| spec.parser_checks_expect) {
             let unless_expect = entry.node.get("unless").and_then(|unless| unless.get("expect"));
             for (key, expect) in [("expect", entry.node.get("expect")), ("unless.expect", unless_expect)] {
                 expect.into_iter().for_each(|expect| variables.check(expect, key, self.faults));

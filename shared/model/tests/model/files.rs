@@ -245,6 +245,10 @@ fn lint_warns_about_suspicious_runbook_steps_without_rejecting_them() {
     for (steps, expected) in [
         (format!("{query_step} }}\n{read}"), ""),
         (
+            "- { on: a, slony.failover: { databases: [d], failed: '${vars.on}', backup: '${vars.on}' } }".to_owned(),
+            "4:12: BTN-0152 slony.failover can lose data, but the runbook is not forced",
+        ),
+        (
             format!("{query_step}, when: vars.on }}\n{read}"),
             "5:18: BTN-0015 found may be null here: the step at line 4 that registers it has a \"when\" condition",
         ),

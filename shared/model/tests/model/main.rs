@@ -7,7 +7,6 @@ mod error_codes;
 mod files;
 mod manifests;
 mod notices;
-mod old_lists;
 mod pages;
 mod retired_words;
 mod shipped;
