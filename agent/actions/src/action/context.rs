@@ -149,6 +149,10 @@ impl ActionContext {
     pub fn cancel_token(&self) -> &CancellationToken {
         &self.limits.cancel
     }
+    /// The task's deadline and cancellation token, for database sessions.
+    pub fn limits(&self) -> &DeadlineAndCancellation {
+        &self.limits
+    }
     pub fn deadline(&self) -> Instant {
         self.limits.deadline
     }

@@ -9,9 +9,9 @@ use std::time::Duration;
 use baton_model::outcome::Fault;
 use serde_json::{Value, json};
 
-use super::{ActionContext, sql::limits};
+use super::ActionContext;
 use crate::host::{
-    postgres::{PgError, PgSession},
+    postgres::PgSession,
     postmaster::{LocalPgServer, LocalPgServerStatus, Lsn},
 };
 
@@ -61,14 +61,9 @@ async fn open_session(
             format!("PostgreSQL server {} is not listening on a Unix socket: {}", server.name, status.describe());
         return Err(Fault::new("BTN-0832", message, "Start the server, and set unix_socket_directories."));
     };
-    PgSession::open_local(&socket, &limits(context))
+    PgSession::open_local(&socket, context.limits())
         .await
         .map_err(|error| Fault::new("BTN-0832", error.to_string(), remedy))
-}
-
-/// The error for a failed statement, with the server's message as the reason.
-fn statement_error(error: &PgError) -> Fault {
-    super::sql::fault(error)
 }
 
 /// Builds the result data for a server whose WAL ends at the LSN `end`. A later promotion step uses this data to check

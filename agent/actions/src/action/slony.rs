@@ -13,7 +13,7 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
-use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::fault};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 mod advance;
 mod backup;
@@ -196,8 +196,7 @@ impl SlonyOriginVerifier for SlonyOriginParams {
                     "{node} has no Slony schema: it is not a Slony node, so any client can write to it"
                 ))));
             }
-            let rows =
-                session.rows(&VENDOR_QUERY.replace('@', &node.schema()), &[]).await.map_err(|error| fault(&error))?;
+            let rows = session.rows(&VENDOR_QUERY.replace('@', &node.schema()), &[]).await?;
             let [row] = rows.as_slice() else {
                 return Ok(Err(mismatch(format!(
                     "{node}: the verification query returned {} rows instead of 1",

@@ -13,10 +13,7 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
-use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
-    host::deadline::DeadlineAndCancellation,
-};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff};
 
 mod cell;
 mod read_only;
@@ -27,7 +24,7 @@ pub(super) mod sqlserver;
 #[cfg(test)]
 mod tests;
 
-pub(super) use postgres::{fault, lock_timeout, target};
+pub(super) use postgres::{lock_timeout, target};
 use server::SqlSession;
 
 /// Maximum interval between attempts of a query with `wait`.
@@ -95,11 +92,6 @@ fn check_login(connection: &baton_model::action::sql::Connection) -> Result<(), 
         Some((message, remedy)) => Err(Fault::new("BTN-0622", message, format!("In the connection, {remedy}."))),
         None => Ok(()),
     }
-}
-
-/// The task's deadline and cancellation token, for database operations.
-pub(super) fn limits(context: &ActionContext) -> DeadlineAndCancellation {
-    DeadlineAndCancellation { cancel: context.cancel_token().clone(), deadline: context.deadline() }
 }
 
 /// Whether the statement would begin or end a transaction itself.
@@ -281,7 +273,6 @@ impl HostAction for SqlQueryParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let limits = limits(context);
         let is_read_only = read_only::is_read_only(context);
         if is_read_only {
             read_only::reject_irreversible(self.connection.kind, &self.sql)?;
@@ -322,7 +313,7 @@ impl HostAction for SqlQueryParams {
                 return Err(last_fault.into());
             }
             context.progress(&last_fault.message, None);
-            if !limits.sleep(backoff.next_interval()).await {
+            if !backoff.pause(context).await {
                 return Err(Fault::new(
                     &last_fault.code,
                     format!("{} (still failing when the step timed out)", last_fault.message),

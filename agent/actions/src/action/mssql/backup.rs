@@ -20,7 +20,7 @@ use super::{
     sessions::{KilledSessions, kill_for_exclusive_access},
 };
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::sqlserver::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::sqlserver::text::{literal, name},
 };
 
@@ -185,8 +185,8 @@ impl SqlServerBackupAction {
                     kill_for_exclusive_access(instance, &self.database, refused, killed).await?;
                     refused += 1;
                 }
-                (Ok(_), Err(error)) if !error.is_uncertain() => return Err(ActionFailure::Failed(fault(&error))),
-                (_, Err(error)) => return Err(ActionFailure::UnknownOutcome(fault(&error))),
+                (Ok(_), Err(error)) => return Err(error.into()),
+                (Err(_), Err(error)) => return Err(ActionFailure::UnknownOutcome(error.into())),
                 (Err(unreadable), Ok(())) => return Err(ActionFailure::UnknownOutcome(unreadable)),
                 (Ok(found), Ok(())) => {
                     let found = match found {
@@ -218,7 +218,7 @@ impl SqlServerBackupAction {
         let what = format!("{}: verify {}", self.database, self.path);
         instance.execute_with_progress(&sql, &what, MultiStatementProgress::default()).await.map_err(|error| {
             if error.is_uncertain() {
-                return ActionFailure::UnknownOutcome(fault(&error));
+                return ActionFailure::UnknownOutcome(error.into());
             }
             let message = format!("verification of backup {} failed: {error}", self.path);
             ActionFailure::Failed(Fault::new(

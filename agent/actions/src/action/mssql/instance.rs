@@ -11,13 +11,7 @@ use tokio::time::Instant;
 
 use super::chain::{BackupFileContents, BackupSetHeader, BackupSetKind, SqlServerLsn};
 use crate::{
-    action::{
-        ActionContext,
-        sql::{
-            limits,
-            sqlserver::{fault, target},
-        },
-    },
+    action::{ActionContext, sql::sqlserver::target},
     host::{
         deadline::DeadlineAndCancellation,
         sqlserver::{
@@ -56,7 +50,7 @@ impl<'a> SqlServerInstanceSession<'a> {
     /// restored accepts no connections.
     pub async fn open(connection: &Connection, context: &'a ActionContext) -> Result<Self, Fault> {
         let target = SqlServerConnectionTarget { database: "master".to_owned(), ..target(connection, context).await? };
-        let session = SqlServerSession::open(&target, &limits(context)).await.map_err(|error| fault(&error))?;
+        let session = SqlServerSession::open(&target, context.limits()).await?;
         Ok(Self { target, session, context })
     }
 
@@ -78,14 +72,13 @@ impl<'a> SqlServerInstanceSession<'a> {
     /// callers do not rely on session state.
     async fn session(&mut self) -> Result<&mut SqlServerSession, SqlServerError> {
         if self.session.is_closed() {
-            self.session = SqlServerSession::open(&self.target, &limits(self.context)).await?;
+            self.session = SqlServerSession::open(&self.target, self.context.limits()).await?;
         }
         Ok(&mut self.session)
     }
 
     pub async fn rows(&mut self, sql: &str, parameters: &[SqlServerParameter<'_>]) -> Result<Vec<SqlServerRow>, Fault> {
-        let rows = async { self.session().await?.rows(sql, parameters).await }.await;
-        rows.map_err(|error| fault(&error))
+        Ok(self.session().await?.rows(sql, parameters).await?)
     }
 
     /// Executes one T-SQL batch and logs it to the task's output. Returns the unconverted SQL Server error, so that
@@ -118,8 +111,7 @@ impl<'a> SqlServerInstanceSession<'a> {
     /// Lists the database files in a backup set, with their paths on the server that took the backup.
     pub async fn backup_file_list(&mut self, path: &str, position: i64) -> Result<Vec<SqlServerRow>, Fault> {
         let sql = format!("RESTORE FILELISTONLY FROM DISK = {} WITH FILE = {position}", literal(path));
-        let sets = async { self.session().await?.result_sets(&sql).await }.await;
-        sets.map(|sets| sets.into_iter().next().unwrap_or_default()).map_err(|error| fault(&error))
+        Ok(self.session().await?.result_sets(&sql).await?.into_iter().next().unwrap_or_default())
     }
 
     /// Reads the headers of the backup sets in a file. Returns `Ok(None)` if the file does not exist or SQL Server may
@@ -146,7 +138,7 @@ impl<'a> SqlServerInstanceSession<'a> {
                 // Any other error is fatal: the file's content is unknown or the login lacks a permission, so skipping
                 // the file would be unsafe.
                 _ => {
-                    let mut fault = fault(&error);
+                    let mut fault = Fault::from(&error);
                     fault.message = format!("{path}: {}", fault.message);
                     Err(fault)
                 }

@@ -13,10 +13,7 @@ use super::{
     state::{AvailabilityGroupState, HadrSystemViewRows, ReplicaStateQueryResult},
 };
 use crate::{
-    action::{
-        ActionContext,
-        sql::sqlserver::{fault, target},
-    },
+    action::{ActionContext, sql::sqlserver::target},
     host::{
         deadline::DeadlineAndCancellation,
         sqlserver::{SqlServerConnectionTarget, SqlServerError, SqlServerRow, SqlServerSession},
@@ -137,8 +134,7 @@ impl AvailabilityGroupSessions {
     pub async fn query_target(&mut self, sql: &str) -> Result<Vec<SqlServerRow>, Fault> {
         let replica = &mut self.replicas[0];
         let limits = DeadlineAndCancellation::detached(QUERY_TIMEOUT);
-        let rows = async { replica.take_session(&limits).await?.rows(sql, &[]).await };
-        rows.await.map_err(|error| fault(&error))
+        Ok(replica.take_session(&limits).await?.rows(sql, &[]).await?)
     }
 
     /// Reads the state of all instances. Fails with a split brain error if two of them still report the PRIMARY role
@@ -185,7 +181,7 @@ impl SqlServerReplicaSession {
             Ok(views) => views.read().map_or(ReplicaStateQueryResult::Absent, |replica| {
                 ReplicaStateQueryResult::Reported(Box::new(replica))
             }),
-            Err(error) => ReplicaStateQueryResult::Unreachable(fault(&error)),
+            Err(error) => ReplicaStateQueryResult::Unreachable(error.into()),
         }
     }
 

@@ -13,7 +13,7 @@ use super::{
     sessions::{KilledSessions, connected_sessions, kill_for_exclusive_access, kill_sessions_once},
 };
 use crate::{
-    action::{ActionFailure, sql::sqlserver::fault},
+    action::ActionFailure,
     host::sqlserver::text::{literal, name},
 };
 
@@ -48,7 +48,7 @@ pub async fn restore_log(
         let restored = match require_restore_state(instance, database).await {
             Ok(restored) => restored,
             Err(unreadable) => {
-                return Err(ActionFailure::UnknownOutcome(result.as_ref().err().map_or(unreadable, fault)));
+                return Err(ActionFailure::UnknownOutcome(result.as_ref().err().map_or(unreadable, Fault::from)));
             }
         };
         if restored.applied >= header.last {
@@ -72,7 +72,7 @@ pub async fn restore_log(
             // Report an unknown outcome if the task was cancelled or the connection broke, because the RESTORE may
             // still be running on the server.
             Err(error) if instance.context().is_cancelled() || error.is_uncertain() => {
-                return Err(ActionFailure::UnknownOutcome(fault(&error)));
+                return Err(ActionFailure::UnknownOutcome(error.into()));
             }
             // An earlier restore was interrupted, so retry WITH RESTART.
             Err(error) if error.number() == Some(4319) && !restart => restart = true,
@@ -81,7 +81,7 @@ pub async fn restore_log(
             Err(error) if matches!(error.number(), Some(1834 | 3156 | 5133)) && moved.is_none() => {
                 moved = Some(move_clauses(instance, database, path, header).await?);
             }
-            Err(error) => return Err(ActionFailure::Failed(fault(&error))),
+            Err(error) => return Err(ActionFailure::Failed(error.into())),
         }
     }
 }
@@ -128,10 +128,8 @@ pub async fn restore_full(
                 )
                 .into());
             }
-            // The restore may have succeeded despite the error, so report an unknown outcome. A retry reads the
-            // database's state first.
-            _ if error.is_uncertain() => return Err(ActionFailure::UnknownOutcome(fault(&error))),
-            _ => return Err(ActionFailure::Failed(fault(&error))),
+            // After an uncertain error the restore may have succeeded. A retry reads the database's state first.
+            _ => return Err(error.into()),
         }
     }
 }
@@ -173,7 +171,7 @@ pub async fn recover(
                     instance.execute_with_progress(&sql, &description, MultiStatementProgress::default()).await;
                 let now = match (require_database(instance, database).await, &result) {
                     (Ok(copy), _) => copy,
-                    (Err(_), Err(error)) => return Err(ActionFailure::UnknownOutcome(fault(error))),
+                    (Err(_), Err(error)) => return Err(ActionFailure::UnknownOutcome(error.into())),
                     (Err(unreadable), Ok(())) => return Err(ActionFailure::UnknownOutcome(unreadable)),
                 };
                 if now.is_writable() {
@@ -191,10 +189,10 @@ pub async fn recover(
                     // Error 3153 is not treated as a failure below. It means that the database is already online, which
                     // the next poll confirms.
                     Err(error) if error.is_uncertain() && now.state != "RECOVERING" => {
-                        return Err(ActionFailure::UnknownOutcome(fault(&error)));
+                        return Err(ActionFailure::UnknownOutcome(error.into()));
                     }
                     Err(error) if now.state != "RECOVERING" && error.number() != Some(3153) => {
-                        return Err(ActionFailure::Failed(fault(&error)));
+                        return Err(ActionFailure::Failed(error.into()));
                     }
                     _ => {}
                 }

@@ -11,10 +11,7 @@ use baton_model::outcome::Fault;
 use tokio::time::Instant;
 
 use crate::{
-    action::{
-        ActionContext,
-        sql::{limits, sqlserver::fault},
-    },
+    action::ActionContext,
     host::sqlserver::{
         SqlServerConnectionTarget, SqlServerError, SqlServerSession,
         number::{self, SqlServerErrorClass},
@@ -43,7 +40,7 @@ pub async fn send(
 ) -> Result<(), SqlServerError> {
     context.output().line(format!("{target}: {sql}"));
     let answer = async {
-        let mut session = SqlServerSession::open(target, &limits(context)).await?;
+        let mut session = SqlServerSession::open(target, context.limits()).await?;
         session.batch(sql).await
     };
     let answer = answer.await;
@@ -78,13 +75,13 @@ pub fn classify_result(result: &Result<(), SqlServerError>) -> SqlServerStatemen
         (Some(41113), _) | (_, SqlServerErrorClass::Information) => SqlServerStatementOutcome::AlreadyUnderway,
         (Some(47104), _) => SqlServerStatementOutcome::Refused(pacemaker_managed_error(error)),
         (_, SqlServerErrorClass::Retry | SqlServerErrorClass::Ended) => {
-            SqlServerStatementOutcome::Uncertain(fault(error))
+            SqlServerStatementOutcome::Uncertain(error.into())
         }
-        _ if error.is_uncertain() => SqlServerStatementOutcome::Uncertain(fault(error)),
+        _ if error.is_uncertain() => SqlServerStatementOutcome::Uncertain(error.into()),
         (Some(number), _) if number::class(number) == SqlServerErrorClass::Unlisted => {
-            SqlServerStatementOutcome::Uncertain(fault(error))
+            SqlServerStatementOutcome::Uncertain(error.into())
         }
-        _ => SqlServerStatementOutcome::Refused(fault(error)),
+        _ => SqlServerStatementOutcome::Refused(error.into()),
     }
 }
 

@@ -9,7 +9,7 @@ use baton_model::outcome::Fault;
 use serde::Serialize;
 
 use super::instance::SqlServerInstanceSession;
-use crate::{action::sql::sqlserver::fault, host::sqlserver::SqlServerParameter};
+use crate::host::sqlserver::SqlServerParameter;
 
 /// Delay between KILL rounds: pooled clients reconnect immediately, and a rollback takes time.
 const KILL_ROUND_INTERVAL: Duration = Duration::from_millis(200);
@@ -109,7 +109,7 @@ pub async fn kill_sessions_once(
         // Ignore errors for a session that has already ended, is a system session, or is the agent's own. SQL Server
         // still kills the other sessions in the batch.
         Err(error) if matches!(error.number(), Some(6101 | 6106 | 6107 | 6104)) => {}
-        Err(error) => return Err(fault(&error)),
+        Err(error) => return Err(error.into()),
     }
     found.iter().for_each(|one| killed.add(one));
     Ok(found.len())
@@ -170,7 +170,7 @@ fn still_in_use_error(instance: &SqlServerInstanceSession<'_>, database: &str, k
             "SQL Server instance {label}: database {database} is in use, but no session has it as its current database"
         );
         let remedy = "Find the lock holder (sys.dm_tran_locks, resource_type DATABASE), or check whether an earlier \
-         RESTORE is still running, then retry.";
+                      RESTORE is still running, then retry.";
         return Fault::new("BTN-0663", message, remedy);
     }
     let message = format!(
@@ -178,7 +178,7 @@ fn still_in_use_error(instance: &SqlServerInstanceSession<'_>, database: &str, k
         killed.describe()
     );
     let remedy = "Stop the services and connection pools that connect to the database. Use KILL … WITH STATUSONLY to see \
-     whether a session is still rolling back. Then retry.";
+                  whether a session is still rolling back. Then retry.";
     Fault::new("BTN-0663", message, remedy)
 }
 

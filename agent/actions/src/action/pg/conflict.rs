@@ -5,7 +5,7 @@ use std::{fmt, time::Duration};
 use baton_model::outcome::Fault;
 use tokio::time::Instant;
 
-use super::{POLL_INTERVAL_MAX, state::read_replay_lsn, statement_error};
+use super::{POLL_INTERVAL_MAX, state::read_replay_lsn};
 use crate::host::postgres::PgSession;
 
 /// Minimum duration of a recovery conflict that is reported. Busy standbys have shorter conflicts all the time.
@@ -82,11 +82,11 @@ impl fmt::Display for RecoveryConflict {
 
 /// Returns the recovery conflict that is blocking WAL replay right now, if there is one.
 pub(super) async fn current_conflict(session: &PgSession) -> Result<Option<RecoveryConflict>, Fault> {
-    let rows = session.rows(STARTUP_WAIT, &[]).await.map_err(|error| statement_error(&error))?;
+    let rows = session.rows(STARTUP_WAIT, &[]).await?;
     let Some(startup) = rows.first() else { return Ok(None) };
     let Some(kind) = RecoveryConflictKind::from_wait_event(startup.get(1), startup.get(2)) else { return Ok(None) };
     let query = if kind == RecoveryConflictKind::Lock { LOCK_HOLDER } else { OLDEST_SNAPSHOT };
-    let rows = session.rows(query, &[&startup.get::<_, i32>(0)]).await.map_err(|error| statement_error(&error))?;
+    let rows = session.rows(query, &[&startup.get::<_, i32>(0)]).await?;
     Ok(Some(RecoveryConflict { kind, session: rows.first().map(|row| (row.get(0), row.get(1))) }))
 }
 

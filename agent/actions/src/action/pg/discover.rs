@@ -12,7 +12,6 @@ use super::{
     conninfo::conninfo_value,
     open_session,
     state::{read_confirmed_standby_state, read_wal_senders},
-    statement_error,
 };
 use crate::{
     action::ActionContext,
@@ -58,7 +57,7 @@ async fn describe_server(postmaster: &ProcessInfo, context: &ActionContext) -> R
     let server = LocalPgServer::find(&server_spec, context.lookup_timeout()).await?;
     let status = server.inspect(context.lookup_timeout()).await?;
     let session = open_session(&server, &status, context).await?;
-    let row = session.row(SETTINGS_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
+    let row = session.row(SETTINGS_QUERY, &[]).await?;
     let (is_standby, port, conninfo): (bool, i32, String) = (row.get(0), row.get(1), row.get(2));
     // PostgreSQL accepts only ports from 1 to 65535.
     let port = port as u16;

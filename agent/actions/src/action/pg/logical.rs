@@ -16,10 +16,7 @@ use baton_model::{
 use serde_json::json;
 
 use crate::{
-    action::{
-        ActionContext, ActionFailure, ActionSuccess, HostAction,
-        sql::{fault, limits, target},
-    },
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::target},
     host::postgres::{PgError, PgSession},
 };
 
@@ -56,24 +53,22 @@ impl HostAction for PgLogicalStateParams {
 
 async fn read_status(params: &PgLogicalStateParams, context: &ActionContext) -> Result<ReplicationStatus, Fault> {
     let target = target(&params.connection, context).await?;
-    let session = match PgSession::open(&target, &limits(context)).await {
+    let session = match PgSession::open(&target, context.limits()).await {
         Ok(session) => session,
         Err(PgError::Connect { refused: true, .. }) => {
             let reason = format!("PostgreSQL is not listening on {}:{}. Start it first", target.host, target.port);
             return Ok(ReplicationStatus { role: ReplicationRole::Down, reason, ..ReplicationStatus::default() });
         }
-        Err(error) => return Err(fault(&error)),
+        Err(error) => return Err(error.into()),
     };
     if !session.is_version_at_least(100_000) {
         let message = format!("cannot read logical replication of {target}: the server is older than PostgreSQL 10");
         return Err(Fault::new("BTN-0853", message, "Check the host and port of the connection."));
     }
-    let status = match subscriber::read_status(&session, params, context).await {
-        Ok(Some(status)) => Ok(status),
-        Ok(None) => publisher::read_status(&session, params).await,
-        Err(error) => Err(error),
-    };
-    status.map(limit_size).map_err(|error| fault(&error))
+    Ok(limit_size(match subscriber::read_status(&session, params, context).await? {
+        Some(status) => status,
+        None => publisher::read_status(&session, params).await?,
+    }))
 }
 
 fn limit_size(status: ReplicationStatus) -> ReplicationStatus {

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::{
     NoDataLossProof, conflict::current_conflict, open_session, ready::read_promotion_candidate, slots,
-    state::read_replay_lsn, statement_error, wal_end_json,
+    state::read_replay_lsn, wal_end_json,
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
@@ -143,7 +143,7 @@ async fn promote(
 /// Runs a checkpoint so that `pg_control` shows the new timeline; the old value would mislead `pg_rewind`.
 pub(super) async fn checkpoint_new_timeline(session: &PgSession, context: &ActionContext) {
     if let Err(error) = session.batch("CHECKPOINT").await {
-        context.output().line(format!("checkpoint after the promotion failed: {}", statement_error(&error)));
+        context.output().line(format!("checkpoint after the promotion failed: {}", Fault::from(error)));
     }
 }
 

@@ -17,7 +17,6 @@ use super::{
     proof::PromotionCandidate,
     slots,
     state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
-    statement_error,
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
@@ -53,18 +52,12 @@ pub(super) async fn read_promotion_candidate(
 ) -> Result<PromotionCandidate, Fault> {
     let conninfo = match server.auto_conf_value("primary_conninfo") {
         Some(conninfo) => conninfo,
-        None => {
-            let row = session.row("SELECT current_setting('primary_conninfo')", &[]).await;
-            row.map_err(|error| statement_error(&error))?.get(0)
-        }
+        None => session.row("SELECT current_setting('primary_conninfo')", &[]).await?.get(0),
     };
     let (system, timeline) = (status.control.system, server.timeline(&status.control));
     let name = match application_name(&conninfo) {
         Some(name) => name,
-        None => {
-            let row = session.row("SELECT current_setting('cluster_name')", &[]).await;
-            standby_name(&conninfo, row.map_err(|error| statement_error(&error))?.get(0))
-        }
+        None => standby_name(&conninfo, session.row("SELECT current_setting('cluster_name')", &[]).await?.get(0)),
     };
     Ok(PromotionCandidate { system, timeline, name: Some(name) })
 }
@@ -99,8 +92,7 @@ async fn check_takeover_blockers(
         Some(_) => read_standby_state(&session).await?,
         None => read_confirmed_standby_state(&session).await?,
     };
-    let row = session.row("SELECT current_setting('wal_level'), current_setting('max_wal_senders')::int4", &[]).await;
-    let row = row.map_err(|error| statement_error(&error))?;
+    let row = session.row("SELECT current_setting('wal_level'), current_setting('max_wal_senders')::int4", &[]).await?;
     let (level, senders): (String, i32) = (row.get(0), row.get(1));
     let wal_dir = server.data.join("pg_wal");
     let disk = blocking::run_blocking_call(context.lookup_timeout(), move |call: &BlockingCallHandle| {

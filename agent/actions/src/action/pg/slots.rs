@@ -5,7 +5,7 @@
 
 use baton_model::{outcome::Fault, size::ByteSize};
 
-use super::{conninfo::UpstreamConninfo, statement_error, upstream::read_former_slot_name};
+use super::{conninfo::UpstreamConninfo, upstream::read_former_slot_name};
 use crate::{
     action::ActionContext,
     host::{postgres::PgSession, postmaster::LocalPgServer},
@@ -23,7 +23,7 @@ type UnusedReplicationSlot = (String, i64);
 
 /// Returns the server's unused physical replication slots, and a warning for each logical slot.
 async fn read_slots(server: &str, session: &PgSession) -> Result<(Vec<UnusedReplicationSlot>, Vec<String>), Fault> {
-    let rows = session.rows(UNUSED_SLOTS_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
+    let rows = session.rows(UNUSED_SLOTS_QUERY, &[]).await?;
     let (logical, physical): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.get(1));
     let warnings = logical.iter().map(|row| logical_warning(server, row.get(0), row.get(2)));
     Ok((physical.iter().map(|row| (row.get(0), row.get(2))).collect(), warnings.collect()))
@@ -76,7 +76,7 @@ pub(super) async fn drop_unneeded(
     let former = read_former_slot_name(server, conninfo, context).await?;
     let (unneeded, others) = partition_slots(unused, &former);
     for (slot, _) in unneeded {
-        session.rows("SELECT pg_drop_replication_slot($1)", &[&slot]).await.map_err(|error| statement_error(&error))?;
+        session.rows("SELECT pg_drop_replication_slot($1)", &[&slot]).await?;
         context.output().line(format!("dropped replication slot {slot}, formerly used by {}", conninfo.upstream.host));
     }
     for message in

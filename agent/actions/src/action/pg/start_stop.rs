@@ -19,7 +19,7 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
 use super::{
-    POLL_INTERVAL_MAX, archive::wait_for_archiver, open_session, standby_end::read_standby_wal_end, statement_error,
+    POLL_INTERVAL_MAX, archive::wait_for_archiver, open_session, standby_end::read_standby_wal_end,
     wal_end::read_wal_end, wal_end_json,
 };
 use crate::{
@@ -296,7 +296,7 @@ pub(super) async fn checkpoint(
     context: &ActionContext,
 ) -> Result<(), Fault> {
     context.progress(format!("running a checkpoint on {}", server.name), None);
-    open_session(server, status, context).await?.batch("CHECKPOINT").await.map_err(|error| statement_error(&error))
+    Ok(open_session(server, status, context).await?.batch("CHECKPOINT").await?)
 }
 
 /// Returns the timeout for the checkpoint before a shutdown. `left` is the time available for the checkpoint and the

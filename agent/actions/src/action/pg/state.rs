@@ -10,9 +10,7 @@ use baton_model::{
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{
-    POLL_INTERVAL_MAX, conflict::lasting_conflict, conninfo::standby_name, open_session, slots, statement_error,
-};
+use super::{POLL_INTERVAL_MAX, conflict::lasting_conflict, conninfo::standby_name, open_session, slots};
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff, sql::evaluate_expect},
     host::{
@@ -62,7 +60,7 @@ const STANDBY_STATE_QUERY: &str = "SELECT coalesce(pg_last_wal_receive_lsn(), '0
 
 /// Reads the standby's current state. Use [`read_confirmed_standby_state`] for decisions that depend on `upstream`.
 pub(super) async fn read_standby_state(session: &PgSession) -> Result<StandbyReplicationState, Fault> {
-    let row = session.row(STANDBY_STATE_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
+    let row = session.row(STANDBY_STATE_QUERY, &[]).await?;
     let parse_lsn = |text: String| text.parse::<Lsn>().unwrap_or_default();
     Ok(StandbyReplicationState {
         received: parse_lsn(row.get(0)),
@@ -100,15 +98,14 @@ pub(super) async fn read_confirmed_standby_state(session: &PgSession) -> Result<
 /// Reads only the standby's replay LSN. The query is kept small because it runs during the outage, and a larger one
 /// would make a new session load more catalog entries.
 pub(super) async fn read_replay_lsn(session: &PgSession) -> Result<Lsn, Fault> {
-    let row = session.row("SELECT coalesce(pg_last_wal_replay_lsn(), '0/0')::text", &[]).await;
-    let row = row.map_err(|error| statement_error(&error))?;
+    let row = session.row("SELECT coalesce(pg_last_wal_replay_lsn(), '0/0')::text", &[]).await?;
     Ok(row.get::<_, String>(0).parse().unwrap_or_default())
 }
 
 /// The wait event of a standby's startup process. Empty while it replays or fetches WAL with `restore_command`.
 pub(super) async fn read_replay_wait_event(session: &PgSession) -> Result<String, Fault> {
     let sql = "SELECT coalesce(max(wait_event), '') FROM pg_stat_activity WHERE backend_type = 'startup'";
-    Ok(session.row(sql, &[]).await.map_err(|error| statement_error(&error))?.get(0))
+    Ok(session.row(sql, &[]).await?.get(0))
 }
 
 /// A standby's row in the primary's `pg_stat_replication`.
@@ -135,7 +132,7 @@ const WAL_SENDERS_QUERY: &str =
     coalesce(flush_lsn, '0/0')::text, coalesce(replay_lsn, '0/0')::text FROM pg_stat_replication ORDER BY 1, 2";
 
 pub(super) async fn read_wal_senders(session: &PgSession) -> Result<Vec<WalSenderState>, Fault> {
-    let rows = session.rows(WAL_SENDERS_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
+    let rows = session.rows(WAL_SENDERS_QUERY, &[]).await?;
     let standby = |row: &tokio_postgres::Row| WalSenderState {
         name: row.get(0),
         address: row.get(1),
@@ -149,8 +146,7 @@ pub(super) async fn read_wal_senders(session: &PgSession) -> Result<Vec<WalSende
 
 /// The primary's WAL flush LSN. Commits up to it are durable and may have been acknowledged.
 pub(super) async fn read_flush_lsn(session: &PgSession) -> Result<Lsn, Fault> {
-    let row =
-        session.row("SELECT pg_current_wal_flush_lsn()::text", &[]).await.map_err(|error| statement_error(&error))?;
+    let row = session.row("SELECT pg_current_wal_flush_lsn()::text", &[]).await?;
     Ok(row.get::<_, String>(0).parse().unwrap_or_default())
 }
 
@@ -171,7 +167,7 @@ const CONFIG_ERROR_QUERY: &str = "SELECT min(concat(error, ' in ', sourcefile, '
     FROM pg_file_settings WHERE error IS NOT NULL AND (name IS NULL OR error LIKE 'unrecognized%')";
 
 pub(super) async fn read_config_error(session: &PgSession) -> Result<Option<String>, Fault> {
-    Ok(session.row(CONFIG_ERROR_QUERY, &[]).await.map_err(|error| statement_error(&error))?.get(0))
+    Ok(session.row(CONFIG_ERROR_QUERY, &[]).await?.get(0))
 }
 
 const SLOTS_QUERY: &str = "SELECT slot_name::text, active, coalesce(wal_status, ''), coalesce(pg_wal_lsn_diff($1::text::pg_lsn, restart_lsn), 0)::int8,
@@ -207,12 +203,12 @@ pub(super) async fn collect_state(
         return Ok((data, format!("{}: {}", server.name, snapshot.describe()), String::new(), ServerReplication::Down));
     }
     let session = open_session(server, snapshot, context).await?;
-    let row = session.row(ROLE_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
+    let row = session.row(ROLE_QUERY, &[]).await?;
     data["synchronous"] = json!(row.get::<_, String>(1));
     data["synchronous_commit"] = json!(row.get::<_, String>(3));
     data["name"] = json!(standby_name(row.get(4), row.get(5)));
     data["delay_ms"] = json!(row.get::<_, i64>(6));
-    let hot_standby = session.row(HOT_STANDBY_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
+    let hot_standby = session.row(HOT_STANDBY_QUERY, &[]).await?;
     data["hot_standby"] = json!(hot_standby.get::<_, bool>(0));
     let (end, summary, replication) = if row.get(0) {
         let conflict = lasting_conflict(&session).await?.map(|conflict| conflict.to_string());
@@ -261,7 +257,7 @@ pub(super) async fn collect_state(
         (end, summary, ServerReplication::Primary { flushed: end, senders: standbys })
     };
     data["wal"] = json!(end.0);
-    let rows = session.rows(SLOTS_QUERY, &[&end.to_string()]).await.map_err(|error| statement_error(&error))?;
+    let rows = session.rows(SLOTS_QUERY, &[&end.to_string()]).await?;
     let slot = |row: &tokio_postgres::Row| {
         let (name, active, status): (String, bool, String) = (row.get(0), row.get(1), row.get(2));
         let (retained_bytes, logical): (i64, bool) = (row.get(3), row.get(4));

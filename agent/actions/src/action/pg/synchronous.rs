@@ -14,7 +14,6 @@ use serde_json::{Value, json};
 use super::{
     POLL_INTERVAL_MAX, open_session,
     state::{WalSenderState, is_name_shared, read_flush_lsn, read_wal_senders},
-    statement_error,
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
@@ -65,8 +64,11 @@ async fn connect_to_primary(
 }
 
 async fn read_standby_names(session: &PgSession) -> Result<String, Fault> {
-    let row = session.row("SELECT current_setting('synchronous_standby_names')", &[]).await;
-    row.map(|row| row.get(0)).map_err(|error| statement_error(&error))
+    Ok(session.row("SELECT current_setting('synchronous_standby_names')", &[]).await?.get(0))
+}
+
+async fn read_asynchronous_commit_reason(session: &PgSession) -> Result<Option<String>, Fault> {
+    Ok(asynchronous_commit_reason(session.row("SELECT current_setting('synchronous_commit')", &[]).await?.get(0)))
 }
 
 /// Why this `synchronous_commit` value disables synchronous replication, or `None` if it does not.
@@ -85,7 +87,7 @@ const ASYNCHRONOUS_OVERRIDES_QUERY: &str =
 async fn wait_until_synchronous(names: &[String], session: &PgSession, context: &ActionContext) -> Result<(), Fault> {
     // A new `synchronous_standby_names` takes effect only once the checkpointer has read it. Force a checkpoint,
     // because the checkpointer reloads its settings before each one.
-    session.batch("CHECKPOINT").await.map_err(|error| statement_error(&error))?;
+    session.batch("CHECKPOINT").await?;
     let end = read_flush_lsn(session).await?;
     let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
     loop {
@@ -154,9 +156,7 @@ impl HostAction for PgSynchronousParams {
         let (server, _, session) = connect_to_primary(self, context).await?;
         let (current, wanted) = (read_standby_names(&session).await?, format_standby_names(&self.standbys));
         let missing = not_yet_synchronous(&self.standbys, &read_wal_senders(&session).await?);
-        let row = session.row("SELECT current_setting('synchronous_commit')", &[]).await;
-        let exempt = asynchronous_commit_reason(row.map_err(|error| statement_error(&error))?.get(0))
-            .filter(|_| !self.standbys.is_empty());
+        let exempt = read_asynchronous_commit_reason(&session).await?.filter(|_| !self.standbys.is_empty());
         let description = if current.is_empty() { "none".to_owned() } else { current.clone() };
         Ok(match (exempt, current == wanted && missing.is_empty()) {
             (Some(reason), _) => DryRunObservation::Differs { change: format!("{}: {reason}", server.name) },
@@ -176,13 +176,12 @@ impl HostAction for PgSynchronousParams {
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let (server, status, session) = connect_to_primary(self, context).await?;
         if !self.standbys.is_empty() {
-            let row = session.row("SELECT current_setting('synchronous_commit')", &[]).await;
-            if let Some(reason) = asynchronous_commit_reason(row.map_err(|error| statement_error(&error))?.get(0)) {
+            if let Some(reason) = read_asynchronous_commit_reason(&session).await? {
                 let message = format!("synchronous replication would have no effect on {}: {reason}", server.name);
                 let remedy = "Set synchronous_commit = on, reload the configuration, then retry the step.";
                 return Err(Fault::new("BTN-0841", message, remedy).into());
             }
-            for row in session.rows(ASYNCHRONOUS_OVERRIDES_QUERY, &[]).await.map_err(|error| statement_error(&error))? {
+            for row in session.rows(ASYNCHRONOUS_OVERRIDES_QUERY, &[]).await.map_err(Fault::from)? {
                 context.output().line(format!(
                     "commits by {} bypass synchronous replication (synchronous_commit override)",
                     row.get::<_, String>(0)

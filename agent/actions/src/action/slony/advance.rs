@@ -17,7 +17,7 @@ use baton_model::{
 use serde_json::json;
 
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::postgres::PgSession,
 };
 
@@ -44,8 +44,7 @@ async fn read_recorded_targets(
     if !has_relation(session, "baton", "sequence_advance").await? {
         return Ok(None);
     }
-    let rows = session.rows("SELECT sequence, target, schema_oid FROM baton.sequence_advance", &[]).await;
-    let rows = rows.map_err(|error| fault(&error))?;
+    let rows = session.rows("SELECT sequence, target, schema_oid FROM baton.sequence_advance", &[]).await?;
     let stamps_match = |schema_oid: i64| view.is_none_or(|view| view.schema_oid == schema_oid);
     let targets: BTreeMap<String, i64> =
         rows.iter().filter(|row| stamps_match(row.get(2))).map(|row| (row.get(0), row.get(1))).collect();
@@ -70,7 +69,7 @@ pub(super) async fn delete_recorded_targets(session: &PgSession, keep_of: Option
           END IF;
         END $$";
     let sql = format!("SET client_min_messages = warning; {}", sql.replace('@', &keep_of.unwrap_or(-1).to_string()));
-    session.batch(&sql).await.map_err(|error| fault(&error))
+    Ok(session.batch(&sql).await?)
 }
 
 /// Returns the names of the sequences that have not yet been advanced to their recorded target value.
@@ -125,7 +124,7 @@ impl HostAction for SlonyAdvanceSequencesParams {
             let pending = sequences_behind_target(&session, &node, &targets).await?;
             for name in &pending {
                 let sql = "SELECT setval($1::text::regclass, $2)";
-                session.rows(sql, &[name, &targets[name]]).await.map_err(|error| fault(&error))?;
+                session.rows(sql, &[name, &targets[name]]).await.map_err(Fault::from)?;
             }
             changed |= !pending.is_empty();
             data.insert(node.database.clone(), json!({ "moved": pending.len(), "recorded": targets.len() }));
@@ -158,20 +157,17 @@ async fn record_targets(
              schema_oid bigint NOT NULL, at timestamptz NOT NULL DEFAULT now());
          DELETE FROM baton.sequence_advance"
     );
-    session.batch(&prepare).await.map_err(|error| fault(&error))?;
+    session.batch(&prepare).await?;
     let mut targets = BTreeMap::new();
     for sequence in all_sequences {
         let (target, is_clamped) = advance_target(&sequence, by);
         let note = if is_clamped { " (clamped to the sequence's limit)" } else { "" };
         context.output().line(format!("{node}: {} {} -> {target}{note}", sequence.name, sequence.last));
         let sql = "INSERT INTO baton.sequence_advance (sequence, was, target, schema_oid) VALUES ($1, $2, $3, $4)";
-        session
-            .execute(sql, &[&sequence.name, &sequence.last, &target, &schema_oid])
-            .await
-            .map_err(|error| fault(&error))?;
+        session.execute(sql, &[&sequence.name, &sequence.last, &target, &schema_oid]).await?;
         targets.insert(sequence.name, target);
     }
-    session.batch("COMMIT").await.map_err(|error| fault(&error))?;
+    session.batch("COMMIT").await?;
     Ok(targets)
 }
 

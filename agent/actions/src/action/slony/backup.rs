@@ -8,7 +8,7 @@ use baton_model::{outcome::Fault, size::ByteSize};
 use baton_platform::{atomic_file::fsync_path, private_files};
 
 use crate::{
-    action::{ActionContext, ActionFailure, sql::fault},
+    action::{ActionContext, ActionFailure},
     host::{blocking::run_blocking_call, postgres::PgSession, resources::DiskSpace},
 };
 
@@ -42,7 +42,7 @@ pub(super) async fn check_free_space(
 ) -> Result<(), Fault> {
     let sql = "SELECT coalesce(sum(pg_table_size(c.oid)), 0)::int8 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
                 WHERE c.relkind = 'r' AND n.nspname !~ '^(pg_|information_schema$)' AND n.nspname <> $1";
-    let needed = session.row(sql, &[&node.schema()]).await.map_err(|error| fault(&error))?.get::<_, i64>(0);
+    let needed = session.row(sql, &[&node.schema()]).await?.get::<_, i64>(0);
     let directory = dump_directory(node, context)?;
     let path = directory.clone();
     let disk = run_blocking_call(context.lookup_timeout(), move |call| DiskSpace::of(&path, call))

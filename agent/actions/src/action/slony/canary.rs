@@ -5,13 +5,7 @@ use std::time::Duration;
 
 use baton_model::outcome::Fault;
 
-use crate::{
-    action::{
-        ActionContext,
-        sql::{fault, limits},
-    },
-    host::postgres::PgSession,
-};
+use crate::{action::ActionContext, host::postgres::PgSession};
 
 use super::node::SlonyNode;
 
@@ -28,7 +22,7 @@ pub(super) async fn create(session: &PgSession) -> Result<(), Fault> {
          CREATE TABLE IF NOT EXISTS {TABLE} (token text PRIMARY KEY, node text NOT NULL, at timestamptz NOT NULL DEFAULT now());
          RESET client_min_messages"
     );
-    session.batch(&sql).await.map_err(|error| fault(&error))
+    Ok(session.batch(&sql).await?)
 }
 
 /// Writes a row on the origin and waits for it on the subscriber. Returns how long it took.
@@ -41,14 +35,14 @@ pub(super) async fn replicate_test_row(
     let (node, session) = origin;
     // Delete old test rows first. The table holds no other data.
     let sql = format!("DELETE FROM {TABLE} WHERE at < now() - interval '1 day'");
-    session.execute(&sql, &[]).await.map_err(|error| fault(&error))?;
+    session.execute(&sql, &[]).await?;
     let sql = format!("INSERT INTO {TABLE} (token, node) VALUES ($1, $2)");
-    session.execute(&sql, &[&token, &node.name]).await.map_err(|error| fault(&error))?;
+    session.execute(&sql, &[&token, &node.name]).await?;
     let started = tokio::time::Instant::now();
-    let end = limits(context).at_most(REPLICATION_TIMEOUT);
+    let end = context.limits().at_most(REPLICATION_TIMEOUT);
     loop {
         let sql = format!("SELECT 1 FROM {TABLE} WHERE token = $1");
-        if !subscriber.1.rows(&sql, &[&token]).await.map_err(|error| fault(&error))?.is_empty() {
+        if !subscriber.1.rows(&sql, &[&token]).await?.is_empty() {
             return Ok(started.elapsed());
         }
         if !end.sleep(POLL_INTERVAL).await {
@@ -64,15 +58,15 @@ pub(super) async fn replicate_test_row(
 
 /// Whether the node rejects writes. The test write is rolled back.
 pub(super) async fn rejects_writes(session: &PgSession) -> Result<bool, Fault> {
-    session.batch("BEGIN").await.map_err(|error| fault(&error))?;
+    session.batch("BEGIN").await?;
     let sql = format!("INSERT INTO {TABLE} (token, node) VALUES ('probe', 'probe')");
     let tried = session.execute(&sql, &[]).await;
-    session.batch("ROLLBACK").await.map_err(|error| fault(&error))?;
+    session.batch("ROLLBACK").await?;
     match tried {
         Ok(_) => Ok(false),
         // Slony rejects the write with this SQLSTATE and the message "table … is replicated and cannot be modified on a
         // subscriber node".
         Err(error) if error.state() == Some(&tokio_postgres::error::SqlState::INTERNAL_ERROR) => Ok(true),
-        Err(error) => Err(fault(&error)),
+        Err(error) => Err(error.into()),
     }
 }

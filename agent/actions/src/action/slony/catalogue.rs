@@ -3,7 +3,7 @@
 
 use baton_model::outcome::Fault;
 
-use crate::{action::sql::fault, host::postgres::PgSession};
+use crate::host::postgres::PgSession;
 
 use super::{node::SlonyNode, state::read_relations};
 
@@ -24,13 +24,13 @@ pub(super) fn activity_view(session: &PgSession) -> &'static str {
 
 pub(super) async fn has_schema(session: &PgSession, name: &str) -> Result<bool, Fault> {
     let sql = "SELECT EXISTS (SELECT 1 FROM pg_namespace WHERE nspname::text = $1::text)";
-    Ok(session.row(sql, &[&name]).await.map_err(|error| fault(&error))?.get(0))
+    Ok(session.row(sql, &[&name]).await?.get(0))
 }
 
 pub(super) async fn has_relation(session: &PgSession, schema: &str, name: &str) -> Result<bool, Fault> {
     let sql = "SELECT EXISTS (SELECT 1 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
                                WHERE n.nspname::text = $1::text AND c.relname::text = $2::text)";
-    Ok(session.row(sql, &[&schema, &name]).await.map_err(|error| fault(&error))?.get(0))
+    Ok(session.row(sql, &[&schema, &name]).await?.get(0))
 }
 
 /// The table being copied and its row count so far. `None` if no copy is running or the server does not report
@@ -41,7 +41,7 @@ pub(super) async fn read_copy_progress(session: &PgSession) -> Result<Option<(St
     }
     let sql =
         "SELECT relid::regclass::text, tuples_processed FROM pg_stat_progress_copy WHERE datname = current_database()";
-    let rows = session.rows(sql, &[]).await.map_err(|error| fault(&error))?;
+    let rows = session.rows(sql, &[]).await?;
     Ok(rows.first().map(|row| (row.get(0), row.get(1))))
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn read_sequences(session: &PgSession, node: &SlonyNode) -> Res
     for batch in names.chunks(SEQUENCE_BATCH_SIZE) {
         let queries: Vec<String> =
             batch.iter().enumerate().map(|(number, name)| sequence_query(number, name, has_catalogue)).collect();
-        let rows = session.rows(&queries.join(" UNION ALL "), &[]).await.map_err(|error| fault(&error))?;
+        let rows = session.rows(&queries.join(" UNION ALL "), &[]).await?;
         found.extend(rows.iter().filter_map(|row| {
             let name = batch.get(usize::try_from(row.get::<_, i32>(0)).ok()?)?.clone();
             Some(PgSequenceState { name, last: row.get(1), increment: row.get(2), min: row.get(3), max: row.get(4) })

@@ -8,13 +8,7 @@ use std::time::Duration;
 
 use baton_model::outcome::Fault;
 
-use crate::{
-    action::{
-        ActionContext,
-        sql::{fault, limits},
-    },
-    host::postgres::PgSession,
-};
+use crate::{action::ActionContext, host::postgres::PgSession};
 
 use super::{
     coverage::{ReplicationSetCoverage, abbreviate},
@@ -84,8 +78,7 @@ impl<'a> SlonyNodePair<'a> {
             "SELECT count(*) FROM (SELECT log_origin, log_txid FROM {schema}.sl_log_1 UNION ALL SELECT log_origin, log_txid FROM {schema}.sl_log_2) l
               WHERE log_origin = $1 AND NOT txid_visible_in_snapshot(log_txid, $2::text::txid_snapshot)"
         );
-        let row =
-            session.row(&sql, &[&(view.local_id as i32), &applied.snapshot]).await.map_err(|error| fault(&error))?;
+        let row = session.row(&sql, &[&(view.local_id as i32), &applied.snapshot]).await?;
         Ok(row.get(0))
     }
 
@@ -96,7 +89,7 @@ impl<'a> SlonyNodePair<'a> {
         let applied_at = other_view.applied.as_ref().and_then(|applied| applied.at.as_ref());
         let Some(applied_at) = applied_at.filter(|_| view.slons > 0 && other_view.slons > 0) else { return Ok(false) };
         let sql = "SELECT extract(epoch FROM clock_timestamp() - $1::text::timestamptz)::float8";
-        let age_s: f64 = session.row(sql, &[applied_at]).await.map_err(|error| fault(&error))?.get(0);
+        let age_s: f64 = session.row(sql, &[applied_at]).await?.get(0);
         Ok(age_s <= HEALTHY_SYNC_AGE_MAX_S)
     }
 
@@ -121,16 +114,13 @@ impl<'a> SlonyNodePair<'a> {
     pub async fn sync(&self, context: &ActionContext, time_limit: Duration) -> Result<i64, Fault> {
         let (origin, session, view) = &self.origin;
         let schema = origin.schema();
-        let row = session
-            .row(&format!("SELECT {schema}.createEvent($1, 'SYNC')"), &[&schema])
-            .await
-            .map_err(|error| fault(&error))?;
+        let row = session.row(&format!("SELECT {schema}.createEvent($1, 'SYNC')"), &[&schema]).await?;
         let event: i64 = row.get(0);
         let (subscriber, other, _) = &self.subscriber;
-        let end = limits(context).at_most(time_limit);
+        let end = context.limits().at_most(time_limit);
         let sql = format!("SELECT ssy_seqno FROM {schema}.sl_setsync WHERE ssy_setid = $1 AND ssy_origin = $2");
         loop {
-            let rows = other.rows(&sql, &[&1i32, &(view.local_id as i32)]).await.map_err(|error| fault(&error))?;
+            let rows = other.rows(&sql, &[&1i32, &(view.local_id as i32)]).await?;
             let applied: i64 = rows.first().map_or(0, |row| row.get(0));
             if applied >= event {
                 return Ok(event);

@@ -21,7 +21,7 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::{
         blocking::run_blocking_call,
         postgres::{PgSession, version_number},
@@ -77,7 +77,6 @@ impl RelationFingerprint {
 type DatabaseFingerprints = BTreeMap<String, RelationFingerprint>;
 
 async fn read_fingerprints(session: &PgSession, node: &SlonyNode) -> Result<DatabaseFingerprints, Fault> {
-    let failed = |error: crate::host::postgres::PgError| fault(&error);
     let relations = read_relations(session, node).await?;
     let mut found = DatabaseFingerprints::new();
     for relation in read_sequences(session, node).await? {
@@ -86,9 +85,9 @@ async fn read_fingerprints(session: &PgSession, node: &SlonyNode) -> Result<Data
             RelationFingerprint::Sequence { last: relation.last, is_rising: relation.increment > 0 },
         );
     }
-    session.batch(CANONICAL_OUTPUT_SETTINGS).await.map_err(failed)?;
+    session.batch(CANONICAL_OUTPUT_SETTINGS).await?;
     for table in relations.into_iter().filter(|relation| relation.is_table) {
-        let row = session.row(&TABLE_CHECKSUM_QUERY.replace('@', &table.name), &[]).await.map_err(failed)?;
+        let row = session.row(&TABLE_CHECKSUM_QUERY.replace('@', &table.name), &[]).await?;
         found.insert(table.name, RelationFingerprint::Rows(row.get(0), row.get(1)));
     }
     Ok(found)

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use baton_encoding::join_truncated;
 use baton_model::outcome::Fault;
 
-use crate::{action::sql::fault, host::postgres::PgSession};
+use crate::host::postgres::PgSession;
 
 use super::{
     node::SlonyNode,
@@ -69,13 +69,13 @@ async fn tables_with_trigger(session: &PgSession, node: &SlonyNode, kind: &str) 
     let sql = "SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname)
                  FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid JOIN pg_namespace n ON n.oid = c.relnamespace
                 WHERE t.tgname = $1::text::name AND t.tgenabled IN ('O', 'A')";
-    let rows = session.rows(sql, &[&format!("{}_{kind}", node.schema())]).await.map_err(|error| fault(&error))?;
+    let rows = session.rows(sql, &[&format!("{}_{kind}", node.schema())]).await?;
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 
 async fn is_empty(session: &PgSession, table: &str) -> Result<bool, Fault> {
     let sql = format!("SELECT NOT EXISTS (SELECT 1 FROM ONLY {table})");
-    Ok(session.row(&sql, &[]).await.map_err(|error| fault(&error))?.get(0))
+    Ok(session.row(&sql, &[]).await?.get(0))
 }
 
 /// Formats the first few names, followed by the number of names omitted.

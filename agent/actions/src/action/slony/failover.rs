@@ -12,7 +12,7 @@ use baton_model::{
 use serde_json::json;
 
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::limits},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::postgres::PgSession,
 };
 
@@ -46,7 +46,7 @@ async fn plan_failover(
         (SlonyNodeRole::Subscriber, Some(set)) => {
             // Refuse the failover if the old origin still accepts connections. A server that is merely slow would keep
             // accepting writes.
-            if PgSession::open(&failed.target, &limits(context)).await.is_ok() {
+            if PgSession::open(&failed.target, context.limits()).await.is_ok() {
                 let message = format!(
                     "cannot fail over: {failed} still accepts connections, so FAILOVER would create two origins"
                 );

@@ -18,7 +18,7 @@ use baton_model::{
 use serde_json::json;
 
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::postgres::PgSession,
 };
 
@@ -208,7 +208,7 @@ impl HostAction for SlonyInitParams {
 
 /// Drops a leftover Slony schema that is known to hold no useful state.
 pub(super) async fn drop_leftover(session: &PgSession, node: &SlonyNode, context: &ActionContext) -> Result<(), Fault> {
-    drop_schema(session, node, TimeSpan::from_secs(10), context).await.map_err(|error| fault(&error))
+    Ok(drop_schema(session, node, TimeSpan::from_secs(10), context).await?)
 }
 
 pub(super) fn build_init_script(

@@ -15,7 +15,7 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::postgres::PgSession,
 };
 
@@ -97,7 +97,7 @@ async fn check_evidence_matches(
         "SELECT (SELECT last_value FROM {}.sl_event_seq), txid_snapshot_xmax($1::text::txid_snapshot) <= txid_current()",
         node.schema()
     );
-    let row = session.row(&sql, &[&last_sync.snapshot]).await.map_err(|error| fault(&error))?;
+    let row = session.row(&sql, &[&last_sync.snapshot]).await?;
     let (last, known): (i64, bool) = (row.get(0), row.get(1));
     if last < last_sync.seqno || !known {
         return Err(mismatch(format!(
@@ -230,7 +230,7 @@ async fn list_from_log(
     context: &ActionContext,
 ) -> Result<(Value, String), Fault> {
     let sql = "SELECT txid_snapshot_xmin(txid_current_snapshot())";
-    let oldest_open_txid: i64 = session.row(sql, &[]).await.map_err(|error| fault(&error))?.get(0);
+    let oldest_open_txid: i64 = session.row(sql, &[]).await?.get(0);
     let mut writer = LostRowsWriter::open(&node.database, context)?;
     let counts = write_logged_changes(node, session, view, last_sync, &mut writer, context).await?;
     let coverage = ReplicationSetCoverage::read(session, node, view).await?;
@@ -356,11 +356,8 @@ async fn write_logged_changes(
     let mut counts = LostChangeCounts::default();
     let changes = if view.logs_pairs() { CHANGES_QUERY } else { LEGACY_CHANGES_QUERY };
     let origin = last_sync.origin as i32;
-    let mut stream = session
-        .stream(&changes.replace('@', &schema), &[&origin, &last_sync.snapshot])
-        .await
-        .map_err(|error| fault(&error))?;
-    while let Some(row) = session.next(&mut stream).await.map_err(|error| fault(&error))? {
+    let mut stream = session.stream(&changes.replace('@', &schema), &[&origin, &last_sync.snapshot]).await?;
+    while let Some(row) = session.next(&mut stream).await? {
         let change = SlonyLogEntry {
             sequence: row.get(0),
             transaction: row.get(1),
@@ -385,10 +382,9 @@ async fn write_logged_changes(
         }
     }
     let scripts = match view.logs_pairs() {
-        true => session.rows(&DDL_SCRIPTS_QUERY.replace('@', &schema), &[&origin, &last_sync.snapshot]).await,
-        false => session.rows(&LEGACY_DDL_SCRIPTS_QUERY.replace('@', &schema), &[&origin, &last_sync.seqno]).await,
+        true => session.rows(&DDL_SCRIPTS_QUERY.replace('@', &schema), &[&origin, &last_sync.snapshot]).await?,
+        false => session.rows(&LEGACY_DDL_SCRIPTS_QUERY.replace('@', &schema), &[&origin, &last_sync.seqno]).await?,
     };
-    let scripts = scripts.map_err(|error| fault(&error))?;
     for row in scripts {
         counts.scripts += 1;
         let text: Option<String> = row.get(0);

@@ -17,10 +17,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::{
-    action::{
-        ActionContext, ActionFailure, ActionSuccess, HostAction,
-        sql::{limits, lock_timeout},
-    },
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::lock_timeout},
     host::{deadline::DeadlineAndCancellation, postgres::PgSession},
 };
 
@@ -182,7 +179,7 @@ impl ReplicationSetMove {
 
     /// Like [`Self::check_slons_connected`], but gives the slon daemons time to reconnect after a server outage.
     async fn wait_for_slons(&self, context: &ActionContext) -> Result<(), Fault> {
-        let end = limits(context).at_most(SLON_RECONNECT_TIMEOUT);
+        let end = context.limits().at_most(SLON_RECONNECT_TIMEOUT);
         loop {
             let (_, old, new) = self.read_both_nodes(context).await?;
             let Err(fault) = self.check_slons_connected(&old, &new) else { return Ok(()) };
@@ -459,13 +456,13 @@ impl HostAction for SlonyMoveSetParams {
 /// Unlocks the set on the origin. Uses a separate session, which works even after the task is cancelled or times out.
 async fn unlock(origin: &SlonyNode, context: &ActionContext) -> Result<(), Fault> {
     let own_limits = DeadlineAndCancellation::detached(UNLOCK_SET_TIMEOUT);
-    let failed = |error: crate::host::postgres::PgError| crate::action::sql::fault(&error);
-    let session: PgSession = PgSession::open(&origin.target, &own_limits).await.map_err(failed)?;
+
+    let session: PgSession = PgSession::open(&origin.target, &own_limits).await?;
     let view = super::state::read_node_status(&session, origin).await?;
     if view.is_some_and(|view| view.role() == SlonyNodeRole::OriginLocked) {
         let (bound, schema) = (lock_timeout(&session, LOCK_TIMEOUT), origin.schema());
         let sql = format!("BEGIN; {bound}; SELECT {schema}.unlockSet({SET_ID}); COMMIT");
-        session.batch(&sql).await.map_err(failed)?;
+        session.batch(&sql).await?;
         context.output().line(format!("{origin}: replication set unlocked"));
     }
     Ok(())

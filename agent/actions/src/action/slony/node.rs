@@ -9,10 +9,7 @@ use std::time::Duration;
 use baton_model::{action::slony::SlonyServer, outcome::Fault};
 
 use crate::{
-    action::{
-        ActionContext,
-        sql::{fault, limits},
-    },
+    action::ActionContext,
     host::postgres::{PgConnectParams, PgSession, PgTlsMode},
 };
 
@@ -114,7 +111,7 @@ impl SlonyNode {
 
     /// Opens a session that is closed when the task ends.
     pub async fn open(&self, context: &ActionContext) -> Result<PgSession, Fault> {
-        PgSession::open(&self.target, &limits(context)).await.map_err(|error| fault(&error))
+        Ok(PgSession::open(&self.target, context.limits()).await?)
     }
 
     pub fn schema(&self) -> String {

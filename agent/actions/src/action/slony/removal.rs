@@ -18,11 +18,8 @@ use serde_json::json;
 use tokio_postgres::error::SqlState;
 
 use crate::{
-    action::{
-        ActionContext, ActionFailure, ActionSuccess, HostAction,
-        sql::{fault, lock_timeout},
-    },
-    host::postgres::PgSession,
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::lock_timeout},
+    host::postgres::{PgError, PgSession},
 };
 
 use super::{
@@ -156,7 +153,7 @@ impl SlonySchemaDropper for SlonyDropParams {
         context: &ActionContext,
     ) -> Result<(), ActionFailure> {
         let monitor = node.open(context).await?;
-        let backend = session.backend_pid().await.map_err(|error| fault(&error))?;
+        let backend = session.backend_pid().await.map_err(Fault::from)?;
         let mut blockers = BTreeMap::new();
         let dropped = {
             let dropping = drop_schema(session, node, self.lock_timeout, context);
@@ -206,11 +203,11 @@ impl SlonySchemaDropper for SlonyDropParams {
             // It is unknown whether the DROP committed. It is atomic, so check whether the schema still exists.
             return match read_node_status(&monitor, node).await {
                 Ok(None) => Ok(()),
-                Ok(Some(_)) => Err(ActionFailure::Failed(fault(&error))),
-                Err(_) => Err(ActionFailure::UnknownOutcome(fault(&error))),
+                Ok(Some(_)) => Err(ActionFailure::Failed(error.into())),
+                Err(_) => Err(ActionFailure::UnknownOutcome(error.into())),
             };
         }
-        Err(fault(&error).into())
+        Err(ActionFailure::Failed(error.into()))
     }
 }
 
@@ -221,7 +218,7 @@ pub(super) async fn drop_schema(
     node: &SlonyNode,
     lock_within: TimeSpan,
     context: &ActionContext,
-) -> Result<(), crate::host::postgres::PgError> {
+) -> Result<(), PgError> {
     let (schema, activity, set_lock_timeout) =
         (node.schema(), activity_view(session), lock_timeout(session, lock_within));
     if !session.supports_lock_timeout() {
@@ -248,7 +245,7 @@ pub(super) async fn drop_schema(
     run_transaction(session, &drop).await
 }
 
-async fn run_transaction(session: &PgSession, transaction: &str) -> Result<(), crate::host::postgres::PgError> {
+async fn run_transaction(session: &PgSession, transaction: &str) -> Result<(), PgError> {
     let ended = session.batch(transaction).await;
     if ended.is_err() {
         // Roll back, so that the session does not stay in its failed transaction.
@@ -258,11 +255,7 @@ async fn run_transaction(session: &PgSession, transaction: &str) -> Result<(), c
 }
 
 /// The pids and descriptions of the sessions that block the drop.
-async fn find_blockers(
-    monitor: &PgSession,
-    backend: i32,
-    end: bool,
-) -> Result<Vec<(i32, String)>, crate::host::postgres::PgError> {
+async fn find_blockers(monitor: &PgSession, backend: i32, end: bool) -> Result<Vec<(i32, String)>, PgError> {
     let holds = "SELECT holds.pid FROM pg_locks AS waits JOIN pg_locks AS holds ON holds.granted AND holds.pid <> waits.pid
                     AND holds.database = waits.database AND holds.relation = waits.relation WHERE waits.pid = $1 AND NOT waits.granted";
     let sql = format!(

@@ -9,7 +9,7 @@ use baton_model::outcome::Fault;
 use serde::Serialize;
 use tokio_postgres::{Row, error::SqlState};
 
-use crate::{action::sql::fault, host::postgres::PgSession};
+use crate::host::postgres::PgSession;
 
 use super::{
     catalogue::{activity_view, has_relation, has_schema},
@@ -186,7 +186,7 @@ pub(super) async fn read_node_status(session: &PgSession, node: &SlonyNode) -> R
             let message = format!("{node}: the Slony tables do not have the layout of Slony 2.0 or later: {error}");
             Err(Fault::new("BTN-0731", message, "Nothing was changed. Use the tools of that Slony version."))
         }
-        Err(error) => Err(fault(&error)),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -315,8 +315,7 @@ pub(super) async fn read_relations(session: &PgSession, node: &SlonyNode) -> Res
                 AND n.nspname <> $1 AND n.nspname <> 'baton' ORDER BY 1",
             &[&node.schema()],
         )
-        .await
-        .map_err(|error| fault(&error))?;
+        .await?;
     Ok(rows
         .iter()
         .map(|row| ReplicableRelation { name: row.get(0), is_table: row.get(1), has_key: row.get(2) })
@@ -339,7 +338,7 @@ pub(super) async fn read_set_members(
             "SELECT quote_ident(seq_nspname) || '.' || quote_ident(seq_relname) FROM {schema}.sl_sequence WHERE seq_set = $1 ORDER BY 1"
         )
     };
-    let rows = session.rows(&sql, &[&(SET_ID as i32)]).await.map_err(|error| fault(&error))?;
+    let rows = session.rows(&sql, &[&(SET_ID as i32)]).await?;
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 

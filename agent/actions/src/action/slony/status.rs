@@ -11,7 +11,7 @@ use baton_model::{
     time::TimeSpan,
 };
 
-use crate::{action::sql::fault, host::postgres::PgSession};
+use crate::host::postgres::PgSession;
 
 use super::{
     catalogue::activity_view,
@@ -111,7 +111,7 @@ async fn origin_slon_is_connected(session: &PgSession, view: &SlonyNodeStatus) -
         "SELECT count(*) > 0 FROM {} WHERE datname = current_database() AND application_name LIKE 'slon.node%'",
         activity_view(session)
     );
-    Ok(session.row(&sql, &[]).await.map_err(|error| fault(&error))?.get(0))
+    Ok(session.row(&sql, &[]).await?.get(0))
 }
 
 /// Returns the replication lag: the age of the last applied SYNC, minus the interval between SYNC events. Without that
@@ -126,7 +126,7 @@ async fn lag(session: &PgSession, node: &SlonyNode, view: &SlonyNodeStatus) -> R
                   ORDER BY ev_seqno DESC LIMIT 2) AS last_two",
         node.schema()
     );
-    let row = session.row(&sql, &[&applied.origin, &applied.seqno]).await.map_err(|error| fault(&error))?;
+    let row = session.row(&sql, &[&applied.origin, &applied.seqno]).await?;
     let interval_s = row.get::<_, f64>(0).min(SYNC_INTERVAL_MAX_S);
     Ok(Some(TimeSpan::from_secs((age_s - interval_s).max(0.0) as u64)))
 }
@@ -142,7 +142,7 @@ async fn describe_columns(session: &PgSession, node: &SlonyNode) -> Result<Strin
           WHERE t.tab_set = {SET_ID}",
         node.schema()
     );
-    let rows = session.rows(&sql, &[]).await.map_err(|error| fault(&error))?;
+    let rows = session.rows(&sql, &[]).await?;
     // Sort the columns in the agent instead of in SQL, because the servers may have different collations.
     let mut columns: Vec<String> = rows.iter().map(|row| row.get(0)).collect();
     columns.sort();

@@ -14,7 +14,7 @@ use baton_model::{
 use serde_json::json;
 
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::postgres::PgSession,
 };
 
@@ -240,10 +240,7 @@ async fn count_overwritten(
     let tables = read_set_members(session, origin, true).await?;
     let mut total = 0_i64;
     let mut is_estimate = false;
-    other_session
-        .batch(&format!("SET statement_timeout = '{}ms'", ROW_COUNT_TIMEOUT.as_millis()))
-        .await
-        .map_err(|error| fault(&error))?;
+    other_session.batch(&format!("SET statement_timeout = '{}ms'", ROW_COUNT_TIMEOUT.as_millis())).await?;
     for table in &tables {
         let exact = other_session.rows(&format!("SELECT count(*) FROM {table}"), &[]).await;
         total += match exact {
@@ -251,7 +248,7 @@ async fn count_overwritten(
             Err(error) if error.state() == Some(&tokio_postgres::error::SqlState::QUERY_CANCELED) => {
                 is_estimate = true;
                 let sql = "SELECT greatest(reltuples, 0)::int8 FROM pg_class WHERE oid = $1::text::regclass";
-                other_session.row(sql, &[table]).await.map_err(|error| fault(&error))?.get(0)
+                other_session.row(sql, &[table]).await?.get(0)
             }
             Err(error) if error.state() == Some(&tokio_postgres::error::SqlState::UNDEFINED_TABLE) => {
                 let message = format!("the Slony subscriber {other} has no table {table}");
@@ -261,10 +258,10 @@ async fn count_overwritten(
                     "Create the table as it is on the origin. Otherwise the copy will keep failing.",
                 ));
             }
-            Err(error) => return Err(fault(&error)),
+            Err(error) => return Err(error.into()),
         };
     }
-    other_session.batch("RESET statement_timeout").await.map_err(|error| fault(&error))?;
+    other_session.batch("RESET statement_timeout").await?;
     Ok((format!("{}{total}", if is_estimate { "about " } else { "" }), tables.len()))
 }
 
@@ -281,7 +278,7 @@ pub(super) async fn check_columns_match(
                      FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid JOIN pg_namespace n ON n.oid = c.relnamespace
                     WHERE a.attnum > 0 AND NOT a.attisdropped AND c.relkind = 'r' AND n.nspname !~ '^(pg_|information_schema$)'
                       AND n.nspname <> $1";
-        let rows = session.rows(sql, &[&node.schema()]).await.map_err(|error| fault(&error))?;
+        let rows = session.rows(sql, &[&node.schema()]).await?;
         Ok(rows.iter().map(|row| row.get(0)).collect())
     };
     let tables = read_set_members(session, origin, true).await?;

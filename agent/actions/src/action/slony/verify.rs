@@ -17,7 +17,7 @@ use baton_model::{
 use serde_json::json;
 
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::postgres::PgSession,
 };
 
@@ -73,10 +73,7 @@ impl SlonyVerificationResults<'_> {
             self.check(false, "", format!("{node}: {label}"));
             return Ok(());
         };
-        let rows = session
-            .rows(&super::VENDOR_QUERY.replace('@', &node.schema()), &[])
-            .await
-            .map_err(|error| fault(&error))?;
+        let rows = session.rows(&super::VENDOR_QUERY.replace('@', &node.schema()), &[]).await?;
         let master = match rows.as_slice() {
             [row] => Some(row.get::<_, bool>(3)),
             _ => None,
@@ -257,7 +254,7 @@ async fn check_event_backlog(
     // Poll until the number of unconfirmed events drops below the limit. It may be high at first, because confirmations
     // lag and an initial copy leaves a backlog.
     let events: i64 = loop {
-        let events = session.row(&sql, &[&(receiver as i32)]).await.map_err(|error| fault(&error))?.get(0);
+        let events = session.row(&sql, &[&(receiver as i32)]).await?.get(0);
         if events <= LAG_EVENTS_MAX || started.elapsed() >= LAG_TIMEOUT {
             break events;
         }

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use serde_json::Value;
 use tokio_postgres::{error::SqlState, types::ToSql};
 
-use super::{cell, limits, parameter::JsonSqlParameter, read_only};
+use super::{cell, parameter::JsonSqlParameter, read_only};
 use crate::{
     action::ActionContext,
     host::postgres::{PgConnectParams, PgError, PgSession, PgTlsMode},
@@ -19,38 +19,6 @@ use crate::{
 /// in any transaction (like VACUUM), or ends the transaction (like a procedure with a COMMIT).
 const REFUSES_TRANSACTION: [SqlState; 3] =
     [SqlState::READ_ONLY_SQL_TRANSACTION, SqlState::ACTIVE_SQL_TRANSACTION, SqlState::INVALID_TRANSACTION_TERMINATION];
-
-/// Converts a PostgreSQL connection or statement error to a user-facing error.
-pub(in crate::action) fn fault(error: &PgError) -> Fault {
-    let (code, remedy) = match error {
-        PgError::Connect { .. } => (
-            "BTN-0710",
-            "Check that the server is running, that the address is correct, and that pg_hba.conf allows \
-             this host and user.",
-        ),
-        PgError::Authority { .. } => ("BTN-0711", "Correct the connection's ca_file."),
-        PgError::Certificate { .. } => (
-            "BTN-0711",
-            "Set \"ca_file\" to the CA that signed the server's certificate, or to a copy of that \
-             certificate (server.crt). Set \"host\" to a name that appears in the certificate.",
-        ),
-        PgError::Statement { error, .. } if *error.code() == SqlState::LOCK_NOT_AVAILABLE => (
-            "BTN-0712",
-            "Another session holds the lock. Find it in pg_stat_activity (pg_blocking_pids), wait for it to \
-             finish, then retry.",
-        ),
-        PgError::Statement { .. } => ("BTN-0713", ""),
-        PgError::Broken { .. } => {
-            ("BTN-0714", "Check the server's log. The last statement may or may not have taken effect.")
-        }
-        PgError::Unsendable { .. } => ("BTN-0715", "Correct the statement's parameters."),
-        PgError::TooSlow { .. } => {
-            ("BTN-0716", "Find out what the server is waiting for, or increase the step's timeout.")
-        }
-        PgError::Cancelled { .. } => ("BTN-0717", ""),
-    };
-    Fault::new(code, error.to_string(), remedy)
-}
 
 /// The connection parameters of the server, with secrets resolved.
 pub(in crate::action) async fn target(
@@ -94,7 +62,7 @@ pub(super) fn open<'a>(
 ) -> BoxFuture<'a, Result<PgSession, Fault>> {
     Box::pin(async move {
         let target = target(connection, context).await?;
-        let session = PgSession::open(&target, &limits(context)).await.map_err(|error| fault(&error))?;
+        let session = PgSession::open(&target, context.limits()).await?;
         if let Some(reason) = session.plaintext_fallback_reason() {
             context.output().line(format!("{}: the connection is not encrypted: {reason}", session.label()));
         }
@@ -104,15 +72,15 @@ pub(super) fn open<'a>(
 
 /// Executes a statement after checking its parameter count.
 pub(super) async fn execute(session: &PgSession, sql: &str, params: &[Value]) -> Result<u64, Fault> {
-    let statement = session.prepare(sql).await.map_err(|error| fault(&error))?;
+    let statement = session.prepare(sql).await?;
     check_parameter_count(sql, statement.params().len(), params.len())?;
     let values: Vec<JsonSqlParameter> = params.iter().map(JsonSqlParameter).collect();
     let values: Vec<&(dyn ToSql + Sync)> = values.iter().map(|value| value as &(dyn ToSql + Sync)).collect();
-    session.execute_of(&statement, &values).await.map_err(|error| fault(&error))
+    Ok(session.execute_of(&statement, &values).await?)
 }
 
 pub(super) async fn rows(session: &PgSession, sql: &str, params: &[Value]) -> Result<Vec<Value>, Fault> {
-    query_json_rows(session, sql, params, fault).await
+    query_json_rows(session, sql, params, Fault::from).await
 }
 
 /// Runs a query in a read-only transaction. It uses `BEGIN READ ONLY` instead of a session option, because a connection
@@ -123,13 +91,13 @@ pub(super) async fn rows(session: &PgSession, sql: &str, params: &[Value]) -> Re
 pub(super) async fn query_read_only(session: &PgSession, sql: &str, params: &[Value]) -> Result<Vec<Value>, Fault> {
     let transaction_fault = |error: PgError| match error {
         PgError::Statement { .. } | PgError::Broken { .. } => read_only::statement_pooler_fault(&error.to_string()),
-        _ => fault(&error),
+        _ => error.into(),
     };
-    session.batch("SELECT 1").await.map_err(|error| fault(&error))?;
+    session.batch("SELECT 1").await?;
     session.batch("BEGIN READ ONLY").await.map_err(transaction_fault)?;
-    let query_fault = |error: &PgError| match error.state() {
+    let query_fault = |error: PgError| match error.state() {
         Some(state) if REFUSES_TRANSACTION.contains(state) => read_only::write_attempt_fault(&error.to_string()),
-        _ => fault(error),
+        _ => error.into(),
     };
     let found = query_json_rows(session, sql, params, query_fault).await?;
     session.batch("ROLLBACK").await.map_err(transaction_fault)?;
@@ -140,13 +108,13 @@ async fn query_json_rows(
     session: &PgSession,
     sql: &str,
     params: &[Value],
-    fault: fn(&PgError) -> Fault,
+    to_fault: fn(PgError) -> Fault,
 ) -> Result<Vec<Value>, Fault> {
-    let statement = session.prepare(sql).await.map_err(|error| fault(&error))?;
+    let statement = session.prepare(sql).await.map_err(to_fault)?;
     check_parameter_count(sql, statement.params().len(), params.len())?;
     let values: Vec<JsonSqlParameter> = params.iter().map(JsonSqlParameter).collect();
     let values: Vec<&(dyn ToSql + Sync)> = values.iter().map(|value| value as &(dyn ToSql + Sync)).collect();
-    let found = session.rows_of(&statement, &values).await.map_err(|error| fault(&error))?;
+    let found = session.rows_of(&statement, &values).await.map_err(to_fault)?;
     found.iter().map(|row| cell::object(row).map_err(|reason| Fault::new("BTN-0718", reason, ""))).collect()
 }
 
@@ -174,14 +142,14 @@ pub(in crate::action) fn lock_timeout(session: &PgSession, span: TimeSpan) -> St
 pub(super) async fn acquire_lock(session: &PgSession, number: i64, time_limit: TimeSpan) -> Result<(), Fault> {
     if session.supports_lock_timeout() {
         let timeout = format!("SET lock_timeout = '{}ms'", time_limit.as_millis());
-        session.batch(&timeout).await.map_err(|error| fault(&error))?;
+        session.batch(&timeout).await?;
     }
-    session.rows("SELECT pg_advisory_lock($1)", &[&number]).await.map_err(|error| fault(&error))?;
+    session.rows("SELECT pg_advisory_lock($1)", &[&number]).await?;
     Ok(())
 }
 
 pub(super) async fn begin(session: &PgSession, time_limit: TimeSpan) -> Result<(), Fault> {
-    session.batch(&format!("BEGIN; {}", lock_timeout(session, time_limit))).await.map_err(|error| fault(&error))
+    Ok(session.batch(&format!("BEGIN; {}", lock_timeout(session, time_limit))).await?)
 }
 
 #[cfg(test)]

@@ -78,16 +78,11 @@ impl SqlSession {
         match self {
             SqlSession::Postgres(session) => {
                 session.batch("COMMIT").await.map_err(|error| match error.is_uncertain() {
-                    true => ActionFailure::UnknownOutcome(postgres::fault(&error)),
-                    false => ActionFailure::Failed(postgres::fault(&error)),
+                    true => ActionFailure::UnknownOutcome(error.into()),
+                    false => ActionFailure::Failed(error.into()),
                 })
             }
-            SqlSession::Sqlserver(session) => {
-                session.batch("COMMIT TRANSACTION").await.map_err(|error| match error.is_uncertain() {
-                    true => ActionFailure::UnknownOutcome(sqlserver::fault(&error)),
-                    false => ActionFailure::Failed(sqlserver::fault(&error)),
-                })
-            }
+            SqlSession::Sqlserver(session) => Ok(session.batch("COMMIT TRANSACTION").await?),
         }
     }
 }

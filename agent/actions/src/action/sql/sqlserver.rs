@@ -8,12 +8,12 @@ use baton_model::{
 use futures::future::BoxFuture;
 use serde_json::Value;
 
-use super::{check_login, limits, read_only};
+use super::{check_login, read_only};
 use crate::{
     action::ActionContext,
     host::sqlserver::{
         CertificateVerificationSettings, SqlServerAuthentication, SqlServerConnectionTarget, SqlServerEncryptionMode,
-        SqlServerError, SqlServerParameter, SqlServerSession, browser, number, number::SqlServerErrorClass,
+        SqlServerError, SqlServerParameter, SqlServerSession, browser,
     },
 };
 
@@ -25,147 +25,6 @@ const REFUSES_TRANSACTIONS: [u32; 8] = [226, 266, 574, 3021, 3902, 3903, 6115, 1
 /// Errors of a linked-server query when the Distributed Transaction Coordinator is unavailable or rejects the
 /// transaction.
 const MSDTC_ERRORS: [u32; 4] = [627, 3933, 7391, 8501];
-
-/// Converts a SQL Server connection or statement error to a user-facing error.
-pub(in crate::action) fn fault(error: &SqlServerError) -> Fault {
-    let (code, remedy) = match error {
-        SqlServerError::Unreachable { who, .. } if who.target.contains('\\') => (
-            "BTN-0601",
-            "Check that the instance is running and listening on this port. A named instance needs a static \
-             port, or \"instance_name\" instead of \"port\". Then check the firewall.",
-        ),
-        SqlServerError::Unreachable { .. } => (
-            "BTN-0601",
-            "Check that the instance is running, that the address and port are correct, that TCP is \
-             enabled, and that the firewall allows the connection.",
-        ),
-        SqlServerError::Browser { .. } => (
-            "BTN-0621",
-            "Check \"instance_name\", that the SQL Server Browser service is running, that the instance is not \
-             hidden, and that the firewall allows UDP port 1434. Or set \"port\" to a static port instead.",
-        ),
-        SqlServerError::NoWindowsAuthentication { .. } => {
-            ("BTN-0620", "Run the step on a Windows host, or use a SQL Server login.")
-        }
-        SqlServerError::Ntlm { .. } => {
-            ("BTN-0603", "Check that this host may send NTLM logins, and that the agent's account is valid.")
-        }
-        SqlServerError::CaFile { .. } => ("BTN-0602", "Correct the connection's ca_file."),
-        SqlServerError::Insecure { .. } => (
-            "BTN-0602",
-            "Set \"ca_file\" to the CA that signed the instance's certificate, and \"certificate_name\" to \
-             the name in that certificate. Alternatively, install a certificate that is valid for the host \
-             name. An instance without a configured certificate uses a self-signed one, which is accepted \
-             only with \"tls: trust\".",
-        ),
-        SqlServerError::Handshake { .. } => (
-            "BTN-0616",
-            "The TLS ciphers that Baton supports require Windows Server 2016 or later. On older versions, \
-             omit the connection's \"tls\" setting; the password is then sent in clear text. If the error \
-             is intermittent, retry: the instance was starting or stopping.",
-        ),
-        SqlServerError::Login { server_error, .. } if number::is_login_error(server_error.number) => (
-            "BTN-0603",
-            "Correct the connection's user and password; the instance's error log has the reason. A SQL \
-             Server login needs mixed mode. A Windows account needs \"authentication: windows\", a login on \
-             the instance, and a domain that allows NTLM.",
-        ),
-        SqlServerError::Login { server_error, .. } | SqlServerError::Statement { server_error, .. } => {
-            code_and_remedy(server_error.number)
-        }
-        SqlServerError::Routed { .. } => (
-            "BTN-0604",
-            "Connect to the instance directly, not through a listener or read-only routing: an action must \
-             know which instance it is connected to.",
-        ),
-        SqlServerError::OtherInstance { .. } => (
-            "BTN-0605",
-            "Correct the connection's \"host\", \"port\" or \"server_name\". The value of \"server_name\" \
-             must match SELECT @@SERVERNAME on the instance.",
-        ),
-        SqlServerError::Broken { .. } => (
-            "BTN-0608",
-            "The session was terminated (KILL, failover or restart), or the network failed. Check the \
-             instance's error log. The last statement may or may not have taken effect.",
-        ),
-        SqlServerError::Unsendable { .. } | SqlServerError::Unreadable { .. } => {
-            ("BTN-0613", "Cast the value to nvarchar in the statement, or use a different value.")
-        }
-        SqlServerError::TimedOut { .. } => {
-            ("BTN-0611", "Find out what the instance is waiting for, or increase the step's timeout.")
-        }
-        SqlServerError::Cancelled { .. } => ("BTN-0612", ""),
-    };
-    Fault::new(code, error.to_string(), remedy)
-}
-
-fn code_and_remedy(number: u32) -> (&'static str, &'static str) {
-    match number {
-        15151 => (
-            "BTN-0606",
-            "The object does not exist, or the login cannot see it. Correct the name, or grant the login ALTER ANY AVAILABILITY GROUP, VIEW SERVER STATE and VIEW ANY DEFINITION.",
-        ),
-        297 | 300 => (
-            "BTN-0606",
-            "GRANT VIEW SERVER STATE to the login (SQL Server 2022 and later: VIEW SERVER PERFORMANCE STATE).",
-        ),
-        6102 => ("BTN-0606", "GRANT ALTER ANY CONNECTION to the login."),
-        14260 | 21089 => {
-            ("BTN-0606", "This procedure requires the sysadmin role. Add the login to that role on the instance.")
-        }
-        _ if number::is_permission_error(number) => ("BTN-0606", "Grant the login the permission named in the error."),
-        911 | 4060 => ("BTN-0607", "Check the connection's database. Use master for instance-level statements."),
-        927 => ("BTN-0607", "Connect to master instead: the database is being restored and accepts no connections."),
-        976 | 978 | 979 => (
-            "BTN-0607",
-            "Connect to the primary replica or to master: this secondary replica does not accept the connection.",
-        ),
-        988 => ("BTN-0607", "The failover cluster has no quorum. First bring nodes back online or force quorum."),
-        942 | 945 => ("BTN-0607", "The database is offline. Check the instance's error log for the reason."),
-        1222 | 1205 => (
-            "BTN-0609",
-            "Another session holds the lock. Find it in sys.dm_exec_requests (blocking_session_id), then retry.",
-        ),
-        41105 => (
-            "BTN-0610",
-            "The availability group resource type is not registered in the failover cluster. Disable Always \
-             On for the instance and enable it again.",
-        ),
-        41146 => (
-            "BTN-0610",
-            "The Cluster service is not running on that node, or has no quorum. First start it or force quorum.",
-        ),
-        41161 | 41162 => (
-            "BTN-0610",
-            "The availability group's configuration in the failover cluster is corrupt. Check the error \
-             log; the group may have to be recreated.",
-        ),
-        1408 | 1412 | 1478 => (
-            "BTN-0610",
-            "The secondary database needs transaction log records that the primary no longer has. Restore a \
-             newer full backup and all later log backups, then join the database to the availability group \
-             again.",
-        ),
-        _ if number::is_database_unavailable(number) => {
-            ("BTN-0607", "Wait until the database is online on that instance, then retry.")
-        }
-        _ => match number::class(number) {
-            SqlServerErrorClass::Retry => ("BTN-0610", "The error should be transient. Retry the step."),
-            SqlServerErrorClass::WrongInstanceOrState => (
-                "BTN-0610",
-                "The statement ran on the wrong instance, or too early. Check the role of each instance \
-                 (mssql.ag.role).",
-            ),
-            SqlServerErrorClass::Kill => {
-                ("BTN-0610", "Open sessions block the operation. Terminate them (mssql.kill_connections), then retry.")
-            }
-            SqlServerErrorClass::Permission => {
-                ("BTN-0610", "Correct the permissions or configuration that prevent the operation, then retry.")
-            }
-            _ => ("BTN-0610", ""),
-        },
-    }
-}
 
 /// The connection parameters of the instance, with secrets resolved.
 pub(in crate::action) fn target<'a>(
@@ -225,7 +84,7 @@ pub(in crate::action) fn open<'a>(
 ) -> BoxFuture<'a, Result<SqlServerSession, Fault>> {
     Box::pin(async move {
         let target = target(connection, context).await?;
-        let session = SqlServerSession::open(&target, &limits(context)).await.map_err(|error| fault(&error))?;
+        let session = SqlServerSession::open(&target, context.limits()).await?;
         if let Some(reason) = session.unencrypted_reason() {
             context
                 .output()
@@ -236,7 +95,7 @@ pub(in crate::action) fn open<'a>(
 }
 
 pub(super) async fn rows(session: &mut SqlServerSession, sql: &str, params: &[Value]) -> Result<Vec<Value>, Fault> {
-    let found = session.rows(sql, &bind_parameters(sql, params)?).await.map_err(|error| fault(&error))?;
+    let found = session.rows(sql, &bind_parameters(sql, params)?).await?;
     Ok(found.iter().map(|row| row.object()).collect())
 }
 
@@ -253,9 +112,9 @@ pub(super) async fn query_read_only(
         return rows(session, sql, params).await;
     }
     let bound = bind_parameters(sql, params)?;
-    session.batch("BEGIN TRANSACTION").await.map_err(|error| fault(&error))?;
+    session.batch("BEGIN TRANSACTION").await?;
     let found = session.rows(sql, &bound).await.map_err(|error| read_only_query_fault(&error))?;
-    session.batch("IF @@TRANCOUNT > 0 ROLLBACK TRANSACTION").await.map_err(|error| fault(&error))?;
+    session.batch("IF @@TRANCOUNT > 0 ROLLBACK TRANSACTION").await?;
     Ok(found.iter().map(|row| row.object()).collect())
 }
 
@@ -264,12 +123,12 @@ fn read_only_query_fault(error: &SqlServerError) -> Fault {
     match error.number() {
         Some(number) if REFUSES_TRANSACTIONS.contains(&number) => read_only::write_attempt_fault(&error.to_string()),
         Some(number) if MSDTC_ERRORS.contains(&number) => read_only::distributed_transaction_fault(&error.to_string()),
-        _ => fault(error),
+        _ => error.into(),
     }
 }
 
 pub(super) async fn execute(session: &mut SqlServerSession, sql: &str, params: &[Value]) -> Result<u64, Fault> {
-    session.execute(sql, &bind_parameters(sql, params)?).await.map_err(|error| fault(&error))
+    Ok(session.execute(sql, &bind_parameters(sql, params)?).await?)
 }
 
 /// Takes an application lock for the session.
@@ -286,7 +145,7 @@ pub(super) async fn acquire_lock(
         // Continue without a lock if the server has no `sp_getapplock`, as with some SQL Server-compatible products.
         // Only the step's `unless` query then prevents the statements from running twice.
         Err(error) if error.number() == Some(NO_SUCH_PROCEDURE) => return Ok(()),
-        other => other.map_err(|error| fault(&error))?,
+        other => other?,
     };
     match sets.last().and_then(|rows| rows.first()).and_then(|row| row.int("got")) {
         // A result of 0 or more means that the lock was granted (MicrosoftDocs/sql-docs, sp_getapplock).
@@ -304,8 +163,8 @@ pub(super) async fn acquire_lock(
 /// Begins a transaction with `XACT_ABORT` and a lock timeout.
 pub(super) async fn begin(session: &mut SqlServerSession, time_limit: TimeSpan) -> Result<(), Fault> {
     let settings = format!("SET XACT_ABORT ON; SET LOCK_TIMEOUT {}", milliseconds(time_limit));
-    session.batch(&settings).await.map_err(|error| fault(&error))?;
-    session.batch("BEGIN TRANSACTION").await.map_err(|error| fault(&error))
+    session.batch(&settings).await?;
+    Ok(session.batch("BEGIN TRANSACTION").await?)
 }
 
 /// The span in milliseconds, within the range of `SET LOCK_TIMEOUT`.
@@ -452,7 +311,7 @@ mod tests {
             ),
         ];
         for (error, code, named) in table {
-            let fault = fault(&error);
+            let fault = Fault::from(&error);
             assert_eq!(fault.code, code, "{fault}");
             for part in ["SQL2 at 10.0.0.2:1433", "login baton", named] {
                 assert!(fault.message.contains(part), "{part:?} in {fault}");

@@ -1,5 +1,6 @@
 //! PostgreSQL connection and statement errors, with the server's own message where there is one.
 
+use baton_model::outcome::Fault;
 use baton_platform::error_chain::sources;
 use tokio_postgres::error::{DbError, SqlState};
 
@@ -72,4 +73,41 @@ pub(super) fn is_tls_failure(error: &tokio_postgres::Error) -> bool {
     // tokio-postgres does not expose the kind of its errors, so a handshake failure can only be recognized by its
     // message.
     refused || error.to_string() == "error performing TLS handshake"
+}
+
+/// Adds the error code and remedy.
+///
+/// There is no such conversion to `ActionFailure`: the caller must decide whether an [uncertain](PgError::is_uncertain)
+/// error leaves the action's outcome unknown.
+impl From<PgError> for Fault {
+    fn from(error: PgError) -> Self {
+        let (code, remedy) = match &error {
+            PgError::Connect { .. } => (
+                "BTN-0710",
+                "Check that the server is running, that the address is correct, and that pg_hba.conf allows \
+                 this host and user.",
+            ),
+            PgError::Authority { .. } => ("BTN-0711", "Correct the connection's ca_file."),
+            PgError::Certificate { .. } => (
+                "BTN-0711",
+                "Set \"ca_file\" to the CA that signed the server's certificate, or to a copy of that \
+                 certificate (server.crt). Set \"host\" to a name that appears in the certificate.",
+            ),
+            PgError::Statement { error, .. } if *error.code() == SqlState::LOCK_NOT_AVAILABLE => (
+                "BTN-0712",
+                "Another session holds the lock. Find it in pg_stat_activity (pg_blocking_pids), wait for it to \
+                 finish, then retry.",
+            ),
+            PgError::Statement { .. } => ("BTN-0713", ""),
+            PgError::Broken { .. } => {
+                ("BTN-0714", "Check the server's log. The last statement may or may not have taken effect.")
+            }
+            PgError::Unsendable { .. } => ("BTN-0715", "Correct the statement's parameters."),
+            PgError::TooSlow { .. } => {
+                ("BTN-0716", "Find out what the server is waiting for, or increase the step's timeout.")
+            }
+            PgError::Cancelled { .. } => ("BTN-0717", ""),
+        };
+        Fault::new(code, error.to_string(), remedy)
+    }
 }

@@ -5,8 +5,8 @@ use baton_model::{outcome::Fault, time::TimeSpan};
 
 use super::super::instance::SqlServerInstanceSession;
 use crate::{
-    action::{ActionFailure, sql::sqlserver::fault},
-    host::sqlserver::{SqlServerError, SqlServerParameter, text::literal},
+    action::ActionFailure,
+    host::sqlserver::{SqlServerParameter, text::literal},
 };
 
 /// A SQL Server Agent job in msdb.
@@ -61,11 +61,11 @@ pub async fn schedule(
             literal(&format!("{} every {every}", job.name)),
             whole_minutes(every)
         );
-        instance.batch(&add).await.map_err(|error| to_failure(&error))?;
+        instance.batch(&add).await?;
     }
     if !job.enabled {
         let enable = format!("EXEC msdb.dbo.sp_update_job @job_name = {}, @enabled = 1", literal(&job.name));
-        instance.batch(&enable).await.map_err(|error| to_failure(&error))?;
+        instance.batch(&enable).await?;
     }
     Ok(())
 }
@@ -73,16 +73,12 @@ pub async fn schedule(
 /// Creates the instance's job that raises alerts 14420 and 14421 when log shipping stalls. Setting thresholds does not
 /// create it.
 pub async fn create_alert_job(instance: &mut SqlServerInstanceSession<'_>) -> Result<(), ActionFailure> {
-    instance.batch("EXEC master.dbo.sp_add_log_shipping_alert_job").await.map_err(|error| to_failure(&error))
+    Ok(instance.batch("EXEC master.dbo.sp_add_log_shipping_alert_job").await?)
 }
 
 /// Converts a time span to whole minutes, which log shipping settings use. The result is at least 1.
 pub fn whole_minutes(span: TimeSpan) -> i64 {
     i64::try_from(span.as_millis() / 60_000).unwrap_or(i64::MAX).max(1)
-}
-
-pub fn to_failure(error: &SqlServerError) -> ActionFailure {
-    if error.is_uncertain() { ActionFailure::UnknownOutcome(fault(error)) } else { ActionFailure::Failed(fault(error)) }
 }
 
 /// Builds the error for a database whose log shipping is already configured differently from what the step requests. An

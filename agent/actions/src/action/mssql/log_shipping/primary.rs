@@ -140,7 +140,7 @@ impl HostAction for LogShippingPrimaryParams {
                     literal(&format!("LSBackup_{database}")),
                     job::whole_minutes(self.retention),
                 );
-                instance.batch(&add).await.map_err(|error| job::to_failure(&error))?;
+                instance.batch(&add).await?;
             }
         }
         let jobs = read_config(self, &mut instance).await?.jobs;
@@ -155,7 +155,7 @@ impl HostAction for LogShippingPrimaryParams {
                 literal(server),
                 literal(name)
             );
-            instance.batch(&add).await.map_err(|error| job::to_failure(&error))?;
+            instance.batch(&add).await?;
         }
         let summary =
             format!("{database} is shipped from {}: every {} to {}", instance.label(), self.every, self.backup_share);

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::{super::instance::SqlServerInstanceSession, record, record::SavedLogShippingSecondary};
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::sqlserver::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::sqlserver::text::literal,
 };
 
@@ -60,8 +60,8 @@ impl HostAction for LogShippingRemoveParams {
         if let Err(error) = instance.batch(&sql).await {
             match record::read(&mut instance, database).await {
                 Ok(None) => {}
-                Ok(Some(_)) if !error.is_uncertain() => return Err(ActionFailure::Failed(fault(&error))),
-                Ok(Some(_)) | Err(_) => return Err(ActionFailure::UnknownOutcome(fault(&error))),
+                Ok(Some(_)) => return Err(error.into()),
+                Err(_) => return Err(ActionFailure::UnknownOutcome(error.into())),
             }
         }
         let summary = format!(

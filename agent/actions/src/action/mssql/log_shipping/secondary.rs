@@ -170,7 +170,7 @@ impl HostAction for LogShippingSecondaryParams {
                 literal(&format!("LSRestore_{primary}")),
                 job::whole_minutes(self.retention),
             );
-            instance.batch(&add).await.map_err(|error| job::to_failure(&error))?;
+            instance.batch(&add).await?;
         }
         if before.record.is_none() {
             let removed = removed_config(self, &instance)?;
@@ -188,7 +188,7 @@ impl HostAction for LogShippingSecondaryParams {
                 u8::from(standby),
                 u8::from(disconnect),
             );
-            instance.batch(&add).await.map_err(|error| job::to_failure(&error))?;
+            instance.batch(&add).await?;
         }
         let jobs = read_config(self, &mut instance).await?.jobs;
         for agent_job in &jobs {

@@ -13,7 +13,7 @@ use crate::{
         ActionContext, ActionFailure, ActionSuccess, HostAction,
         pg::{
             conninfo::{conninfo_value, uri_hosts},
-            open_session, statement_error,
+            open_session,
             upstream::{run_pg_program_to_exit, successful_output},
         },
     },
@@ -35,8 +35,7 @@ async fn is_reachable(params: &ReplicaCheckUpstreamParams, context: &ActionConte
         return Ok(None);
     }
     let session = open_session(&server, &status, context).await?;
-    let row = session.row("SELECT current_setting('primary_conninfo')", &[]).await;
-    let conninfo: String = row.map_err(|error| statement_error(&error))?.get(0);
+    let conninfo: String = session.row("SELECT current_setting('primary_conninfo')", &[]).await?.get(0);
     if conninfo.is_empty() {
         return Ok(None);
     }

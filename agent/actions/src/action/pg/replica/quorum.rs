@@ -18,7 +18,6 @@ use crate::{
         pg::{
             POLL_INTERVAL_MAX, open_session,
             state::{WalSenderState, read_wal_senders},
-            statement_error,
         },
     },
     host::{
@@ -62,7 +61,7 @@ impl SynchronousSetting {
 }
 
 pub(super) async fn read_setting(session: &PgSession) -> Result<SynchronousSetting, Fault> {
-    let row = session.row(SETTING_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
+    let row = session.row(SETTING_QUERY, &[]).await?;
     Ok(SynchronousSetting { standby_names: row.get(0), waits_for_standbys: waits_for_standbys(row.get(1)) })
 }
 
@@ -137,7 +136,7 @@ impl ConnectedServer<'_> {
         {
             // Otherwise a retry would skip the checkpoint.
             self.server.write_settings(&self.status, &[(STANDBY_NAMES, "")])?;
-            return Err(statement_error(&error));
+            return Err(error.into());
         }
         Ok(changed)
     }
@@ -170,7 +169,7 @@ impl ConnectedServer<'_> {
     /// Writes a heartbeat record, and returns its end. The standbys' replies to it release the commits that were
     /// waiting under an earlier setting, which a reload alone does not.
     async fn write_heartbeat(&self) -> Result<Lsn, Fault> {
-        let row = self.session.row(HEARTBEAT_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
+        let row = self.session.row(HEARTBEAT_QUERY, &[]).await?;
         Ok(row.get::<_, &str>(0).parse().unwrap_or_default())
     }
 

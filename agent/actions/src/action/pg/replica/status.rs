@@ -13,7 +13,6 @@ use crate::action::{
     pg::{
         open_session,
         state::{ServerReplication, collect_state, read_replay_wait_event},
-        statement_error,
     },
 };
 use crate::host::{postgres::PgSession, postmaster::LocalPgServer};
@@ -24,8 +23,7 @@ const RELOADS_RESTORE_COMMAND: u32 = 14;
 /// Fails if `replica.stop_replication` could not keep the standby from replaying archived WAL. After a failover, it
 /// could then diverge while it is a synchronous standby.
 async fn check_restore_command(server: &LocalPgServer, session: &PgSession) -> Result<(), Fault> {
-    let row = session.row("SELECT current_setting('restore_command') = ''", &[]).await;
-    if row.map_err(|error| statement_error(&error))?.get(0) {
+    if session.row("SELECT current_setting('restore_command') = ''", &[]).await?.get(0) {
         return Ok(());
     }
     let message = format!(

@@ -18,7 +18,6 @@ use crate::{
             conninfo::application_name,
             promote::{PROMOTION_POLL_INTERVAL, resolve_conflict},
             state::read_config_error,
-            statement_error,
             torn_record::has_complete_record,
         },
     },
@@ -59,8 +58,8 @@ pub(super) struct RecoveryProgress {
 impl ConnectedServer<'_> {
     pub(super) async fn read_recovery_progress(&self) -> Result<RecoveryProgress, Fault> {
         // Read the positions last, so that they are at least as recent as the activity.
-        let processes = self.session.row(PROCESSES_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
-        let positions = self.session.row(POSITIONS_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
+        let processes = self.session.row(PROCESSES_QUERY, &[]).await?;
+        let positions = self.session.row(POSITIONS_QUERY, &[]).await?;
         let lsn = |column: usize| positions.get::<_, &str>(column).parse().unwrap_or_default();
         let activity = match processes.get(1) {
             Some("RecoveryRetrieveRetryInterval") => ReplayActivity::Idle,
@@ -93,7 +92,7 @@ impl ConnectedServer<'_> {
     /// Clears the settings through which the standby gets WAL. Returns whether any was set, and whether the standby is
     /// delayed.
     pub(super) async fn clear_wal_sources(&self) -> Result<(bool, bool), Fault> {
-        let row = self.session.row(SETTINGS_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
+        let row = self.session.row(SETTINGS_QUERY, &[]).await?;
         let (conninfo, restore_command, standby_names): (&str, &str, &str) = (row.get(0), row.get(1), row.get(2));
         let is_temporary = application_name(conninfo).as_deref() == Some(catch_up::APPLICATION_NAME);
         let site_conninfo = Some(conninfo).filter(|conninfo| !conninfo.is_empty() && !is_temporary);
@@ -115,7 +114,7 @@ impl ConnectedServer<'_> {
     async fn wait_until_wal_sources_are_cleared(&self) -> Result<(), Fault> {
         let (started, mut backoff) = (Instant::now(), PollBackoff::up_to(PROMOTION_POLL_INTERVAL));
         loop {
-            let row = self.session.row(SETTINGS_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
+            let row = self.session.row(SETTINGS_QUERY, &[]).await?;
             if row.get::<_, &str>(0).is_empty() && row.get::<_, &str>(1).is_empty() {
                 return Ok(());
             }

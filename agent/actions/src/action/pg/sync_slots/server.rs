@@ -7,7 +7,7 @@ use tokio_postgres::{Row, types::ToSql};
 use crate::{
     action::{
         ActionContext, PollBackoff,
-        pg::{POLL_INTERVAL_MAX, open_session, statement_error},
+        pg::{POLL_INTERVAL_MAX, open_session},
     },
     host::{
         blocking::{self, BlockingCallHandle},
@@ -100,11 +100,11 @@ impl<'a> SlotServer<'a> {
     }
 
     pub async fn query(&self, sql: &str, params: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Fault> {
-        self.session.rows(sql, params).await.map_err(|error| statement_error(&error))
+        Ok(self.session.rows(sql, params).await?)
     }
 
     pub async fn query_row(&self, sql: &str, params: &[&(dyn ToSql + Sync)]) -> Result<Row, Fault> {
-        self.session.row(sql, params).await.map_err(|error| statement_error(&error))
+        Ok(self.session.row(sql, params).await?)
     }
 
     pub async fn slots(&self) -> Result<Vec<ReplicationSlot>, Fault> {

@@ -19,9 +19,7 @@ use crate::{
             conninfo::standby_name,
             start_stop::{start, stop_standby},
             state::read_standby_state,
-            statement_error,
         },
-        sql::limits,
     },
     host::{
         postgres::PgSession,
@@ -354,14 +352,14 @@ async fn advance(local: &SlotServer<'_>, slot: &ReplicationSlot) -> Result<(), F
     let Some((decoding, login)) = slot.logical.as_ref().zip(local.server.socket_login(&local.status)) else {
         return local.query(sql, &[&slot.name, &position]).await.map(drop);
     };
-    let session = PgSession::open_local_database(&login, &decoding.database, &limits(local.context)).await;
+    let session = PgSession::open_local_database(&login, &decoding.database, local.context.limits()).await;
     let session = session.map_err(|error| {
         let remedy = format!("Add the line \"local all {} peer\" to pg_hba.conf.", login.user);
         Fault::new("BTN-0832", error.to_string(), remedy)
     })?;
     // The first call moves `restart_lsn` and `catalog_xmin` by one step only, because the rest is not confirmed yet.
     for _ in 0..2 {
-        session.rows(sql, &[&slot.name, &position]).await.map_err(|error| statement_error(&error))?;
+        session.rows(sql, &[&slot.name, &position]).await?;
     }
     Ok(())
 }

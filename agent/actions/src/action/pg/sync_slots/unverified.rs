@@ -8,7 +8,7 @@ use baton_model::outcome::Fault;
 
 use super::server::PERMANENT_SETTING;
 use crate::{
-    action::{ActionContext, pg::statement_error},
+    action::ActionContext,
     host::{
         postgres::PgSession,
         postmaster::{LocalPgServer, LocalPgServerStatus},
@@ -38,7 +38,7 @@ pub async fn drop_unverified_copies(
     if server.version < SELF_INVALIDATING_VERSION {
         let sql = "SELECT slot_name::text, pg_drop_replication_slot(slot_name) FROM pg_replication_slots
             WHERE slot_type = 'logical' AND slot_name = ANY(string_to_array($1, ','))";
-        for row in session.rows(sql, &[&names]).await.map_err(|error| statement_error(&error))? {
+        for row in session.rows(sql, &[&names]).await? {
             let name: String = row.get(0);
             context.output().line(format!(
                 "dropped the unverified copy of replication slot {name}: VACUUM may have removed catalog rows that it needs"

@@ -12,10 +12,7 @@ use super::{
     lists::LostRowsWriter,
 };
 use crate::{
-    action::{
-        slony::{node::SlonyNode, state::ReplicableRelation},
-        sql::fault,
-    },
+    action::slony::{node::SlonyNode, state::ReplicableRelation},
     host::postgres::PgSession,
 };
 
@@ -61,8 +58,7 @@ impl RowsOutsideSlonyLog {
         let mut unlogged = Self::default();
         for table in relations.iter().filter(|relation| relation.is_table) {
             let source = format!("ONLY {} {filter}", table.name);
-            let row =
-                session.row(&format!("SELECT count(*) FROM {source}"), &[]).await.map_err(|error| fault(&error))?;
+            let row = session.row(&format!("SELECT count(*) FROM {source}"), &[]).await?;
             let count = row.get::<_, i64>(0).unsigned_abs();
             if count == 0 {
                 continue;
@@ -92,15 +88,15 @@ impl RowsOutsideSlonyLog {
                           ARRAY(SELECT quote_literal(attname::text) || ', ' || quote_ident(attname) || '::text' FROM pg_attribute
                                  WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum)
                      FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = $1::text::regclass";
-        let row = session.row(sql, &[&table.name]).await.map_err(|error| fault(&error))?;
+        let row = session.row(sql, &[&table.name]).await?;
         let (schema, name, pairs): (String, String, Vec<String>) = (row.get(0), row.get(1), row.get(2));
         let mut change = SlonyLogEntry::insert(schema, name);
         let mut listed = 0;
         if self.listed_bytes < LISTED_BYTES_MAX {
             let sql = format!("SELECT ARRAY[{}]::text[] FROM {source}", pairs.join(", "));
-            let mut rows = session.stream(&sql, &[]).await.map_err(|error| fault(&error))?;
+            let mut rows = session.stream(&sql, &[]).await?;
             while self.listed_bytes < LISTED_BYTES_MAX
-                && let Some(row) = session.next(&mut rows).await.map_err(|error| fault(&error))?
+                && let Some(row) = session.next(&mut rows).await?
             {
                 change.arguments = row.get(0);
                 let statement = change.sql().map_err(|reason| write_fault(io::Error::other(reason)))?;
