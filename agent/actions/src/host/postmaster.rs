@@ -171,6 +171,11 @@ impl LocalPgServerStatus {
         self.lock.status == "ready" && self.postmaster().is_some()
     }
 
+    /// Whether the server is a standby that accepts connections.
+    pub fn is_running_standby(&self) -> bool {
+        self.mode() == PgServerMode::ReadOnly && self.accepts_connections()
+    }
+
     /// Returns the server's role as one word. For a server that is down, this is `stopped` (a cleanly shut down
     /// primary), `ended` (a former standby) or `dead` (a crashed primary).
     pub fn role(&self) -> &'static str {

@@ -8,9 +8,9 @@ use baton_model::{
     outcome::Fault,
 };
 
-use super::{
+use super::server::{
     conninfo::conninfo_value,
-    open_session,
+    find_and_inspect, open_session,
     state::{read_confirmed_standby_state, read_wal_senders},
 };
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
     host::{
         addresses::source_address_to,
         paths,
-        postmaster::{DEBIAN_CONFIG_ROOT, LocalPgServer, SERVER_PROGRAM_NAMES},
+        postmaster::{DEBIAN_CONFIG_ROOT, SERVER_PROGRAM_NAMES},
         processes::{self, ProcessInfo},
     },
 };
@@ -54,8 +54,7 @@ async fn describe_server(postmaster: &ProcessInfo, context: &ActionContext) -> R
             PgServer::Installation(PgInstallation { data: data.clone(), service: service.clone().unwrap_or_default() })
         }
     };
-    let server = LocalPgServer::find(&server_spec, context.lookup_timeout()).await?;
-    let status = server.inspect(context.lookup_timeout()).await?;
+    let (server, status) = find_and_inspect(&server_spec, context).await?;
     let session = open_session(&server, &status, context).await?;
     let row = session.row(SETTINGS_QUERY, &[]).await?;
     let (is_standby, port, conninfo): (bool, i32, String) = (row.get(0), row.get(1), row.get(2));

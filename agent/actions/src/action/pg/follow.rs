@@ -7,11 +7,7 @@
 //! The action does not try to predict which method is needed, because `pg_control` may be stale, and `pg_rewind` has
 //! been seen to report "no rewind required" for a diverged server.
 
-use std::{
-    fs, io,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{fs, time::Duration};
 
 use async_trait::async_trait;
 use baton_model::{
@@ -22,14 +18,16 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
-    POLL_INTERVAL_MAX,
-    conninfo::{UpstreamConninfo, application_name},
-    open_session,
-    slots::drop_unneeded,
+    server::{
+        POLL_INTERVAL_MAX,
+        conninfo::application_name,
+        find_and_inspect, open_session,
+        slots::drop_unneeded,
+        state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
+        upstream::UpstreamServerIdentity,
+    },
     start_stop::start,
-    state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
     sync_slots::mark_all_unverified,
-    upstream::{UpstreamServerIdentity, find_fork_point, identify_system},
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff, context::is_valid_file_name},
@@ -39,6 +37,7 @@ use crate::{
     },
 };
 
+mod context;
 mod copy;
 mod copy_limits;
 mod diverged_wal;
@@ -48,6 +47,7 @@ mod rewind;
 mod stalled_replay;
 mod start_failure;
 
+use context::PgFollowContext;
 use stalled_replay::{WalReplayStallReason, replay_hold};
 
 /// How long to wait for a standby to start streaming after it has replayed its local WAL. A standby that is able to
@@ -64,14 +64,6 @@ const RECEIVER_STABLE_TIME: Duration = Duration::from_millis(150);
 /// How long after fetching a history file a standby may take to stream on the new timeline.
 const TIMELINE_SWITCH_TIME: Duration = Duration::from_secs(1);
 
-/// A local PostgreSQL server, together with the upstream server from which `pg.follow` should make it replicate.
-struct PgFollowContext<'a> {
-    params: &'a PgFollowParams,
-    login: UpstreamConninfo<'a>,
-    server: &'a LocalPgServer,
-    context: &'a ActionContext,
-}
-
 /// The result of starting a server as a standby of the upstream.
 enum StandbyStartOutcome {
     Streaming,
@@ -85,10 +77,6 @@ enum StandbyStartOutcome {
 }
 
 impl PgFollowContext<'_> {
-    fn address(&self) -> String {
-        format!("{}:{}", self.params.upstream.host, self.params.upstream.port)
-    }
-
     /// Whether the standby is streaming from the upstream on the given timeline. The same WAL receiver process must
     /// stay up for `RECEIVER_STABLE_TIME`.
     async fn is_streaming(&self, session: &PgSession, timeline: u32) -> Result<bool, Fault> {
@@ -139,7 +127,7 @@ impl PgFollowContext<'_> {
                 }
                 return Ok(outcome);
             }
-            upstream_identity = identify_system(self.server, &self.login, self.context).await?;
+            upstream_identity = self.upstream.identify_system().await?;
         }
     }
 
@@ -153,19 +141,18 @@ impl PgFollowContext<'_> {
         let known_timeline = server.newest_timeline().max(upstream_identity.timeline);
         let status = server.inspect(context.lookup_timeout()).await?;
         let own = server.timeline(&status.control);
-        let fork = find_fork_point(server, &self.login, upstream_identity, own, context).await?;
+        let fork = self.upstream.find_fork_point(upstream_identity, own).await?;
         let status = match fork {
             Some(fork) => self.clear_torn_record(status, own, fork).await?,
             None => status,
         };
-        let conninfo = self.login.format_primary_conninfo(&self.params.name);
+        let conninfo = self.upstream.conninfo.format_primary_conninfo(&self.params.name);
         let mut settings = vec![
             ("primary_conninfo", conninfo.as_str()),
             ("recovery_target_timeline", "latest"),
             ("wal_retrieve_retry_interval", WAL_RETRY_INTERVAL),
         ];
-        let is_ready = status.mode() == PgServerMode::ReadOnly && status.accepts_connections();
-        let now = match is_ready {
+        let now = match status.is_running_standby() {
             true => read_confirmed_standby_state(&open_session(server, &status, context).await?).await?,
             false => StandbyReplicationState::default(),
         };
@@ -206,7 +193,7 @@ impl PgFollowContext<'_> {
             let now = read_standby_state(&session).await?;
             let StandbyReplicationState { replayed, is_paused, .. } = now;
             let ahead = if streams && own == upstream_identity.timeline {
-                ahead_of_upstream(own, replayed, &identify_system(server, &self.login, context).await?)
+                ahead_of_upstream(own, replayed, &self.upstream.identify_system().await?)
             } else {
                 None
             };
@@ -220,7 +207,7 @@ impl PgFollowContext<'_> {
                     ));
                 }
                 // Failing to drop unused replication slots is not fatal, because the standby is already streaming.
-                if let Err(fault) = drop_unneeded(server, &self.login, &session, context).await {
+                if let Err(fault) = drop_unneeded(server, &self.upstream, &session, context).await {
                     context.output().line(format!("cannot drop unused replication slots: {fault}"));
                 }
                 return Ok(Some(StandbyStartOutcome::Streaming));
@@ -273,27 +260,12 @@ impl PgFollowContext<'_> {
     }
 }
 
-/// Returns the directory in which the server's host-specific files are saved while `pg_rewind` runs. A retry after an
-/// interrupted rewind finds them there.
-pub(super) fn saved_files_directory(context: &ActionContext) -> Option<PathBuf> {
-    context.run_directory().map(|run| run.join("postgresql"))
-}
-
 /// If this server has more WAL than its upstream on the same timeline, returns the upstream's end-of-WAL LSN.
 ///
 /// This happens when two servers are promoted independently from the same point and get the same timeline id. The
 /// server that is ahead still appears to stream, because it requests a WAL segment that both servers have.
 fn ahead_of_upstream(own: u32, replayed: Lsn, upstream_identity: &UpstreamServerIdentity) -> Option<Lsn> {
     (own == upstream_identity.timeline && replayed > upstream_identity.end).then_some(upstream_identity.end)
-}
-
-fn path_text(path: &Path) -> String {
-    path.display().to_string()
-}
-
-fn file_error(path: &Path, error: &io::Error) -> Fault {
-    let message = format!("cannot create, move or remove {}: {error}", path.display());
-    Fault::new("BTN-0842", message, "Fix the problem on the host, then retry the step.")
 }
 
 fn next_method(method: PgRejoinMethod) -> PgRejoinMethod {
@@ -316,10 +288,8 @@ impl HostAction for PgFollowParams {
     }
 
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
-        let status = server.inspect(context.lookup_timeout()).await?;
-        let login = UpstreamConninfo::load(&server, &self.upstream, context).await?;
-        let target = PgFollowContext { params: self, login, server: &server, context };
+        let (server, status) = find_and_inspect(&self.server, context).await?;
+        let target = PgFollowContext::new(self, &server, context).await?;
         // Commits on a new primary wait for this standby, so do not spend time on a connection to the upstream.
         if context.task().is_some() && (server.is_replication_stopped() || status.mode() == PgServerMode::Down) {
             let change = format!("make {} a standby of {}: {}", server.name, target.address(), status.describe());
@@ -329,7 +299,7 @@ impl HostAction for PgFollowParams {
         // name.
         let name = server.auto_conf_value("primary_conninfo").and_then(|conninfo| application_name(&conninfo));
         let is_named = name.as_ref() == Some(&self.name);
-        let is_running = status.mode() == PgServerMode::ReadOnly && status.accepts_connections();
+        let is_running = status.is_running_standby();
         if is_running && is_named {
             let session = open_session(&server, &status, context).await?;
             if target.is_streaming_on_newest_timeline(&session).await? {
@@ -340,12 +310,12 @@ impl HostAction for PgFollowParams {
         }
         // Connect to the upstream now, so that a dry run detects an unreachable upstream before the primary role has
         // moved.
-        let upstream_identity = identify_system(&server, &target.login, context).await?;
-        let is_configured =
-            server.auto_conf_value("primary_conninfo") == Some(target.login.format_primary_conninfo(&self.name));
+        let upstream_identity = target.upstream.identify_system().await?;
+        let is_configured = server.auto_conf_value("primary_conninfo")
+            == Some(target.upstream.conninfo.format_primary_conninfo(&self.name));
         if is_running && is_configured && upstream_identity.system == status.control.system {
             let (session, own) = (open_session(&server, &status, context).await?, server.timeline(&status.control));
-            let fork = find_fork_point(&server, &target.login, &upstream_identity, own, context).await?;
+            let fork = target.upstream.find_fork_point(&upstream_identity, own).await?;
             let hold =
                 replay_hold(&session, &read_standby_state(&session).await?, (own, fork), &upstream_identity).await?;
             if let Some(hold @ WalReplayStallReason::Delayed) = hold {
@@ -364,7 +334,7 @@ impl HostAction for PgFollowParams {
         };
         // Warn if the server has no `primary_conninfo` to copy options from. The new connection then has no `sslmode`,
         // which matters to operators who rely on TLS verification.
-        let bare = if target.login.has_no_site_options {
+        let bare = if target.upstream.conninfo.has_no_site_options {
             "; without a primary_conninfo it has no options such as sslmode"
         } else {
             ""
@@ -377,16 +347,14 @@ impl HostAction for PgFollowParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
-        let status = server.inspect(context.lookup_timeout()).await?;
-        let login = UpstreamConninfo::load(&server, &self.upstream, context).await?;
-        let target = PgFollowContext { params: self, login, server: &server, context };
+        let (server, status) = find_and_inspect(&self.server, context).await?;
+        let target = PgFollowContext::new(self, &server, context).await?;
         if status.mode() == PgServerMode::Writable && !status.is_starting() {
             let message =
                 format!("cannot make {} a standby while it accepts writes: {}", server.name, status.describe());
             return Err(Fault::new("BTN-0837", message, "Stop it with pg.stop first.").into());
         }
-        let upstream_identity = identify_system(&server, &target.login, context).await?;
+        let upstream_identity = target.upstream.identify_system().await?;
         let (mut method, mut reason) = (PgRejoinMethod::Follow, String::new());
         if upstream_identity.system != status.control.system {
             reason = format!("{} has a different system identifier than {}", target.address(), server.name);
@@ -448,8 +416,7 @@ impl HostAction for PgFollowParams {
         let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
         copy_limits::forget_attempts(&server);
         if server.has_saved_wal_sources() {
-            let login = UpstreamConninfo::load(&server, &self.upstream, context).await?;
-            PgFollowContext { params: self, login, server: &server, context }.resume_wal_sources().await?;
+            PgFollowContext::new(self, &server, context).await?.resume_wal_sources().await?;
         }
         Ok(json!({ "how": "as it is", "why": "" }))
     }

@@ -4,10 +4,13 @@ use std::{collections::BTreeSet, time::Duration};
 
 use baton_model::{action::pg::PgServer, ids::HostName};
 
-use super::{ActionContext, open_session};
-use crate::host::{
-    postgres::{PgError, PgSession},
-    postmaster::LocalPgServer,
+use super::server::open_session;
+use crate::{
+    action::ActionContext,
+    host::{
+        postgres::{PgError, PgSession},
+        postmaster::LocalPgServer,
+    },
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

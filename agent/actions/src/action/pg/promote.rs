@@ -15,8 +15,11 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{
-    NoDataLossProof, conflict::current_conflict, open_session, ready::read_promotion_candidate, slots,
-    state::read_replay_lsn, wal_end_json,
+    ready::read_promotion_candidate,
+    server::{
+        conflict::current_conflict, find_and_inspect, open_session, proof::NoDataLossProof, slots,
+        state::read_replay_lsn, wal_end_json,
+    },
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
@@ -61,8 +64,7 @@ pub(super) async fn observe_promotion(
     location: &PgServer,
     context: &ActionContext,
 ) -> Result<DryRunObservation, Fault> {
-    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
-    let status = server.inspect(context.lookup_timeout()).await?;
+    let (server, status) = find_and_inspect(location, context).await?;
     let description = format!("{}: {}", server.name, status.describe());
     Ok(match status.accepts_writes() {
         true => DryRunObservation::InPlace { note: description },
@@ -86,8 +88,7 @@ async fn promote(
     proof: Option<&Value>,
     context: &ActionContext,
 ) -> Result<ActionSuccess, ActionFailure> {
-    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
-    let status = server.inspect(context.lookup_timeout()).await?;
+    let (server, status) = find_and_inspect(location, context).await?;
     if status.accepts_writes() {
         let summary = format!("{} is already a primary", server.name);
         return Ok(ActionSuccess {
@@ -186,8 +187,7 @@ pub(super) async fn promote_and_wait(
 }
 
 async fn read_promotion_result(location: &PgServer, context: &ActionContext) -> Result<Value, Fault> {
-    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
-    let status = server.inspect(context.lookup_timeout()).await?;
+    let (server, status) = find_and_inspect(location, context).await?;
     Ok(wal_end_json(&server, &status, "primary", None))
 }
 

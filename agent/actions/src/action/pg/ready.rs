@@ -9,12 +9,12 @@ use baton_model::{
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{
-    NoDataLossProof, POLL_INTERVAL_MAX,
+use super::server::{
+    POLL_INTERVAL_MAX,
     conflict::{CONFLICT_THRESHOLD, RecoveryConflict, current_conflict, lasting_conflict},
     conninfo::{application_name, standby_name},
-    open_session,
-    proof::PromotionCandidate,
+    find_and_inspect, open_session,
+    proof::{NoDataLossProof, PromotionCandidate},
     slots,
     state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
 };
@@ -74,8 +74,7 @@ async fn check_takeover_blockers(
     is_slow: bool,
     context: &ActionContext,
 ) -> Result<StandbyPromotionBlockers, Fault> {
-    let server = LocalPgServer::find(&ready.server, context.lookup_timeout()).await?;
-    let status = server.inspect(context.lookup_timeout()).await?;
+    let (server, status) = find_and_inspect(&ready.server, context).await?;
     if status.mode() != PgServerMode::ReadOnly {
         let reasons = vec![format!("it is not a running standby: {}", status.describe())];
         return Ok(StandbyPromotionBlockers {

@@ -11,15 +11,15 @@ use baton_model::{
 use baton_platform::os;
 use serde_json::{Value, json};
 
-use super::{
-    open_session,
+use super::server::{
+    find_and_inspect, open_session,
     state::{WalSenderState, is_name_shared},
 };
 use crate::{
     action::{ActionContext, ActionSuccess},
     host::{
         postgres::PgSession,
-        postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgServerMode, timeline_at},
+        postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, timeline_at},
         processes::ProcessHandle,
     },
 };
@@ -35,6 +35,8 @@ mod stop_replication;
 
 /// The name of PostgreSQL's only log in a [`ReplicationPosition`].
 const WAL_STREAM: &str = "wal";
+/// A standby's name while `replica.catch_up` fetches WAL. No synchronous setting lists it.
+const CATCH_UP_APPLICATION_NAME: &str = "baton_catch_up";
 
 /// A running server and a session with it.
 struct ConnectedServer<'a> {
@@ -52,7 +54,7 @@ impl<'a> ConnectedServer<'a> {
         is_expected: fn(&LocalPgServerStatus) -> bool,
         context: &'a ActionContext,
     ) -> Result<Self, Fault> {
-        let (server, status) = inspect(location, context).await?;
+        let (server, status) = find_and_inspect(location, context).await?;
         if !is_expected(&status) {
             let message = format!("{} is not a running {role}: {}", server.name, status.describe());
             return Err(Fault::new("BTN-0837", message, "Start the server in that role, then retry the step."));
@@ -62,7 +64,7 @@ impl<'a> ConnectedServer<'a> {
     }
 
     async fn open_standby(location: &PgServer, context: &'a ActionContext) -> Result<Self, Fault> {
-        Self::open(location, "standby", is_running_standby, context).await
+        Self::open(location, "standby", LocalPgServerStatus::is_running_standby, context).await
     }
 
     fn replay_position(&self, replayed: Lsn) -> ReplicationPosition {
@@ -74,16 +76,6 @@ impl<'a> ConnectedServer<'a> {
         let state = ReplicaState { incarnation: read_incarnation(&self.server, &self.status)?, ..state };
         Ok(ActionSuccess { summary, data: with_state(json!({}), &state), changed: Some(changed) })
     }
-}
-
-async fn inspect(location: &PgServer, context: &ActionContext) -> Result<(LocalPgServer, LocalPgServerStatus), Fault> {
-    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
-    let status = server.inspect(context.lookup_timeout()).await?;
-    Ok((server, status))
-}
-
-fn is_running_standby(status: &LocalPgServerStatus) -> bool {
-    status.mode() == PgServerMode::ReadOnly && status.accepts_connections()
 }
 
 /// Identifies the postmaster in `status`. Call this after the queries: it fails if that postmaster has exited, because
@@ -135,7 +127,7 @@ fn with_state(mut data: Value, state: &ReplicaState) -> Value {
 
 /// The result data of a task that was superseded before it could finish. It has no position, so it proves nothing.
 async fn read_unverified_state(location: &PgServer, context: &ActionContext) -> Result<Value, Fault> {
-    let (server, status) = inspect(location, context).await?;
+    let (server, status) = find_and_inspect(location, context).await?;
     let incarnation = read_incarnation(&server, &status)?;
     Ok(with_state(json!({}), &ReplicaState { is_primary: status.accepts_writes(), incarnation, ..Default::default() }))
 }

@@ -18,8 +18,8 @@ use baton_model::{
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
-use super::{
-    POLL_INTERVAL_MAX, archive::wait_for_archiver, open_session, standby_end::read_standby_wal_end,
+use super::server::{
+    POLL_INTERVAL_MAX, archive::wait_for_archiver, find_and_inspect, open_session, standby_end::read_standby_wal_end,
     wal_end::read_wal_end, wal_end_json,
 };
 use crate::{
@@ -50,7 +50,7 @@ const IMMEDIATE_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 #[async_trait]
 impl HostAction for PgStopParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let (server, status) = match find_and_inspect_server(&self.server, context).await {
+        let (server, status) = match find_and_inspect(&self.server, context).await {
             Ok(seen) => seen,
             Err(fault) if context.task().is_none() => {
                 return observe_unreadable_server(fault, find_server_processes().await.as_ref());
@@ -71,8 +71,7 @@ impl HostAction for PgStopParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
-        let mut status = server.inspect(context.lookup_timeout()).await?;
+        let (server, mut status) = find_and_inspect(&self.server, context).await?;
         let was_down = status.mode() == PgServerMode::Down;
         if status.mode() == PgServerMode::ReadOnly
             || was_down && (context.task().is_none() || !would_restart_as_primary(&status))
@@ -137,8 +136,7 @@ impl HostAction for PgStopParams {
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
-        let status = server.inspect(context.lookup_timeout()).await?;
+        let (server, status) = find_and_inspect(&self.server, context).await?;
         Ok(build_stop_result(&server, &status, self.read_log, context).await)
     }
 
@@ -149,15 +147,6 @@ impl HostAction for PgStopParams {
     fn repeatable_without_check(&self) -> bool {
         true
     }
-}
-
-async fn find_and_inspect_server(
-    location: &PgServer,
-    context: &ActionContext,
-) -> Result<(LocalPgServer, LocalPgServerStatus), Fault> {
-    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
-    let status = server.inspect(context.lookup_timeout()).await?;
-    Ok((server, status))
 }
 
 /// Finds PostgreSQL server processes on this host. `None` if the agent lacks permission to see all processes.
@@ -343,8 +332,7 @@ impl WalSenderTracker {
 #[async_trait]
 impl HostAction for PgStartParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
-        let status = server.inspect(context.lookup_timeout()).await?;
+        let (server, status) = find_and_inspect(&self.server, context).await?;
         let description = format!("{}: {}", server.name, status.describe());
         Ok(match is_running_as(self.role, &status) {
             true => DryRunObservation::InPlace { note: description },
@@ -360,8 +348,7 @@ impl HostAction for PgStartParams {
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
-        let status = server.inspect(context.lookup_timeout()).await?;
+        let (server, status) = find_and_inspect(&self.server, context).await?;
         build_start_result(&server, &status, context).await
     }
 
@@ -377,7 +364,7 @@ impl HostAction for PgStartParams {
 fn is_running_as(role: PgRole, status: &LocalPgServerStatus) -> bool {
     match role {
         PgRole::Primary => status.accepts_writes(),
-        PgRole::Standby => status.accepts_connections() && status.mode() == PgServerMode::ReadOnly,
+        PgRole::Standby => status.is_running_standby(),
     }
 }
 
@@ -396,8 +383,7 @@ async fn build_start_result(
 /// its children running briefly.
 pub async fn kill(location: &PgServer, context: &ActionContext) -> Result<String, Fault> {
     context.policy().check_postgres(location.name())?;
-    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
-    let status = server.inspect(context.lookup_timeout()).await?;
+    let (server, status) = find_and_inspect(location, context).await?;
     if status.mode() != PgServerMode::Writable {
         return Ok(format!("nothing to kill for {}: {}", server.name, status.describe()));
     }

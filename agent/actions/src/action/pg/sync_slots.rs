@@ -3,15 +3,13 @@
 //! A copy is never ahead of its consumer, so a stale copy repeats changes but leaves no gap. A copy that could not serve
 //! its consumer is not created at all, because it would hide the gap.
 
-use std::collections::BTreeMap;
-
 use async_trait::async_trait;
 use baton_model::{
     action::pg::PgSyncSlotsParams,
     outcome::{DryRunObservation, Fault},
     replication::slots::check_names,
 };
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
@@ -21,21 +19,8 @@ mod server;
 mod standby;
 mod unverified;
 
-use server::{ReplicationSlot, SlotServer};
+use server::{PrimarySlots, SlotServer};
 pub(super) use unverified::{drop_unverified_copies, mark_all_unverified};
-
-/// The result of the action on the primary, and its input on a standby.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct PrimarySlots {
-    system: String,
-    timeline: u32,
-    /// The permanent slots that exist and have not been invalidated.
-    slots: Vec<ReplicationSlot>,
-    /// The `baton_HOST` slots.
-    member_slots: Vec<String>,
-    /// The `catalog_xmin` of each physical slot that is in use, read before `slots`.
-    catalog_xmins: BTreeMap<String, u32>,
-}
 
 fn primary_slots(params: &PgSyncSlotsParams) -> Result<Option<PrimarySlots>, Fault> {
     let parsed = params.primary.as_ref().map(PrimarySlots::deserialize).transpose().map_err(|error| {

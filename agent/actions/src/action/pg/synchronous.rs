@@ -11,8 +11,8 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
-use super::{
-    POLL_INTERVAL_MAX, open_session,
+use super::server::{
+    POLL_INTERVAL_MAX, find_and_inspect, open_session,
     state::{WalSenderState, is_name_shared, read_flush_lsn, read_wal_senders},
 };
 use crate::{
@@ -53,8 +53,7 @@ async fn connect_to_primary(
     params: &PgSynchronousParams,
     context: &ActionContext,
 ) -> Result<(LocalPgServer, LocalPgServerStatus, PgSession), Fault> {
-    let server = LocalPgServer::find(&params.server, context.lookup_timeout()).await?;
-    let status = server.inspect(context.lookup_timeout()).await?;
+    let (server, status) = find_and_inspect(&params.server, context).await?;
     if !status.accepts_writes() {
         let message = format!("{} is not a running primary: {}", server.name, status.describe());
         return Err(Fault::new("BTN-0837", message, "Run this step on the group's primary."));
@@ -143,8 +142,8 @@ impl HostAction for PgSynchronousParams {
         // In a dry run (which has no task), accept a server that is still a standby. The dry run of a switchover checks
         // this step on the future primary, which has not been promoted yet.
         if context.task().is_none() {
-            let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
-            if server.inspect(context.lookup_timeout()).await?.mode() == PgServerMode::ReadOnly {
+            let (server, status) = find_and_inspect(&self.server, context).await?;
+            if status.mode() == PgServerMode::ReadOnly {
                 let change = format!(
                     "set {SYNCHRONOUS_STANDBY_NAMES} to {:?} once {} is primary",
                     format_standby_names(&self.standbys),

@@ -7,11 +7,11 @@ use std::{
 
 use baton_model::outcome::Fault;
 
-use super::{PgFollowContext, file_error, path_text};
+use super::context::{PgFollowContext, file_error, path_text};
 use crate::{
     action::{
         ActionFailure,
-        pg::{start_stop::stop_standby, upstream::run_pg_program},
+        pg::{server::program::run_pg_program, start_stop::stop_standby},
     },
     host::ownership,
 };
@@ -46,7 +46,7 @@ impl PgFollowContext<'_> {
         remove(new.clone()).await?;
         let owner = ownership::of(&metadata);
         ownership::create_private_directory(&new, owner).map_err(|error| file_error(&new, &error))?;
-        let (target_path, source) = (path_text(&new), self.login.format_argument("dbname=replication"));
+        let (target_path, source) = (path_text(&new), self.upstream.conninfo.format_argument("dbname=replication"));
         let arguments = ["pg_basebackup", "-D", &target_path, "-d", &source, "-X", "stream", "-c", "fast", "-w"];
         let mut arguments = arguments.map(str::to_owned).to_vec();
         if let Some(wal_directory) = external_wal_directory(&server.data) {
@@ -60,7 +60,9 @@ impl PgFollowContext<'_> {
                 )),
             }
         }
-        run_pg_program(server, arguments, self.login.environment(), context).await.map_err(with_tablespace_remedy)?;
+        run_pg_program(server, arguments, self.upstream.conninfo.environment(), context)
+            .await
+            .map_err(with_tablespace_remedy)?;
         server.copy_host_specific_files(&server.data, &new)?;
         stop_standby(server, context).await?;
         // Swap the new base backup and the data directory atomically, so that the data directory exists at all times.

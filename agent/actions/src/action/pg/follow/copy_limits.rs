@@ -9,9 +9,9 @@ use std::{
 use baton_model::{outcome::Fault, size::ByteSize};
 use baton_platform::atomic_file::{self, AtomicWriteOptions};
 
-use super::{PgFollowContext, file_error};
+use super::context::{PgFollowContext, file_error};
 use crate::{
-    action::{ActionFailure, pg::upstream::UpstreamServerIdentity},
+    action::{ActionFailure, pg::server::upstream::UpstreamServerIdentity},
     host::{blocking::run_blocking_call, postmaster::LocalPgServer, resources::DiskSpace},
 };
 

@@ -7,12 +7,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::PgFollowContext;
+use super::context::PgFollowContext;
 use crate::{
-    action::pg::{
-        torn_record::{segment_name, segment_size},
-        upstream::{find_fork_point, identify_system},
-    },
+    action::pg::server::torn_record::{segment_name, segment_size},
     host::{
         ownership,
         postmaster::{LocalPgServer, LocalPgServerStatus, Lsn},
@@ -36,8 +33,8 @@ impl PgFollowContext<'_> {
 
     async fn try_save_diverged_wal(&self, status: &LocalPgServerStatus) -> Result<Option<String>, String> {
         let (server, timeline) = (self.server.clone(), self.server.timeline(&status.control));
-        let upstream = identify_system(&server, &self.login, self.context).await.map_err(|fault| fault.message)?;
-        let fork = find_fork_point(&server, &self.login, &upstream, timeline, self.context).await;
+        let upstream = self.upstream.identify_system().await.map_err(|fault| fault.message)?;
+        let fork = self.upstream.find_fork_point(&upstream, timeline).await;
         // If the upstream never had this timeline, all of it has diverged.
         let fork = fork.map_err(|fault| fault.message)?.unwrap_or_default();
         let saved = tokio::task::spawn_blocking(move || save(&server, timeline, fork)).await;

@@ -4,8 +4,8 @@ use std::fs;
 
 use baton_model::action::pg::PgRejoinMethod;
 
-use super::{PgFollowContext, path_text};
-use crate::{action::pg::upstream::run_pg_program, secrets::Secret};
+use super::context::PgFollowContext;
+use crate::action::pg::server::program::run_pg_controldata;
 
 impl PgFollowContext<'_> {
     /// Returns warnings about conditions that would prevent `pg_rewind` or a new base backup. Each warning starts with
@@ -25,9 +25,7 @@ impl PgFollowContext<'_> {
     }
 
     async fn is_rewind_impossible(&self) -> bool {
-        let arguments = vec!["pg_controldata".to_owned(), path_text(&self.server.data)];
-        let english = vec![("LC_ALL".to_owned(), Secret::new("C".to_owned()))];
-        let Ok(output) = run_pg_program(self.server, arguments, english, self.context).await else { return false };
+        let Ok(output) = run_pg_controldata(self.server, self.context).await else { return false };
         let value = |key: &str| output.lines().find_map(|line| Some(line.strip_prefix(key)?.trim()));
         value("wal_log_hints setting:") == Some("off") && value("Data page checksum version:") == Some("0")
     }

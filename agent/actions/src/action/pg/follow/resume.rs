@@ -5,11 +5,8 @@ use std::time::Duration;
 use baton_model::outcome::Fault;
 use tokio::time::Instant;
 
-use super::PgFollowContext;
-use crate::action::{
-    PollBackoff,
-    pg::{POLL_INTERVAL_MAX, upstream::is_in_recovery},
-};
+use super::context::PgFollowContext;
+use crate::action::{PollBackoff, pg::server::POLL_INTERVAL_MAX};
 
 /// How long to wait for an upstream that is being promoted in a parallel step.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -48,7 +45,6 @@ impl PgFollowContext<'_> {
 
     /// Whether the upstream is a primary on `timeline`, as after a failover that was aborted.
     async fn is_on_primary_timeline(&self, timeline: u32) -> Result<bool, Fault> {
-        Ok(!is_in_recovery(self.server, &self.login, self.context).await?
-            && super::identify_system(self.server, &self.login, self.context).await?.timeline == timeline)
+        Ok(!self.upstream.is_in_recovery().await? && self.upstream.identify_system().await?.timeline == timeline)
     }
 }

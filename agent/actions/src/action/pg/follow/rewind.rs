@@ -8,15 +8,18 @@ use std::{
 use baton_model::{action::pg::PgRole, outcome::Fault};
 use baton_platform::atomic_file::{self, AtomicWriteOptions};
 
-use super::{PgFollowContext, file_error, path_text, saved_files_directory};
+use super::context::{PgFollowContext, file_error, path_text};
 use crate::{
     action::{
         ActionFailure,
         pg::{
-            standby_end::read_standby_wal_end,
+            server::{
+                program::{run_pg_program, run_pg_program_to_exit, successful_output},
+                saved_files_directory,
+                standby_end::read_standby_wal_end,
+                torn_record::WalRecordLocation,
+            },
             start_stop::{start, stop_standby},
-            torn_record::WalRecordLocation,
-            upstream::{run_pg_program, run_pg_program_to_exit, successful_output},
         },
     },
     host::postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgControlState, PgSetting},
@@ -45,16 +48,18 @@ impl PgFollowContext<'_> {
         if !matches!(status.control.state, PgControlState::Stopped | PgControlState::StoppedInRecovery) {
             self.replay_local_wal(&status, &saved_files).await?;
         }
-        let (data, source) = (path_text(&server.data), self.login.format_argument("dbname=postgres"));
+        let (data, source) = (path_text(&server.data), self.upstream.conninfo.format_argument("dbname=postgres"));
         let mut arguments = ["pg_rewind", "-D", &data, "--source-server", &source].map(str::to_owned).to_vec();
         // Run `pg_rewind --dry-run` first, which finds most problems without changing the data directory.
-        if let Err(fault) = run_pg_program(server, with_dry_run(&arguments), self.login.environment(), context).await {
+        if let Err(fault) =
+            run_pg_program(server, with_dry_run(&arguments), self.upstream.conninfo.environment(), context).await
+        {
             if !fault.message.contains(MISSING_WAL_TEXT) {
                 return Err(fault.into());
             }
             arguments.extend(restore_wal_arguments(server));
             if let Err(archive) =
-                run_pg_program(server, with_dry_run(&arguments), self.login.environment(), context).await
+                run_pg_program(server, with_dry_run(&arguments), self.upstream.conninfo.environment(), context).await
             {
                 context
                     .output()
@@ -65,7 +70,7 @@ impl PgFollowContext<'_> {
         let marker = server.rewind_marker_path();
         atomic_file::write(&marker, b"", &AtomicWriteOptions::default())
             .map_err(|error| file_error(&marker, &io::Error::other(error)))?;
-        let rewound = run_pg_program_to_exit(server, arguments, self.login.environment(), context).await;
+        let rewound = run_pg_program_to_exit(server, arguments, self.upstream.conninfo.environment(), context).await;
         server.copy_host_specific_files(&saved_files, &server.data)?;
         server.set_standby_signal(true)?;
         if rewound.as_ref().is_ok_and(|exit| is_data_intact(exit.status.code(), &exit.stderr)) {
@@ -99,9 +104,9 @@ impl PgFollowContext<'_> {
         end.and_then(|end| stopped.map(|_| end))
     }
 
-    /// Discards a [partly written WAL record](super::torn_record) at the LSN `fork`, where the upstream's timeline
-    /// branched off from this server's. This applies only to a record that continues in the next WAL segment. Returns
-    /// the server's new status.
+    /// Discards a [partly written WAL record](crate::action::pg::server::torn_record) at the LSN `fork`, where the
+    /// upstream's timeline branched off from this server's. This applies only to a record that continues in the next
+    /// WAL segment. Returns the server's new status.
     pub(super) async fn clear_torn_record(
         &self,
         status: LocalPgServerStatus,

@@ -5,9 +5,9 @@
 
 use baton_model::outcome::Fault;
 
-use super::PgFollowContext;
+use super::context::PgFollowContext;
 use crate::{
-    action::pg::{
+    action::pg::server::{
         conflict::{RecoveryConflict, current_conflict},
         state::{StandbyReplicationState, read_replay_wait_event},
         upstream::UpstreamServerIdentity,

@@ -5,11 +5,11 @@ use std::{fs, time::SystemTime};
 
 use baton_model::outcome::Fault;
 
-use super::{PgFollowContext, path_text};
+use super::context::{PgFollowContext, path_text};
 use crate::{
-    action::pg::{
+    action::pg::server::{
+        program::{run_pg_program, run_pg_program_to_exit, successful_output},
         recovery_limits::RECOVERY_LIMITS,
-        upstream::{run_pg_program, run_pg_program_to_exit, show_setting, successful_output},
     },
     host::postmaster::PgServerMode,
 };
@@ -67,7 +67,7 @@ impl PgFollowContext<'_> {
         for (setting, _) in RECOVERY_LIMITS {
             let command = self.show_command(setting).into_iter().chain(parse_options(&options)).collect();
             let own = run_pg_program(self.server, command, Vec::new(), self.context).await.ok()?;
-            let required = show_setting(self.server, &self.login, setting, self.context).await.ok()?;
+            let required = self.upstream.show_setting(setting).await.ok()?;
             let (own, required): (u32, u32) = (own.trim().parse().ok()?, required.parse().ok()?);
             if own < required {
                 return Some(format!("{setting} is {own}, but must be at least {required}, as on {}", self.address()));

@@ -11,21 +11,20 @@ use baton_model::{
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{ConnectedServer, format_position, read_unverified_state, stop_replication::ReplayActivity};
+use super::{
+    CATCH_UP_APPLICATION_NAME, ConnectedServer, format_position, read_unverified_state,
+    stop_replication::ReplayActivity,
+};
 use crate::action::{
     ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff,
     pg::{
-        conninfo::UpstreamConninfo,
         follow::WAL_RETRY_INTERVAL,
         promote::{PROMOTION_POLL_INTERVAL, resolve_conflict},
-        state::read_replay_lsn,
-        upstream::identify_system,
+        server::{state::read_replay_lsn, upstream::UpstreamClient},
     },
 };
 use crate::host::processes::Signal;
 
-/// The standby's name while it fetches WAL. No synchronous setting lists it.
-pub(super) const APPLICATION_NAME: &str = "baton_catch_up";
 /// How long a standby that has an upstream may be without new WAL before the wait fails.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The same for a standby that was just pointed to a server that has the WAL.
@@ -91,8 +90,8 @@ impl ConnectedServer<'_> {
     }
 
     async fn fetch_wal(&self, upstream: &PgUpstream, until: &ReplicationPosition) -> Result<(), Fault> {
-        let login = UpstreamConninfo::load(&self.server, upstream, self.context).await?;
-        let conninfo = login.format_primary_conninfo(APPLICATION_NAME);
+        let upstream = UpstreamClient::new(&self.server, upstream, self.context).await?;
+        let conninfo = upstream.conninfo.format_primary_conninfo(CATCH_UP_APPLICATION_NAME);
         let settings = [
             ("primary_conninfo", conninfo.as_str()),
             ("primary_slot_name", ""),
@@ -103,7 +102,7 @@ impl ConnectedServer<'_> {
         self.server.write_settings(&self.status, &[("primary_conninfo", "")])?;
         // A failed login is the more useful error.
         if !self.context.is_cancelled() {
-            identify_system(&self.server, &login, self.context).await?;
+            upstream.identify_system().await?;
         }
         Err(fault)
     }

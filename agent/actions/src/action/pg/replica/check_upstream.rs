@@ -7,14 +7,13 @@ use baton_model::{
 };
 use serde_json::json;
 
-use super::{inspect, is_running_standby};
 use crate::{
     action::{
         ActionContext, ActionFailure, ActionSuccess, HostAction,
-        pg::{
+        pg::server::{
             conninfo::{conninfo_value, uri_hosts},
-            open_session,
-            upstream::{run_pg_program_to_exit, successful_output},
+            find_and_inspect, open_session,
+            program::{run_pg_program_to_exit, successful_output},
         },
     },
     secrets::Secret,
@@ -30,8 +29,8 @@ const NO_RESPONSE: i32 = 2;
 
 /// Returns `None` if the server is not a running standby with an upstream.
 async fn is_reachable(params: &ReplicaCheckUpstreamParams, context: &ActionContext) -> Result<Option<bool>, Fault> {
-    let (server, status) = inspect(&params.server, context).await?;
-    if !is_running_standby(&status) {
+    let (server, status) = find_and_inspect(&params.server, context).await?;
+    if !status.is_running_standby() {
         return Ok(None);
     }
     let session = open_session(&server, &status, context).await?;

@@ -11,7 +11,7 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use super::{ConnectedServer, format_position, is_running_standby, missing_parameter, read_unverified_state};
+use super::{ConnectedServer, format_position, missing_parameter, read_unverified_state};
 use crate::{
     action::{
         ActionContext, ActionFailure, ActionSuccess, HostAction,
@@ -35,13 +35,13 @@ async fn promote(
     let target = ConnectedServer::open(location, "standby", is_running, context).await?;
     let ConnectedServer { server, status, session, .. } = &target;
     // Once an earlier attempt has requested the promotion, it is too late to check the position.
-    let reason = match until.filter(|_| is_running_standby(status)) {
+    let reason = match until.filter(|_| status.is_running_standby()) {
         Some(until) => format!("it had replayed WAL up to {}", format_position(&target.wait_for_replay(until).await?)),
         None => "no position had to be checked".to_owned(),
     };
     drop_unverified_copies(server, status, session, context).await?;
     let changed = target.apply_quorum(quorum).await?;
-    if let Some(last) = last_timeline.filter(|_| is_running_standby(status)) {
+    if let Some(last) = last_timeline.filter(|_| status.is_running_standby()) {
         server.reserve_timelines(&status.control, last)?;
     }
     let summary = match status.accepts_writes() {

@@ -11,12 +11,12 @@ use baton_model::{
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{ConnectedServer, inspect, missing_parameter, position, read_unverified_state, streaming_standbys};
+use super::{ConnectedServer, missing_parameter, position, read_unverified_state, streaming_standbys};
 use crate::{
     action::{
         ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff,
-        pg::{
-            POLL_INTERVAL_MAX, open_session,
+        pg::server::{
+            POLL_INTERVAL_MAX, find_and_inspect, open_session,
             state::{WalSenderState, read_wal_senders},
         },
     },
@@ -205,7 +205,7 @@ impl ConnectedServer<'_> {
 #[async_trait]
 impl HostAction for ReplicaSetSynchronousParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let (server, status) = inspect(&self.server, context).await?;
+        let (server, status) = find_and_inspect(&self.server, context).await?;
         if let Some(quorum) = &self.quorum
             && status.accepts_writes()
             && read_setting(&open_session(&server, &status, context).await?).await?.implements(quorum)

@@ -8,13 +8,13 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use super::{inspect, read_unverified_state};
-use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
+use super::read_unverified_state;
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction, pg::server::find_and_inspect};
 
 #[async_trait]
 impl HostAction for ReplicaResumeReplicationParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let (server, _) = inspect(&self.server, context).await?;
+        let (server, _) = find_and_inspect(&self.server, context).await?;
         Ok(match server.has_saved_wal_sources() {
             true => DryRunObservation::Differs { change: format!("resume replication on {}", server.name) },
             false => DryRunObservation::InPlace { note: format!("replication on {} is not stopped", server.name) },
@@ -22,7 +22,7 @@ impl HostAction for ReplicaResumeReplicationParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let (server, status) = inspect(&self.server, context).await?;
+        let (server, status) = find_and_inspect(&self.server, context).await?;
         if let Some(conninfo) = server.saved_primary_conninfo() {
             server.write_settings(&status, &[("primary_conninfo", &conninfo)])?;
         }

@@ -7,12 +7,12 @@ use baton_model::{
     replication::ReplicaState,
 };
 
-use super::{inspect, position, quorum, read_incarnation, replay_position, streaming_standbys, with_state};
+use super::{position, quorum, read_incarnation, replay_position, streaming_standbys, with_state};
 use crate::action::{
     ActionContext, ActionFailure, ActionSuccess, HostAction,
     pg::{
-        open_session,
-        state::{ServerReplication, collect_state, read_replay_wait_event},
+        server::{find_and_inspect, open_session, state::read_replay_wait_event},
+        state::{ServerReplication, collect_state},
     },
 };
 use crate::host::{postgres::PgSession, postmaster::LocalPgServer};
@@ -39,7 +39,7 @@ async fn is_waiting_for_wal(session: &PgSession) -> Result<bool, Fault> {
 }
 
 async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> Result<ActionSuccess, Fault> {
-    let (server, status) = inspect(&params.server, context).await?;
+    let (server, status) = find_and_inspect(&params.server, context).await?;
     let (data, summary, warnings, replication) = collect_state(&server, &status, context).await?;
     // A failover changes this standby's settings by a reload, so it must not rely on the standby.
     if let Some(error) = data["config_error"].as_str() {

@@ -8,15 +8,15 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use super::{inspect, position, with_state};
-use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
+use super::{position, with_state};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction, pg::server::find_and_inspect};
 
 fn pg_stop(params: &ReplicaStopParams) -> PgStopParams {
     PgStopParams { server: params.server.clone(), checkpoint: params.checkpoint, read_log: false }
 }
 
 async fn add_state(params: &ReplicaStopParams, data: Value, context: &ActionContext) -> Result<Value, Fault> {
-    let (server, status) = inspect(&params.server, context).await?;
+    let (server, status) = find_and_inspect(&params.server, context).await?;
     let position = status.wal_end().map(|end| position(&status, server.timeline(&status.control), end));
     // Without `standby.signal`, the server could restart as a primary and write more WAL.
     let is_final = position.is_some() && status.has_standby_signal;

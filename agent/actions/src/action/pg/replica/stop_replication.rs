@@ -10,15 +10,16 @@ use baton_model::{
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{ConnectedServer, catch_up, format_position, inspect, is_running_standby, quorum, read_unverified_state};
+use super::{CATCH_UP_APPLICATION_NAME, ConnectedServer, format_position, quorum, read_unverified_state};
 use crate::{
     action::{
         ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff,
         pg::{
-            conninfo::application_name,
             promote::{PROMOTION_POLL_INTERVAL, resolve_conflict},
-            state::read_config_error,
-            torn_record::has_complete_record,
+            server::{
+                conninfo::application_name, find_and_inspect, state::read_config_error,
+                torn_record::has_complete_record,
+            },
         },
     },
     host::{postmaster::Lsn, processes::Signal},
@@ -94,7 +95,7 @@ impl ConnectedServer<'_> {
     pub(super) async fn clear_wal_sources(&self) -> Result<(bool, bool), Fault> {
         let row = self.session.row(SETTINGS_QUERY, &[]).await?;
         let (conninfo, restore_command, standby_names): (&str, &str, &str) = (row.get(0), row.get(1), row.get(2));
-        let is_temporary = application_name(conninfo).as_deref() == Some(catch_up::APPLICATION_NAME);
+        let is_temporary = application_name(conninfo).as_deref() == Some(CATCH_UP_APPLICATION_NAME);
         let site_conninfo = Some(conninfo).filter(|conninfo| !conninfo.is_empty() && !is_temporary);
         self.server.save_wal_sources(&self.status, site_conninfo, !restore_command.is_empty())?;
         let (blocking, mut settings) = (quorum::blocking_standby_names(), vec![("primary_conninfo", "")]);
@@ -182,8 +183,8 @@ impl ConnectedServer<'_> {
 #[async_trait]
 impl HostAction for ReplicaStopReplicationParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let (server, status) = inspect(&self.server, context).await?;
-        Ok(match is_running_standby(&status) && server.is_replication_stopped() {
+        let (server, status) = find_and_inspect(&self.server, context).await?;
+        Ok(match status.is_running_standby() && server.is_replication_stopped() {
             true => DryRunObservation::InPlace { note: format!("replication on {} is stopped", server.name) },
             false => {
                 let change = format!("stop replication on {}: {}", server.name, status.describe());

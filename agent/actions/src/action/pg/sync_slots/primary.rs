@@ -6,8 +6,8 @@ use baton_model::{
     replication::slots::{LAG_BYTES_MAX, MANAGED_PREFIX, member_slot_name},
 };
 
-use super::{PrimarySlots, ReplicationSlot, SlotServer};
-use crate::{action::pg::state::read_wal_senders, host::postmaster::SlotFiles};
+use super::server::{PrimarySlots, ReplicationSlot, SlotServer};
+use crate::{action::pg::server::state::read_wal_senders, host::postmaster::SlotFiles};
 
 /// The `baton_HOST` slots to drop, and then to create.
 struct MemberSlotChanges {

@@ -1,5 +1,7 @@
 //! Reads and changes the replication slots of the local server, and the settings that a primary and a standby share.
 
+use std::collections::BTreeMap;
+
 use baton_model::{action::pg::PgSyncSlotsParams, outcome::Fault};
 use serde::{Deserialize, Serialize};
 use tokio_postgres::{Row, types::ToSql};
@@ -7,7 +9,7 @@ use tokio_postgres::{Row, types::ToSql};
 use crate::{
     action::{
         ActionContext, PollBackoff,
-        pg::{POLL_INTERVAL_MAX, open_session},
+        pg::server::{POLL_INTERVAL_MAX, find_and_inspect, open_session},
     },
     host::{
         blocking::{self, BlockingCallHandle},
@@ -80,6 +82,19 @@ impl ReplicationSlot {
     }
 }
 
+/// The result of the action on the primary, and its input on a standby.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct PrimarySlots {
+    pub system: String,
+    pub timeline: u32,
+    /// The permanent slots that exist and have not been invalidated.
+    pub slots: Vec<ReplicationSlot>,
+    /// The `baton_HOST` slots.
+    pub member_slots: Vec<String>,
+    /// The `catalog_xmin` of each physical slot that is in use, read before `slots`.
+    pub catalog_xmins: BTreeMap<String, u32>,
+}
+
 /// A session with the local server.
 pub(super) struct SlotServer<'a> {
     pub params: &'a PgSyncSlotsParams,
@@ -92,8 +107,7 @@ pub(super) struct SlotServer<'a> {
 
 impl<'a> SlotServer<'a> {
     pub async fn connect(params: &'a PgSyncSlotsParams, context: &'a ActionContext) -> Result<Self, Fault> {
-        let server = LocalPgServer::find(&params.server, context.lookup_timeout()).await?;
-        let status = server.inspect(context.lookup_timeout()).await?;
+        let (server, status) = find_and_inspect(&params.server, context).await?;
         let session = open_session(&server, &status, context).await?;
         let is_standby = status.mode() == PgServerMode::ReadOnly;
         Ok(Self { params, context, server, status, session, is_standby })

@@ -10,15 +10,16 @@ use baton_model::{
 };
 use tokio::time::Instant;
 
-use super::{PrimarySlots, ReplicationSlot, SlotServer, server::PERMANENT_SETTING, unverified::UNVERIFIED_SETTING};
+use super::{
+    server::{PERMANENT_SETTING, PrimarySlots, ReplicationSlot, SlotServer},
+    unverified::UNVERIFIED_SETTING,
+};
 use crate::{
     action::{
         ActionFailure, PollBackoff,
         pg::{
-            POLL_INTERVAL_MAX,
-            conninfo::standby_name,
+            server::{POLL_INTERVAL_MAX, conninfo::standby_name, state::read_standby_state},
             start_stop::{start, stop_standby},
-            state::read_standby_state,
         },
     },
     host::{

@@ -25,7 +25,7 @@ const RECORD_HEADER: u64 = 24;
 const RECORD_MAX: u64 = 1 << 30;
 
 /// The file and offset at which a WAL record starts. The first field of a record is its length.
-pub(super) struct WalRecordLocation {
+pub struct WalRecordLocation {
     file: PathBuf,
     offset: u64,
 }
@@ -33,11 +33,7 @@ pub(super) struct WalRecordLocation {
 impl WalRecordLocation {
     /// Returns the location of the WAL record that starts at the LSN `at`, but only if the record continues in the next
     /// segment. This does not mean that the record is incomplete.
-    pub(super) fn crossing_segment_boundary(
-        server: &LocalPgServer,
-        timeline: u32,
-        at: Lsn,
-    ) -> io::Result<Option<Self>> {
+    pub fn crossing_segment_boundary(server: &LocalPgServer, timeline: u32, at: Lsn) -> io::Result<Option<Self>> {
         let Some(size) = segment_size(server) else { return Ok(None) };
         let file = server.data.join("pg_wal").join(segment_name(timeline, at, size));
         if !fs::symlink_metadata(&file).is_ok_and(|file| file.is_file() && file.len() == size) {
@@ -58,7 +54,7 @@ impl WalRecordLocation {
 
     /// Sets the record's length to zero, so that the WAL ends before the record. Call this only while the server is
     /// down, and only after it has failed to replay the record.
-    pub(super) fn zero_length(&self) -> io::Result<()> {
+    pub fn zero_length(&self) -> io::Result<()> {
         let mut segment = File::options().write(true).open(&self.file)?;
         segment.seek(SeekFrom::Start(self.offset))?;
         segment.write_all(&[0; 4])?;
@@ -66,7 +62,7 @@ impl WalRecordLocation {
     }
 }
 
-pub(super) fn segment_size(server: &LocalPgServer) -> Option<u64> {
+pub fn segment_size(server: &LocalPgServer) -> Option<u64> {
     let wal_dir = server.data.join("pg_wal");
     // Ignore files whose size cannot be read, because PostgreSQL may remove old WAL segments at any time.
     let sizes = server.wal_files().into_iter().filter(|name| is_segment(name));
@@ -74,12 +70,12 @@ pub(super) fn segment_size(server: &LocalPgServer) -> Option<u64> {
     size.filter(|size| size.is_power_of_two() && *size > WAL_PAGE_SIZE)
 }
 
-pub(super) fn segment_name(timeline: u32, at: Lsn, size: u64) -> String {
+pub fn segment_name(timeline: u32, at: Lsn, size: u64) -> String {
     format!("{timeline:08X}{:08X}{:08X}", at.0 >> 32, (at.0 & u64::from(u32::MAX)) / size)
 }
 
 /// Whether the record that follows the LSN `at` ends at or before `end`.
-pub(super) fn has_complete_record(server: &LocalPgServer, timeline: u32, at: Lsn, end: Lsn) -> io::Result<bool> {
+pub fn has_complete_record(server: &LocalPgServer, timeline: u32, at: Lsn, end: Lsn) -> io::Result<bool> {
     let size = segment_size(server).ok_or(io::ErrorKind::NotFound)?;
     let available = record_bytes_before(end.0, size).saturating_sub(record_bytes_before(at.0, size));
     if available < RECORD_HEADER {

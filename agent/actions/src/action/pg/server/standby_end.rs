@@ -25,7 +25,7 @@ const REPLAY_IDLE_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// Returns the LSN at which the standby's WAL ends. If that is uncertain, returns `None` and writes the reason to the
 /// task output.
-pub(super) async fn read_standby_wal_end(
+pub async fn read_standby_wal_end(
     server: &LocalPgServer,
     status: &LocalPgServerStatus,
     context: &ActionContext,

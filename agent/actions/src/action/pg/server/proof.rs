@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::host::postmaster::Lsn;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum NoDataLossProof {
+pub enum NoDataLossProof {
     /// The old primary's end-of-WAL LSN.
     WalEnd(Lsn),
     /// Replication to these standbys was synchronous.
@@ -19,7 +19,7 @@ pub(super) enum NoDataLossProof {
 
 /// The standby to be promoted.
 #[derive(Debug, Clone)]
-pub(super) struct PromotionCandidate {
+pub struct PromotionCandidate {
     pub system: u64,
     pub timeline: u32,
     /// The standby's name in `pg_stat_replication` on the primary.

@@ -5,14 +5,14 @@
 
 use baton_model::{outcome::Fault, size::ByteSize};
 
-use super::{conninfo::UpstreamConninfo, upstream::read_former_slot_name};
+use super::upstream::UpstreamClient;
 use crate::{
     action::ActionContext,
     host::{postgres::PgSession, postmaster::LocalPgServer},
 };
 
-/// Lists inactive physical slots and all logical slots, except permanent ones. A slot that was never used has no LSN and
-/// retains no WAL.
+/// Lists inactive physical slots and all logical slots, except permanent ones. A slot that was never used has no LSN
+/// and retains no WAL.
 const UNUSED_SLOTS_QUERY: &str = "SELECT slot_name::text, slot_type = 'logical', coalesce(pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery()
     THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) ELSE pg_current_wal_lsn() END, restart_lsn), 0)::int8
     FROM pg_replication_slots WHERE (slot_type = 'logical' OR NOT active)
@@ -29,7 +29,7 @@ async fn read_slots(server: &str, session: &PgSession) -> Result<(Vec<UnusedRepl
     Ok((physical.iter().map(|row| (row.get(0), row.get(2))).collect(), warnings.collect()))
 }
 
-pub(super) fn logical_warning(server: &str, slot: &str, retained_bytes: i64) -> String {
+pub fn logical_warning(server: &str, slot: &str, retained_bytes: i64) -> String {
     format!(
         "the logical replication slot {slot} does not move with the primary role, and retains {} of WAL on {server}; \
          after a move, recreate it on the new primary and run here: SELECT pg_drop_replication_slot('{slot}')",
@@ -38,7 +38,7 @@ pub(super) fn logical_warning(server: &str, slot: &str, retained_bytes: i64) -> 
 }
 
 /// The warning for an unused slot, or `None` if it retains no WAL.
-pub(super) fn unused_slot_warning(server: &str, slot: &str, retained_bytes: i64) -> Option<String> {
+pub fn unused_slot_warning(server: &str, slot: &str, retained_bytes: i64) -> Option<String> {
     let retained_bytes = u64::try_from(retained_bytes).ok().filter(|bytes| *bytes > 0)?;
     Some(format!(
         "the unused replication slot {slot} retains {} of WAL on {server}; unless a backup tool needs it, \
@@ -49,7 +49,7 @@ pub(super) fn unused_slot_warning(server: &str, slot: &str, retained_bytes: i64)
 
 /// Warnings for all unused and logical slots, each prefixed with a semicolon for appending to a message. Query errors
 /// are ignored.
-pub(super) async fn format_slot_warnings(server: &str, session: &PgSession) -> String {
+pub async fn format_slot_warnings(server: &str, session: &PgSession) -> String {
     let (unused, logical) = read_slots(server, session).await.unwrap_or_default();
     let warnings = unused
         .iter()
@@ -60,9 +60,9 @@ pub(super) async fn format_slot_warnings(server: &str, session: &PgSession) -> S
 
 /// Drops the leftover replication slot after a role swap, and warns about other unused slots. The leftover slot is the
 /// one that the new upstream used when it was still a standby of this server.
-pub(super) async fn drop_unneeded(
+pub async fn drop_unneeded(
     server: &LocalPgServer,
-    conninfo: &UpstreamConninfo<'_>,
+    upstream: &UpstreamClient<'_>,
     session: &PgSession,
     context: &ActionContext,
 ) -> Result<(), Fault> {
@@ -73,11 +73,14 @@ pub(super) async fn drop_unneeded(
     if unused.is_empty() {
         return Ok(());
     }
-    let former = read_former_slot_name(server, conninfo, context).await?;
+    // PostgreSQL keeps `primary_slot_name` after a promotion.
+    let former = upstream.show_setting("primary_slot_name").await?;
     let (unneeded, others) = partition_slots(unused, &former);
     for (slot, _) in unneeded {
         session.rows("SELECT pg_drop_replication_slot($1)", &[&slot]).await?;
-        context.output().line(format!("dropped replication slot {slot}, formerly used by {}", conninfo.upstream.host));
+        context
+            .output()
+            .line(format!("dropped replication slot {slot}, formerly used by {}", upstream.conninfo.upstream.host));
     }
     for message in
         others.iter().filter_map(|(slot, retained_bytes)| unused_slot_warning(&server.name, slot, *retained_bytes))

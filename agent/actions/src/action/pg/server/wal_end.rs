@@ -6,7 +6,7 @@
 
 use std::{fs, time::Duration};
 
-use super::upstream::run_pg_program;
+use super::program::run_pg_program;
 use crate::{
     action::ActionContext,
     host::postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgControlData},
@@ -25,7 +25,7 @@ fn is_crashed_and_marked_standby(status: &LocalPgServerStatus) -> bool {
 }
 
 /// Returns the end-of-WAL LSN, or `None` if it is uncertain. The reason is written to the task output.
-pub(super) async fn read_wal_end(server: &LocalPgServer, context: &ActionContext) -> Option<Lsn> {
+pub async fn read_wal_end(server: &LocalPgServer, context: &ActionContext) -> Option<Lsn> {
     let found = try_read_wal_end(server, context).await;
     if let Err(reason) = &found {
         context.output().line(format!("could not determine the end of WAL on {}: {reason}", server.name));

@@ -1,14 +1,13 @@
 //! The settings that must be at least as high on a standby as on its primary.
 
-use super::upstream::run_pg_program;
+use super::program::run_pg_controldata;
 use crate::{
     action::ActionContext,
     host::{postgres::PgSession, postmaster::LocalPgServer},
-    secrets::Secret,
 };
 
 /// Each setting, with its name in the output of `pg_controldata`.
-pub(super) const RECOVERY_LIMITS: [(&str, &str); 5] = [
+pub const RECOVERY_LIMITS: [(&str, &str); 5] = [
     ("max_connections", "max_connections"),
     ("max_worker_processes", "max_worker_processes"),
     ("max_wal_senders", "max_wal_senders"),
@@ -18,14 +17,12 @@ pub(super) const RECOVERY_LIMITS: [(&str, &str); 5] = [
 
 /// Describes the setting because of which a standby has paused its own replay, if any. Replay records the primary's
 /// values in `pg_control` before it pauses.
-pub(super) async fn describe_low_limit(
+pub async fn describe_low_limit(
     server: &LocalPgServer,
     session: &PgSession,
     context: &ActionContext,
 ) -> Option<String> {
-    let arguments = vec!["pg_controldata".to_owned(), server.data.display().to_string()];
-    let english = vec![("LC_ALL".to_owned(), Secret::new("C".to_owned()))];
-    let control = run_pg_program(server, arguments, english, context).await.ok()?;
+    let control = run_pg_controldata(server, context).await.ok()?;
     for (setting, label) in RECOVERY_LIMITS {
         let required = control.lines().find_map(|line| line.strip_prefix(label)?.strip_prefix(" setting:"))?;
         let required: i32 = required.trim().parse().ok()?;

@@ -9,7 +9,7 @@ use super::{POLL_INTERVAL_MAX, state::read_replay_lsn};
 use crate::host::postgres::PgSession;
 
 /// Minimum duration of a recovery conflict that is reported. Busy standbys have shorter conflicts all the time.
-pub(super) const CONFLICT_THRESHOLD: Duration = Duration::from_millis(500);
+pub const CONFLICT_THRESHOLD: Duration = Duration::from_millis(500);
 
 const STARTUP_WAIT: &str = "SELECT pid, coalesce(wait_event_type, ''), coalesce(wait_event, '')
     FROM pg_stat_activity WHERE backend_type = 'startup'";
@@ -53,7 +53,7 @@ impl RecoveryConflictKind {
 
 /// A recovery conflict that currently blocks WAL replay on a standby.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct RecoveryConflict {
+pub struct RecoveryConflict {
     kind: RecoveryConflictKind,
     /// The pid and the query of the blocking session, if one was found.
     session: Option<(i32, String)>,
@@ -81,7 +81,7 @@ impl fmt::Display for RecoveryConflict {
 }
 
 /// Returns the recovery conflict that is blocking WAL replay right now, if there is one.
-pub(super) async fn current_conflict(session: &PgSession) -> Result<Option<RecoveryConflict>, Fault> {
+pub async fn current_conflict(session: &PgSession) -> Result<Option<RecoveryConflict>, Fault> {
     let rows = session.rows(STARTUP_WAIT, &[]).await?;
     let Some(startup) = rows.first() else { return Ok(None) };
     let Some(kind) = RecoveryConflictKind::from_wait_event(startup.get(1), startup.get(2)) else { return Ok(None) };
@@ -92,7 +92,7 @@ pub(super) async fn current_conflict(session: &PgSession) -> Result<Option<Recov
 
 /// Returns the current recovery conflict if it blocks WAL replay for at least [`CONFLICT_THRESHOLD`]. Returns `None`
 /// immediately if there is no conflict.
-pub(super) async fn lasting_conflict(session: &PgSession) -> Result<Option<RecoveryConflict>, Fault> {
+pub async fn lasting_conflict(session: &PgSession) -> Result<Option<RecoveryConflict>, Fault> {
     let Some(conflict) = current_conflict(session).await? else { return Ok(None) };
     let (position, until) = (read_replay_lsn(session).await?, Instant::now() + CONFLICT_THRESHOLD);
     while Instant::now() < until {

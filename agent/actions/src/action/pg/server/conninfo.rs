@@ -6,7 +6,7 @@
 
 use baton_model::{action::pg::PgUpstream, outcome::Fault};
 
-use super::{follow::saved_files_directory, upstream::run_pg_program};
+use super::{program::run_pg_program, saved_files_directory};
 use crate::{action::ActionContext, host::postmaster::LocalPgServer, secrets::Secret};
 
 const PRIMARY_CONNINFO: &str = "primary_conninfo";
@@ -35,7 +35,7 @@ const CONNECT_TIMEOUT: (&str, &str) = ("connect_timeout", "5");
 type ConninfoParameter = (String, String);
 
 /// Connection parameters for an upstream server.
-pub(super) struct UpstreamConninfo<'a> {
+pub struct UpstreamConninfo<'a> {
     pub upstream: &'a PgUpstream,
     password: Option<Secret>,
     options: Vec<ConninfoParameter>,
@@ -135,24 +135,24 @@ async fn read_primary_conninfo(server: &LocalPgServer, context: &ActionContext) 
 }
 
 /// Returns the `application_name` in a connection string.
-pub(super) fn application_name(conninfo: &str) -> Option<String> {
+pub fn application_name(conninfo: &str) -> Option<String> {
     conninfo_value(conninfo, "application_name")
 }
 
 /// Returns the hosts and ports in the authority of a connection URI, or `None` for the key/value form.
-pub(super) fn uri_hosts(conninfo: &str) -> Option<&str> {
+pub fn uri_hosts(conninfo: &str) -> Option<&str> {
     let address = ["postgresql://", "postgres://"].into_iter().find_map(|scheme| conninfo.strip_prefix(scheme))?;
     address.split('/').next()?.rsplit('@').next()?.split('?').next()
 }
 
 /// Returns one parameter of a connection string.
-pub(super) fn conninfo_value(conninfo: &str, name: &str) -> Option<String> {
+pub fn conninfo_value(conninfo: &str, name: &str) -> Option<String> {
     parameter_value(&parse_conninfo(conninfo)?, name).map(str::to_owned)
 }
 
 /// Returns the name under which the primary lists a standby: the `application_name` in `conninfo`, else `cluster_name`,
 /// else `walreceiver`.
-pub(super) fn standby_name(conninfo: &str, cluster_name: &str) -> String {
+pub fn standby_name(conninfo: &str, cluster_name: &str) -> String {
     let fallback = if cluster_name.is_empty() { "walreceiver" } else { cluster_name };
     application_name(conninfo).filter(|name| !name.is_empty()).unwrap_or_else(|| fallback.to_owned())
 }

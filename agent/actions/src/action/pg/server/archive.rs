@@ -16,7 +16,7 @@ const ARCHIVER_POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// Waits until `archive_command` has finished with the current WAL file. A shutdown would have to wait for that too, so
 /// it is better to wait now, while the server still serves clients.
-pub(super) async fn wait_for_archiver(
+pub async fn wait_for_archiver(
     server: &LocalPgServer,
     within: Duration,
     context: &ActionContext,

@@ -1,0 +1,41 @@
+//! What the parts of `pg.follow` share.
+
+use std::{io, path::Path};
+
+use baton_model::{action::pg::PgFollowParams, outcome::Fault};
+
+use crate::{
+    action::{ActionContext, pg::server::upstream::UpstreamClient},
+    host::postmaster::LocalPgServer,
+};
+
+/// A local PostgreSQL server, together with the upstream server from which `pg.follow` should make it replicate.
+pub(super) struct PgFollowContext<'a> {
+    pub params: &'a PgFollowParams,
+    pub upstream: UpstreamClient<'a>,
+    pub server: &'a LocalPgServer,
+    pub context: &'a ActionContext,
+}
+
+impl<'a> PgFollowContext<'a> {
+    pub async fn new(
+        params: &'a PgFollowParams,
+        server: &'a LocalPgServer,
+        context: &'a ActionContext,
+    ) -> Result<Self, Fault> {
+        Ok(Self { params, upstream: UpstreamClient::new(server, &params.upstream, context).await?, server, context })
+    }
+
+    pub fn address(&self) -> String {
+        format!("{}:{}", self.params.upstream.host, self.params.upstream.port)
+    }
+}
+
+pub(super) fn path_text(path: &Path) -> String {
+    path.display().to_string()
+}
+
+pub(super) fn file_error(path: &Path, error: &io::Error) -> Fault {
+    let message = format!("cannot create, move or remove {}: {error}", path.display());
+    Fault::new("BTN-0842", message, "Fix the problem on the host, then retry the step.")
+}

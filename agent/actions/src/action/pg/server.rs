@@ -1,0 +1,74 @@
+//! Access to the local PostgreSQL server and its upstream, shared by the actions. Nothing here imports an action.
+
+use std::{path::PathBuf, time::Duration};
+
+use baton_model::{action::pg::PgServer, outcome::Fault};
+use serde_json::{Value, json};
+
+use crate::{
+    action::ActionContext,
+    host::{
+        postgres::PgSession,
+        postmaster::{LocalPgServer, LocalPgServerStatus, Lsn},
+    },
+};
+
+pub mod archive;
+pub mod conflict;
+pub mod conninfo;
+pub mod program;
+pub mod proof;
+pub mod recovery_limits;
+pub mod slots;
+pub mod standby_end;
+pub mod state;
+pub mod torn_record;
+pub mod upstream;
+pub mod wal_end;
+
+/// Maximum interval between polls.
+pub const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
+
+/// Finds a server on this host, and reads its status from its files and processes.
+pub async fn find_and_inspect(
+    location: &PgServer,
+    context: &ActionContext,
+) -> Result<(LocalPgServer, LocalPgServerStatus), Fault> {
+    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
+    let status = server.inspect(context.lookup_timeout()).await?;
+    Ok((server, status))
+}
+
+/// Opens a superuser session over the server's Unix socket.
+pub async fn open_session(
+    server: &LocalPgServer,
+    status: &LocalPgServerStatus,
+    context: &ActionContext,
+) -> Result<PgSession, Fault> {
+    let remedy = format!(
+        "If {} does not respond, restart it. If it refuses the login, add the line \"local all {} peer\" to \
+         its pg_hba.conf.",
+        server.name, server.owner
+    );
+    let Some(socket) = server.socket_login(status) else {
+        let message =
+            format!("PostgreSQL server {} is not listening on a Unix socket: {}", server.name, status.describe());
+        return Err(Fault::new("BTN-0832", message, "Start the server, and set unix_socket_directories."));
+    };
+    PgSession::open_local(&socket, context.limits())
+        .await
+        .map_err(|error| Fault::new("BTN-0832", error.to_string(), remedy))
+}
+
+/// Builds the result data for a server whose WAL ends at the LSN `end`. A later promotion step uses this data to check
+/// that no commit is lost; see [`proof::NoDataLossProof`].
+pub fn wal_end_json(server: &LocalPgServer, status: &LocalPgServerStatus, role: &str, end: Option<Lsn>) -> Value {
+    let timeline = server.timeline(&status.control);
+    json!({ "role": role, "system": status.control.system.to_string(), "timeline": timeline, "wal": end.map(|end| end.0) })
+}
+
+/// Returns the directory in which the server's host-specific files are saved while `pg_rewind` runs. A retry after an
+/// interrupted rewind finds them there.
+pub fn saved_files_directory(context: &ActionContext) -> Option<PathBuf> {
+    context.run_directory().map(|run| run.join("postgresql"))
+}

@@ -1,0 +1,119 @@
+//! Queries the upstream PostgreSQL server in the same way that the standby will connect to it: with the standby's
+//! replication role, host and OS user. This detects a missing `pg_hba.conf` entry or a wrong password before the
+//! primary changes. The queries use `psql`, which speaks the replication protocol and ships with every server.
+
+use baton_model::{action::pg::PgUpstream, outcome::Fault};
+
+use super::{conninfo::UpstreamConninfo, program::run_pg_program};
+use crate::{
+    action::ActionContext,
+    host::postmaster::{LocalPgServer, Lsn, switch_point},
+};
+
+/// The upstream's response to `IDENTIFY_SYSTEM`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UpstreamServerIdentity {
+    pub system: u64,
+    pub timeline: u32,
+    /// The end of the WAL that is available to standbys.
+    pub end: Lsn,
+}
+
+/// Sends replication commands to the upstream on behalf of the local `server`.
+pub struct UpstreamClient<'a> {
+    server: &'a LocalPgServer,
+    pub conninfo: UpstreamConninfo<'a>,
+    context: &'a ActionContext,
+}
+
+impl<'a> UpstreamClient<'a> {
+    /// Reads the server's current connection options. Call this before the task changes them.
+    pub async fn new(
+        server: &'a LocalPgServer,
+        upstream: &'a PgUpstream,
+        context: &'a ActionContext,
+    ) -> Result<Self, Fault> {
+        Ok(Self { server, conninfo: UpstreamConninfo::load(server, upstream, context).await?, context })
+    }
+
+    async fn run_replication_command(&self, command: &str) -> Result<String, Fault> {
+        let Self { server, conninfo, context } = self;
+        let target = conninfo.format_argument("dbname=replication replication=true");
+        let arguments = ["psql", "-X", "-A", "-t", "-w", "-d", &target, "-c", command].map(str::to_owned);
+        run_pg_program(server, arguments.into(), conninfo.environment(), context).await.map_err(|fault| {
+            let PgUpstream { host, port, user, .. } = conninfo.upstream;
+            let message = format!(
+                "{} cannot open a replication connection to {host}:{port} as {user}: {}",
+                server.name, fault.message
+            );
+            let remedy = match fault.message.contains("certificate") {
+                true => format!(
+                    "Fix the certificate or the options in primary_conninfo of {}. With sslmode=verify-full the \
+                     certificate must be issued for {host}.",
+                    server.name
+                ),
+                false => format!(
+                    "Add \"host replication {user} ADDRESS scram-sha-256\" to pg_hba.conf on the upstream, and \
+                     check the password."
+                ),
+            };
+            Fault::new("BTN-0840", message, remedy)
+        })
+    }
+
+    pub async fn identify_system(&self) -> Result<UpstreamServerIdentity, Fault> {
+        let response = self.run_replication_command("IDENTIFY_SYSTEM").await?;
+        parse_identify_system(&response).ok_or_else(|| {
+            let PgUpstream { host, port, .. } = self.conninfo.upstream;
+            let message = format!("IDENTIFY_SYSTEM on {host}:{port} returned an unexpected response: {response:?}");
+            Fault::new("BTN-0840", message, "Connect to PostgreSQL directly, not through a connection pooler.")
+        })
+    }
+
+    pub async fn show_setting(&self, setting: &str) -> Result<String, Fault> {
+        Ok(self.run_replication_command(&format!("SHOW {setting}")).await?.trim().to_owned())
+    }
+
+    /// Whether the upstream is a standby. PostgreSQL 13 has no `in_hot_standby`.
+    pub async fn is_in_recovery(&self) -> Result<bool, Fault> {
+        Ok(self.show_setting("transaction_read_only").await? == "on")
+    }
+
+    /// Returns the LSN at which the upstream server's history forked from `timeline`. A standby with WAL beyond that
+    /// LSN cannot follow the upstream. Returns `None` if the upstream is on the same timeline, or if its history does
+    /// not include `timeline`.
+    pub async fn find_fork_point(
+        &self,
+        upstream_identity: &UpstreamServerIdentity,
+        timeline: u32,
+    ) -> Result<Option<Lsn>, Fault> {
+        if upstream_identity.timeline <= timeline {
+            return Ok(None);
+        }
+        let response =
+            self.run_replication_command(&format!("TIMELINE_HISTORY {}", upstream_identity.timeline)).await?;
+        // The first column is the history file's name.
+        Ok(switch_point(response.split_once('|').map_or(response.as_str(), |(_, history)| history), timeline))
+    }
+}
+
+fn parse_identify_system(response: &str) -> Option<UpstreamServerIdentity> {
+    let mut columns = response.trim().split('|');
+    Some(UpstreamServerIdentity {
+        system: columns.next()?.parse().ok()?,
+        timeline: columns.next()?.parse().ok()?,
+        end: columns.next()?.parse().ok()?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn identify_system_response_yields_system_id_and_timeline() {
+        let identity = UpstreamServerIdentity { system: 7_312_345_678_901_234_567, timeline: 3, end: Lsn(0x500_0060) };
+        assert_eq!(parse_identify_system("7312345678901234567|3|0/5000060|\n"), Some(identity));
+        assert_eq!(parse_identify_system("?column?\n"), None);
+    }
+}
