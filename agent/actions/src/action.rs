@@ -139,3 +139,12 @@ pub enum ActionFailure {
     #[error("{0}")]
     UnknownOutcome(Fault),
 }
+
+impl ActionFailure {
+    /// Discards whether the outcome is known. Use this only for work that changes nothing.
+    pub fn into_fault(self) -> Fault {
+        match self {
+            Self::Failed(fault) | Self::UnknownOutcome(fault) => fault,
+        }
+    }
+}

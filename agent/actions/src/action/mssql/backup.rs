@@ -325,8 +325,7 @@ impl HostAction for SqlServerBackupAction {
             return Err(Fault::new("BTN-0681", message, "Check the state of the database before you continue.").into());
         }
         let verified = if self.verify { ", verified" } else { "" };
-        let sessions =
-            if killed.count() > 0 { format!("; sessions killed: {}", killed.describe()) } else { String::new() };
+        let sessions = killed.format_suffix("sessions killed");
         Ok(ActionSuccess {
             summary: format!(
                 "{} of {} in {}{verified}, LSN {} to {}{sessions}",

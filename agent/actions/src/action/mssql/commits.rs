@@ -5,28 +5,18 @@
 use baton_model::outcome::Fault;
 
 use super::{
+    decide::blocking_requirement,
     replica_sessions::AvailabilityGroupSessions,
     send::{
-        SqlServerStatementOutcome, StatementResendThrottle, alter_group_sql, classify_result, send, wait_for_next_poll,
+        SqlServerStatementOutcome, StatementResendThrottle, alter_group_sql, classify_result, format_last_error, send,
+        unconfirmed_role_failure, wait_for_next_poll,
     },
-    state::{AvailabilityReplicaState, DatabaseSynchronizationState, same_name},
 };
 use crate::action::{ActionContext, ActionFailure};
 
 /// Builds the clause that requires this many synchronized secondaries to commit.
 pub fn required_secondaries_clause(secondaries: i64) -> String {
     format!("SET (REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT = {secondaries})")
-}
-
-/// Checks whether commits on this primary are blocked because a database has too few synchronized secondaries. If so,
-/// returns the required number of secondaries.
-pub fn blocking_requirement(primary: &AvailabilityReplicaState) -> Option<i64> {
-    let required = primary.required_secondaries.filter(|required| *required > 0)?;
-    let synchronized_count = |database: &String| {
-        let of = primary.copies.iter().filter(|copy| !copy.local && same_name(&copy.database, database));
-        of.filter(|copy| copy.synchronization == Some(DatabaseSynchronizationState::Synchronized)).count()
-    };
-    primary.databases.iter().any(|database| synchronized_count(database) < required as usize).then_some(required)
 }
 
 /// Unblocks commits by setting the required number of synchronized secondaries to 0. Returns the previous value.
@@ -45,8 +35,7 @@ pub async fn unblock_commits(
             Some(None) => return Ok(before),
             Some(Some(required)) => {
                 before = before.or(Some(required));
-                let primary = state.primary().and_then(|replica| sessions.target_of(&state, &replica.name)).cloned();
-                if let Some(primary) = primary.filter(|_| sent.try_send(&statement)) {
+                if let Some(primary) = sessions.primary_target(&state).filter(|_| sent.try_send(&statement)) {
                     match classify_result(&send(&primary, &statement, context).await) {
                         SqlServerStatementOutcome::Accepted | SqlServerStatementOutcome::AlreadyUnderway => {}
                         SqlServerStatementOutcome::Uncertain(fault) => last = Some(fault),
@@ -59,19 +48,13 @@ pub async fn unblock_commits(
             None => {}
         }
         if !wait_for_next_poll(context).await {
-            let last_error =
-                last.map(|fault| format!(" Last error from the instance: {}", fault.message)).unwrap_or_default();
+            let last_error = format_last_error(last);
             let message = format!(
                 "availability group {group}: commits are still blocked waiting for unavailable secondaries \
                  ({}).{last_error}",
                 state.summary()
             );
-            return Err(ActionFailure::UnknownOutcome(Fault::new(
-                "BTN-0643",
-                message,
-                "Check the replica roles with mssql.ag.role. \"baton retry\" also checks them before it \
-                 repeats the step.",
-            )));
+            return Err(unconfirmed_role_failure(message));
         }
     }
 }

@@ -15,9 +15,10 @@ use super::{
     decide::{
         LogDiscardedOnResume, NO_PRIMARY, SuspendedDatabase, select_databases, suspended_databases, target_replica,
     },
-    replica_sessions::AvailabilityGroupSessions,
+    replica_sessions::{AvailabilityGroupSessions, read_group_state},
     send::{
-        SqlServerStatementOutcome, StatementResendThrottle, classify_result, send, set_hadr_sql, wait_for_next_poll,
+        SqlServerStatementOutcome, StatementResendThrottle, classify_result, format_last_error, send, set_hadr_sql,
+        unconfirmed_state_failure, wait_for_next_poll,
     },
     state::{AvailabilityGroupState, AvailabilityReplicaRole},
 };
@@ -26,9 +27,7 @@ use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 #[async_trait]
 impl HostAction for AgResumeParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.read_state().await?;
+        let state = read_group_state(self, context).await?;
         let suspended_list = suspended_databases(&state, &self.databases)?;
         if suspended_list.is_empty() {
             let count = select_databases(&state, &self.databases)?.len();
@@ -42,8 +41,7 @@ impl HostAction for AgResumeParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions = AvailabilityGroupSessions::open(self, context).await?;
         let state = sessions.read_state().await?;
         let before = suspended_databases(&state, &self.databases)?;
         let name = target_replica(&state)?.name.clone();
@@ -80,9 +78,7 @@ impl HostAction for AgResumeParams {
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.read_state().await?;
+        let state = read_group_state(self, context).await?;
         Ok(json!({ "replica": target_replica(&state)?.name, "resumed": {} }))
     }
 
@@ -94,9 +90,7 @@ impl HostAction for AgResumeParams {
 #[async_trait]
 impl HostAction for AgSuspendParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.read_state().await?;
+        let state = read_group_state(self, context).await?;
         let active = unsuspended_databases(&state, &self.databases)?;
         let name = &target_replica(&state)?.name;
         Ok(match active.is_empty() {
@@ -106,8 +100,7 @@ impl HostAction for AgSuspendParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions = AvailabilityGroupSessions::open(self, context).await?;
         let state = sessions.read_state().await?;
         let active = unsuspended_databases(&state, &self.databases)?;
         let name = target_replica(&state)?.name.clone();
@@ -125,9 +118,7 @@ impl HostAction for AgSuspendParams {
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.read_state().await?;
+        let state = read_group_state(self, context).await?;
         Ok(json!({ "replica": target_replica(&state)?.name, "suspended": [] }))
     }
 
@@ -181,19 +172,13 @@ async fn set_data_movement(
             }
         }
         if !wait_for_next_poll(context).await {
-            let last_error =
-                last.map(|fault| format!(" Last error from the instance: {}", fault.message)).unwrap_or_default();
+            let last_error = format_last_error(last);
             let message = format!(
                 "SQL Server instance {target}: could not confirm that {keyword} took effect on {} before \
                  the step timed out or was cancelled.{last_error}",
                 pending.join(", ")
             );
-            return Err(ActionFailure::UnknownOutcome(Fault::new(
-                "BTN-0643",
-                message,
-                "Check the replica state with mssql.ag.role. \"baton retry\" also checks the state before \
-                 it repeats the step.",
-            )));
+            return Err(unconfirmed_state_failure(message));
         }
     }
 }

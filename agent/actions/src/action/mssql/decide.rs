@@ -6,7 +6,6 @@
 
 use baton_model::outcome::Fault;
 
-use super::commits::blocking_requirement;
 use super::state::{
     AvailabilityGroupClusterType, AvailabilityGroupState, AvailabilityReplicaRole, AvailabilityReplicaState,
     DatabaseReplicaState, DatabaseSynchronizationState, ReplicaAvailabilityMode, ReplicaOperationalState,
@@ -23,10 +22,10 @@ pub use suspension::{LogDiscardedOnResume, SuspendedDatabase, has_diverged, sele
 pub const NO_PRIMARY: &str = "BTN-0632";
 
 /// Detects split brain: if two instances report PRIMARY, no statement may be sent to either.
-pub fn split_brain_error(state: &AvailabilityGroupState) -> Option<Fault> {
+pub fn check_no_split_brain(state: &AvailabilityGroupState) -> Result<(), Fault> {
     let primaries = state.primaries();
     if primaries.len() < 2 {
-        return None;
+        return Ok(());
     }
     let names = primaries.iter().map(|replica| replica.name.as_str()).collect::<Vec<_>>().join(" and ");
     let message = format!(
@@ -34,7 +33,7 @@ pub fn split_brain_error(state: &AvailabilityGroupState) -> Option<Fault> {
         state.group,
         state.summary()
     );
-    Some(Fault::new(
+    Err(Fault::new(
         "BTN-0630",
         message,
         "Keep clients away from the replica that should not be primary. Save the data written to it since \
@@ -116,6 +115,17 @@ fn database_names<'a>(
     Ok(&catalog.databases)
 }
 
+/// Checks whether commits on this primary are blocked because a database has too few synchronized secondaries. If so,
+/// returns the required number of secondaries.
+pub fn blocking_requirement(primary: &AvailabilityReplicaState) -> Option<i64> {
+    let required = primary.required_secondaries.filter(|required| *required > 0)?;
+    let synchronized_count = |database: &String| {
+        let of = primary.copies.iter().filter(|copy| !copy.local && same_name(&copy.database, database));
+        of.filter(|copy| copy.synchronization == Some(DatabaseSynchronizationState::Synchronized)).count()
+    };
+    primary.databases.iter().any(|database| synchronized_count(database) < required as usize).then_some(required)
+}
+
 /// The old and new primary of a failover.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailoverSourceAndTarget {
@@ -141,9 +151,7 @@ pub enum AvailabilityGroupFailoverStatus {
 
 /// Decides whether a planned failover, which must not lose data, can proceed.
 pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<AvailabilityGroupFailoverStatus, Fault> {
-    if let Some(fault) = split_brain_error(state) {
-        return Err(fault);
-    }
+    check_no_split_brain(state)?;
     let target = target_replica(state)?;
     let is_clusterless = target.cluster == AvailabilityGroupClusterType::None;
     match (promotion_progress(state, target), blocking_requirement(target)) {
@@ -239,9 +247,7 @@ fn pacemaker_managed_error(state: &AvailabilityGroupState) -> Fault {
 
 /// Decides whether a forced failover, which may lose data, can proceed.
 pub fn decide_forced_failover(state: &AvailabilityGroupState) -> Result<AvailabilityGroupFailoverStatus, Fault> {
-    if let Some(fault) = split_brain_error(state) {
-        return Err(fault);
-    }
+    check_no_split_brain(state)?;
     let target = target_replica(state)?;
     if let Some(progress) = promotion_progress(state, target) {
         return Ok(progress);

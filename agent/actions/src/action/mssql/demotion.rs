@@ -9,7 +9,6 @@
 
 use std::time::Duration;
 
-use baton_model::outcome::Fault;
 use tokio::time::Instant;
 
 use super::{
@@ -17,7 +16,8 @@ use super::{
     decide::{decide_forced_failover, demotable_primary},
     replica_sessions::AvailabilityGroupSessions,
     send::{
-        SqlServerStatementOutcome, StatementResendThrottle, alter_group_sql, classify_result, send, wait_for_next_poll,
+        SqlServerStatementOutcome, StatementResendThrottle, alter_group_sql, classify_result, send,
+        unconfirmed_role_failure, wait_for_next_poll,
     },
     state::{AvailabilityGroupClusterType, AvailabilityGroupState, AvailabilityReplicaRole},
 };
@@ -145,12 +145,7 @@ async fn take_primary_offline(
         if !wait_for_next_poll(context).await {
             let message =
                 format!("availability group {group}: could not confirm that {old} was demoted ({})", state.summary());
-            return Err(ActionFailure::UnknownOutcome(Fault::new(
-                "BTN-0643",
-                message,
-                "Check the replica roles with mssql.ag.role. \"baton retry\" also checks them before it \
-                 repeats the step.",
-            )));
+            return Err(unconfirmed_role_failure(message));
         }
     }
 }

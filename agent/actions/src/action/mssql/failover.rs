@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::{
     clusterless::{self, ClusterlessFailover, FailoverProgressFile},
     decide::{AvailabilityGroupFailoverStatus, decide_planned_failover, target_replica},
-    replica_sessions::AvailabilityGroupSessions,
+    replica_sessions::{AvailabilityGroupSessions, read_group_state},
     role_change::ReplicaRoleChange,
     send::wait_for_next_poll,
     state::{AvailabilityGroupClusterType, AvailabilityGroupState, same_name},
@@ -32,9 +32,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 #[async_trait]
 impl HostAction for AgFailoverParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.read_state().await?;
+        let state = read_group_state(self, context).await?;
         if let Some(unfinished) = FailoverProgressFile::new(&self.group, context).load()? {
             let change = format!("{}: the {unfinished} is unfinished ({})", self.group, state.summary());
             return Ok(DryRunObservation::Differs { change });
@@ -65,8 +63,7 @@ impl HostAction for AgFailoverParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions = AvailabilityGroupSessions::open(self, context).await?;
         let mut deadline = None;
         let mut clusterless_failover = match FailoverProgressFile::new(&self.group, context).load()? {
             Some(unfinished) => Some(revert_or_continue(unfinished, &sessions.read_state().await?)),
@@ -119,9 +116,7 @@ impl HostAction for AgFailoverParams {
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.read_state().await?;
+        let state = read_group_state(self, context).await?;
         Ok(failover_effect(&state, String::new(), None).data)
     }
 

@@ -15,10 +15,13 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
-    commits::{blocking_requirement, unblock_commits},
-    decide::{AvailabilityGroupFailoverStatus, decide_forced_failover, demotable_primary, target_replica},
+    commits::unblock_commits,
+    decide::{
+        AvailabilityGroupFailoverStatus, blocking_requirement, decide_forced_failover, demotable_primary,
+        target_replica,
+    },
     demotion::{demote, rejoin_offline_replicas},
-    replica_sessions::AvailabilityGroupSessions,
+    replica_sessions::{AvailabilityGroupSessions, read_group_state},
     role_change::ReplicaRoleChange,
     send::wait_for_next_poll,
     state::{AvailabilityGroupState, AvailabilityReplicaState},
@@ -33,9 +36,7 @@ const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 #[async_trait]
 impl HostAction for AgForceFailoverParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.read_state().await?;
+        let state = read_group_state(self, context).await?;
         if let Some(old) = demotable_primary(&state) {
             let change = format!(
                 "{}: demote {}, then make {} primary; no data is lost",
@@ -75,8 +76,7 @@ impl HostAction for AgForceFailoverParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions = AvailabilityGroupSessions::open(self, context).await?;
         let mut deadline = Instant::now() + DISCONNECT_TIMEOUT;
         // Track whether the demotion of the old primary raised REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT. The
         // action's result reports the previous value of that setting, but only if an administrator had set it.
@@ -100,13 +100,8 @@ impl HostAction for AgForceFailoverParams {
                 }
                 AvailabilityGroupFailoverStatus::Complete(note) => {
                     self.require_acceptance()?;
-                    let previous_requirement = finish_failover(&self.group, &mut sessions, context).await?;
-                    return Ok(forced_failover_effect(
-                        &sessions.read_state_unchecked().await,
-                        note,
-                        Value::Null,
-                        previous_requirement,
-                    ));
+                    let (state, previous_requirement) = finish_failover(&self.group, &mut sessions, context).await?;
+                    return Ok(forced_failover_effect(&state, note, Value::Null, previous_requirement));
                 }
                 AvailabilityGroupFailoverStatus::Behind(fault) | AvailabilityGroupFailoverStatus::NotReady(fault) => {
                     if Instant::now() >= deadline || !wait_for_next_poll(context).await {
@@ -119,13 +114,8 @@ impl HostAction for AgForceFailoverParams {
                     let watching =
                         super::monitor_role_change(&self.group, &state, FORCED_FAILOVER_CLAUSE, decide_forced_failover);
                     let Some((_, note)) = watching.watch(&mut sessions, context).await? else { continue };
-                    let previous_requirement = finish_failover(&self.group, &mut sessions, context).await?;
-                    return Ok(forced_failover_effect(
-                        &sessions.read_state_unchecked().await,
-                        note,
-                        Value::Null,
-                        previous_requirement,
-                    ));
+                    let (state, previous_requirement) = finish_failover(&self.group, &mut sessions, context).await?;
+                    return Ok(forced_failover_effect(&state, note, Value::Null, previous_requirement));
                 }
                 AvailabilityGroupFailoverStatus::Ready(start) => start,
             };
@@ -139,22 +129,14 @@ impl HostAction for AgForceFailoverParams {
                 decide: decide_forced_failover,
             };
             let (_, note) = role_change.run(&mut sessions, context).await?;
-            let previous_requirement = finish_failover(&self.group, &mut sessions, context).await?;
-            // Read the state again. The new primary learns which database replicas were suspended only after the
-            // failover.
-            return Ok(forced_failover_effect(
-                &sessions.read_state_unchecked().await,
-                note,
-                log_positions,
-                previous_requirement.filter(|_| !required_by_demotion),
-            ));
+            let (state, previous_requirement) = finish_failover(&self.group, &mut sessions, context).await?;
+            let previous_requirement = previous_requirement.filter(|_| !required_by_demotion);
+            return Ok(forced_failover_effect(&state, note, log_positions, previous_requirement));
         }
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.read_state().await?;
+        let state = read_group_state(self, context).await?;
         Ok(forced_failover_effect(&state, String::new(), Value::Null, None).data)
     }
 
@@ -170,16 +152,17 @@ impl HostAction for AgForceFailoverParams {
 }
 
 /// Finishes the failover once the new primary is online. Unblocks commits on it, and turns an old primary that was
-/// taken offline into a secondary. If commits were blocked, returns the number of synchronized secondaries that they
-/// required.
+/// taken offline into a secondary. Returns the group's new state and, if commits were blocked, the number of
+/// synchronized secondaries that they required.
 async fn finish_failover(
     group: &str,
     sessions: &mut AvailabilityGroupSessions,
     context: &ActionContext,
-) -> Result<Option<i64>, ActionFailure> {
+) -> Result<(AvailabilityGroupState, Option<i64>), ActionFailure> {
     let previous_requirement = unblock_commits(group, sessions, context).await?;
     rejoin_offline_replicas(group, sessions, context).await;
-    Ok(previous_requirement)
+    // The new primary learns which database replicas were suspended only after the failover.
+    Ok((sessions.read_state_unchecked().await, previous_requirement))
 }
 
 trait RequireDataLossAcceptance {

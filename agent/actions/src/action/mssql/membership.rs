@@ -13,9 +13,10 @@ use serde_json::json;
 
 use super::{
     decide::{primary, target_replica},
-    replica_sessions::AvailabilityGroupSessions,
+    replica_sessions::{AvailabilityGroupSessions, read_group_state},
     send::{
-        SqlServerStatementOutcome, StatementResendThrottle, classify_result, send, set_hadr_sql, wait_for_next_poll,
+        SqlServerStatementOutcome, StatementResendThrottle, classify_result, format_last_error, send, set_hadr_sql,
+        unconfirmed_state_failure, wait_for_next_poll,
     },
     state::{AvailabilityGroupState, AvailabilityReplicaRole, same_name},
 };
@@ -31,20 +32,14 @@ type DatabaseMembershipCheck = Result<String, String>;
 #[async_trait]
 impl HostAction for AgAddParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        to_observation(check_added(&sessions.read_state().await?, &self.database)?)
+        to_observation(check_added(&read_group_state(self, context).await?, &self.database)?)
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions = AvailabilityGroupSessions::open(self, context).await?;
         let sql = format!("ALTER AVAILABILITY GROUP {} ADD DATABASE {};", name(&self.group), name(&self.database));
         let check = |state: &AvailabilityGroupState| check_added(state, &self.database);
-        let select_target = |sessions: &AvailabilityGroupSessions, state: &AvailabilityGroupState| {
-            state.primary().and_then(|one| sessions.target_of(state, &one.name)).cloned()
-        };
-        send_until_applied(&mut sessions, check, select_target, &sql, context).await
+        send_until_applied(&mut sessions, check, AvailabilityGroupSessions::primary_target, &sql, context).await
     }
 
     fn repeatable(&self) -> bool {
@@ -55,14 +50,11 @@ impl HostAction for AgAddParams {
 #[async_trait]
 impl HostAction for AgJoinParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        to_observation(check_joined(&sessions.read_state().await?, &self.database)?)
+        to_observation(check_joined(&read_group_state(self, context).await?, &self.database)?)
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions = AvailabilityGroupSessions::open(self, context).await?;
         let sql = set_hadr_sql(&self.database, &format!("AVAILABILITY GROUP = {}", name(&self.group)));
         let check = |state: &AvailabilityGroupState| check_joined(state, &self.database);
         send_until_applied(&mut sessions, check, |sessions, _| Some(sessions.action_target().clone()), &sql, context)
@@ -77,14 +69,11 @@ impl HostAction for AgJoinParams {
 #[async_trait]
 impl HostAction for AgLeaveParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        to_observation(check_left(&sessions.read_state().await?, &self.database)?)
+        to_observation(check_left(&read_group_state(self, context).await?, &self.database)?)
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions = AvailabilityGroupSessions::open(self, context).await?;
         let sql = set_hadr_sql(&self.database, "OFF");
         let check = |state: &AvailabilityGroupState| check_left(state, &self.database);
         send_until_applied(&mut sessions, check, |sessions, _| Some(sessions.action_target().clone()), &sql, context)
@@ -193,17 +182,11 @@ async fn send_until_applied(
         }
         context.progress(&change, None);
         if !wait_for_next_poll(context).await {
-            let last_error =
-                last.map(|fault| format!(" Last error from the instance: {}", fault.message)).unwrap_or_default();
+            let last_error = format_last_error(last);
             let message = format!(
                 "could not confirm the change before the step timed out or was cancelled: {change}.{last_error}"
             );
-            return Err(ActionFailure::UnknownOutcome(Fault::new(
-                "BTN-0643",
-                message,
-                "Check the replica state with mssql.ag.role. \"baton retry\" also checks the state before \
-                 it repeats the step.",
-            )));
+            return Err(unconfirmed_state_failure(message));
         }
     }
 }

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::{
-    decide::split_brain_error,
+    decide::check_no_split_brain,
     state::{AvailabilityGroupState, HadrSystemViewRows, ReplicaStateQueryResult},
 };
 use crate::{
@@ -68,6 +68,34 @@ const COLUMNS_SINCE_2017: &str = "ag.cluster_type_desc, ag.required_synchronized
 /// "Invalid column name". See [`crate::host::sqlserver::number`] for the sources of error numbers.
 const INVALID_COLUMN: u32 = 207;
 
+/// The parameters that all availability group actions have.
+pub trait AvailabilityGroupParams {
+    fn group_and_instances(&self) -> (&str, &Connection, &[Connection]);
+}
+
+macro_rules! availability_group_params {
+    ($($params:ident)*) => {$(
+        impl AvailabilityGroupParams for baton_model::action::mssql::$params {
+            fn group_and_instances(&self) -> (&str, &Connection, &[Connection]) {
+                (&self.group, &self.connection, &self.replicas)
+            }
+        }
+    )*};
+}
+
+availability_group_params! {
+    AgAddParams AgFailoverParams AgForceFailoverParams AgJoinParams AgLeaveParams AgResumeParams AgRoleParams
+    AgSetModeParams AgSuspendParams AgSynchronizedParams
+}
+
+/// Reads the group's state once, for a caller that sends no statement.
+pub async fn read_group_state(
+    params: &impl AvailabilityGroupParams,
+    context: &ActionContext,
+) -> Result<AvailabilityGroupState, Fault> {
+    AvailabilityGroupSessions::open(params, context).await?.read_state().await
+}
+
 /// The connection details of one replica's SQL Server instance, and the session with it if one is open.
 struct SqlServerReplicaSession {
     name: String,
@@ -82,6 +110,12 @@ pub struct AvailabilityGroupSessions {
 }
 
 impl AvailabilityGroupSessions {
+    /// Creates the sessions with the instances that an action's parameters list.
+    pub async fn open(params: &impl AvailabilityGroupParams, context: &ActionContext) -> Result<Self, Fault> {
+        let (group, connection, replicas) = params.group_and_instances();
+        Self::new(group, connection, replicas, context).await
+    }
+
     /// Creates the sessions. `connection` is the instance that the action targets; it may or may not be listed in
     /// `replicas`.
     pub async fn new(
@@ -130,6 +164,11 @@ impl AvailabilityGroupSessions {
         self.replicas.get(at).map(|session| &session.target)
     }
 
+    /// Like [`Self::target_of`], for the primary.
+    pub fn primary_target(&self, state: &AvailabilityGroupState) -> Option<SqlServerConnectionTarget> {
+        self.target_of(state, &state.primary()?.name).cloned()
+    }
+
     /// Runs a short query on the instance that the action targets.
     pub async fn query_target(&mut self, sql: &str) -> Result<Vec<SqlServerRow>, Fault> {
         let replica = &mut self.replicas[0];
@@ -144,10 +183,10 @@ impl AvailabilityGroupSessions {
             let grace_deadline = Instant::now() + SPLIT_BRAIN_GRACE_PERIOD;
             loop {
                 let state = self.read_state_unchecked().await;
-                match split_brain_error(&state) {
-                    None => return Ok(state),
-                    Some(fault) if Instant::now() >= grace_deadline => return Err(fault),
-                    Some(_) => tokio::time::sleep(SPLIT_BRAIN_POLL_INTERVAL).await,
+                match check_no_split_brain(&state) {
+                    Ok(()) => return Ok(state),
+                    Err(fault) if Instant::now() >= grace_deadline => return Err(fault),
+                    Err(_) => tokio::time::sleep(SPLIT_BRAIN_POLL_INTERVAL).await,
                 }
             }
         })

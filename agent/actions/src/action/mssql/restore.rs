@@ -238,11 +238,7 @@ impl SqlServerRestoreAction {
         }
         let sessions = connected_sessions(instance, database).await?;
         if !sessions.is_empty() {
-            return Err(restoring::in_use_error(
-                &label,
-                database,
-                &sessions.iter().map(|session| session.describe()).collect::<Vec<_>>(),
-            ));
+            return Err(restoring::in_use_error(&label, database, &sessions));
         }
         Ok(())
     }
@@ -333,11 +329,7 @@ impl HostAction for SqlServerRestoreAction {
                     self.database,
                     snapshot.logs.len()
                 );
-                return Err(ActionFailure::UnknownOutcome(Fault::new(
-                    "BTN-0674",
-                    message,
-                    "Retry the step to continue from there.",
-                )));
+                return Err(restoring::interrupted_failure(message));
             }
             let part = MultiStatementProgress { done: number + 1, total: all };
             restoring::restore_log(&mut instance, &self.database, &header.file, header, part, &mut killed).await?;

@@ -10,7 +10,9 @@ use super::{
     database_copy::{require_database, require_restore_state},
     file_relocation::move_clauses,
     instance::{MultiStatementProgress, SqlServerInstanceSession},
-    sessions::{KilledSessions, connected_sessions, kill_for_exclusive_access, kill_sessions_once},
+    sessions::{
+        KilledSessions, SqlServerClientSession, connected_sessions, kill_for_exclusive_access, kill_sessions_once,
+    },
 };
 use crate::{
     action::ActionFailure,
@@ -121,12 +123,7 @@ pub async fn restore_full(
             }
             Some(3101) => {
                 let sessions = connected_sessions(instance, database).await?;
-                return Err(in_use_error(
-                    &instance.label(),
-                    database,
-                    &sessions.iter().map(|session| session.describe()).collect::<Vec<_>>(),
-                )
-                .into());
+                return Err(in_use_error(&instance.label(), database, &sessions).into());
             }
             // After an uncertain error the restore may have succeeded. A retry reads the database's state first.
             _ => return Err(error.into()),
@@ -135,11 +132,11 @@ pub async fn restore_full(
 }
 
 /// The error for a database that cannot be replaced because it is in use.
-pub fn in_use_error(label: &str, database: &str, sessions: &[String]) -> Fault {
+pub fn in_use_error(label: &str, database: &str, sessions: &[SqlServerClientSession]) -> Fault {
     let session_list = if sessions.is_empty() {
         "an unidentified session holds a lock on it".to_owned()
     } else {
-        sessions[..sessions.len().min(10)].join("; ")
+        sessions.iter().take(10).map(SqlServerClientSession::describe).collect::<Vec<_>>().join("; ")
     };
     let message = format!("SQL Server instance {label}: cannot replace {database} while it is in use: {session_list}");
     Fault::new("BTN-0686", message, "Identify the sessions, kill them with mssql.kill_connections, then retry.")
@@ -212,11 +209,18 @@ pub async fn recover(
                  or was cancelled",
                 instance.label()
             );
-            return Err(ActionFailure::UnknownOutcome(Fault::new(
-                "BTN-0666",
-                message,
-                "Check the state of the database. \"baton retry\" also checks the state before it repeats the step.",
-            )));
+            return Err(unconfirmed_recovery_failure(message));
         }
     }
+}
+
+/// The failure of a step that was interrupted between two backup files.
+pub fn interrupted_failure(message: String) -> ActionFailure {
+    ActionFailure::UnknownOutcome(Fault::new("BTN-0674", message, "Retry the step to continue from there."))
+}
+
+/// The failure of a step that ended before the database was known to be online.
+pub fn unconfirmed_recovery_failure(message: String) -> ActionFailure {
+    let remedy = "Check the state of the database. \"baton retry\" also checks the state before it repeats the step.";
+    ActionFailure::UnknownOutcome(Fault::new("BTN-0666", message, remedy))
 }

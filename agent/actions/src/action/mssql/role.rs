@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{
     decide::{has_diverged, target_replica},
-    replica_sessions::AvailabilityGroupSessions,
+    replica_sessions::{AvailabilityGroupSessions, read_group_state},
     send::wait_for_next_poll,
     state::{AvailabilityGroupState, AvailabilityReplicaRole},
 };
@@ -22,9 +22,7 @@ const BYTES_MAX: usize = DATA_BYTES_MAX - 512;
 #[async_trait]
 impl HostAction for AgRoleParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.read_state().await?;
+        let state = read_group_state(self, context).await?;
         Ok(match check_conditions(self, &state)? {
             None => DryRunObservation::InPlace { note: state.summary() },
             Some(fault) => DryRunObservation::Differs { change: fault.message },
@@ -32,8 +30,7 @@ impl HostAction for AgRoleParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions = AvailabilityGroupSessions::open(self, context).await?;
         loop {
             let state = sessions.read_state().await?;
             let Some(unmet) = check_conditions(self, &state)? else {

@@ -15,8 +15,8 @@ use super::{
     },
     replica_sessions::AvailabilityGroupSessions,
     send::{
-        SqlServerStatementOutcome, UnclassifiedSqlErrorCounter, alter_group_sql, classify_result, send,
-        wait_for_next_poll,
+        SqlServerStatementOutcome, UnclassifiedSqlErrorCounter, alter_group_sql, classify_result, format_last_error,
+        send, wait_for_next_poll,
     },
     state::AvailabilityGroupState,
 };
@@ -188,14 +188,12 @@ impl ReplicaRoleChange<'_> {
     /// Builds the error for a task that was cancelled or timed out before all replicas showed the new primary. The
     /// outcome is unknown, and the message includes the last observed state.
     fn unconfirmed_failure(&self, last: &str, outcome: Option<SqlServerStatementOutcome>) -> ActionFailure {
-        let detail = match outcome {
+        let detail = format_last_error(match outcome {
             Some(SqlServerStatementOutcome::Uncertain(fault) | SqlServerStatementOutcome::Refused(fault)) => {
-                format!(" Last error from the instance: {}", fault.message)
+                Some(fault)
             }
-            Some(SqlServerStatementOutcome::Accepted | SqlServerStatementOutcome::AlreadyUnderway) | None => {
-                String::new()
-            }
-        };
+            Some(SqlServerStatementOutcome::Accepted | SqlServerStatementOutcome::AlreadyUnderway) | None => None,
+        });
         let message = format!(
             "availability group {}: could not confirm on all replicas that {} is primary before the step timed out or was \
              cancelled: {last}.{detail}",

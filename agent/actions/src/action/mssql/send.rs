@@ -11,7 +11,7 @@ use baton_model::outcome::Fault;
 use tokio::time::Instant;
 
 use crate::{
-    action::ActionContext,
+    action::{ActionContext, ActionFailure},
     host::sqlserver::{
         SqlServerConnectionTarget, SqlServerError, SqlServerSession,
         number::{self, SqlServerErrorClass},
@@ -139,6 +139,25 @@ impl StatementResendThrottle {
 /// Sleeps until the next poll; returns false if the task is cancelled or times out first.
 pub async fn wait_for_next_poll(context: &ActionContext) -> bool {
     context.sleep(POLL_INTERVAL).await
+}
+
+/// Formats an instance's most recent error as a suffix for a message.
+pub fn format_last_error(last: Option<Fault>) -> String {
+    last.map(|fault| format!(" Last error from the instance: {}", fault.message)).unwrap_or_default()
+}
+
+/// The failure of a step that ended before the replicas' state showed the effect of its statements.
+pub fn unconfirmed_state_failure(message: String) -> ActionFailure {
+    let remedy =
+        "Check the replica state with mssql.ag.role. \"baton retry\" also checks the state before it repeats the step.";
+    ActionFailure::UnknownOutcome(Fault::new("BTN-0643", message, remedy))
+}
+
+/// Like [`unconfirmed_state_failure`], for the statements before and after a forced failover.
+pub fn unconfirmed_role_failure(message: String) -> ActionFailure {
+    let remedy =
+        "Check the replica roles with mssql.ag.role. \"baton retry\" also checks them before it repeats the step.";
+    ActionFailure::UnknownOutcome(Fault::new("BTN-0643", message, remedy))
 }
 
 #[cfg(test)]

@@ -207,6 +207,11 @@ impl KilledSessions {
         }
     }
 
+    /// Describes the sessions under `label` as a suffix for a summary, if any were killed.
+    pub fn format_suffix(&self, label: &str) -> String {
+        if self.0.is_empty() { String::new() } else { format!("; {label}: {}", self.describe()) }
+    }
+
     pub fn json_summary(&self) -> serde_json::Value {
         let one = |((login, host, program), times): (&(String, String, String), &u32)| serde_json::json!({ "login": login, "host": host, "program": program, "times": times });
         self.0.iter().take(40).map(one).collect()

@@ -12,9 +12,12 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use super::{
-    decide::{NO_PRIMARY, primary, split_brain_error},
-    replica_sessions::AvailabilityGroupSessions,
-    send::{SqlServerStatementOutcome, StatementResendThrottle, classify_result, send, wait_for_next_poll},
+    decide::{NO_PRIMARY, check_no_split_brain, primary},
+    replica_sessions::{AvailabilityGroupSessions, read_group_state},
+    send::{
+        SqlServerStatementOutcome, StatementResendThrottle, classify_result, format_last_error, send,
+        unconfirmed_state_failure, wait_for_next_poll,
+    },
     state::{
         AvailabilityGroupClusterType, AvailabilityGroupState, AvailabilityReplicaModes, ReplicaAvailabilityMode,
         ReplicaFailoverMode,
@@ -31,9 +34,7 @@ use crate::{
 #[async_trait]
 impl HostAction for AgSetModeParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.read_state().await?;
+        let state = read_group_state(self, context).await?;
         let steps = pending_settings(self, &state)?;
         let replica = self.replica_name(&state);
         Ok(match steps.is_empty() {
@@ -43,8 +44,7 @@ impl HostAction for AgSetModeParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions = AvailabilityGroupSessions::open(self, context).await?;
         let mut sent: Vec<String> = Vec::new();
         let mut last: Option<Fault> = None;
         let mut throttle = StatementResendThrottle::default();
@@ -65,8 +65,9 @@ impl HostAction for AgSetModeParams {
                 let data = json!({ "replica": replica, "primary": state.primary().map(|one| &one.name), "set": sent });
                 return Ok(ActionSuccess { summary, data, changed: Some(!sent.is_empty()) });
             };
-            let target = state.primary().and_then(|one| sessions.target_of(&state, &one.name)).cloned();
-            if let Some(target) = target.filter(|_| !next.is_empty() && throttle.try_send(next)) {
+            if let Some(target) =
+                sessions.primary_target(&state).filter(|_| !next.is_empty() && throttle.try_send(next))
+            {
                 let sql = format!(
                     "ALTER AVAILABILITY GROUP {} MODIFY REPLICA ON {} WITH ({next});",
                     name(&self.group),
@@ -92,27 +93,19 @@ impl HostAction for AgSetModeParams {
                 }
             }
             if !wait_for_next_poll(context).await {
-                let last_error =
-                    last.map(|fault| format!(" Last error from the instance: {}", fault.message)).unwrap_or_default();
+                let last_error = format_last_error(last);
                 let message = format!(
                     "replica {replica}: could not confirm the change to {} before the step timed out or was \
                      cancelled.{last_error}",
                     self.describe_modes()
                 );
-                return Err(ActionFailure::UnknownOutcome(Fault::new(
-                    "BTN-0643",
-                    message,
-                    "Check the replica state with mssql.ag.role. \"baton retry\" also checks the state \
-                     before it repeats the step.",
-                )));
+                return Err(unconfirmed_state_failure(message));
             }
         }
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.read_state().await?;
+        let state = read_group_state(self, context).await?;
         let primary = state.primary().map(|one| &one.name);
         Ok(json!({ "replica": self.replica_name(&state), "primary": primary, "set": [] }))
     }
@@ -163,9 +156,7 @@ fn failover_mode_keyword(mode: AgFailoverMode) -> &'static str {
 
 /// The settings still to apply, in the order in which the server accepts them.
 fn pending_settings(params: &AgSetModeParams, state: &AvailabilityGroupState) -> Result<Vec<String>, Fault> {
-    if let Some(fault) = split_brain_error(state) {
-        return Err(fault);
-    }
+    check_no_split_brain(state)?;
     let primary = primary(state)?;
     let replica = params.replica_name(state);
     let Some(current) = primary.mode(&replica) else {

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::{
     clusterless::FailoverProgressFile,
     decide::{ReplicaSynchronizationProgress, check_synchronization},
-    replica_sessions::AvailabilityGroupSessions,
+    replica_sessions::{AvailabilityGroupSessions, read_group_state},
     send::wait_for_next_poll,
 };
 use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
@@ -19,9 +19,7 @@ use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 #[async_trait]
 impl HostAction for AgSynchronizedParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        Ok(match check_synchronization(&sessions.read_state().await?, self.is_strict())? {
+        Ok(match check_synchronization(&read_group_state(self, context).await?, self.is_strict())? {
             ReplicaSynchronizationProgress::Reached(note) => DryRunObservation::InPlace { note },
             ReplicaSynchronizationProgress::CatchingUp { note, .. } => DryRunObservation::Differs { change: note },
             ReplicaSynchronizationProgress::Blocked(fault) => DryRunObservation::Differs { change: fault.message },
@@ -29,8 +27,7 @@ impl HostAction for AgSynchronizedParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions = AvailabilityGroupSessions::open(self, context).await?;
         // The old primary of an unfinished failover may be offline, so waiting for it would never end. The undo's
         // `mssql.ag.failover` deals with that, and does its own check before it moves the role.
         if context.is_undo()

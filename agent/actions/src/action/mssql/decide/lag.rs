@@ -7,7 +7,7 @@ use super::{
         AvailabilityGroupState, AvailabilityReplicaRole, DatabaseReplicaState, DatabaseSynchronizationState,
         ReplicaAvailabilityMode,
     },
-    database_names, format_databases, split_brain_error, target_replica,
+    check_no_split_brain, database_names, format_databases, target_replica,
 };
 
 /// Redo queue size above which a failover takes minutes, because the new primary comes online only after it has
@@ -34,9 +34,7 @@ pub fn check_synchronization(
     state: &AvailabilityGroupState,
     strict: bool,
 ) -> Result<ReplicaSynchronizationProgress, Fault> {
-    if let Some(fault) = split_brain_error(state) {
-        return Err(fault);
-    }
+    check_no_split_brain(state)?;
     let replica = target_replica(state)?;
     if replica.role == AvailabilityReplicaRole::Primary {
         return Ok(ReplicaSynchronizationProgress::Reached(format!("{} is the primary", replica.name)));

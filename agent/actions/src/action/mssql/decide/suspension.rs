@@ -4,7 +4,7 @@ use baton_model::outcome::Fault;
 
 use super::{
     super::state::{AvailabilityGroupState, AvailabilityReplicaRole, DatabaseReplicaState},
-    format_databases, split_brain_error, target_replica,
+    check_no_split_brain, format_databases, target_replica,
 };
 
 /// The transaction log that a database replica discards when it is resumed.
@@ -46,9 +46,7 @@ pub fn select_databases<'a>(
     state: &'a AvailabilityGroupState,
     requested: &[String],
 ) -> Result<Vec<&'a DatabaseReplicaState>, Fault> {
-    if let Some(fault) = split_brain_error(state) {
-        return Err(fault);
-    }
+    check_no_split_brain(state)?;
     let replica = target_replica(state)?;
     if requested.is_empty() {
         return Ok(replica.local_databases().collect());

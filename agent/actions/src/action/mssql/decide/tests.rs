@@ -1,6 +1,6 @@
 //! Table tests of availability group states and the expected decisions.
 
-use super::super::{commits::blocking_requirement, state::*};
+use super::super::state::*;
 use super::*;
 use crate::host::sqlserver::{SqlServerColumnValue, SqlServerRow};
 
@@ -525,7 +525,7 @@ fn failover_completes_only_when_reachable_replicas_agree() {
 #[test]
 fn split_brain_error_reports_both_primaries() {
     let state = AvailabilityGroupFixture::new().with("S2", promote).state();
-    let fault = split_brain_error(&state).expect("two primaries");
+    let fault = check_no_split_brain(&state).expect_err("two primaries");
     assert!(fault.message.contains("S1") && fault.message.contains("S2"), "{fault}");
     for code in [
         decide_planned_failover(&state).expect_err("stopped").code,
@@ -536,7 +536,7 @@ fn split_brain_error_reports_both_primaries() {
     ] {
         assert_eq!(code, "BTN-0630");
     }
-    assert_eq!(split_brain_error(&AvailabilityGroupFixture::new().state()), None);
+    assert_eq!(check_no_split_brain(&AvailabilityGroupFixture::new().state()), Ok(()));
 }
 
 #[test]

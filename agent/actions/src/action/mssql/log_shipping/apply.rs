@@ -212,11 +212,7 @@ impl HostAction for ApplyLogBackupsAction {
                     "database {database}: the step was interrupted after applying {done} of {} log backups",
                     headers.len()
                 );
-                return Err(ActionFailure::UnknownOutcome(Fault::new(
-                    "BTN-0674",
-                    message,
-                    "Retry the step to continue from there.",
-                )));
+                return Err(restoring::interrupted_failure(message));
             }
             let (path, part) = (
                 server_path(self.server_directory(), &header.file),
@@ -225,8 +221,7 @@ impl HostAction for ApplyLogBackupsAction {
             restoring::restore_log(&mut instance, database, &path, header, part, &mut killed).await?;
         }
         let now = require_restore_state(&mut instance, database).await?.applied;
-        let readers =
-            if killed.count() > 0 { format!("; reader sessions killed: {}", killed.describe()) } else { String::new() };
+        let readers = killed.format_suffix("reader sessions killed");
         Ok(ActionSuccess {
             summary: format!(
                 "{database}: {} log backups were applied, LSN {} to {now}{}{readers}",

@@ -21,6 +21,7 @@ use super::{
         },
         database_copy::{require_database, require_restore_state},
         instance::{SqlServerInstanceSession, server_path},
+        restoring,
     },
     directory::{self, BackupDirectoryEntry, PARTIAL_COPY_SUFFIX, skip_reason},
     format_skipped,
@@ -212,11 +213,7 @@ impl<'a> LogBackupCopier<'a> {
                     number,
                     entries.len()
                 );
-                return Err(ActionFailure::UnknownOutcome(Fault::new(
-                    "BTN-0674",
-                    message,
-                    "Retry the step to continue from there.",
-                )));
+                return Err(restoring::interrupted_failure(message));
             }
             let file = &entry.name;
             if let Some(reason) = skip_reason(file) {
@@ -267,6 +264,12 @@ impl<'a> LogBackupCopier<'a> {
         Ok(outcome)
     }
 
+    /// Reads the headers of a copy that still has its temporary name.
+    async fn read_copy_headers(&mut self, file: &str) -> Result<Option<BackupFileContents>, Fault> {
+        let path = server_path(self.server_destination(), &format!("{file}{PARTIAL_COPY_SUFFIX}"));
+        self.instance.headers(&path, file).await
+    }
+
     /// Copies a file under a temporary name to read its header.
     async fn copy_and_inspect(
         &mut self,
@@ -276,11 +279,7 @@ impl<'a> LogBackupCopier<'a> {
     ) -> Result<(), ActionFailure> {
         self.context.progress(format!("{file}: copied to read its header"), None);
         let hash = self.paths.copy(file, self.context).await?;
-        let decision = match self
-            .instance
-            .headers(&server_path(self.server_destination(), &format!("{file}{PARTIAL_COPY_SUFFIX}")), file)
-            .await?
-        {
+        let decision = match self.read_copy_headers(file).await? {
             Some(contents) => inventory.decide_copy(&contents),
             None => {
                 self.paths.discard(file, self.context).await?;
@@ -317,10 +316,7 @@ impl<'a> LogBackupCopier<'a> {
         hash: &str,
         outcome: &mut BackupCopyOutcome,
     ) -> Result<(), ActionFailure> {
-        let read = self
-            .instance
-            .headers(&server_path(self.server_destination(), &format!("{file}{PARTIAL_COPY_SUFFIX}")), file)
-            .await?;
+        let read = self.read_copy_headers(file).await?;
         let same = match &read {
             Some(BackupFileContents::Sets(sets)) => {
                 headers.iter().all(|header| sets.iter().any(|other| log_backup_id(other) == log_backup_id(header)))
@@ -406,9 +402,7 @@ impl HostAction for LogShippingCopyParams {
             }
             Err(reason) => return Err(copier.share_unavailable_error(reason, &inventory)),
         };
-        let outcome = copier.process_files(&mut inventory, &entries, false).await.map_err(|failure| match failure {
-            ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault) => fault,
-        })?;
+        let outcome = copier.process_files(&mut inventory, &entries, false).await.map_err(ActionFailure::into_fault)?;
         let skipped = format_skipped(&outcome.skipped);
         if !outcome.unidentified.is_empty() {
             let reason = format!(
@@ -484,9 +478,7 @@ impl HostAction for LogShippingCopyParams {
             Ok(entries) => {
                 let entries = entries.clone();
                 let outcome =
-                    copier.process_files(&mut inventory, &entries, false).await.map_err(|failure| match failure {
-                        ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault) => fault,
-                    })?;
+                    copier.process_files(&mut inventory, &entries, false).await.map_err(ActionFailure::into_fault)?;
                 Ok(copier.result_data(&inventory, &outcome))
             }
         }

@@ -17,7 +17,7 @@ use super::{
     super::{
         database_copy::{SqlServerDatabaseState, require_database, restore_state},
         instance::SqlServerInstanceSession,
-        restoring::recover,
+        restoring::{recover, unconfirmed_recovery_failure},
         sessions::KilledSessions,
     },
     recovery_marker,
@@ -60,11 +60,7 @@ async fn wait_for_backup(
                 "SQL Server instance {label}: a log backup is still running and may leave database \
                  {database} in the RESTORING state"
             );
-            return Err(ActionFailure::UnknownOutcome(Fault::new(
-                "BTN-0666",
-                message,
-                "Check the state of the database. \"baton retry\" also checks the state before it repeats the step.",
-            )));
+            return Err(unconfirmed_recovery_failure(message));
         }
     }
 }
@@ -104,8 +100,7 @@ impl HostAction for LogShippingRecoverParams {
         }
         let lsn = restore_state(&mut instance, &self.database).await?.map(|restored| restored.applied);
         let lsn_text = lsn.map_or("unknown".to_owned(), |lsn| lsn.to_string());
-        let sessions =
-            if killed.count() > 0 { format!("; sessions killed: {}", killed.describe()) } else { String::new() };
+        let sessions = killed.format_suffix("sessions killed");
         Ok(ActionSuccess {
             summary: format!("{} is online, recovered to LSN {lsn_text}{sessions}", self.database),
             data: json!({ "lsn": lsn, "ended": killed.json_summary() }),
