@@ -37,6 +37,7 @@ pub mod tls_client;
 pub mod users;
 #[cfg_attr(windows, path = "host/file_permissions/windows.rs")]
 pub mod file_permissions;
+pub(crate) mod files;
 
 use start_condition::StartPermitProvider;
 

@@ -90,11 +90,11 @@ fn check_origin_is_primary(origin: &str, primary: &str) -> Result<(), Fault> {
 #[async_trait::async_trait]
 impl HostAction for SlonyStateParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let effect = self.read(context).await?;
+        let effect = read_state(self, context).await?;
         Ok(DryRunObservation::InPlace { note: effect.summary })
     }
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        Ok(self.read(context).await?)
+        Ok(read_state(self, context).await?)
     }
     fn repeatable(&self) -> bool {
         true
@@ -104,69 +104,60 @@ impl HostAction for SlonyStateParams {
     }
 }
 
-trait SlonyStateReader {
-    async fn read(&self, context: &ActionContext) -> Result<ActionSuccess, Fault>;
-}
-
-impl SlonyStateReader for SlonyStateParams {
-    async fn read(&self, context: &ActionContext) -> Result<ActionSuccess, Fault> {
-        let mut parts = Vec::new();
-        let mut data = serde_json::Map::new();
-        let mut statuses = Vec::new();
-        for node in SlonyNode::all(&self.server, &self.databases, &self.cluster, context).await? {
-            let (session, mut view) = connect_and_read_status(&node, context).await?;
-            // Mask passwords in Slony's connection strings. This result is stored in the Raft log, and a connection
-            // string that Baton did not create may contain a password.
-            for path in view.iter_mut().flat_map(|view| &mut view.paths) {
-                path.conninfo = passwords::mask_script(&path.conninfo);
-            }
-            statuses.push((node.database.clone(), status::read(&session, &node, view.as_ref()).await?));
-            let role = state::role(view.as_ref());
-            let relations = read_relations(&session, &node).await?;
-            let mut entry = json!({ "role": role, "tables_in_catalogue": relations.iter().filter(|item| item.is_table).count(),
-                "sequences_in_catalogue": relations.iter().filter(|item| !item.is_table).count() });
-            let mut text = role.as_str().to_owned();
-            if let Some(view) = &view {
-                entry["view"] = serde_json::to_value(view).unwrap_or(Value::Null);
-                if let Some(Value::Object(applied)) = entry["view"].get_mut("applied") {
-                    // Omit the transaction snapshot from this result, because it lists every open transaction. The
-                    // `slony.evidence` action saves it instead.
-                    applied.remove("snapshot");
-                }
-                if let Some(set) = view.set() {
-                    text.push_str(&format!(
-                        ", node {}, {} tables, {} sequences",
-                        view.local_id, set.tables, set.sequences
-                    ));
-                }
-                match view.applied.as_ref().filter(|_| !view.is_origin()).and_then(|applied| applied.age_s) {
-                    Some(age) => text.push_str(&format!(
-                        ", {age:.1} s behind node {}",
-                        view.applied.as_ref().map_or(0, |item| item.origin)
-                    )),
-                    None if view.is_origin() => {}
-                    None => text.push_str(", position unknown"),
-                }
-                text.push_str(if view.slons > 0 { ", slon is running" } else { ", no slon is connected" });
-            }
-            data.insert(node.database.clone(), entry);
-            parts.push((node.label(), text));
+async fn read_state(params: &SlonyStateParams, context: &ActionContext) -> Result<ActionSuccess, Fault> {
+    let mut parts = Vec::new();
+    let mut data = serde_json::Map::new();
+    let mut statuses = Vec::new();
+    for node in SlonyNode::all(&params.server, &params.databases, &params.cluster, context).await? {
+        let (session, mut view) = connect_and_read_status(&node, context).await?;
+        // Mask passwords in Slony's connection strings. This result is stored in the Raft log, and a connection
+        // string that Baton did not create may contain a password.
+        for path in view.iter_mut().flat_map(|view| &mut view.paths) {
+            path.conninfo = passwords::mask_script(&path.conninfo);
         }
-        data.insert(STATUS_KEY.to_owned(), json!(status::combine(&statuses)));
-        Ok(ActionSuccess { summary: join_summaries(&parts), data: Value::Object(data), changed: Some(false) })
+        statuses.push((node.database.clone(), status::read(&session, &node, view.as_ref()).await?));
+        let role = state::role(view.as_ref());
+        let relations = read_relations(&session, &node).await?;
+        let mut entry = json!({ "role": role, "tables_in_catalogue": relations.iter().filter(|item| item.is_table).count(),
+            "sequences_in_catalogue": relations.iter().filter(|item| !item.is_table).count() });
+        let mut text = role.as_str().to_owned();
+        if let Some(view) = &view {
+            entry["view"] = serde_json::to_value(view).unwrap_or(Value::Null);
+            if let Some(Value::Object(applied)) = entry["view"].get_mut("applied") {
+                // Omit the transaction snapshot from this result, because it lists every open transaction. The
+                // `slony.evidence` action saves it instead.
+                applied.remove("snapshot");
+            }
+            if let Some(set) = view.set() {
+                text.push_str(&format!(", node {}, {} tables, {} sequences", view.local_id, set.tables, set.sequences));
+            }
+            match view.applied.as_ref().filter(|_| !view.is_origin()).and_then(|applied| applied.age_s) {
+                Some(age) => text.push_str(&format!(
+                    ", {age:.1} s behind node {}",
+                    view.applied.as_ref().map_or(0, |item| item.origin)
+                )),
+                None if view.is_origin() => {}
+                None => text.push_str(", position unknown"),
+            }
+            text.push_str(if view.slons > 0 { ", slon is running" } else { ", no slon is connected" });
+        }
+        data.insert(node.database.clone(), entry);
+        parts.push((node.label(), text));
     }
+    data.insert(STATUS_KEY.to_owned(), json!(status::combine(&statuses)));
+    Ok(ActionSuccess { summary: join_summaries(&parts), data: Value::Object(data), changed: Some(false) })
 }
 
 #[async_trait::async_trait]
 impl HostAction for SlonyOriginParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        match self.verify_origin(context).await? {
+        match verify_origin(self, context).await? {
             Ok(effect) => Ok(DryRunObservation::InPlace { note: effect.summary }),
             Err(fault) => Ok(DryRunObservation::Differs { change: fault.message }),
         }
     }
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        Ok(self.verify_origin(context).await??)
+        Ok(verify_origin(self, context).await??)
     }
     fn repeatable(&self) -> bool {
         true
@@ -176,55 +167,51 @@ impl HostAction for SlonyOriginParams {
     }
 }
 
-trait SlonyOriginVerifier {
-    async fn verify_origin(&self, context: &ActionContext) -> Result<Result<ActionSuccess, Fault>, Fault>;
-}
-
-impl SlonyOriginVerifier for SlonyOriginParams {
-    /// Checks that each node is or is not the Slony origin, as the step expects. The outer error means that a node
-    /// could not be queried. The inner error means that a node's response did not match the expectation.
-    async fn verify_origin(&self, context: &ActionContext) -> Result<Result<ActionSuccess, Fault>, Fault> {
-        let mut parts = Vec::new();
-        let mut data = serde_json::Map::new();
-        let mismatch = |text: String| {
-            Fault::new("BTN-0741", text, "Check both nodes with slony.state before doing anything else.")
-        };
-        for node in SlonyNode::all(&self.server, &self.databases, &self.cluster, context).await? {
-            let (session, view) = connect_and_read_status(&node, context).await?;
-            if view.is_none() {
-                return Ok(Err(mismatch(format!(
-                    "{node} has no Slony schema: it is not a Slony node, so any client can write to it"
-                ))));
-            }
-            let rows = session.rows(&VENDOR_QUERY.replace('@', &node.schema()), &[]).await?;
-            let [row] = rows.as_slice() else {
-                return Ok(Err(mismatch(format!(
-                    "{node}: the verification query returned {} rows instead of 1",
-                    rows.len()
-                ))));
-            };
-            let (set, comment, local, master): (i32, Option<String>, i64, bool) =
-                (row.get(0), row.get(1), row.get(2), row.get(3));
-            let comment = comment.unwrap_or_default();
-            context.output().line(format!(
-                "{node}:\n set_id | set_comment | local_id | master_node\n {set} | {comment} | {local} | {}",
-                if master { "t" } else { "f" }
-            ));
-            if master != self.is {
-                let actual = if master { "is the origin" } else { "is not the origin" };
-                return Ok(Err(mismatch(format!("{node} {actual} of set {set} (local_id {local})"))));
-            }
-            if let Some(wanted) = self.local_id.filter(|wanted| *wanted != local) {
-                return Ok(Err(mismatch(format!("{node} has Slony node id {local}, expected {wanted}"))));
-            }
-            data.insert(
-                node.database.clone(),
-                json!({ "set_id": set, "set_comment": comment, "local_id": local, "master_node": master }),
-            );
-            parts.push((node.label(), format!("{set} | {comment} | {local} | {}", if master { "t" } else { "f" })));
+/// Checks that each node is or is not the Slony origin, as the step expects. The outer error means that a node
+/// could not be queried. The inner error means that a node's response did not match the expectation.
+async fn verify_origin(
+    params: &SlonyOriginParams,
+    context: &ActionContext,
+) -> Result<Result<ActionSuccess, Fault>, Fault> {
+    let mut parts = Vec::new();
+    let mut data = serde_json::Map::new();
+    let mismatch =
+        |text: String| Fault::new("BTN-0741", text, "Check both nodes with slony.state before doing anything else.");
+    for node in SlonyNode::all(&params.server, &params.databases, &params.cluster, context).await? {
+        let (session, view) = connect_and_read_status(&node, context).await?;
+        if view.is_none() {
+            return Ok(Err(mismatch(format!(
+                "{node} has no Slony schema: it is not a Slony node, so any client can write to it"
+            ))));
         }
-        Ok(Ok(ActionSuccess { summary: join_summaries(&parts), data: Value::Object(data), changed: Some(false) }))
+        let rows = session.rows(&VENDOR_QUERY.replace('@', &node.schema()), &[]).await?;
+        let [row] = rows.as_slice() else {
+            return Ok(Err(mismatch(format!(
+                "{node}: the verification query returned {} rows instead of 1",
+                rows.len()
+            ))));
+        };
+        let (set, comment, local, master): (i32, Option<String>, i64, bool) =
+            (row.get(0), row.get(1), row.get(2), row.get(3));
+        let comment = comment.unwrap_or_default();
+        context.output().line(format!(
+            "{node}:\n set_id | set_comment | local_id | master_node\n {set} | {comment} | {local} | {}",
+            if master { "t" } else { "f" }
+        ));
+        if master != params.is {
+            let actual = if master { "is the origin" } else { "is not the origin" };
+            return Ok(Err(mismatch(format!("{node} {actual} of set {set} (local_id {local})"))));
+        }
+        if let Some(wanted) = params.local_id.filter(|wanted| *wanted != local) {
+            return Ok(Err(mismatch(format!("{node} has Slony node id {local}, expected {wanted}"))));
+        }
+        data.insert(
+            node.database.clone(),
+            json!({ "set_id": set, "set_comment": comment, "local_id": local, "master_node": master }),
+        );
+        parts.push((node.label(), format!("{set} | {comment} | {local} | {}", if master { "t" } else { "f" })));
     }
+    Ok(Ok(ActionSuccess { summary: join_summaries(&parts), data: Value::Object(data), changed: Some(false) }))
 }
 
 #[async_trait::async_trait]

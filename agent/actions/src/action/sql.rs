@@ -133,7 +133,7 @@ impl HostAction for SqlExecParams {
             // Take an advisory lock before running the `unless` query, which checks whether the change was already
             // made. A killed agent may have left a session whose COMMIT is still in progress. Taking the lock waits for
             // that session to close, so the query sees whether that COMMIT succeeded.
-            session.acquire_lock(self.lock_key(), self.lock_timeout).await?;
+            session.acquire_lock(lock_key(self), self.lock_timeout).await?;
             if evaluate_unless(&mut session, unless).await? {
                 let summary = format!("{}: `unless` is already true: {}", session.label(), unless.sql);
                 return Ok(ActionSuccess { summary, data: Value::Null, changed: Some(false) });
@@ -182,16 +182,10 @@ impl HostAction for SqlExecParams {
     }
 }
 
-trait ComputeAdvisoryLockKey {
-    fn lock_key(&self) -> i64;
-}
-
-impl ComputeAdvisoryLockKey for SqlExecParams {
-    /// An advisory lock key derived from the statements.
-    fn lock_key(&self) -> i64 {
-        let digest = baton_model::digest::Digest::of(&(&self.statements, &self.unless)).0;
-        i64::from_str_radix(&digest[..15], 16).expect("a digest is hexadecimal, and 60 bits fit")
-    }
+/// An advisory lock key derived from the statements.
+fn lock_key(params: &SqlExecParams) -> i64 {
+    let digest = baton_model::digest::Digest::of(&(&params.statements, &params.unless)).0;
+    i64::from_str_radix(&digest[..15], 16).expect("a digest is hexadecimal, and 60 bits fit")
 }
 
 async fn evaluate_unless(session: &mut SqlSession, statement: &SqlStatement) -> Result<bool, Fault> {
@@ -232,22 +226,15 @@ fn expect_fault(expect: &str, reason: &str) -> Fault {
     )
 }
 
-trait SqlQueryExpectation {
-    fn expectation(&self) -> Result<Option<Expression>, Fault>;
-    fn build_effect(&self, rows: Vec<Value>) -> ActionSuccess;
+fn expectation(params: &SqlQueryParams) -> Result<Option<Expression>, Fault> {
+    params.expect.as_deref().map(|expect| parse_expect(expect).map(Expression::with_numeric_coercion)).transpose()
 }
 
-impl SqlQueryExpectation for SqlQueryParams {
-    fn expectation(&self) -> Result<Option<Expression>, Fault> {
-        self.expect.as_deref().map(|expect| parse_expect(expect).map(Expression::with_numeric_coercion)).transpose()
-    }
-
-    fn build_effect(&self, rows: Vec<Value>) -> ActionSuccess {
-        let summary = format!("{} rows, as expected", rows.len());
-        let omitted = rows.len().saturating_sub(self.rows_max as usize);
-        let returned: Vec<Value> = rows.into_iter().take(self.rows_max as usize).collect();
-        ActionSuccess { summary, data: json!({ "rows": returned, "left_out": omitted }), changed: Some(false) }
-    }
+fn build_effect(params: &SqlQueryParams, rows: Vec<Value>) -> ActionSuccess {
+    let summary = format!("{} rows, as expected", rows.len());
+    let omitted = rows.len().saturating_sub(params.rows_max as usize);
+    let returned: Vec<Value> = rows.into_iter().take(params.rows_max as usize).collect();
+    ActionSuccess { summary, data: json!({ "rows": returned, "left_out": omitted }), changed: Some(false) }
 }
 
 /// Whether the expectation holds for these rows; true if there is none.
@@ -260,7 +247,7 @@ fn rows_match(expectation: Option<&Expression>, rows: &[Value]) -> Result<bool, 
 impl HostAction for SqlQueryParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         read_only::reject_irreversible(self.connection.kind, &self.sql)?;
-        let expectation = self.expectation()?;
+        let expectation = expectation(self)?;
         let found = SqlSession::open(&self.connection, context).await?.query_read_only(&self.sql, &self.params).await?;
         Ok(match rows_match(expectation.as_ref(), &found) {
             Ok(true) => DryRunObservation::InPlace { note: format!("{} rows, as expected", found.len()) },
@@ -277,7 +264,7 @@ impl HostAction for SqlQueryParams {
         if is_read_only {
             read_only::reject_irreversible(self.connection.kind, &self.sql)?;
         }
-        let expectation = self.expectation()?;
+        let expectation = expectation(self)?;
         let mut session: Option<SqlSession> = None;
         let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
         loop {
@@ -295,7 +282,7 @@ impl HostAction for SqlQueryParams {
             };
             let last_fault = match found.await {
                 Ok(found) => match rows_match(expectation.as_ref(), &found) {
-                    Ok(true) => return Ok(self.build_effect(found)),
+                    Ok(true) => return Ok(build_effect(self, found)),
                     Ok(false) => {
                         let remedy = "Bring the server into the expected state or correct the step's `expect` \
                          expression, then retry the step.";

@@ -135,6 +135,14 @@ pub async fn run_blocking_call<T: Send + 'static>(
     run_with(workers::start, stall_timeout, call).await
 }
 
+/// Like [`run_blocking_call`], for a caller that reports a hung call like any other I/O error.
+pub async fn run_blocking_io<T: Send + 'static>(
+    stall_timeout: Duration,
+    call: impl FnOnce(&BlockingCallHandle) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    run_blocking_call(stall_timeout, call).await.map_err(io::Error::other)?
+}
+
 /// Like [`run_blocking_call`], on a thread that is not reused. For calls that change the thread, such as its user.
 pub async fn run_on_new_thread<T: Send + 'static>(
     stall_timeout: Duration,

@@ -4,7 +4,7 @@ use std::{fmt, io, path::Path, time::Duration};
 
 use baton_model::{action::virtual_ip::CidrAddress, outcome::Fault};
 
-use super::blocking::run_blocking_call;
+use super::blocking::run_blocking_io;
 
 pub mod neighbor_packets;
 #[cfg(unix)]
@@ -66,8 +66,8 @@ pub async fn run_network_call<T: Send + 'static>(
     call: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, Fault> {
     // All calls enter the same name instead of a path, so that further calls fail at once while one is hung.
-    let result = run_blocking_call(timeout, |handle| handle.enter(Path::new("netlink")).and_then(|()| call())).await;
-    result.map_err(io::Error::other).and_then(|result| result).map_err(|error| {
+    let result = run_blocking_io(timeout, |handle| handle.enter(Path::new("netlink")).and_then(|()| call())).await;
+    result.map_err(|error| {
         let remedy = match error.kind() {
             io::ErrorKind::PermissionDenied => {
                 "Run the agent as root, or give it the capabilities CAP_NET_ADMIN and CAP_NET_RAW."

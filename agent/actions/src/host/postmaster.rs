@@ -15,6 +15,7 @@ use baton_model::{action::pg::PgServer, outcome::Fault};
 
 use super::{
     blocking::{self, BlockingCallHandle},
+    files::remove_if_found,
     ownership,
     postgres::PgSocketLogin,
     processes::{self, ProcessHandle, ProcessInfo, Signal},
@@ -325,10 +326,7 @@ impl LocalPgServer {
         let path = self.data.join(SIGNAL_FILE);
         let done = match is_standby {
             true => self.write_file(&path, b"", 0o600).and_then(|()| self.clear_recovery_targets()),
-            false => match fs::remove_file(&path) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                other => other,
-            },
+            false => remove_if_found(&path),
         };
         done.map_err(|error| self.file_access_fault(&error))
     }

@@ -27,12 +27,12 @@ fn file_fault(verb: &str, path: &Path, error: impl std::fmt::Display) -> Fault {
 pub async fn save(context: &ActionContext, params: &DnsRecordParams, result: &Value) -> Result<(), Fault> {
     let Some(path) = path(context, params) else { return Ok(()) };
     let (file, text) = (path.clone(), result.to_string());
-    let written = blocking::run_blocking_call(context.lookup_timeout(), move |call| {
+    let written = blocking::run_blocking_io(context.lookup_timeout(), move |call| {
         call.enter(&file)?;
         file.parent().map_or(Ok(()), fs::create_dir_all)?;
         atomic_file::write(&file, text.as_bytes(), &AtomicWriteOptions::default()).map_err(|error| error.source)
     });
-    written.await.map_err(|error| file_fault("save", &path, error))?.map_err(|error| file_fault("save", &path, error))
+    written.await.map_err(|error| file_fault("save", &path, error))
 }
 
 /// Returns the saved result, or `None` if this step has sent no update.

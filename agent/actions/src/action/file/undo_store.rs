@@ -12,7 +12,7 @@ use baton_platform::atomic_file::{self, AtomicWriteOptions};
 use serde::{Deserialize, Serialize};
 
 use super::original::{FileSnapshot, sha256};
-use crate::action::ActionContext;
+use crate::{action::ActionContext, host::files::if_found};
 
 /// The subdirectory of the run's directory that holds the originals.
 const ORIGINALS_DIRECTORY: &str = "files";
@@ -198,11 +198,7 @@ fn write_metadata(stem: &Path, meta: &OriginalFileMetadata, options: &AtomicWrit
 }
 
 fn list_saved(directory: &Path) -> io::Result<Vec<OriginalFileMetadata>> {
-    let entries = match std::fs::read_dir(directory) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(error),
-    };
+    let Some(entries) = if_found(std::fs::read_dir(directory))? else { return Ok(Vec::new()) };
     let mut all = Vec::new();
     for entry in entries {
         let path = entry?.path();

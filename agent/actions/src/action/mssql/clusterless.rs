@@ -3,7 +3,7 @@
 //! [`plan`] decides what to do next. This module sends the statements, and saves the progress in the run's directory
 //! before each statement that depends on it. A restarted agent, a retry or an undo continues from that file.
 
-use std::{collections::BTreeSet, fs, io::ErrorKind, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
 
 use baton_model::{digest::Digest, outcome::Fault};
 use futures::{StreamExt as _, stream::FuturesUnordered};
@@ -12,11 +12,13 @@ use tokio::time::Instant;
 pub use self::plan::ClusterlessFailover;
 use self::plan::{NextStep, PlannedStatement, TimeoutPolicy};
 use super::{
-    log_shipping::record::write_json,
     replica_sessions::AvailabilityGroupSessions,
     send::{SqlServerStatementOutcome, StatementResendThrottle, classify_result, send, wait_for_next_poll},
 };
-use crate::action::{ActionContext, ActionFailure};
+use crate::{
+    action::{ActionContext, ActionFailure},
+    host::files::{read_json, write_json},
+};
 
 pub mod plan;
 
@@ -37,11 +39,7 @@ impl FailoverProgressFile {
 
     pub fn load(&self) -> Result<Option<ClusterlessFailover>, Fault> {
         let Some(path) = &self.path else { return Ok(None) };
-        match fs::read(path) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| self.error("read", &error)),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(self.error("read", &error)),
-        }
+        read_json(path).map_err(|error| self.error("read", &error))
     }
 
     fn save(&self, failover: &ClusterlessFailover) -> Result<(), Fault> {

@@ -92,7 +92,9 @@ impl HostAction for AgFailoverParams {
                     continue;
                 }
                 AvailabilityGroupFailoverStatus::InProgress(_) => {
-                    if let Some((state, note)) = self.role_change(&state).watch(&mut sessions, context).await? {
+                    let watching =
+                        super::monitor_role_change(&self.group, &state, FAILOVER_CLAUSE, decide_planned_failover);
+                    if let Some((state, note)) = watching.watch(&mut sessions, context).await? {
                         return Ok(failover_effect(&state, note, None));
                     }
                     continue;
@@ -136,16 +138,6 @@ impl HostAction for AgFailoverParams {
 fn revert_or_continue(unfinished: ClusterlessFailover, state: &AvailabilityGroupState) -> ClusterlessFailover {
     let targets_source = target_replica(state).is_ok_and(|target| same_name(&target.name, &unfinished.source));
     unfinished.reverted(state).filter(|_| targets_source).unwrap_or(unfinished)
-}
-
-trait RoleChangeBuilder {
-    fn role_change(&self, state: &AvailabilityGroupState) -> ReplicaRoleChange<'_>;
-}
-
-impl RoleChangeBuilder for AgFailoverParams {
-    fn role_change(&self, state: &AvailabilityGroupState) -> ReplicaRoleChange<'_> {
-        super::monitor_role_change(&self.group, state, FAILOVER_CLAUSE, decide_planned_failover)
-    }
 }
 
 fn failover_effect(state: &AvailabilityGroupState, note: String, from: Option<String>) -> ActionSuccess {

@@ -84,7 +84,7 @@ impl HostAction for AgForceFailoverParams {
         loop {
             let state = sessions.read_state().await?;
             if let Some(old) = demotable_primary(&state) {
-                self.require_acceptance()?;
+                require_acceptance(self)?;
                 required_by_demotion |= !demote(&self.group, &old.name, &mut sessions, context).await?;
                 deadline = Instant::now() + DISCONNECT_TIMEOUT;
                 continue;
@@ -99,7 +99,7 @@ impl HostAction for AgForceFailoverParams {
                     });
                 }
                 AvailabilityGroupFailoverStatus::Complete(note) => {
-                    self.require_acceptance()?;
+                    require_acceptance(self)?;
                     let (state, previous_requirement) = finish_failover(&self.group, &mut sessions, context).await?;
                     return Ok(forced_failover_effect(&state, note, Value::Null, previous_requirement));
                 }
@@ -119,7 +119,7 @@ impl HostAction for AgForceFailoverParams {
                 }
                 AvailabilityGroupFailoverStatus::Ready(start) => start,
             };
-            self.require_acceptance()?;
+            require_acceptance(self)?;
             context.output().line(format!("{}{}", state.summary(), describe_recovery_pending(&state)));
             let log_positions = state.replica(&start.target).map(log_positions_json).unwrap_or_default();
             let role_change = ReplicaRoleChange {
@@ -165,27 +165,21 @@ async fn finish_failover(
     Ok((sessions.read_state_unchecked().await, previous_requirement))
 }
 
-trait RequireDataLossAcceptance {
-    fn require_acceptance(&self) -> Result<(), Fault>;
-}
-
-impl RequireDataLossAcceptance for AgForceFailoverParams {
-    fn require_acceptance(&self) -> Result<(), Fault> {
-        if self.accept_data_loss {
-            return Ok(());
-        }
-        let message = format!(
-            "availability group {}: forced failover refused: data loss was not accepted for this run; no \
-             statement was sent",
-            self.group
-        );
-        Err(Fault::new(
-            "BTN-0637",
-            message,
-            "Review the data-loss estimate in the plan, then start the run with --accept-data-loss and the \
-             group's name.",
-        ))
+fn require_acceptance(params: &AgForceFailoverParams) -> Result<(), Fault> {
+    if params.accept_data_loss {
+        return Ok(());
     }
+    let message = format!(
+        "availability group {}: forced failover refused: data loss was not accepted for this run; no \
+         statement was sent",
+        params.group
+    );
+    Err(Fault::new(
+        "BTN-0637",
+        message,
+        "Review the data-loss estimate in the plan, then start the run with --accept-data-loss and the \
+         group's name.",
+    ))
 }
 
 /// Lists the databases that have been in RECOVERY_PENDING since their instance started, as a message suffix. SQL Server

@@ -36,9 +36,9 @@ impl HostAction for AgSetModeParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let state = read_group_state(self, context).await?;
         let steps = pending_settings(self, &state)?;
-        let replica = self.replica_name(&state);
+        let replica = replica_name(self, &state);
         Ok(match steps.is_empty() {
-            true => DryRunObservation::InPlace { note: format!("{replica}: {}", self.describe_modes()) },
+            true => DryRunObservation::InPlace { note: format!("{replica}: {}", describe_modes(self)) },
             false => DryRunObservation::Differs { change: format!("{replica}: {}", steps.join(", then ")) },
         })
     }
@@ -50,7 +50,7 @@ impl HostAction for AgSetModeParams {
         let mut throttle = StatementResendThrottle::default();
         loop {
             let state = sessions.read_state().await?;
-            let replica = self.replica_name(&state);
+            let replica = replica_name(self, &state);
             // If the primary has moved or is restarting, keep polling until the step times out.
             let pending = match pending_settings(self, &state) {
                 Ok(steps) => steps,
@@ -61,7 +61,7 @@ impl HostAction for AgSetModeParams {
                 Err(fault) => return Err(fault.into()),
             };
             let Some(next) = pending.first() else {
-                let summary = format!("{replica}: {} ({})", self.describe_modes(), state.summary());
+                let summary = format!("{replica}: {} ({})", describe_modes(self), state.summary());
                 let data = json!({ "replica": replica, "primary": state.primary().map(|one| &one.name), "set": sent });
                 return Ok(ActionSuccess { summary, data, changed: Some(!sent.is_empty()) });
             };
@@ -97,7 +97,7 @@ impl HostAction for AgSetModeParams {
                 let message = format!(
                     "replica {replica}: could not confirm the change to {} before the step timed out or was \
                      cancelled.{last_error}",
-                    self.describe_modes()
+                    describe_modes(self)
                 );
                 return Err(unconfirmed_state_failure(message));
             }
@@ -107,7 +107,7 @@ impl HostAction for AgSetModeParams {
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
         let state = read_group_state(self, context).await?;
         let primary = state.primary().map(|one| &one.name);
-        Ok(json!({ "replica": self.replica_name(&state), "primary": primary, "set": [] }))
+        Ok(json!({ "replica": replica_name(self, &state), "primary": primary, "set": [] }))
     }
 
     fn repeatable(&self) -> bool {
@@ -121,23 +121,16 @@ fn record_sent(sent: &mut Vec<String>, step: &str) {
     }
 }
 
-trait DescribeReplicaModes {
-    fn replica_name(&self, state: &AvailabilityGroupState) -> String;
-    fn describe_modes(&self) -> String;
+/// The replica's name in the group. For a connection without `server_name`, uses the name that the instance
+/// reports.
+fn replica_name(params: &AgSetModeParams, state: &AvailabilityGroupState) -> String {
+    let reported = super::decide::target_replica(state).ok().map(|replica| replica.name.clone());
+    params.replica.clone().or(reported).unwrap_or_else(|| params.connection.instance().to_owned())
 }
 
-impl DescribeReplicaModes for AgSetModeParams {
-    /// The replica's name in the group. For a connection without `server_name`, uses the name that the instance
-    /// reports.
-    fn replica_name(&self, state: &AvailabilityGroupState) -> String {
-        let reported = super::decide::target_replica(state).ok().map(|replica| replica.name.clone());
-        self.replica.clone().or(reported).unwrap_or_else(|| self.connection.instance().to_owned())
-    }
-
-    fn describe_modes(&self) -> String {
-        let failover = self.failover.map(|mode| format!(", {}", failover_mode_keyword(mode))).unwrap_or_default();
-        format!("{}{failover}", availability(self.availability).description())
-    }
+fn describe_modes(params: &AgSetModeParams) -> String {
+    let failover = params.failover.map(|mode| format!(", {}", failover_mode_keyword(mode))).unwrap_or_default();
+    format!("{}{failover}", availability(params.availability).description())
 }
 
 fn availability(requested: DesiredMode) -> ReplicaAvailabilityMode {
@@ -158,7 +151,7 @@ fn failover_mode_keyword(mode: AgFailoverMode) -> &'static str {
 fn pending_settings(params: &AgSetModeParams, state: &AvailabilityGroupState) -> Result<Vec<String>, Fault> {
     check_no_split_brain(state)?;
     let primary = primary(state)?;
-    let replica = params.replica_name(state);
+    let replica = replica_name(params, state);
     let Some(current) = primary.mode(&replica) else {
         let known = primary.modes.keys().cloned().collect::<Vec<_>>().join(", ");
         let message = format!("availability group {} has no replica {replica:?} (replicas: {known})", state.group);

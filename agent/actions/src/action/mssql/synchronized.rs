@@ -19,7 +19,7 @@ use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 #[async_trait]
 impl HostAction for AgSynchronizedParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        Ok(match check_synchronization(&read_group_state(self, context).await?, self.is_strict())? {
+        Ok(match check_synchronization(&read_group_state(self, context).await?, is_strict(self))? {
             ReplicaSynchronizationProgress::Reached(note) => DryRunObservation::InPlace { note },
             ReplicaSynchronizationProgress::CatchingUp { note, .. } => DryRunObservation::Differs { change: note },
             ReplicaSynchronizationProgress::Blocked(fault) => DryRunObservation::Differs { change: fault.message },
@@ -40,7 +40,7 @@ impl HostAction for AgSynchronizedParams {
         let mut max_queue_kb = 0_i64;
         loop {
             let state = sessions.read_state().await?;
-            let pending = match check_synchronization(&state, self.is_strict()) {
+            let pending = match check_synchronization(&state, is_strict(self)) {
                 Ok(ReplicaSynchronizationProgress::Reached(note)) => {
                     let data = json!({ "primary": state.primary().map(|one| &one.name) });
                     return Ok(ActionSuccess { summary: note, data, changed: Some(false) });
@@ -83,14 +83,8 @@ impl HostAction for AgSynchronizedParams {
     }
 }
 
-trait RequiredSynchronizationState {
-    fn is_strict(&self) -> bool;
-}
-
-impl RequiredSynchronizationState for AgSynchronizedParams {
-    fn is_strict(&self) -> bool {
-        self.state == AgSynchronizationState::Synchronized
-    }
+fn is_strict(params: &AgSynchronizedParams) -> bool {
+    params.state == AgSynchronizationState::Synchronized
 }
 
 /// Formats an estimate such as `, 12 MB to send at 3 MB/s, about 4 s`, and returns the percentage complete. Unknown

@@ -2,14 +2,14 @@
 //!
 //! Dumps are stored outside run directories, so Baton never removes them: they may hold the only copy of some rows.
 
-use std::{fs, io, path::PathBuf};
+use std::{fs, path::PathBuf};
 
 use baton_model::{outcome::Fault, size::ByteSize};
 use baton_platform::{atomic_file::fsync_path, private_files};
 
 use crate::{
     action::{ActionContext, ActionFailure},
-    host::{blocking::run_blocking_call, postgres::PgSession, resources::DiskSpace},
+    host::{blocking::run_blocking_io, postgres::PgSession, resources::DiskSpace},
 };
 
 use super::{
@@ -45,10 +45,7 @@ pub(super) async fn check_free_space(
     let needed = session.row(sql, &[&node.schema()]).await?.get::<_, i64>(0);
     let directory = dump_directory(node, context)?;
     let path = directory.clone();
-    let disk = run_blocking_call(context.lookup_timeout(), move |call| DiskSpace::of(&path, call))
-        .await
-        .map_err(io::Error::other)
-        .flatten();
+    let disk = run_blocking_io(context.lookup_timeout(), move |call| DiskSpace::of(&path, call)).await;
     let (needed, free) = (needed.unsigned_abs(), disk.map_err(|error| cannot_save(node, error))?.free_bytes);
     if needed <= free {
         return Ok(());
@@ -82,11 +79,7 @@ pub(super) async fn save(node: &SlonyNode, tables: &[&str], context: &ActionCont
         fs::rename(&partial, &file)?;
         fsync_path(&directory)
     };
-    run_blocking_call(context.lookup_timeout(), finish)
-        .await
-        .map_err(io::Error::other)
-        .flatten()
-        .map_err(|error| cannot_save(node, error))?;
+    run_blocking_io(context.lookup_timeout(), finish).await.map_err(|error| cannot_save(node, error))?;
     context.output().line(format!("{node}: backed up to {path}"));
     Ok(path)
 }

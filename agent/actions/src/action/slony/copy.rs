@@ -23,7 +23,7 @@ use sha2::{Digest, Sha256};
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::{
-        blocking::run_blocking_call,
+        blocking::run_blocking_io,
         postgres::{PgSession, version_number},
         program::{OutputCaptureMode, ProgramOutput, ProgramSpec},
     },
@@ -228,10 +228,7 @@ async fn dump(from: &SlonyNode, context: &ActionContext) -> Result<(PathBuf, Str
         ["-Fc", "--no-password", "--lock-wait-timeout=10000", "-N", &schema, "-N", "baton", "-f", &path, &conninfo];
     run_pg_tool("pg_dump", &arguments, from, context).await?;
     let path = file.clone();
-    let digest = run_blocking_call(context.lookup_timeout(), move |_| digest(&path))
-        .await
-        .map_err(std::io::Error::other)
-        .flatten();
+    let digest = run_blocking_io(context.lookup_timeout(), move |_| digest(&path)).await;
     let sha256 = digest.map_err(|error| file_error(&file, &error))?;
     context.output().line(format!("{from}: {} has sha256 {sha256}", file.display()));
     Ok((file, sha256))

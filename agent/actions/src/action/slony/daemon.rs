@@ -9,6 +9,7 @@ use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
 use baton_model::outcome::Fault;
 use tokio::time::Instant;
 
+use super::node::SlonyNode;
 use crate::{
     action::ActionContext,
     host::{
@@ -214,6 +215,13 @@ pub(super) async fn terminate_matching(
             ));
         }
     }
+}
+
+/// The slon process that is known to replicate this node's database.
+pub(super) async fn find_slon_of(node: &SlonyNode, context: &ActionContext) -> Result<Option<ProcessSnapshot>, Fault> {
+    let serves_node =
+        |slon: &ProcessSnapshot| slon.serves(&node.target.host, node.target.port, &node.database) == Some(true);
+    Ok(find_slons(context).await?.into_iter().find(serves_node))
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use crate::{
 
 use super::{
     coverage::{ReplicationSetCoverage, abbreviate},
-    daemon::find_slons,
+    daemon::find_slon_of,
     evidence::find_database_entry,
     join_summaries,
     node::SlonyNode,
@@ -110,10 +110,7 @@ async fn check_evidence_matches(
 
 /// Checks that no slon is running for this node, since it would modify the Slony log while it is read.
 async fn check_slon_stopped(node: &SlonyNode, view: &SlonyNodeStatus, context: &ActionContext) -> Result<(), Fault> {
-    let running = find_slons(context)
-        .await?
-        .into_iter()
-        .find(|slon| slon.serves(&node.target.host, node.target.port, &node.database) == Some(true));
+    let running = find_slon_of(node, context).await?;
     let description = match running {
         Some(slon) => slon.describe(),
         None if view.slons > 0 => format!("{} sessions connected", view.slons),

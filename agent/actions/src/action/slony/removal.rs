@@ -118,7 +118,7 @@ impl HostAction for SlonyDropParams {
                 None => "no schema, nothing to drop".to_owned(),
                 Some(view) => {
                     advance::delete_recorded_targets(&session, Some(view.schema_oid)).await?;
-                    self.remove(node, &session, context).await?;
+                    remove_schema(self, node, &session, context).await?;
                     changed = true;
                     format!("dropped ({}, {} tables)", view.role().as_str(), view.set().map_or(0, |set| set.tables))
                 }
@@ -140,75 +140,65 @@ impl HostAction for SlonyDropParams {
     }
 }
 
-trait SlonySchemaDropper {
-    async fn remove(&self, node: &SlonyNode, session: &PgSession, context: &ActionContext)
-    -> Result<(), ActionFailure>;
-}
-
-impl SlonySchemaDropper for SlonyDropParams {
-    async fn remove(
-        &self,
-        node: &SlonyNode,
-        session: &PgSession,
-        context: &ActionContext,
-    ) -> Result<(), ActionFailure> {
-        let monitor = node.open(context).await?;
-        let backend = session.backend_pid().await.map_err(Fault::from)?;
-        let mut blockers = BTreeMap::new();
-        let dropped = {
-            let dropping = drop_schema(session, node, self.lock_timeout, context);
-            tokio::pin!(dropping);
-            loop {
-                tokio::select! {
-                    dropped = &mut dropping => break dropped,
-                    () = tokio::time::sleep(BLOCKER_POLL_INTERVAL) => {
-                        // The blocking sessions are listed only to inform the operator, so an error here does not stop
-                        // the drop.
-                        if let Ok(sessions) = find_blockers(&monitor, backend, self.end_blockers).await {
-                            for (pid, description) in sessions {
-                                if blockers.insert(pid, description.clone()).is_none() {
-                                    let ended = if self.end_blockers { ", terminated" } else { "" };
-                                    context.output().line(format!("{node}: DROP SCHEMA is blocked by {description}{ended}"));
-                                    context.progress(format!("{node}: DROP SCHEMA is blocked by {description}{ended}"), None);
-                                }
+async fn remove_schema(
+    params: &SlonyDropParams,
+    node: &SlonyNode,
+    session: &PgSession,
+    context: &ActionContext,
+) -> Result<(), ActionFailure> {
+    let monitor = node.open(context).await?;
+    let backend = session.backend_pid().await.map_err(Fault::from)?;
+    let mut blockers = BTreeMap::new();
+    let dropped = {
+        let dropping = drop_schema(session, node, params.lock_timeout, context);
+        tokio::pin!(dropping);
+        loop {
+            tokio::select! {
+                dropped = &mut dropping => break dropped,
+                () = tokio::time::sleep(BLOCKER_POLL_INTERVAL) => {
+                    // The blocking sessions are listed only to inform the operator, so an error here does not stop
+                    // the drop.
+                    if let Ok(sessions) = find_blockers(&monitor, backend, params.end_blockers).await {
+                        for (pid, description) in sessions {
+                            if blockers.insert(pid, description.clone()).is_none() {
+                                let ended = if params.end_blockers { ", terminated" } else { "" };
+                                context.output().line(format!("{node}: DROP SCHEMA is blocked by {description}{ended}"));
+                                context.progress(format!("{node}: DROP SCHEMA is blocked by {description}{ended}"), None);
                             }
                         }
                     }
                 }
             }
-        };
-        let Err(error) = dropped else { return Ok(()) };
-        let state = error.state().cloned();
-        if state == Some(SqlState::T_R_DEADLOCK_DETECTED) {
-            let message = format!("{node}: dropping the Slony schema deadlocked {ATTEMPTS_MAX} times");
-            return Err(Fault::new("BTN-0750", message, "Stop slon on both nodes, then retry.").into());
         }
-        let is_timed_out = state == Some(SqlState::QUERY_CANCELED) && !session.supports_lock_timeout();
-        if is_timed_out || state == Some(SqlState::LOCK_NOT_AVAILABLE) {
-            let holders = blockers.into_values().collect::<Vec<_>>().join("; ");
-            let holders = if holders.is_empty() {
-                "a session that ended before it could be identified".to_owned()
-            } else {
-                holders
-            };
-            let message = format!(
-                "cannot drop the Slony schema on {node}: lock timeout after {}; blocked by {holders}",
-                self.lock_timeout
-            );
-            let remedy = "Wait for the blocking session to finish, or set the step's \"end_blockers\" parameter to \
-             terminate it, then retry.";
-            return Err(Fault::new("BTN-0749", message, remedy).into());
-        }
-        if error.is_uncertain() {
-            // It is unknown whether the DROP committed. It is atomic, so check whether the schema still exists.
-            return match read_node_status(&monitor, node).await {
-                Ok(None) => Ok(()),
-                Ok(Some(_)) => Err(ActionFailure::Failed(error.into())),
-                Err(_) => Err(ActionFailure::UnknownOutcome(error.into())),
-            };
-        }
-        Err(ActionFailure::Failed(error.into()))
+    };
+    let Err(error) = dropped else { return Ok(()) };
+    let state = error.state().cloned();
+    if state == Some(SqlState::T_R_DEADLOCK_DETECTED) {
+        let message = format!("{node}: dropping the Slony schema deadlocked {ATTEMPTS_MAX} times");
+        return Err(Fault::new("BTN-0750", message, "Stop slon on both nodes, then retry.").into());
     }
+    let is_timed_out = state == Some(SqlState::QUERY_CANCELED) && !session.supports_lock_timeout();
+    if is_timed_out || state == Some(SqlState::LOCK_NOT_AVAILABLE) {
+        let holders = blockers.into_values().collect::<Vec<_>>().join("; ");
+        let holders =
+            if holders.is_empty() { "a session that ended before it could be identified".to_owned() } else { holders };
+        let message = format!(
+            "cannot drop the Slony schema on {node}: lock timeout after {}; blocked by {holders}",
+            params.lock_timeout
+        );
+        let remedy = "Wait for the blocking session to finish, or set the step's \"end_blockers\" parameter to \
+         terminate it, then retry.";
+        return Err(Fault::new("BTN-0749", message, remedy).into());
+    }
+    if error.is_uncertain() {
+        // It is unknown whether the DROP committed. It is atomic, so check whether the schema still exists.
+        return match read_node_status(&monitor, node).await {
+            Ok(None) => Ok(()),
+            Ok(Some(_)) => Err(ActionFailure::Failed(error.into())),
+            Err(_) => Err(ActionFailure::UnknownOutcome(error.into())),
+        };
+    }
+    Err(ActionFailure::Failed(error.into()))
 }
 
 /// Drops the Slony schema in one transaction with a lock timeout. If it deadlocks with another session, nothing has

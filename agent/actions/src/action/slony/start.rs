@@ -23,7 +23,7 @@ use crate::{
 
 use super::{
     combine_observations,
-    daemon::{ProcessFilter, ProcessSnapshot, find_slons},
+    daemon::{ProcessFilter, ProcessSnapshot, find_slon_of, find_slons},
     join_summaries,
     node::SlonyNode,
     slonik::{escaped, find_program},
@@ -156,10 +156,7 @@ async fn wait_for_slon(node: &SlonyNode, context: &ActionContext) -> Result<Stri
     let (session, _) = connect_and_read_status(node, context).await?;
     loop {
         let view = super::state::read_node_status(&session, node).await?;
-        let process = find_slons(context)
-            .await?
-            .into_iter()
-            .find(|slon| slon.serves(&node.target.host, node.target.port, &node.database) == Some(true));
+        let process = find_slon_of(node, context).await?;
         match (&view, &process) {
             (Some(view), _) if view.slons > 0 => return Ok("slon started".to_owned()),
             (None, Some(process)) => {

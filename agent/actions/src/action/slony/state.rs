@@ -21,7 +21,7 @@ use super::{
 pub(super) const SET_ID: i64 = 1;
 
 /// A Slony node's state as reported by that node.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub(super) struct SlonyNodeStatus {
     /// The OID of the Slony schema, which distinguishes successive Slony installations in the same database.
     pub schema_oid: i64,
@@ -233,19 +233,7 @@ UNION ALL
 
 impl SlonyNodeStatus {
     fn from_rows(rows: &[Row]) -> Self {
-        let mut view = Self {
-            schema_oid: 0,
-            version: String::new(),
-            local_id: -1,
-            sets: Vec::new(),
-            subscriptions: Vec::new(),
-            nodes: BTreeMap::new(),
-            paths: Vec::new(),
-            triggers: BTreeMap::new(),
-            slons: 0,
-            applied: None,
-            bounds_locks: true,
-        };
+        let mut view = Self { local_id: -1, bounds_locks: true, ..Self::default() };
         for row in rows {
             let kind: String = row.get(0);
             let number = |column: usize| row.get::<_, Option<i64>>(column).unwrap_or_default();

@@ -6,6 +6,7 @@ use std::{fs, io};
 use baton_model::outcome::Fault;
 
 use super::{LocalPgServer, LocalPgServerStatus, Signal};
+use crate::host::files::if_found;
 
 pub(super) const AUTO_CONF_FILE: &str = "postgresql.auto.conf";
 
@@ -69,10 +70,7 @@ impl LocalPgServer {
     /// Clears recovery targets left by a restore. Takes effect at the next start.
     pub(super) fn clear_recovery_targets(&self) -> io::Result<()> {
         let path = self.data.join(AUTO_CONF_FILE);
-        let text = match fs::read_to_string(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            read => read?,
-        };
+        let Some(text) = if_found(fs::read_to_string(&path))? else { return Ok(()) };
         let is_set = |name: &str| value_of(&text, name).is_some_and(|value| !value.is_empty());
         let cleared: Vec<PgSetting<'_>> =
             RECOVERY_TARGET_SETTINGS.into_iter().filter(|name| is_set(name)).map(|name| (name, "")).collect();

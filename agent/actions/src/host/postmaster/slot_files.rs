@@ -6,7 +6,7 @@ use std::{fs, io, path::PathBuf};
 use baton_model::outcome::Fault;
 
 use super::{LocalPgServer, Lsn};
-use crate::host::ownership;
+use crate::host::{files::if_found, ownership};
 
 /// The offset of `restart_lsn` in a slot's state file, in PostgreSQL 13 to 18.
 const RESTART_LSN_OFFSET: usize = 96;
@@ -58,9 +58,8 @@ impl LocalPgServer {
 
     /// Removes the files of a slot, if there are any. The server must be stopped.
     pub fn uninstall_slot(&self, name: &str) -> Result<(), Fault> {
-        match fs::remove_dir_all(self.slot_directory(name)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.file_access_fault(&error)),
-            _ => Ok(()),
-        }
+        if_found(fs::remove_dir_all(self.slot_directory(name)))
+            .map(drop)
+            .map_err(|error| self.file_access_fault(&error))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! They are kept in a file of their own, because every database user can read a custom setting.
 
-use std::{fs, io};
+use std::fs;
 
 use baton_model::outcome::Fault;
 
@@ -10,6 +10,7 @@ use super::{
     LocalPgServer, LocalPgServerStatus, Signal,
     settings::{AUTO_CONF_FILE, value_of, with_settings, without_settings},
 };
+use crate::host::files::remove_if_found;
 
 pub(super) const SAVED_SOURCES_FILE: &str = "baton.wal_sources.conf";
 const PRIMARY_CONNINFO: &str = "primary_conninfo";
@@ -82,9 +83,6 @@ impl LocalPgServer {
     }
 
     pub fn remove_saved_wal_sources(&self) -> Result<(), Fault> {
-        match fs::remove_file(self.data.join(SAVED_SOURCES_FILE)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.file_access_fault(&error)),
-            _ => Ok(()),
-        }
+        remove_if_found(&self.data.join(SAVED_SOURCES_FILE)).map_err(|error| self.file_access_fault(&error))
     }
 }

@@ -17,6 +17,7 @@ use crate::{
     action::ActionContext,
     host::{
         blocking::{self, BlockingCallHandle},
+        files::if_found,
         processes::{self, signal_session},
     },
 };
@@ -96,11 +97,7 @@ impl ProcessSessionRecorder {
 /// Kills every session started by the task in this directory and waits until they are gone. Returns the number of
 /// processes killed.
 pub async fn kill_orphans(directory: &Path, task: &TaskId, timeout: Duration) -> io::Result<usize> {
-    let text = match fs::read_to_string(directory.join(FILE_NAME)) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
-        Err(error) => return Err(error),
-    };
+    let Some(text) = if_found(fs::read_to_string(directory.join(FILE_NAME)))? else { return Ok(0) };
     let boot = boot_id();
     // Ignore sessions recorded before the last reboot, because their pids may now belong to other processes.
     let recorded =
@@ -114,7 +111,7 @@ pub async fn kill_orphans(directory: &Path, task: &TaskId, timeout: Duration) ->
         }
         Ok(killed)
     };
-    blocking::run_blocking_call(timeout, kill_all).await.map_err(io::Error::other)?
+    blocking::run_blocking_io(timeout, kill_all).await
 }
 
 fn kill_session(leader: Pid, task_env: &str, timeout: Duration, call: &BlockingCallHandle) -> io::Result<usize> {

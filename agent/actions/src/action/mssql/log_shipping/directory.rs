@@ -14,7 +14,7 @@ use super::super::{
 };
 use crate::{
     action::ActionContext,
-    host::blocking::{BlockingCallHandle, run_blocking_call},
+    host::blocking::{BlockingCallHandle, run_blocking_io},
 };
 
 /// The suffix that SQL Server's copy job uses until a file is complete.
@@ -49,10 +49,7 @@ pub async fn list(directory: &str, context: &ActionContext) -> Result<Vec<Backup
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     };
-    match run_blocking_call(context.lookup_timeout(), listing).await {
-        Ok(listed) => listed.map_err(|error| error.to_string()),
-        Err(timeout) => Err(timeout.to_string()),
-    }
+    run_blocking_io(context.lookup_timeout(), listing).await.map_err(|error| error.to_string())
 }
 
 /// Returns the reason to skip a file, based on its name alone.

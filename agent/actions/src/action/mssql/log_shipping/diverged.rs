@@ -18,7 +18,7 @@ use super::{
     },
     directory::{self, DIVERGED_SUFFIX},
 };
-use crate::host::blocking::{BlockingCallHandle, run_blocking_call};
+use crate::host::blocking::{BlockingCallHandle, run_blocking_io};
 
 /// The result of renaming diverged log backups in all directories.
 #[derive(Default)]
@@ -102,8 +102,5 @@ async fn rename(instance: &SqlServerInstanceSession<'_>, path: &str) -> Result<(
         }
         fs::rename(&from, &to)
     };
-    match run_blocking_call(context.lookup_timeout(), renaming).await {
-        Ok(renamed) => renamed.map_err(|error| error.to_string()),
-        Err(timeout) => Err(timeout.to_string()),
-    }
+    run_blocking_io(context.lookup_timeout(), renaming).await.map_err(|error| error.to_string())
 }

@@ -2,18 +2,19 @@
 //! shipping is removed, so the file is synced to disk before the removal. The file is never overwritten with less
 //! information.
 
-use std::{
-    fs,
-    io::{ErrorKind, Write},
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use baton_model::outcome::Fault;
-use baton_platform::atomic_file::fsync_path;
 use serde::{Deserialize, Serialize};
 
 use super::super::instance::SqlServerInstanceSession;
-use crate::{action::ActionContext, host::sqlserver::SqlServerRow};
+use crate::{
+    action::ActionContext,
+    host::{
+        files::{read_json, write_json},
+        sqlserver::SqlServerRow,
+    },
+};
 
 /// A snapshot of `log_shipping_secondary`, `log_shipping_secondary_databases` and the monitor tables for one database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,13 +95,7 @@ pub fn load_saved(
     database: &str,
 ) -> Result<Option<SavedLogShippingSecondary>, Fault> {
     let Some(path) = path(context, instance, database) else { return Ok(None) };
-    match fs::read(&path) {
-        Ok(bytes) => {
-            serde_json::from_slice(&bytes).map(Some).map_err(|error| record_file_error(&path, &error.to_string()))
-        }
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(record_file_error(&path, &error.to_string())),
-    }
+    read_json(&path).map_err(|error| record_file_error(&path, &error.to_string()))
 }
 
 /// Saves the record and syncs it to disk.
@@ -114,20 +109,6 @@ pub fn save(
         .ok_or_else(|| record_file_error(&PathBuf::from("?"), "files are not available in a dry run"))?;
     write_json(&path, record).map_err(|error| record_file_error(&path, &error.to_string()))?;
     Ok(path)
-}
-
-/// Writes `value` as JSON to a file below the failover group's directory. The file is replaced atomically and synced to
-/// disk.
-pub fn write_json(path: &Path, value: &impl Serialize) -> std::io::Result<()> {
-    let parent = path.parent().expect("it is in the group's directory");
-    fs::create_dir_all(parent)?;
-    let mut file = tempfile::NamedTempFile::new_in(parent)?;
-    file.write_all(serde_json::to_string_pretty(value).expect("text and numbers").as_bytes())?;
-    file.as_file().sync_all()?;
-    file.persist(path).map_err(|error| error.error)?;
-    fsync_path(parent)?;
-    // The file's directory may have just been created, so sync its parent directory too.
-    parent.parent().map_or(Ok(()), fsync_path)
 }
 
 /// Returns the path of the saved log shipping record, or `None` in a dry run.

@@ -4,7 +4,7 @@
 //! has missed every change since its recovery and may contain test data. To tell the two apart,
 //! `mssql.log_shipping.recover` writes a marker file with the restore position to the failover group's directory.
 
-use std::{fs, path::PathBuf};
+use std::path::PathBuf;
 
 use baton_model::outcome::Fault;
 
@@ -14,6 +14,7 @@ use super::{
     },
     record,
 };
+use crate::host::files::{read_json, write_json};
 
 fn path(instance: &SqlServerInstanceSession<'_>, database: &str) -> Option<PathBuf> {
     Some(record::path(instance.context(), instance, database)?.with_extension("recovered.json"))
@@ -25,7 +26,7 @@ fn path(instance: &SqlServerInstanceSession<'_>, database: &str) -> Option<PathB
 /// recovery for a manual one and refuses to run.
 pub fn write(instance: &SqlServerInstanceSession<'_>, restored: &DatabaseRestorePosition) {
     let Some(path) = path(instance, &restored.database) else { return };
-    if let Err(error) = record::write_json(&path, restored) {
+    if let Err(error) = write_json(&path, restored) {
         instance.context().output().line(format!("cannot write {}: {error}", path.display()));
     }
 }
@@ -38,8 +39,7 @@ pub fn reject_manual_recovery(
     copy: &SqlServerDatabaseState,
     restored: &DatabaseRestorePosition,
 ) -> Result<(), Fault> {
-    let marker =
-        || serde_json::from_slice::<DatabaseRestorePosition>(&fs::read(path(instance, &restored.database)?).ok()?).ok();
+    let marker = || read_json::<DatabaseRestorePosition>(&path(instance, &restored.database)?).ok()?;
     if !copy.is_writable() || marker().as_ref() == Some(restored) {
         return Ok(());
     }

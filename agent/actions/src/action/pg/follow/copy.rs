@@ -13,7 +13,10 @@ use crate::{
         ActionFailure,
         pg::{server::program::run_pg_program, start_stop::stop_standby},
     },
-    host::ownership,
+    host::{
+        files::{if_found, remove_if_found},
+        ownership,
+    },
 };
 
 impl PgFollowContext<'_> {
@@ -67,12 +70,7 @@ impl PgFollowContext<'_> {
         stop_standby(server, context).await?;
         // Swap the new base backup and the data directory atomically, so that the data directory exists at all times.
         ownership::exchange(&new, &server.data).map_err(|error| file_error(&new, &error))?;
-        match fs::remove_file(server.rewind_marker_path()) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(file_error(&server.data, &error).into());
-            }
-            _ => {}
-        }
+        remove_if_found(&server.rewind_marker_path()).map_err(|error| file_error(&server.data, &error))?;
         let before = server.sibling_path(&format!("before-{run_id}"));
         if before.exists() {
             // The server's original data is already saved, so this directory holds only a base backup from an earlier
@@ -135,10 +133,7 @@ fn was_ever_started(data: &Path) -> bool {
 /// Removes a directory on a blocking thread, because that may take a long time.
 async fn remove(directory: PathBuf) -> Result<(), Fault> {
     let path = directory.clone();
-    let removing = tokio::task::spawn_blocking(move || match fs::remove_dir_all(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        done => done,
-    });
+    let removing = tokio::task::spawn_blocking(move || if_found(fs::remove_dir_all(directory)).map(drop));
     let removed = removing.await.unwrap_or_else(|error| Err(io::Error::other(error)));
     removed.map_err(|error| file_error(&path, &error))
 }

@@ -14,7 +14,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{LastAppliedSync, lists::run_blocking};
-use crate::action::{ActionContext, slony::node::SlonyNode};
+use crate::{
+    action::{ActionContext, slony::node::SlonyNode},
+    host::files::read_json,
+};
 
 /// The archived summary of one database's lost rows.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -45,11 +48,7 @@ impl LostRowsArchive {
     }
 
     pub fn read(&self) -> io::Result<Option<ArchivedLostRows>> {
-        match fs::read(self.path("json")) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(io::Error::other),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        read_json(&self.path("json"))
     }
 
     /// Copies the finished SQL and CSV lists of lost rows from the task's directory into the archive.

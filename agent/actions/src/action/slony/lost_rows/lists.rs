@@ -13,7 +13,7 @@ use baton_model::outcome::Fault;
 use super::archive::file_name;
 use crate::{
     action::{ActionContext, AttachmentFile},
-    host::blocking::{self, BlockingCallHandle},
+    host::blocking,
 };
 
 /// Bytes buffered before each write.
@@ -77,8 +77,7 @@ impl LostRowsWriter {
 pub(super) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    let done = blocking::run_blocking_call(blocking::IO_TIMEOUT, move |_: &BlockingCallHandle| work()).await;
-    done.unwrap_or_else(|timeout_error| Err(io::Error::other(timeout_error)))
+    blocking::run_blocking_io(blocking::IO_TIMEOUT, move |_| work()).await
 }
 
 #[cfg(test)]

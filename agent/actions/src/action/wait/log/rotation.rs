@@ -14,7 +14,7 @@ use baton_encoding::to_hex;
 use sha2::{Digest, Sha256};
 
 use crate::{
-    host::{blocking::BlockingCallHandle, file_identity, replace_file::DirEntryHandle},
+    host::{blocking::BlockingCallHandle, file_identity, files::if_found, replace_file::DirEntryHandle},
     policy::Policy,
 };
 
@@ -56,7 +56,7 @@ impl OpenLogFile {
             Some(metadata) if !metadata.is_file() => Err(io::Error::other("it is not a regular file")),
             _ => entry.open(),
         });
-        let Some(file) = none_if_absent(opened)? else { return Ok(None) };
+        let Some(file) = if_found(opened)? else { return Ok(None) };
         let metadata = file.metadata()?;
         Ok(Some(Self { file, identity: file_identity::of(&metadata), length: metadata.len() }))
     }
@@ -76,13 +76,6 @@ impl OpenLogFile {
     }
 }
 
-fn none_if_absent<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
-}
-
 /// Finds the file in the log's directory that now holds `position`. `current` is the file that has the log's name.
 pub fn find_rotated(
     log: &Path,
@@ -94,10 +87,10 @@ pub fn find_rotated(
     let Some(directory) = log.parent() else { return Ok(None) };
     call.enter(directory)?;
     let (mut renamed, mut copies) = (Vec::new(), Vec::new());
-    for entry in none_if_absent(fs::read_dir(directory))?.into_iter().flatten() {
+    for entry in if_found(fs::read_dir(directory))?.into_iter().flatten() {
         let entry = entry?;
         let path = entry.path();
-        let Some(metadata) = none_if_absent(entry.metadata())?.filter(|found| found.is_file() && path != log) else {
+        let Some(metadata) = if_found(entry.metadata())?.filter(|found| found.is_file() && path != log) else {
             continue;
         };
         let is_rotated = has_rotation_suffix(log, &path);

@@ -3,6 +3,8 @@
 
 use std::{fs, io, path::Path};
 
+use crate::host::files::if_found;
+
 /// Where control groups are mounted; systemd's own hierarchy comes first.
 const ROOTS: [&str; 3] = ["/sys/fs/cgroup/systemd", "/sys/fs/cgroup/unified", "/sys/fs/cgroup"];
 
@@ -19,12 +21,8 @@ pub(super) fn processes(group: &str) -> io::Result<Vec<u32>> {
 }
 
 fn read_pids_recursively(group: &Path) -> io::Result<Vec<u32>> {
-    let listed = match fs::read_to_string(group.join("cgroup.procs")) {
-        Ok(listed) => listed,
-        // The control group is removed when its last process exits.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(error),
-    };
+    // The control group is removed when its last process exits.
+    let Some(listed) = if_found(fs::read_to_string(group.join("cgroup.procs")))? else { return Ok(Vec::new()) };
     let mut found: Vec<u32> = listed.lines().filter_map(|line| line.trim().parse().ok()).collect();
     for entry in fs::read_dir(group)? {
         let entry = entry?;

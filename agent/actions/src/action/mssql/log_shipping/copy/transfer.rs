@@ -5,7 +5,7 @@
 
 use std::{
     fs::{self, File, OpenOptions},
-    io::{self, ErrorKind, Read, Write},
+    io::{self, Read, Write},
     path::{Path, PathBuf},
 };
 
@@ -17,7 +17,10 @@ use sha2::{Digest, Sha256};
 use super::super::directory::PARTIAL_COPY_SUFFIX;
 use crate::{
     action::{ActionContext, ActionFailure},
-    host::blocking::{BlockingCallHandle, run_blocking_call},
+    host::{
+        blocking::{BlockingCallHandle, run_blocking_call, run_blocking_io},
+        files::remove_if_found,
+    },
 };
 
 #[derive(Clone)]
@@ -35,7 +38,7 @@ impl BackupTransferPaths {
         let (from_display, to_display) = (from.clone(), to.clone());
         let cancel = context.cancel_token().clone();
         let copying = move |call: &BlockingCallHandle| copy(&from, &to, call, || cancel.is_cancelled());
-        match run_blocking_call(context.lookup_timeout(), copying).await.map_err(io::Error::other).flatten() {
+        match run_blocking_io(context.lookup_timeout(), copying).await {
             Ok(hash) => Ok(hash),
             Err(error) => {
                 let message = format!("cannot copy {} to {}: {error}", from_display.display(), to_display.display());
@@ -60,9 +63,8 @@ impl BackupTransferPaths {
                 "Check the share, then retry.",
             )
         };
-        let both =
-            run_blocking_call(context.lookup_timeout(), move |call| Ok((hash(&a, call)?, hash(&b, call)?))).await;
-        let (a, b) = both.map_err(io::Error::other).flatten().map_err(unreadable)?;
+        let both = run_blocking_io(context.lookup_timeout(), move |call| Ok((hash(&a, call)?, hash(&b, call)?))).await;
+        let (a, b) = both.map_err(unreadable)?;
         Ok(a == b)
     }
 
@@ -135,14 +137,10 @@ async fn check_policy(path: &Path, context: &ActionContext) -> Result<PathBuf, F
 }
 
 fn remove(path: &Path) -> Result<(), Fault> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(Fault::new(
-            "BTN-0677",
-            format!("cannot remove the incomplete backup copy {}: {error}", path.display()),
-            "Remove the file manually, then retry.",
-        )),
-        _ => Ok(()),
-    }
+    remove_if_found(path).map_err(|error| {
+        let message = format!("cannot remove the incomplete backup copy {}: {error}", path.display());
+        Fault::new("BTN-0677", message, "Remove the file manually, then retry.")
+    })
 }
 
 /// Copies a file, reads the copy back to verify it, and returns its SHA-256. Fails if the source changes during the

@@ -1,0 +1,41 @@
+//! File operations for which a missing file is not an error, and the JSON files in which actions save their progress.
+
+use std::{
+    fs,
+    io::{self, Write},
+    path::Path,
+};
+
+use baton_platform::atomic_file::fsync_path;
+use serde::{Serialize, de::DeserializeOwned};
+
+/// Converts "not found" to `None`.
+pub fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+pub fn remove_if_found(file: &Path) -> io::Result<()> {
+    if_found(fs::remove_file(file)).map(drop)
+}
+
+/// Returns `None` if the file does not exist.
+pub fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
+    if_found(fs::read(path))?.map(|bytes| serde_json::from_slice(&bytes).map_err(io::Error::other)).transpose()
+}
+
+/// Writes `value` as JSON to a file below the failover group's directory. The file is replaced atomically and synced to
+/// disk.
+pub fn write_json(path: &Path, value: &impl Serialize) -> io::Result<()> {
+    let parent = path.parent().expect("it is in the group's directory");
+    fs::create_dir_all(parent)?;
+    let mut file = tempfile::NamedTempFile::new_in(parent)?;
+    file.write_all(serde_json::to_string_pretty(value).expect("text and numbers").as_bytes())?;
+    file.as_file().sync_all()?;
+    file.persist(path).map_err(|error| error.error)?;
+    fsync_path(parent)?;
+    // The file's directory may have just been created, so sync its parent directory too.
+    parent.parent().map_or(Ok(()), fsync_path)
+}
