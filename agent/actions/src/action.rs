@@ -126,6 +126,18 @@ impl ActionSuccess {
     pub fn new(summary: impl Into<String>) -> Self {
         Self { summary: summary.into(), ..Self::default() }
     }
+
+    pub fn changed(summary: String, data: Value) -> Self {
+        Self::changed_if(true, summary, data)
+    }
+
+    pub fn unchanged(summary: String, data: Value) -> Self {
+        Self::changed_if(false, summary, data)
+    }
+
+    pub fn changed_if(changed: bool, summary: String, data: Value) -> Self {
+        Self { summary, data, changed: Some(changed) }
+    }
 }
 
 /// Why an action did not succeed. `?` converts a [`Fault`] to `Failed`.

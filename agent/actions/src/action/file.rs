@@ -192,11 +192,10 @@ fn act<E: FileEdit>(
                 let sync_warning = sync_warning
                     .map(|reason| format!("; the change may not survive a power failure: {reason}"))
                     .unwrap_or_default();
-                return Ok(ActionSuccess {
-                    summary: format!("{}: {}{sync_warning}", path.display(), desired.summary),
-                    data: json!({ "path": path, "existed": original.exists() }),
-                    changed: Some(true),
-                });
+                return Ok(ActionSuccess::changed(
+                    format!("{}: {}{sync_warning}", path.display(), desired.summary),
+                    json!({ "path": path, "existed": original.exists() }),
+                ));
             }
             FileWriteResult::ConcurrentlyModified => before = Some(original),
         }

@@ -494,9 +494,7 @@ impl HostAction for ProcessRunningParams {
 
     async fn act(&self, _: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         match observe_running(self).await? {
-            (DryRunObservation::InPlace { note }, data) => {
-                Ok(ActionSuccess { summary: note, data, changed: Some(false) })
-            }
+            (DryRunObservation::InPlace { note }, data) => Ok(ActionSuccess::unchanged(note, data)),
             (DryRunObservation::Differs { change: process } | DryRunObservation::CannotTell { why: process }, _) => {
                 Err(unexpected_state_fault(self, &process).into())
             }

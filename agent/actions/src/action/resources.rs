@@ -129,7 +129,7 @@ impl HostAction for HostResourcesParams {
         let shortages = find_shortages(self, &measured);
         if shortages.is_empty() {
             let summary = measured.summarize(self.path.as_deref());
-            return Ok(ActionSuccess { summary, data: measured.data(), changed: Some(false) });
+            return Ok(ActionSuccess::unchanged(summary, measured.data()));
         }
         let remedy = "Free up resources or lower the step's requirements, then retry the step.";
         Err(Fault::new("BTN-0580", format!("the host has insufficient resources: {}.", shortages.join("; ")), remedy)

@@ -145,7 +145,7 @@ async fn read_state(params: &SlonyStateParams, context: &ActionContext) -> Resul
         parts.push((node.label(), text));
     }
     data.insert(STATUS_KEY.to_owned(), json!(status::combine(&statuses)));
-    Ok(ActionSuccess { summary: join_summaries(&parts), data: Value::Object(data), changed: Some(false) })
+    Ok(ActionSuccess::unchanged(join_summaries(&parts), Value::Object(data)))
 }
 
 #[async_trait::async_trait]
@@ -211,7 +211,7 @@ async fn verify_origin(
         );
         parts.push((node.label(), format!("{set} | {comment} | {local} | {}", if master { "t" } else { "f" })));
     }
-    Ok(Ok(ActionSuccess { summary: join_summaries(&parts), data: Value::Object(data), changed: Some(false) }))
+    Ok(Ok(ActionSuccess::unchanged(join_summaries(&parts), Value::Object(data))))
 }
 
 #[async_trait::async_trait]
@@ -256,7 +256,7 @@ impl HostAction for SlonyCaughtUpParams {
         for pair in synced {
             pair.check_coverage().await?;
         }
-        Ok(ActionSuccess { summary: join_summaries(&parts), data: Value::Null, changed: Some(false) })
+        Ok(ActionSuccess::unchanged(join_summaries(&parts), Value::Null))
     }
     fn repeatable(&self) -> bool {
         true

@@ -136,7 +136,7 @@ impl HostAction for SqlExecParams {
             session.acquire_lock(lock_key(self), self.lock_timeout).await?;
             if evaluate_unless(&mut session, unless).await? {
                 let summary = format!("{}: `unless` is already true: {}", session.label(), unless.sql);
-                return Ok(ActionSuccess { summary, data: Value::Null, changed: Some(false) });
+                return Ok(ActionSuccess::unchanged(summary, Value::Null));
             }
         }
         session.begin(self.lock_timeout).await?;
@@ -234,7 +234,7 @@ fn build_effect(params: &SqlQueryParams, rows: Vec<Value>) -> ActionSuccess {
     let summary = format!("{} rows, as expected", rows.len());
     let omitted = rows.len().saturating_sub(params.rows_max as usize);
     let returned: Vec<Value> = rows.into_iter().take(params.rows_max as usize).collect();
-    ActionSuccess { summary, data: json!({ "rows": returned, "left_out": omitted }), changed: Some(false) }
+    ActionSuccess::unchanged(summary, json!({ "rows": returned, "left_out": omitted }))
 }
 
 /// Whether the expectation holds for these rows; true if there is none.

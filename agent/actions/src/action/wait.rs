@@ -130,7 +130,7 @@ impl HostAction for WaitAction {
         let mut last = String::new();
         loop {
             let detail = match self.condition.check(context).await {
-                Ok((summary, data)) => return Ok(ActionSuccess { summary, data, changed: Some(false) }),
+                Ok((summary, data)) => return Ok(ActionSuccess::unchanged(summary, data)),
                 Err(detail) => detail,
             };
             // Keep the previous result if the deadline interrupted this check, because an interrupted check is less

@@ -143,9 +143,7 @@ impl HostAction for ExecCheckAction {
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         match self.run_once(context).await {
-            CheckCommandOutcome::Expected { description, data } => {
-                Ok(ActionSuccess { summary: description, data, changed: Some(false) })
-            }
+            CheckCommandOutcome::Expected { description, data } => Ok(ActionSuccess::unchanged(description, data)),
             CheckCommandOutcome::Unexpected(description) => {
                 let remedy =
                     "Fix the problem shown in the output or correct the step's \"expect\", then retry the step.";

@@ -131,7 +131,7 @@ impl HostAction for FileDigestAction {
             let remedy = "Find out why the files changed, or correct the step's \"expect\", then retry the step.";
             return Err(Fault::new("BTN-0582", mismatch, remedy).into());
         }
-        Ok(ActionSuccess { summary: format_digests(&files), data: json!({ "files": files }), changed: Some(false) })
+        Ok(ActionSuccess::unchanged(format_digests(&files), json!({ "files": files })))
     }
 
     fn repeatable(&self) -> bool {

@@ -47,11 +47,10 @@ impl HostAction for FileBackupAction {
             let original = worker.read(&path)?;
             let bytes = original.required(&requested_path)?;
             let saved_path = undo_store::save_original(&worker.originals, &path, &original, bytes)?;
-            Ok(ActionSuccess {
-                summary: format!("backed up {} to {}", path.display(), saved_path.display()),
-                data: json!({ "path": path, "copy": saved_path, "bytes": bytes.len() }),
-                changed: Some(true),
-            })
+            Ok(ActionSuccess::changed(
+                format!("backed up {} to {}", path.display(), saved_path.display()),
+                json!({ "path": path, "copy": saved_path, "bytes": bytes.len() }),
+            ))
         });
         Ok(effect.await?)
     }

@@ -326,8 +326,9 @@ impl HostAction for SqlServerBackupAction {
         }
         let verified = if self.verify { ", verified" } else { "" };
         let sessions = killed.format_suffix("sessions killed");
-        Ok(ActionSuccess {
-            summary: format!(
+        Ok(ActionSuccess::changed_if(
+            changed,
+            format!(
                 "{} of {} in {}{verified}, LSN {} to {}{sessions}",
                 describe_kind(self.kind),
                 self.database,
@@ -335,9 +336,8 @@ impl HostAction for SqlServerBackupAction {
                 header.first,
                 header.last
             ),
-            data: result_data(self, &header),
-            changed: Some(changed),
-        })
+            result_data(self, &header),
+        ))
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

@@ -47,11 +47,7 @@ impl HostAction for AgResumeParams {
         let name = target_replica(&state)?.name.clone();
         if before.is_empty() {
             let summary = format!("{name}: no database is suspended");
-            return Ok(ActionSuccess {
-                summary,
-                data: json!({ "replica": name, "resumed": {} }),
-                changed: Some(false),
-            });
+            return Ok(ActionSuccess::unchanged(summary, json!({ "replica": name, "resumed": {} })));
         }
         if target_replica(&state)?.role != AvailabilityReplicaRole::Primary && state.primary().is_none() {
             let message = format!(
@@ -74,7 +70,7 @@ impl HostAction for AgResumeParams {
         let data: serde_json::Map<String, Value> =
             before.iter().map(|database| (database.database.clone(), suspended_json(database))).collect();
         let summary = format!("{name}: resumed {}", describe_suspended(&before));
-        Ok(ActionSuccess { summary, data: json!({ "replica": name, "resumed": data }), changed: Some(true) })
+        Ok(ActionSuccess::changed(summary, json!({ "replica": name, "resumed": data })))
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
@@ -106,15 +102,11 @@ impl HostAction for AgSuspendParams {
         let name = target_replica(&state)?.name.clone();
         if active.is_empty() {
             let summary = format!("{name}: all databases were already suspended");
-            return Ok(ActionSuccess {
-                summary,
-                data: json!({ "replica": name, "suspended": [] }),
-                changed: Some(false),
-            });
+            return Ok(ActionSuccess::unchanged(summary, json!({ "replica": name, "suspended": [] })));
         }
         set_data_movement(&mut sessions, &active, "SUSPEND", true, context).await?;
         let summary = format!("{name}: suspended {}", active.join(", "));
-        Ok(ActionSuccess { summary, data: json!({ "replica": name, "suspended": active }), changed: Some(true) })
+        Ok(ActionSuccess::changed(summary, json!({ "replica": name, "suspended": active })))
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

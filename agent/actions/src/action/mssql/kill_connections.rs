@@ -38,11 +38,7 @@ impl HostAction for KillConnectionsParams {
         let mut killed = KilledSessions::default();
         kill_all_sessions(&mut instance, &self.database, &mut killed).await?;
         let summary = format!("{}: killed {} sessions: {}", self.database, killed.count(), killed.describe());
-        Ok(ActionSuccess {
-            summary,
-            data: json!({ "ended": killed.json_summary() }),
-            changed: Some(killed.count() > 0),
-        })
+        Ok(ActionSuccess::changed_if(killed.count() > 0, summary, json!({ "ended": killed.json_summary() })))
     }
 
     fn repeatable(&self) -> bool {

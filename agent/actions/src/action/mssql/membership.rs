@@ -152,7 +152,7 @@ async fn send_until_applied(
         let state = sessions.read_state().await?;
         let change = match check(&state) {
             Ok(Ok(note)) => {
-                return Ok(ActionSuccess { summary: note, data: json!({ "sent": sent }), changed: Some(sent) });
+                return Ok(ActionSuccess::changed_if(sent, note, json!({ "sent": sent })));
             }
             Ok(Err(change)) => change,
             // A failed check is fatal only if no statement has been sent yet. Afterwards, it may just mean that the
@@ -174,7 +174,7 @@ async fn send_until_applied(
                 SqlServerStatementOutcome::Refused(fault) => {
                     // The server may refuse because the desired state is already reached, so check the catalog.
                     if let Ok(Ok(note)) = check(&sessions.read_state().await?) {
-                        return Ok(ActionSuccess { summary: note, data: json!({ "sent": sent }), changed: Some(sent) });
+                        return Ok(ActionSuccess::changed_if(sent, note, json!({ "sent": sent })));
                     }
                     return Err(fault.into());
                 }

@@ -294,11 +294,7 @@ impl HostAction for SqlServerRestoreAction {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
         let snapshot = self.read_snapshot(&mut instance).await?;
         if self.is_restored(&snapshot) {
-            return Ok(ActionSuccess {
-                summary: self.describe_restored(&snapshot),
-                data: self.result_data(&snapshot),
-                changed: Some(false),
-            });
+            return Ok(ActionSuccess::unchanged(self.describe_restored(&snapshot), self.result_data(&snapshot)));
         }
         self.check_overwrite(&snapshot, &mut instance).await?;
         for skipped_file in &snapshot.skipped {

@@ -35,7 +35,7 @@ impl HostAction for AgRoleParams {
             let state = sessions.read_state().await?;
             let Some(unmet) = check_conditions(self, &state)? else {
                 let data = truncate_to_limit(report(&state));
-                return Ok(ActionSuccess { summary: state.summary(), data, changed: Some(false) });
+                return Ok(ActionSuccess::unchanged(state.summary(), data));
             };
             if !self.wait {
                 return Err(unmet.into());

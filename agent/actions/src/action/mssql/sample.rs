@@ -35,7 +35,7 @@ impl HostAction for AgSampleParams {
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let (summary, data) = take_sample(self, context).await?;
-        Ok(ActionSuccess { summary, data, changed: Some(false) })
+        Ok(ActionSuccess::unchanged(summary, data))
     }
 
     fn repeatable(&self) -> bool {

@@ -63,7 +63,7 @@ impl HostAction for AgSetModeParams {
             let Some(next) = pending.first() else {
                 let summary = format!("{replica}: {} ({})", describe_modes(self), state.summary());
                 let data = json!({ "replica": replica, "primary": state.primary().map(|one| &one.name), "set": sent });
-                return Ok(ActionSuccess { summary, data, changed: Some(!sent.is_empty()) });
+                return Ok(ActionSuccess::changed_if(!sent.is_empty(), summary, data));
             };
             if let Some(target) =
                 sessions.primary_target(&state).filter(|_| !next.is_empty() && throttle.try_send(next))

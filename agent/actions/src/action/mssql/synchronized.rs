@@ -34,7 +34,7 @@ impl HostAction for AgSynchronizedParams {
             && let Some(unfinished) = FailoverProgressFile::new(&self.group, context).load()?
         {
             let summary = format!("not checked: the {unfinished} is unfinished");
-            return Ok(ActionSuccess { summary, data: json!({ "primary": null }), changed: Some(false) });
+            return Ok(ActionSuccess::unchanged(summary, json!({ "primary": null })));
         }
         // The largest send queue seen so far. Progress is reported as a percentage of this size.
         let mut max_queue_kb = 0_i64;
@@ -43,7 +43,7 @@ impl HostAction for AgSynchronizedParams {
             let pending = match check_synchronization(&state, is_strict(self)) {
                 Ok(ReplicaSynchronizationProgress::Reached(note)) => {
                     let data = json!({ "primary": state.primary().map(|one| &one.name) });
-                    return Ok(ActionSuccess { summary: note, data, changed: Some(false) });
+                    return Ok(ActionSuccess::unchanged(note, data));
                 }
                 Ok(ReplicaSynchronizationProgress::Blocked(fault)) => return Err(fault.into()),
                 Ok(ReplicaSynchronizationProgress::CatchingUp { note, behind_kb, rate_kb }) => {

@@ -381,8 +381,7 @@ impl HostAction for PgFollowParams {
                 PgRejoinMethod::Rewind => "after a rewind",
                 PgRejoinMethod::Copy => "as a new copy",
             };
-            let done =
-                |summary| ActionSuccess { summary, data: json!({ "how": how, "why": reason }), changed: Some(true) };
+            let done = |summary| ActionSuccess::changed(summary, json!({ "how": how, "why": reason }));
             reason = match tried {
                 Ok(StandbyStartOutcome::Streaming) => {
                     return Ok(done(format!("{} follows {} {how}", server.name, target.address())));

@@ -39,7 +39,7 @@ impl HostAction for PgLogicalStateParams {
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let status = read_status(self, context).await?;
-        Ok(ActionSuccess { summary: summarize(&status), data: json!({ STATUS_KEY: status }), changed: Some(false) })
+        Ok(ActionSuccess::unchanged(summarize(&status), json!({ STATUS_KEY: status })))
     }
 
     fn repeatable(&self) -> bool {

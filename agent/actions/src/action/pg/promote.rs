@@ -91,11 +91,7 @@ async fn promote(
     let (server, status) = find_and_inspect(location, context).await?;
     if status.accepts_writes() {
         let summary = format!("{} is already a primary", server.name);
-        return Ok(ActionSuccess {
-            summary,
-            data: wal_end_json(&server, &status, "primary", None),
-            changed: Some(false),
-        });
+        return Ok(ActionSuccess::unchanged(summary, wal_end_json(&server, &status, "primary", None)));
     }
     if status.mode() != PgServerMode::ReadOnly && !status.is_promotion_requested() {
         let message = format!("cannot promote {}: it is not a running standby ({})", server.name, status.describe());
@@ -183,7 +179,7 @@ pub(super) async fn promote_and_wait(
     let slots = slots::format_slot_warnings(&server.name, session).await;
     let timeline = server.timeline(&status.control);
     let summary = format!("promoted {} to timeline {timeline} in {took} ms{slots}", server.name);
-    Ok(ActionSuccess { summary, data: wal_end_json(server, &status, "primary", None), changed: Some(true) })
+    Ok(ActionSuccess::changed(summary, wal_end_json(server, &status, "primary", None)))
 }
 
 async fn read_promotion_result(location: &PgServer, context: &ActionContext) -> Result<Value, Fault> {

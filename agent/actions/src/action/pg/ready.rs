@@ -214,7 +214,7 @@ impl HostAction for PgReadyParams {
             return Err(Fault::new("BTN-0835", message, "Fix these problems, then retry the step.").into());
         }
         let summary = format!("the standby is ready to take over at {}", found.replication.replayed);
-        Ok(ActionSuccess { summary, data: json!({ "wal": found.replication.replayed.0 }), changed: Some(false) })
+        Ok(ActionSuccess::unchanged(summary, json!({ "wal": found.replication.replayed.0 })))
     }
 
     fn repeatable(&self) -> bool {

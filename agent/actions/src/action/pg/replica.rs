@@ -74,7 +74,7 @@ impl<'a> ConnectedServer<'a> {
     /// Builds the action's result, adding the server's incarnation to `state`.
     fn report(&self, summary: String, changed: bool, state: ReplicaState) -> Result<ActionSuccess, Fault> {
         let state = ReplicaState { incarnation: read_incarnation(&self.server, &self.status)?, ..state };
-        Ok(ActionSuccess { summary, data: with_state(json!({}), &state), changed: Some(changed) })
+        Ok(ActionSuccess::changed_if(changed, summary, with_state(json!({}), &state)))
     }
 }
 

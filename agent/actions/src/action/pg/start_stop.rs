@@ -78,7 +78,7 @@ impl HostAction for PgStopParams {
         {
             let data = build_stop_result(&server, &status, self.read_log, context).await;
             let summary = format!("{}: {}", server.name, status.describe());
-            return Ok(ActionSuccess { summary, data, changed: Some(false) });
+            return Ok(ActionSuccess::unchanged(summary, data));
         }
         if self.checkpoint && status.accepts_connections() {
             let time_limit = checkpoint_timeout(context.time_left());
@@ -128,11 +128,7 @@ impl HostAction for PgStopParams {
             true => format!("{} will now start as a standby: {description}", server.name),
             false => format!("stopped {} in {} ms: {description}", server.name, started.elapsed().as_millis()),
         };
-        Ok(ActionSuccess {
-            summary,
-            data: build_stop_result(&server, &status, self.read_log, context).await,
-            changed: Some(true),
-        })
+        Ok(ActionSuccess::changed(summary, build_stop_result(&server, &status, self.read_log, context).await))
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

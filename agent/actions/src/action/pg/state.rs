@@ -168,7 +168,7 @@ impl HostAction for PgStateParams {
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let (data, summary, holds) = check_state(self, context).await?;
         if holds {
-            return Ok(ActionSuccess { summary, data, changed: Some(false) });
+            return Ok(ActionSuccess::unchanged(summary, data));
         }
         let remedy = "Bring the server into the expected state or correct the step's \"expect\" expression, then retry the step.";
         Err(Fault::new("BTN-0834", summary, remedy).into())

@@ -65,7 +65,7 @@ impl HostAction for PgSyncSlotsParams {
             Some(primary) => standby::synchronize(local, &primary).await?,
             None => primary::prepare(&local).await?,
         }
-        Ok(ActionSuccess { summary, data: self.unchanged_data(context).await?, changed: Some(true) })
+        Ok(ActionSuccess::changed(summary, self.unchanged_data(context).await?))
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

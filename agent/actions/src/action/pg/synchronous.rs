@@ -214,7 +214,7 @@ impl HostAction for PgSynchronousParams {
         wait_until_synchronous(&self.standbys, &session, context).await?;
         let standby_list = if self.standbys.is_empty() { "none".to_owned() } else { self.standbys.join(", ") };
         let summary = format!("synchronous standbys of {}: {standby_list}", server.name);
-        Ok(ActionSuccess { summary, data: build_proof(&server, &status, &self.standbys, context), changed: Some(true) })
+        Ok(ActionSuccess::changed(summary, build_proof(&server, &status, &self.standbys, context)))
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

@@ -133,7 +133,7 @@ impl HostAction for SlonyAdvanceSequencesParams {
                 format!("advanced {} of {} sequences by {}", pending.len(), targets.len(), self.by),
             ));
         }
-        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), data.into()))
     }
 
     fn repeatable(&self) -> bool {

@@ -208,7 +208,7 @@ impl HostAction for SlonyCopyParams {
             context.progress(format!("{to}: {text}"), None);
             parts.push((to.label(), text));
         }
-        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), data.into()))
     }
 
     /// The action is safe to retry, because each restore is one transaction and identical databases are skipped.

@@ -116,7 +116,7 @@ async fn collect_evidence(evidence: &SlonyEvidenceParams, context: &ActionContex
         data.insert(node.database.clone(), entry);
         parts.push((node.label(), text));
     }
-    Ok(ActionSuccess { summary: join_summaries(&parts), data: Value::Object(data), changed: Some(false) })
+    Ok(ActionSuccess::unchanged(join_summaries(&parts), Value::Object(data)))
 }
 
 async fn sequences(session: &PgSession, node: &SlonyNode) -> Result<Value, Fault> {

@@ -101,7 +101,7 @@ impl HostAction for SlonyFailoverParams {
             data.insert(backup.database.clone(), json!({ "applied": applied, "failed_node": from }));
             parts.push((backup.label(), format!("is now the origin; node {from} was abandoned")));
         }
-        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), data.into()))
     }
 
     fn repeatable(&self) -> bool {

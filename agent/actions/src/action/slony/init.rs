@@ -198,7 +198,7 @@ impl HostAction for SlonyInitParams {
             context.progress(format!("{node}: {text}"), None);
             parts.push((node.label(), text));
         }
-        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), data.into()))
     }
 
     fn repeatable(&self) -> bool {

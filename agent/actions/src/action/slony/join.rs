@@ -203,7 +203,7 @@ impl HostAction for SlonyJoinParams {
             data.insert(origin.database.clone(), json!({ "node": id }));
             parts.push((other.label(), format!("node {id} of {}'s cluster", origin.name)));
         }
-        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), data.into()))
     }
 
     fn repeatable(&self) -> bool {

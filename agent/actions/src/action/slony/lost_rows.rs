@@ -205,7 +205,7 @@ impl HostAction for SlonyLostRowsParams {
             parts.push((node.label(), text));
         }
         data.insert("rows".to_owned(), json!(rows));
-        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(false) })
+        Ok(ActionSuccess::unchanged(join_summaries(&parts), data.into()))
     }
 
     fn repeatable(&self) -> bool {

@@ -395,11 +395,7 @@ impl HostAction for SlonyMoveSetParams {
                 .map(|(set_move, stage)| (set_move.old.database.clone(), set_move.describe_result(*stage)))
                 .collect();
             let changed = stages.iter().any(|stage| stage.is_left_locked());
-            return Ok(ActionSuccess {
-                summary: join_summaries(&parts),
-                data: json!({ "outage_ms": 0 }),
-                changed: Some(changed),
-            });
+            return Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), json!({ "outage_ms": 0 })));
         }
         let started = Instant::now();
         // Check all databases concurrently and fail on the first error. Waiting would prolong the downtime, because the
@@ -441,11 +437,10 @@ impl HostAction for SlonyMoveSetParams {
                 )
             })
             .collect();
-        Ok(ActionSuccess {
-            summary: format!("{}; writes were blocked for {:.1} s", join_summaries(&parts), outage.as_secs_f64()),
-            data: json!({ "outage_ms": outage.as_millis() as u64 }),
-            changed: Some(true),
-        })
+        Ok(ActionSuccess::changed(
+            format!("{}; writes were blocked for {:.1} s", join_summaries(&parts), outage.as_secs_f64()),
+            json!({ "outage_ms": outage.as_millis() as u64 }),
+        ))
     }
 
     fn repeatable(&self) -> bool {

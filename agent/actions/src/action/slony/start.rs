@@ -114,7 +114,7 @@ impl HostAction for SlonyStartParams {
             changed |= was_started;
             parts.push((name, if was_started { "started" } else { "already running" }.to_owned()));
         }
-        Ok(ActionSuccess { summary: join_summaries(&parts), data: json!(null), changed: Some(changed) })
+        Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), json!(null)))
     }
 
     fn repeatable(&self) -> bool {

@@ -62,11 +62,7 @@ impl HostAction for SlonyStopParams {
             (slons, watchdogs) => format!("terminated {watchdogs} watchdogs and {slons} slon processes"),
         };
         let changed = !slons.is_empty() || !watchdogs.is_empty();
-        Ok(ActionSuccess {
-            summary,
-            data: json!({ "slons": slons.len(), "watchdogs": watchdogs.len() }),
-            changed: Some(changed),
-        })
+        Ok(ActionSuccess::changed_if(changed, summary, json!({ "slons": slons.len(), "watchdogs": watchdogs.len() })))
     }
 
     fn repeatable(&self) -> bool {

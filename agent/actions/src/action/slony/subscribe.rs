@@ -165,7 +165,7 @@ impl HostAction for SlonySubscribeParams {
             text.extend(saved.iter().map(|path| format!(" and backed up to {path}")));
             parts.push((other.label(), text));
         }
-        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), data.into()))
     }
 
     fn repeatable(&self) -> bool {

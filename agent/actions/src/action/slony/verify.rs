@@ -224,11 +224,10 @@ impl HostAction for SlonyVerifyParams {
         if !verification.unverified.is_empty() {
             summary.push_str(&format!(" (not verified: {})", verification.unverified.join("; ")));
         }
-        Ok(ActionSuccess {
+        Ok(ActionSuccess::unchanged(
             summary,
-            data: json!({ "checks": verification.results.len(), "not_proven": verification.unverified }),
-            changed: Some(false),
-        })
+            json!({ "checks": verification.results.len(), "not_proven": verification.unverified }),
+        ))
     }
 
     fn repeatable(&self) -> bool {

@@ -140,7 +140,7 @@ impl WaitLogAction {
                     return Err(Fault::new("BTN-0537", message, "Fix the problem that the line reports."));
                 }
                 let data = json!({ "line": shown, "offset": self.offset_prefix(context) + position.as_str() });
-                return Ok(ActionSuccess { summary: format!("found in {log}: {shown}"), data, changed: Some(false) });
+                return Ok(ActionSuccess::unchanged(format!("found in {log}: {shown}"), data));
             }
             if !batch.has_more {
                 backoff.pause(context).await;
@@ -177,11 +177,10 @@ impl HostAction for WaitLogAction {
             return Ok(self.wait(search, context).await?);
         }
         let position = self.open(context).await?.end(context).await?;
-        Ok(ActionSuccess {
-            summary: format!("registered the end of {}", self.log_name()),
-            data: json!({ "offset": self.offset_prefix(context) + position.as_str() }),
-            changed: Some(false),
-        })
+        Ok(ActionSuccess::unchanged(
+            format!("registered the end of {}", self.log_name()),
+            json!({ "offset": self.offset_prefix(context) + position.as_str() }),
+        ))
     }
 
     fn repeatable(&self) -> bool {

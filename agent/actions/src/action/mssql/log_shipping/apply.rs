@@ -222,16 +222,16 @@ impl HostAction for ApplyLogBackupsAction {
         }
         let now = require_restore_state(&mut instance, database).await?.applied;
         let readers = killed.format_suffix("reader sessions killed");
-        Ok(ActionSuccess {
-            summary: format!(
+        Ok(ActionSuccess::changed_if(
+            !headers.is_empty(),
+            format!(
                 "{database}: {} log backups were applied, LSN {} to {now}{}{readers}",
                 headers.len(),
                 snapshot.restored.applied,
                 format_skipped(&snapshot.plan.skipped)
             ),
-            data: self.result_data(snapshot.restored.applied, now, &headers, &snapshot.plan),
-            changed: Some(!headers.is_empty()),
-        })
+            self.result_data(snapshot.restored.applied, now, &headers, &snapshot.plan),
+        ))
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

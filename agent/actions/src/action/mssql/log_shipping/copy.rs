@@ -447,7 +447,7 @@ impl HostAction for LogShippingCopyParams {
                     copier.share_unavailable_summary(&inventory, reason),
                     copier.share_unavailable_data(&inventory, reason),
                 );
-                return Ok(ActionSuccess { summary, data, changed: Some(false) });
+                return Ok(ActionSuccess::unchanged(summary, data));
             }
             Err(reason) => return Err(copier.share_unavailable_error(reason, &inventory).into()),
         };
@@ -463,11 +463,7 @@ impl HostAction for LogShippingCopyParams {
             outcome.applied,
             format_skipped(&outcome.skipped)
         );
-        Ok(ActionSuccess {
-            summary,
-            data: copier.result_data(&inventory, &outcome),
-            changed: Some(!outcome.copied.is_empty()),
-        })
+        Ok(ActionSuccess::changed_if(!outcome.copied.is_empty(), summary, copier.result_data(&inventory, &outcome)))
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

@@ -162,7 +162,7 @@ impl HostAction for LogShippingPrimaryParams {
         let changed =
             before.entry.is_none() || !before.lists_secondary || !before.jobs.iter().all(SqlAgentJob::is_active);
         let names: Vec<&str> = jobs.iter().map(|job| job.name.as_str()).collect();
-        Ok(ActionSuccess { summary, data: json!({ "jobs": names }), changed: Some(changed) })
+        Ok(ActionSuccess::changed_if(changed, summary, json!({ "jobs": names })))
     }
 
     /// The action is safe to retry, because it adds only the parts of the log shipping configuration that are missing.

@@ -101,11 +101,11 @@ impl HostAction for LogShippingRecoverParams {
         let lsn = restore_state(&mut instance, &self.database).await?.map(|restored| restored.applied);
         let lsn_text = lsn.map_or("unknown".to_owned(), |lsn| lsn.to_string());
         let sessions = killed.format_suffix("sessions killed");
-        Ok(ActionSuccess {
-            summary: format!("{} is online, recovered to LSN {lsn_text}{sessions}", self.database),
-            data: json!({ "lsn": lsn, "ended": killed.json_summary() }),
-            changed: Some(changed),
-        })
+        Ok(ActionSuccess::changed_if(
+            changed,
+            format!("{} is online, recovered to LSN {lsn_text}{sessions}", self.database),
+            json!({ "lsn": lsn, "ended": killed.json_summary() }),
+        ))
     }
 
     /// The action is safe to retry: recovering a database that is already online only returns error 3153.

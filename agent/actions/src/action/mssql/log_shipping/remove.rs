@@ -43,11 +43,10 @@ impl HostAction for LogShippingRemoveParams {
         let database = &self.database;
         let Some(record) = record::read(&mut instance, database).await? else {
             let summary = format!("{database} is not a log shipping secondary on {}", instance.label());
-            return Ok(ActionSuccess {
+            return Ok(ActionSuccess::unchanged(
                 summary,
-                data: result_data(None, record::load_saved(context, &instance, database)?),
-                changed: Some(false),
-            });
+                result_data(None, record::load_saved(context, &instance, database)?),
+            ));
         };
         let path = record::save(context, &instance, database, &record)?;
         context.output().line(format!("log shipping record saved to {}: {}", path.display(), json!(record)));

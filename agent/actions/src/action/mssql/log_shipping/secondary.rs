@@ -209,11 +209,7 @@ impl HostAction for LogShippingSecondaryParams {
         }
         let names: Vec<&str> = jobs.iter().map(|job| job.name.as_str()).collect();
         let diverged = truncated_list_json(diverged_backups.renamed.iter().map(|path| json!(path)).collect());
-        Ok(ActionSuccess {
-            summary,
-            data: json!({ "jobs": names, "diverged": diverged }),
-            changed: Some(!before.is_complete()),
-        })
+        Ok(ActionSuccess::changed_if(!before.is_complete(), summary, json!({ "jobs": names, "diverged": diverged })))
     }
 
     /// The action is safe to retry, because it adds only the parts of the log shipping configuration that are missing.

@@ -26,7 +26,7 @@ impl HostAction for LogShippingStateParams {
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let (summary, data) = read(self, context).await?;
-        Ok(ActionSuccess { summary, data, changed: Some(false) })
+        Ok(ActionSuccess::unchanged(summary, data))
     }
 
     fn repeatable(&self) -> bool {

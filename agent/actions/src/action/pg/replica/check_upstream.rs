@@ -65,7 +65,7 @@ impl HostAction for ReplicaCheckUpstreamParams {
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let reachable = is_reachable(self, context).await?;
         let (summary, data) = (describe(self, reachable), json!({ "reachable": reachable }));
-        Ok(ActionSuccess { summary, data, changed: Some(false) })
+        Ok(ActionSuccess::unchanged(summary, data))
     }
 
     fn repeatable(&self) -> bool {

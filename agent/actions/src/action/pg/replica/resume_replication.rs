@@ -29,7 +29,7 @@ impl HostAction for ReplicaResumeReplicationParams {
         server.enable_restore_command(&status)?;
         server.remove_saved_wal_sources()?;
         let summary = format!("resumed replication on {}", server.name);
-        Ok(ActionSuccess { summary, data: self.unchanged_data(context).await?, changed: Some(true) })
+        Ok(ActionSuccess::changed(summary, self.unchanged_data(context).await?))
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

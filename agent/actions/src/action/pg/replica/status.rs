@@ -82,7 +82,7 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
         }
     };
     let state = ReplicaState { incarnation: read_incarnation(&server, &status)?, ..state };
-    Ok(ActionSuccess { summary: summary + &warnings, data: with_state(data, &state), changed: Some(false) })
+    Ok(ActionSuccess::unchanged(summary + &warnings, with_state(data, &state)))
 }
 
 #[async_trait]
