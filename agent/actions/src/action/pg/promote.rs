@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::{
     ready::read_promotion_candidate,
     server::{
-        conflict::current_conflict, find_and_inspect, open_session, proof::NoDataLossProof, slots,
+        ConnectedServer, conflict::current_conflict, find_and_inspect, proof::NoDataLossProof, slots,
         state::read_replay_lsn, wal_end_json,
     },
 };
@@ -25,7 +25,7 @@ use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
     host::{
         postgres::PgSession,
-        postmaster::{LocalPgServer, LocalPgServerStatus, PgControlState, PgServerMode},
+        postmaster::{LocalPgServerStatus, PgControlState, PgServerMode},
         processes::Signal,
     },
 };
@@ -98,20 +98,20 @@ async fn promote(
         return Err(Fault::new("BTN-0837", message, "Start the server with pg.start and \"role: standby\".").into());
     }
     // Open the SQL session before requesting the promotion, because connecting takes time.
-    let session = open_session(&server, &status, context).await?;
+    let standby = ConnectedServer::connect(server, status, context).await?;
+    let ConnectedServer { server, status, session, .. } = &standby;
     let mut reason =
         if proof.is_some() { "an earlier attempt had requested the promotion" } else { "data loss was accepted" }
             .to_owned();
-    if let Some(registered) = proof_to_check(proof, &status) {
-        let proof =
-            NoDataLossProof::from_registered(registered, &read_promotion_candidate(&server, &status, &session).await?)?;
+    if let Some(registered) = proof_to_check(proof, status) {
+        let proof = NoDataLossProof::from_registered(registered, &read_promotion_candidate(&standby).await?)?;
         let (mut backoff, mut last_conflict_check) = (PollBackoff::up_to(PROMOTION_POLL_INTERVAL), Instant::now());
         loop {
-            let replayed = read_replay_lsn(&session).await?;
+            let replayed = read_replay_lsn(session).await?;
             if proof.is_met(replayed) {
                 break;
             }
-            last_conflict_check = resolve_conflict(&session, last_conflict_check, context).await;
+            last_conflict_check = resolve_conflict(session, last_conflict_check, context).await;
             if !backoff.pause(context).await {
                 let message = format!(
                     "cannot promote {}: it has replayed WAL only up to {replayed}, but {}",
@@ -130,10 +130,10 @@ async fn promote(
     // Keep the setting if an undo step is promoting the old primary again. Baton still records the group's replication
     // as synchronous, and an undo step cannot change that record.
     if !context.is_undo() && server.auto_conf_value(SYNCHRONOUS_STANDBY_NAMES).is_some_and(|names| !names.is_empty()) {
-        server.write_settings(&status, &[(SYNCHRONOUS_STANDBY_NAMES, "")])?;
+        server.write_settings(status, &[(SYNCHRONOUS_STANDBY_NAMES, "")])?;
     }
-    let promoted = promote_and_wait(&server, &status, &session, &reason, context).await?;
-    checkpoint_new_timeline(&session, context).await;
+    let promoted = promote_and_wait(&standby, &reason).await?;
+    checkpoint_new_timeline(session, context).await;
     Ok(promoted)
 }
 
@@ -146,12 +146,10 @@ pub(super) async fn checkpoint_new_timeline(session: &PgSession, context: &Actio
 
 /// Requests the promotion, and waits until the server accepts writes. `reason` says why the promotion is safe.
 pub(super) async fn promote_and_wait(
-    server: &LocalPgServer,
-    status: &LocalPgServerStatus,
-    session: &PgSession,
+    standby: &ConnectedServer<'_>,
     reason: &str,
-    context: &ActionContext,
 ) -> Result<ActionSuccess, ActionFailure> {
+    let ConnectedServer { server, status, session, context } = standby;
     let started = Instant::now();
     server.promote(status)?;
     let (mut backoff, mut last_reload, mut last_conflict_check) =

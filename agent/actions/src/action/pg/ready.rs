@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::server::{
-    POLL_INTERVAL_MAX,
+    ConnectedServer, POLL_INTERVAL_MAX,
     conflict::{CONFLICT_THRESHOLD, RecoveryConflict, current_conflict, lasting_conflict},
     conninfo::{application_name, standby_name},
-    find_and_inspect, open_session,
+    find_and_inspect,
     proof::{NoDataLossProof, PromotionCandidate},
     slots,
     state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
@@ -23,7 +23,7 @@ use crate::{
     host::{
         blocking::{self, BlockingCallHandle},
         postgres::PgSession,
-        postmaster::{LocalPgServer, LocalPgServerStatus, PgServerMode},
+        postmaster::PgServerMode,
         resources::DiskSpace,
     },
 };
@@ -45,11 +45,8 @@ struct StandbyPromotionBlockers {
 /// Reads the standby's system identifier, timeline, and the name under which its primary lists it. The name may have to
 /// be queried from the running server, because Patroni and many DBAs set `primary_conninfo` in `postgresql.conf` or an
 /// included file.
-pub(super) async fn read_promotion_candidate(
-    server: &LocalPgServer,
-    status: &LocalPgServerStatus,
-    session: &PgSession,
-) -> Result<PromotionCandidate, Fault> {
+pub(super) async fn read_promotion_candidate(standby: &ConnectedServer<'_>) -> Result<PromotionCandidate, Fault> {
+    let ConnectedServer { server, status, session, .. } = standby;
     let conninfo = match server.auto_conf_value("primary_conninfo") {
         Some(conninfo) => conninfo,
         None => session.row("SELECT current_setting('primary_conninfo')", &[]).await?.get(0),
@@ -84,16 +81,17 @@ async fn check_takeover_blockers(
             session: None,
         });
     }
-    let session = open_session(&server, &status, context).await?;
+    let standby = ConnectedServer::connect(server, status, context).await?;
+    let session = &standby.session;
     // Confirming that the standby is streaming takes time, and clients are waiting for the new primary. Skip that check
     // if an earlier step supplied `proof` that no commit is lost, because the standby then need not be streaming.
     let replication = match ready.proof {
-        Some(_) => read_standby_state(&session).await?,
-        None => read_confirmed_standby_state(&session).await?,
+        Some(_) => read_standby_state(session).await?,
+        None => read_confirmed_standby_state(session).await?,
     };
     let row = session.row("SELECT current_setting('wal_level'), current_setting('max_wal_senders')::int4", &[]).await?;
     let (level, senders): (String, i32) = (row.get(0), row.get(1));
-    let wal_dir = server.data.join("pg_wal");
+    let wal_dir = standby.server.data.join("pg_wal");
     let disk = blocking::run_blocking_call(context.lookup_timeout(), move |call: &BlockingCallHandle| {
         DiskSpace::of(&wal_dir, call)
     })
@@ -126,10 +124,7 @@ async fn check_takeover_blockers(
     let mut may_catch_up = ready.proof.is_some();
     match &ready.proof {
         Some(registered) => {
-            let proof = NoDataLossProof::from_registered(
-                registered,
-                &read_promotion_candidate(&server, &status, &session).await?,
-            )?;
+            let proof = NoDataLossProof::from_registered(registered, &read_promotion_candidate(&standby).await?)?;
             if !proof.is_met(replication.replayed) {
                 reasons.push(format!(
                     "{}, but the standby has replayed only up to {}",
@@ -138,7 +133,7 @@ async fn check_takeover_blockers(
                 ));
                 may_catch_up = can_still_catch_up(registered, &proof, &replication);
                 if is_slow {
-                    reasons.extend(current_conflict(&session).await?.map(describe_conflict));
+                    reasons.extend(current_conflict(session).await?.map(describe_conflict));
                 }
             }
         }
@@ -159,14 +154,14 @@ async fn check_takeover_blockers(
                     ready.lag.format_rounded()
                 ));
             }
-            reasons.extend(lasting_conflict(&session).await?.map(describe_conflict));
+            reasons.extend(lasting_conflict(session).await?.map(describe_conflict));
         }
     }
     Ok(StandbyPromotionBlockers {
         replication,
         is_catching_up: is_healthy && !reasons.is_empty() && may_catch_up,
         reasons,
-        session: Some(session),
+        session: Some(standby.session),
     })
 }
 

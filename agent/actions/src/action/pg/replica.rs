@@ -12,13 +12,12 @@ use baton_platform::os;
 use serde_json::{Value, json};
 
 use super::server::{
-    find_and_inspect, open_session,
+    ConnectedServer, find_and_inspect,
     state::{WalSenderState, is_name_shared},
 };
 use crate::{
     action::{ActionContext, ActionSuccess},
     host::{
-        postgres::PgSession,
         postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, timeline_at},
         processes::ProcessHandle,
     },
@@ -38,14 +37,6 @@ const WAL_STREAM: &str = "wal";
 /// A standby's name while `replica.catch_up` fetches WAL. No synchronous setting lists it.
 const CATCH_UP_APPLICATION_NAME: &str = "baton_catch_up";
 
-/// A running server and a session with it.
-struct ConnectedServer<'a> {
-    server: LocalPgServer,
-    status: LocalPgServerStatus,
-    session: PgSession,
-    context: &'a ActionContext,
-}
-
 impl<'a> ConnectedServer<'a> {
     /// Connects if `is_expected` accepts the server's status. `role` describes that status for the error message.
     async fn open(
@@ -59,8 +50,7 @@ impl<'a> ConnectedServer<'a> {
             let message = format!("{} is not a running {role}: {}", server.name, status.describe());
             return Err(Fault::new("BTN-0837", message, "Start the server in that role, then retry the step."));
         }
-        let session = open_session(&server, &status, context).await?;
-        Ok(Self { server, status, session, context })
+        Self::connect(server, status, context).await
     }
 
     async fn open_standby(location: &PgServer, context: &'a ActionContext) -> Result<Self, Fault> {

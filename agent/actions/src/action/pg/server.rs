@@ -29,6 +29,25 @@ pub mod wal_end;
 /// Maximum interval between polls.
 pub const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
+/// A running server and a session with it.
+pub struct ConnectedServer<'a> {
+    pub server: LocalPgServer,
+    pub status: LocalPgServerStatus,
+    pub session: PgSession,
+    pub context: &'a ActionContext,
+}
+
+impl<'a> ConnectedServer<'a> {
+    pub async fn connect(
+        server: LocalPgServer,
+        status: LocalPgServerStatus,
+        context: &'a ActionContext,
+    ) -> Result<Self, Fault> {
+        let session = open_session(&server, &status, context).await?;
+        Ok(Self { server, status, session, context })
+    }
+}
+
 /// Finds a server on this host, and reads its status from its files and processes.
 pub async fn find_and_inspect(
     location: &PgServer,

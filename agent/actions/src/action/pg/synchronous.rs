@@ -12,15 +12,12 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use super::server::{
-    POLL_INTERVAL_MAX, find_and_inspect, open_session,
+    ConnectedServer, POLL_INTERVAL_MAX, find_and_inspect,
     state::{WalSenderState, is_name_shared, read_flush_lsn, read_wal_senders},
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
-    host::{
-        postgres::PgSession,
-        postmaster::{LocalPgServer, LocalPgServerStatus, PgServerMode},
-    },
+    host::{postgres::PgSession, postmaster::PgServerMode},
 };
 
 const SYNCHRONOUS_STANDBY_NAMES: &str = "synchronous_standby_names";
@@ -49,17 +46,16 @@ fn not_yet_synchronous(names: &[String], senders: &[WalSenderState]) -> Vec<Stri
     names.iter().filter(|name| !is_synchronous(name) || is_name_shared(name, senders)).cloned().collect()
 }
 
-async fn connect_to_primary(
+async fn connect_to_primary<'a>(
     params: &PgSynchronousParams,
-    context: &ActionContext,
-) -> Result<(LocalPgServer, LocalPgServerStatus, PgSession), Fault> {
+    context: &'a ActionContext,
+) -> Result<ConnectedServer<'a>, Fault> {
     let (server, status) = find_and_inspect(&params.server, context).await?;
     if !status.accepts_writes() {
         let message = format!("{} is not a running primary: {}", server.name, status.describe());
         return Err(Fault::new("BTN-0837", message, "Run this step on the group's primary."));
     }
-    let session = open_session(&server, &status, context).await?;
-    Ok((server, status, session))
+    ConnectedServer::connect(server, status, context).await
 }
 
 async fn read_standby_names(session: &PgSession) -> Result<String, Fault> {
@@ -122,12 +118,8 @@ async fn wait_until_synchronous(names: &[String], session: &PgSession, context: 
 ///
 /// The proof names the host, because it no longer applies once another host is primary. It also stores the current time
 /// in `taken_ms`, so that a replication status read before that time cannot invalidate it.
-fn build_proof(
-    server: &LocalPgServer,
-    status: &LocalPgServerStatus,
-    names: &[String],
-    context: &ActionContext,
-) -> Value {
+fn build_proof(primary: &ConnectedServer<'_>, names: &[String]) -> Value {
+    let ConnectedServer { server, status, context, .. } = primary;
     let host = context.task().map(|task| &task.host);
     let timeline = server.timeline(&status.control);
     json!({
@@ -152,7 +144,7 @@ impl HostAction for PgSynchronousParams {
                 return Ok(DryRunObservation::Differs { change });
             }
         }
-        let (server, _, session) = connect_to_primary(self, context).await?;
+        let ConnectedServer { server, session, .. } = connect_to_primary(self, context).await?;
         let (current, wanted) = (read_standby_names(&session).await?, format_standby_names(&self.standbys));
         let missing = not_yet_synchronous(&self.standbys, &read_wal_senders(&session).await?);
         let exempt = read_asynchronous_commit_reason(&session).await?.filter(|_| !self.standbys.is_empty());
@@ -173,9 +165,10 @@ impl HostAction for PgSynchronousParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let (server, status, session) = connect_to_primary(self, context).await?;
+        let primary = connect_to_primary(self, context).await?;
+        let ConnectedServer { server, status, session, .. } = &primary;
         if !self.standbys.is_empty() {
-            if let Some(reason) = read_asynchronous_commit_reason(&session).await? {
+            if let Some(reason) = read_asynchronous_commit_reason(session).await? {
                 let message = format!("synchronous replication would have no effect on {}: {reason}", server.name);
                 let remedy = "Set synchronous_commit = on, reload the configuration, then retry the step.";
                 return Err(Fault::new("BTN-0841", message, remedy).into());
@@ -189,7 +182,7 @@ impl HostAction for PgSynchronousParams {
         }
         // Check that every named standby is connected before changing the setting, because commits hang while a
         // synchronous standby is disconnected.
-        let connected = read_wal_senders(&session).await?;
+        let connected = read_wal_senders(session).await?;
         let absent: Vec<&str> = self
             .standbys
             .iter()
@@ -210,19 +203,19 @@ impl HostAction for PgSynchronousParams {
             );
             return Err(Fault::new("BTN-0841", message, remedy).into());
         }
-        server.write_settings(&status, &[(SYNCHRONOUS_STANDBY_NAMES, &format_standby_names(&self.standbys))])?;
-        wait_until_synchronous(&self.standbys, &session, context).await?;
+        server.write_settings(status, &[(SYNCHRONOUS_STANDBY_NAMES, &format_standby_names(&self.standbys))])?;
+        wait_until_synchronous(&self.standbys, session, context).await?;
         let standby_list = if self.standbys.is_empty() { "none".to_owned() } else { self.standbys.join(", ") };
         let summary = format!("synchronous standbys of {}: {standby_list}", server.name);
-        Ok(ActionSuccess::changed(summary, build_proof(&server, &status, &self.standbys, context)))
+        Ok(ActionSuccess::changed(summary, build_proof(&primary, &self.standbys)))
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        let (server, status, session) = connect_to_primary(self, context).await?;
+        let primary = connect_to_primary(self, context).await?;
         // Wait even though the setting is present: the agent may have crashed right after writing it, before the
         // standbys became synchronous.
-        wait_until_synchronous(&self.standbys, &session, context).await?;
-        Ok(build_proof(&server, &status, &self.standbys, context))
+        wait_until_synchronous(&self.standbys, &primary.session, context).await?;
+        Ok(build_proof(&primary, &self.standbys))
     }
 
     fn repeatable(&self) -> bool {

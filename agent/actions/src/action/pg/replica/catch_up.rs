@@ -11,16 +11,13 @@ use baton_model::{
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{
-    CATCH_UP_APPLICATION_NAME, ConnectedServer, format_position, read_unverified_state,
-    stop_replication::ReplayActivity,
-};
+use super::{CATCH_UP_APPLICATION_NAME, format_position, read_unverified_state, stop_replication::ReplayActivity};
 use crate::action::{
     ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff,
     pg::{
         follow::WAL_RETRY_INTERVAL,
         promote::{PROMOTION_POLL_INTERVAL, resolve_conflict},
-        server::{state::read_replay_lsn, upstream::UpstreamClient},
+        server::{ConnectedServer, state::read_replay_lsn, upstream::UpstreamClient},
     },
 };
 use crate::host::processes::Signal;

@@ -11,12 +11,13 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use super::{ConnectedServer, format_position, missing_parameter, read_unverified_state};
+use super::{format_position, missing_parameter, read_unverified_state};
 use crate::{
     action::{
         ActionContext, ActionFailure, ActionSuccess, HostAction,
         pg::{
             promote::{checkpoint_new_timeline, observe_promotion, promote_and_wait},
+            server::ConnectedServer,
             sync_slots::drop_unverified_copies,
         },
     },
@@ -39,14 +40,14 @@ async fn promote(
         Some(until) => format!("it had replayed WAL up to {}", format_position(&target.wait_for_replay(until).await?)),
         None => "no position had to be checked".to_owned(),
     };
-    drop_unverified_copies(server, status, session, context).await?;
+    drop_unverified_copies(&target).await?;
     let changed = target.apply_quorum(quorum).await?;
     if let Some(last) = last_timeline.filter(|_| status.is_running_standby()) {
         server.reserve_timelines(&status.control, last)?;
     }
     let summary = match status.accepts_writes() {
         true => format!("{} is already a primary", server.name),
-        false => promote_and_wait(server, status, session, &reason, context).await?.summary,
+        false => promote_and_wait(&target, &reason).await?.summary,
     };
     // A primary does not use `restore_command`, but a later `pg_rewind` may.
     server.enable_restore_command(status)?;

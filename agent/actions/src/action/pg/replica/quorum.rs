@@ -11,12 +11,12 @@ use baton_model::{
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{ConnectedServer, missing_parameter, position, read_unverified_state, streaming_standbys};
+use super::{missing_parameter, position, read_unverified_state, streaming_standbys};
 use crate::{
     action::{
         ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff,
         pg::server::{
-            POLL_INTERVAL_MAX, find_and_inspect, open_session,
+            ConnectedServer, POLL_INTERVAL_MAX, find_and_inspect, open_session,
             state::{WalSenderState, read_wal_senders},
         },
     },

@@ -10,14 +10,14 @@ use baton_model::{
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{CATCH_UP_APPLICATION_NAME, ConnectedServer, format_position, quorum, read_unverified_state};
+use super::{CATCH_UP_APPLICATION_NAME, format_position, quorum, read_unverified_state};
 use crate::{
     action::{
         ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff,
         pg::{
             promote::{PROMOTION_POLL_INTERVAL, resolve_conflict},
             server::{
-                conninfo::application_name, find_and_inspect, state::read_config_error,
+                ConnectedServer, conninfo::application_name, find_and_inspect, state::read_config_error,
                 torn_record::has_complete_record,
             },
         },

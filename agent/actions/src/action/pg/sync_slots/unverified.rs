@@ -7,13 +7,7 @@
 use baton_model::outcome::Fault;
 
 use super::server::PERMANENT_SETTING;
-use crate::{
-    action::ActionContext,
-    host::{
-        postgres::PgSession,
-        postmaster::{LocalPgServer, LocalPgServerStatus},
-    },
-};
+use crate::{action::pg::server::ConnectedServer, host::postmaster::LocalPgServer};
 
 /// Lists the unverified copies. It may also name physical slots, and slots that do not exist.
 pub(super) const UNVERIFIED_SETTING: &str = "baton.unverified_slots";
@@ -26,12 +20,8 @@ pub fn mark_all_unverified(server: &LocalPgServer) -> Option<(&'static str, Stri
 }
 
 /// Drops the unverified copies before a promotion, so that their consumers get an error instead of wrong data.
-pub async fn drop_unverified_copies(
-    server: &LocalPgServer,
-    status: &LocalPgServerStatus,
-    session: &PgSession,
-    context: &ActionContext,
-) -> Result<(), Fault> {
+pub async fn drop_unverified_copies(standby: &ConnectedServer<'_>) -> Result<(), Fault> {
+    let ConnectedServer { server, status, session, context } = standby;
     let Some(names) = server.auto_conf_value(UNVERIFIED_SETTING).filter(|names| !names.is_empty()) else {
         return Ok(());
     };
