@@ -15,9 +15,8 @@ use serde_json::{Value, json};
 
 use super::{
     chain::{BackupFileContents, BackupSetHeader, BackupSetKind},
-    database_copy::{require_database, wait_until_recovered},
     instance::{MultiStatementProgress, SqlServerInstanceSession},
-    sessions::{KilledSessions, kill_for_exclusive_access},
+    sessions::KilledSessions,
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
@@ -182,7 +181,7 @@ impl SqlServerBackupAction {
                 }
                 (_, Err(error)) if error.number() == Some(3101) && self.kind == MssqlBackupKind::Tail => {
                     // The tail backup needs exclusive access to the database.
-                    kill_for_exclusive_access(instance, &self.database, refused, killed).await?;
+                    instance.kill_for_exclusive_access(&self.database, refused, killed).await?;
                     refused += 1;
                 }
                 (Ok(_), Err(error)) => return Err(error.into()),
@@ -233,7 +232,7 @@ impl SqlServerBackupAction {
     /// Whether the database is in the state that this backup should leave it in. A tail-log backup must leave it
     /// RESTORING; other backups do not change its state.
     async fn is_in_expected_state(&self, instance: &mut SqlServerInstanceSession<'_>) -> Result<bool, Fault> {
-        Ok(self.kind != MssqlBackupKind::Tail || require_database(instance, &self.database).await?.state == "RESTORING")
+        Ok(self.kind != MssqlBackupKind::Tail || instance.require_database(&self.database).await?.state == "RESTORING")
     }
 }
 
@@ -241,7 +240,7 @@ impl SqlServerBackupAction {
 impl HostAction for SqlServerBackupAction {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
-        let copy = require_database(&mut instance, &self.database).await?;
+        let copy = instance.require_database(&self.database).await?;
         let planned =
             format!("{} of {} ({}) to {}", describe_kind(self.kind), self.database, copy.format_state(), self.path);
         Ok(match inspect_backup_file(self, &mut instance).await? {
@@ -278,7 +277,7 @@ impl HostAction for SqlServerBackupAction {
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
-        wait_until_recovered(&mut instance, &self.database).await?;
+        instance.wait_until_recovered(&self.database).await?;
         let mut killed = KilledSessions::default();
         let started_marker = backup_name(context).unwrap_or_default();
         let found = inspect_backup_file(self, &mut instance).await?;

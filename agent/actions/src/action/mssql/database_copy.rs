@@ -39,114 +39,100 @@ impl SqlServerDatabaseState {
     }
 }
 
-/// The database's state; `None` if the instance has no database of that name.
-pub async fn read_database_state(
-    instance: &mut SqlServerInstanceSession<'_>,
-    database: &str,
-) -> Result<Option<SqlServerDatabaseState>, Fault> {
-    const SQL: &str = "SELECT state_desc, is_in_standby, replica_id FROM sys.databases WHERE name = @P1";
-    let rows = instance.rows(SQL, &[database.into()]).await?;
-    Ok(rows.first().map(|row| SqlServerDatabaseState {
-        state: row.text("state_desc").unwrap_or_default(),
-        standby: row.flag("is_in_standby").unwrap_or(false),
-        in_group: read_guid(row, "replica_id").is_some(),
-    }))
-}
+impl SqlServerInstanceSession<'_> {
+    /// The database's state; `None` if the instance has no database of that name.
+    pub async fn read_database_state(&mut self, database: &str) -> Result<Option<SqlServerDatabaseState>, Fault> {
+        const SQL: &str = "SELECT state_desc, is_in_standby, replica_id FROM sys.databases WHERE name = @P1";
+        let rows = self.rows(SQL, &[database.into()]).await?;
+        Ok(rows.first().map(|row| SqlServerDatabaseState {
+            state: row.text("state_desc").unwrap_or_default(),
+            standby: row.flag("is_in_standby").unwrap_or(false),
+            in_group: read_guid(row, "replica_id").is_some(),
+        }))
+    }
 
-/// As [`read_database_state`], but a missing database is an error.
-pub async fn require_database(
-    instance: &mut SqlServerInstanceSession<'_>,
-    database: &str,
-) -> Result<SqlServerDatabaseState, Fault> {
-    read_database_state(instance, database).await?.ok_or_else(|| {
-        let message = format!("SQL Server instance {} has no database {database}", instance.label());
-        Fault::new("BTN-0661", message, "Correct the database name or the connection, or restore the database first.")
-    })
-}
+    /// As [`Self::read_database_state`], but a missing database is an error.
+    pub async fn require_database(&mut self, database: &str) -> Result<SqlServerDatabaseState, Fault> {
+        self.read_database_state(database).await?.ok_or_else(|| {
+            let message = format!("SQL Server instance {} has no database {database}", self.label());
+            Fault::new(
+                "BTN-0661",
+                message,
+                "Correct the database name or the connection, or restore the database first.",
+            )
+        })
+    }
 
-/// Like [`require_database`], but waits while the database is RECOVERING. A newly started instance recovers its databases one
-/// by one.
-pub async fn wait_until_recovered(
-    instance: &mut SqlServerInstanceSession<'_>,
-    database: &str,
-) -> Result<SqlServerDatabaseState, Fault> {
-    const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
-    loop {
-        let copy = require_database(instance, database).await?;
-        if copy.state != "RECOVERING" {
-            return Ok(copy);
-        }
-        instance.context().progress(format!("{database} is recovering"), None);
-        if !instance.context().sleep(POLL_INTERVAL).await {
-            return Ok(copy);
+    /// Like [`Self::require_database`], but waits while the database is RECOVERING. A newly started instance recovers
+    /// its databases one by one.
+    pub async fn wait_until_recovered(&mut self, database: &str) -> Result<SqlServerDatabaseState, Fault> {
+        const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
+        loop {
+            let copy = self.require_database(database).await?;
+            if copy.state != "RECOVERING" {
+                return Ok(copy);
+            }
+            self.context().progress(format!("{database} is recovering"), None);
+            if !self.context().sleep(POLL_INTERVAL).await {
+                return Ok(copy);
+            }
         }
     }
-}
 
-/// Reads from msdb how far a database has been restored. Returns `None` if it was never restored or the restore history
-/// was deleted.
-///
-/// The records of the log shipping jobs are not used, because they omit manual restores.
-pub async fn restore_state(
-    instance: &mut SqlServerInstanceSession<'_>,
-    database: &str,
-) -> Result<Option<DatabaseRestorePosition>, Fault> {
-    const SQL: &str = "SELECT TOP (1) b.last_lsn, b.family_guid, b.last_recovery_fork_guid \
-                       FROM msdb.dbo.restorehistory r JOIN msdb.dbo.backupset b ON b.backup_set_id = r.backup_set_id \
-                       WHERE r.destination_database_name = @P1 AND r.restore_type IN ('D', 'I', 'L') \
-                       ORDER BY r.restore_history_id DESC";
-    let rows = instance.rows(SQL, &[database.into()]).await?;
-    Ok(rows.first().and_then(|row| {
-        Some(DatabaseRestorePosition {
-            database: database.to_owned(),
-            family: read_guid(row, "family_guid"),
-            fork: read_guid(row, "last_recovery_fork_guid"),
-            applied: SqlServerLsn(row.lsn("last_lsn")?),
+    /// Reads from msdb how far a database has been restored. Returns `None` if it was never restored or the restore
+    /// history was deleted.
+    ///
+    /// The records of the log shipping jobs are not used, because they omit manual restores.
+    pub async fn restore_state(&mut self, database: &str) -> Result<Option<DatabaseRestorePosition>, Fault> {
+        const SQL: &str = "SELECT TOP (1) b.last_lsn, b.family_guid, b.last_recovery_fork_guid \
+            FROM msdb.dbo.restorehistory r JOIN msdb.dbo.backupset b ON b.backup_set_id = r.backup_set_id \
+            WHERE r.destination_database_name = @P1 AND r.restore_type IN ('D', 'I', 'L') \
+            ORDER BY r.restore_history_id DESC";
+        let rows = self.rows(SQL, &[database.into()]).await?;
+        Ok(rows.first().and_then(|row| {
+            Some(DatabaseRestorePosition {
+                database: database.to_owned(),
+                family: read_guid(row, "family_guid"),
+                fork: read_guid(row, "last_recovery_fork_guid"),
+                applied: SqlServerLsn(row.lsn("last_lsn")?),
+            })
+        }))
+    }
+
+    /// Like [`Self::restore_state`], but an unknown position is an error, because the log chain cannot be verified
+    /// without it.
+    pub async fn require_restore_state(&mut self, database: &str) -> Result<DatabaseRestorePosition, Fault> {
+        self.restore_state(database).await?.ok_or_else(|| {
+            let message = format!(
+                "SQL Server instance {}: the last applied LSN of {database} is unknown: msdb has no restore \
+                 history for it",
+                self.label()
+            );
+            Fault::new(
+                "BTN-0662",
+                message,
+                "Restore the database from a full backup (mssql.restore). The log chain cannot be verified \
+                 without a known LSN.",
+            )
         })
-    }))
-}
+    }
 
-/// Like [`restore_state`], but an unknown position is an error, because the log chain cannot be verified without it.
-pub async fn require_restore_state(
-    instance: &mut SqlServerInstanceSession<'_>,
-    database: &str,
-) -> Result<DatabaseRestorePosition, Fault> {
-    restore_state(instance, database).await?.ok_or_else(|| {
-        let message = format!(
-            "SQL Server instance {}: the last applied LSN of {database} is unknown: msdb has no restore \
-             history for it",
-            instance.label()
-        );
-        Fault::new(
-            "BTN-0662",
-            message,
-            "Restore the database from a full backup (mssql.restore). The log chain cannot be verified \
-             without a known LSN.",
-        )
-    })
-}
+    /// The GUID of the full backup that the database was last restored from.
+    pub async fn restored_full_backup_id(&mut self, database: &str) -> Result<Option<String>, Fault> {
+        const SQL: &str = "SELECT TOP (1) b.backup_set_uuid \
+            FROM msdb.dbo.restorehistory r JOIN msdb.dbo.backupset b ON b.backup_set_id = r.backup_set_id \
+            WHERE r.destination_database_name = @P1 AND r.restore_type = 'D' ORDER BY r.restore_history_id DESC";
+        let rows = self.rows(SQL, &[database.into()]).await?;
+        Ok(rows.first().and_then(|row| read_guid(row, "backup_set_uuid")))
+    }
 
-/// The GUID of the full backup that the database was last restored from.
-pub async fn restored_full_backup_id(
-    instance: &mut SqlServerInstanceSession<'_>,
-    database: &str,
-) -> Result<Option<String>, Fault> {
-    const SQL: &str = "SELECT TOP (1) b.backup_set_uuid \
-                       FROM msdb.dbo.restorehistory r JOIN msdb.dbo.backupset b ON b.backup_set_id = r.backup_set_id \
-                       WHERE r.destination_database_name = @P1 AND r.restore_type = 'D' ORDER BY r.restore_history_id DESC";
-    let rows = instance.rows(SQL, &[database.into()]).await?;
-    Ok(rows.first().and_then(|row| read_guid(row, "backup_set_uuid")))
-}
-
-/// Returns the finish time of the most recently restored backup, according to the clock of the server that took the
-/// backup.
-pub async fn restored_backup_finished(
-    instance: &mut SqlServerInstanceSession<'_>,
-    database: &str,
-) -> Result<Option<String>, Fault> {
-    const SQL: &str = "SELECT TOP (1) b.backup_finish_date \
-                       FROM msdb.dbo.restorehistory r JOIN msdb.dbo.backupset b ON b.backup_set_id = r.backup_set_id \
-                       WHERE r.destination_database_name = @P1 ORDER BY r.restore_history_id DESC";
-    let rows = instance.rows(SQL, &[database.into()]).await?;
-    Ok(rows.first().and_then(|row| row.text("backup_finish_date")))
+    /// Returns the finish time of the most recently restored backup, according to the clock of the server that took the
+    /// backup.
+    pub async fn restored_backup_finished(&mut self, database: &str) -> Result<Option<String>, Fault> {
+        const SQL: &str = "SELECT TOP (1) b.backup_finish_date \
+            FROM msdb.dbo.restorehistory r JOIN msdb.dbo.backupset b ON b.backup_set_id = r.backup_set_id \
+            WHERE r.destination_database_name = @P1 ORDER BY r.restore_history_id DESC";
+        let rows = self.rows(SQL, &[database.into()]).await?;
+        Ok(rows.first().and_then(|row| row.text("backup_finish_date")))
+    }
 }

@@ -10,20 +10,16 @@ use baton_model::{
 };
 use serde_json::json;
 
-use super::{
-    database_copy::require_database,
-    instance::SqlServerInstanceSession,
-    sessions::{KilledSessions, connected_sessions, kill_all_sessions, require_session_visibility},
-};
+use super::{instance::SqlServerInstanceSession, sessions::KilledSessions};
 use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 #[async_trait]
 impl HostAction for KillConnectionsParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
-        require_database(&mut instance, &self.database).await?;
-        require_session_visibility(&mut instance, &self.database).await?;
-        let found = connected_sessions(&mut instance, &self.database).await?;
+        instance.require_database(&self.database).await?;
+        instance.require_session_visibility(&self.database).await?;
+        let found = instance.connected_sessions(&self.database).await?;
         if found.is_empty() {
             return Ok(DryRunObservation::InPlace { note: format!("no sessions are connected to {}", self.database) });
         }
@@ -34,9 +30,9 @@ impl HostAction for KillConnectionsParams {
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
-        require_session_visibility(&mut instance, &self.database).await?;
+        instance.require_session_visibility(&self.database).await?;
         let mut killed = KilledSessions::default();
-        kill_all_sessions(&mut instance, &self.database, &mut killed).await?;
+        instance.kill_all_sessions(&self.database, &mut killed).await?;
         let summary = format!("{}: killed {} sessions: {}", self.database, killed.count(), killed.describe());
         Ok(ActionSuccess::changed_if(killed.count() > 0, summary, json!({ "ended": killed.json_summary() })))
     }

@@ -16,11 +16,11 @@ use super::{
         BackupFileContents, BackupSetHeader, DatabaseRestorePosition, LogBackupChainStatus, SkippedBackup,
         SqlServerLsn, newest_full_backup, plan_log_restore,
     },
-    database_copy::{SqlServerDatabaseState, read_database_state, restore_state, restored_full_backup_id},
+    database_copy::SqlServerDatabaseState,
     instance::{MultiStatementProgress, SqlServerInstanceSession},
     log_shipping::{apply::gap_error, format_skipped, skipped_json},
     restoring,
-    sessions::{KilledSessions, connected_sessions},
+    sessions::KilledSessions,
 };
 use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
@@ -128,12 +128,11 @@ impl SqlServerRestoreAction {
                 }
             }
         };
-        let copy = read_database_state(instance, &self.database).await?;
+        let copy = instance.read_database_state(&self.database).await?;
         let (current, from) = match &copy {
-            Some(_) => (
-                restore_state(instance, &self.database).await?,
-                restored_full_backup_id(instance, &self.database).await?,
-            ),
+            Some(_) => {
+                (instance.restore_state(&self.database).await?, instance.restored_full_backup_id(&self.database).await?)
+            }
             // The database does not exist, so ignore any restore history that msdb kept from a dropped database of the
             // same name.
             None => (None, None),
@@ -151,10 +150,10 @@ impl SqlServerRestoreAction {
         snapshot: RestoreChainProgress,
         instance: &mut SqlServerInstanceSession<'_>,
     ) -> Result<RestoreChainProgress, Fault> {
-        let copy = read_database_state(instance, &self.database).await?;
-        let current = restore_state(instance, &self.database).await?;
-        let from_same_backup = snapshot.full.set.is_some()
-            && restored_full_backup_id(instance, &self.database).await? == snapshot.full.set;
+        let copy = instance.read_database_state(&self.database).await?;
+        let current = instance.restore_state(&self.database).await?;
+        let from_same_backup =
+            snapshot.full.set.is_some() && instance.restored_full_backup_id(&self.database).await? == snapshot.full.set;
         Ok(RestoreChainProgress { copy, restored: current, from_same_backup, ..snapshot })
     }
 
@@ -236,7 +235,7 @@ impl SqlServerRestoreAction {
             let message = format!("{label}: database {database} already exists and is {}{beyond}", copy.format_state());
             return Err(Fault::new("BTN-0687", message, "Set \"replace: true\" to overwrite it with the backup."));
         }
-        let sessions = connected_sessions(instance, database).await?;
+        let sessions = instance.connected_sessions(database).await?;
         if !sessions.is_empty() {
             return Err(restoring::in_use_error(&label, database, &sessions));
         }
@@ -315,7 +314,7 @@ impl HostAction for SqlServerRestoreAction {
             .await?;
         }
         for (number, header) in snapshot.logs.iter().enumerate() {
-            let applied = restore_state(&mut instance, &self.database).await?.map(|current| current.applied);
+            let applied = instance.restore_state(&self.database).await?.map(|current| current.applied);
             if applied.is_some_and(|applied| applied >= header.last) {
                 continue;
             }

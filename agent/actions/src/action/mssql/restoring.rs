@@ -7,12 +7,9 @@ use baton_model::outcome::Fault;
 
 use super::{
     chain::BackupSetHeader,
-    database_copy::{require_database, require_restore_state},
     file_relocation::move_clauses,
     instance::{MultiStatementProgress, SqlServerInstanceSession},
-    sessions::{
-        KilledSessions, SqlServerClientSession, connected_sessions, kill_for_exclusive_access, kill_sessions_once,
-    },
+    sessions::{KilledSessions, SqlServerClientSession},
 };
 use crate::{
     action::ActionFailure,
@@ -47,7 +44,7 @@ pub async fn restore_log(
         let result = instance.execute_with_progress(&sql, &description, part).await;
         // Read the restore position from msdb instead of trusting the statement's result, even if that was error 4326
         // (log already applied).
-        let restored = match require_restore_state(instance, database).await {
+        let restored = match instance.require_restore_state(database).await {
             Ok(restored) => restored,
             Err(unreadable) => {
                 return Err(ActionFailure::UnknownOutcome(result.as_ref().err().map_or(unreadable, Fault::from)));
@@ -68,7 +65,7 @@ pub async fn restore_log(
                 return Err(Fault::new("BTN-0673", message, "Check msdb.dbo.restorehistory, then retry.").into());
             }
             Err(error) if error.number() == Some(3101) => {
-                kill_for_exclusive_access(instance, database, refused, killed).await?;
+                instance.kill_for_exclusive_access(database, refused, killed).await?;
                 refused += 1;
             }
             // Report an unknown outcome if the task was cancelled or the connection broke, because the RESTORE may
@@ -122,7 +119,7 @@ pub async fn restore_full(
                 moved = Some(move_clauses(instance, database, path, header).await?);
             }
             Some(3101) => {
-                let sessions = connected_sessions(instance, database).await?;
+                let sessions = instance.connected_sessions(database).await?;
                 return Err(in_use_error(&instance.label(), database, &sessions).into());
             }
             // After an uncertain error the restore may have succeeded. A retry reads the database's state first.
@@ -155,18 +152,18 @@ pub async fn recover(
     let mut refused = 0;
     context.progress(&description, None);
     loop {
-        let copy = require_database(instance, database).await?;
+        let copy = instance.require_database(database).await?;
         match copy.state.as_str() {
             "ONLINE" if !copy.standby => return Ok(()),
             // A recovery is in progress, started by this process or an earlier one.
             "RECOVERING" => {}
             "RESTORING" | "ONLINE" => {
                 if copy.standby {
-                    kill_sessions_once(instance, database, killed).await?;
+                    instance.kill_sessions_once(database, killed).await?;
                 }
                 let result =
                     instance.execute_with_progress(&sql, &description, MultiStatementProgress::default()).await;
-                let now = match (require_database(instance, database).await, &result) {
+                let now = match (instance.require_database(database).await, &result) {
                     (Ok(copy), _) => copy,
                     (Err(_), Err(error)) => return Err(ActionFailure::UnknownOutcome(error.into())),
                     (Err(unreadable), Ok(())) => return Err(ActionFailure::UnknownOutcome(unreadable)),
@@ -176,7 +173,7 @@ pub async fn recover(
                 }
                 match result {
                     Err(error) if error.number() == Some(3101) => {
-                        kill_for_exclusive_access(instance, database, refused, killed).await?;
+                        instance.kill_for_exclusive_access(database, refused, killed).await?;
                         refused += 1;
                         continue;
                     }

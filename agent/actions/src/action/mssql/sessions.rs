@@ -44,144 +44,6 @@ impl SqlServerClientSession {
     }
 }
 
-/// Lists the sessions that are connected to `database`. A session that is connected to another database but holds a
-/// lock in this one is not listed. Such a session makes RESTORE fail with error 3101 (database in use), and callers
-/// then retry.
-pub async fn connected_sessions(
-    instance: &mut SqlServerInstanceSession<'_>,
-    database: &str,
-) -> Result<Vec<SqlServerClientSession>, Fault> {
-    const SQL: &str = "SELECT session_id, login_name, host_name, program_name FROM sys.dm_exec_sessions \
-                       WHERE database_id = DB_ID(@P1) AND is_user_process = 1 AND session_id <> @@SPID ORDER BY session_id";
-    let rows = instance.rows(SQL, &[SqlServerParameter::Text(database)]).await?;
-    let text =
-        |row: &crate::host::sqlserver::SqlServerRow, name: &str| row.text(name).unwrap_or_default().trim().to_owned();
-    let read = |row: &crate::host::sqlserver::SqlServerRow| {
-        Some(SqlServerClientSession {
-            session: row.int("session_id")?,
-            login: text(row, "login_name"),
-            host: text(row, "host_name"),
-            program: text(row, "program_name"),
-        })
-    };
-    Ok(rows.iter().filter_map(read).collect())
-}
-
-/// Fails if the login lacks permission to see other sessions. Without that permission, SQL Server silently lists only
-/// the login's own session, and the database would appear unused.
-pub async fn require_session_visibility(
-    instance: &mut SqlServerInstanceSession<'_>,
-    database: &str,
-) -> Result<(), Fault> {
-    // Since SQL Server 2022, VIEW SERVER PERFORMANCE STATE is enough. On older versions, the check for that permission
-    // returns NULL.
-    const SQL: &str = "SELECT HAS_PERMS_BY_NAME(NULL, NULL, 'VIEW SERVER STATE') AS state, \
-                       HAS_PERMS_BY_NAME(NULL, NULL, 'VIEW SERVER PERFORMANCE STATE') AS performance";
-    let rows = instance.rows(SQL, &[]).await?;
-    if rows.iter().any(|row| row.int("state") == Some(1) || row.int("performance") == Some(1)) {
-        return Ok(());
-    }
-    let message = format!(
-        "SQL Server instance {}: the login lacks permission to see the sessions connected to {database}",
-        instance.label()
-    );
-    Err(Fault::new(
-        "BTN-0606",
-        message,
-        "Grant the login VIEW SERVER STATE (since SQL Server 2022: VIEW SERVER PERFORMANCE STATE).",
-    ))
-}
-
-/// Kills all sessions in the database in one batch, so that the first client cannot reconnect before the last is
-/// killed. Records them in `killed`, and does not wait for them to exit.
-pub async fn kill_sessions_once(
-    instance: &mut SqlServerInstanceSession<'_>,
-    database: &str,
-    killed: &mut KilledSessions,
-) -> Result<usize, Fault> {
-    let found = connected_sessions(instance, database).await?;
-    if found.is_empty() {
-        return Ok(0);
-    }
-    let kills: Vec<String> = found.iter().map(|one| format!("KILL {}", one.session)).collect();
-    match instance.batch(&kills.join("; ")).await {
-        Ok(()) => {}
-        // Ignore errors for a session that has already ended, is a system session, or is the agent's own. SQL Server
-        // still kills the other sessions in the batch.
-        Err(error) if matches!(error.number(), Some(6101 | 6106 | 6107 | 6104)) => {}
-        Err(error) => return Err(error.into()),
-    }
-    found.iter().for_each(|one| killed.add(one));
-    Ok(found.len())
-}
-
-/// Kills all sessions in the database so that a statement can get exclusive access. `refused` is the number of times
-/// that statement has failed with error 3101.
-///
-/// The caller must retry its statement immediately, because a disconnected client reconnects within milliseconds. This
-/// function therefore sleeps before the KILL instead of after it. The delay varies between attempts, which gives slow
-/// sessions time to exit.
-pub async fn kill_for_exclusive_access(
-    instance: &mut SqlServerInstanceSession<'_>,
-    database: &str,
-    refused: usize,
-    killed: &mut KilledSessions,
-) -> Result<(), Fault> {
-    let round = refused % KILL_DELAYS.len();
-    // Slow down after many failed attempts, because SQL Server writes each refusal of exclusive access to its log.
-    let pause = if refused >= BACKOFF_AFTER_REFUSALS && round == 0 { BACKOFF_DELAY } else { KILL_DELAYS[round] };
-    let cancelled = tokio::select! {
-        biased;
-        () = instance.context().cancelled() => true,
-        () = tokio::time::sleep(pause) => false,
-    };
-    if cancelled {
-        return Err(still_in_use_error(instance, database, killed));
-    }
-    let found = kill_sessions_once(instance, database, killed).await?;
-    let times = refused + 1;
-    instance.context().progress(format!("{database} is in use (refusal {times}): sent KILL to {found} sessions"), None);
-    Ok(())
-}
-
-/// Kills sessions repeatedly until none remain. If the task times out or is cancelled, fails with an error that lists
-/// them.
-pub async fn kill_all_sessions(
-    instance: &mut SqlServerInstanceSession<'_>,
-    database: &str,
-    killed: &mut KilledSessions,
-) -> Result<(), Fault> {
-    loop {
-        let found = kill_sessions_once(instance, database, killed).await?;
-        if found == 0 {
-            return Ok(());
-        }
-        instance.context().progress(format!("{database}: sent KILL to {found} sessions"), None);
-        if !instance.context().sleep(KILL_ROUND_INTERVAL).await {
-            return Err(still_in_use_error(instance, database, killed));
-        }
-    }
-}
-
-fn still_in_use_error(instance: &SqlServerInstanceSession<'_>, database: &str, killed: &KilledSessions) -> Fault {
-    let label = instance.label();
-    if killed.count() == 0 {
-        let message = format!(
-            "SQL Server instance {label}: database {database} is in use, but no session has it as its current database"
-        );
-        let remedy = "Find the lock holder (sys.dm_tran_locks, resource_type DATABASE), or check whether an earlier \
-                      RESTORE is still running, then retry.";
-        return Fault::new("BTN-0663", message, remedy);
-    }
-    let message = format!(
-        "SQL Server instance {label}: sessions in {database} keep reconnecting or do not terminate: {}",
-        killed.describe()
-    );
-    let remedy = "Stop the services and connection pools that connect to the database. Use KILL … WITH STATUSONLY to see \
-                  whether a session is still rolling back. Then retry.";
-    Fault::new("BTN-0663", message, remedy)
-}
-
 /// Counts the sessions that a task killed, grouped by login, host and program. Session ids are not used, because a
 /// connection pool reconnects under new ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -215,5 +77,132 @@ impl KilledSessions {
     pub fn json_summary(&self) -> serde_json::Value {
         let one = |((login, host, program), times): (&(String, String, String), &u32)| serde_json::json!({ "login": login, "host": host, "program": program, "times": times });
         self.0.iter().take(40).map(one).collect()
+    }
+}
+
+impl SqlServerInstanceSession<'_> {
+    /// Lists the sessions that are connected to `database`. A session that is connected to another database but holds a
+    /// lock in this one is not listed. Such a session makes RESTORE fail with error 3101 (database in use), and callers
+    /// then retry.
+    pub async fn connected_sessions(&mut self, database: &str) -> Result<Vec<SqlServerClientSession>, Fault> {
+        const SQL: &str = "SELECT session_id, login_name, host_name, program_name FROM sys.dm_exec_sessions \
+            WHERE database_id = DB_ID(@P1) AND is_user_process = 1 AND session_id <> @@SPID ORDER BY session_id";
+        let rows = self.rows(SQL, &[SqlServerParameter::Text(database)]).await?;
+        let text = |row: &crate::host::sqlserver::SqlServerRow, name: &str| {
+            row.text(name).unwrap_or_default().trim().to_owned()
+        };
+        let read = |row: &crate::host::sqlserver::SqlServerRow| {
+            Some(SqlServerClientSession {
+                session: row.int("session_id")?,
+                login: text(row, "login_name"),
+                host: text(row, "host_name"),
+                program: text(row, "program_name"),
+            })
+        };
+        Ok(rows.iter().filter_map(read).collect())
+    }
+
+    /// Fails if the login lacks permission to see other sessions. Without that permission, SQL Server silently lists
+    /// only the login's own session, and the database would appear unused.
+    pub async fn require_session_visibility(&mut self, database: &str) -> Result<(), Fault> {
+        // Since SQL Server 2022, VIEW SERVER PERFORMANCE STATE is enough. On older versions, the check for that
+        // permission returns NULL.
+        const SQL: &str = "SELECT HAS_PERMS_BY_NAME(NULL, NULL, 'VIEW SERVER STATE') AS state, \
+            HAS_PERMS_BY_NAME(NULL, NULL, 'VIEW SERVER PERFORMANCE STATE') AS performance";
+        let rows = self.rows(SQL, &[]).await?;
+        if rows.iter().any(|row| row.int("state") == Some(1) || row.int("performance") == Some(1)) {
+            return Ok(());
+        }
+        let message = format!(
+            "SQL Server instance {}: the login lacks permission to see the sessions connected to {database}",
+            self.label()
+        );
+        Err(Fault::new(
+            "BTN-0606",
+            message,
+            "Grant the login VIEW SERVER STATE (since SQL Server 2022: VIEW SERVER PERFORMANCE STATE).",
+        ))
+    }
+
+    /// Kills all sessions in the database in one batch, so that the first client cannot reconnect before the last is
+    /// killed. Records them in `killed`, and does not wait for them to exit.
+    pub async fn kill_sessions_once(&mut self, database: &str, killed: &mut KilledSessions) -> Result<usize, Fault> {
+        let found = self.connected_sessions(database).await?;
+        if found.is_empty() {
+            return Ok(0);
+        }
+        let kills: Vec<String> = found.iter().map(|one| format!("KILL {}", one.session)).collect();
+        match self.batch(&kills.join("; ")).await {
+            Ok(()) => {}
+            // Ignore errors for a session that has already ended, is a system session, or is the agent's own. SQL
+            // Server still kills the other sessions in the batch.
+            Err(error) if matches!(error.number(), Some(6101 | 6106 | 6107 | 6104)) => {}
+            Err(error) => return Err(error.into()),
+        }
+        found.iter().for_each(|one| killed.add(one));
+        Ok(found.len())
+    }
+
+    /// Kills all sessions in the database so that a statement can get exclusive access. `refused` is the number of
+    /// times that statement has failed with error 3101.
+    ///
+    /// The caller must retry its statement immediately, because a disconnected client reconnects within milliseconds.
+    /// This function therefore sleeps before the KILL instead of after it. The delay varies between attempts, which
+    /// gives slow sessions time to exit.
+    pub async fn kill_for_exclusive_access(
+        &mut self,
+        database: &str,
+        refused: usize,
+        killed: &mut KilledSessions,
+    ) -> Result<(), Fault> {
+        let round = refused % KILL_DELAYS.len();
+        // Slow down after many failed attempts, because SQL Server writes each refusal of exclusive access to its log.
+        let pause = if refused >= BACKOFF_AFTER_REFUSALS && round == 0 { BACKOFF_DELAY } else { KILL_DELAYS[round] };
+        let cancelled = tokio::select! {
+            biased;
+            () = self.context().cancelled() => true,
+            () = tokio::time::sleep(pause) => false,
+        };
+        if cancelled {
+            return Err(self.still_in_use_error(database, killed));
+        }
+        let found = self.kill_sessions_once(database, killed).await?;
+        let times = refused + 1;
+        self.context().progress(format!("{database} is in use (refusal {times}): sent KILL to {found} sessions"), None);
+        Ok(())
+    }
+
+    /// Kills sessions repeatedly until none remain. If the task times out or is cancelled, fails with an error that
+    /// lists them.
+    pub async fn kill_all_sessions(&mut self, database: &str, killed: &mut KilledSessions) -> Result<(), Fault> {
+        loop {
+            let found = self.kill_sessions_once(database, killed).await?;
+            if found == 0 {
+                return Ok(());
+            }
+            self.context().progress(format!("{database}: sent KILL to {found} sessions"), None);
+            if !self.context().sleep(KILL_ROUND_INTERVAL).await {
+                return Err(self.still_in_use_error(database, killed));
+            }
+        }
+    }
+
+    fn still_in_use_error(&self, database: &str, killed: &KilledSessions) -> Fault {
+        let label = self.label();
+        if killed.count() == 0 {
+            let message = format!(
+                "SQL Server instance {label}: database {database} is in use, but no session has it as its current database"
+            );
+            let remedy = "Find the lock holder (sys.dm_tran_locks, resource_type DATABASE), or check whether an earlier \
+                RESTORE is still running, then retry.";
+            return Fault::new("BTN-0663", message, remedy);
+        }
+        let message = format!(
+            "SQL Server instance {label}: sessions in {database} keep reconnecting or do not terminate: {}",
+            killed.describe()
+        );
+        let remedy = "Stop the services and connection pools that connect to the database. Use KILL … WITH STATUSONLY to see \
+                      whether a session is still rolling back. Then retry.";
+        Fault::new("BTN-0663", message, remedy)
     }
 }

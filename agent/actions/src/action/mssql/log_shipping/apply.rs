@@ -16,10 +16,10 @@ use super::{
             BackupSetHeader, DatabaseRestorePosition, LogBackupChainStatus, LogChainGap, LogRestorePlan, SqlServerLsn,
             plan_log_restore,
         },
-        database_copy::{SqlServerDatabaseState, require_database, require_restore_state},
+        database_copy::SqlServerDatabaseState,
         instance::{MultiStatementProgress, SqlServerInstanceSession, server_path},
         restoring,
-        sessions::{KilledSessions, kill_sessions_once},
+        sessions::KilledSessions,
     },
     directory, format_skipped,
     recovery_marker::reject_manual_recovery,
@@ -64,8 +64,8 @@ impl ApplyLogBackupsAction {
         context: &ActionContext,
     ) -> Result<LogRestoreStateAndPlan, Fault> {
         let LogShippingApplyParams { database, directory, .. } = &self.parameters;
-        let copy = require_database(instance, database).await?;
-        let restored = require_restore_state(instance, database).await?;
+        let copy = instance.require_database(database).await?;
+        let restored = instance.require_restore_state(database).await?;
         reject_manual_recovery(instance, &copy, &restored)?;
         let directory_path = context.allowed_path(directory).await?.to_string_lossy().into_owned();
         let entries = directory::list(&directory_path, context).await.map_err(|reason| {
@@ -204,7 +204,7 @@ impl HostAction for ApplyLogBackupsAction {
         let database = &self.parameters.database;
         let mut killed = KilledSessions::default();
         if !headers.is_empty() && snapshot.copy.standby {
-            kill_sessions_once(&mut instance, database, &mut killed).await?;
+            instance.kill_sessions_once(database, &mut killed).await?;
         }
         for (done, header) in headers.iter().enumerate() {
             if context.is_cancelled() {
@@ -220,7 +220,7 @@ impl HostAction for ApplyLogBackupsAction {
             );
             restoring::restore_log(&mut instance, database, &path, header, part, &mut killed).await?;
         }
-        let now = require_restore_state(&mut instance, database).await?.applied;
+        let now = instance.require_restore_state(database).await?.applied;
         let readers = killed.format_suffix("reader sessions killed");
         Ok(ActionSuccess::changed_if(
             !headers.is_empty(),

@@ -19,7 +19,6 @@ use super::{
         chain::{
             BackupFileContents, BackupSetHeader, DatabaseRestorePosition, SkippedBackup, SqlServerLsn, check_log_backup,
         },
-        database_copy::{require_database, require_restore_state},
         instance::{SqlServerInstanceSession, server_path},
         restoring,
     },
@@ -153,8 +152,8 @@ impl<'a> LogBackupCopier<'a> {
 
     async fn read_inventory(&mut self) -> Result<LogBackupInventory, Fault> {
         let database = &self.parameters.database;
-        let copy = require_database(&mut self.instance, database).await?;
-        let restored = require_restore_state(&mut self.instance, database).await?;
+        let copy = self.instance.require_database(database).await?;
+        let restored = self.instance.require_restore_state(database).await?;
         // Fail if the database was brought online manually. During a failover this action runs before log shipping is
         // removed, so the error stops the run while log shipping is still configured.
         reject_manual_recovery(&self.instance, &copy, &restored)?;

@@ -13,7 +13,6 @@ use baton_model::outcome::Fault;
 use super::{
     super::{
         chain::{BackupFileContents, BackupSetHeader, DatabaseRestorePosition, check_log_backup},
-        database_copy::{require_restore_state, restored_backup_finished},
         instance::SqlServerInstanceSession,
     },
     directory::{self, DIVERGED_SUFFIX},
@@ -61,8 +60,8 @@ async fn find(
     directory: &str,
 ) -> Result<Vec<String>, Fault> {
     let context = instance.context();
-    let restored = require_restore_state(instance, database).await?;
-    let Some(finished) = restored_backup_finished(instance, database).await? else { return Ok(Vec::new()) };
+    let restored = instance.require_restore_state(database).await?;
+    let Some(finished) = instance.restored_backup_finished(database).await? else { return Ok(Vec::new()) };
     let path = context.allowed_path(directory).await?;
     let entries = directory::list(&path.to_string_lossy(), context).await;
     let entries =

@@ -12,7 +12,7 @@ use baton_model::{
 use serde_json::json;
 
 use super::{
-    super::{database_copy::require_database, instance::SqlServerInstanceSession},
+    super::instance::SqlServerInstanceSession,
     job::{self, SqlAgentJob},
 };
 use crate::{
@@ -109,7 +109,7 @@ impl HostAction for LogShippingPrimaryParams {
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
         let database = &self.database;
-        let copy = require_database(&mut instance, database).await?;
+        let copy = instance.require_database(database).await?;
         if !copy.is_writable() {
             let message = format!(
                 "SQL Server instance {}: database {database} is {}, but log shipping requires an online database",

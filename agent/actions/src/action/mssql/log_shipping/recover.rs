@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::{
     super::{
-        database_copy::{SqlServerDatabaseState, require_database, restore_state},
+        database_copy::SqlServerDatabaseState,
         instance::SqlServerInstanceSession,
         restoring::{recover, unconfirmed_recovery_failure},
         sessions::KilledSessions,
@@ -39,7 +39,7 @@ async fn read_backup_and_state(
                            JOIN sys.dm_exec_sessions s ON s.session_id = r.session_id \
                            WHERE r.command = 'BACKUP LOG' AND s.program_name = 'baton'";
     let is_backup_running = !instance.rows(BACKUPS, &[]).await?.is_empty();
-    Ok((is_backup_running, require_database(instance, database).await?))
+    Ok((is_backup_running, instance.require_database(database).await?))
 }
 
 /// Waits until no running backup can change the database's state, and returns that state.
@@ -77,7 +77,7 @@ impl HostAction for LogShippingRecoverParams {
         if copy.is_writable() {
             return Ok(DryRunObservation::InPlace { note: format!("{} is online", self.database) });
         }
-        let lsn = restore_state(&mut instance, &self.database).await?.map(|restored| restored.applied.to_string());
+        let lsn = instance.restore_state(&self.database).await?.map(|restored| restored.applied.to_string());
         let lsn = lsn.as_deref().unwrap_or("unknown");
         let change = format!(
             "bring {} online (currently {}, last applied LSN {lsn}); no further log can be applied afterwards",
@@ -93,12 +93,12 @@ impl HostAction for LogShippingRecoverParams {
         let mut killed = KilledSessions::default();
         let changed = !before.is_writable();
         if changed {
-            if let Some(restored) = restore_state(&mut instance, &self.database).await? {
+            if let Some(restored) = instance.restore_state(&self.database).await? {
                 recovery_marker::write(&instance, &restored);
             }
             recover(&mut instance, &self.database, &mut killed).await?;
         }
-        let lsn = restore_state(&mut instance, &self.database).await?.map(|restored| restored.applied);
+        let lsn = instance.restore_state(&self.database).await?.map(|restored| restored.applied);
         let lsn_text = lsn.map_or("unknown".to_owned(), |lsn| lsn.to_string());
         let sessions = killed.format_suffix("sessions killed");
         Ok(ActionSuccess::changed_if(

@@ -12,7 +12,7 @@ use baton_model::{
 use serde_json::json;
 
 use super::{
-    super::{database_copy::require_database, instance::SqlServerInstanceSession},
+    super::instance::SqlServerInstanceSession,
     diverged::{self, DivergedBackupReport},
     job::{self, SqlAgentJob},
     record::{self, SavedLogShippingSecondary},
@@ -135,7 +135,7 @@ impl HostAction for LogShippingSecondaryParams {
         if !changes.is_empty() {
             return Err(job::settings_conflict_error(&instance.label(), database, &changes).into());
         }
-        let copy = require_database(&mut instance, database).await?;
+        let copy = instance.require_database(database).await?;
         if !copy.accepts_log_restores() {
             let message = format!(
                 "SQL Server instance {}: database {database} is {} and does not accept log restores",

@@ -9,13 +9,7 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
-use super::{
-    super::{
-        database_copy::{read_database_state, restore_state},
-        instance::SqlServerInstanceSession,
-    },
-    health, record,
-};
+use super::{super::instance::SqlServerInstanceSession, health, record};
 use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 #[async_trait]
@@ -41,8 +35,8 @@ impl HostAction for LogShippingStateParams {
 async fn read(state: &LogShippingStateParams, context: &ActionContext) -> Result<(String, Value), Fault> {
     let mut instance = SqlServerInstanceSession::open(&state.connection, context).await?;
     let database = &state.database;
-    let copy = read_database_state(&mut instance, database).await?;
-    let restored = restore_state(&mut instance, database).await?;
+    let copy = instance.read_database_state(database).await?;
+    let restored = instance.restore_state(database).await?;
     let record = record::read(&mut instance, database).await?;
     let saved = record::load_saved(context, &instance, database)?;
     let status = health::read(&mut instance, database, copy.as_ref(), record.as_ref()).await?;
