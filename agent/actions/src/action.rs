@@ -126,6 +126,18 @@ impl ActionSuccess {
     pub fn new(summary: impl Into<String>) -> Self {
         Self { summary: summary.into(), ..Self::default() }
     }
+
+    pub fn changed(summary: String, data: Value) -> Self {
+        Self::changed_if(true, summary, data)
+    }
+
+    pub fn unchanged(summary: String, data: Value) -> Self {
+        Self::changed_if(false, summary, data)
+    }
+
+    pub fn changed_if(changed: bool, summary: String, data: Value) -> Self {
+        Self { summary, data, changed: Some(changed) }
+    }
 }
 
 /// Why an action did not succeed. `?` converts a [`Fault`] to `Failed`.
@@ -138,4 +150,13 @@ pub enum ActionFailure {
     /// state, and reports "unknown" if that is inconclusive.
     #[error("{0}")]
     UnknownOutcome(Fault),
+}
+
+impl ActionFailure {
+    /// Discards whether the outcome is known. Use this only for work that changes nothing.
+    pub fn into_fault(self) -> Fault {
+        match self {
+            Self::Failed(fault) | Self::UnknownOutcome(fault) => fault,
+        }
+    }
 }

@@ -15,12 +15,11 @@ use serde_json::{Value, json};
 
 use super::{
     chain::{BackupFileContents, BackupSetHeader, BackupSetKind},
-    database_copy::{require_database, wait_until_recovered},
     instance::{MultiStatementProgress, SqlServerInstanceSession},
-    sessions::{KilledSessions, kill_for_exclusive_access},
+    sessions::KilledSessions,
 };
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::sqlserver::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::sqlserver::text::{literal, name},
 };
 
@@ -182,11 +181,11 @@ impl SqlServerBackupAction {
                 }
                 (_, Err(error)) if error.number() == Some(3101) && self.kind == MssqlBackupKind::Tail => {
                     // The tail backup needs exclusive access to the database.
-                    kill_for_exclusive_access(instance, &self.database, refused, killed).await?;
+                    instance.kill_for_exclusive_access(&self.database, refused, killed).await?;
                     refused += 1;
                 }
-                (Ok(_), Err(error)) if !error.is_uncertain() => return Err(ActionFailure::Failed(fault(&error))),
-                (_, Err(error)) => return Err(ActionFailure::UnknownOutcome(fault(&error))),
+                (Ok(_), Err(error)) => return Err(error.into()),
+                (Err(_), Err(error)) => return Err(ActionFailure::UnknownOutcome(error.into())),
                 (Err(unreadable), Ok(())) => return Err(ActionFailure::UnknownOutcome(unreadable)),
                 (Ok(found), Ok(())) => {
                     let found = match found {
@@ -218,7 +217,7 @@ impl SqlServerBackupAction {
         let what = format!("{}: verify {}", self.database, self.path);
         instance.execute_with_progress(&sql, &what, MultiStatementProgress::default()).await.map_err(|error| {
             if error.is_uncertain() {
-                return ActionFailure::UnknownOutcome(fault(&error));
+                return ActionFailure::UnknownOutcome(error.into());
             }
             let message = format!("verification of backup {} failed: {error}", self.path);
             ActionFailure::Failed(Fault::new(
@@ -233,7 +232,7 @@ impl SqlServerBackupAction {
     /// Whether the database is in the state that this backup should leave it in. A tail-log backup must leave it
     /// RESTORING; other backups do not change its state.
     async fn is_in_expected_state(&self, instance: &mut SqlServerInstanceSession<'_>) -> Result<bool, Fault> {
-        Ok(self.kind != MssqlBackupKind::Tail || require_database(instance, &self.database).await?.state == "RESTORING")
+        Ok(self.kind != MssqlBackupKind::Tail || instance.require_database(&self.database).await?.state == "RESTORING")
     }
 }
 
@@ -241,7 +240,7 @@ impl SqlServerBackupAction {
 impl HostAction for SqlServerBackupAction {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
-        let copy = require_database(&mut instance, &self.database).await?;
+        let copy = instance.require_database(&self.database).await?;
         let planned =
             format!("{} of {} ({}) to {}", describe_kind(self.kind), self.database, copy.format_state(), self.path);
         Ok(match inspect_backup_file(self, &mut instance).await? {
@@ -278,7 +277,7 @@ impl HostAction for SqlServerBackupAction {
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
-        wait_until_recovered(&mut instance, &self.database).await?;
+        instance.wait_until_recovered(&self.database).await?;
         let mut killed = KilledSessions::default();
         let started_marker = backup_name(context).unwrap_or_default();
         let found = inspect_backup_file(self, &mut instance).await?;
@@ -325,10 +324,10 @@ impl HostAction for SqlServerBackupAction {
             return Err(Fault::new("BTN-0681", message, "Check the state of the database before you continue.").into());
         }
         let verified = if self.verify { ", verified" } else { "" };
-        let sessions =
-            if killed.count() > 0 { format!("; sessions killed: {}", killed.describe()) } else { String::new() };
-        Ok(ActionSuccess {
-            summary: format!(
+        let sessions = killed.format_suffix("sessions killed");
+        Ok(ActionSuccess::changed_if(
+            changed,
+            format!(
                 "{} of {} in {}{verified}, LSN {} to {}{sessions}",
                 describe_kind(self.kind),
                 self.database,
@@ -336,9 +335,8 @@ impl HostAction for SqlServerBackupAction {
                 header.first,
                 header.last
             ),
-            data: result_data(self, &header),
-            changed: Some(changed),
-        })
+            result_data(self, &header),
+        ))
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

@@ -7,13 +7,12 @@ use baton_model::outcome::Fault;
 
 use super::{
     chain::BackupSetHeader,
-    database_copy::{require_database, require_restore_state},
     file_relocation::move_clauses,
     instance::{MultiStatementProgress, SqlServerInstanceSession},
-    sessions::{KilledSessions, connected_sessions, kill_for_exclusive_access, kill_sessions_once},
+    sessions::{KilledSessions, SqlServerClientSession},
 };
 use crate::{
-    action::{ActionFailure, sql::sqlserver::fault},
+    action::ActionFailure,
     host::sqlserver::text::{literal, name},
 };
 
@@ -45,10 +44,10 @@ pub async fn restore_log(
         let result = instance.execute_with_progress(&sql, &description, part).await;
         // Read the restore position from msdb instead of trusting the statement's result, even if that was error 4326
         // (log already applied).
-        let restored = match require_restore_state(instance, database).await {
+        let restored = match instance.require_restore_state(database).await {
             Ok(restored) => restored,
             Err(unreadable) => {
-                return Err(ActionFailure::UnknownOutcome(result.as_ref().err().map_or(unreadable, fault)));
+                return Err(ActionFailure::UnknownOutcome(result.as_ref().err().map_or(unreadable, Fault::from)));
             }
         };
         if restored.applied >= header.last {
@@ -66,13 +65,13 @@ pub async fn restore_log(
                 return Err(Fault::new("BTN-0673", message, "Check msdb.dbo.restorehistory, then retry.").into());
             }
             Err(error) if error.number() == Some(3101) => {
-                kill_for_exclusive_access(instance, database, refused, killed).await?;
+                instance.kill_for_exclusive_access(database, refused, killed).await?;
                 refused += 1;
             }
             // Report an unknown outcome if the task was cancelled or the connection broke, because the RESTORE may
             // still be running on the server.
             Err(error) if instance.context().is_cancelled() || error.is_uncertain() => {
-                return Err(ActionFailure::UnknownOutcome(fault(&error)));
+                return Err(ActionFailure::UnknownOutcome(error.into()));
             }
             // An earlier restore was interrupted, so retry WITH RESTART.
             Err(error) if error.number() == Some(4319) && !restart => restart = true,
@@ -81,7 +80,7 @@ pub async fn restore_log(
             Err(error) if matches!(error.number(), Some(1834 | 3156 | 5133)) && moved.is_none() => {
                 moved = Some(move_clauses(instance, database, path, header).await?);
             }
-            Err(error) => return Err(ActionFailure::Failed(fault(&error))),
+            Err(error) => return Err(ActionFailure::Failed(error.into())),
         }
     }
 }
@@ -120,28 +119,21 @@ pub async fn restore_full(
                 moved = Some(move_clauses(instance, database, path, header).await?);
             }
             Some(3101) => {
-                let sessions = connected_sessions(instance, database).await?;
-                return Err(in_use_error(
-                    &instance.label(),
-                    database,
-                    &sessions.iter().map(|session| session.describe()).collect::<Vec<_>>(),
-                )
-                .into());
+                let sessions = instance.connected_sessions(database).await?;
+                return Err(in_use_error(&instance.label(), database, &sessions).into());
             }
-            // The restore may have succeeded despite the error, so report an unknown outcome. A retry reads the
-            // database's state first.
-            _ if error.is_uncertain() => return Err(ActionFailure::UnknownOutcome(fault(&error))),
-            _ => return Err(ActionFailure::Failed(fault(&error))),
+            // After an uncertain error the restore may have succeeded. A retry reads the database's state first.
+            _ => return Err(error.into()),
         }
     }
 }
 
 /// The error for a database that cannot be replaced because it is in use.
-pub fn in_use_error(label: &str, database: &str, sessions: &[String]) -> Fault {
+pub fn in_use_error(label: &str, database: &str, sessions: &[SqlServerClientSession]) -> Fault {
     let session_list = if sessions.is_empty() {
         "an unidentified session holds a lock on it".to_owned()
     } else {
-        sessions[..sessions.len().min(10)].join("; ")
+        sessions.iter().take(10).map(SqlServerClientSession::describe).collect::<Vec<_>>().join("; ")
     };
     let message = format!("SQL Server instance {label}: cannot replace {database} while it is in use: {session_list}");
     Fault::new("BTN-0686", message, "Identify the sessions, kill them with mssql.kill_connections, then retry.")
@@ -160,20 +152,20 @@ pub async fn recover(
     let mut refused = 0;
     context.progress(&description, None);
     loop {
-        let copy = require_database(instance, database).await?;
+        let copy = instance.require_database(database).await?;
         match copy.state.as_str() {
             "ONLINE" if !copy.standby => return Ok(()),
             // A recovery is in progress, started by this process or an earlier one.
             "RECOVERING" => {}
             "RESTORING" | "ONLINE" => {
                 if copy.standby {
-                    kill_sessions_once(instance, database, killed).await?;
+                    instance.kill_sessions_once(database, killed).await?;
                 }
                 let result =
                     instance.execute_with_progress(&sql, &description, MultiStatementProgress::default()).await;
-                let now = match (require_database(instance, database).await, &result) {
+                let now = match (instance.require_database(database).await, &result) {
                     (Ok(copy), _) => copy,
-                    (Err(_), Err(error)) => return Err(ActionFailure::UnknownOutcome(fault(error))),
+                    (Err(_), Err(error)) => return Err(ActionFailure::UnknownOutcome(error.into())),
                     (Err(unreadable), Ok(())) => return Err(ActionFailure::UnknownOutcome(unreadable)),
                 };
                 if now.is_writable() {
@@ -181,7 +173,7 @@ pub async fn recover(
                 }
                 match result {
                     Err(error) if error.number() == Some(3101) => {
-                        kill_for_exclusive_access(instance, database, refused, killed).await?;
+                        instance.kill_for_exclusive_access(database, refused, killed).await?;
                         refused += 1;
                         continue;
                     }
@@ -191,10 +183,10 @@ pub async fn recover(
                     // Error 3153 is not treated as a failure below. It means that the database is already online, which
                     // the next poll confirms.
                     Err(error) if error.is_uncertain() && now.state != "RECOVERING" => {
-                        return Err(ActionFailure::UnknownOutcome(fault(&error)));
+                        return Err(ActionFailure::UnknownOutcome(error.into()));
                     }
                     Err(error) if now.state != "RECOVERING" && error.number() != Some(3153) => {
-                        return Err(ActionFailure::Failed(fault(&error)));
+                        return Err(ActionFailure::Failed(error.into()));
                     }
                     _ => {}
                 }
@@ -214,11 +206,18 @@ pub async fn recover(
                  or was cancelled",
                 instance.label()
             );
-            return Err(ActionFailure::UnknownOutcome(Fault::new(
-                "BTN-0666",
-                message,
-                "Check the state of the database. \"baton retry\" also checks the state before it repeats the step.",
-            )));
+            return Err(unconfirmed_recovery_failure(message));
         }
     }
+}
+
+/// The failure of a step that was interrupted between two backup files.
+pub fn interrupted_failure(message: String) -> ActionFailure {
+    ActionFailure::UnknownOutcome(Fault::new("BTN-0674", message, "Retry the step to continue from there."))
+}
+
+/// The failure of a step that ended before the database was known to be online.
+pub fn unconfirmed_recovery_failure(message: String) -> ActionFailure {
+    let remedy = "Check the state of the database. \"baton retry\" also checks the state before it repeats the step.";
+    ActionFailure::UnknownOutcome(Fault::new("BTN-0666", message, remedy))
 }

@@ -11,10 +11,7 @@ use baton_model::outcome::Fault;
 use tokio::time::Instant;
 
 use crate::{
-    action::{
-        ActionContext,
-        sql::{limits, sqlserver::fault},
-    },
+    action::{ActionContext, ActionFailure},
     host::sqlserver::{
         SqlServerConnectionTarget, SqlServerError, SqlServerSession,
         number::{self, SqlServerErrorClass},
@@ -43,7 +40,7 @@ pub async fn send(
 ) -> Result<(), SqlServerError> {
     context.output().line(format!("{target}: {sql}"));
     let answer = async {
-        let mut session = SqlServerSession::open(target, &limits(context)).await?;
+        let mut session = SqlServerSession::open(target, context.limits()).await?;
         session.batch(sql).await
     };
     let answer = answer.await;
@@ -78,13 +75,13 @@ pub fn classify_result(result: &Result<(), SqlServerError>) -> SqlServerStatemen
         (Some(41113), _) | (_, SqlServerErrorClass::Information) => SqlServerStatementOutcome::AlreadyUnderway,
         (Some(47104), _) => SqlServerStatementOutcome::Refused(pacemaker_managed_error(error)),
         (_, SqlServerErrorClass::Retry | SqlServerErrorClass::Ended) => {
-            SqlServerStatementOutcome::Uncertain(fault(error))
+            SqlServerStatementOutcome::Uncertain(error.into())
         }
-        _ if error.is_uncertain() => SqlServerStatementOutcome::Uncertain(fault(error)),
+        _ if error.is_uncertain() => SqlServerStatementOutcome::Uncertain(error.into()),
         (Some(number), _) if number::class(number) == SqlServerErrorClass::Unlisted => {
-            SqlServerStatementOutcome::Uncertain(fault(error))
+            SqlServerStatementOutcome::Uncertain(error.into())
         }
-        _ => SqlServerStatementOutcome::Refused(fault(error)),
+        _ => SqlServerStatementOutcome::Refused(error.into()),
     }
 }
 
@@ -142,6 +139,25 @@ impl StatementResendThrottle {
 /// Sleeps until the next poll; returns false if the task is cancelled or times out first.
 pub async fn wait_for_next_poll(context: &ActionContext) -> bool {
     context.sleep(POLL_INTERVAL).await
+}
+
+/// Formats an instance's most recent error as a suffix for a message.
+pub fn format_last_error(last: Option<Fault>) -> String {
+    last.map(|fault| format!(" Last error from the instance: {}", fault.message)).unwrap_or_default()
+}
+
+/// The failure of a step that ended before the replicas' state showed the effect of its statements.
+pub fn unconfirmed_state_failure(message: String) -> ActionFailure {
+    let remedy =
+        "Check the replica state with mssql.ag.role. \"baton retry\" also checks the state before it repeats the step.";
+    ActionFailure::UnknownOutcome(Fault::new("BTN-0643", message, remedy))
+}
+
+/// Like [`unconfirmed_state_failure`], for the statements before and after a forced failover.
+pub fn unconfirmed_role_failure(message: String) -> ActionFailure {
+    let remedy =
+        "Check the replica roles with mssql.ag.role. \"baton retry\" also checks them before it repeats the step.";
+    ActionFailure::UnknownOutcome(Fault::new("BTN-0643", message, remedy))
 }
 
 #[cfg(test)]

@@ -12,9 +12,12 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use super::{
-    decide::{NO_PRIMARY, primary, split_brain_error},
-    replica_sessions::AvailabilityGroupSessions,
-    send::{SqlServerStatementOutcome, StatementResendThrottle, classify_result, send, wait_for_next_poll},
+    decide::{NO_PRIMARY, check_no_split_brain, primary},
+    replica_sessions::{AvailabilityGroupSessions, read_group_state},
+    send::{
+        SqlServerStatementOutcome, StatementResendThrottle, classify_result, format_last_error, send,
+        unconfirmed_state_failure, wait_for_next_poll,
+    },
     state::{
         AvailabilityGroupClusterType, AvailabilityGroupState, AvailabilityReplicaModes, ReplicaAvailabilityMode,
         ReplicaFailoverMode,
@@ -31,26 +34,23 @@ use crate::{
 #[async_trait]
 impl HostAction for AgSetModeParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.read_state().await?;
+        let state = read_group_state(self, context).await?;
         let steps = pending_settings(self, &state)?;
-        let replica = self.replica_name(&state);
+        let replica = replica_name(self, &state);
         Ok(match steps.is_empty() {
-            true => DryRunObservation::InPlace { note: format!("{replica}: {}", self.describe_modes()) },
+            true => DryRunObservation::InPlace { note: format!("{replica}: {}", describe_modes(self)) },
             false => DryRunObservation::Differs { change: format!("{replica}: {}", steps.join(", then ")) },
         })
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions = AvailabilityGroupSessions::open(self, context).await?;
         let mut sent: Vec<String> = Vec::new();
         let mut last: Option<Fault> = None;
         let mut throttle = StatementResendThrottle::default();
         loop {
             let state = sessions.read_state().await?;
-            let replica = self.replica_name(&state);
+            let replica = replica_name(self, &state);
             // If the primary has moved or is restarting, keep polling until the step times out.
             let pending = match pending_settings(self, &state) {
                 Ok(steps) => steps,
@@ -61,12 +61,13 @@ impl HostAction for AgSetModeParams {
                 Err(fault) => return Err(fault.into()),
             };
             let Some(next) = pending.first() else {
-                let summary = format!("{replica}: {} ({})", self.describe_modes(), state.summary());
+                let summary = format!("{replica}: {} ({})", describe_modes(self), state.summary());
                 let data = json!({ "replica": replica, "primary": state.primary().map(|one| &one.name), "set": sent });
-                return Ok(ActionSuccess { summary, data, changed: Some(!sent.is_empty()) });
+                return Ok(ActionSuccess::changed_if(!sent.is_empty(), summary, data));
             };
-            let target = state.primary().and_then(|one| sessions.target_of(&state, &one.name)).cloned();
-            if let Some(target) = target.filter(|_| !next.is_empty() && throttle.try_send(next)) {
+            if let Some(target) =
+                sessions.primary_target(&state).filter(|_| !next.is_empty() && throttle.try_send(next))
+            {
                 let sql = format!(
                     "ALTER AVAILABILITY GROUP {} MODIFY REPLICA ON {} WITH ({next});",
                     name(&self.group),
@@ -92,29 +93,21 @@ impl HostAction for AgSetModeParams {
                 }
             }
             if !wait_for_next_poll(context).await {
-                let last_error =
-                    last.map(|fault| format!(" Last error from the instance: {}", fault.message)).unwrap_or_default();
+                let last_error = format_last_error(last);
                 let message = format!(
                     "replica {replica}: could not confirm the change to {} before the step timed out or was \
                      cancelled.{last_error}",
-                    self.describe_modes()
+                    describe_modes(self)
                 );
-                return Err(ActionFailure::UnknownOutcome(Fault::new(
-                    "BTN-0643",
-                    message,
-                    "Check the replica state with mssql.ag.role. \"baton retry\" also checks the state \
-                     before it repeats the step.",
-                )));
+                return Err(unconfirmed_state_failure(message));
             }
         }
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.read_state().await?;
+        let state = read_group_state(self, context).await?;
         let primary = state.primary().map(|one| &one.name);
-        Ok(json!({ "replica": self.replica_name(&state), "primary": primary, "set": [] }))
+        Ok(json!({ "replica": replica_name(self, &state), "primary": primary, "set": [] }))
     }
 
     fn repeatable(&self) -> bool {
@@ -128,23 +121,16 @@ fn record_sent(sent: &mut Vec<String>, step: &str) {
     }
 }
 
-trait DescribeReplicaModes {
-    fn replica_name(&self, state: &AvailabilityGroupState) -> String;
-    fn describe_modes(&self) -> String;
+/// The replica's name in the group. For a connection without `server_name`, uses the name that the instance
+/// reports.
+fn replica_name(params: &AgSetModeParams, state: &AvailabilityGroupState) -> String {
+    let reported = super::decide::target_replica(state).ok().map(|replica| replica.name.clone());
+    params.replica.clone().or(reported).unwrap_or_else(|| params.connection.instance().to_owned())
 }
 
-impl DescribeReplicaModes for AgSetModeParams {
-    /// The replica's name in the group. For a connection without `server_name`, uses the name that the instance
-    /// reports.
-    fn replica_name(&self, state: &AvailabilityGroupState) -> String {
-        let reported = super::decide::target_replica(state).ok().map(|replica| replica.name.clone());
-        self.replica.clone().or(reported).unwrap_or_else(|| self.connection.instance().to_owned())
-    }
-
-    fn describe_modes(&self) -> String {
-        let failover = self.failover.map(|mode| format!(", {}", failover_mode_keyword(mode))).unwrap_or_default();
-        format!("{}{failover}", availability(self.availability).description())
-    }
+fn describe_modes(params: &AgSetModeParams) -> String {
+    let failover = params.failover.map(|mode| format!(", {}", failover_mode_keyword(mode))).unwrap_or_default();
+    format!("{}{failover}", availability(params.availability).description())
 }
 
 fn availability(requested: DesiredMode) -> ReplicaAvailabilityMode {
@@ -163,11 +149,9 @@ fn failover_mode_keyword(mode: AgFailoverMode) -> &'static str {
 
 /// The settings still to apply, in the order in which the server accepts them.
 fn pending_settings(params: &AgSetModeParams, state: &AvailabilityGroupState) -> Result<Vec<String>, Fault> {
-    if let Some(fault) = split_brain_error(state) {
-        return Err(fault);
-    }
+    check_no_split_brain(state)?;
     let primary = primary(state)?;
-    let replica = params.replica_name(state);
+    let replica = replica_name(params, state);
     let Some(current) = primary.mode(&replica) else {
         let known = primary.modes.keys().cloned().collect::<Vec<_>>().join(", ");
         let message = format!("availability group {} has no replica {replica:?} (replicas: {known})", state.group);

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::{
     clusterless::FailoverProgressFile,
     decide::{ReplicaSynchronizationProgress, check_synchronization},
-    replica_sessions::AvailabilityGroupSessions,
+    replica_sessions::{AvailabilityGroupSessions, read_group_state},
     send::wait_for_next_poll,
 };
 use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
@@ -19,9 +19,7 @@ use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 #[async_trait]
 impl HostAction for AgSynchronizedParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        Ok(match check_synchronization(&sessions.read_state().await?, self.is_strict())? {
+        Ok(match check_synchronization(&read_group_state(self, context).await?, is_strict(self))? {
             ReplicaSynchronizationProgress::Reached(note) => DryRunObservation::InPlace { note },
             ReplicaSynchronizationProgress::CatchingUp { note, .. } => DryRunObservation::Differs { change: note },
             ReplicaSynchronizationProgress::Blocked(fault) => DryRunObservation::Differs { change: fault.message },
@@ -29,24 +27,23 @@ impl HostAction for AgSynchronizedParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let mut sessions =
-            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions = AvailabilityGroupSessions::open(self, context).await?;
         // The old primary of an unfinished failover may be offline, so waiting for it would never end. The undo's
         // `mssql.ag.failover` deals with that, and does its own check before it moves the role.
         if context.is_undo()
             && let Some(unfinished) = FailoverProgressFile::new(&self.group, context).load()?
         {
             let summary = format!("not checked: the {unfinished} is unfinished");
-            return Ok(ActionSuccess { summary, data: json!({ "primary": null }), changed: Some(false) });
+            return Ok(ActionSuccess::unchanged(summary, json!({ "primary": null })));
         }
         // The largest send queue seen so far. Progress is reported as a percentage of this size.
         let mut max_queue_kb = 0_i64;
         loop {
             let state = sessions.read_state().await?;
-            let pending = match check_synchronization(&state, self.is_strict()) {
+            let pending = match check_synchronization(&state, is_strict(self)) {
                 Ok(ReplicaSynchronizationProgress::Reached(note)) => {
                     let data = json!({ "primary": state.primary().map(|one| &one.name) });
-                    return Ok(ActionSuccess { summary: note, data, changed: Some(false) });
+                    return Ok(ActionSuccess::unchanged(note, data));
                 }
                 Ok(ReplicaSynchronizationProgress::Blocked(fault)) => return Err(fault.into()),
                 Ok(ReplicaSynchronizationProgress::CatchingUp { note, behind_kb, rate_kb }) => {
@@ -86,14 +83,8 @@ impl HostAction for AgSynchronizedParams {
     }
 }
 
-trait RequiredSynchronizationState {
-    fn is_strict(&self) -> bool;
-}
-
-impl RequiredSynchronizationState for AgSynchronizedParams {
-    fn is_strict(&self) -> bool {
-        self.state == AgSynchronizationState::Synchronized
-    }
+fn is_strict(params: &AgSynchronizedParams) -> bool {
+    params.state == AgSynchronizationState::Synchronized
 }
 
 /// Formats an estimate such as `, 12 MB to send at 3 MB/s, about 4 s`, and returns the percentage complete. Unknown

@@ -15,14 +15,17 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{
-    NoDataLossProof, conflict::current_conflict, open_session, ready::read_promotion_candidate, slots,
-    state::read_replay_lsn, statement_error, wal_end_json,
+    ready::read_promotion_candidate,
+    server::{
+        ConnectedServer, conflict::current_conflict, find_and_inspect, proof::NoDataLossProof, slots,
+        state::read_replay_lsn, wal_end_json,
+    },
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
     host::{
         postgres::PgSession,
-        postmaster::{LocalPgServer, LocalPgServerStatus, PgControlState, PgServerMode},
+        postmaster::{LocalPgServerStatus, PgControlState, PgServerMode},
         processes::Signal,
     },
 };
@@ -61,8 +64,7 @@ pub(super) async fn observe_promotion(
     location: &PgServer,
     context: &ActionContext,
 ) -> Result<DryRunObservation, Fault> {
-    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
-    let status = server.inspect(context.lookup_timeout()).await?;
+    let (server, status) = find_and_inspect(location, context).await?;
     let description = format!("{}: {}", server.name, status.describe());
     Ok(match status.accepts_writes() {
         true => DryRunObservation::InPlace { note: description },
@@ -86,35 +88,30 @@ async fn promote(
     proof: Option<&Value>,
     context: &ActionContext,
 ) -> Result<ActionSuccess, ActionFailure> {
-    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
-    let status = server.inspect(context.lookup_timeout()).await?;
+    let (server, status) = find_and_inspect(location, context).await?;
     if status.accepts_writes() {
         let summary = format!("{} is already a primary", server.name);
-        return Ok(ActionSuccess {
-            summary,
-            data: wal_end_json(&server, &status, "primary", None),
-            changed: Some(false),
-        });
+        return Ok(ActionSuccess::unchanged(summary, wal_end_json(&server, &status, "primary", None)));
     }
     if status.mode() != PgServerMode::ReadOnly && !status.is_promotion_requested() {
         let message = format!("cannot promote {}: it is not a running standby ({})", server.name, status.describe());
         return Err(Fault::new("BTN-0837", message, "Start the server with pg.start and \"role: standby\".").into());
     }
     // Open the SQL session before requesting the promotion, because connecting takes time.
-    let session = open_session(&server, &status, context).await?;
+    let standby = ConnectedServer::connect(server, status, context).await?;
+    let ConnectedServer { server, status, session, .. } = &standby;
     let mut reason =
         if proof.is_some() { "an earlier attempt had requested the promotion" } else { "data loss was accepted" }
             .to_owned();
-    if let Some(registered) = proof_to_check(proof, &status) {
-        let proof =
-            NoDataLossProof::from_registered(registered, &read_promotion_candidate(&server, &status, &session).await?)?;
+    if let Some(registered) = proof_to_check(proof, status) {
+        let proof = NoDataLossProof::from_registered(registered, &read_promotion_candidate(&standby).await?)?;
         let (mut backoff, mut last_conflict_check) = (PollBackoff::up_to(PROMOTION_POLL_INTERVAL), Instant::now());
         loop {
-            let replayed = read_replay_lsn(&session).await?;
+            let replayed = read_replay_lsn(session).await?;
             if proof.is_met(replayed) {
                 break;
             }
-            last_conflict_check = resolve_conflict(&session, last_conflict_check, context).await;
+            last_conflict_check = resolve_conflict(session, last_conflict_check, context).await;
             if !backoff.pause(context).await {
                 let message = format!(
                     "cannot promote {}: it has replayed WAL only up to {replayed}, but {}",
@@ -133,28 +130,26 @@ async fn promote(
     // Keep the setting if an undo step is promoting the old primary again. Baton still records the group's replication
     // as synchronous, and an undo step cannot change that record.
     if !context.is_undo() && server.auto_conf_value(SYNCHRONOUS_STANDBY_NAMES).is_some_and(|names| !names.is_empty()) {
-        server.write_settings(&status, &[(SYNCHRONOUS_STANDBY_NAMES, "")])?;
+        server.write_settings(status, &[(SYNCHRONOUS_STANDBY_NAMES, "")])?;
     }
-    let promoted = promote_and_wait(&server, &status, &session, &reason, context).await?;
-    checkpoint_new_timeline(&session, context).await;
+    let promoted = promote_and_wait(&standby, &reason).await?;
+    checkpoint_new_timeline(session, context).await;
     Ok(promoted)
 }
 
 /// Runs a checkpoint so that `pg_control` shows the new timeline; the old value would mislead `pg_rewind`.
 pub(super) async fn checkpoint_new_timeline(session: &PgSession, context: &ActionContext) {
     if let Err(error) = session.batch("CHECKPOINT").await {
-        context.output().line(format!("checkpoint after the promotion failed: {}", statement_error(&error)));
+        context.output().line(format!("checkpoint after the promotion failed: {}", Fault::from(error)));
     }
 }
 
 /// Requests the promotion, and waits until the server accepts writes. `reason` says why the promotion is safe.
 pub(super) async fn promote_and_wait(
-    server: &LocalPgServer,
-    status: &LocalPgServerStatus,
-    session: &PgSession,
+    standby: &ConnectedServer<'_>,
     reason: &str,
-    context: &ActionContext,
 ) -> Result<ActionSuccess, ActionFailure> {
+    let ConnectedServer { server, status, session, context } = standby;
     let started = Instant::now();
     server.promote(status)?;
     let (mut backoff, mut last_reload, mut last_conflict_check) =
@@ -182,12 +177,11 @@ pub(super) async fn promote_and_wait(
     let slots = slots::format_slot_warnings(&server.name, session).await;
     let timeline = server.timeline(&status.control);
     let summary = format!("promoted {} to timeline {timeline} in {took} ms{slots}", server.name);
-    Ok(ActionSuccess { summary, data: wal_end_json(server, &status, "primary", None), changed: Some(true) })
+    Ok(ActionSuccess::changed(summary, wal_end_json(server, &status, "primary", None)))
 }
 
 async fn read_promotion_result(location: &PgServer, context: &ActionContext) -> Result<Value, Fault> {
-    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
-    let status = server.inspect(context.lookup_timeout()).await?;
+    let (server, status) = find_and_inspect(location, context).await?;
     Ok(wal_end_json(&server, &status, "primary", None))
 }
 

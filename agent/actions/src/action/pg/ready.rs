@@ -9,22 +9,21 @@ use baton_model::{
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{
-    NoDataLossProof, POLL_INTERVAL_MAX,
+use super::server::{
+    ConnectedServer, POLL_INTERVAL_MAX,
     conflict::{CONFLICT_THRESHOLD, RecoveryConflict, current_conflict, lasting_conflict},
     conninfo::{application_name, standby_name},
-    open_session,
-    proof::PromotionCandidate,
+    find_and_inspect,
+    proof::{NoDataLossProof, PromotionCandidate},
     slots,
     state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
-    statement_error,
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
     host::{
         blocking::{self, BlockingCallHandle},
         postgres::PgSession,
-        postmaster::{LocalPgServer, LocalPgServerStatus, PgServerMode},
+        postmaster::PgServerMode,
         resources::DiskSpace,
     },
 };
@@ -46,25 +45,16 @@ struct StandbyPromotionBlockers {
 /// Reads the standby's system identifier, timeline, and the name under which its primary lists it. The name may have to
 /// be queried from the running server, because Patroni and many DBAs set `primary_conninfo` in `postgresql.conf` or an
 /// included file.
-pub(super) async fn read_promotion_candidate(
-    server: &LocalPgServer,
-    status: &LocalPgServerStatus,
-    session: &PgSession,
-) -> Result<PromotionCandidate, Fault> {
+pub(super) async fn read_promotion_candidate(standby: &ConnectedServer<'_>) -> Result<PromotionCandidate, Fault> {
+    let ConnectedServer { server, status, session, .. } = standby;
     let conninfo = match server.auto_conf_value("primary_conninfo") {
         Some(conninfo) => conninfo,
-        None => {
-            let row = session.row("SELECT current_setting('primary_conninfo')", &[]).await;
-            row.map_err(|error| statement_error(&error))?.get(0)
-        }
+        None => session.row("SELECT current_setting('primary_conninfo')", &[]).await?.get(0),
     };
     let (system, timeline) = (status.control.system, server.timeline(&status.control));
     let name = match application_name(&conninfo) {
         Some(name) => name,
-        None => {
-            let row = session.row("SELECT current_setting('cluster_name')", &[]).await;
-            standby_name(&conninfo, row.map_err(|error| statement_error(&error))?.get(0))
-        }
+        None => standby_name(&conninfo, session.row("SELECT current_setting('cluster_name')", &[]).await?.get(0)),
     };
     Ok(PromotionCandidate { system, timeline, name: Some(name) })
 }
@@ -81,8 +71,7 @@ async fn check_takeover_blockers(
     is_slow: bool,
     context: &ActionContext,
 ) -> Result<StandbyPromotionBlockers, Fault> {
-    let server = LocalPgServer::find(&ready.server, context.lookup_timeout()).await?;
-    let status = server.inspect(context.lookup_timeout()).await?;
+    let (server, status) = find_and_inspect(&ready.server, context).await?;
     if status.mode() != PgServerMode::ReadOnly {
         let reasons = vec![format!("it is not a running standby: {}", status.describe())];
         return Ok(StandbyPromotionBlockers {
@@ -92,17 +81,17 @@ async fn check_takeover_blockers(
             session: None,
         });
     }
-    let session = open_session(&server, &status, context).await?;
+    let standby = ConnectedServer::connect(server, status, context).await?;
+    let session = &standby.session;
     // Confirming that the standby is streaming takes time, and clients are waiting for the new primary. Skip that check
     // if an earlier step supplied `proof` that no commit is lost, because the standby then need not be streaming.
     let replication = match ready.proof {
-        Some(_) => read_standby_state(&session).await?,
-        None => read_confirmed_standby_state(&session).await?,
+        Some(_) => read_standby_state(session).await?,
+        None => read_confirmed_standby_state(session).await?,
     };
-    let row = session.row("SELECT current_setting('wal_level'), current_setting('max_wal_senders')::int4", &[]).await;
-    let row = row.map_err(|error| statement_error(&error))?;
+    let row = session.row("SELECT current_setting('wal_level'), current_setting('max_wal_senders')::int4", &[]).await?;
     let (level, senders): (String, i32) = (row.get(0), row.get(1));
-    let wal_dir = server.data.join("pg_wal");
+    let wal_dir = standby.server.data.join("pg_wal");
     let disk = blocking::run_blocking_call(context.lookup_timeout(), move |call: &BlockingCallHandle| {
         DiskSpace::of(&wal_dir, call)
     })
@@ -135,10 +124,7 @@ async fn check_takeover_blockers(
     let mut may_catch_up = ready.proof.is_some();
     match &ready.proof {
         Some(registered) => {
-            let proof = NoDataLossProof::from_registered(
-                registered,
-                &read_promotion_candidate(&server, &status, &session).await?,
-            )?;
+            let proof = NoDataLossProof::from_registered(registered, &read_promotion_candidate(&standby).await?)?;
             if !proof.is_met(replication.replayed) {
                 reasons.push(format!(
                     "{}, but the standby has replayed only up to {}",
@@ -147,7 +133,7 @@ async fn check_takeover_blockers(
                 ));
                 may_catch_up = can_still_catch_up(registered, &proof, &replication);
                 if is_slow {
-                    reasons.extend(current_conflict(&session).await?.map(describe_conflict));
+                    reasons.extend(current_conflict(session).await?.map(describe_conflict));
                 }
             }
         }
@@ -168,14 +154,14 @@ async fn check_takeover_blockers(
                     ready.lag.format_rounded()
                 ));
             }
-            reasons.extend(lasting_conflict(&session).await?.map(describe_conflict));
+            reasons.extend(lasting_conflict(session).await?.map(describe_conflict));
         }
     }
     Ok(StandbyPromotionBlockers {
         replication,
         is_catching_up: is_healthy && !reasons.is_empty() && may_catch_up,
         reasons,
-        session: Some(session),
+        session: Some(standby.session),
     })
 }
 
@@ -223,7 +209,7 @@ impl HostAction for PgReadyParams {
             return Err(Fault::new("BTN-0835", message, "Fix these problems, then retry the step.").into());
         }
         let summary = format!("the standby is ready to take over at {}", found.replication.replayed);
-        Ok(ActionSuccess { summary, data: json!({ "wal": found.replication.replayed.0 }), changed: Some(false) })
+        Ok(ActionSuccess::unchanged(summary, json!({ "wal": found.replication.replayed.0 })))
     }
 
     fn repeatable(&self) -> bool {

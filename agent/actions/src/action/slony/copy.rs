@@ -21,9 +21,9 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::{
-        blocking::run_blocking_call,
+        blocking::run_blocking_io,
         postgres::{PgSession, version_number},
         program::{OutputCaptureMode, ProgramOutput, ProgramSpec},
     },
@@ -77,7 +77,6 @@ impl RelationFingerprint {
 type DatabaseFingerprints = BTreeMap<String, RelationFingerprint>;
 
 async fn read_fingerprints(session: &PgSession, node: &SlonyNode) -> Result<DatabaseFingerprints, Fault> {
-    let failed = |error: crate::host::postgres::PgError| fault(&error);
     let relations = read_relations(session, node).await?;
     let mut found = DatabaseFingerprints::new();
     for relation in read_sequences(session, node).await? {
@@ -86,9 +85,9 @@ async fn read_fingerprints(session: &PgSession, node: &SlonyNode) -> Result<Data
             RelationFingerprint::Sequence { last: relation.last, is_rising: relation.increment > 0 },
         );
     }
-    session.batch(CANONICAL_OUTPUT_SETTINGS).await.map_err(failed)?;
+    session.batch(CANONICAL_OUTPUT_SETTINGS).await?;
     for table in relations.into_iter().filter(|relation| relation.is_table) {
-        let row = session.row(&TABLE_CHECKSUM_QUERY.replace('@', &table.name), &[]).await.map_err(failed)?;
+        let row = session.row(&TABLE_CHECKSUM_QUERY.replace('@', &table.name), &[]).await?;
         found.insert(table.name, RelationFingerprint::Rows(row.get(0), row.get(1)));
     }
     Ok(found)
@@ -209,7 +208,7 @@ impl HostAction for SlonyCopyParams {
             context.progress(format!("{to}: {text}"), None);
             parts.push((to.label(), text));
         }
-        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), data.into()))
     }
 
     /// The action is safe to retry, because each restore is one transaction and identical databases are skipped.
@@ -229,10 +228,7 @@ async fn dump(from: &SlonyNode, context: &ActionContext) -> Result<(PathBuf, Str
         ["-Fc", "--no-password", "--lock-wait-timeout=10000", "-N", &schema, "-N", "baton", "-f", &path, &conninfo];
     run_pg_tool("pg_dump", &arguments, from, context).await?;
     let path = file.clone();
-    let digest = run_blocking_call(context.lookup_timeout(), move |_| digest(&path))
-        .await
-        .map_err(std::io::Error::other)
-        .flatten();
+    let digest = run_blocking_io(context.lookup_timeout(), move |_| digest(&path)).await;
     let sha256 = digest.map_err(|error| file_error(&file, &error))?;
     context.output().line(format!("{from}: {} has sha256 {sha256}", file.display()));
     Ok((file, sha256))

@@ -18,7 +18,7 @@ use baton_model::{
 use serde_json::json;
 
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::postgres::PgSession,
 };
 
@@ -198,7 +198,7 @@ impl HostAction for SlonyInitParams {
             context.progress(format!("{node}: {text}"), None);
             parts.push((node.label(), text));
         }
-        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), data.into()))
     }
 
     fn repeatable(&self) -> bool {
@@ -208,7 +208,7 @@ impl HostAction for SlonyInitParams {
 
 /// Drops a leftover Slony schema that is known to hold no useful state.
 pub(super) async fn drop_leftover(session: &PgSession, node: &SlonyNode, context: &ActionContext) -> Result<(), Fault> {
-    drop_schema(session, node, TimeSpan::from_secs(10), context).await.map_err(|error| fault(&error))
+    Ok(drop_schema(session, node, TimeSpan::from_secs(10), context).await?)
 }
 
 pub(super) fn build_init_script(

@@ -9,7 +9,7 @@ use baton_model::outcome::Fault;
 use serde::Serialize;
 use tokio_postgres::{Row, error::SqlState};
 
-use crate::{action::sql::fault, host::postgres::PgSession};
+use crate::host::postgres::PgSession;
 
 use super::{
     catalogue::{activity_view, has_relation, has_schema},
@@ -21,7 +21,7 @@ use super::{
 pub(super) const SET_ID: i64 = 1;
 
 /// A Slony node's state as reported by that node.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub(super) struct SlonyNodeStatus {
     /// The OID of the Slony schema, which distinguishes successive Slony installations in the same database.
     pub schema_oid: i64,
@@ -186,7 +186,7 @@ pub(super) async fn read_node_status(session: &PgSession, node: &SlonyNode) -> R
             let message = format!("{node}: the Slony tables do not have the layout of Slony 2.0 or later: {error}");
             Err(Fault::new("BTN-0731", message, "Nothing was changed. Use the tools of that Slony version."))
         }
-        Err(error) => Err(fault(&error)),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -233,19 +233,7 @@ UNION ALL
 
 impl SlonyNodeStatus {
     fn from_rows(rows: &[Row]) -> Self {
-        let mut view = Self {
-            schema_oid: 0,
-            version: String::new(),
-            local_id: -1,
-            sets: Vec::new(),
-            subscriptions: Vec::new(),
-            nodes: BTreeMap::new(),
-            paths: Vec::new(),
-            triggers: BTreeMap::new(),
-            slons: 0,
-            applied: None,
-            bounds_locks: true,
-        };
+        let mut view = Self { local_id: -1, bounds_locks: true, ..Self::default() };
         for row in rows {
             let kind: String = row.get(0);
             let number = |column: usize| row.get::<_, Option<i64>>(column).unwrap_or_default();
@@ -315,8 +303,7 @@ pub(super) async fn read_relations(session: &PgSession, node: &SlonyNode) -> Res
                 AND n.nspname <> $1 AND n.nspname <> 'baton' ORDER BY 1",
             &[&node.schema()],
         )
-        .await
-        .map_err(|error| fault(&error))?;
+        .await?;
     Ok(rows
         .iter()
         .map(|row| ReplicableRelation { name: row.get(0), is_table: row.get(1), has_key: row.get(2) })
@@ -339,7 +326,7 @@ pub(super) async fn read_set_members(
             "SELECT quote_ident(seq_nspname) || '.' || quote_ident(seq_relname) FROM {schema}.sl_sequence WHERE seq_set = $1 ORDER BY 1"
         )
     };
-    let rows = session.rows(&sql, &[&(SET_ID as i32)]).await.map_err(|error| fault(&error))?;
+    let rows = session.rows(&sql, &[&(SET_ID as i32)]).await?;
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 

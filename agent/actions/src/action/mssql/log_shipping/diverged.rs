@@ -13,12 +13,11 @@ use baton_model::outcome::Fault;
 use super::{
     super::{
         chain::{BackupFileContents, BackupSetHeader, DatabaseRestorePosition, check_log_backup},
-        database_copy::{require_restore_state, restored_backup_finished},
         instance::SqlServerInstanceSession,
     },
     directory::{self, DIVERGED_SUFFIX},
 };
-use crate::host::blocking::{BlockingCallHandle, run_blocking_call};
+use crate::host::blocking::{BlockingCallHandle, run_blocking_io};
 
 /// The result of renaming diverged log backups in all directories.
 #[derive(Default)]
@@ -61,8 +60,8 @@ async fn find(
     directory: &str,
 ) -> Result<Vec<String>, Fault> {
     let context = instance.context();
-    let restored = require_restore_state(instance, database).await?;
-    let Some(finished) = restored_backup_finished(instance, database).await? else { return Ok(Vec::new()) };
+    let restored = instance.require_restore_state(database).await?;
+    let Some(finished) = instance.restored_backup_finished(database).await? else { return Ok(Vec::new()) };
     let path = context.allowed_path(directory).await?;
     let entries = directory::list(&path.to_string_lossy(), context).await;
     let entries =
@@ -102,8 +101,5 @@ async fn rename(instance: &SqlServerInstanceSession<'_>, path: &str) -> Result<(
         }
         fs::rename(&from, &to)
     };
-    match run_blocking_call(context.lookup_timeout(), renaming).await {
-        Ok(renamed) => renamed.map_err(|error| error.to_string()),
-        Err(timeout) => Err(timeout.to_string()),
-    }
+    run_blocking_io(context.lookup_timeout(), renaming).await.map_err(|error| error.to_string())
 }

@@ -12,7 +12,7 @@ use baton_model::{
 use serde_json::json;
 
 use super::{
-    super::{database_copy::require_database, instance::SqlServerInstanceSession},
+    super::instance::SqlServerInstanceSession,
     job::{self, SqlAgentJob},
 };
 use crate::{
@@ -109,7 +109,7 @@ impl HostAction for LogShippingPrimaryParams {
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
         let database = &self.database;
-        let copy = require_database(&mut instance, database).await?;
+        let copy = instance.require_database(database).await?;
         if !copy.is_writable() {
             let message = format!(
                 "SQL Server instance {}: database {database} is {}, but log shipping requires an online database",
@@ -140,7 +140,7 @@ impl HostAction for LogShippingPrimaryParams {
                     literal(&format!("LSBackup_{database}")),
                     job::whole_minutes(self.retention),
                 );
-                instance.batch(&add).await.map_err(|error| job::to_failure(&error))?;
+                instance.batch(&add).await?;
             }
         }
         let jobs = read_config(self, &mut instance).await?.jobs;
@@ -155,14 +155,14 @@ impl HostAction for LogShippingPrimaryParams {
                 literal(server),
                 literal(name)
             );
-            instance.batch(&add).await.map_err(|error| job::to_failure(&error))?;
+            instance.batch(&add).await?;
         }
         let summary =
             format!("{database} is shipped from {}: every {} to {}", instance.label(), self.every, self.backup_share);
         let changed =
             before.entry.is_none() || !before.lists_secondary || !before.jobs.iter().all(SqlAgentJob::is_active);
         let names: Vec<&str> = jobs.iter().map(|job| job.name.as_str()).collect();
-        Ok(ActionSuccess { summary, data: json!({ "jobs": names }), changed: Some(changed) })
+        Ok(ActionSuccess::changed_if(changed, summary, json!({ "jobs": names })))
     }
 
     /// The action is safe to retry, because it adds only the parts of the log shipping configuration that are missing.

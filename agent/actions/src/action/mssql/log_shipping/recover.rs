@@ -15,9 +15,9 @@ use serde_json::json;
 
 use super::{
     super::{
-        database_copy::{SqlServerDatabaseState, require_database, restore_state},
+        database_copy::SqlServerDatabaseState,
         instance::SqlServerInstanceSession,
-        restoring::recover,
+        restoring::{recover, unconfirmed_recovery_failure},
         sessions::KilledSessions,
     },
     recovery_marker,
@@ -39,7 +39,7 @@ async fn read_backup_and_state(
                            JOIN sys.dm_exec_sessions s ON s.session_id = r.session_id \
                            WHERE r.command = 'BACKUP LOG' AND s.program_name = 'baton'";
     let is_backup_running = !instance.rows(BACKUPS, &[]).await?.is_empty();
-    Ok((is_backup_running, require_database(instance, database).await?))
+    Ok((is_backup_running, instance.require_database(database).await?))
 }
 
 /// Waits until no running backup can change the database's state, and returns that state.
@@ -60,11 +60,7 @@ async fn wait_for_backup(
                 "SQL Server instance {label}: a log backup is still running and may leave database \
                  {database} in the RESTORING state"
             );
-            return Err(ActionFailure::UnknownOutcome(Fault::new(
-                "BTN-0666",
-                message,
-                "Check the state of the database. \"baton retry\" also checks the state before it repeats the step.",
-            )));
+            return Err(unconfirmed_recovery_failure(message));
         }
     }
 }
@@ -81,7 +77,7 @@ impl HostAction for LogShippingRecoverParams {
         if copy.is_writable() {
             return Ok(DryRunObservation::InPlace { note: format!("{} is online", self.database) });
         }
-        let lsn = restore_state(&mut instance, &self.database).await?.map(|restored| restored.applied.to_string());
+        let lsn = instance.restore_state(&self.database).await?.map(|restored| restored.applied.to_string());
         let lsn = lsn.as_deref().unwrap_or("unknown");
         let change = format!(
             "bring {} online (currently {}, last applied LSN {lsn}); no further log can be applied afterwards",
@@ -97,20 +93,19 @@ impl HostAction for LogShippingRecoverParams {
         let mut killed = KilledSessions::default();
         let changed = !before.is_writable();
         if changed {
-            if let Some(restored) = restore_state(&mut instance, &self.database).await? {
+            if let Some(restored) = instance.restore_state(&self.database).await? {
                 recovery_marker::write(&instance, &restored);
             }
             recover(&mut instance, &self.database, &mut killed).await?;
         }
-        let lsn = restore_state(&mut instance, &self.database).await?.map(|restored| restored.applied);
+        let lsn = instance.restore_state(&self.database).await?.map(|restored| restored.applied);
         let lsn_text = lsn.map_or("unknown".to_owned(), |lsn| lsn.to_string());
-        let sessions =
-            if killed.count() > 0 { format!("; sessions killed: {}", killed.describe()) } else { String::new() };
-        Ok(ActionSuccess {
-            summary: format!("{} is online, recovered to LSN {lsn_text}{sessions}", self.database),
-            data: json!({ "lsn": lsn, "ended": killed.json_summary() }),
-            changed: Some(changed),
-        })
+        let sessions = killed.format_suffix("sessions killed");
+        Ok(ActionSuccess::changed_if(
+            changed,
+            format!("{} is online, recovered to LSN {lsn_text}{sessions}", self.database),
+            json!({ "lsn": lsn, "ended": killed.json_summary() }),
+        ))
     }
 
     /// The action is safe to retry: recovering a database that is already online only returns error 3153.

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::{super::instance::SqlServerInstanceSession, record, record::SavedLogShippingSecondary};
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::sqlserver::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::sqlserver::text::literal,
 };
 
@@ -43,11 +43,10 @@ impl HostAction for LogShippingRemoveParams {
         let database = &self.database;
         let Some(record) = record::read(&mut instance, database).await? else {
             let summary = format!("{database} is not a log shipping secondary on {}", instance.label());
-            return Ok(ActionSuccess {
+            return Ok(ActionSuccess::unchanged(
                 summary,
-                data: result_data(None, record::load_saved(context, &instance, database)?),
-                changed: Some(false),
-            });
+                result_data(None, record::load_saved(context, &instance, database)?),
+            ));
         };
         let path = record::save(context, &instance, database, &record)?;
         context.output().line(format!("log shipping record saved to {}: {}", path.display(), json!(record)));
@@ -60,8 +59,8 @@ impl HostAction for LogShippingRemoveParams {
         if let Err(error) = instance.batch(&sql).await {
             match record::read(&mut instance, database).await {
                 Ok(None) => {}
-                Ok(Some(_)) if !error.is_uncertain() => return Err(ActionFailure::Failed(fault(&error))),
-                Ok(Some(_)) | Err(_) => return Err(ActionFailure::UnknownOutcome(fault(&error))),
+                Ok(Some(_)) => return Err(error.into()),
+                Err(_) => return Err(ActionFailure::UnknownOutcome(error.into())),
             }
         }
         let summary = format!(

@@ -12,7 +12,7 @@ use baton_model::{
 use serde_json::json;
 
 use super::{
-    super::{database_copy::require_database, instance::SqlServerInstanceSession},
+    super::instance::SqlServerInstanceSession,
     diverged::{self, DivergedBackupReport},
     job::{self, SqlAgentJob},
     record::{self, SavedLogShippingSecondary},
@@ -135,7 +135,7 @@ impl HostAction for LogShippingSecondaryParams {
         if !changes.is_empty() {
             return Err(job::settings_conflict_error(&instance.label(), database, &changes).into());
         }
-        let copy = require_database(&mut instance, database).await?;
+        let copy = instance.require_database(database).await?;
         if !copy.accepts_log_restores() {
             let message = format!(
                 "SQL Server instance {}: database {database} is {} and does not accept log restores",
@@ -170,7 +170,7 @@ impl HostAction for LogShippingSecondaryParams {
                 literal(&format!("LSRestore_{primary}")),
                 job::whole_minutes(self.retention),
             );
-            instance.batch(&add).await.map_err(|error| job::to_failure(&error))?;
+            instance.batch(&add).await?;
         }
         if before.record.is_none() {
             let removed = removed_config(self, &instance)?;
@@ -188,7 +188,7 @@ impl HostAction for LogShippingSecondaryParams {
                 u8::from(standby),
                 u8::from(disconnect),
             );
-            instance.batch(&add).await.map_err(|error| job::to_failure(&error))?;
+            instance.batch(&add).await?;
         }
         let jobs = read_config(self, &mut instance).await?.jobs;
         for agent_job in &jobs {
@@ -209,11 +209,7 @@ impl HostAction for LogShippingSecondaryParams {
         }
         let names: Vec<&str> = jobs.iter().map(|job| job.name.as_str()).collect();
         let diverged = truncated_list_json(diverged_backups.renamed.iter().map(|path| json!(path)).collect());
-        Ok(ActionSuccess {
-            summary,
-            data: json!({ "jobs": names, "diverged": diverged }),
-            changed: Some(!before.is_complete()),
-        })
+        Ok(ActionSuccess::changed_if(!before.is_complete(), summary, json!({ "jobs": names, "diverged": diverged })))
     }
 
     /// The action is safe to retry, because it adds only the parts of the log shipping configuration that are missing.

@@ -7,14 +7,13 @@ use baton_model::{
 };
 use serde_json::json;
 
-use super::{inspect, is_running_standby};
 use crate::{
     action::{
         ActionContext, ActionFailure, ActionSuccess, HostAction,
-        pg::{
+        pg::server::{
             conninfo::{conninfo_value, uri_hosts},
-            open_session, statement_error,
-            upstream::{run_pg_program_to_exit, successful_output},
+            find_and_inspect, open_session,
+            program::{run_pg_program_to_exit, successful_output},
         },
     },
     secrets::Secret,
@@ -30,13 +29,12 @@ const NO_RESPONSE: i32 = 2;
 
 /// Returns `None` if the server is not a running standby with an upstream.
 async fn is_reachable(params: &ReplicaCheckUpstreamParams, context: &ActionContext) -> Result<Option<bool>, Fault> {
-    let (server, status) = inspect(&params.server, context).await?;
-    if !is_running_standby(&status) {
+    let (server, status) = find_and_inspect(&params.server, context).await?;
+    if !status.is_running_standby() {
         return Ok(None);
     }
     let session = open_session(&server, &status, context).await?;
-    let row = session.row("SELECT current_setting('primary_conninfo')", &[]).await;
-    let conninfo: String = row.map_err(|error| statement_error(&error))?.get(0);
+    let conninfo: String = session.row("SELECT current_setting('primary_conninfo')", &[]).await?.get(0);
     if conninfo.is_empty() {
         return Ok(None);
     }
@@ -67,7 +65,7 @@ impl HostAction for ReplicaCheckUpstreamParams {
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let reachable = is_reachable(self, context).await?;
         let (summary, data) = (describe(self, reachable), json!({ "reachable": reachable }));
-        Ok(ActionSuccess { summary, data, changed: Some(false) })
+        Ok(ActionSuccess::unchanged(summary, data))
     }
 
     fn repeatable(&self) -> bool {

@@ -7,13 +7,12 @@ use baton_model::{
     replication::ReplicaState,
 };
 
-use super::{inspect, position, quorum, read_incarnation, replay_position, streaming_standbys, with_state};
+use super::{position, quorum, read_incarnation, replay_position, streaming_standbys, with_state};
 use crate::action::{
     ActionContext, ActionFailure, ActionSuccess, HostAction,
     pg::{
-        open_session,
-        state::{ServerReplication, collect_state, read_replay_wait_event},
-        statement_error,
+        server::{find_and_inspect, open_session, state::read_replay_wait_event},
+        state::{ServerReplication, collect_state},
     },
 };
 use crate::host::{postgres::PgSession, postmaster::LocalPgServer};
@@ -24,8 +23,7 @@ const RELOADS_RESTORE_COMMAND: u32 = 14;
 /// Fails if `replica.stop_replication` could not keep the standby from replaying archived WAL. After a failover, it
 /// could then diverge while it is a synchronous standby.
 async fn check_restore_command(server: &LocalPgServer, session: &PgSession) -> Result<(), Fault> {
-    let row = session.row("SELECT current_setting('restore_command') = ''", &[]).await;
-    if row.map_err(|error| statement_error(&error))?.get(0) {
+    if session.row("SELECT current_setting('restore_command') = ''", &[]).await?.get(0) {
         return Ok(());
     }
     let message = format!(
@@ -41,7 +39,7 @@ async fn is_waiting_for_wal(session: &PgSession) -> Result<bool, Fault> {
 }
 
 async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> Result<ActionSuccess, Fault> {
-    let (server, status) = inspect(&params.server, context).await?;
+    let (server, status) = find_and_inspect(&params.server, context).await?;
     let (data, summary, warnings, replication) = collect_state(&server, &status, context).await?;
     // A failover changes this standby's settings by a reload, so it must not rely on the standby.
     if let Some(error) = data["config_error"].as_str() {
@@ -84,7 +82,7 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
         }
     };
     let state = ReplicaState { incarnation: read_incarnation(&server, &status)?, ..state };
-    Ok(ActionSuccess { summary: summary + &warnings, data: with_state(data, &state), changed: Some(false) })
+    Ok(ActionSuccess::unchanged(summary + &warnings, with_state(data, &state)))
 }
 
 #[async_trait]

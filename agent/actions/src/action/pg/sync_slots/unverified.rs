@@ -7,13 +7,7 @@
 use baton_model::outcome::Fault;
 
 use super::server::PERMANENT_SETTING;
-use crate::{
-    action::{ActionContext, pg::statement_error},
-    host::{
-        postgres::PgSession,
-        postmaster::{LocalPgServer, LocalPgServerStatus},
-    },
-};
+use crate::{action::pg::server::ConnectedServer, host::postmaster::LocalPgServer};
 
 /// Lists the unverified copies. It may also name physical slots, and slots that do not exist.
 pub(super) const UNVERIFIED_SETTING: &str = "baton.unverified_slots";
@@ -26,19 +20,15 @@ pub fn mark_all_unverified(server: &LocalPgServer) -> Option<(&'static str, Stri
 }
 
 /// Drops the unverified copies before a promotion, so that their consumers get an error instead of wrong data.
-pub async fn drop_unverified_copies(
-    server: &LocalPgServer,
-    status: &LocalPgServerStatus,
-    session: &PgSession,
-    context: &ActionContext,
-) -> Result<(), Fault> {
+pub async fn drop_unverified_copies(standby: &ConnectedServer<'_>) -> Result<(), Fault> {
+    let ConnectedServer { server, status, session, context } = standby;
     let Some(names) = server.auto_conf_value(UNVERIFIED_SETTING).filter(|names| !names.is_empty()) else {
         return Ok(());
     };
     if server.version < SELF_INVALIDATING_VERSION {
         let sql = "SELECT slot_name::text, pg_drop_replication_slot(slot_name) FROM pg_replication_slots
             WHERE slot_type = 'logical' AND slot_name = ANY(string_to_array($1, ','))";
-        for row in session.rows(sql, &[&names]).await.map_err(|error| statement_error(&error))? {
+        for row in session.rows(sql, &[&names]).await? {
             let name: String = row.get(0);
             context.output().line(format!(
                 "dropped the unverified copy of replication slot {name}: VACUUM may have removed catalog rows that it needs"
