@@ -30,9 +30,12 @@ pub mod wait;
 
 pub use context::{ActionContext, ActionContextOptions, AttachmentFile, ProgressNote};
 pub use poll::PollBackoff;
+use registry::BindAction;
 pub use registry::bind;
 
 /// An action bound to its parameters, ready to run on this host.
+///
+/// If it [is a check](baton_model::action::Action::is_check), `act` performs the check, and only dry runs call `observe`.
 #[async_trait]
 pub trait HostAction: Send + Sync {
     /// Rejects invalid parameters without inspecting the host. [`bind`] calls this method only if the parameter struct
@@ -71,8 +74,10 @@ pub trait HostAction: Send + Sync {
     }
 
     /// Whether the action is safe to run again after a crash left its outcome unknown. This applies only if `observe`
-    /// reports that the host is not yet in the desired state.
-    fn repeatable(&self) -> bool;
+    /// reports that the host is not yet in the desired state. An action that describes a desired state is.
+    fn repeatable(&self) -> bool {
+        true
+    }
 
     /// Whether the action is safe to run again even if `observe` cannot determine the host's state. This is true if the
     /// action is idempotent or the runbook declares it safe.
@@ -99,14 +104,6 @@ pub trait HostAction: Send + Sync {
     /// steps may still read this data through the runbook's `register` key. Has no side effects.
     async fn unchanged_data(&self, _context: &ActionContext) -> Result<Value, Fault> {
         Ok(Value::Null)
-    }
-
-    /// Whether the action only checks or waits, and changes nothing on the host.
-    ///
-    /// For such an action, `act` performs the check and `observe` is never called. The action can always be repeated,
-    /// and its outcome is either unchanged or failed.
-    fn is_read_only(&self) -> bool {
-        false
     }
 }
 

@@ -111,7 +111,7 @@ impl ActionRunner {
     /// because it may run only as a task dispatched by the coordinator.
     pub async fn sample(&self, action: &Action, timeout: Duration) -> Result<Value, Fault> {
         let perform = self.prepare(action, blocking::io_timeout(timeout)).await?;
-        if !perform.is_read_only() {
+        if !action.is_check() {
             let message = format!("cannot collect the replication sample: {} is not a read-only action", action.name());
             return Err(Fault::new("BTN-0439", message, "Correct \"samples\" in the group file."));
         }

@@ -199,7 +199,7 @@ impl SelfTestCheckRunner<'_> {
     /// Performs a read-only action outside any task, as a dry run does. Other actions are rejected.
     async fn run_action(&mut self, action: &Action) -> anyhow::Result<Result<ActionSuccess, Fault>> {
         let perform = match action::bind(action) {
-            Ok(perform) if is_read_only(action, perform.as_ref()) => perform,
+            Ok(perform) if is_read_only(action) => perform,
             Ok(_) => {
                 let message = format!("cannot run {} in a self-test: the action is not read-only", action.name());
                 return Ok(Err(Fault::new("BTN-0483", message, "Install a newer agent.")));
@@ -255,12 +255,12 @@ impl SelfTestCheckRunner<'_> {
 }
 
 /// Returns whether the action is read-only. A PowerShell cmdlet is judged by its verb alone.
-fn is_read_only(action: &Action, perform: &dyn HostAction) -> bool {
+fn is_read_only(action: &Action) -> bool {
     match action {
         Action::ExecPowershell(shell) => {
             shell.get.is_none() && ["Get-", "Test-"].iter().any(|verb| shell.run.cmdlet.starts_with(verb))
         }
-        _ => perform.is_read_only(),
+        _ => action.is_check(),
     }
 }
 

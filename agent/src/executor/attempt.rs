@@ -167,7 +167,7 @@ impl TaskAttempt {
             Ok(host_action) => host_action,
             Err(fault) => return self.cannot_perform(fault),
         };
-        if host_action.is_read_only() {
+        if action.is_check() {
             return self.run_check(host_action.as_ref(), context).await;
         }
         let result = self.apply_change(host_action.as_ref(), context).await;

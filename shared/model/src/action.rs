@@ -223,7 +223,7 @@ impl Action {
 
     /// Whether the action only checks or waits. See [`ActionSpec::is_check`].
     pub fn is_check(&self) -> bool {
-        self.spec().is_check() || matches!(self, Self::ExecPowershell(shell) if shell.get.as_ref() == Some(&shell.run))
+        self.spec().is_check() || matches!(self, Self::ExecPowershell(shell) if shell.is_check_only())
     }
 
     /// Parses the parameters. The error names the unknown key or wrong type. Numbers and booleans are accepted where a

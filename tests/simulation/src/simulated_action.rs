@@ -211,10 +211,6 @@ impl HostAction for SimulatedAction {
     fn repeatable_without_check(&self) -> bool {
         matches!(self.kind, SimulatedActionKind::Change { blind: true, .. } | SimulatedActionKind::Check { .. })
     }
-
-    fn is_read_only(&self) -> bool {
-        matches!(self.kind, SimulatedActionKind::Check { .. })
-    }
 }
 
 #[async_trait]
@@ -263,9 +259,9 @@ mod tests {
     use super::*;
     use crate::trace::SimulationTrace;
 
-    /// Returns the three flags that the agent's executor reads to decide whether it may repeat an action.
-    fn repeat_rules(perform: &dyn HostAction) -> [bool; 3] {
-        [perform.repeatable(), perform.repeatable_without_check(), perform.is_read_only()]
+    /// Returns the flags that the agent's executor reads to decide whether it may repeat an action.
+    fn repeat_rules(perform: &dyn HostAction) -> [bool; 2] {
+        [perform.repeatable(), perform.repeatable_without_check()]
     }
 
     #[test]

@@ -17,7 +17,7 @@ use hickory_proto::{
 };
 use serde_json::{Value, json};
 
-use super::{ActionContext, ActionFailure, ActionSuccess, HostAction};
+use super::{ActionContext, ActionFailure, ActionSuccess, BindAction, HostAction};
 
 mod connection;
 mod saved_result;
@@ -27,27 +27,28 @@ use connection::SignedDnsConnection;
 /// The TTL of a new name. It is short, because clients use the old address for that long after a move.
 const DEFAULT_TTL_SECONDS: u32 = 30;
 
-/// Validates and parses the parameters.
-pub fn bind(params: &DnsRecordParams) -> Result<Box<dyn HostAction>, Fault> {
-    if let Some((message, remedy)) = params.find_invalid_params() {
-        return Err(Fault::new("BTN-0498", message, remedy));
+impl BindAction for DnsRecordParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        if let Some((message, remedy)) = self.find_invalid_params() {
+            return Err(Fault::new("BTN-0498", message, remedy));
+        }
+        let parse_values = |values: &[String]| {
+            values.iter().map(|value| parse_value(self.record_type, value)).collect::<Result<Vec<_>, _>>()
+        };
+        Ok(Box::new(DnsRecordAction {
+            zone: parse_name(&self.zone)?,
+            name: parse_name(&self.name)?,
+            record_type: match self.record_type {
+                DnsRecordType::A => RecordType::A,
+                DnsRecordType::Aaaa => RecordType::AAAA,
+                DnsRecordType::Cname => RecordType::CNAME,
+            },
+            values: parse_values(&self.values)?,
+            expected_values: to_strings(&parse_values(&self.expected_values)?),
+            ttl_seconds: self.ttl.map(|ttl| u32::try_from(ttl.to_std().as_secs()).unwrap_or(u32::MAX)),
+            params: self.clone(),
+        }))
     }
-    let parse_values = |values: &[String]| {
-        values.iter().map(|value| parse_value(params.record_type, value)).collect::<Result<Vec<_>, _>>()
-    };
-    Ok(Box::new(DnsRecordAction {
-        zone: parse_name(&params.zone)?,
-        name: parse_name(&params.name)?,
-        record_type: match params.record_type {
-            DnsRecordType::A => RecordType::A,
-            DnsRecordType::Aaaa => RecordType::AAAA,
-            DnsRecordType::Cname => RecordType::CNAME,
-        },
-        values: parse_values(&params.values)?,
-        expected_values: to_strings(&parse_values(&params.expected_values)?),
-        ttl_seconds: params.ttl.map(|ttl| u32::try_from(ttl.to_std().as_secs()).unwrap_or(u32::MAX)),
-        params: params.clone(),
-    }))
 }
 
 fn invalid_value(value: &str, error: impl std::fmt::Display) -> Fault {
@@ -260,10 +261,6 @@ impl HostAction for DnsRecordAction {
             }
         }
         Ok(ActionSuccess { data, ..ActionSuccess::new(self.describe_change(&existing)) })
-    }
-
-    fn repeatable(&self) -> bool {
-        true
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use baton_model::outcome::{DryRunObservation, Fault};
 use serde_json::json;
 
-use super::{ActionContext, ActionFailure, ActionSuccess, HostAction};
+use super::{ActionContext, ActionFailure, ActionSuccess, BindAction, HostAction};
 use crate::{host::replace_file, secrets::Secret};
 
 mod worker;
@@ -32,6 +32,7 @@ pub mod structured;
 pub use original::FileSnapshot;
 pub use restore::{FileBackupAction, FileRestoreAction};
 
+use baton_model::action::file as params;
 use diff::DiffRedactions;
 use replace_file::{FileOwner, FileWriteResult, NewFileAttributes};
 use worker::{FileOperationWorker, run_file_operation};
@@ -227,41 +228,60 @@ impl NewFileOptions {
     }
 }
 
-/// Constructors that validate the parameters and create the file actions.
-pub mod bind {
-    use baton_model::action::file as parameters;
+impl BindAction for params::FilePropertiesParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        edits::check_properties(self)?;
+        Ok(Box::new(FileEditAction(self.clone())))
+    }
+}
 
-    use super::*;
+impl BindAction for params::edit::FileEditParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        Ok(Box::new(FileEditAction(structured::StructuredFileEdit::new(self)?)))
+    }
+}
 
-    pub fn properties(parameters: &parameters::FilePropertiesParams) -> Result<Box<dyn HostAction>, Fault> {
-        edits::check_properties(parameters)?;
-        Ok(Box::new(FileEditAction(parameters.clone())))
+impl BindAction for params::FileLineParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        Ok(Box::new(FileEditAction(line::FileLineEdit::new(self)?)))
     }
-    pub fn edit(parameters: &parameters::edit::FileEditParams) -> Result<Box<dyn HostAction>, Fault> {
-        Ok(Box::new(FileEditAction(structured::StructuredFileEdit::new(parameters)?)))
+}
+
+impl BindAction for params::FileReplaceParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        replace::validate(self)?;
+        Ok(Box::new(FileEditAction(self.clone())))
     }
-    pub fn line(parameters: &parameters::FileLineParams) -> Result<Box<dyn HostAction>, Fault> {
-        Ok(Box::new(FileEditAction(line::FileLineEdit::new(parameters)?)))
+}
+
+impl BindAction for params::FileTemplateParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        edits::parse_mode(self)?;
+        Ok(Box::new(FileEditAction(self.clone())))
     }
-    pub fn replace(parameters: &parameters::FileReplaceParams) -> Result<Box<dyn HostAction>, Fault> {
-        replace::validate(parameters)?;
-        Ok(Box::new(FileEditAction(parameters.clone())))
+}
+
+impl BindAction for params::FileCopyParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        Ok(Box::new(FileEditAction(self.clone())))
     }
-    pub fn template(parameters: &parameters::FileTemplateParams) -> Result<Box<dyn HostAction>, Fault> {
-        edits::parse_mode(parameters)?;
-        Ok(Box::new(FileEditAction(parameters.clone())))
+}
+
+impl BindAction for params::FileBackupParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        Ok(Box::new(FileBackupAction(self.clone())))
     }
-    pub fn copy(parameters: &parameters::FileCopyParams) -> Result<Box<dyn HostAction>, Fault> {
-        Ok(Box::new(FileEditAction(parameters.clone())))
+}
+
+impl BindAction for params::FileRestoreParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        Ok(Box::new(FileRestoreAction(self.clone())))
     }
-    pub fn backup(parameters: &parameters::FileBackupParams) -> Result<Box<dyn HostAction>, Fault> {
-        Ok(Box::new(FileBackupAction(parameters.clone())))
-    }
-    pub fn restore(parameters: &parameters::FileRestoreParams) -> Result<Box<dyn HostAction>, Fault> {
-        Ok(Box::new(FileRestoreAction(parameters.clone())))
-    }
-    pub fn digest(parameters: &parameters::FileDigestParams) -> Result<Box<dyn HostAction>, Fault> {
-        Ok(Box::new(digest::FileDigestAction::new(parameters)?))
+}
+
+impl BindAction for params::FileDigestParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        Ok(Box::new(digest::FileDigestAction::new(self)?))
     }
 }
 

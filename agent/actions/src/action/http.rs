@@ -13,7 +13,7 @@ use baton_model::{
 use http::Method;
 use serde_json::Value;
 
-use super::{ActionContext, ActionFailure, ActionSuccess, HostAction};
+use super::{ActionContext, ActionFailure, ActionSuccess, BindAction, HostAction};
 
 pub mod exchange;
 pub mod response;
@@ -33,46 +33,48 @@ struct HttpRequestAction {
     unless_data: Mutex<Value>,
 }
 
-/// Validates the parameters and creates the action.
-pub fn bind(params: &HttpRequestParams) -> Result<Box<dyn HostAction>, Fault> {
-    reject_invalid("BTN-0572", params.find_invalid_params())?;
-    let request = HttpExchange {
-        method: match params.method {
-            HttpMethod::Get => Method::GET,
-            HttpMethod::Post => Method::POST,
-            HttpMethod::Put => Method::PUT,
-            HttpMethod::Patch => Method::PATCH,
-            HttpMethod::Delete => Method::DELETE,
-        },
-        url: params.url.clone(),
-        target: ParsedHttpUrl::parse(&params.url)?,
-        headers: params.headers.clone(),
-        body: params.body.clone(),
-        ca_file: params.ca_file.clone(),
-        verify: true,
-    };
-    let mut unless = None;
-    if let Some(check) = &params.unless {
-        let target = ParsedHttpUrl::parse(&check.url)?;
-        // The headers usually hold credentials, which are meant for one server.
-        let headers = if target.has_same_origin(&request.target) { params.headers.clone() } else { HttpHeaders::new() };
-        let get = HttpExchange {
-            method: Method::GET,
-            url: check.url.clone(),
-            target,
-            headers,
-            body: None,
-            ..request.clone()
+impl BindAction for HttpRequestParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        reject_invalid("BTN-0572", self.find_invalid_params())?;
+        let request = HttpExchange {
+            method: match self.method {
+                HttpMethod::Get => Method::GET,
+                HttpMethod::Post => Method::POST,
+                HttpMethod::Put => Method::PUT,
+                HttpMethod::Patch => Method::PATCH,
+                HttpMethod::Delete => Method::DELETE,
+            },
+            url: self.url.clone(),
+            target: ParsedHttpUrl::parse(&self.url)?,
+            headers: self.headers.clone(),
+            body: self.body.clone(),
+            ca_file: self.ca_file.clone(),
+            verify: true,
         };
-        unless = Some((get, HttpResponseExpectation::parse("unless of http.request", check.expect.as_deref())?));
+        let mut unless = None;
+        if let Some(check) = &self.unless {
+            let target = ParsedHttpUrl::parse(&check.url)?;
+            // The headers usually hold credentials, which are meant for one server.
+            let headers =
+                if target.has_same_origin(&request.target) { self.headers.clone() } else { HttpHeaders::new() };
+            let get = HttpExchange {
+                method: Method::GET,
+                url: check.url.clone(),
+                target,
+                headers,
+                body: None,
+                ..request.clone()
+            };
+            unless = Some((get, HttpResponseExpectation::parse("unless of http.request", check.expect.as_deref())?));
+        }
+        Ok(Box::new(HttpRequestAction {
+            request,
+            expect: HttpResponseExpectation::parse("expect of http.request", self.expect.as_deref())?,
+            unless,
+            is_repeatable: self.repeatable,
+            unless_data: Mutex::default(),
+        }))
     }
-    Ok(Box::new(HttpRequestAction {
-        request,
-        expect: HttpResponseExpectation::parse("expect of http.request", params.expect.as_deref())?,
-        unless,
-        is_repeatable: params.repeatable,
-        unless_data: Mutex::default(),
-    }))
 }
 
 /// Converts the result of a check that `baton check` also runs into an error with this code.

@@ -14,7 +14,7 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use super::{ActionContext, ActionFailure, ActionSuccess, HostAction, exec::check_argv};
+use super::{ActionContext, ActionFailure, ActionSuccess, BindAction, HostAction, exec::check_argv};
 use crate::{
     host::program::{OutputCaptureMode, ProgramSpec},
     secrets::passwords,
@@ -34,47 +34,49 @@ const LINE_CHARS_MAX: usize = 2000;
 /// Maximum size of the result of `get`. Together with the script's messages, it fits into the captured output.
 const CHECK_RESULT_BYTES_MAX: usize = 900 * 1024;
 
-/// Validates the parameters and creates the action.
-pub fn bind(parameters: &ExecPowershellParams) -> Result<Box<dyn HostAction>, Fault> {
-    check_argv("exec.powershell", std::slice::from_ref(&parameters.shell))?;
-    let invalid = |message: String, remedy: &str| Fault::new("BTN-0551", message, remedy);
-    script::check_modules(&parameters.modules)
-        .map_err(|reason| invalid(reason, "Write the name of an installed module, not a path."))?;
-    for cmdlet in [Some(&parameters.run), parameters.get.as_ref()].into_iter().flatten() {
-        script::check_cmdlet(cmdlet).map_err(|reason| invalid(reason, "Correct the runbook."))?;
-    }
-    let get = match (&parameters.get, &parameters.expect) {
-        (Some(get), Some(expect)) => {
-            if !["Get-", "Test-"].iter().any(|verb| get.cmdlet.starts_with(verb)) {
-                let message = format!("in exec.powershell, get must use a read-only cmdlet, but uses {}", get.cmdlet);
-                return Err(invalid(message, "Use a cmdlet that begins with Get- or Test-."));
+impl BindAction for ExecPowershellParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        check_argv("exec.powershell", std::slice::from_ref(&self.shell))?;
+        let invalid = |message: String, remedy: &str| Fault::new("BTN-0551", message, remedy);
+        script::check_modules(&self.modules)
+            .map_err(|reason| invalid(reason, "Write the name of an installed module, not a path."))?;
+        for cmdlet in [Some(&self.run), self.get.as_ref()].into_iter().flatten() {
+            script::check_cmdlet(cmdlet).map_err(|reason| invalid(reason, "Correct the runbook."))?;
+        }
+        let get = match (&self.get, &self.expect) {
+            (Some(get), Some(expect)) => {
+                if !["Get-", "Test-"].iter().any(|verb| get.cmdlet.starts_with(verb)) {
+                    let message =
+                        format!("in exec.powershell, get must use a read-only cmdlet, but uses {}", get.cmdlet);
+                    return Err(invalid(message, "Use a cmdlet that begins with Get- or Test-."));
+                }
+                let expect = Expression::parse(expect)
+                    .map_err(|error| invalid(error.to_string(), "Correct the expect expression."))?;
+                Some(CmdletCheck { cmdlet: get.clone(), expect })
             }
-            let expect = Expression::parse(expect)
-                .map_err(|error| invalid(error.to_string(), "Correct the expect expression."))?;
-            Some(CmdletCheck { cmdlet: get.clone(), expect })
-        }
-        (None, None) => None,
-        (Some(_), None) => {
-            return Err(invalid(
-                "in exec.powershell, get is set without expect".to_owned(),
-                "Add expect with the required result.",
-            ));
-        }
-        (None, Some(_)) => {
-            return Err(invalid(
-                "in exec.powershell, expect is set without get".to_owned(),
-                "Add get with the cmdlet to query.",
-            ));
-        }
-    };
-    let is_check_only = get.as_ref().is_some_and(|query| query.cmdlet == parameters.run);
-    Ok(Box::new(PowershellAction {
-        shell: Shell { program: parameters.shell.clone(), modules: parameters.modules.clone() },
-        cmdlet: parameters.run.clone(),
-        get,
-        is_check_only,
-        repeatable: parameters.repeatable,
-    }))
+            (None, None) => None,
+            (Some(_), None) => {
+                return Err(invalid(
+                    "in exec.powershell, get is set without expect".to_owned(),
+                    "Add expect with the required result.",
+                ));
+            }
+            (None, Some(_)) => {
+                return Err(invalid(
+                    "in exec.powershell, expect is set without get".to_owned(),
+                    "Add get with the cmdlet to query.",
+                ));
+            }
+        };
+        let is_check_only = self.is_check_only();
+        Ok(Box::new(PowershellAction {
+            shell: Shell { program: self.shell.clone(), modules: self.modules.clone() },
+            cmdlet: self.run.clone(),
+            get,
+            is_check_only,
+            repeatable: self.repeatable,
+        }))
+    }
 }
 
 /// The PowerShell program, and the modules that it imports before each call.
@@ -192,10 +194,6 @@ impl HostAction for PowershellAction {
 
     fn repeatable_without_check(&self) -> bool {
         self.repeatable
-    }
-
-    fn is_read_only(&self) -> bool {
-        self.is_check_only
     }
 }
 

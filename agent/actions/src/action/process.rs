@@ -500,14 +500,6 @@ impl HostAction for ProcessRunningParams {
             }
         }
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
-    }
 }
 
 #[cfg(test)]

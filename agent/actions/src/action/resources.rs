@@ -135,14 +135,6 @@ impl HostAction for HostResourcesParams {
         Err(Fault::new("BTN-0580", format!("the host has insufficient resources: {}.", shortages.join("; ")), remedy)
             .into())
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
-    }
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::process::AMBIGUOUS_PROCESS_REMEDY;
 use super::wait::{http, probe};
-use super::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff};
+use super::{ActionContext, ActionFailure, ActionSuccess, BindAction, HostAction, PollBackoff};
 use crate::host::{
     paths,
     services::{self, ManagedServiceState, ServiceManager, ServiceStartOutcome},
@@ -48,24 +48,33 @@ struct ServiceAction {
     is_check_only: bool,
 }
 
-/// Constructors for the `service.*` actions. Each one validates its parameters first.
-pub mod bind {
-    use super::*;
+impl BindAction for ServiceStartParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        validate_and_build(&self.name, &self.manager, self.ready.as_ref(), DesiredServiceState::Running, false)
+    }
+}
 
-    pub fn start(p: &ServiceStartParams) -> Result<Box<dyn HostAction>, Fault> {
-        validate_and_build(&p.name, &p.manager, p.ready.as_ref(), DesiredServiceState::Running, false)
+impl BindAction for ServiceStopParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        validate_and_build(&self.name, &self.manager, None, DesiredServiceState::Stopped, false)
     }
-    pub fn stop(p: &ServiceStopParams) -> Result<Box<dyn HostAction>, Fault> {
-        validate_and_build(&p.name, &p.manager, None, DesiredServiceState::Stopped, false)
+}
+
+impl BindAction for ServiceRestartParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        validate_and_build(&self.name, &self.manager, self.ready.as_ref(), DesiredServiceState::Restarted, false)
     }
-    pub fn restart(p: &ServiceRestartParams) -> Result<Box<dyn HostAction>, Fault> {
-        validate_and_build(&p.name, &p.manager, p.ready.as_ref(), DesiredServiceState::Restarted, false)
+}
+
+impl BindAction for ServiceRunningParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        validate_and_build(&self.name, &self.manager, self.ready.as_ref(), DesiredServiceState::Running, true)
     }
-    pub fn running(p: &ServiceRunningParams) -> Result<Box<dyn HostAction>, Fault> {
-        validate_and_build(&p.name, &p.manager, p.ready.as_ref(), DesiredServiceState::Running, true)
-    }
-    pub fn stopped(p: &ServiceStoppedParams) -> Result<Box<dyn HostAction>, Fault> {
-        validate_and_build(&p.name, &p.manager, None, DesiredServiceState::Stopped, true)
+}
+
+impl BindAction for ServiceStoppedParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        validate_and_build(&self.name, &self.manager, None, DesiredServiceState::Stopped, true)
     }
 }
 
@@ -543,10 +552,6 @@ impl HostAction for ServiceAction {
     /// A repeated start or stop has no effect on a service that is already in that state.
     fn repeatable_without_check(&self) -> bool {
         self.repeatable()
-    }
-
-    fn is_read_only(&self) -> bool {
-        self.is_check_only
     }
 }
 

@@ -96,12 +96,6 @@ impl HostAction for SlonyStateParams {
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         Ok(read_state(self, context).await?)
     }
-    fn repeatable(&self) -> bool {
-        true
-    }
-    fn is_read_only(&self) -> bool {
-        true
-    }
 }
 
 async fn read_state(params: &SlonyStateParams, context: &ActionContext) -> Result<ActionSuccess, Fault> {
@@ -158,12 +152,6 @@ impl HostAction for SlonyOriginParams {
     }
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         Ok(verify_origin(self, context).await??)
-    }
-    fn repeatable(&self) -> bool {
-        true
-    }
-    fn is_read_only(&self) -> bool {
-        true
     }
 }
 
@@ -257,12 +245,6 @@ impl HostAction for SlonyCaughtUpParams {
             pair.check_coverage().await?;
         }
         Ok(ActionSuccess::unchanged(join_summaries(&parts), Value::Null))
-    }
-    fn repeatable(&self) -> bool {
-        true
-    }
-    fn is_read_only(&self) -> bool {
-        true
     }
 }
 

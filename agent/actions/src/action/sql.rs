@@ -30,60 +30,12 @@ use server::SqlSession;
 /// Maximum interval between attempts of a query with `wait`.
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
-/// Constructors for the `sql.exec` and `sql.query` actions. They reject a statement that forces a SQL Server
-/// availability group failover. Only `mssql.ag.force_failover` may do that, after an operator has accepted the data
-/// loss.
-pub mod bind {
-    use baton_model::{
-        action::sql::{SqlExecParams, SqlQueryParams},
-        outcome::Fault,
-    };
-
-    use crate::action::HostAction;
-
-    pub fn exec(params: &SqlExecParams) -> Result<Box<dyn HostAction>, Fault> {
-        params
-            .statements
-            .iter()
-            .chain(&params.unless)
-            .try_for_each(|statement| reject_forced_failover(&statement.sql))?;
-        Ok(Box::new(params.clone()))
+fn reject_forced_failover(sql: &str) -> Result<(), Fault> {
+    if !sql.to_ascii_uppercase().contains("FORCE_FAILOVER_ALLOW_DATA_LOSS") {
+        return Ok(());
     }
-
-    pub fn query(params: &SqlQueryParams) -> Result<Box<dyn HostAction>, Fault> {
-        reject_forced_failover(&params.sql)?;
-        Ok(Box::new(params.clone()))
-    }
-
-    fn reject_forced_failover(sql: &str) -> Result<(), Fault> {
-        if !sql.to_ascii_uppercase().contains("FORCE_FAILOVER_ALLOW_DATA_LOSS") {
-            return Ok(());
-        }
-        let message = "FORCE_FAILOVER_ALLOW_DATA_LOSS is not allowed in an SQL step";
-        Err(Fault::new("BTN-0615", message, "Use mssql.ag.force_failover in a forced runbook."))
-    }
-
-    #[cfg(test)]
-    mod tests {
-        use serde_json::json;
-
-        use super::*;
-
-        #[test]
-        fn sql_exec_rejects_forced_availability_group_failover() {
-            let exec = |sql: &str| -> SqlExecParams {
-                let connection = json!({ "host": "a", "database": "master", "user": "u", "kind": "sqlserver" });
-                serde_json::from_value(json!({ "connection": connection, "statements": [{ "sql": sql }] })).unwrap()
-            };
-            let forced = bind_code(exec("alter availability group [a] Force_Failover_Allow_Data_Loss"));
-            assert_eq!(forced.as_deref(), Some("BTN-0615"));
-            assert_eq!(bind_code(exec("alter availability group [a] failover")), None);
-        }
-
-        fn bind_code(params: SqlExecParams) -> Option<String> {
-            super::exec(&params).err().map(|fault| fault.code)
-        }
-    }
+    let message = "FORCE_FAILOVER_ALLOW_DATA_LOSS is not allowed in an SQL step";
+    Err(Fault::new("BTN-0615", message, "Use mssql.ag.force_failover in a forced runbook."))
 }
 
 /// Rejects login and instance settings that contradict each other.
@@ -106,6 +58,10 @@ fn is_transaction_control(sql: &str) -> bool {
 
 #[async_trait]
 impl HostAction for SqlExecParams {
+    fn validate(&self) -> Result<(), Fault> {
+        self.statements.iter().chain(&self.unless).try_for_each(|statement| reject_forced_failover(&statement.sql))
+    }
+
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let Some(unless) = &self.unless else {
             return Ok(DryRunObservation::CannotTell {
@@ -245,6 +201,10 @@ fn rows_match(expectation: Option<&Expression>, rows: &[Value]) -> Result<bool, 
 
 #[async_trait]
 impl HostAction for SqlQueryParams {
+    fn validate(&self) -> Result<(), Fault> {
+        reject_forced_failover(&self.sql)
+    }
+
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         read_only::reject_irreversible(self.connection.kind, &self.sql)?;
         let expectation = expectation(self)?;
@@ -309,14 +269,6 @@ impl HostAction for SqlQueryParams {
                 .into());
             }
         }
-    }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
     }
 }
 

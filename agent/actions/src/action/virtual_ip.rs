@@ -8,17 +8,19 @@ use baton_model::{
     outcome::{DryRunObservation, Fault},
 };
 
-use super::{ActionContext, ActionFailure, ActionSuccess, HostAction};
+use super::{ActionContext, ActionFailure, ActionSuccess, BindAction, HostAction};
 use crate::host::network::{self, InterfaceAddress, MacAddress, NetworkInterface, run_network_call};
 
 mod placement;
 
-pub(super) fn bind(params: &VirtualIpParams) -> Result<Box<dyn HostAction>, Fault> {
-    let address = parse_address(&params.address)?;
-    Ok(match params.absent {
-        true => Box::new(RemoveVirtualIp { ip: address.ip }),
-        false => Box::new(AssignVirtualIp { address, interface: params.interface.clone() }),
-    })
+impl BindAction for VirtualIpParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        let address = parse_address(&self.address)?;
+        Ok(match self.absent {
+            true => Box::new(RemoveVirtualIp { ip: address.ip }),
+            false => Box::new(AssignVirtualIp { address, interface: self.interface.clone() }),
+        })
+    }
 }
 
 pub(crate) fn parse_address(text: &str) -> Result<CidrAddress, Fault> {
@@ -125,10 +127,6 @@ impl HostAction for AssignVirtualIp {
         Ok(ActionSuccess { changed: Some(!state.is_assigned()), ..ActionSuccess::new(summary) })
     }
 
-    fn repeatable(&self) -> bool {
-        true
-    }
-
     /// The neighbors may still have another machine's MAC address, and this host cannot see their caches.
     fn acts_when_in_place(&self) -> bool {
         true
@@ -170,10 +168,6 @@ impl HostAction for RemoveVirtualIp {
             None => format!("{} is not assigned to this host", self.ip),
         };
         Ok(ActionSuccess { changed: Some(!found.is_empty()), ..ActionSuccess::new(summary) })
-    }
-
-    fn repeatable(&self) -> bool {
-        true
     }
 
     fn repeatable_without_check(&self) -> bool {

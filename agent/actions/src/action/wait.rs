@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use baton_model::action::wait::{
-    ReadinessProbe, TcpProbe, WaitHttpParams, WaitPauseParams, WaitTcpParams, WaitUntilParams,
+    ReadinessProbe, TcpProbe, WaitHttpParams, WaitTcpParams, WaitUntilParams,
 };
 use baton_model::outcome::{DryRunObservation, Fault};
 use baton_model::time::TimeSpan;
 use serde_json::Value;
 
 use super::exec::check::{CheckCommandOutcome, ExecCheckAction};
-use super::{ActionContext, ActionFailure, ActionSuccess, HostAction};
+use super::{ActionContext, ActionFailure, ActionSuccess, BindAction, HostAction};
 
 pub mod http;
 pub mod log;
@@ -26,34 +26,34 @@ use response::HttpResponseCheck;
 /// Minimum poll interval, even if the runbook sets a shorter one.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
-/// Constructors for the `wait.*` actions. Each one validates its parameters first.
-pub mod bind {
-    use super::*;
-
-    pub fn tcp(parameters: &WaitTcpParams) -> Result<Box<dyn HostAction>, Fault> {
-        let target = TcpProbe { host: parameters.host.clone(), port: parameters.port };
-        let wait_for = if parameters.closed { ExpectedProbeResult::Closed } else { ExpectedProbeResult::Success };
+impl BindAction for WaitTcpParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        let target = TcpProbe { host: self.host.clone(), port: self.port };
+        let wait_for = if self.closed { ExpectedProbeResult::Closed } else { ExpectedProbeResult::Success };
         Ok(Box::new(WaitAction {
             condition: WaitCondition::Probe(ReadinessProbe::Tcp(target), wait_for),
-            every: parameters.every,
+            every: self.every,
         }))
     }
-    pub fn http(parameters: &WaitHttpParams) -> Result<Box<dyn HostAction>, Fault> {
-        let probe = parameters.probe();
-        super::http::check(&probe)?;
-        let condition = if parameters.headers.is_empty() && parameters.expect.is_none() {
+}
+
+impl BindAction for WaitHttpParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        let probe = self.probe();
+        http::check(&probe)?;
+        let condition = if self.headers.is_empty() && self.expect.is_none() {
             WaitCondition::Probe(ReadinessProbe::Http(probe), ExpectedProbeResult::Success)
         } else {
-            WaitCondition::Response(Box::new(HttpResponseCheck::new(parameters)?))
+            WaitCondition::Response(Box::new(HttpResponseCheck::new(self)?))
         };
-        Ok(Box::new(WaitAction { condition, every: parameters.every }))
+        Ok(Box::new(WaitAction { condition, every: self.every }))
     }
-    pub fn until(parameters: &WaitUntilParams) -> Result<Box<dyn HostAction>, Fault> {
-        let program = ExecCheckAction::new("wait.until", parameters.check())?;
-        Ok(Box::new(WaitAction { condition: WaitCondition::Program(Box::new(program)), every: parameters.every }))
-    }
-    pub fn pause(parameters: &WaitPauseParams) -> Result<Box<dyn HostAction>, Fault> {
-        Ok(Box::new(parameters.clone()))
+}
+
+impl BindAction for WaitUntilParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        let program = ExecCheckAction::new("wait.until", self.check())?;
+        Ok(Box::new(WaitAction { condition: WaitCondition::Program(Box::new(program)), every: self.every }))
     }
 }
 
@@ -151,14 +151,6 @@ impl HostAction for WaitAction {
             format!("timed out after {waited} waiting for {}; last result: {last}.", self.condition.description()),
             "Find out why the condition is not met and retry the step, or increase the step's timeout.",
         )))
-    }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
     }
 }
 

@@ -44,7 +44,6 @@ async fn set_up() -> LogShippingFixture {
 async fn log_shipping_setup_is_idempotent() {
     let fixture = set_up().await;
     let state = fixture.action("mssql.log_shipping.state", SECONDARY, json!({}));
-    assert!(state.is_read_only());
     let data = fixture.act(&*state).await.expect("read").data;
     assert_eq!(data["copy"]["state"], "RESTORING");
     assert_eq!(data["shipping"]["primary_server"], PRIMARY);

@@ -33,7 +33,7 @@ fn shipped_self_test_checklists_contain_only_read_only_actions() {
                     let params = site.params(params, scope).unwrap_or_else(|error| panic!("{about}: {error}"));
                     let action = site.action(name, params).unwrap_or_else(|fault| panic!("{about}: {fault}"));
                     match action::bind(&action) {
-                        Ok(perform) => assert!(is_read_only(&action, perform.as_ref()), "{about}"),
+                        Ok(_) => assert!(is_read_only(&action), "{about}"),
                         // Only a PowerShell action may be rejected as invalid here, because the path of
                         // `powershell.exe` is valid only on Windows.
                         Err(fault) => assert_eq!((name.as_str(), fault.code.as_str()), ("exec.powershell", "BTN-0531")),
@@ -64,11 +64,7 @@ fn self_test_allows_only_read_only_powershell_cmdlets() {
     for (verb, read_only) in [("Get-CsPool", true), ("Test-CsPool", true), ("Set-CsPool", false)] {
         let params = serde_json::json!({ "shell": "/opt/pwsh", "run": { "cmdlet": verb } });
         let action = Action::parse("exec.powershell", &params).expect("parameters");
-        assert_eq!(
-            is_read_only(&action, action::bind(&action).expect("valid parameters").as_ref()),
-            read_only,
-            "{verb}"
-        );
+        assert_eq!(is_read_only(&action), read_only, "{verb}");
     }
 }
 

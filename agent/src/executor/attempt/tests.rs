@@ -36,10 +36,6 @@ impl HostAction for MockStoppingService {
         self.is_down.store(true, Ordering::Relaxed);
         Ok(ActionSuccess { changed: Some(false), ..ActionSuccess::new("it is down") })
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 /// Runs one task attempt and returns its outcome. The mock executor accepts or refuses the attempt's request to start,

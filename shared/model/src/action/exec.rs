@@ -301,6 +301,13 @@ pub struct ExecPowershellParams {
     pub repeatable: bool,
 }
 
+impl ExecPowershellParams {
+    /// Whether the step only checks the state, because it runs the cmdlet that observes it.
+    pub fn is_check_only(&self) -> bool {
+        self.get.as_ref() == Some(&self.run)
+    }
+}
+
 spec! {
     ExecPowershellParams = "exec.powershell", Mutating, level: 1, timeout: 600, [RunsOnce],
         expect: Some(ExpectVariables { names: &["result"], examples: "result.State == 'Online'" }),

@@ -250,4 +250,14 @@ mod tests {
             assert_eq!(action.find_invalid_params(), None, "{name} {params}");
         }
     }
+
+    #[test]
+    fn cmdlet_that_observes_itself_is_a_check() {
+        let is_check = |run: &str| {
+            let params =
+                json!({ "shell": "/x", "run": { "cmdlet": run }, "get": { "cmdlet": "Get-X" }, "expect": "result" });
+            Action::parse("exec.powershell", &params).expect("an action").is_check()
+        };
+        assert_eq!(["Get-X", "Set-X"].map(is_check), [true, false]);
+    }
 }

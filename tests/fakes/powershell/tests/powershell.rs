@@ -353,7 +353,6 @@ async fn read_only_cmdlet_step_fails_when_result_is_unexpected() {
         fixture.action(parameters)
     };
     let action = check("Normal");
-    assert!(action.is_read_only());
     let effect = fixture.act(&*action).await.expect("as expected");
     assert_eq!((effect.changed, &effect.data["PoolState"]), (Some(false), &json!("Normal")));
     assert_eq!(fixture.calls().len(), 1, "the cmdlet is called once");

@@ -81,10 +81,11 @@ impl<'a> AgentActions<'a> {
     /// Runs the action. If it changes anything, its own check must then find the desired state, because the agent relies
     /// on that check after a crash.
     async fn perform(&self, name: &str, params: &Value) -> Result<ActionSuccess> {
-        let action = bind(&Action::parse(name, params).map_err(|error| anyhow!("{error}"))?)?;
+        let parsed = Action::parse(name, params).map_err(|error| anyhow!("{error}"))?;
+        let action = bind(&parsed)?;
         let result = action.act(&self.context()?).await;
         let result = match result {
-            Ok(success) if action.is_read_only() => return Ok(success),
+            Ok(success) if parsed.is_check() => return Ok(success),
             Ok(success) => Ok(success),
             Err(ActionFailure::Failed(fault)) => return Err(fault.into()),
             Err(ActionFailure::UnknownOutcome(fault)) => Err(fault),

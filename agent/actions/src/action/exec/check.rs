@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{check_argv, expectation::ProgramOutputExpectation};
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
+    action::{ActionContext, ActionFailure, ActionSuccess, BindAction, HostAction},
     host::program::{OutputCaptureMode, ProgramError, ProgramOutput, ProgramSpec, line},
 };
 
@@ -122,9 +122,10 @@ fn truncate_to_json_size(text: &str, bytes_max: usize) -> &str {
     &text[..end.unwrap_or(text.len())]
 }
 
-/// Validates the parameters and creates the action.
-pub fn bind(check: &ExecCheckParams) -> Result<Box<dyn HostAction>, Fault> {
-    Ok(Box::new(ExecCheckAction::new("exec.check", check.clone())?))
+impl BindAction for ExecCheckParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        Ok(Box::new(ExecCheckAction::new("exec.check", self.clone())?))
+    }
 }
 
 #[async_trait]
@@ -151,14 +152,6 @@ impl HostAction for ExecCheckAction {
             }
             CheckCommandOutcome::NotRun(fault) => Err(fault.into()),
         }
-    }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
     }
 }
 

@@ -133,14 +133,6 @@ impl HostAction for FileDigestAction {
         }
         Ok(ActionSuccess::unchanged(format_digests(&files), json!({ "files": files })))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
-    }
 }
 
 #[cfg(test)]

@@ -54,10 +54,6 @@ impl HostAction for FileBackupAction {
         });
         Ok(effect.await?)
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 pub struct FileRestoreAction(pub RestoreParameters);
@@ -79,10 +75,6 @@ impl HostAction for FileRestoreAction {
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let requested_path = self.0.path.clone();
         Ok(run_file_operation(context, move |worker| restore(&worker.allowed_path(&requested_path)?, worker)).await?)
-    }
-
-    fn repeatable(&self) -> bool {
-        true
     }
 }
 

@@ -19,16 +19,17 @@ use super::{
     sessions::KilledSessions,
 };
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
+    action::{ActionContext, ActionFailure, ActionSuccess, BindAction, HostAction},
     host::sqlserver::text::{literal, name},
 };
 
 /// Maximum length of a backup name. SQL Server stores the name as `nvarchar(128)`.
 const NAME_MAX: usize = 128;
 
-/// Creates the action from its parameters.
-pub fn bind(backup: &MssqlBackupParams) -> Result<Box<dyn HostAction>, Fault> {
-    Ok(Box::new(SqlServerBackupAction(backup.clone())))
+impl BindAction for MssqlBackupParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        Ok(Box::new(SqlServerBackupAction(self.clone())))
+    }
 }
 
 struct SqlServerBackupAction(MssqlBackupParams);

@@ -77,10 +77,6 @@ impl HostAction for AgResumeParams {
         let state = read_group_state(self, context).await?;
         Ok(json!({ "replica": target_replica(&state)?.name, "resumed": {} }))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 #[async_trait]
@@ -112,10 +108,6 @@ impl HostAction for AgSuspendParams {
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
         let state = read_group_state(self, context).await?;
         Ok(json!({ "replica": target_replica(&state)?.name, "suspended": [] }))
-    }
-
-    fn repeatable(&self) -> bool {
-        true
     }
 }
 

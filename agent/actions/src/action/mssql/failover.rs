@@ -122,10 +122,6 @@ impl HostAction for AgFailoverParams {
         Ok(failover_effect(&state, String::new(), None).data)
     }
 
-    fn repeatable(&self) -> bool {
-        true
-    }
-
     /// Rerunning is always safe, because the action first reads all replicas and does not resend a failover that is
     /// complete or in progress.
     fn repeatable_without_check(&self) -> bool {

@@ -140,10 +140,6 @@ impl HostAction for AgForceFailoverParams {
         Ok(forced_failover_effect(&state, String::new(), Value::Null, None).data)
     }
 
-    fn repeatable(&self) -> bool {
-        true
-    }
-
     /// Rerunning is always safe, because the action first reads all replicas and does not send a failover that is
     /// complete, in progress or no longer allowed.
     fn repeatable_without_check(&self) -> bool {

@@ -36,8 +36,4 @@ impl HostAction for KillConnectionsParams {
         let summary = format!("{}: killed {} sessions: {}", self.database, killed.count(), killed.describe());
         Ok(ActionSuccess::changed_if(killed.count() > 0, summary, json!({ "ended": killed.json_summary() })))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }

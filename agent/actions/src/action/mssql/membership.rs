@@ -41,10 +41,6 @@ impl HostAction for AgAddParams {
         let check = |state: &AvailabilityGroupState| check_added(state, &self.database);
         send_until_applied(&mut sessions, check, AvailabilityGroupSessions::primary_target, &sql, context).await
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 #[async_trait]
@@ -60,10 +56,6 @@ impl HostAction for AgJoinParams {
         send_until_applied(&mut sessions, check, |sessions, _| Some(sessions.action_target().clone()), &sql, context)
             .await
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 #[async_trait]
@@ -78,10 +70,6 @@ impl HostAction for AgLeaveParams {
         let check = |state: &AvailabilityGroupState| check_left(state, &self.database);
         send_until_applied(&mut sessions, check, |sessions, _| Some(sessions.action_target().clone()), &sql, context)
             .await
-    }
-
-    fn repeatable(&self) -> bool {
-        true
     }
 }
 

@@ -22,23 +22,24 @@ use super::{
     restoring,
     sessions::KilledSessions,
 };
-use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, BindAction, HostAction};
 
-/// Validates the parameters and creates the action.
-pub fn bind(restore: &MssqlRestoreParams) -> Result<Box<dyn HostAction>, Fault> {
-    if restore.paths.is_empty() {
-        return Err(Fault::new(
-            "BTN-0498",
-            "invalid parameters for mssql.restore: \"paths\" is empty",
-            "List the backup files in \"paths\".",
-        ));
-    }
-    if restore.leave_out_unproven && restore.then == RestoreRecoveryMode::Recovery {
-        let message = "mssql.restore: \"leave_out_unproven\" cannot be combined with \"then: recovery\", because the \
+impl BindAction for MssqlRestoreParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        if self.paths.is_empty() {
+            return Err(Fault::new(
+                "BTN-0498",
+                "invalid parameters for mssql.restore: \"paths\" is empty",
+                "List the backup files in \"paths\".",
+            ));
+        }
+        if self.leave_out_unproven && self.then == RestoreRecoveryMode::Recovery {
+            let message = "mssql.restore: \"leave_out_unproven\" cannot be combined with \"then: recovery\", because the \
          database could come online with data missing and no error";
-        return Err(Fault::new("BTN-0498", message, "Use \"leave_out_unproven\" only with \"then: norecovery\"."));
+            return Err(Fault::new("BTN-0498", message, "Use \"leave_out_unproven\" only with \"then: norecovery\"."));
+        }
+        Ok(Box::new(SqlServerRestoreAction(self.clone())))
     }
-    Ok(Box::new(SqlServerRestoreAction(restore.clone())))
 }
 
 struct SqlServerRestoreAction(MssqlRestoreParams);

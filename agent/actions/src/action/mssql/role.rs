@@ -3,7 +3,7 @@
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::{AgReplicaRole as DesiredRole, AgRoleParams},
+    action::mssql::{AG_ROLE_VARIABLES, AgReplicaRole as DesiredRole, AgRoleParams},
     outcome::{DATA_BYTES_MAX, DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
@@ -46,14 +46,6 @@ impl HostAction for AgRoleParams {
                 return Err(Fault::new(&unmet.code, message, unmet.remedy).into());
             }
         }
-    }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
     }
 }
 
@@ -99,7 +91,7 @@ fn check_conditions(params: &AgRoleParams, state: &AvailabilityGroupState) -> Re
     let Some(expect) = &params.expect else { return Ok(None) };
     let data = report(state);
     let part = |name: &str| (name.to_owned(), data.get(name).cloned().unwrap_or(Value::Null));
-    let scope = ["primary", "cluster_type", "replicas", "paused"].map(part).into_iter().collect();
+    let scope = AG_ROLE_VARIABLES.map(part).into_iter().collect();
     match evaluate_expect(expect, &scope)? {
         true => Ok(None),
         false => {

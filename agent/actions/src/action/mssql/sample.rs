@@ -37,14 +37,6 @@ impl HostAction for AgSampleParams {
         let (summary, data) = take_sample(self, context).await?;
         Ok(ActionSuccess::unchanged(summary, data))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
-    }
 }
 
 async fn take_sample(params: &AgSampleParams, context: &ActionContext) -> Result<(String, Value), Fault> {

@@ -109,10 +109,6 @@ impl HostAction for AgSetModeParams {
         let primary = state.primary().map(|one| &one.name);
         Ok(json!({ "replica": replica_name(self, &state), "primary": primary, "set": [] }))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 fn record_sent(sent: &mut Vec<String>, step: &str) {

@@ -73,14 +73,6 @@ impl HostAction for AgSynchronizedParams {
             }
         }
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
-    }
 }
 
 fn is_strict(params: &AgSynchronizedParams) -> bool {

@@ -419,10 +419,6 @@ impl HostAction for PgFollowParams {
         }
         Ok(json!({ "how": "as it is", "why": "" }))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 #[cfg(test)]

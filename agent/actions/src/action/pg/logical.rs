@@ -41,14 +41,6 @@ impl HostAction for PgLogicalStateParams {
         let status = read_status(self, context).await?;
         Ok(ActionSuccess::unchanged(summarize(&status), json!({ STATUS_KEY: status })))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
-    }
 }
 
 async fn read_status(params: &PgLogicalStateParams, context: &ActionContext) -> Result<ReplicationStatus, Fault> {

@@ -198,10 +198,6 @@ impl HostAction for PgPromoteParams {
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
         read_promotion_result(&self.server, context).await
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 #[async_trait]
@@ -224,10 +220,6 @@ impl HostAction for PgForcePromoteParams {
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
         read_promotion_result(&self.server, context).await
-    }
-
-    fn repeatable(&self) -> bool {
-        true
     }
 }
 

@@ -211,14 +211,6 @@ impl HostAction for PgReadyParams {
         let summary = format!("the standby is ready to take over at {}", found.replication.replayed);
         Ok(ActionSuccess::unchanged(summary, json!({ "wal": found.replication.replayed.0 })))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
-    }
 }
 
 #[cfg(test)]

@@ -136,10 +136,6 @@ impl HostAction for PgStopParams {
         Ok(build_stop_result(&server, &status, self.read_log, context).await)
     }
 
-    fn repeatable(&self) -> bool {
-        true
-    }
-
     fn repeatable_without_check(&self) -> bool {
         true
     }
@@ -346,10 +342,6 @@ impl HostAction for PgStartParams {
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
         let (server, status) = find_and_inspect(&self.server, context).await?;
         build_start_result(&server, &status, context).await
-    }
-
-    fn repeatable(&self) -> bool {
-        true
     }
 
     fn repeatable_without_check(&self) -> bool {

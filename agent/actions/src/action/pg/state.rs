@@ -173,12 +173,4 @@ impl HostAction for PgStateParams {
         let remedy = "Bring the server into the expected state or correct the step's \"expect\" expression, then retry the step.";
         Err(Fault::new("BTN-0834", summary, remedy).into())
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
-    }
 }

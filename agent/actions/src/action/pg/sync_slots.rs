@@ -75,10 +75,6 @@ impl HostAction for PgSyncSlotsParams {
         }
     }
 
-    fn repeatable(&self) -> bool {
-        true
-    }
-
     fn repeatable_without_check(&self) -> bool {
         true
     }

@@ -217,10 +217,6 @@ impl HostAction for PgSynchronousParams {
         wait_until_synchronous(&self.standbys, &primary.session, context).await?;
         Ok(build_proof(&primary, &self.standbys))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 #[cfg(test)]

@@ -9,16 +9,17 @@ use baton_model::{
 
 use super::{DesiredServiceState, MIN_UPTIME, ServiceAction, validate};
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
+    action::{ActionContext, ActionFailure, ActionSuccess, BindAction, HostAction},
     host::services::{CANNOT_RELOAD, ManagedServiceState, RELOAD_FAILED, ServiceManager},
 };
 
 struct ServiceReloadAction(ServiceAction);
 
-/// Validates the parameters and creates the action.
-pub fn bind(params: &ServiceReloadParams) -> Result<Box<dyn HostAction>, Fault> {
-    let service = validate(&params.name, &params.manager, params.ready.as_ref(), DesiredServiceState::Running, false)?;
-    Ok(Box::new(ServiceReloadAction(service)))
+impl BindAction for ServiceReloadParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        let service = validate(&self.name, &self.manager, self.ready.as_ref(), DesiredServiceState::Running, false)?;
+        Ok(Box::new(ServiceReloadAction(service)))
+    }
 }
 
 impl ServiceReloadAction {
@@ -62,10 +63,6 @@ impl HostAction for ServiceReloadAction {
         }
         self.0.wait_until_ready(manager.as_ref(), context).await?;
         Ok(ActionSuccess::new(format!("reloaded {name}")))
-    }
-
-    fn repeatable(&self) -> bool {
-        true
     }
 
     fn repeatable_without_check(&self) -> bool {

@@ -135,10 +135,6 @@ impl HostAction for SlonyAdvanceSequencesParams {
         }
         Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), data.into()))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 async fn record_targets(

@@ -47,14 +47,6 @@ impl HostAction for SlonyEvidenceParams {
         shorten(&mut effect.data);
         Ok(effect)
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
-    }
 }
 
 /// Removes the sequence values from a `slony.evidence` result that is too large for the Raft log. They remain in the

@@ -103,8 +103,4 @@ impl HostAction for SlonyFailoverParams {
         }
         Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), data.into()))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }

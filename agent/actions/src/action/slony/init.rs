@@ -200,10 +200,6 @@ impl HostAction for SlonyInitParams {
         }
         Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), data.into()))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 /// Drops a leftover Slony schema that is known to hold no useful state.

@@ -205,8 +205,4 @@ impl HostAction for SlonyJoinParams {
         }
         Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), data.into()))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }

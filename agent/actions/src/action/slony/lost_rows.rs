@@ -207,14 +207,6 @@ impl HostAction for SlonyLostRowsParams {
         data.insert("rows".to_owned(), json!(rows));
         Ok(ActionSuccess::unchanged(join_summaries(&parts), data.into()))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
-    }
 }
 
 /// Lists the lost rows from the Slony log and from unreplicated tables, and archives the list. Returns the database's

@@ -442,10 +442,6 @@ impl HostAction for SlonyMoveSetParams {
             json!({ "outage_ms": outage.as_millis() as u64 }),
         ))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 /// Unlocks the set on the origin. Uses a separate session, which works even after the task is cancelled or times out.

@@ -130,10 +130,6 @@ impl HostAction for SlonyDropParams {
         Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), data.into()))
     }
 
-    fn repeatable(&self) -> bool {
-        true
-    }
-
     /// Rerunning is always safe, because the DROP statement uses IF EXISTS.
     fn repeatable_without_check(&self) -> bool {
         true

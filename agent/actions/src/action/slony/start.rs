@@ -116,10 +116,6 @@ impl HostAction for SlonyStartParams {
         }
         Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), json!(null)))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 /// Finds the running processes of the named watchdog program, which restarts slon when it exits.

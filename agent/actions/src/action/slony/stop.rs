@@ -64,8 +64,4 @@ impl HostAction for SlonyStopParams {
         let changed = !slons.is_empty() || !watchdogs.is_empty();
         Ok(ActionSuccess::changed_if(changed, summary, json!({ "slons": slons.len(), "watchdogs": watchdogs.len() })))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }

@@ -167,10 +167,6 @@ impl HostAction for SlonySubscribeParams {
         }
         Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), data.into()))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 /// Adds a hint to the error if the subscriber's slon daemon is not connected to the origin. The likely cause is a

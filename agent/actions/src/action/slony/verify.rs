@@ -229,14 +229,6 @@ impl HostAction for SlonyVerifyParams {
             json!({ "checks": verification.results.len(), "not_proven": verification.unverified }),
         ))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
-    }
 }
 
 async fn check_event_backlog(

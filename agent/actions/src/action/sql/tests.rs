@@ -299,3 +299,15 @@ async fn sql_side_effects_are_rolled_back_in_dry_runs_and_prechecks() {
     exec.act(&context("2")).await.expect("a step");
     assert_eq!(servers.ledger_row_count(), 2, "the write in `unless` was rolled back");
 }
+
+#[test]
+fn sql_exec_rejects_forced_availability_group_failover() {
+    let bind_code = |sql: &str| {
+        let connection = json!({ "host": "a", "database": "master", "user": "u", "kind": "sqlserver" });
+        let params = json!({ "connection": connection, "statements": [{ "sql": sql }] });
+        let action = baton_model::action::Action::parse("sql.exec", &params).expect("an action");
+        crate::action::bind(&action).err().map(|fault| fault.code)
+    };
+    assert_eq!(bind_code("alter availability group [a] Force_Failover_Allow_Data_Loss").as_deref(), Some("BTN-0615"));
+    assert_eq!(bind_code("alter availability group [a] failover"), None);
+}

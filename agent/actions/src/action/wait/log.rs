@@ -17,7 +17,7 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff, http::reject_invalid},
+    action::{ActionContext, ActionFailure, ActionSuccess, BindAction, HostAction, PollBackoff, http::reject_invalid},
     output,
     secrets::passwords,
 };
@@ -71,16 +71,17 @@ struct WaitLogAction {
     search: Option<LogLineSearch>,
 }
 
-/// Validates the parameters and creates the action.
-pub fn bind(params: &WaitLogParams) -> Result<Box<dyn HostAction>, Fault> {
-    reject_invalid(INVALID_PARAMS, params.find_invalid_params())?;
-    let compile = |pattern: &Option<String>| {
-        let compiled = pattern.as_deref().map(Regex::new).transpose();
-        compiled.map_err(|error| Fault::new(INVALID_PARAMS, error.to_string(), "Correct the runbook."))
-    };
-    let fail_on = compile(&params.fail_on)?;
-    let search = compile(&params.matches)?.map(|matches| LogLineSearch { matches, fail_on });
-    Ok(Box::new(WaitLogAction { params: params.clone(), search }))
+impl BindAction for WaitLogParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        reject_invalid(INVALID_PARAMS, self.find_invalid_params())?;
+        let compile = |pattern: &Option<String>| {
+            let compiled = pattern.as_deref().map(Regex::new).transpose();
+            compiled.map_err(|error| Fault::new(INVALID_PARAMS, error.to_string(), "Correct the runbook."))
+        };
+        let fail_on = compile(&self.fail_on)?;
+        let search = compile(&self.matches)?.map(|matches| LogLineSearch { matches, fail_on });
+        Ok(Box::new(WaitLogAction { params: self.clone(), search }))
+    }
 }
 
 impl WaitLogAction {
@@ -181,14 +182,6 @@ impl HostAction for WaitLogAction {
             format!("registered the end of {}", self.log_name()),
             json!({ "offset": self.offset_prefix(context) + position.as_str() }),
         ))
-    }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
     }
 }
 

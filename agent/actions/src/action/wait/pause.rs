@@ -29,12 +29,4 @@ impl HostAction for WaitPauseParams {
         }
         Ok(ActionSuccess { changed: Some(false), ..ActionSuccess::new(format!("paused for {}", self.lasts)) })
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
-    }
 }

@@ -130,10 +130,6 @@ impl HostAction for MockComponent {
         wait_for(|| self.state().stop_ends).await;
         Ok(ActionSuccess::new("stopped"))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 #[async_trait]

@@ -25,21 +25,22 @@ use super::{
     recovery_marker::reject_manual_recovery,
     skipped_json, truncated_list_json,
 };
-use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, BindAction, HostAction};
 
-/// Validates the parameters and creates the action.
-pub fn bind(parameters: &LogShippingApplyParams) -> Result<Box<dyn HostAction>, Fault> {
-    let until = match parameters.until_lsn.as_deref().map(str::trim).filter(|text| !text.is_empty()) {
-        Some(text) => Some(SqlServerLsn::parse(text).ok_or_else(|| {
-            Fault::new(
-                "BTN-0670",
-                format!("invalid parameter until_lsn: {text:?} is not a valid LSN"),
-                "Use digits only, as RESTORE HEADERONLY prints it.",
-            )
-        })?),
-        None => None,
-    };
-    Ok(Box::new(ApplyLogBackupsAction { parameters: parameters.clone(), until }))
+impl BindAction for LogShippingApplyParams {
+    fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
+        let until = match self.until_lsn.as_deref().map(str::trim).filter(|text| !text.is_empty()) {
+            Some(text) => Some(SqlServerLsn::parse(text).ok_or_else(|| {
+                Fault::new(
+                    "BTN-0670",
+                    format!("invalid parameter until_lsn: {text:?} is not a valid LSN"),
+                    "Use digits only, as RESTORE HEADERONLY prints it.",
+                )
+            })?),
+            None => None,
+        };
+        Ok(Box::new(ApplyLogBackupsAction { parameters: self.clone(), until }))
+    }
 }
 
 struct ApplyLogBackupsAction {

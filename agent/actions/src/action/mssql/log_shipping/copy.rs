@@ -479,10 +479,6 @@ impl HostAction for LogShippingCopyParams {
         }
     }
 
-    fn repeatable(&self) -> bool {
-        true
-    }
-
     /// Rerunning is always safe, because files that are already present are not copied again.
     fn repeatable_without_check(&self) -> bool {
         true

@@ -22,14 +22,6 @@ impl HostAction for LogShippingStateParams {
         let (summary, data) = read(self, context).await?;
         Ok(ActionSuccess::unchanged(summary, data))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
-    }
 }
 
 async fn read(state: &LogShippingStateParams, context: &ActionContext) -> Result<(String, Value), Fault> {

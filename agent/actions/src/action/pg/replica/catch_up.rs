@@ -155,10 +155,6 @@ impl HostAction for ReplicaCatchUpParams {
         true
     }
 
-    fn repeatable(&self) -> bool {
-        true
-    }
-
     fn repeatable_without_check(&self) -> bool {
         true
     }

@@ -67,14 +67,6 @@ impl HostAction for ReplicaCheckUpstreamParams {
         let (summary, data) = (describe(self, reachable), json!({ "reachable": reachable }));
         Ok(ActionSuccess::unchanged(summary, data))
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
-    }
 }
 
 fn describe(params: &ReplicaCheckUpstreamParams, reachable: Option<bool>) -> String {

@@ -78,10 +78,6 @@ impl HostAction for ReplicaPromoteParams {
     fn verifies_effect(&self) -> bool {
         true
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }
 
 #[async_trait]
@@ -103,10 +99,6 @@ impl HostAction for ReplicaForcePromoteParams {
     }
 
     fn verifies_effect(&self) -> bool {
-        true
-    }
-
-    fn repeatable(&self) -> bool {
         true
     }
 }

@@ -231,10 +231,6 @@ impl HostAction for ReplicaSetSynchronousParams {
         true
     }
 
-    fn repeatable(&self) -> bool {
-        true
-    }
-
     fn repeatable_without_check(&self) -> bool {
         true
     }

@@ -35,8 +35,4 @@ impl HostAction for ReplicaResumeReplicationParams {
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
         read_unverified_state(&self.server, context).await
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
 }

@@ -94,12 +94,4 @@ impl HostAction for ReplicaStatusParams {
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         Ok(read_status(self, context).await?)
     }
-
-    fn repeatable(&self) -> bool {
-        true
-    }
-
-    fn is_read_only(&self) -> bool {
-        true
-    }
 }

@@ -38,10 +38,6 @@ impl HostAction for ReplicaStopParams {
         add_state(self, pg_stop(self).unchanged_data(context).await?, context).await
     }
 
-    fn repeatable(&self) -> bool {
-        true
-    }
-
     fn repeatable_without_check(&self) -> bool {
         true
     }

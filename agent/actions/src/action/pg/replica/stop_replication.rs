@@ -209,10 +209,6 @@ impl HostAction for ReplicaStopReplicationParams {
         true
     }
 
-    fn repeatable(&self) -> bool {
-        true
-    }
-
     fn repeatable_without_check(&self) -> bool {
         true
     }
