@@ -346,7 +346,7 @@ impl TaskExecutor {
     fn not_started_report(&self, task: &TaskId) -> TaskReport {
         let now = Moment(self.options.clock.now_unix_ms());
         let fault = Fault::new(
-            "BTN-0437",
+            btn::CANCELLED_BEFORE_START,
             format!("task {task} was cancelled before it began, by a retry, skip, abort or change of leader"),
             "",
         );
@@ -366,7 +366,7 @@ impl TaskExecutor {
     fn panic_report(&self, task: &TaskId, error: &str) -> TaskReport {
         tracing::error!(%task, error, "task panicked");
         let fault = Fault::new(
-            "BTN-0494",
+            btn::TASK_PANICKED,
             format!("internal error in the agent during task {task}; the outcome is unknown"),
             "Check the host, then retry or skip the step. Please report this with the agent's log.",
         );

@@ -9,8 +9,8 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use baton_model::{
-    action::Action, assignment::RoleAssignmentList, discovery::DISCOVER_CHECK, error_code::ErrorCodeClass,
-    ids::GroupName, outcome::Fault, time::TimeSpan,
+    action::Action, assignment::RoleAssignmentList, discovery::DISCOVER_CHECK, ids::GroupName, outcome::Fault,
+    time::TimeSpan,
 };
 use baton_platform::{
     address::HostPort,
@@ -26,6 +26,7 @@ use baton_wire::{
     agent as wire, assignment, host_resources,
     length::{FROM_AGENT_BYTES_MAX, TO_AGENT_BYTES_MAX},
 };
+use btn::ErrorCodeClass;
 use tokio::{
     sync::{mpsc, watch},
     time::Instant,
@@ -464,8 +465,9 @@ async fn changed(changes: &mut watch::Receiver<HostStateChangeCounters>) -> Host
 }
 
 fn parse_action(action: &str, params: &[u8]) -> Result<Action, Fault> {
-    let invalid =
-        |reason: String| Fault::new("BTN-0497", reason, "Install the same version on agents and coordinators.");
+    let invalid = |reason: String| {
+        Fault::new(btn::ORDER_NOT_UNDERSTOOD, reason, "Install the same version on agents and coordinators.")
+    };
     let params = serde_json::from_slice(params).map_err(|error| invalid(format!("params: {error}")))?;
     Action::parse(action, &params).map_err(|error| invalid(error.to_string()))
 }

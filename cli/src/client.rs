@@ -8,7 +8,6 @@ use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
 use baton_encoding::to_hex;
 use baton_model::{
     data_loss::DataLossEstimate,
-    error_code,
     ids::{HostName, RunId},
     outcome::Fault,
     view::{PlanView, RunView, SiteMoveView, SitePlanView},
@@ -30,11 +29,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Response, Status, Streaming, transport::Channel};
 
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    settings::CoordinatorConnectionSettings,
-};
+use crate::{exit::CliExitStatus, failure::CliError, settings::CoordinatorConnectionSettings};
 
 mod retry;
 
@@ -89,7 +84,7 @@ impl CoordinatorClient {
         if !tls.material().valid_at(std::time::SystemTime::now()) {
             return Err(CliError::new(
                 CliExitStatus::Usage,
-                code::CERTIFICATE_EXPIRED,
+                btn::CERTIFICATE_EXPIRED,
                 format!("the client certificate in {} has expired or is not yet valid.", settings.identity.display()),
                 "Renew it with \"baton ca operator NAME --role ROLE --replace\", or correct the system clock.",
             ));
@@ -233,7 +228,7 @@ impl CoordinatorClient {
     pub async fn run_with_output(&mut self, run: &RunId, step: &str, host: &HostName) -> Result<RunView, CliError> {
         match self.get("run", &format!("{run} {step} {host}")).await {
             // Older coordinators accept only the run ID.
-            Err(failure) if failure.fault.code == error_code::INVALID_NAME => self.get("run", &run.to_string()).await,
+            Err(failure) if failure.fault.code == btn::INVALID_NAME => self.get("run", &run.to_string()).await,
             result => result,
         }
     }
@@ -392,13 +387,13 @@ impl CoordinatorClient {
         let (details, timeout) = (details.join("; "), self.timeout);
         let fault = if may_have_happened {
             Fault::new(
-                code::OUTCOME_UNKNOWN,
+                btn::OUTCOME_UNKNOWN,
                 format!("no response within {timeout:?}; the change may or may not have been applied ({details})."),
                 "Check \"baton status\" and \"baton runs\" before you retry.",
             )
         } else if answered {
             Fault::new(
-                code::NO_LEADER,
+                btn::NO_LEADER,
                 format!("the reachable coordinators had no leader for {timeout:?} ({details})."),
                 "Check that a majority of coordinators are running and can reach each other. If the majority is lost \
                  for good, see docs/how-to/disaster-recovery.md. In a new installation, \
@@ -406,7 +401,7 @@ impl CoordinatorClient {
             )
         } else {
             Fault::new(
-                code::UNREACHABLE,
+                btn::NO_COORDINATOR_REACHABLE,
                 format!("no coordinator can be reached ({details})."),
                 "Check that the coordinators are running at these addresses, and that the client certificate was issued by the cluster's CA.",
             )
@@ -432,7 +427,7 @@ pub fn parse_document<T: DeserializeOwned>(json: &[u8]) -> Result<T, CliError> {
 fn invalid_response(error: impl std::fmt::Display) -> CliError {
     CliError::new(
         CliExitStatus::Failed,
-        code::INVALID_RESPONSE,
+        btn::INVALID_RESPONSE,
         format!("cannot parse the coordinator's response: {error}."),
         "The coordinator may be newer than this CLI. Compare \"baton version\" with \"baton hosts\".",
     )

@@ -11,46 +11,6 @@ use tonic::{Code, Status};
 
 use crate::{exit::CliExitStatus, output::explanation, terminal::StdOutputStream, values::OutputFormat};
 
-/// The CLI's own error codes, each documented in cli/console/errors.
-pub mod code {
-    pub const NO_COORDINATOR_NAMED: &str = "BTN-0801";
-    pub const NO_IDENTITY_NAMED: &str = "BTN-0802";
-    pub const UNREACHABLE: &str = "BTN-0803";
-    pub const NO_LEADER: &str = "BTN-0804";
-    pub const OUTCOME_UNKNOWN: &str = "BTN-0805";
-    pub const WATCH_LOST: &str = "BTN-0806";
-    pub const NOT_CONFIRMED: &str = "BTN-0807";
-    pub const WRONG_RUNBOOK_KIND: &str = "BTN-0808";
-    pub const INVALID_RESPONSE: &str = "BTN-0809";
-    pub const FILE: &str = "BTN-0810";
-    pub const NO_SUCH_TASK: &str = "BTN-0811";
-    pub const NO_LOST_ROWS: &str = "BTN-0812";
-    pub const DAMAGED: &str = "BTN-0813";
-    pub const CERTIFICATE_EXPIRED: &str = "BTN-0814";
-    pub const COORDINATOR_FAILED: &str = "BTN-0815";
-    pub const OUTPUT: &str = "BTN-0816";
-    pub const ARGUMENT: &str = "BTN-0817";
-    pub const HALTS_AFTER_MOVE: &str = "BTN-0818";
-    pub const AUDIT_START_MISSING: &str = "BTN-0819";
-    pub const BACKUP_LACKS_AUDIT_LINES: &str = "BTN-0820";
-    pub const NO_SUCH_POLICY_HOST: &str = "BTN-0827";
-    pub const PRIMARY_UNCERTAIN: &str = "BTN-0823";
-    pub const SERVER_NOT_SELECTED: &str = "BTN-0824";
-    pub const SETTING_UNCERTAIN: &str = "BTN-0825";
-    pub const CHANGE_WAITS: &str = "BTN-0202";
-    pub const NO_PORT: &str = "BTN-0285";
-    pub const OLD_CA_STILL_NEEDED: &str = "BTN-0340";
-    /// The following codes belong to the coordinators. The CLI uses them when it performs the same checks itself.
-    pub const FILES: &str = "BTN-0099";
-    pub const NOT_ACCEPTED: &str = "BTN-0170";
-    pub const WRONG_NAME: &str = "BTN-0171";
-    pub const DATA_LOSS_INCREASED: &str = "BTN-0172";
-    pub const NOT_SCHEDULABLE: &str = "BTN-0350";
-    pub const NO_AUDIT_TRAIL: &str = "BTN-0220";
-    pub const AUDIT_TRAIL_BROKEN: &str = "BTN-0221";
-    pub const INVALID_BACKUP: &str = "BTN-0290";
-}
-
 /// An error that ends a CLI command: the error code, message and remedy to print, and the process exit status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CliError {
@@ -67,7 +27,7 @@ impl CliError {
     pub fn from_message(exit: CliExitStatus, text: &str) -> Self {
         match text.split_once(' ') {
             Some((code, message)) if code.starts_with("BTN-") => Self::new(exit, code, message, ""),
-            _ => Self::new(exit, code::ARGUMENT, text, ""),
+            _ => Self::new(exit, btn::INVALID_ARGUMENT, text, ""),
         }
     }
 
@@ -84,7 +44,12 @@ impl CliError {
                 .unwrap_or(details),
             None => "a command is missing",
         };
-        Self::new(CliExitStatus::Usage, code::ARGUMENT, format!("{}.", crate::output::text::one_line(message)), usage)
+        Self::new(
+            CliExitStatus::Usage,
+            btn::INVALID_ARGUMENT,
+            format!("{}.", crate::output::text::one_line(message)),
+            usage,
+        )
     }
 
     /// Converts a fault from a coordinator. The gRPC status determines the exit code.
@@ -115,7 +80,7 @@ impl CliError {
     pub fn print_explain_hint(&self, format: OutputFormat) {
         if format == OutputFormat::Table
             && StdOutputStream::Stderr.is_terminal()
-            && self.fault.code != code::ARGUMENT
+            && self.fault.code != btn::INVALID_ARGUMENT
             && let Some(hint) = explanation::format_hint(&self.fault.code)
         {
             // If stderr is closed, the error itself could not be printed either.

@@ -10,7 +10,7 @@ use std::{
 };
 
 use baton_model::{
-    diagnostic::{ConfigDiagnostic, code as file_code},
+    diagnostic::ConfigDiagnostic,
     lint::{ConfigFileKind, check_files, detect_file_kind},
     parse::parse_group,
 };
@@ -18,11 +18,7 @@ use baton_planner::expand::{
     ExpandedFiles, ExpansionFileSources, ProductHistory, expand_group, expand_runbook, locate_all,
 };
 
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    products,
-};
+use crate::{exit::CliExitStatus, failure::CliError, products};
 
 /// The path and content of each file, in the order given or found. Paths always use `/`, as the coordinators expect.
 pub type ConfigFileContents = Vec<(String, String)>;
@@ -81,7 +77,12 @@ pub fn load_files(paths: &[PathBuf]) -> Result<LoadedConfigFiles, CliError> {
     for path in paths {
         let decoded = read(path).map_err(|error| {
             let message = format!("cannot read the configuration file {}: {error}.", path.display());
-            CliError::new(CliExitStatus::Usage, code::FILE, message, "Specify a group file or a runbook file.")
+            CliError::new(
+                CliExitStatus::Usage,
+                btn::LOCAL_FILE_UNUSABLE,
+                message,
+                "Specify a group file or a runbook file.",
+            )
         })?;
         let text = match decoded {
             Ok(text) => text,
@@ -116,7 +117,7 @@ pub fn load_files(paths: &[PathBuf]) -> Result<LoadedConfigFiles, CliError> {
                     file: path,
                     line: 1,
                     column: 1,
-                    code: file_code::CONTRADICTION,
+                    code: btn::CONTRADICTION,
                     message,
                     remedy,
                 });
@@ -197,7 +198,7 @@ fn read(path: &Path) -> io::Result<Result<String, ConfigDiagnostic>> {
         file: path.display().to_string(),
         line: encoding_error.line as u32,
         column: encoding_error.column as u32,
-        code: file_code::ENCODING,
+        code: btn::UNKNOWN_ENCODING,
         message: encoding_error.message,
         remedy: baton_encoding::REMEDY.to_owned(),
     }))
@@ -232,7 +233,7 @@ fn unreadable_runbook(group: &str, text: &str, name: &str, path: &Path, error: &
         file: group.to_owned(),
         line: line as u32,
         column: column as u32,
-        code: file_code::UNKNOWN_NAME,
+        code: btn::UNKNOWN_NAME,
         message: format!("runbook {name}: cannot read {}: {error}", path.display()),
         remedy: "a runbook path is relative to the group file".to_owned(),
     }

@@ -10,10 +10,7 @@ use baton_model::{
 };
 use baton_planner::policy::list_operations;
 
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-};
+use crate::{exit::CliExitStatus, failure::CliError};
 
 mod changes;
 mod document;
@@ -59,5 +56,5 @@ fn invalid_file(diagnostics: Vec<ConfigDiagnostic>) -> CliError {
 
 fn cannot_compute(reason: &str) -> CliError {
     let message = format!("cannot compute the policies: {reason}.");
-    CliError::new(CliExitStatus::Usage, code::FILES, message, "Run \"baton check\" on the group file.")
+    CliError::new(CliExitStatus::Usage, btn::INVALID_FILES, message, "Run \"baton check\" on the group file.")
 }

@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use crate::{
     exit::CliExitStatus,
-    failure::{CliError, code},
+    failure::CliError,
     values::{GlobalOptions, HostPortList},
 };
 
@@ -70,7 +70,7 @@ impl CoordinatorConnectionSettings {
         if coordinators.is_empty() {
             return Err(CliError::new(
                 CliExitStatus::Usage,
-                code::NO_COORDINATOR_NAMED,
+                btn::NO_COORDINATOR_NAMED,
                 "no coordinator is configured.",
                 format!(
                     "Pass --coordinator HOST:PORT, set BATON_COORDINATORS, or add coordinators = [\"HOST:PORT\"] to {}.",
@@ -83,7 +83,7 @@ impl CoordinatorConnectionSettings {
         let Some(identity) = identity else {
             return Err(CliError::new(
                 CliExitStatus::Usage,
-                code::NO_IDENTITY_NAMED,
+                btn::NO_IDENTITY_NAMED,
                 "no identity is configured: the coordinators require a client certificate.",
                 "Pass --identity DIR or set BATON_IDENTITY. Create an identity with \"baton ca operator \
                  NAME --role operator\".",
@@ -102,7 +102,7 @@ fn addresses(value: &str) -> Result<Vec<HostPort>, CliError> {
     let list = value.parse::<HostPortList>().map_err(|error| {
         CliError::new(
             CliExitStatus::Usage,
-            code::ARGUMENT,
+            btn::INVALID_ARGUMENT,
             format!("cannot parse the environment variable BATON_COORDINATORS: {error}."),
             "Separate addresses with commas.",
         )
@@ -128,7 +128,7 @@ pub fn config_file_to_create(global: &GlobalOptions) -> Result<PathBuf, CliError
     let named = global.config.clone().or_else(|| variable("BATON_CONFIG"));
     named.or_else(|| default_path(&variable)).or_else(|| default_paths(&variable).into_iter().next()).ok_or_else(|| {
         let message = "cannot choose a location for the config file: HOME is not set.";
-        CliError::new(CliExitStatus::Usage, code::ARGUMENT, message, "Pass --config FILE.")
+        CliError::new(CliExitStatus::Usage, btn::INVALID_ARGUMENT, message, "Pass --config FILE.")
     })
 }
 
@@ -154,9 +154,9 @@ mod tests {
         };
         assert_eq!(read(&typed, &set).unwrap(), (addresses("c:3"), "you".into()));
         let refusal = |variables: &[(&str, &str)]| read(&GlobalOptions::default(), variables).unwrap_err().fault.code;
-        assert_eq!(refusal(&[("BATON_COORDINATORS", ""), ("BATON_IDENTITY", "me")]), code::NO_COORDINATOR_NAMED);
-        assert_eq!(refusal(&[("BATON_COORDINATORS", "a:1"), ("BATON_IDENTITY", "")]), code::NO_IDENTITY_NAMED);
-        assert_eq!(refusal(&[("BATON_COORDINATORS", "a")]), code::ARGUMENT);
+        assert_eq!(refusal(&[("BATON_COORDINATORS", ""), ("BATON_IDENTITY", "me")]), btn::NO_COORDINATOR_NAMED);
+        assert_eq!(refusal(&[("BATON_COORDINATORS", "a:1"), ("BATON_IDENTITY", "")]), btn::NO_IDENTITY_NAMED);
+        assert_eq!(refusal(&[("BATON_COORDINATORS", "a")]), btn::INVALID_ARGUMENT);
     }
 
     #[test]

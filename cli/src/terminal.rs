@@ -4,12 +4,7 @@ use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 
 use baton_platform::os;
 
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    output::style::OutputStyle,
-    values::GlobalOptions,
-};
+use crate::{exit::CliExitStatus, failure::CliError, output::style::OutputStyle, values::GlobalOptions};
 
 /// The width assumed for a terminal that does not report its size.
 const WIDTH_DEFAULT: usize = 80;
@@ -77,7 +72,7 @@ impl StdOutputStream {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(128 + 13),
             Err(error) => Err(CliError::new(
                 CliExitStatus::Failed,
-                code::OUTPUT,
+                btn::OUTPUT_UNWRITABLE,
                 format!("cannot write the output: {error}."),
                 "",
             )),
@@ -99,7 +94,7 @@ pub fn prompt(question: &str) -> Result<String, CliError> {
     read.map_err(|error| {
         CliError::new(
             CliExitStatus::Refused,
-            code::NOT_CONFIRMED,
+            btn::NOT_CONFIRMED,
             format!("cannot read the answer to the confirmation prompt: {error}."),
             "",
         )
@@ -112,7 +107,7 @@ pub fn confirm(question: &str) -> Result<(), CliError> {
     if !is_interactive() {
         let message = "confirmation is required, but there is no terminal.";
         let remedy = "Nothing was changed. Pass --yes in non-interactive use.";
-        return Err(CliError::new(CliExitStatus::Refused, code::NOT_CONFIRMED, message, remedy));
+        return Err(CliError::new(CliExitStatus::Refused, btn::NOT_CONFIRMED, message, remedy));
     }
     let answer = prompt(question)?;
     if answer == "yes" { Ok(()) } else { Err(not_confirmed(&answer, "changed")) }
@@ -124,7 +119,7 @@ pub fn not_confirmed(answer: &str, action: &str) -> CliError {
     let message = format!("not confirmed: expected \"yes\", got {answer:?}.");
     CliError::new(
         CliExitStatus::Refused,
-        code::NOT_CONFIRMED,
+        btn::NOT_CONFIRMED,
         message,
         format!("Nothing was {action}. To continue, type yes in full."),
     )

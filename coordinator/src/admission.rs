@@ -13,7 +13,6 @@ use baton_engine::{
 use baton_log::RaftLog;
 use baton_model::{
     action::Capability,
-    error_code,
     ids::{HostName, MemberName, RunId},
     outcome::Fault,
     plan::{ExecutionPlan, PlanStep, RunbookKind, UnreachableHostPolicy},
@@ -104,7 +103,7 @@ impl RunAdmissionChecker<'_> {
         });
         let Some(host) = lost else { return Ok(()) };
         let message = format!("{id} cannot continue: its target {host} is unreachable.");
-        Err(Fault::new(error_code::HOST_UNREACHABLE, message, "Start the host and its agent, or abort the run."))
+        Err(Fault::new(btn::HOST_UNREACHABLE, message, "Start the host and its agent, or abort the run."))
     }
 
     /// Takes fresh replication samples for the decision on whether the run may start.

@@ -252,7 +252,7 @@ pub fn access_denial(
         scope_violation(&right, row.scope, target, actor)?
     };
     let remedy = "Ask an admin to change the access file and run \"baton apply access.yaml\".";
-    Some(Fault::new("BTN-0224", format!("the access file {reason}."), remedy))
+    Some(Fault::new(btn::ACCESS_DENIED, format!("the access file {reason}."), remedy))
 }
 
 /// Returns the reason for denial if the call refers to a group or runbook that the operator has not been granted.

@@ -213,7 +213,11 @@ impl RaftProposer {
 /// The error for an entry that could not be decoded after encoding.
 fn undecodable_entry_error(error: &StateCodecError) -> Fault {
     let message = format!("the request contains data that is nested too deeply: {error}.");
-    Fault::new("BTN-0154", message, "Nothing was changed. Send it again with data that is less deeply nested.")
+    Fault::new(
+        btn::REQUEST_TOO_DEEP,
+        message,
+        "Nothing was changed. Send it again with data that is less deeply nested.",
+    )
 }
 
 #[cfg(test)]

@@ -68,7 +68,7 @@ pub trait HostAction: Send + Sync {
     /// after the primary's lease has expired.
     ///
     /// The action's result must then prove that the action took effect. If it does not, this method fails with
-    /// [`exec::UNVERIFIED_EFFECT_CODE`].
+    /// [`btn::STOP_UNCONFIRMED`].
     async fn act_unverified(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         self.act(context).await
     }

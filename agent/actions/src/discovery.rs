@@ -25,7 +25,11 @@ pub async fn discover(
     context.policy().check_discovery()?;
     let found = tokio::time::timeout(timeout, inspect_host(coordinator, &context)).await.unwrap_or_else(|_| {
         let message = format!("the inspection of this host did not finish within {timeout:?}");
-        Err(Fault::new("BTN-0414", message, "Check that its PostgreSQL servers and its DNS resolver respond."))
+        Err(Fault::new(
+            btn::INSPECTION_TIMED_OUT,
+            message,
+            "Check that its PostgreSQL servers and its DNS resolver respond.",
+        ))
     });
     found.map_err(|fault| sanitize_fault(&context, fault))
 }

@@ -211,7 +211,7 @@ impl Policy {
             }
             PolicyRequirement::WindowsAuthHost(host) => {
                 let kind = "agent's Windows account to log in to";
-                self.check_name("BTN-0619", kind, "windows_auth_hosts", &self.windows_auth_hosts, host)
+                self.check_name(btn::WINDOWS_ACCOUNT_DENIED, kind, "windows_auth_hosts", &self.windows_auth_hosts, host)
             }
             PolicyRequirement::User(user) => self.check_user(user),
             PolicyRequirement::Secret(name) => self.check_secret(name),
@@ -233,7 +233,7 @@ impl Policy {
     }
 
     pub fn check_service(&self, name: &str) -> Result<(), Fault> {
-        self.check_name("BTN-0401", "service", "services", &self.services, name)
+        self.check_name(btn::SERVICE_DENIED, "service", "services", &self.services, name)
     }
     /// Checks that the policy allows a path, and returns its canonical form with all symlinks resolved. The caller must
     /// use the returned path, because that is the one that was checked.
@@ -242,7 +242,7 @@ impl Policy {
     }
     /// Checks a path like [`Policy::check_path`], but calls `enter` with each path before accessing it.
     pub fn check_path_with_hook(&self, path: &str, enter: PathAccessHook<'_>) -> Result<PathBuf, Fault> {
-        self.resolve_and_check("BTN-0402", "path", "paths", &self.paths, path, enter)
+        self.resolve_and_check(btn::PATH_DENIED, "path", "paths", &self.paths, path, enter)
     }
     /// Checks that a program may be run, and returns its real path. A symlinked program may be listed by its own path
     /// or by its target, because distributions install programs through such links.
@@ -253,7 +253,7 @@ impl Policy {
         if self.lists_program(program) {
             return Ok(PathBuf::from(program));
         }
-        self.resolve_and_check("BTN-0403", "program", "programs", &self.programs, program, enter)
+        self.resolve_and_check(btn::PROGRAM_DENIED, "program", "programs", &self.programs, program, enter)
     }
     /// Whether the policy lists this program path, without resolving symlinks. `.` components are removed first, so
     /// `/opt/./start` is treated as `/opt/start`.
@@ -272,7 +272,7 @@ impl Policy {
         if is_ancestor(directory, program) {
             return Ok(());
         }
-        self.resolve_and_check("BTN-0402", "directory", "paths", &self.directories, directory, enter).map(drop)
+        self.resolve_and_check(btn::PATH_DENIED, "directory", "paths", &self.directories, directory, enter).map(drop)
     }
     /// Checks that processes of this program may be searched for or stopped.
     ///
@@ -296,7 +296,7 @@ impl Policy {
         } else {
             // Suggest a full path in the remedy, because a bare program name is not a valid policy entry.
             let example = format!("{}{}", paths::EXAMPLE_PROGRAM_DIRECTORY, Pattern::escape(program));
-            let mut fault = self.denial("BTN-0403", "program", "programs", program);
+            let mut fault = self.denial(btn::PROGRAM_DENIED, "program", "programs", program);
             fault.remedy = format!(
                 "The host's administrator can allow it in {}, by adding the full path of each program with \
                  that name (for example, programs = [{example:?}]). The administrator then {}.",
@@ -320,7 +320,7 @@ impl Policy {
         if self.programs.iter().any(listed) || self.programs.iter().any(resolves_to_executable) {
             Ok(())
         } else {
-            Err(self.denial("BTN-0403", "program", "programs", &executable.display().to_string()))
+            Err(self.denial(btn::PROGRAM_DENIED, "program", "programs", &executable.display().to_string()))
         }
     }
     pub fn check_database(&self, host: &str, port: u16, database: &str) -> Result<(), Fault> {
@@ -332,7 +332,7 @@ impl Policy {
             let value = if pattern.as_str().contains('/') { whole.as_str() } else { database };
             pattern.matches_with(value, NAME_MATCH_OPTIONS)
         });
-        if allowed { Ok(()) } else { Err(self.denial("BTN-0404", "database", "databases", &whole)) }
+        if allowed { Ok(()) } else { Err(self.denial(btn::DATABASE_DENIED, "database", "databases", &whole)) }
     }
     /// Checks that programs may run as this user. The agent's own user is always allowed, because programs run as that
     /// user by default.
@@ -340,33 +340,33 @@ impl Policy {
         if users::is_agent_user(user) {
             return Ok(());
         }
-        self.check_name("BTN-0405", "user", "users", &self.users, user)
+        self.check_name(btn::USER_DENIED, "user", "users", &self.users, user)
     }
     pub fn check_secret(&self, name: &str) -> Result<(), Fault> {
-        self.check_name("BTN-0406", "secret", "secrets", &self.secrets, name)
+        self.check_name(btn::SECRET_DENIED, "secret", "secrets", &self.secrets, name)
     }
     /// Checks that a program may receive this environment variable, which affects which code it runs.
     pub fn check_variable(&self, name: &str) -> Result<(), Fault> {
         if self.environment.iter().any(|listed| listed == name) {
             return Ok(());
         }
-        let mut fault = self.denial("BTN-0410", "variable", "environment", name);
+        let mut fault = self.denial(btn::VARIABLE_DENIED, "variable", "environment", name);
         fault.message.push_str(" in a program's environment: this variable affects which code runs");
         Err(fault)
     }
     pub fn check_cmdlet(&self, name: &str) -> Result<(), Fault> {
-        self.check_name("BTN-0407", "cmdlet", "cmdlets", &self.cmdlets, name)
+        self.check_name(btn::CMDLET_DENIED, "cmdlet", "cmdlets", &self.cmdlets, name)
     }
     /// Checks that the records of a DNS name may be changed. `name` is in lower case and has no final dot.
     pub fn check_dns_name(&self, name: &str) -> Result<(), Fault> {
-        self.check_name("BTN-0591", "DNS name", "dns_names", &self.dns_names, name)
+        self.check_name(btn::DNS_NAME_DENIED, "DNS name", "dns_names", &self.dns_names, name)
     }
     /// Checks that the policy allows this PostgreSQL server. `server` is the name as written in the step.
     pub fn check_postgres(&self, server: &str) -> Result<(), Fault> {
-        self.check_name("BTN-0844", "PostgreSQL server", "postgres", &self.postgres, server)
+        self.check_name(btn::PG_SERVER_DENIED, "PostgreSQL server", "postgres", &self.postgres, server)
     }
     pub fn check_virtual_ip(&self, ip: &str) -> Result<(), Fault> {
-        self.check_name("BTN-0543", "virtual IP", "virtual_ips", &self.virtual_ips, ip)
+        self.check_name(btn::VIRTUAL_IP_DENIED, "virtual IP", "virtual_ips", &self.virtual_ips, ip)
     }
     /// Checks that the agent may report this host's address and PostgreSQL servers to `baton init`.
     pub fn check_discovery(&self) -> Result<(), Fault> {
@@ -378,13 +378,13 @@ impl Policy {
             self.file.display(),
             os::RELOAD_HINT
         );
-        Err(Fault::new("BTN-0413", "this host's policy does not allow discovery", remedy))
+        Err(Fault::new(btn::DISCOVERY_DENIED, "this host's policy does not allow discovery", remedy))
     }
     /// Checks that the agent may add a start condition to this service's systemd units. With that condition, a unit
     /// starts only when the agent permits it. `service` uses the same form of name as the policy's `services` list.
     pub fn check_start_condition(&self, service: &str) -> Result<(), Fault> {
         self.check_name(
-            "BTN-0519",
+            btn::START_CONDITION_DENIED,
             "start condition for the service",
             "start_conditions",
             &self.start_conditions,
@@ -409,10 +409,11 @@ impl Policy {
         let path = Path::new(value);
         if !is_normal(path) {
             let message = format!("the {kind} {value:?} must be absolute and must not contain \"..\"");
-            return Err(Fault::new("BTN-0408", message, "Correct the runbook."));
+            return Err(Fault::new(btn::PATH_UNCHECKED, message, "Correct the runbook."));
         }
-        let real = real_path(path, enter)
-            .map_err(|error| Fault::new("BTN-0408", format!("cannot resolve the {kind} {value:?}: {error}"), ""))?;
+        let real = real_path(path, enter).map_err(|error| {
+            Fault::new(btn::PATH_UNCHECKED, format!("cannot resolve the {kind} {value:?}: {error}"), "")
+        })?;
         if patterns.iter().any(|pattern| pattern.matches_path_with(&real, PATH_MATCH_OPTIONS)) {
             Ok(real)
         } else if real == path {

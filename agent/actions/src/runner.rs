@@ -113,7 +113,7 @@ impl ActionRunner {
         let perform = self.prepare(action, blocking::io_timeout(timeout)).await?;
         if !action.is_check() {
             let message = format!("cannot collect the replication sample: {} is not a read-only action", action.name());
-            return Err(Fault::new("BTN-0439", message, "Correct \"samples\" in the group file."));
+            return Err(Fault::new(btn::SAMPLE_NOT_READ_ONLY, message, "Correct \"samples\" in the group file."));
         }
         let context = self.context(timeout);
         let result = run_until_abandoned(&context, perform.act(&context)).await.ok_or_else(|| {
@@ -121,7 +121,7 @@ impl ActionRunner {
                 "cannot collect the replication sample: action {} did not finish within {timeout:?}",
                 action.name()
             );
-            Fault::new("BTN-0440", message, "Check why the sampled action is slow, or sample less often.")
+            Fault::new(btn::SAMPLE_TIMED_OUT, message, "Check why the sampled action is slow, or sample less often.")
         })?;
         match result {
             Ok(effect) => Ok(context.redactor().redact_value(effect.data)),

@@ -46,7 +46,7 @@ pub fn admit(
              host already has generation {} and index {}",
             fence.generation, fence.index, current.generation, current.index
         );
-        return Err(Fault::new("BTN-0444", message, ""));
+        return Err(Fault::new(btn::ASSIGNMENT_REJECTED, message, ""));
     }
     // Raft log indexes are not comparable across cluster generations, so the first update of a new generation must be a
     // complete list of role assignments.
@@ -56,13 +56,17 @@ pub fn admit(
              generation {}, but the update is from generation {}",
             current.generation, fence.generation
         );
-        return Err(Fault::new("BTN-0444", message, ""));
+        return Err(Fault::new(btn::ASSIGNMENT_REJECTED, message, ""));
     }
     let mut groups = BTreeSet::new();
     for assignment in &assigning.assignments {
         if !groups.insert(&assignment.group) {
             let message = format!("role assignments rejected: group {} appears twice in one message", assignment.group);
-            return Err(Fault::new("BTN-0444", message, "Install the same version on agents and coordinators."));
+            return Err(Fault::new(
+                btn::ASSIGNMENT_REJECTED,
+                message,
+                "Install the same version on agents and coordinators.",
+            ));
         }
         if assignment.index > fence.index {
             let message = format!(
@@ -70,7 +74,11 @@ pub fn admit(
                  the message that contains the assignment",
                 assignment.group, assignment.index, fence.index
             );
-            return Err(Fault::new("BTN-0444", message, "Install the same version on agents and coordinators."));
+            return Err(Fault::new(
+                btn::ASSIGNMENT_REJECTED,
+                message,
+                "Install the same version on agents and coordinators.",
+            ));
         }
         let existing = current.of(&assignment.group).filter(|_| fence.generation == current.generation);
         if let Some(existing) =
@@ -81,7 +89,7 @@ pub fn admit(
                  this host already has index {} and epoch {}",
                 assignment.group, assignment.index, assignment.epoch, existing.index, existing.epoch
             );
-            return Err(Fault::new("BTN-0444", message, ""));
+            return Err(Fault::new(btn::ASSIGNMENT_REJECTED, message, ""));
         }
     }
     let mut list = assigning.assignments.clone();

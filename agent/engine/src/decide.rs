@@ -65,7 +65,7 @@ pub fn admit(
     };
     if task.host != *host {
         return refuse(
-            "BTN-0430",
+            btn::ORDER_FOR_OTHER_HOST,
             format!("task order rejected: task {task} is addressed to host {}, but this host is {host}", task.host),
             "",
         );
@@ -80,7 +80,7 @@ pub fn admit(
                 let message = format!(
                     "task order rejected: task {task} has already run and the coordinators have recorded its outcome"
                 );
-                refuse("BTN-0434", message, "To run it again, retry the step, which creates a new attempt.")
+                refuse(btn::TASK_FINISHED, message, "To run it again, retry the step, which creates a new attempt.")
             }
             JournaledTaskState::Received { .. } | JournaledTaskState::Started { .. } => match presence {
                 TaskExecutionState::Absent => TaskOrderDecision::ObserveFirst(refresh_fence(ledger, entry, order)),
@@ -102,7 +102,7 @@ pub fn admit(
     }
     if ledger.unacknowledged().count() >= TASKS_MAX || ledger.tasks.len() >= ENTRIES_MAX {
         let message = format!("task order rejected: the task journal on {host} is full ({} tasks)", ledger.tasks.len());
-        return refuse("BTN-0436", message, "Check why the coordinators are not acknowledging task outcomes.");
+        return refuse(btn::JOURNAL_FULL, message, "Check why the coordinators are not acknowledging task outcomes.");
     }
     let mut changes = Vec::new();
     if order.fence.index > ledger.high_water_mark(&task.run) {
@@ -143,7 +143,7 @@ fn refresh_fence(ledger: &JournalContents, entry: &JournaledTaskState, order: &T
 
 fn superseded_error(task: &TaskId, index: u64, mark: u64) -> Fault {
     Fault::new(
-        "BTN-0435",
+        btn::STALE_ORDER,
         format!(
             "stale task order rejected: it was issued at Raft log index {index}, but run {} has advanced to \
          index {mark}",
@@ -161,7 +161,7 @@ pub(crate) fn check_leader(ledger: &JournalContents, from: &str, leader_term: Le
             "task order from stale leader term {leader_term} rejected: the current leader is {} (term {})",
             current.coordinator, current.term
         );
-        return Err(Fault::new("BTN-0431", message, ""));
+        return Err(Fault::new(btn::STALE_LEADER, message, ""));
     }
     if leader_term > current.term || current.coordinator.is_empty() {
         let message = format!(
@@ -169,12 +169,16 @@ pub(crate) fn check_leader(ledger: &JournalContents, from: &str, leader_term: Le
              announced term: {})",
             current.term
         );
-        return Err(Fault::new("BTN-0432", message, "The leader will announce its term and resend the task."));
+        return Err(Fault::new(
+            btn::UNANNOUNCED_LEADER,
+            message,
+            "The leader will announce its term and resend the task.",
+        ));
     }
     if from != current.coordinator {
         let message =
             format!("task order from {from} rejected: the leader of term {leader_term} is {}", current.coordinator);
-        return Err(Fault::new("BTN-0432", message, ""));
+        return Err(Fault::new(btn::UNANNOUNCED_LEADER, message, ""));
     }
     Ok(())
 }
@@ -189,7 +193,7 @@ pub fn may_begin(ledger: &JournalContents, task: &TaskId, fence: FencingToken) -
              {floor} or higher)",
             task.run, task.run.group
         );
-        return Err(Fault::new("BTN-0433", message, ""));
+        return Err(Fault::new(btn::RUN_FINISHED, message, ""));
     }
     let raised = ledger.fence_index(&task.run);
     if fence.index < raised {
@@ -239,7 +243,7 @@ pub fn accept_leader(
             "rejected leader announcement from {from} (term {leader_term}): the current leader is {1} (term {0})",
             current.term, current.coordinator
         );
-        return Err(Fault::new("BTN-0431", message, ""));
+        return Err(Fault::new(btn::STALE_LEADER, message, ""));
     }
     let mut changes = Vec::new();
     if leader_term > current.term || current.coordinator.is_empty() {
@@ -276,7 +280,7 @@ pub fn accept_cluster(
         Some(known) => {
             let message =
                 format!("rejected leader {from}: it belongs to cluster {id}, but this host belongs to cluster {known}");
-            Err(Fault::new("BTN-0431", message, "Run \"baton status\" for recovery instructions."))
+            Err(Fault::new(btn::STALE_LEADER, message, "Run \"baton status\" for recovery instructions."))
         }
     }
 }

@@ -67,7 +67,7 @@ impl LeaderContactTracker {
         now_ms: u64,
     ) -> Result<(), Fault> {
         let remedy = "Check that this host can reach the leader, then retry the step.";
-        let refuse = |message: String| Err(Fault::new("BTN-0445", message, remedy));
+        let refuse = |message: String| Err(Fault::new(btn::LEASE_NOT_HELD, message, remedy));
         let Some(confirmed) = self.confirmed.as_ref().filter(|confirmed| confirmed.by == *leader) else {
             return refuse(format!(
                 "task order not started: this host has had no response from a quorum-confirmed leader in term {}",

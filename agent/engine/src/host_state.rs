@@ -191,7 +191,7 @@ impl HostState {
         let message = format!("this host cannot become primary of {}, which uses a lease: {reason}", leased.group);
         let remedy = "Run \"baton-agent self-test windows\" once on this host as an administrator, then restart the \
          agent: Restart-Service BatonAgent.";
-        Err(Fault::new("BTN-0566", message, remedy))
+        Err(Fault::new(btn::WINDOWS_LEASE_REFUSED, message, remedy))
     }
 
     /// Records the result of the preflight check of whether the agent can stop a component.
@@ -340,7 +340,7 @@ impl HostState {
         if is_lease_holder && self.leases.remaining(group, now_ms).0 == 0 {
             let message = format!("task not started: this host is primary of {group} but does not hold the lease yet");
             return Err(Fault::new(
-                "BTN-0445",
+                btn::LEASE_NOT_HELD,
                 message,
                 "Check that this host can reach the leader, then retry the step.",
             ));

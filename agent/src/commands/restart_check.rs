@@ -108,12 +108,16 @@ pub fn may_restart(state: &Path) -> Result<(), Fault> {
         let message = "cannot determine whether a restart is safe: the running agent has just started, or its version is \
          too old to report this";
         let remedy = "Restart the agent manually at a time when this host holds no primary lease for any group.";
-        return Err(Fault::new("BTN-0486", message, remedy));
+        return Err(Fault::new(btn::RESTART_SAFETY_UNKNOWN, message, remedy));
     };
     if groups.is_empty() && task_running {
         let message =
             "cannot restart the agent safely: a runbook is running on this host, and a restart would kill its commands";
-        return Err(Fault::new("BTN-0485", message, "Restart the agent after the run has finished."));
+        return Err(Fault::new(
+            btn::RESTART_INTERRUPTS_SERVICE,
+            message,
+            "Restart the agent after the run has finished.",
+        ));
     }
     if groups.is_empty() {
         return Ok(());
@@ -121,7 +125,11 @@ pub fn may_restart(state: &Path) -> Result<(), Fault> {
     let groups = groups.iter().map(GroupName::as_str).collect::<Vec<_>>().join(", ");
     let message =
         format!("this host is primary of {groups} and holds a lease: restarting the agent would stop the service");
-    Err(Fault::new("BTN-0485", message, "Move the primary role to another member, then restart the agent."))
+    Err(Fault::new(
+        btn::RESTART_INTERRUPTS_SERVICE,
+        message,
+        "Move the primary role to another member, then restart the agent.",
+    ))
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ use sysinfo::System;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    action::{self, ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, HostAction},
+    action::{self, ActionContext, ActionContextOptions, ActionFailure, ActionSuccess},
     host::HostServiceEnvironment,
     policy::Policy,
     secrets::{SecretRedactor, SecretStore, passwords},
@@ -202,7 +202,7 @@ impl SelfTestCheckRunner<'_> {
             Ok(perform) if is_read_only(action) => perform,
             Ok(_) => {
                 let message = format!("cannot run {} in a self-test: the action is not read-only", action.name());
-                return Ok(Err(Fault::new("BTN-0483", message, "Install a newer agent.")));
+                return Ok(Err(Fault::new(btn::SELF_TEST_CHECK_FAILED, message, "Install a newer agent.")));
             }
             Err(fault) => return Ok(Err(fault)),
         };

@@ -29,10 +29,7 @@ use crate::{
         ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, HostAction, PollBackoff, ProgressNote,
     },
     decide::{self, CrashRecoveryDecision, TaskStartDecision},
-    host::{
-        program::{KILL_INCOMPLETE, orphans},
-        resources,
-    },
+    host::{program::orphans, resources},
     runner::{CANCEL_TIMEOUT, observation_or_timeout, run_until_abandoned},
 };
 
@@ -113,7 +110,7 @@ fn task_directory_error(directory: &Path, error: &std::io::Error) -> Fault {
          open, {}. Then retry the step.",
         resources::OPEN_FILES_REMEDY
     );
-    Fault::new("BTN-0491", message, remedy)
+    Fault::new(btn::TASK_DIRECTORY_FAILED, message, remedy)
 }
 
 impl TaskAttempt {
@@ -131,7 +128,7 @@ impl TaskAttempt {
             && let Err(error) = orphans::kill_orphans(&directory, &task, CANCEL_TIMEOUT).await
         {
             let fault = Fault::new(
-                "BTN-0492",
+                btn::TASK_PROCESSES_REMAIN,
                 format!(
                     "task {task} started processes before the agent restarted, and they are still running: {error}"
                 ),
@@ -158,8 +155,11 @@ impl TaskAttempt {
         let action = match Action::parse(&self.order.action, &self.order.params) {
             Ok(action) => action,
             Err(error) => {
-                let fault =
-                    Fault::new("BTN-0497", error.to_string(), "Install the same version on agents and coordinators.");
+                let fault = Fault::new(
+                    btn::ORDER_NOT_UNDERSTOOD,
+                    error.to_string(),
+                    "Install the same version on agents and coordinators.",
+                );
                 return self.cannot_perform(fault);
             }
         };
@@ -228,7 +228,10 @@ impl TaskAttempt {
                     let (task, reason) = (&self.order.task, observation_text(&observation));
                     let message = format!("cannot determine whether task {task} was already done: {reason}");
                     let remedy = "Nothing was changed. Find out why the state cannot be checked, then retry the step.";
-                    return TaskAttemptResult::failure(TaskOutcome::Failed, Fault::new("BTN-0466", message, remedy));
+                    return TaskAttemptResult::failure(
+                        TaskOutcome::Failed,
+                        Fault::new(btn::STATE_UNOBSERVABLE, message, remedy),
+                    );
                 }
             }
         }
@@ -294,7 +297,7 @@ impl TaskAttempt {
             tracing::warn!(task = %self.order.task, %error, "processes started by the task are still running");
             let message = format!("processes started by the task are still running: {error}");
             leftover_fault = Some(Fault::new(
-                KILL_INCOMPLETE,
+                btn::KILL_INCOMPLETE,
                 message,
                 "Find out on the host why they hang, then kill them manually.",
             ));
@@ -320,7 +323,7 @@ impl TaskAttempt {
             },
         };
         // If the command could not be killed, it may still take effect after the host has been checked.
-        let still_runs = fault.code == KILL_INCOMPLETE;
+        let still_runs = fault.code == btn::KILL_INCOMPLETE;
         match observe_with_timeout(context, host_action.observe(context)).await {
             Some(Ok(DryRunObservation::InPlace { note })) => TaskAttemptResult::success(
                 TaskOutcome::Changed,
@@ -364,7 +367,7 @@ impl TaskAttempt {
                 TaskAttemptResult::failure(
                     TaskOutcome::Failed,
                     Fault::new(
-                        "BTN-0460",
+                        btn::CHANGE_DID_NOT_LAST,
                         message,
                         "Another process on the host may be reverting the change. Find that process, then \
                          retry the step.",
@@ -386,7 +389,7 @@ impl TaskAttempt {
         }
         self.options.host_state.may_take_over(Some(&self.order.task.run.group))?;
         let (reply_tx, reply) = oneshot::channel();
-        let shutting_down_fault = || Fault::new("BTN-0493", "the agent is shutting down", "");
+        let shutting_down_fault = || Fault::new(btn::AGENT_STOPPING, "the agent is shutting down", "");
         self.requests
             .send(AttemptToExecutorMessage::Begin { task: self.order.task.clone(), reply: reply_tx })
             .await
@@ -439,10 +442,14 @@ impl TaskAttempt {
         let task = &self.order.task;
         if context.is_overdue() && !self.cancel.is_cancelled() {
             let message = format!("task {task} timed out after {}", self.order.timeout);
-            Fault::new("BTN-0461", message, "Find out what blocked it, and increase the step's timeout if necessary.")
+            Fault::new(
+                btn::TASK_TIMED_OUT,
+                message,
+                "Find out what blocked it, and increase the step's timeout if necessary.",
+            )
         } else {
             Fault::new(
-                "BTN-0462",
+                btn::TASK_CANCELLED,
                 format!("task {task} was cancelled by a retry, skip, abort or change of leader"),
                 "If its outcome is unknown, check the host.",
             )
@@ -470,7 +477,7 @@ impl TaskAttempt {
             DryRunObservation::InPlace { note } => note.clone(),
         };
         let message = format!("{} was interrupted by an agent restart; {found}", self.order.task);
-        Fault::new("BTN-0463", message, "Check the host, then retry or skip the step.")
+        Fault::new(btn::TASK_INTERRUPTED, message, "Check the host, then retry or skip the step.")
     }
 
     fn now(&self) -> Moment {
@@ -493,7 +500,10 @@ async fn with_result_data(
                 "{}; however, the agent timed out reading the action's result data, which later steps need",
                 result.summary
             );
-            TaskAttemptResult::failure(TaskOutcome::Failed, Fault::new("BTN-0465", message, "Retry the step."))
+            TaskAttemptResult::failure(
+                TaskOutcome::Failed,
+                Fault::new(btn::RESULT_TIMED_OUT, message, "Retry the step."),
+            )
         }
     }
 }

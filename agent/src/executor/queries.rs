@@ -95,7 +95,8 @@ impl TaskExecutor {
     ) {
         let Some(up) = self.sessions.get(from).cloned() else { return };
         if self.observing.len() >= self.options.observations_max {
-            let fault = Fault::new("BTN-0438", "too many concurrent dry runs on this agent", "Retry the plan shortly.");
+            let fault =
+                Fault::new(btn::AGENT_BUSY, "too many concurrent dry runs on this agent", "Retry the plan shortly.");
             return self.send(from, kind.error_response(request, fault));
         }
         self.observations += 1;

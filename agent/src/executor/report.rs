@@ -46,7 +46,7 @@ pub(super) fn build_report(
                  a step saves for later steps with \"register\"",
                 context.redact(&summary)
             );
-            fault = Some(truncate_fault(Fault::new("BTN-0464", message, "Return fewer rows or columns.")));
+            fault = Some(truncate_fault(Fault::new(btn::RESULT_TOO_LARGE, message, "Return fewer rows or columns.")));
             outcome = TaskOutcome::Failed;
         }
     }

@@ -302,7 +302,11 @@ impl StartConditionReconciler<'_> {
                 "cannot add a start condition: {target} requires this systemd unit, so a blocked start \
                  could make the host boot into emergency mode"
             );
-            Fault::new("BTN-0518", message, "Add noauto or nofail to its mount in /etc/fstab on the host.")
+            Fault::new(
+                btn::START_CONDITION_FAILED,
+                message,
+                "Add noauto or nofail to its mount in /etc/fstab on the host.",
+            )
         });
         let fault =
             boot_critical.or_else(|| self.policy.check_start_condition(&bound.service).err()).unwrap_or_else(|| {
@@ -310,7 +314,7 @@ impl StartConditionReconciler<'_> {
                 let failure =
                     failure.unwrap_or_else(|| "systemd has not loaded Baton's drop-in for this unit".to_owned());
                 let remedy = format!("Check {}/{}.d on the host.", drop_in::UNIT_DIRECTORY, unit.unit);
-                Fault::new("BTN-0518", failure, remedy)
+                Fault::new(btn::START_CONDITION_FAILED, failure, remedy)
             });
         format!(
             "{} starts at boot on {} regardless of which member is primary: {} starts {}, and {}. {} Or run \
@@ -365,5 +369,5 @@ async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + 
 
 fn write_error(error: &io::Error) -> Fault {
     let message = format!("cannot update the start conditions of this host's systemd units: {error}");
-    Fault::new("BTN-0518", message, format!("Check {} and /run on the host.", drop_in::UNIT_DIRECTORY))
+    Fault::new(btn::START_CONDITION_FAILED, message, format!("Check {} and /run on the host.", drop_in::UNIT_DIRECTORY))
 }

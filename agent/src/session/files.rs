@@ -29,17 +29,21 @@ impl TaskFileTransfers {
     pub fn stream(&mut self, state_directory: &Path, message: pb::ReadFile, up: mpsc::Sender<pb::FromAgent>) {
         let request = message.request;
         let path = wire::parse_task_id("ReadFile", message.task)
-            .map_err(|error| Fault::new("BTN-0471", error.to_string(), ""))
+            .map_err(|error| Fault::new(btn::NO_TASK_NAMED, error.to_string(), ""))
             .and_then(|task| {
-                let wrong = || Fault::new("BTN-0472", format!("invalid task file name {:?}", message.name), "");
+                let wrong = || {
+                    Fault::new(btn::INVALID_TASK_FILE_NAME, format!("invalid task file name {:?}", message.name), "")
+                };
                 task_file_path(&task_directory(state_directory, &task), &message.name).ok_or_else(wrong)
             });
         let busy = self.streaming.len() >= STREAMS_MAX;
         self.streaming.spawn(async move {
             let result = match path {
-                _ if busy => {
-                    Err(Fault::new("BTN-0473", "too many concurrent file transfers on this agent", "Try again."))
-                }
+                _ if busy => Err(Fault::new(
+                    btn::TOO_MANY_TRANSFERS,
+                    "too many concurrent file transfers on this agent",
+                    "Try again.",
+                )),
                 Err(fault) => Err(fault),
                 Ok(path) => send(&path, request, &up).await,
             };
@@ -59,7 +63,8 @@ impl TaskFileTransfers {
 
 async fn send(path: &Path, request: u64, up: &mpsc::Sender<pb::FromAgent>) -> Result<(), Fault> {
     let name = path.file_name().unwrap_or_default().display();
-    let unreadable = |error: io::Error| Fault::new("BTN-0474", format!("cannot read {name}: {error}"), "");
+    let unreadable =
+        |error: io::Error| Fault::new(btn::TASK_FILE_UNREADABLE, format!("cannot read {name}: {error}"), "");
     let own = path.to_owned();
     let opened = tokio::task::spawn_blocking(move || private_files::open(&own)).await;
     let opened = opened.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(unreadable)?;

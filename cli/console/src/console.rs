@@ -17,7 +17,7 @@ use axum::{
     routing::{get, post},
 };
 use baton_encoding::to_hex;
-use baton_model::{error_code, ids::RunId, outcome::Fault, time::Moment};
+use baton_model::{ids::RunId, outcome::Fault, time::Moment};
 use baton_platform::{
     clock::{Clock as _, SystemClock},
     random::RandomSource,
@@ -45,18 +45,6 @@ mod site;
 /// The console exits if it receives no request for this long.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
-
-/// The error codes that the web console uses. `OUTCOME_UNKNOWN` comes from the coordinator client, when it cannot tell
-/// whether a change was applied.
-mod code {
-    pub const LOGIN_URL: &str = "BTN-0280";
-    pub const HOST: &str = "BTN-0281";
-    pub const ORIGIN: &str = "BTN-0282";
-    pub const NOT_FOUND: &str = "BTN-0283";
-    pub const READ_ONLY: &str = "BTN-0284";
-    pub const PLAN_EXPIRED: &str = "BTN-0286";
-    pub const OUTCOME_UNKNOWN: &str = "BTN-0805";
-}
 
 /// The web console server for one operator's browser.
 pub struct WebConsole {
@@ -187,7 +175,7 @@ impl WebConsole {
     /// key get [`plain_not_found`] instead, which has no links.
     fn not_found_page(&self) -> Response {
         self.error_page(
-            &Fault::new(code::NOT_FOUND, "the requested console page was not found.", "Go back to the overview."),
+            &Fault::new(btn::NO_SUCH_PAGE, "the requested console page was not found.", "Go back to the overview."),
             "",
             None,
         )
@@ -237,7 +225,7 @@ impl WebConsole {
     }
 
     fn plan_expired_page(&self) -> Response {
-        let fault = Fault::new(code::PLAN_EXPIRED, "this plan has expired.", "Create a new plan and start that.");
+        let fault = Fault::new(btn::PLAN_EXPIRED, "this plan has expired.", "Create a new plan and start that.");
         self.error_page(&fault, "", None)
     }
 
@@ -248,7 +236,7 @@ impl WebConsole {
         if !is_local_host(host) {
             let message = format!("the console only accepts local requests, but the Host header is {host:?}.");
             let remedy = "Use the address that \"baton web\" printed.";
-            return Some((StatusCode::MISDIRECTED_REQUEST, Fault::new(code::HOST, message, remedy)));
+            return Some((StatusCode::MISDIRECTED_REQUEST, Fault::new(btn::UNEXPECTED_HOST_NAME, message, remedy)));
         }
         let path = request.uri().path();
         if !is_login_path(path) && !lock(&self.auth).is_valid_key(path.split('/').nth(1).unwrap_or_default()) {
@@ -259,14 +247,14 @@ impl WebConsole {
         }
         if !is_same_origin(text(header::ORIGIN), host) {
             let fault = Fault::new(
-                code::ORIGIN,
+                btn::FOREIGN_ORIGIN,
                 "this form was submitted from another site.",
                 "Submit it from Baton's own page.",
             );
             return Some((StatusCode::FORBIDDEN, fault));
         }
         let fault =
-            Fault::new(code::READ_ONLY, "the console is read-only.", "Start \"baton web\" without --read-only.");
+            Fault::new(btn::CONSOLE_READ_ONLY, "the console is read-only.", "Start \"baton web\" without --read-only.");
         self.render_context.read_only.then_some((StatusCode::FORBIDDEN, fault))
     }
 }
@@ -277,15 +265,13 @@ fn local_time() -> Moment {
 }
 
 fn invalid_url_error() -> Fault {
-    Fault::new(code::NOT_FOUND, "this page does not exist or has expired.", "Run \"baton web\" to get a new address.")
+    Fault::new(btn::NO_SUCH_PAGE, "this page does not exist or has expired.", "Run \"baton web\" to get a new address.")
 }
 
 fn http_status(fault: &Fault) -> StatusCode {
     match fault.code.as_str() {
-        error_code::NO_SUCH_GROUP | error_code::NO_SUCH_RUN | code::NOT_FOUND => StatusCode::NOT_FOUND,
-        error_code::NO_COORDINATOR_REACHABLE | error_code::NO_LEADER | code::OUTCOME_UNKNOWN => {
-            StatusCode::SERVICE_UNAVAILABLE
-        }
+        btn::NO_SUCH_GROUP | btn::NO_SUCH_RUN | btn::NO_SUCH_PAGE => StatusCode::NOT_FOUND,
+        btn::NO_COORDINATOR_REACHABLE | btn::NO_LEADER | btn::OUTCOME_UNKNOWN => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::CONFLICT,
     }
 }
@@ -341,7 +327,7 @@ async fn login(
     }
     let login_outcome = lock(&console.auth).login(&token, Instant::now());
     let expired_response = |message: &str, remedy: &str| {
-        (StatusCode::GONE, Fault::new(code::LOGIN_URL, message, remedy).to_string()).into_response()
+        (StatusCode::GONE, Fault::new(btn::LOGIN_URL_EXPIRED, message, remedy).to_string()).into_response()
     };
     match login_outcome {
         ConsoleLoginOutcome::Accepted => Redirect::to(&console.render_context.url("")).into_response(),

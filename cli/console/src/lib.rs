@@ -10,7 +10,6 @@ pub mod backend;
 pub mod auth;
 mod peer_user;
 
-pub mod error_catalogue;
 pub mod query;
 pub mod route;
 mod format;

@@ -97,7 +97,7 @@ pub fn plan_page_for_command(command: &str) -> Option<(String, &str)> {
 
 pub(crate) fn plan_out_of_date() -> Fault {
     let message = "the plan is out of date: planning again gives a different result.";
-    Fault::new("BTN-0102", message, "Review the new plan and start it instead.")
+    Fault::new(btn::PLAN_OUTDATED, message, "Review the new plan and start it instead.")
 }
 
 /// A plan that has been displayed to an operator.

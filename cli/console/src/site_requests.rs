@@ -80,7 +80,11 @@ impl DisplayedSitePlan {
         if self.request.accept_data_loss && typed != self.request.from {
             let message =
                 format!("data loss was not accepted: expected the site name {:?}, got {typed:?}.", self.request.from);
-            return Err(Fault::new("BTN-0171", message, "Review the estimates, and type the name of the site."));
+            return Err(Fault::new(
+                btn::WRONG_GROUP_TYPED,
+                message,
+                "Review the estimates, and type the name of the site.",
+            ));
         }
         let previews = self.view.groups.iter_mut().map(|group| &mut group.preview);
         for preview in previews.filter(|preview| preview.plan.reason != reason) {

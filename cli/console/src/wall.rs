@@ -82,7 +82,7 @@ impl WallDisplayServer {
         let mut receiver = self.shared_status();
         let closed = |_| {
             Fault::new(
-                "BTN-0803",
+                btn::NO_COORDINATOR_REACHABLE,
                 "cannot load the wall display (the status page): the status request was not sent to any \
                  coordinator.",
                 "",

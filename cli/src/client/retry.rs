@@ -4,10 +4,7 @@ use baton_platform::{address::HostPort, error_chain::sources};
 use baton_wire::fault::{LeaderRedirect, from_status, redirect};
 use tonic::{Code, ConnectError, Status};
 
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-};
+use crate::{exit::CliExitStatus, failure::CliError};
 
 /// What to do after a failed call.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +35,7 @@ pub fn classify_status(status: &Status) -> CoordinatorRetryDecision {
         let remedy = "Upgrade all coordinators: see docs/how-to/upgrade.md.";
         return CoordinatorRetryDecision::Final(CliError::new(
             CliExitStatus::Failed,
-            code::COORDINATOR_FAILED,
+            btn::COORDINATOR_FAILED,
             message,
             remedy,
         ));
@@ -51,7 +48,7 @@ pub fn classify_status(status: &Status) -> CoordinatorRetryDecision {
     }
     CoordinatorRetryDecision::Final(CliError::new(
         CliExitStatus::Failed,
-        code::COORDINATOR_FAILED,
+        btn::COORDINATOR_FAILED,
         format!("the coordinator returned an error: {} ({:?}).", status.message(), status.code()),
         "Check the coordinator's log.",
     ))

@@ -4,11 +4,7 @@
 
 use baton_model::{data_loss::DataLossEstimate, view::PlanView};
 
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    terminal,
-};
+use crate::{exit::CliExitStatus, failure::CliError, terminal};
 
 /// Whether and how the operator accepted data loss.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,24 +44,24 @@ pub fn obtain_consent(view: &PlanView, option: Option<&str>, yes: bool) -> Resul
     };
     match option {
         None if loses => refused(
-            code::NOT_ACCEPTED,
+            btn::LOSS_NOT_ACCEPTED,
             format!("runbook {runbook} of {group} can lose data, and the loss was not accepted: {verdict}."),
         ),
         None => Ok(DataLossConsent::NotNeeded),
         Some("") if !loses && (yes || !terminal::is_interactive()) => Ok(DataLossConsent::NotNeeded),
         Some("") if !terminal::is_interactive() => refused(
-            code::NOT_ACCEPTED,
+            btn::LOSS_NOT_ACCEPTED,
             format!("cannot prompt for the group name to accept data loss, because there is no terminal: {verdict}."),
         ),
         Some("") => {
             let question = "Type the group name to accept possible data loss and start, or anything else to cancel: ";
             check_group_name(group, terminal::prompt(question)?, DataLossConsent::Typed)
-                .or_else(|message| refused(code::WRONG_NAME, message))
+                .or_else(|message| refused(btn::WRONG_GROUP_TYPED, message))
         }
         // Check the given group name even if the plan has no data-loss estimate. The acceptance still matters, because
         // a runbook step may depend on it.
         Some(name) => check_group_name(group, name.to_owned(), DataLossConsent::Given)
-            .or_else(|message| refused(code::WRONG_NAME, message)),
+            .or_else(|message| refused(btn::WRONG_GROUP_TYPED, message)),
     }
 }
 

@@ -23,7 +23,7 @@ use crate::{
     client::CoordinatorClient,
     diff::{self, GroupDiff, NewGroupFiles},
     exit::CliExitStatus,
-    failure::{CliError, code},
+    failure::CliError,
     files::LoadedConfigFiles,
     output::{self, groups},
     policy::describe_host_changes,
@@ -205,7 +205,7 @@ fn compare_groups(
             let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
             let message = format!("cannot compare with the stored files of {}: {}.", group.name, errors.join("; "));
             let remedy = "Nothing was changed. The new files are valid, and can be applied without --dry-run.";
-            CliError::new(CliExitStatus::Failed, code::INVALID_RESPONSE, message, remedy)
+            CliError::new(CliExitStatus::Failed, btn::INVALID_RESPONSE, message, remedy)
         })?);
     }
     Ok(Some(diffs))

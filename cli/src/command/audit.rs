@@ -16,11 +16,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::CliSession;
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    terminal::StdOutputStream,
-};
+use crate::{exit::CliExitStatus, failure::CliError, terminal::StdOutputStream};
 
 /// Export or verify the audit trail
 #[derive(Debug, Args)]
@@ -72,7 +68,7 @@ async fn head(session: &CliSession) -> Result<CliExitStatus, CliError> {
     let head = view.audit.ok_or_else(|| {
         let remedy = "The audit trail starts once all coordinators are upgraded. Run \"baton cluster members\" to \
              see which are not.";
-        CliError::new(CliExitStatus::Refused, code::NO_AUDIT_TRAIL, "there is no audit trail yet.", remedy)
+        CliError::new(CliExitStatus::Refused, btn::NO_AUDIT_TRAIL, "there is no audit trail yet.", remedy)
     })?;
     session.print_result(&head, || format!("{head}\n"))?;
     Ok(CliExitStatus::Done)
@@ -130,7 +126,7 @@ fn verify(
         let message = format!("cannot read the audit export {}: {error}.", file.display());
         CliError::new(
             CliExitStatus::Usage,
-            code::FILE,
+            btn::LOCAL_FILE_UNUSABLE,
             message,
             "Specify a file that contains the output of \"baton audit export\".",
         )
@@ -173,7 +169,7 @@ fn verify(
 fn integrity_failure(source: &str, integrity_error: &impl Display, remedy: &str) -> CliError {
     CliError::new(
         CliExitStatus::Failed,
-        code::AUDIT_TRAIL_BROKEN,
+        btn::AUDIT_TRAIL_BROKEN,
         format!("{source} failed the integrity check: {integrity_error}."),
         remedy,
     )
@@ -181,5 +177,5 @@ fn integrity_failure(source: &str, integrity_error: &impl Display, remedy: &str)
 
 fn start_missing(source: &str, expected: u64, first: u64, remedy: &str) -> CliError {
     let message = format!("{source} starts at line {first}: lines {expected} to {} are missing.", first - 1);
-    CliError::new(CliExitStatus::Failed, code::AUDIT_START_MISSING, message, remedy)
+    CliError::new(CliExitStatus::Failed, btn::AUDIT_START_MISSING, message, remedy)
 }

@@ -28,11 +28,7 @@ use self::{
     sign::{CaServeArgs, CaSignArgs},
 };
 use super::CliSession;
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    output::time,
-};
+use crate::{exit::CliExitStatus, failure::CliError, output::time};
 use baton_model::time::Moment;
 
 mod invite;
@@ -224,7 +220,7 @@ impl IssueCertificateArgs {
                     let message = format!("cannot read the certificate signing request {}: {error}.", path.display());
                     CliError::new(
                         CliExitStatus::Usage,
-                        code::FILE,
+                        btn::LOCAL_FILE_UNUSABLE,
                         message,
                         "Specify a certificate signing request in PEM format.",
                     )

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::CliSession;
 use crate::{
     exit::CliExitStatus,
-    failure::{CliError, code},
+    failure::CliError,
     files,
     output::text,
     products::warnings::{check_local_files, edited_copy_notes},
@@ -118,7 +118,7 @@ pub fn load_with_warnings(
     print_diagnostics(session, &loaded, &[], &[])?;
     let errors = text::count(loaded.diagnostics.len(), "error");
     let message = format!("the configuration files have {errors}; {consequence}.");
-    Err(CliError::new(CliExitStatus::Usage, code::FILES, message, "Fix the files and try again."))
+    Err(CliError::new(CliExitStatus::Usage, btn::INVALID_FILES, message, "Fix the files and try again."))
 }
 
 /// Prints one diagnostic per line, in a format that editors can jump to. Warnings are reported separately from errors.

@@ -11,7 +11,7 @@ use super::CliSession;
 use crate::{
     client::CoordinatorClient,
     exit::CliExitStatus,
-    failure::{CliError, code},
+    failure::CliError,
     output::cluster,
     terminal,
     values::{OutputFormat, parse_reason},
@@ -191,7 +191,7 @@ impl MembershipChangeArgs {
                 let remedy = "Completed steps are kept. Fix the cause, then repeat the command to resume.";
                 return Err(CliError::new(
                     CliExitStatus::Waiting,
-                    code::CHANGE_WAITS,
+                    btn::CHANGE_WAITS,
                     format!("the cluster membership change is blocked: {blocker}."),
                     remedy,
                 ));

@@ -11,11 +11,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::{CliSession, check};
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    output::text,
-};
+use crate::{exit::CliExitStatus, failure::CliError, output::text};
 
 /// Print the plain files that a group file and its runbooks expand to
 ///
@@ -74,7 +70,7 @@ pub fn write_new_files_with<'a>(
     options.write(true).create_new(true);
     let cannot_write = |name: &str, reason: &str, remedy: &str| {
         let message = format!("cannot write {}: {reason}.", directory.join(name).display());
-        CliError::new(CliExitStatus::Usage, code::FILE, message, remedy)
+        CliError::new(CliExitStatus::Usage, btn::LOCAL_FILE_UNUSABLE, message, remedy)
     };
     for (name, _) in files.clone() {
         if !Path::new(name).components().all(|part| matches!(part, Component::Normal(_))) {

@@ -6,7 +6,6 @@ use std::{
 };
 
 use baton_model::{
-    error_code,
     ids::GroupName,
     lint::{normalize_path, resolve_runbook_path},
     view::GroupFilesView,
@@ -19,16 +18,9 @@ use serde_json::json;
 
 use super::{CliSession, expand::write_new_files_with};
 use crate::{
-    client::CoordinatorClient,
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    files::ConfigFileContents,
-    output::text,
+    client::CoordinatorClient, exit::CliExitStatus, failure::CliError, files::ConfigFileContents, output::text,
     products::BUILT_IN,
 };
-
-const INCOMPLETE_ORIGINAL: &str = "BTN-0026";
-const FILES_UNSUPPORTED: &str = "BTN-0208";
 
 /// Print the stored group file and runbooks of a group
 ///
@@ -48,7 +40,7 @@ impl GroupFilesArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let stored = fetch_stored_files(&mut session.client()?, &self.group).await?.ok_or_else(|| {
             let message = format!("cannot read the files of {}: the coordinators run an older version.", self.group);
-            CliError::new(CliExitStatus::Refused, FILES_UNSUPPORTED, message, "Upgrade the coordinators.")
+            CliError::new(CliExitStatus::Refused, btn::FILES_UNSUPPORTED, message, "Upgrade the coordinators.")
         })?;
         let (files, warnings) = if self.original { recover_original(&stored) } else { (lay_out(&stored)?, Vec::new()) };
         if let Some(directory) = &self.to {
@@ -75,7 +67,7 @@ pub async fn fetch_stored_files(
     group: &GroupName,
 ) -> Result<Option<GroupFilesView>, CliError> {
     match client.get("files", group.as_str()).await {
-        Err(failure) if failure.fault.code == error_code::UNKNOWN_REQUEST => Ok(None),
+        Err(failure) if failure.fault.code == btn::UNKNOWN_REQUEST => Ok(None),
         result => result.map(Some),
     }
 }
@@ -91,7 +83,7 @@ pub fn lay_out(stored: &GroupFilesView) -> Result<ConfigFileContents, CliError> 
     let root = yaml::parse(&stored.group_file.path, &stored.group_file.text).map_err(|errors| {
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
         let message = format!("cannot parse the stored group file: {}.", errors.join("; "));
-        CliError::new(CliExitStatus::Failed, code::INVALID_RESPONSE, message, "Add --original to get only that file.")
+        CliError::new(CliExitStatus::Failed, btn::INVALID_RESPONSE, message, "Add --original to get only that file.")
     })?;
     let runbooks = stored.runbooks.iter().map(|(name, file)| {
         let written = root.get("runbooks").and_then(|listed| listed.get(name.as_str())?.scalar());

@@ -14,12 +14,7 @@ use clap::Args;
 use serde_json::Value;
 
 use super::{CliSession, expand::write_new_files, product};
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    policy::format_policies,
-    products::BUILT_IN,
-};
+use crate::{exit::CliExitStatus, failure::CliError, policy::format_policies, products::BUILT_IN};
 
 mod draft;
 mod postgresql;
@@ -191,7 +186,7 @@ fn compute_policies(name: &str, text: &str) -> Result<BTreeMap<String, String>, 
     let invalid = |errors: Vec<ConfigDiagnostic>| {
         let errors: Vec<String> = errors.iter().map(|error| error.message.clone()).collect();
         let message = format!("the group file would be invalid, so nothing was written: {}.", errors.join("; "));
-        CliError::new(CliExitStatus::Usage, code::FILES, message, "Correct the setting with --set NAME=VALUE.")
+        CliError::new(CliExitStatus::Usage, btn::INVALID_FILES, message, "Correct the setting with --set NAME=VALUE.")
     };
     let read_file = |path: &str| Err(format!("{path} is not part of a built-in product"));
     let expanded = expand_group(name, text, ExpansionFileSources { read_file: &read_file, built_in: BUILT_IN });
@@ -213,5 +208,5 @@ pub(super) fn first_duplicate<T: Ord + Copy>(mut items: impl Iterator<Item = T>)
 }
 
 fn argument_error(message: String, remedy: impl Into<String>) -> CliError {
-    CliError::new(CliExitStatus::Usage, code::ARGUMENT, message, remedy)
+    CliError::new(CliExitStatus::Usage, btn::INVALID_ARGUMENT, message, remedy)
 }

@@ -16,7 +16,7 @@ use super::{CliSession, task_output};
 use crate::{
     client::CoordinatorClient,
     exit::CliExitStatus,
-    failure::{CliError, code},
+    failure::CliError,
     output::{lost_rows, text},
     terminal::StdOutputStream,
     values::OutputFormat,
@@ -115,7 +115,7 @@ impl LostRowsArgs {
         }
         Err(CliError::new(
             CliExitStatus::NotFound,
-            code::NO_LOST_ROWS,
+            btn::NO_LOST_ROWS,
             format!("no list of lost rows was found in these runs: {}.", searched.join(", ")),
             "Only a rejoin runbook with a slony.lost_rows step creates the list. Any other may overwrite \
              the old primary, so save its data first.",
@@ -130,7 +130,7 @@ impl LostRowsArgs {
             Some(requested) if known.contains(requested) => Ok(vec![requested.clone()]),
             Some(requested) => Err(CliError::new(
                 CliExitStatus::NotFound,
-                code::NO_LOST_ROWS,
+                btn::NO_LOST_ROWS,
                 format!("run {} has no list of lost rows for database {requested}.", source.run),
                 format!("Available: {}.", known.join(", ")),
             )),
@@ -156,7 +156,7 @@ async fn fetch(client: &mut CoordinatorClient, source: &LostRowsSourceTask, name
     let content = task_output::fetch(client, &source.run, &source.step, &source.task, name).await?;
     String::from_utf8(content).map_err(|error| {
         let message = format!("lost-rows file {name} on host {} is not valid UTF-8: {error}.", source.task.host);
-        CliError::new(CliExitStatus::Failed, code::DAMAGED, message, "Inspect the file on the host.")
+        CliError::new(CliExitStatus::Failed, btn::TASK_FILE_DAMAGED, message, "Inspect the file on the host.")
     })
 }
 

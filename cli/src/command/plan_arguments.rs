@@ -6,11 +6,7 @@ use baton_model::ids::{GroupName, MemberName};
 use baton_proto::v1::PlanRequest;
 use clap::Args;
 
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    values::KeyValueArg,
-};
+use crate::{exit::CliExitStatus, failure::CliError, values::KeyValueArg};
 
 #[derive(Debug, Clone, Args)]
 pub struct RunbookPlanArgs {
@@ -57,7 +53,7 @@ pub(super) fn unique_inputs(inputs: &[KeyValueArg]) -> Result<HashMap<String, St
         {
             let message = format!("runbook input {name} is given twice: {before:?} and {value:?}.");
             let remedy = "Give it once. Separate list items with commas.";
-            return Err(CliError::new(CliExitStatus::Usage, code::ARGUMENT, message, remedy));
+            return Err(CliError::new(CliExitStatus::Usage, btn::INVALID_ARGUMENT, message, remedy));
         }
     }
     Ok(values)

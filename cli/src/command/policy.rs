@@ -7,11 +7,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::{CliSession, check, expand::write_new_files};
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    policy::format_policies,
-};
+use crate::{exit::CliExitStatus, failure::CliError, policy::format_policies};
 
 /// Maximum number of host names in an error message.
 const HOSTS_SHOWN_MAX: usize = 20;
@@ -38,7 +34,7 @@ impl HostPolicyArgs {
         let files = check::load_valid_files(session, &self.files, "no policy was generated")?.files;
         let mut policies = format_policies(&files)?;
         let no_host = |message: String, remedy: String| {
-            CliError::new(CliExitStatus::Usage, code::NO_SUCH_POLICY_HOST, message, remedy)
+            CliError::new(CliExitStatus::Usage, btn::NO_SUCH_POLICY_HOST, message, remedy)
         };
         if policies.is_empty() {
             return Err(no_host("none of the files is a group file.".to_owned(), "Specify a group file.".to_owned()));

@@ -8,12 +8,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::{CliSession, expand::write_new_files};
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    output::products,
-    products::BUILT_IN,
-};
+use crate::{exit::CliExitStatus, failure::CliError, output::products, products::BUILT_IN};
 
 /// List, describe or export the built-in products
 ///
@@ -80,7 +75,7 @@ pub fn find(written: &str) -> Result<BuiltInProduct, CliError> {
             Some(known) => format!("Did you mean {known}?"),
             None => "Run \"baton product list\".".to_owned(),
         };
-        CliError::new(CliExitStatus::Usage, code::ARGUMENT, format!("unknown product {written:?}."), remedy)
+        CliError::new(CliExitStatus::Usage, btn::INVALID_ARGUMENT, format!("unknown product {written:?}."), remedy)
     })
 }
 
@@ -88,7 +83,7 @@ pub fn describe(product: BuiltInProduct) -> Result<Value, CliError> {
     let mut described = describe_product(product).map_err(|errors| {
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
         let message = format!("the built-in product {} is invalid: {}.", product.id, errors.join("; "));
-        CliError::new(CliExitStatus::Usage, code::FILES, message, "Report this as a bug.")
+        CliError::new(CliExitStatus::Usage, btn::INVALID_FILES, message, "Report this as a bug.")
     })?;
     let examples = product.files.iter().filter(|(name, _)| name.starts_with("example"));
     described["examples"] = examples.map(|(_, text)| json!(text)).collect();

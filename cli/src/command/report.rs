@@ -12,11 +12,7 @@ use clap::Args;
 
 use super::CliSession;
 use crate::{
-    client::CoordinatorClient,
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    output::quarter,
-    terminal::StdOutputStream,
+    client::CoordinatorClient, exit::CliExitStatus, failure::CliError, output::quarter, terminal::StdOutputStream,
     values::RunOrSiteMove,
 };
 
@@ -66,7 +62,7 @@ impl ReportCommandArgs {
             None => StdOutputStream::Stdout.write(report.as_bytes())?,
             Some(path) => std::fs::write(path, report).map_err(|error| {
                 let message = format!("cannot write {}: {error}.", path.display());
-                CliError::new(CliExitStatus::Usage, code::FILE, message, "Specify a writable path.")
+                CliError::new(CliExitStatus::Usage, btn::LOCAL_FILE_UNUSABLE, message, "Specify a writable path.")
             })?,
         }
         Ok(CliExitStatus::Done)
@@ -90,5 +86,5 @@ async fn fetch_run(client: &mut CoordinatorClient, id: &RunId) -> Result<(RunVie
 }
 
 fn usage_error(message: impl Display, remedy: &str) -> CliError {
-    CliError::new(CliExitStatus::Usage, code::ARGUMENT, format!("{message}."), remedy)
+    CliError::new(CliExitStatus::Usage, btn::INVALID_ARGUMENT, format!("{message}."), remedy)
 }

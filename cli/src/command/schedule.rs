@@ -15,11 +15,7 @@ use jiff::{
 use serde_json::Value;
 
 use super::CliSession;
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    output::scheduled_runs,
-};
+use crate::{exit::CliExitStatus, failure::CliError, output::scheduled_runs};
 
 const DAYS: [(&str, Weekday); 7] = [
     ("mon", Weekday::Monday),
@@ -85,7 +81,7 @@ impl ScheduledStartTime {
 /// Returns the same error that the coordinators give for a runbook that cannot be scheduled.
 pub fn not_schedulable(group: &GroupName, runbook: &str) -> CliError {
     let message = format!("cannot schedule {runbook} of {group}: an operator must be present when it starts.");
-    CliError::new(CliExitStatus::Refused, code::NOT_SCHEDULABLE, message, "Start it when it is needed, without --at.")
+    CliError::new(CliExitStatus::Refused, btn::NOT_SCHEDULABLE, message, "Start it when it is needed, without --at.")
 }
 
 /// List or cancel scheduled runs

@@ -5,10 +5,7 @@ use baton_planner::expand::{group_editor_schema, runbook_editor_schema};
 use clap::{Args, ValueEnum};
 
 use super::{CliSession, product};
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-};
+use crate::{exit::CliExitStatus, failure::CliError};
 
 /// Print the JSON Schema of a configuration file type
 ///
@@ -35,7 +32,7 @@ impl PrintJsonSchemaArgs {
     pub fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         if !self.products.is_empty() && !matches!(self.kind, ConfigSchemaKind::Group) {
             let (message, remedy) = ("--use applies only to the schema of a group file.", "Remove --use.");
-            return Err(CliError::new(CliExitStatus::Usage, code::ARGUMENT, message, remedy));
+            return Err(CliError::new(CliExitStatus::Usage, btn::INVALID_ARGUMENT, message, remedy));
         }
         let products = self.products.iter().map(|name| product::describe(product::find(name)?));
         let products = products.collect::<Result<Vec<_>, _>>()?;

@@ -5,11 +5,7 @@ use baton_proto::v1::{SiteGroupOptions, SitePlanRequest};
 use clap::Args;
 
 use super::plan_arguments::{RunbookPlanArgs, merge_overrides, unique_inputs};
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    values::KeyValueArg,
-};
+use crate::{exit::CliExitStatus, failure::CliError, values::KeyValueArg};
 
 const HEADING: &str = "Site move";
 
@@ -34,7 +30,7 @@ pub struct SiteMoveArgs {
 }
 
 pub fn usage_error(message: impl Into<String>, remedy: &str) -> CliError {
-    CliError::new(CliExitStatus::Usage, code::ARGUMENT, message.into(), remedy)
+    CliError::new(CliExitStatus::Usage, btn::INVALID_ARGUMENT, message.into(), remedy)
 }
 
 impl SiteMoveArgs {

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     client::CoordinatorClient,
     exit::CliExitStatus,
-    failure::{CliError, code},
+    failure::CliError,
     output::site,
     terminal::{self, StdOutputStream},
     values::OutputFormat,
@@ -84,7 +84,7 @@ fn obtain_consent(plan: &SitePlanView, start: &StartRunArgs) -> Result<DataLossC
         None | Some("") => {
             let groups = join_truncated(at_risk, 8);
             return refuse(
-                code::NOT_ACCEPTED,
+                btn::LOSS_NOT_ACCEPTED,
                 format!("the move can lose data of {groups}, and the loss was not accepted."),
             );
         }
@@ -93,7 +93,7 @@ fn obtain_consent(plan: &SitePlanView, start: &StartRunArgs) -> Result<DataLossC
     match consent.accepted_name() {
         typed if typed == site => Ok(consent),
         typed => refuse(
-            code::WRONG_NAME,
+            btn::WRONG_GROUP_TYPED,
             format!("data loss was not accepted: expected the site name {site:?}, got {typed:?}."),
         ),
     }
@@ -140,7 +140,7 @@ pub async fn follow(
             CliExitStatus::Unreachable => {
                 let message =
                     format!("cannot watch {id} any longer: {} The site move continues.", failure.fault.message);
-                CliError::new(failure.exit, code::WATCH_LOST, message, watch_again.clone())
+                CliError::new(failure.exit, btn::WATCH_LOST, message, watch_again.clone())
             }
             _ => failure,
         })?;

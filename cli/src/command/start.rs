@@ -22,7 +22,7 @@ use super::{
 use crate::{
     client::{CoordinatorClient, StartedRun},
     exit::CliExitStatus,
-    failure::{CliError, code},
+    failure::CliError,
     output::{plan, scheduled_runs},
     terminal,
     values::OutputFormat,
@@ -87,7 +87,7 @@ impl StartRunArgs {
                 // The data-loss estimate has grown since the operator accepted it. Show the new estimate and prompt
                 // again.
                 Err(failure)
-                    if failure.fault.code == code::DATA_LOSS_INCREASED
+                    if failure.fault.code == btn::DATA_LOSS_INCREASED
                         && matches!(consent, DataLossConsent::Typed(_)) =>
                 {
                     session.print_message(failure.fault.to_string())?;
@@ -183,7 +183,7 @@ fn start_request(request: PlanRequest, view: &PlanView) -> StartRequest {
 fn check_runbook_kind(command: RunStartSubcommand, view: &PlanView) -> Result<(), CliError> {
     let (group, runbook, kind) = (&view.plan.group, &view.plan.runbook, view.plan.kind);
     let refused = |message: String, remedy: String| {
-        Err(CliError::new(CliExitStatus::Refused, code::WRONG_RUNBOOK_KIND, message, remedy))
+        Err(CliError::new(CliExitStatus::Refused, btn::WRONG_RUNBOOK_KIND, message, remedy))
     };
     let is_missing_transfer = view.plan.new.is_some() && view.plan.transfer_stage().is_none();
     match (command, kind) {
@@ -217,7 +217,7 @@ pub(super) fn check_run_can_complete(view: &PlanView) -> Result<(), CliError> {
     };
     let message = format!("runbook {runbook} of group {group} would halt after the role has moved: {first}");
     let remedy = "Nothing was started. Fix the cause first, or pass --anyway.";
-    Err(CliError::new(CliExitStatus::Refused, code::HALTS_AFTER_MOVE, message, remedy))
+    Err(CliError::new(CliExitStatus::Refused, btn::HALTS_AFTER_MOVE, message, remedy))
 }
 
 /// Asks the operator to confirm the run. The prompt does not say what the run will do, because the plan printed just
@@ -226,7 +226,7 @@ pub(super) fn confirm(consequence: &str, prompt: &str) -> Result<(), CliError> {
     if !terminal::is_interactive() {
         let message = format!("confirmation is required to start this run, but there is no terminal: {consequence}");
         let remedy = "Nothing was started. Pass --yes in non-interactive use.";
-        return Err(CliError::new(CliExitStatus::Refused, code::NOT_CONFIRMED, message, remedy));
+        return Err(CliError::new(CliExitStatus::Refused, btn::NOT_CONFIRMED, message, remedy));
     }
     let answer = terminal::prompt(prompt)?;
     if answer == "yes" { Ok(()) } else { Err(terminal::not_confirmed(&answer, "started")) }

@@ -9,12 +9,7 @@ use baton_proto::v1::ReadTaskFileRequest;
 use clap::Args;
 
 use super::CliSession;
-use crate::{
-    client::CoordinatorClient,
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    terminal::StdOutputStream,
-};
+use crate::{client::CoordinatorClient, exit::CliExitStatus, failure::CliError, terminal::StdOutputStream};
 
 /// The name of the file that holds a task's full output.
 const OUTPUT_FILE: &str = "output.txt";
@@ -67,7 +62,7 @@ impl TaskOutputArgs {
     fn find_task<'a>(&self, view: &'a RunView) -> Result<&'a TaskView, CliError> {
         let absent = |message: String, known: Vec<&str>| {
             let remedy = format!("Available: {}.", if known.is_empty() { "none".to_owned() } else { known.join(", ") });
-            CliError::new(CliExitStatus::NotFound, code::NO_SUCH_TASK, message, remedy)
+            CliError::new(CliExitStatus::NotFound, btn::NO_SUCH_TASK, message, remedy)
         };
         let step = view.steps.iter().find(|step| step.id.0 == self.step).ok_or_else(|| {
             let known = view.steps.iter().map(|step| step.id.0.as_str()).collect();
@@ -83,14 +78,14 @@ impl TaskOutputArgs {
         let known: Vec<&str> = task.attachments.iter().map(|file| file.name.as_str()).collect();
         let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
         let message = format!("step {} of run {} on host {} has no file {name}.", self.step, self.run, self.host);
-        CliError::new(CliExitStatus::NotFound, code::NO_SUCH_TASK, message, format!("Available: {known}."))
+        CliError::new(CliExitStatus::NotFound, btn::NO_SUCH_TASK, message, format!("Available: {known}."))
     }
 }
 
 /// Prints the output excerpt that the coordinators store, for when the full file cannot be fetched from the host.
 /// Returns `failure` with a note that only the excerpt was printed.
 fn print_excerpt(output: &TaskOutput, mut failure: CliError) -> Result<CliError, CliError> {
-    if output.is_empty() || failure.fault.code == code::DAMAGED {
+    if output.is_empty() || failure.fault.code == btn::TASK_FILE_DAMAGED {
         return Ok(failure);
     }
     let gap = format!("\n[{} bytes omitted]\n", output.omitted_bytes);
@@ -119,7 +114,7 @@ pub async fn fetch_full_output(
     }
     match fetch(client, run, step, task, OUTPUT_FILE).await {
         Ok(content) => Ok(String::from_utf8_lossy(&content).into_owned()),
-        Err(failure) if task.output.is_empty() || failure.fault.code == code::DAMAGED => Err(failure),
+        Err(failure) if task.output.is_empty() || failure.fault.code == btn::TASK_FILE_DAMAGED => Err(failure),
         Err(failure) => Ok(format!(
             "[{} This is the excerpt stored by the coordinators.]\n{head}\n[{omitted_bytes} bytes omitted]\n{tail}",
             failure.fault.message
@@ -148,7 +143,7 @@ pub async fn fetch(
     match recorded {
         Some(file) if file.sha256 != digest.0 => Err(CliError::new(
             CliExitStatus::Failed,
-            code::DAMAGED,
+            btn::TASK_FILE_DAMAGED,
             format!(
                 "checksum mismatch for file {name} on host {}: got {} bytes with SHA-256 {}, expected {} bytes with {}.",
                 task.host,

@@ -18,7 +18,7 @@ use super::{CliSession, site_move};
 use crate::{
     client::{CoordinatorClient, parse_document},
     exit::CliExitStatus,
-    failure::{CliError, code},
+    failure::CliError,
     output::{
         changes,
         tree::{self, RunTreeRenderInput},
@@ -208,7 +208,7 @@ impl<'a> RunWatchDisplay<'a> {
         }
         Ok(CliError::new(
             CliExitStatus::Unreachable,
-            code::WATCH_LOST,
+            btn::WATCH_LOST,
             format!("cannot watch {run} any longer: {} The run continues.", failure.fault.message),
             format!("Watch it again with \"baton watch {run}\"."),
         ))

@@ -34,11 +34,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{CliSession, task_output};
 use crate::{
-    client::CoordinatorClient,
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    output::text,
-    terminal::StdOutputStream,
+    client::CoordinatorClient, exit::CliExitStatus, failure::CliError, output::text, terminal::StdOutputStream,
 };
 
 /// Timeout for fetching a page's data from a coordinator. The browser marks a page as stale after five seconds, so the
@@ -120,7 +116,12 @@ impl WebConsoleArgs {
             Some(_) => "Pass --listen a local address with a free port.",
             None => "Pass another --port, or omit it to use any free port.",
         };
-        CliError::new(CliExitStatus::Usage, code::NO_PORT, format!("cannot listen on {at}: {error}."), remedy)
+        CliError::new(
+            CliExitStatus::Usage,
+            btn::CONSOLE_CANNOT_LISTEN,
+            format!("cannot listen on {at}: {error}."),
+            remedy,
+        )
     }
 
     fn announce_url(&self, address: &str, hint: &str, session: &CliSession) -> Result<(), CliError> {

@@ -1,6 +1,6 @@
 //! Renders an entry of the error catalogue, and the hint that leads to it.
 
-use baton_console::error_catalogue::{self, ErrorCode, ErrorExplanation, LIST_MARKER};
+use btn::catalogue::{self, ErrorCode, ErrorExplanation, LIST_MARKER};
 
 use super::{
     line::{StyledLine, draw_all},
@@ -40,6 +40,6 @@ pub fn wrap_block(block: &str, width: usize) -> Vec<String> {
 
 /// Returns a sentence that refers to `baton explain`, unless the code is unknown to this version.
 pub fn format_hint(code: &str) -> Option<String> {
-    error_catalogue::find(code.parse().ok()?)?;
+    catalogue::find(code.parse().ok()?)?;
     Some(format!("For more about this error, run \"baton explain {code}\"."))
 }

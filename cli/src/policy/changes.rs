@@ -5,8 +5,6 @@ use std::{collections::BTreeSet, panic, thread};
 use super::{PolicyDocument, collect_documents, permission::PolicyKey};
 use crate::failure::CliError;
 
-const POLICY_OUTDATED: &str = "BTN-0027";
-const ADDRESS_ABANDONED: &str = "BTN-0028";
 const LISTED_HOSTS_MAX: usize = 5;
 
 /// Returns the warnings for replacing the `old` files of one group with the `new` ones.

@@ -5,8 +5,6 @@ use serde_json::Value;
 
 use super::{latest_version, unsafe_copies::check_copy, warnings::UpgradeWarning};
 
-const EDITED_COPY: &str = "BTN-0025";
-
 macro_rules! shipped {
     ($($product:literal: [$($runbook:literal),+]),+ $(,)?) => {
         &[$($(($product, include_str!(concat!("../../../deploy/runbooks/", $product, "/", $runbook, ".yaml")))),+),+]
@@ -36,7 +34,7 @@ pub fn check_edits(product: &str, runbooks: &[(&str, &str)]) -> Option<UpgradeWa
     let is_edited = |text: &str| !is_shipped(text) && check_copy("", &Digest::of_text(text)).is_none();
     let edited: Vec<&str> = runbooks.iter().filter(|(_, text)| is_edited(text)).map(|(name, _)| *name).collect();
     (!edited.is_empty()).then(|| UpgradeWarning {
-        code: EDITED_COPY,
+        code: btn::EDITED_COPY,
         message: format!(
             "upgrades of Baton cannot fix these runbooks, which differ from those shipped for {product}: {}",
             edited.join(", ")

@@ -4,7 +4,6 @@ use baton_model::digest::Digest;
 
 use super::{latest_version, warnings::UpgradeWarning};
 
-const UNSAFE_COPY: &str = "BTN-0023";
 /// The runbooks from earlier releases that lack later safety fixes. All of them move the primary role or overwrite a
 /// database. Each line holds one version's SHA-256 digest and its path under `deploy/runbooks`.
 const UNSAFE_RUNBOOKS: &str = include_str!("unsafe_runbooks.txt");
@@ -14,7 +13,7 @@ pub fn check_copy(subject: &str, digest: &Digest) -> Option<UpgradeWarning> {
     let original = find_original(digest, UNSAFE_RUNBOOKS)?;
     let product = latest_version(original.split_once('/')?.0)?.id;
     Some(UpgradeWarning {
-        code: UNSAFE_COPY,
+        code: btn::UNSAFE_COPY,
         message: format!("{subject} is a copy of {original} from an earlier release, which lacks later safety fixes"),
         remedy: format!("replace the copied runbooks with \"use: {product}\" in the group file"),
     })

@@ -4,8 +4,6 @@ use baton_planner::expand::{BuiltInProduct, ProductHistory, ProductLabel, Produc
 
 use super::warnings::UpgradeWarning;
 
-const UNSAFE_VERSION: &str = "BTN-0024";
-
 /// Checks each product that the `product` key of a group file lists.
 pub fn check_versions(products: &str, built_in: &[BuiltInProduct]) -> Vec<UpgradeWarning> {
     ProductLabel::parse_all(products).iter().filter_map(|label| check_version(label, built_in)).collect()
@@ -23,7 +21,7 @@ fn check_version(label: &ProductLabel, built_in: &[BuiltInProduct]) -> Option<Up
     let fixes: Vec<String> =
         fixes.map(|entry| format!("version {}: {}", entry.version, entry.summary.trim_end_matches('.'))).collect();
     (!fixes.is_empty()).then(|| UpgradeWarning {
-        code: UNSAFE_VERSION,
+        code: btn::UNSAFE_VERSION,
         message: format!("{label} lacks later safety fixes ({})", fixes.join("; ")),
         remedy: format!("upgrade the group to {}", latest.id),
     })

@@ -6,12 +6,12 @@ use std::{
 };
 
 use baton_cli::output::explanation::wrap_block;
-use baton_console::error_catalogue::{ErrorSubject, LIST_MARKER, subjects};
 use baton_test_kit::repository;
+use btn::catalogue::{ErrorSubject, LIST_MARKER, subjects};
 
 use crate::book::assert_generated;
 
-const CATALOGUE: &str = "cli/console/errors";
+const CATALOGUE: &str = "shared/errors/catalogue";
 const PAGES: &str = "docs/reference/errors";
 
 const INDEX_INTRODUCTION: &str = r#"Every error and warning has a code. To look one up, use the index below, the Help tab of the web
@@ -110,7 +110,7 @@ fn generated_error_pages_are_up_to_date() {
 #[test]
 fn every_catalogue_file_is_built_in_and_listed_in_contents() {
     let built_in: BTreeSet<String> = subjects().iter().map(|subject| format!("{}.toml", subject.name)).collect();
-    assert_eq!(file_names(CATALOGUE), built_in, "list each file in cli/console/src/error_catalogue.rs");
+    assert_eq!(file_names(CATALOGUE), built_in, "list each file in shared/errors/src/catalogue.rs");
     let titles = page_titles();
     for subject in subjects() {
         assert_eq!(titles.get(&subject.page()), Some(&subject.title), "list {} in docs/SUMMARY.md", subject.page());

@@ -336,9 +336,9 @@ fn settle_aborted_run(state: &mut ReplicatedState, id: &RunId) {
 }
 
 fn run_not_found(id: &RunId) -> Fault {
-    Fault::new("BTN-0111", format!("there is no run {id}."), "List the runs with \"baton runs\".")
+    Fault::new(btn::NO_SUCH_RUN, format!("there is no run {id}."), "List the runs with \"baton runs\".")
 }
 
 fn group_not_found(group: &GroupName) -> Fault {
-    Fault::new("BTN-0110", format!("there is no group {group}."), "List the groups with \"baton status\".")
+    Fault::new(btn::NO_SUCH_GROUP, format!("there is no group {group}."), "List the groups with \"baton status\".")
 }

@@ -69,7 +69,7 @@ fn monitored_component(
     let probe = resolve_probe(group, component, scope).map_err(|reason| {
         let message =
             format!("cannot build the probe for component {name} of group {} on this host: {reason}.", group.name);
-        Fault::new("BTN-0175", message, "Fix the group file and apply it again.")
+        Fault::new(btn::PROBE_NOT_BUILT, message, "Fix the group file and apply it again.")
     });
     let stop = resolve_stop(group, component, scope).and_then(Result::ok);
     AssignedComponent {
@@ -172,7 +172,7 @@ pub fn unstoppable_components(group: &Group) -> Vec<GroupConfigIssue> {
 
 fn stop_issue(component: &ComponentName, message: String, remedy: &str) -> GroupConfigIssue {
     let key_path = vec!["components".to_owned(), component.to_string()];
-    GroupConfigIssue { code: "BTN-0097", key_path, message, remedy: remedy.to_owned() }
+    GroupConfigIssue { code: btn::UNSTOPPABLE_COMPONENT, key_path, message, remedy: remedy.to_owned() }
 }
 
 /// Returns whether the probe can prove that the component is stopped. This requires a command probe that has a

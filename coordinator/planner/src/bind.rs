@@ -85,7 +85,7 @@ pub(crate) fn check_data_loss_is_forced(runbook: &Runbook) -> Result<(), Fault> 
     match runbook.all_actions().find(|(_, action)| is_forbidden(action)) {
         None => Ok(()),
         Some((step, action)) => Err(Fault::new(
-            "BTN-0152",
+            btn::NEEDS_FORCED_RUNBOOK,
             format!(
                 "runbook {}, line {}, step \"{}\": {} can lose data and is only allowed in a forced runbook.",
                 runbook.name, step.line, step.name, action.name
@@ -217,7 +217,7 @@ impl<'a> RunbookStepResolver<'a> {
         }
         let message =
             format!("runbook {} expands to more than {TASKS_MAX} tasks, the limit for one run.", self.runbook.name);
-        Err(StepResolutionError::Runbook(Fault::new("BTN-0136", message, "Split it into smaller runbooks.")))
+        Err(StepResolutionError::Runbook(Fault::new(btn::TOO_MANY_TASKS, message, "Split it into smaller runbooks.")))
     }
 
     pub(crate) fn bind_step(

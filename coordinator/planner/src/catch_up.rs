@@ -44,7 +44,7 @@ pub fn plan(
         let remedy =
             format!("Run \"baton status {}\" to list the hosts that have skipped steps to catch up on.", group.name);
         return Err(Fault::new(
-            "BTN-0263",
+            btn::NOTHING_TO_CATCH_UP,
             format!("there is nothing to catch up: no run has skipped steps on {hosts_text}."),
             remedy,
         ));

@@ -89,7 +89,11 @@ pub fn list_operations(group: &Group, runbooks: &[(&RunbookName, Runbook)]) -> R
         }
         if let Some(error) = first_error.filter(|_| !is_plannable) {
             let message = format!("cannot compute the policies of group {}: {}", group.name, error.message);
-            return Err(Fault::new("BTN-0828", message, "Run \"baton check\" on the group file, and fix the runbook."));
+            return Err(Fault::new(
+                btn::PERMISSIONS_UNKNOWN,
+                message,
+                "Run \"baton check\" on the group file, and fix the runbook.",
+            ));
         }
     }
     Ok(operations)

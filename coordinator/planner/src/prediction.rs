@@ -8,7 +8,6 @@ use baton_model::{
     action::Capability::{
         self, ConnectsToDatabase, EditsFiles, Follows, StartsServer, StartsService, UsesLocalServer, Waits,
     },
-    error_code,
     outcome::Fault,
     plan::{ExecutionPlan, PlanStep, PlannedTask, StepCondition, UnreachableHostPolicy},
     runbook::collect_strings,
@@ -58,7 +57,7 @@ fn may_create_missing_resource(earlier: &PlannedTask, task: &PlannedTask, fault:
     if earlier.spec().is_read_only() {
         return false;
     }
-    if fault.code == error_code::REPLICATION_CONNECTION_FAILED {
+    if fault.code == btn::REPLICATION_CONNECTION_FAILED {
         return may_enable_replication_login(earlier, task);
     }
     let lacks_program = fault.is_unstartable_program() && task.params.pointer("/argv/0").is_some();

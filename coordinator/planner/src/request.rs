@@ -57,7 +57,7 @@ pub(crate) fn parse_inputs(
         let message =
             format!("the inputs of runbook {} are too large: {} KiB in total.", runbook.name, bytes.div_ceil(1024));
         let remedy = format!("Pass at most {} KiB. Put larger values in a file on the host.", INPUTS_BYTES_MAX / 1024);
-        return Err(Fault::new("BTN-0190", message, remedy));
+        return Err(Fault::new(btn::INPUTS_TOO_LARGE, message, remedy));
     }
     let mut errors = Vec::new();
     let mut values = BTreeMap::new();
@@ -109,7 +109,7 @@ pub(crate) fn parse_inputs(
         return Ok(values);
     }
     Err(Fault::new(
-        "BTN-0130",
+        btn::INVALID_INPUTS,
         format!("runbook {} cannot start: {}.", runbook.name, errors.join("; ")),
         "Pass inputs as -i name=value.",
     ))
@@ -133,7 +133,7 @@ pub(crate) fn check_overrides(runbook: &Runbook, request: &PlanRequest) -> Resul
             continue;
         };
         return Err(Fault::new(
-            "BTN-0138",
+            btn::INVALID_OVERRIDE,
             format!("{message}."),
             "Override a safety check with --override GUARD=REASON, where GUARD is the name of the check.",
         ));
@@ -157,7 +157,7 @@ pub(crate) fn check_window(group: &Group, runbook: &Runbook, request: &PlanReque
         .next_opening(request.now)
         .map_or("it never opens".to_owned(), |at| format!("it opens next at {}", window.format_time(at)));
     Err(Fault::new(
-        "BTN-0105",
+        btn::WINDOW_CLOSED,
         format!("maintenance window {name} of group {} is closed; {next}.", group.name),
         "Wait for the window, or override with --override window=REASON.",
     ))
@@ -172,7 +172,7 @@ pub(crate) fn named_window<'a>(
     group.windows.get(name).ok_or_else(|| {
         let known: Vec<&str> = group.windows.keys().map(String::as_str).collect();
         Fault::new(
-            "BTN-0131",
+            btn::NO_SUCH_WINDOW,
             format!(
                 "runbook {} uses maintenance window {name:?}, which group {} does not define.",
                 runbook.name, group.name

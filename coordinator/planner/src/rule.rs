@@ -43,7 +43,7 @@ pub(crate) fn check_requirements(
         failing.iter().map(|(rule, reason)| format!("{reason} ({})", format_with_values(rule, &scope))).collect();
     let guards: Vec<&str> = failing.iter().filter_map(|(rule, _)| rule.guard.as_deref()).collect();
     Err(Fault::new(
-        "BTN-0139",
+        btn::REQUIREMENTS_NOT_MET,
         format!("runbook {} cannot start; its requirements are not met: {}.", runbook.name, messages.join("; ")),
         match guards.len() == failing.len() {
             true => format!("Change the request, or {}.", override_hint(&guards)),
@@ -66,7 +66,7 @@ pub(crate) fn check_primary_not_rejoined(plan: &ExecutionPlan) -> Result<(), Fau
                 if step.on_failure != StepFailurePolicy::Continue && primary == Some(member) =>
             {
                 return Err(Fault::new(
-                    "BTN-0139",
+                    btn::REQUIREMENTS_NOT_MET,
                     format!(
                         "runbook {} cannot start: step {} would rejoin {member} as a standby while {member} is primary.",
                         plan.runbook, step.id

@@ -123,7 +123,7 @@ fn build_queries(
                     "cannot build the query for {kind_label} {name} of group {} on {host}: {reason}.",
                     group.name
                 );
-                Fault::new("BTN-0174", message, "Fix the group file and apply it again.")
+                Fault::new(btn::SAMPLE_NOT_BUILT, message, "Fix the group file and apply it again.")
             });
             let replication =
                 database.clone().zip(group.member_of(host)).map(|(database, member)| ReplicationStatusQuery {

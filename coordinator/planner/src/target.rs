@@ -30,7 +30,7 @@ pub(crate) fn choose_target(
     if let Some(requested) = &request.to {
         if !group.members.contains_key(requested) {
             return Err(Fault::new(
-                "BTN-0132",
+                btn::TARGET_NOT_A_MEMBER,
                 format!("group {} has no member {requested}; candidates: {}.", group.name, candidates.describe()),
                 "Choose a member with --to.",
             ));
@@ -38,7 +38,7 @@ pub(crate) fn choose_target(
         if let Some(reason) = candidates.ineligibility_reason(requested) {
             let goal = if runbook.has_transfer() { "become primary" } else { "be the target" };
             return Err(Fault::new(
-                "BTN-0133",
+                btn::TARGET_INELIGIBLE,
                 format!("{requested} cannot {goal}: {reason}; candidates: {}.", candidates.describe()),
                 candidates.remedy("Choose another member with --to", Some(requested)),
             ));
@@ -52,12 +52,12 @@ pub(crate) fn choose_target(
     match (eligible.next(), eligible.next()) {
         (Some(only), None) => Ok(Some(only.clone())),
         (None, _) => Err(Fault::new(
-            "BTN-0134",
+            btn::NO_ELIGIBLE_TARGET,
             format!("no member of {} can become primary: {}.", group.name, candidates.describe()),
             candidates.remedy("Run the rejoin runbook to bring a member back, or choose a member with --to", None),
         )),
         (Some(_), Some(_)) => Err(Fault::new(
-            "BTN-0135",
+            btn::AMBIGUOUS_TARGET,
             format!("several members of {} can become primary: {}.", group.name, candidates.describe()),
             format!("Choose one with --to. \"baton status {}\" shows the lag of each.", group.name),
         )),

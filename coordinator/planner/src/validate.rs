@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
     action::Action,
-    diagnostic::{ConfigDiagnostic, code},
+    diagnostic::ConfigDiagnostic,
     group::Group,
     ids::{HostName, RunbookName},
     lint::{self, ConfigFileKind, detect_file_kind, position::in_step},
@@ -19,7 +19,7 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use crate::{DependencyPrimaries, window_overlap::DISJOINT_WINDOWS_CODE};
+use crate::DependencyPrimaries;
 
 mod direction;
 mod file;
@@ -200,7 +200,7 @@ impl RunbookValidator<'_> {
             );
             let remedy = format!("check the important ones with \"baton plan {group} {runbook}\"");
             let mut diagnostic = self.file.diagnostic(SourcePosition { line: 1, column: 1 }, message, &remedy);
-            diagnostic.code = code::NOT_FULLY_VALIDATED;
+            diagnostic.code = btn::NOT_FULLY_VALIDATED;
             results.push(ConfigValidationFinding { diagnostic, is_fatal: false, key: self.name.to_string() });
         }
         results
@@ -232,7 +232,7 @@ impl RunbookValidator<'_> {
         };
         let message = match fault.code {
             // The warning about maintenance windows that never overlap is shown without the "cannot be planned" prefix.
-            DISJOINT_WINDOWS_CODE => fault.message,
+            btn::DISJOINT_WINDOWS => fault.message,
             _ => format!("{verdict}: {}", fault.message),
         };
         let diagnostic = ConfigDiagnostic { code: fault.code, ..self.file.diagnostic(at, message, &fault.remedy) };

@@ -10,9 +10,6 @@ use baton_model::{
     plan::{PlanStep, StepCondition, StepMaintenanceWindow},
 };
 
-/// The error code returned by [`check_window_overlap`].
-pub const DISJOINT_WINDOWS_CODE: &str = "BTN-0191";
-
 /// Returns a warning if these parallel steps can never start without an override.
 pub fn check_window_overlap(steps: &[PlanStep]) -> Option<Fault> {
     let unconditional = steps.iter().filter(|step| step.condition == StepCondition::Always);
@@ -32,5 +29,5 @@ pub fn check_window_overlap(steps: &[PlanStep]) -> Option<Fault> {
     );
     let remedy =
         "Use the same window for these steps, run them sequentially, or start the run with --override window=REASON.";
-    Some(Fault::new(DISJOINT_WINDOWS_CODE, message, remedy))
+    Some(Fault::new(btn::DISJOINT_WINDOWS, message, remedy))
 }

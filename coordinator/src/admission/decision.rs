@@ -143,13 +143,17 @@ pub(super) fn decide(
     decision.blockers.extend(evidence.slots_refusal.clone());
     if let Some(risk) = decision.data_at_risk.first().filter(|_| trigger != RunTrigger::Operator) {
         let message = format!("runbook {} of {} can lose data: {risk}.", plan.runbook, plan.group);
-        decision.blockers.push(Fault::new("BTN-0170", message, "Start it manually with --accept-data-loss."));
+        decision.blockers.push(Fault::new(
+            btn::LOSS_NOT_ACCEPTED,
+            message,
+            "Start it manually with --accept-data-loss.",
+        ));
     }
     if let Some(failure) =
         decision.failures_after_transfer.first().filter(|_| trigger == RunTrigger::Scheduled { must_complete: true })
     {
         let message = format!("the run would halt after the role transfer: {}", failure.trim_end_matches('.'));
-        decision.blockers.push(Fault::new("BTN-0264", message, ""));
+        decision.blockers.push(Fault::new(btn::SCHEDULED_RUN_WOULD_HALT, message, ""));
     }
     decision
 }
@@ -181,7 +185,7 @@ impl UnreadyFailoverTarget<'_> {
             RunTrigger::Scheduled { .. } => "Nothing was stopped.".to_owned(),
             RunTrigger::Automatic => format!("Nothing was stopped. The failover starts when {member} is ready."),
         };
-        Fault::new("BTN-0262", message, remedy)
+        Fault::new(btn::STANDBY_NOT_READY, message, remedy)
     }
 }
 
@@ -265,7 +269,7 @@ fn missing_proof_refusal(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'
     let needs_proof = plan.kind == RunbookKind::Forced && !plan.loses_data && needs_ready_target(plan, evidence);
     let (member, reason) = plan.new.as_ref().zip(evidence.missing_proof.as_ref()).filter(|_| needs_proof)?;
     Some(Fault::new(
-        "BTN-0262",
+        btn::STANDBY_NOT_READY,
         format!("{member} is not ready to become primary of {}: {reason}.", plan.group),
         "Nothing was stopped. Bring the missing host back, or use a runbook that accepts data loss, such as \"force\".",
     ))
@@ -282,7 +286,7 @@ fn old_primary_refusal(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>
         primary.cannot_follow.as_ref()?
     );
     Some(Fault::new(
-        "BTN-0262",
+        btn::STANDBY_NOT_READY,
         message,
         format!("Nothing was stopped. Fix the problem first, or pass --override {STANDBY_GUARD}=REASON."),
     ))

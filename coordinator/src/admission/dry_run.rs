@@ -60,7 +60,7 @@ async fn observe_steps<'a>(
         .map(|(step, task, skip_reason)| async move {
             let result = if task.deferred {
                 Err(Fault::new(
-                    "BTN-0146",
+                    btn::DEPENDS_ON_EARLIER_STEPS,
                     "cannot dry-run this step: its parameters depend on the results of earlier steps.",
                     "",
                 ))
@@ -126,7 +126,7 @@ pub fn precheck_refusal(plan: &ExecutionPlan, observations: &[TaskDryRunResult])
                  precheck, and you decide whether to continue."
             ),
         };
-        Some(Fault::new("BTN-0106", message, remedy))
+        Some(Fault::new(btn::PRECHECK_REFUSED, message, remedy))
     })
 }
 

@@ -6,7 +6,7 @@ use baton_model::{
     data_loss::GroupSamples,
     ids::MemberName,
     outcome::Fault,
-    plan::{ExecutionPlan, PlanStep, RunbookKind},
+    plan::{ExecutionPlan, RunbookKind},
     replication::slots::{SLOTS_GUARD, SlotsSample, missing_copies, unusable_slots},
 };
 
@@ -61,7 +61,7 @@ pub(super) fn refusal(group: &Group, plan: &ExecutionPlan, samples: &GroupSample
     (!missing.is_empty()).then(|| {
         let (name, missing) = (&plan.group, missing.join(", "));
         Fault::new(
-            "BTN-0262",
+            btn::STANDBY_NOT_READY,
             format!(
                 "{target} is not ready to become primary of {name}: it has no usable copy of the permanent slot {missing}."
             ),

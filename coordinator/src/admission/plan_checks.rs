@@ -47,7 +47,7 @@ pub fn check_data_loss_acceptance(
             worse.join("; "),
             estimate.verdict()
         );
-        return Err(Fault::new("BTN-0172", message, "Review the new estimate and decide again."));
+        return Err(Fault::new(btn::DATA_LOSS_INCREASED, message, "Review the new estimate and decide again."));
     }
     Ok(DataLossAcceptance { typed: typed.to_owned(), bill: estimate.clone() })
 }
@@ -85,7 +85,7 @@ pub fn out_of_date(shown: Option<&ExecutionPlan>, now: &ExecutionPlan) -> Fault 
     let difference = shown
         .map_or_else(|| "the plan that you were shown cannot be parsed".to_owned(), |shown| difference(shown, now));
     let remedy = format!("Run \"baton plan {} {}\" again and start the new plan.", now.group, now.runbook);
-    Fault::new("BTN-0102", format!("the plan is out of date: {difference}."), remedy)
+    Fault::new(btn::PLAN_OUTDATED, format!("the plan is out of date: {difference}."), remedy)
 }
 
 /// Describes how a fresh plan differs from the scheduled one. `None` if they are equivalent. Elapsed time and changes

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use baton_engine::state::{self, MemberUnavailability, ReplicatedState};
 use baton_model::{
     action::sql,
-    error_code,
     group::Group,
     ids::{HostName, MemberName, RunbookName},
     outcome::{DryRunObservation, Fault},
@@ -150,8 +149,8 @@ fn incident_only_prechecks(runbook: &Runbook) -> BTreeSet<String> {
 /// the runbook broken: it is meant for another target or another situation.
 fn is_not_applicable(fault: &Fault, to: Option<&MemberName>, group: &state::Group) -> bool {
     match fault.code.as_str() {
-        error_code::REQUIREMENTS_NOT_MET => true,
-        error_code::TARGET_INELIGIBLE => to.is_some_and(|to| !group.standings.contains_key(to)),
+        btn::REQUIREMENTS_NOT_MET => true,
+        btn::TARGET_INELIGIBLE => to.is_some_and(|to| !group.standings.contains_key(to)),
         _ => false,
     }
 }
@@ -267,7 +266,7 @@ impl HostTaskDryRun {
             }
         };
         let remedy = self.remedy.clone().unwrap_or_default();
-        Some(Fault::new("BTN-0260", format!("precheck \"{step}\" failed: {finding}."), remedy))
+        Some(Fault::new(btn::RUNBOOK_NOT_READY, format!("precheck \"{step}\" failed: {finding}."), remedy))
     }
 }
 
@@ -280,7 +279,7 @@ fn may_write(task: &PlannedTask) -> bool {
 /// Whether no earlier step can fix this error: the service does not exist, the host's policy forbids the action, or a
 /// secret is missing.
 fn is_permanent(fault: &Fault) -> bool {
-    fault.is_permanent_refusal() || fault.code == error_code::NO_SUCH_SERVICE
+    fault.is_permanent_refusal() || fault.code == btn::NO_SUCH_SERVICE
 }
 
 /// Returns an error if a host of the target member lacks configuration items that the primary's host has.
@@ -290,7 +289,7 @@ fn drift_error(view: &ConfigDriftView) -> Option<Fault> {
     is_lacking.then(|| {
         let message =
             format!("{host} differs from {with} in {name}: it {}.", differences.describe(MAX_LISTED_DIFFERENCES));
-        Fault::new("BTN-0261", message, format!("Add the missing items on {host}."))
+        Fault::new(btn::CONFIGURATION_DRIFT, message, format!("Add the missing items on {host}."))
     })
 }
 

@@ -31,7 +31,8 @@ pub fn drift_refusal(state: &ReplicatedState, drift: &PrimaryRoleDrift, plan: &E
         "Record the new primary with \"baton adopt {group} --reason …\". To start this run anyway, pass \
          --override {MOVED_GUARD}=REASON."
     );
-    (!drift.is_ambiguous() && !completes_role_move(state, drift, plan)).then(|| Fault::new("BTN-0178", message, remedy))
+    (!drift.is_ambiguous() && !completes_role_move(state, drift, plan))
+        .then(|| Fault::new(btn::ROLE_MOVED_EXTERNALLY, message, remedy))
 }
 
 /// Returns whether the plan only completes a failover that has already happened. Such a plan records the actual primary
@@ -155,7 +156,7 @@ fn uncertainty_error(group: &Group, drift: &PrimaryRoleDrift) -> Option<Fault> {
 }
 
 fn adoption_error(group: &Group, reason: &str, remedy: &str) -> Fault {
-    Fault::new("BTN-0179", format!("cannot adopt a new primary in {}: {reason}.", group.name), remedy)
+    Fault::new(btn::CANNOT_ADOPT, format!("cannot adopt a new primary in {}: {reason}.", group.name), remedy)
 }
 
 /// Suggests a runbook to run instead of `baton adopt`, in case applications must move with the primary role.

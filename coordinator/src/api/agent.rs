@@ -7,7 +7,6 @@ use baton_log::{ProposeError, RaftLog};
 use baton_model::{
     assignment::AgentIntervention,
     author::ChangeActor,
-    error_code,
     ids::{HostName, TaskId},
     outcome::{Fault, TaskOutcome, TaskOutput, TaskReport},
     time::Moment,
@@ -280,7 +279,7 @@ async fn handle_message(
 
 fn malformed(error: impl std::fmt::Display) -> Status {
     fault::to_status(&Fault::new(
-        "BTN-0153",
+        btn::INVALID_AGENT_MESSAGE,
         format!("the agent sent an invalid message: {error}"),
         "The session was closed, and the agent will reconnect. Install the same version on agents and coordinators.",
     ))
@@ -318,10 +317,10 @@ fn command_for_declined_order(task: TaskId, fault: Fault, now: Moment) -> Option
     match fault.code.as_str() {
         // Record nothing. The agent declined because it follows a newer leader, or already has a newer request for this
         // task. The task will either run on that newer request or time out.
-        error_code::STALE_LEADER | error_code::UNANNOUNCED_LEADER | error_code::STALE_ORDER => None,
+        btn::STALE_LEADER | btn::UNANNOUNCED_LEADER | btn::STALE_ORDER => None,
         // The host has already finished this task, but the cluster was recovered from an older state in which the task
         // is still pending. Record the outcome as unknown. If the run is then aborted, its rollback undoes the task.
-        error_code::RUN_FINISHED | error_code::TASK_FINISHED => {
+        btn::RUN_FINISHED | btn::TASK_FINISHED => {
             let remedy = "Check on the host what the step did. Then retry or skip it.".to_owned();
             let report = TaskReport {
                 outcome: TaskOutcome::Unknown,

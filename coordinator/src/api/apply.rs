@@ -84,7 +84,7 @@ pub(super) fn check_lease_outlasts_election(group: &Group, election_max: TimeSpa
     }
     let message = format!("group {}: a lease of {} is too short for this cluster: {reason}.", group.name, lease.lasts);
     Err(error_status(
-        "BTN-0187",
+        btn::LEASE_TOO_SHORT,
         message,
         &format!("Set the lease to at least {minimum}, or reduce election_max_ms on the coordinators."),
     ))
@@ -114,7 +114,7 @@ impl OperatorApi {
         match access_denial(&access, &name, OperatorApiCall::DefineAccess, AuthorizationTarget::default()) {
             None => Ok(Some(access)),
             Some(_) => Err(error_status(
-                "BTN-0225",
+                btn::ACCESS_LOCKOUT,
                 format!("cannot apply {}: {name} would lose permission to change the access file.", file.path),
                 &format!(
                     "Include \"{name}: {{ role: admin }}\" in the file, without a \"groups\" key. Another \

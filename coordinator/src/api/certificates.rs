@@ -155,7 +155,11 @@ impl CertificatesApi {
             blocking::run_now(|| atomic_file::write(file, &succession, &AtomicWriteOptions::default())).map_err(
                 |error| {
                     let message = format!("the coordinator cannot store the CA rotation record: {error}.");
-                    error_status("BTN-0344", message, "Make its data directory writable, and repeat the command.")
+                    error_status(
+                        btn::ROTATION_NOT_STORED,
+                        message,
+                        "Make its data directory writable, and repeat the command.",
+                    )
                 },
             )?;
         }

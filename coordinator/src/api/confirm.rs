@@ -51,14 +51,14 @@ fn resolve_step(run: &Run, named: &str, approves: bool) -> Result<StepId, Fault>
         ([], Some((step, false))) if approves && waiting.len() == 1 && !is_approval_ahead(run) => Ok((*step).clone()),
         ([], Some((step, approval))) => Err(wrong_command_error(run, step, *approval)),
         ([], None) => Err(Fault::new(
-            "BTN-0116",
+            btn::STEP_NOT_WAITING,
             format!("run {} is not waiting for {answer}.", run.id),
             format!("See \"baton show {}\".", run.id),
         )),
         ([first, ..], _) => {
             let names: Vec<&str> = candidates.iter().map(|step| step.0.as_str()).collect();
             Err(Fault::new(
-                "BTN-0116",
+                btn::STEP_NOT_WAITING,
                 format!("run {} is waiting for {answer} of {} steps: {}.", run.id, names.len(), names.join(", ")),
                 format!("Specify the step, as in \"baton {verb} {} {first}\".", run.id),
             ))
@@ -92,10 +92,14 @@ fn wrong_command_error(run: &Run, step: &StepId, approval: bool) -> Fault {
     let id = &run.id;
     if approval {
         let message = format!("step {step} of {id} needs approval by a second person, not a confirmation.");
-        return Fault::new("BTN-0151", message, format!("Ask a second person to run \"baton approve {id} {step}\"."));
+        return Fault::new(
+            btn::WRONG_ANSWER_KIND,
+            message,
+            format!("Ask a second person to run \"baton approve {id} {step}\"."),
+        );
     }
     let message = format!("step {step} of {id} needs a confirmation, not an approval.");
-    Fault::new("BTN-0151", message, format!("Run \"baton confirm {id} {step}\"."))
+    Fault::new(btn::WRONG_ANSWER_KIND, message, format!("Run \"baton confirm {id} {step}\"."))
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ impl OperatorApi {
         let parsed = response.and_then(|data| {
             serde_json::from_value(data).map_err(|error| {
                 let message = format!("cannot parse the response of host {host} to {DISCOVER_CHECK}: {error}.");
-                Fault::new("BTN-0204", message, "Install the same version on agents and coordinators.")
+                Fault::new(btn::INVALID_DISCOVERY, message, "Install the same version on agents and coordinators.")
             })
         });
         parsed.map_or_else(DiscoveryResponse::Error, DiscoveryResponse::Found)

@@ -20,14 +20,14 @@ pub(super) fn error_status(code: &str, message: impl Into<String>, remedy: &str)
 /// Parses the name of a group, host, run or similar. Returns a gRPC error if the name is invalid.
 pub(super) fn parse_name<T: FromStr<Err: Display>>(text: &str) -> Result<T, Status> {
     text.parse().map_err(|error: T::Err| {
-        error_status("BTN-0145", format!("cannot parse a name in the request: {error}."), "Check the spelling.")
+        error_status(btn::INVALID_NAME, format!("cannot parse a name in the request: {error}."), "Check the spelling.")
     })
 }
 
 pub(super) fn invalid_files(diagnostics: &[ConfigDiagnostic]) -> Status {
     let lines: Vec<String> = diagnostics.iter().map(ToString::to_string).collect();
     error_status(
-        "BTN-0099",
+        btn::INVALID_FILES,
         lines.join("\n"),
         "Fix the files. \"baton check FILE\" finds most errors without a cluster.",
     )
@@ -41,14 +41,14 @@ pub(super) fn run_not_found(state: &ReplicatedState, id: &RunId) -> Status {
             "run {id} is unknown and may have been lost in the disaster recovery at {}. It may not have finished.",
             recovery.utc()
         );
-        return error_status("BTN-0111", message, "Check on the hosts which steps of the run took effect.");
+        return error_status(btn::NO_SUCH_RUN, message, "Check on the hosts which steps of the run took effect.");
     }
     let last = state.groups.get(&id.group).map_or(0, |group| group.last_run);
     let message = match (1..=last).contains(&id.number) {
         true => format!("run {id} finished long ago and is no longer retained."),
         false => format!("run {id} does not exist."),
     };
-    error_status("BTN-0111", message, "List the runs with \"baton runs\".")
+    error_status(btn::NO_SUCH_RUN, message, "List the runs with \"baton runs\".")
 }
 
 /// If the run may have been lost in a disaster recovery, returns the time of that recovery.
@@ -94,7 +94,7 @@ fn status_of_log(error: ProposeError) -> Status {
         | ProposeError::LeadershipLost { .. }
         | ProposeError::Stopped(_) => Status::unavailable(error.to_string()),
         ProposeError::TooLarge { bytes, limit } => fault::to_status(&Fault::new(
-            "BTN-0142",
+            btn::ENTRY_TOO_LARGE,
             format!("the change is too large: it needs {bytes} bytes, and the Raft log entry limit is {limit} bytes."),
             "Split the files, or shorten the plan.",
         )),

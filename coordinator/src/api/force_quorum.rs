@@ -123,7 +123,11 @@ fn find_survivor(status: &RaftStatus, name: &str) -> Result<(u64, String), Statu
     let found = status.members.iter().find(|(_, member)| member.node.name == name);
     found.map(|(id, member)| (*id, member.node.address.clone())).ok_or_else(|| {
         let known: Vec<&str> = status.members.values().map(|member| member.node.name.as_str()).collect();
-        error_status("BTN-0150", format!("coordinator {name} does not exist (known: {}).", known.join(", ")), "")
+        error_status(
+            btn::NO_SUCH_COORDINATOR,
+            format!("coordinator {name} does not exist (known: {}).", known.join(", ")),
+            "",
+        )
     })
 }
 
@@ -156,7 +160,7 @@ fn check_force_quorum(evidence: &ForceQuorumCheckInput, gone: &[String], unheard
         evidence;
     if !votes {
         return refused(
-            "BTN-0295",
+            btn::CLUSTER_RECOVERY_REFUSED,
             format!("cannot force quorum on {own}: it is not a voter."),
             "Run force-quorum for a coordinator that is a voter.",
         );
@@ -165,7 +169,7 @@ fn check_force_quorum(evidence: &ForceQuorumCheckInput, gone: &[String], unheard
         let message =
             format!("cannot force quorum on {own}, because another running coordinator has excluded it: {reason}.");
         return refused(
-            "BTN-0295",
+            btn::CLUSTER_RECOVERY_REFUSED,
             message,
             "The cluster continues without the excluded coordinator. Run \"baton cluster members\" against \
              another coordinator.",
@@ -174,7 +178,7 @@ fn check_force_quorum(evidence: &ForceQuorumCheckInput, gone: &[String], unheard
     if others.is_empty() {
         let message = format!("cannot force quorum: {own} is already the only coordinator.");
         return refused(
-            "BTN-0295",
+            btn::CLUSTER_RECOVERY_REFUSED,
             message,
             "Run \"baton status\" to see the groups for which you must confirm which member is primary.",
         );
@@ -185,7 +189,11 @@ fn check_force_quorum(evidence: &ForceQuorumCheckInput, gone: &[String], unheard
         let message = format!(
             "cannot force quorum: {reachable} of {voters} voting coordinators are reachable, so a quorum still exists."
         );
-        return refused("BTN-0295", message, "They will elect a leader automatically. See \"baton cluster members\".");
+        return refused(
+            btn::CLUSTER_RECOVERY_REFUSED,
+            message,
+            "They will elect a leader automatically. See \"baton cluster members\".",
+        );
     }
     let unreachable: BTreeSet<&str> =
         others.iter().filter(|(_, (_, end))| end.is_none()).map(|(name, _)| name.as_str()).collect();
@@ -199,7 +207,7 @@ fn check_force_quorum(evidence: &ForceQuorumCheckInput, gone: &[String], unheard
         );
         let remedy = "List all unreachable coordinators with --gone. Do so only if their disks are permanently lost: if \
          they come back with their data, they could restore the old quorum.";
-        return refused("BTN-0295", message, remedy);
+        return refused(btn::CLUSTER_RECOVERY_REFUSED, message, remedy);
     }
     let ahead = others.iter().filter_map(|(name, (_, end))| Some((name, (*end)?))).filter(|(_, other)| other > end);
     if let Some((name, (_, index))) = ahead.max_by_key(|(_, end)| *end) {
@@ -208,7 +216,7 @@ fn check_force_quorum(evidence: &ForceQuorumCheckInput, gone: &[String], unheard
              {} on {own}).",
             end.1
         );
-        return refused("BTN-0298", message, "Run force-quorum for that coordinator instead.");
+        return refused(btn::NEWER_RAFT_LOG, message, "Run force-quorum for that coordinator instead.");
     }
     witnesses.check(unheard)
 }

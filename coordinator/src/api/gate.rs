@@ -44,7 +44,7 @@ impl Caller {
         }
         let (Self { actor, role: held }, role) = (self, call.required_role());
         Err(error_status(
-            "BTN-0305",
+            btn::ROLE_DENIED,
             format!("{actor} has the role {held}, but this operation requires {role}."),
             &format!("Use a certificate with that role: \"baton ca operator NAME --role {role}\"."),
         ))

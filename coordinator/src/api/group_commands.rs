@@ -51,7 +51,7 @@ impl OperatorApi {
         let Some(hosts) = hosts.filter(are_connected) else { return Ok(()) };
         let hosts: Vec<&str> = hosts.iter().map(HostName::as_str).collect();
         Err(error_status(
-            "BTN-0176",
+            btn::MEMBER_IS_CONNECTED,
             format!(
                 "cannot declare {member} of {group} lost: it is a standby whose agents are connected ({}).",
                 hosts.join(", ")
@@ -71,7 +71,7 @@ impl OperatorApi {
         let components = health::components(group, &definition, &self.sessions);
         if let Some(view) = running_on_other_member(&components, member) {
             return Err(error_status(
-                "BTN-0294",
+                btn::CANNOT_CONFIRM_PRIMARY,
                 format!(
                     "cannot confirm the primary: component {} of {group} is running on {}, and is not \
                      reported as running on {member}.",
@@ -87,7 +87,7 @@ impl OperatorApi {
         }
         if let Some(evidence) = self.recovery().evidence_against_primary(&definition, member) {
             return Err(error_status(
-                "BTN-0294",
+                btn::CANNOT_CONFIRM_PRIMARY,
                 format!("cannot confirm {member} as the primary of {group}: {evidence}."),
                 &format!(
                     "{member} may lack the latest writes. Check all members. If {member} is correct, pass --anyway."
@@ -101,7 +101,7 @@ impl OperatorApi {
         let mut hosts = others.map(|(_, host)| host).chain(recorded);
         if let Some(host) = hosts.find(|host| self.sessions.lease_report(host, group).is_none()) {
             return Err(error_status(
-                "BTN-0294",
+                btn::CANNOT_CONFIRM_PRIMARY,
                 format!(
                     "cannot confirm the primary: {host} has not reported on {group}, and failsafe mode may keep it \
                      running as primary."
@@ -116,7 +116,7 @@ impl OperatorApi {
         };
         let Some((host, remaining)) = longest_remaining_lease(&stored, member, remaining) else { return Ok(()) };
         Err(error_status(
-            "BTN-0294",
+            btn::CANNOT_CONFIRM_PRIMARY,
             format!(
                 "cannot confirm the primary yet: {host} has not reported on {group} and may hold its lease for \
              another {remaining}."
@@ -207,7 +207,7 @@ pub(super) fn parse_auto_command(command: &str) -> Result<AutomaticFailoverActio
     let known = commands.into_iter().find(|known| known.as_str() == command);
     known.ok_or_else(|| {
         error_status(
-            "BTN-0149",
+            btn::UNKNOWN_REQUEST,
             format!("unknown automatic failover command {command:?}."),
             "Use \"pause\", \"resume\" or \"rearm\".",
         )

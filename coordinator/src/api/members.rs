@@ -37,7 +37,7 @@ impl OperatorApi {
         self.log.transfer_leadership(to).await.map_err(|error| match error {
             // Do not return the gRPC status `unavailable`, because the CLI would retry the request.
             RaftLogError::IneligibleLeader(reason) => error_status(
-                "BTN-0150",
+                btn::NO_SUCH_COORDINATOR,
                 format!("cannot transfer leadership: {reason}."),
                 "Run \"baton cluster members\" to see which coordinators are up.",
             ),
@@ -180,7 +180,7 @@ fn resolve_transfer_target(members: &BTreeMap<u64, RaftMember>, target: &str) ->
         }
         // Fail early if there is no other voter. The leadership transfer would otherwise wait without a useful error.
         return Err(error_status(
-            "BTN-0150",
+            btn::NO_SUCH_COORDINATOR,
             "cannot transfer leadership: no other coordinator is a voter.",
             "Add coordinators first: \"baton cluster add NAME --reason …\".",
         ));
@@ -188,14 +188,14 @@ fn resolve_transfer_target(members: &BTreeMap<u64, RaftMember>, target: &str) ->
     match members.iter().find(|(_, member)| member.node.name == target) {
         Some((id, member)) if member.voter => Ok(Some(*id)),
         Some(_) => Err(error_status(
-            "BTN-0150",
+            btn::NO_SUCH_COORDINATOR,
             format!("cannot transfer leadership to {target}: it is not a voter."),
             "Run \"baton cluster members\" to see the voters.",
         )),
         None => {
             let known: Vec<&str> = members.values().map(|member| member.node.name.as_str()).collect();
             let message = format!("coordinator {target} does not exist (known: {}).", known.join(", "));
-            Err(error_status("BTN-0150", message, ""))
+            Err(error_status(btn::NO_SUCH_COORDINATOR, message, ""))
         }
     }
 }
@@ -219,7 +219,7 @@ fn parse_membership_change(request: &ClusterRequest) -> Result<MembershipChange,
         ("replace", [old]) => Ok(MembershipChange::Replace { old: old.clone(), new: old.clone() }),
         ("replace", [old, new]) => Ok(MembershipChange::Replace { old: old.clone(), new: new.clone() }),
         (verb, names) => Err(error_status(
-            "BTN-0149",
+            btn::UNKNOWN_REQUEST,
             format!("\"cluster {verb}\" does not accept {} coordinator names.", names.len()),
             "Name the coordinators, as in \"add C4\", \"replace C2\", \"replace C2 C4\" or \"remove C4\".",
         )),

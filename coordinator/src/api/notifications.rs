@@ -122,7 +122,7 @@ impl OperatorApi {
 
 fn not_configured() -> Status {
     let remedy = "Apply a notification file. See docs/how-to/notifications.md for an example.";
-    error_status("BTN-0241", "no notification channels are configured.", remedy)
+    error_status(btn::NO_NOTIFICATIONS, "no notification channels are configured.", remedy)
 }
 
 /// Warnings for channels that name a nonexistent group. That is probably a typo, and no notification would be sent.

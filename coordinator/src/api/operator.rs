@@ -88,7 +88,7 @@ impl OperatorApi {
                 // could reveal groups that are hidden from this operator.
                 let known = replica.state.access.is_none().then(|| format!(" (known: {known})"));
                 error_status(
-                    "BTN-0110",
+                    btn::NO_SUCH_GROUP,
                     format!("group {name} does not exist{}.", known.unwrap_or_default()),
                     "Check the spelling, or define the group with \"baton apply FILE\".",
                 )
@@ -128,7 +128,7 @@ impl OperatorApi {
         }
         if groups.is_empty() && access.is_none() && notifications.is_none() {
             return Err(error_status(
-                "BTN-0147",
+                btn::NO_GROUP_FILE,
                 "none of the files defines a group.",
                 "Apply a group file. Its runbooks are included automatically.",
             ));
@@ -279,7 +279,7 @@ impl OperatorApi {
             "remove" => LogCommand::RemoveGroup { group: parse_name(&request.group)? },
             other => {
                 return Err(error_status(
-                    "BTN-0149",
+                    btn::UNKNOWN_REQUEST,
                     format!("unknown command {other:?}."),
                     "Valid commands: retry, skip, pause, resume, abort, confirm, approve, override, lost, primary, \
                      auto, remove, revoke, notify, book, unbook, drill.",

@@ -255,6 +255,6 @@ impl OperatorApi {
              operator and {actor} as the same person."
         );
         let remedy = "Ask someone else with the role approver or admin to approve it.";
-        Err(to_status(&Fault::new("BTN-0117", message, remedy)))
+        Err(to_status(&Fault::new(btn::NEEDS_SECOND_PERSON, message, remedy)))
     }
 }

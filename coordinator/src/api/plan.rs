@@ -148,8 +148,9 @@ impl OperatorApi {
 
     /// Starts a run of the plan that the operator previewed. Fails if planning again now produces a different plan.
     pub(super) async fn start_plan(&self, actor: ChangeActor, request: StartRequest) -> Result<StartReply, Status> {
-        let plan_request =
-            request.plan.ok_or_else(|| error_status("BTN-0148", "the request to start a run has no plan.", ""))?;
+        let plan_request = request
+            .plan
+            .ok_or_else(|| error_status(btn::PLAN_MISSING, "the request to start a run has no plan.", ""))?;
         // Plan for the current time instead of the previewed time, so that a closed maintenance window is enforced.
         let plan_request = PlanRequest { at_unix_ms: 0, ..plan_request };
         // A retried request gets its stored response, even if the group has changed since.

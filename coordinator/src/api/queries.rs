@@ -37,7 +37,7 @@ impl DocumentQuery {
             "quarter" => Self::Quarter,
             other => {
                 let known = "Valid kinds: run, site-move, group, discovery, files, status, audit, notices, quarter.";
-                return Err(error_status("BTN-0149", format!("unknown document kind {other:?}."), known));
+                return Err(error_status(btn::UNKNOWN_REQUEST, format!("unknown document kind {other:?}."), known));
             }
         })
     }
@@ -59,7 +59,7 @@ impl ListQuery {
             "members" => Self::Members,
             other => {
                 let known = "Valid kinds: runs, site-moves, hosts, members.";
-                return Err(error_status("BTN-0149", format!("unknown list kind {other:?}."), known));
+                return Err(error_status(btn::UNKNOWN_REQUEST, format!("unknown list kind {other:?}."), known));
             }
         })
     }
@@ -83,7 +83,7 @@ impl ClusterVerb {
             "recover" => Self::Recover,
             other => {
                 let known = "Valid commands: transfer, status, add, replace, remove, force-quorum, recover.";
-                return Err(error_status("BTN-0149", format!("unknown cluster command {other:?}."), known));
+                return Err(error_status(btn::UNKNOWN_REQUEST, format!("unknown cluster command {other:?}."), known));
             }
         })
     }

@@ -75,7 +75,7 @@ impl OperatorApi {
         }
         let message = format!("cannot recover the cluster: {typed:?} is not the name of this cluster.");
         Err(error_status(
-            "BTN-0299",
+            btn::WRONG_CLUSTER_NAME,
             message,
             "Nothing was changed. Enter the cluster name, which is the value of \"cluster\" in coordinator.toml.",
         ))
@@ -112,7 +112,7 @@ impl OperatorApi {
         match hosts_ahead.find(|(host, _)| definition.hosts.contains(host)) {
             None => Ok(()),
             Some((host, evidence)) => Err(error_status(
-                "BTN-0203",
+                btn::HOST_SAW_NEWER_STATE,
                 format!("cannot confirm the primary of group {group}: host {host} {evidence}."),
                 "Run \"baton cluster recover --reason …\" first.",
             )),

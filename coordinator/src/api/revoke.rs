@@ -123,7 +123,7 @@ impl OperatorApi {
         match presented.filter(|lost| Some(*lost) != id && !is_known(lost.to_string())) {
             None => Ok(()),
             Some(lost) => Err(error_status(
-                "BTN-0343",
+                btn::REVOCATION_LOST,
                 format!(
                     "{subject} uses a certificate that was issued after revocation {lost}, but this cluster \
                      has no record of that revocation. Nothing was revoked."
@@ -178,7 +178,7 @@ fn parse_revocation_target(identity: &str, actor: &ChangeActor) -> Result<Certif
     let subject: CertificateSubject = parse_name(identity)?;
     if matches!(actor, ChangeActor::Operator(name) if subject.as_str() == format!("operator/{name}")) {
         return Err(error_status(
-            "BTN-0336",
+            btn::SELF_REVOCATION,
             format!("cannot revoke {subject}: it is your own identity, and you would be locked out."),
             "Ask another admin to revoke it. To create one, run \"baton ca operator NAME --role admin\".",
         ));

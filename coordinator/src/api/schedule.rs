@@ -8,7 +8,6 @@ use baton_engine::{
 };
 use baton_model::{
     author::{ChangeActor, ChangeAuthor},
-    error_code,
     group::DrillSchedule,
     ids::GroupName,
     outcome::Fault,
@@ -47,8 +46,9 @@ impl OperatorApi {
     /// the change of primary may be predicted to fail.
     pub(super) async fn schedule_run(&self, actor: ChangeActor, request: ActRequest) -> Result<Bytes, Status> {
         let start = request.start.unwrap_or_default();
-        let plan_request =
-            start.plan.ok_or_else(|| error_status("BTN-0148", "the request to schedule a run has no plan.", ""))?;
+        let plan_request = start
+            .plan
+            .ok_or_else(|| error_status(btn::PLAN_MISSING, "the request to schedule a run has no plan.", ""))?;
         let id = Some(request.request_id).filter(|id| !id.is_empty());
         if !self.is_already_done(&actor, id.as_deref().unwrap_or_default()) {
             let mut plan = blocking::run_now(|| self.make_plan(&plan_request))?;
@@ -65,7 +65,7 @@ impl OperatorApi {
         }
         let not_scheduled = || {
             error_status(
-                "BTN-0353",
+                btn::NO_LONGER_SCHEDULED,
                 format!("the run of group {} is no longer scheduled.", plan_request.group),
                 "List scheduled runs with \"baton schedule list\".",
             )
@@ -118,7 +118,7 @@ impl OperatorApi {
                 Ok(LogCommand::PutOffDrill { group })
             }
             other => Err(error_status(
-                "BTN-0149",
+                btn::UNKNOWN_REQUEST,
                 format!("unknown drill command {other:?}."),
                 "Use \"start\" or \"put-off\".",
             )),
@@ -134,7 +134,7 @@ impl OperatorApi {
             let ChangeAuthor { who: actor, why: reason, .. } =
                 replica.state.groups.get(group)?.automatic.paused.as_ref()?;
             let message = format!("automatic failover of {group} is paused by {actor}: {reason}.");
-            Some(Fault::new("BTN-0182", message, format!("Resume it with \"baton auto resume {group}\".")))
+            Some(Fault::new(btn::AUTOMATIC_PAUSED, message, format!("Resume it with \"baton auto resume {group}\".")))
         };
         let trigger = RunTrigger::Scheduled { must_complete: true };
         let decision = self.admission().check_start(&plan, trigger).await;
@@ -151,7 +151,11 @@ impl OperatorApi {
         };
         let blocked = |reason: String| {
             let message = format!("cannot start a drill of {group} now: {reason}.");
-            Err(error_status("BTN-0354", message, "Nothing was started. Fix the problem, or start the drill later."))
+            Err(error_status(
+                btn::DRILL_REFUSED,
+                message,
+                "Nothing was started. Fix the problem, or start the drill later.",
+            ))
         };
         let reason =
             blocking_critical_alert(group, &alerts).or_else(failback_error).or(blocker.map(|fault| fault.message));
@@ -164,7 +168,7 @@ impl OperatorApi {
             definitions::group_of(group)?.drills.clone().ok_or_else(|| {
                 let message = format!("group {name} has no drills configured.");
                 let remedy = "Add \"drills\" to the group file and apply it. See docs/how-to/drills.md.";
-                Fault::new("BTN-0354", message, remedy)
+                Fault::new(btn::DRILL_REFUSED, message, remedy)
             })
         })
     }
@@ -179,7 +183,7 @@ impl OperatorApi {
 /// Removes the `--override` hint from the error for a closed maintenance window, because a drill accepts no override.
 fn without_override(refused: Status) -> Status {
     match from_status(&refused) {
-        Some(fault) if fault.code == error_code::WINDOW_CLOSED => {
+        Some(fault) if fault.code == btn::WINDOW_CLOSED => {
             to_status(&Fault { remedy: "Start the drill when the window is open.".to_owned(), ..fault })
         }
         _ => refused,

@@ -9,7 +9,6 @@ use baton_engine::{
 use baton_model::{
     author::ChangeActor,
     data_loss::DataLossAcceptance,
-    error_code,
     ids::{GroupName, RunId, SiteMoveId},
     outcome::Fault,
     plan::ExecutionPlan,
@@ -36,11 +35,15 @@ mod unknown_sites;
 use planning::{PlannedGroup, SitePlan};
 
 fn fault_of(status: &Status) -> Fault {
-    from_status(status).unwrap_or_else(|| Fault::new("BTN-0273", status.message(), ""))
+    from_status(status).unwrap_or_else(|| Fault::new(btn::GROUP_CANNOT_MOVE, status.message(), ""))
 }
 
 fn out_of_date(reason: &str) -> Fault {
-    Fault::new("BTN-0102", format!("the plan is out of date: {reason}."), "Repeat the command to see the new plan.")
+    Fault::new(
+        btn::PLAN_OUTDATED,
+        format!("the plan is out of date: {reason}."),
+        "Repeat the command to see the new plan.",
+    )
 }
 
 impl OperatorApi {
@@ -126,7 +129,7 @@ impl OperatorApi {
         actor: &ChangeActor,
         request: &SiteStartRequest,
     ) -> Result<SiteMoveId, Status> {
-        let missing = || error_status(error_code::PLAN_MISSING, "the request to start a site move has no plan.", "");
+        let missing = || error_status(btn::PLAN_MISSING, "the request to start a site move has no plan.", "");
         let plan_request = request.plan.as_ref().ok_or_else(missing)?;
         let request_id = Some(request.request_id.clone()).filter(|id| !id.is_empty());
         let cached =
@@ -137,7 +140,7 @@ impl OperatorApi {
         let (typed, from) = (&request.accepted_data_loss, &plan_request.from);
         if !typed.is_empty() && typed != from {
             let message = format!("the loss of data is not accepted: {typed:?} was typed, not {from:?}.");
-            return Err(error_status("BTN-0171", message, &format!("Pass --accept-data-loss={from}.")));
+            return Err(error_status(btn::WRONG_GROUP_TYPED, message, &format!("Pass --accept-data-loss={from}.")));
         }
         let mut site =
             blocking::run_now(|| self.plan_site_move(actor, plan_request)).map_err(|fault| to_status(&fault))?;
@@ -180,7 +183,7 @@ impl OperatorApi {
             let reason = request.shown_blocked.get(plan.group.as_str());
             return Err(reason.map_or_else(
                 || out_of_date("the preview did not include this group"),
-                |reason| Fault::new("BTN-0273", format!("the preview reported {reason}"), ""),
+                |reason| Fault::new(btn::GROUP_CANNOT_MOVE, format!("the preview reported {reason}"), ""),
             ));
         };
         if shown.digest != plan.digest().0 {
@@ -206,7 +209,7 @@ impl OperatorApi {
         let action = action.ok_or_else(|| {
             let message = format!("{id} is a site move, which accepts only pause, resume and abort, without a step.");
             error_status(
-                error_code::UNKNOWN_REQUEST,
+                btn::UNKNOWN_REQUEST,
                 message,
                 &format!("Name one of the runs that \"baton show {id}\" lists."),
             )

@@ -55,7 +55,7 @@ pub(super) fn document<T: Serialize>(value: &T) -> Result<Bytes, Status> {
         return Ok(json);
     }
     let message = format!("the response of {} bytes would exceed the limit of {RESPONSE_BYTES_MAX}.", json.len());
-    Err(error_status("BTN-0159", message, "Request less data: a single group or a single run."))
+    Err(error_status(btn::RESPONSE_TOO_LARGE, message, "Request less data: a single group or a single run."))
 }
 
 /// Parses a run ID such as `pom-17`. A step and host may follow, as in `pom-17 4 db1`, to request that task's
@@ -111,7 +111,7 @@ impl OperatorApi {
                 views::group_details::add(&mut view, &stored);
                 document(&view)
             }
-            None => Err(error_status("BTN-0110", format!("group {group} does not exist."), "")),
+            None => Err(error_status(btn::NO_SUCH_GROUP, format!("group {group} does not exist."), "")),
         })
         .await
     }
@@ -190,7 +190,7 @@ impl OperatorApi {
         let none = || {
             let remedy = "The audit trail starts once all coordinators are upgraded. Run \"baton cluster members\" \
                  to see which are not.";
-            error_status("BTN-0220", "there is no audit trail yet.", remedy)
+            error_status(btn::NO_AUDIT_TRAIL, "there is no audit trail yet.", remedy)
         };
         let head = head.ok_or_else(none)?;
         let part = blocking::run_queued(|| trail.read(from, AUDIT_BYTES)).await.map_err(|fault| to_status(&fault))?;

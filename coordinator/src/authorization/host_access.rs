@@ -74,7 +74,7 @@ fn host_refused(operator: &str, permissions: &OperatorPermissions, group: &Group
         ),
     };
     Fault::new(
-        "BTN-0341",
+        btn::HOST_ACCESS_DENIED,
         format!("{operator} may not use host {host} of group {group}: {reason}."),
         "Remove the host from the group, or ask an admin to add it to \"hosts\" in the access file.",
     )
@@ -142,7 +142,7 @@ pub fn check_apply(
 fn host_claimed(group: &GroupName, host: &HostName, other: Option<&GroupName>, admin: &str) -> Fault {
     let other = other.map_or_else(|| "another group".to_owned(), |name| format!("group {name}"));
     Fault::new(
-        "BTN-0342",
+        btn::HOST_OF_LIMITED_ADMIN,
         format!(
             "cannot add host {host} to group {group}: the host also belongs to {other}. {admin} is an admin \
              of that group, but has no access to {group}."

@@ -71,7 +71,7 @@ pub fn create(
 pub fn restore_audit_trail(file: &[u8], trail: &AuditTrail) -> Result<(), Fault> {
     let lines = read_audit_trail(file).map_err(|reason| {
         Fault::new(
-            "BTN-0290",
+            btn::INVALID_BACKUP,
             format!("cannot restore the audit trail of the backup: {reason}."),
             "Use a different backup.",
         )

@@ -142,7 +142,7 @@ fn bootstrap_error(members: &BTreeMap<u64, RaftNode>, rejections: &BTreeMap<u64,
             "Remove --bootstrap. If this coordinator has lost its disk, run \"baton cluster replace NAME --reason …\".",
         )
     };
-    Fault::new("BTN-0194", format!("cannot bootstrap the cluster yet: {reason}."), remedy)
+    Fault::new(btn::BOOTSTRAP_BLOCKED, format!("cannot bootstrap the cluster yet: {reason}."), remedy)
 }
 
 /// Warns periodically until this coordinator belongs to a cluster.

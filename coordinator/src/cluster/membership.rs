@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use baton_engine::level::{FeatureLevel, GatedClusterFeature};
 use baton_log::{RaftNode, node_id::member_number};
-use baton_model::{error_code, outcome::Fault};
+use baton_model::outcome::Fault;
 
 /// The maximum lag, in Raft log entries, at which a learner may become a voter. A learner this close catches up almost
 /// immediately.
@@ -127,7 +127,7 @@ impl ClusterMembership {
                     // If the replacement is already a voter, the cluster loses a voter and gains none. Refuse that if
                     // it reduces fault tolerance.
                     self.check_fault_tolerance(after, 0).map_err(|fault| {
-                        if fault.code != error_code::FAULT_TOLERANCE_REDUCED {
+                        if fault.code != btn::FAULT_TOLERANCE_REDUCED {
                             return fault;
                         }
                         let remedy = format!(
@@ -221,7 +221,7 @@ impl ClusterMembership {
             }
             if member.disk_lost {
                 return Err(Fault::new(
-                    "BTN-0195",
+                    btn::NOT_WAITING_TO_JOIN,
                     format!("cannot add coordinator {name}: it restarted with a different disk."),
                     format!("Run \"baton cluster replace {name} --reason …\" to restore its membership."),
                 ));
@@ -246,7 +246,7 @@ impl ClusterMembership {
         }
         let Some(joining) = self.waiting.get(name) else {
             return Err(Fault::new(
-                "BTN-0195",
+                btn::NOT_WAITING_TO_JOIN,
                 format!("{name} is not waiting to join the cluster."),
                 "Start it with an empty data directory, without --bootstrap, and with the other \
                  coordinators' addresses under [members]. It announces itself within five seconds. \"baton \
@@ -256,7 +256,7 @@ impl ClusterMembership {
         let number = member_number(joining.node_id);
         if let Some((_, other)) = self.members.iter().find(|(id, _)| member_number(**id) == number) {
             return Err(Fault::new(
-                "BTN-0197",
+                btn::MEMBER_ID_IN_USE,
                 format!("{name} has member id {number}, which {} already uses.", other.name),
                 format!(
                     "Give {name} a different id in its coordinator.toml, both in \"id\" and under [members]. \
@@ -268,7 +268,7 @@ impl ClusterMembership {
         // their previous node id when they start with a new Raft log.
         if joining.level < self.level.max(GatedClusterFeature::UniqueNodeIds.level()) {
             return Err(Fault::new(
-                "BTN-0201",
+                btn::COORDINATOR_TOO_OLD,
                 format!("cannot add {name}: it runs an older version than the leader."),
                 "Install the leader's version and restart it.",
             ));
@@ -283,7 +283,7 @@ impl ClusterMembership {
         let Some(id) = self.find(name).filter(|id| self.members[id].disk_lost) else {
             if !begun && self.find(name).is_some_and(|id| self.members[&id].is_voter) {
                 return Err(Fault::new(
-                    "BTN-0198",
+                    btn::REPLACEMENT_NOT_NEEDED,
                     format!("cannot replace {name}: it is still a voter with its original disk."),
                     "If its disk is lost or was rolled back, start it with an empty data directory first. \
                      To replace it with another coordinator, give both names to \"baton cluster replace\".",
@@ -298,7 +298,7 @@ impl ClusterMembership {
         };
         if !self.waiting.contains_key(name) {
             return Err(Fault::new(
-                "BTN-0195",
+                btn::NOT_WAITING_TO_JOIN,
                 format!(
                     "cannot replace {name} yet: it restarted with a different disk and has not announced its address."
                 ),
@@ -362,7 +362,7 @@ impl ClusterMembership {
         let left = |voters: &BTreeSet<u64>| up(voters).checked_sub(majority(voters.len()));
         let Some(tolerance_after) = left(after) else {
             return Err(Fault::new(
-                "BTN-0200",
+                btn::NO_QUORUM_LEFT,
                 format!(
                     "cannot change the membership: only {1} of the {0} remaining coordinators are up.",
                     after.len(),
@@ -376,7 +376,7 @@ impl ClusterMembership {
             return Ok(());
         }
         Err(Fault::new(
-            "BTN-0196",
+            btn::FAULT_TOLERANCE_REDUCED,
             format!(
                 "this change reduces the number of tolerated coordinator failures from {tolerance_before} to {tolerance_after}."
             ),
@@ -386,7 +386,11 @@ impl ClusterMembership {
 
     fn unknown_member_error(&self, name: &str) -> Fault {
         let known: Vec<&str> = self.members.values().map(|member| member.name.as_str()).collect();
-        Fault::new("BTN-0150", format!("coordinator {name} does not exist (members: {}).", known.join(", ")), "")
+        Fault::new(
+            btn::NO_SUCH_COORDINATOR,
+            format!("coordinator {name} does not exist (members: {}).", known.join(", ")),
+            "",
+        )
     }
 
     fn describe_step(&self, step: &MembershipStep) -> Option<String> {

@@ -85,7 +85,7 @@ pub async fn log_quarantined(log: RaftLog<StateReplica>, local: (u64, String), s
 fn quarantine_fault(name: &str, reason: PeerQuarantineReason) -> Fault {
     match reason {
         PeerQuarantineReason::DiskReplaced => Fault::new(
-            "BTN-0189",
+            btn::DISK_REPLACED,
             format!(
                 "{name} is excluded from the cluster: its disk was replaced, and the entries that it \
              acknowledged are lost."
@@ -93,7 +93,7 @@ fn quarantine_fault(name: &str, reason: PeerQuarantineReason) -> Fault {
             format!("The other coordinators continue. Run \"baton cluster replace {name} --reason …\" to add it back."),
         ),
         PeerQuarantineReason::RolledBack => Fault::new(
-            "BTN-0189",
+            btn::DISK_REPLACED,
             format!(
                 "{name} is excluded from the cluster: its disk was rolled back to an earlier state, and \
                  lacks entries that it acknowledged."
@@ -101,12 +101,12 @@ fn quarantine_fault(name: &str, reason: PeerQuarantineReason) -> Fault {
             format!("Start {name} with an empty data directory, then run \"baton cluster replace {name} --reason …\"."),
         ),
         PeerQuarantineReason::Removed => Fault::new(
-            "BTN-0192",
+            btn::REMOVED_BUT_RUNNING,
             format!("{name} was removed from the cluster, and cannot rejoin with its current data."),
             "Stop it. To add it back, empty its data directory first.",
         ),
         PeerQuarantineReason::LeftBehind => Fault::new(
-            "BTN-0166",
+            btn::LEFT_OUT_OF_RECOVERY,
             format!("{name} is no longer a member: the cluster was recovered without it."),
             format!(
                 "Move its data directory elsewhere and keep it: it may hold changes that the new cluster \
@@ -115,7 +115,7 @@ fn quarantine_fault(name: &str, reason: PeerQuarantineReason) -> Fault {
             ),
         ),
         PeerQuarantineReason::ForeignLineage => Fault::new(
-            "BTN-0193",
+            btn::FOREIGN_RAFT_LOG,
             format!("the Raft log of {name} belongs to another cluster with the same name."),
             "Correct the addresses under [members], and give each cluster a unique name.",
         ),

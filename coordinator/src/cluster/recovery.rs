@@ -108,7 +108,11 @@ impl ClusterRecovery {
     /// takeover.
     fn check_no_other_cluster_was_seen(&self) -> Result<(), Fault> {
         let is_disputed = self.log.with(|replica| replica.state.groups.values().any(|group| group.disputed.is_some()));
-        if is_disputed { Err(Fault::new("BTN-0295", format!("{OTHER_CLUSTER_SEEN}."), "")) } else { Ok(()) }
+        if is_disputed {
+            Err(Fault::new(btn::CLUSTER_RECOVERY_REFUSED, format!("{OTHER_CLUSTER_SEEN}."), ""))
+        } else {
+            Ok(())
+        }
     }
 
     pub fn is_provisional(&self) -> bool {
@@ -219,7 +223,7 @@ impl ClusterRecovery {
     pub async fn check_no_other_cluster(&self, unheard: u32) -> Result<(), Fault> {
         if self.is_provisional() && self.log.former_member_called_within(FORMER_MEMBER_WINDOW) {
             return Err(Fault::new(
-                "BTN-0295",
+                btn::CLUSTER_RECOVERY_REFUSED,
                 "a coordinator of the former cluster is still running, and has newer state than the backup.",
                 "If a majority of the former cluster is running, empty this coordinator's data directory \
                  and add this coordinator back with \"baton cluster replace\". Otherwise, either keep the \

@@ -62,7 +62,7 @@ pub async fn may_restart(
         "cannot restart this coordinator safely: {} may be down, so the cluster could lose its quorum",
         unhealthy.join(", ")
     );
-    Err(Fault::new("BTN-0487", message, "Start the other coordinators, then restart this one."))
+    Err(Fault::new(btn::RESTART_RISKS_QUORUM, message, "Start the other coordinators, then restart this one."))
 }
 
 /// Returns the time until the coordinator at `position` in the member list may restart, or zero if it may restart now.

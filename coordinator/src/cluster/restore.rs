@@ -65,7 +65,11 @@ pub async fn restore(
     clock: &dyn Clock,
 ) -> Result<String, Fault> {
     let unusable = |reason: String| {
-        Fault::new("BTN-0290", format!("cannot restore {}: {reason}.", file.display()), "Use a different backup.")
+        Fault::new(
+            btn::INVALID_BACKUP,
+            format!("cannot restore {}: {reason}.", file.display()),
+            "Use a different backup.",
+        )
     };
     let content = read_backup(file).map_err(|error| {
         let remedy = match error.kind() {
@@ -83,12 +87,12 @@ pub async fn restore(
             config.cluster
         );
         let remedy = "Correct \"cluster\" in the configuration, or use a backup of this cluster.";
-        return Err(Fault::new("BTN-0292", message, remedy));
+        return Err(Fault::new(btn::FOREIGN_BACKUP, message, remedy));
     }
     if !is_empty(&config.data).map_err(|error| log_creation_error(&config.data, &error))? {
         let message = format!("cannot restore: the data directory {} is not empty.", config.data.display());
         let remedy = "Move its contents elsewhere and keep them, then restore into the empty directory.";
-        return Err(Fault::new("BTN-0291", message, remedy));
+        return Err(Fault::new(btn::DIRECTORY_NOT_EMPTY, message, remedy));
     }
     let mut replica = StateReplica::new(None, AuditTrail::in_directory(Some(config.data.join("audit"))));
     replica.state = codec::decode_state(state).map_err(|error| unusable(error.to_string()))?;
@@ -226,7 +230,7 @@ fn is_empty(data: &Path) -> io::Result<bool> {
 fn log_creation_error(data: &Path, error: &dyn std::fmt::Display) -> Fault {
     let message = format!("cannot create a new Raft log in {}: {error}.", data.display());
     let remedy = "Check that the coordinator's user owns the directory, and that the disk has free space.";
-    Fault::new("BTN-0167", message, remedy)
+    Fault::new(btn::RECOVERED_LOG_UNWRITABLE, message, remedy)
 }
 
 #[cfg(test)]

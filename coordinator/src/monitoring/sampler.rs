@@ -237,7 +237,7 @@ impl HostStatusSampler {
                         key.1, key.2
                     );
                     Fault::new(
-                        "BTN-0173",
+                        btn::SAMPLE_DISCARDED,
                         message,
                         "Split the query into several entries under \"samples\" in the group file, with fewer \
                      databases in each.",

@@ -115,7 +115,7 @@ impl NotificationSender {
             let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
             let remedy = "Install the same version as on the other coordinators.";
             Fault::new(
-                "BTN-0247",
+                btn::STORED_CHANNELS_INVALID,
                 format!("this version cannot parse the notifications file: {}.", faults.join("; ")),
                 remedy,
             )
@@ -145,7 +145,7 @@ async fn with_timeout<E: From<Fault>>(limit: Duration, work: impl Future<Output 
 
 pub(super) fn timeout_error(limit: Duration) -> Fault {
     let message = format!("the notification receiver did not respond within {} s.", limit.as_secs());
-    Fault::new("BTN-0242", message, "Check that the receiver is running and that no firewall blocks it.")
+    Fault::new(btn::RECEIVER_UNREACHABLE, message, "Check that the receiver is running and that no firewall blocks it.")
 }
 
 /// Builds a test notification.
@@ -176,7 +176,7 @@ pub fn unknown_channel_error(file: &NotificationConfig, name: &str) -> Fault {
     let known: Vec<&str> = file.channels.keys().map(ChannelName::as_str).collect();
     let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
     Fault::new(
-        "BTN-0249",
+        btn::NO_SUCH_CHANNEL,
         format!("channel {name} does not exist (configured channels: {known})."),
         "Check the spelling.",
     )

@@ -417,7 +417,7 @@ fn scan_delay(took: Duration) -> Duration {
 /// Builds the error for a peer coordinator that did not send the requested test notification.
 fn peer_test_error(problem: &str) -> Fault {
     Fault::new(
-        "BTN-0250",
+        btn::TEST_NOT_SENT,
         format!("cannot send the test notification: the coordinator {problem}."),
         "Upgrade or repair that coordinator. While it is the leader, notifications may not be delivered.",
     )

@@ -83,7 +83,7 @@ async fn fill_gaps(log: &RaftLog<StateReplica>, trail: &AuditTrail, peers: &Peer
     }
     unfilled.map_or(Ok(()), |AuditTrailGap { first, last }| {
         Err(Fault::new(
-            "BTN-0233",
+            btn::AUDIT_LINES_MISSING,
             format!(
                 "lines {first} to {} of the audit trail are missing, and no other coordinator has sent them.",
                 last.lines

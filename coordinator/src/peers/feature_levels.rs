@@ -47,7 +47,7 @@ impl MemberFeatureLevels {
         let behind = self.0.keys().filter_map(|name| Some(format!("{name} {}", self.behind(name, level)?.as_str())));
         let behind = behind.collect::<Vec<_>>().join(", ");
         Fault::new(
-            "BTN-0188",
+            btn::LEVEL_TOO_LOW,
             format!("some coordinators may not support this change yet: {behind}."),
             "Nothing was changed. Upgrade those coordinators as described in docs/how-to/upgrade.md, then retry.",
         )

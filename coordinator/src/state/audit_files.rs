@@ -243,7 +243,7 @@ pub(crate) fn list_files(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 
 pub(crate) fn io_fault(directory: &Path, error: &io::Error) -> Fault {
     Fault::new(
-        "BTN-0222",
+        btn::AUDIT_TRAIL_IO,
         format!("cannot read or write the audit trail in {}: {error}.", directory.display()),
         "Check that the coordinator's user owns the directory, and that the disk has free space.",
     )
@@ -359,7 +359,10 @@ pub(crate) mod tests {
         assert_eq!(check(&restored, 1), Ok(5));
         assert_eq!(list_files(&directory.path().join("audit")).expect("they are listed").len(), 2);
         let again = restored.import(&original.read_through(1).expect("it is readable"));
-        assert_eq!((again.expect_err("the file exists").code.as_str(), check(&restored, 1)), ("BTN-0222", Ok(5)));
+        assert_eq!(
+            (again.expect_err("the file exists").code.as_str(), check(&restored, 1)),
+            (btn::AUDIT_TRAIL_IO, Ok(5))
+        );
     }
 
     #[test]
@@ -371,7 +374,7 @@ pub(crate) mod tests {
         add(&trail, &lines("no power", 3));
         trail.flush();
         assert_eq!(trail.recent().len(), 3);
-        assert_eq!(trail.read(1, 1).expect_err("the path is not a directory").code, "BTN-0222");
+        assert_eq!(trail.read(1, 1).expect_err("the path is not a directory").code, btn::AUDIT_TRAIL_IO);
         fs::remove_file(&taken).expect("removed");
         trail.flush();
         // Call `check` before `recent`, because `recent` keeps the lines locked until the end of the statement.

@@ -57,7 +57,7 @@ pub fn read(
                     file: file.path.clone(),
                     line: 1,
                     column: 1,
-                    code: "BTN-0098",
+                    code: btn::RUNBOOK_NOT_SENT,
                     message: format!("the file {path:?} of runbook {name} was not sent"),
                     remedy: format!("send {runbook_path} together with the group"),
                 }),
@@ -133,7 +133,7 @@ pub fn check_groups_per_host(new: &[(Group, GroupDefinition)], state: &Replicate
         let mut added = definition.hosts.iter().filter(|host| stored.is_none_or(|stored| !stored.contains(*host)));
         let host = added.find(|host| groups_of[*host] > GROUPS_MAX)?;
         Some(Fault::new(
-            "BTN-0156",
+            btn::HOST_IN_TOO_MANY_GROUPS,
             format!(
                 "group {name}: {host} would be in {} groups, but an agent supports at most {GROUPS_MAX}.",
                 groups_of[host]
@@ -300,7 +300,7 @@ pub fn runbook_of(group: &state::Group, group_name: &str, name: &RunbookName) ->
     parsed::of(&group.definition).runbook(name).unwrap_or_else(|| {
         let known: Vec<&str> = group.definition.runbooks.keys().map(RunbookName::as_str).collect();
         Err(Fault::new(
-            "BTN-0109",
+            btn::NO_SUCH_RUNBOOK,
             format!("group {group_name} has no runbook {name} (known: {}).", known.join(", ")),
             "Check the spelling, or add the runbook under \"runbooks\" in the group file.",
         ))
@@ -311,7 +311,7 @@ pub fn runbook_of(group: &state::Group, group_name: &str, name: &RunbookName) ->
 fn no_longer_valid(diagnostics: &[ConfigDiagnostic]) -> Fault {
     let lines: Vec<String> = diagnostics.iter().map(ToString::to_string).collect();
     Fault::new(
-        "BTN-0108",
+        btn::STORED_FILES_INVALID,
         format!("this version of Baton cannot parse the stored files: {}", lines.join("; ")),
         "Fix the file and apply it again.",
     )

@@ -15,13 +15,13 @@ const UNIT_DATA_DIRECTORY: &str = "/var/lib/baton-coordinator";
 /// The error for a missing data directory that could not be created.
 pub fn cannot_create_directory(data: &Path, error: &io::Error) -> String {
     let message = format!("cannot create the data directory {}: {error}.", data.display());
-    Fault::new("BTN-0162", message, remedy(data)).to_string()
+    Fault::new(btn::RAFT_LOG_UNUSABLE, message, remedy(data)).to_string()
 }
 
 /// The error for an unusable data directory, found before any attempt to start.
 pub fn unwritable(data: &Path, reason: &str) -> String {
     let message = format!("cannot use the data directory {}: {reason}.", data.display());
-    Fault::new("BTN-0162", message, remedy(data)).to_string()
+    Fault::new(btn::RAFT_LOG_UNUSABLE, message, remedy(data)).to_string()
 }
 
 /// The error for a Raft log that could not be opened.
@@ -30,13 +30,13 @@ pub fn cannot_open_log(name: &str, data: &Path, error: &RaftLogError) -> String 
     let fault = match error {
         RaftLogError::NotUnderstood(reason) => return with_log_location(reason, name, &file),
         RaftLogError::Corrupt(detail) => Fault::new(
-            "BTN-0163",
+            btn::RAFT_LOG_CORRUPT,
             format!("the Raft log of {name} in {} is corrupt: {detail}.", file.display()),
             "Baton will not use or repair it. Keep the file, and follow \"A coordinator's disk is lost\" in \
              docs/how-to/disaster-recovery.md. Every acknowledged log entry is also stored on the other coordinators.",
         ),
         other => Fault::new(
-            "BTN-0162",
+            btn::RAFT_LOG_UNUSABLE,
             format!("cannot open the Raft log of {name} in {}: {other}.", file.display()),
             remedy(data),
         ),
@@ -65,13 +65,13 @@ pub fn log_stopped(name: &str, data: &Path, failure: &RaftNodeFailure) -> String
     let fault = match failure {
         RaftNodeFailure::NotUnderstood(reason) => return with_log_location(reason, name, &file),
         RaftNodeFailure::Broken(reason) => Fault::new(
-            "BTN-0164",
+            btn::RAFT_LOG_FAILED,
             format!("the Raft log of {name} in {} has failed: {reason}.", file.display()),
             "This coordinator exits; the cluster keeps running while a majority is up. Check the disk for \
              free space and errors, then restart the coordinator. It resumes where it stopped.",
         ),
         RaftNodeFailure::Panicked => Fault::new(
-            "BTN-0164",
+            btn::RAFT_LOG_FAILED,
             format!("the Raft core of {name} panicked. Its log is in {}.", file.display()),
             "This coordinator exits, and continues from its log when it is restarted. This is a bug in Baton: report it with \
              the panic message above.",

@@ -116,7 +116,7 @@ fn decode_error(item: &str, error: &StateCodecError) -> String {
     let message = format!("cannot decode {item} with this binary (version {}): {error}.", env!("CARGO_PKG_VERSION"));
     let remedy = "Install the same version as on the other coordinators, and restart this coordinator. It has skipped no \
      log entry, and will resume at this point. If the versions already match, report this as a bug.";
-    Fault::new("BTN-0199", message, remedy).to_string()
+    Fault::new(btn::RAFT_LOG_TOO_NEW, message, remedy).to_string()
 }
 
 impl RaftApplication for StateReplica {

@@ -517,7 +517,7 @@ fn monitored_policy(group: &state::Group) -> Option<MonitoredFailoverPolicy> {
 }
 
 fn group_not_found(name: &GroupName) -> Fault {
-    Fault::new("BTN-0110", format!("group {name} does not exist."), "")
+    Fault::new(btn::NO_SUCH_GROUP, format!("group {name} does not exist."), "")
 }
 
 #[cfg(test)]

@@ -183,7 +183,7 @@ pub fn mark_runbooks_without_target(view: &mut GroupView, group: &Group) {
         let parsed = definitions::runbook_of(group, view.name.as_str(), &runbook.name);
         let ready = runbook.ready.as_mut().filter(|ready| ready.readiness == RunbookReadiness::Ready);
         if let Some(ready) = ready.filter(|_| parsed.is_ok_and(|parsed| !parsed.rejoins_target())) {
-            let because = Fault::new("BTN-0262", format!("no standby of {} is ready.", view.name), "");
+            let because = Fault::new(btn::STANDBY_NOT_READY, format!("no standby of {} is ready.", view.name), "");
             (ready.readiness, ready.since) = (RunbookReadiness::NotReady { because }, view.now);
         }
     }

@@ -16,7 +16,6 @@ pub mod diagnostic;
 pub mod digest;
 pub mod discovery;
 pub mod ended_run;
-pub mod error_code;
 pub mod expression;
 pub mod fence;
 pub mod group;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    diagnostic::{ConfigDiagnostic, code, sort_and_limit},
+    diagnostic::{ConfigDiagnostic, sort_and_limit},
     group::{DEPENDENCIES, DependencyGraph, Group, GroupConfigIssue},
     parse::{self, DiagnosticSink, names::CrossFileReferences},
     plan::RunbookKind,
@@ -72,7 +72,7 @@ pub fn detect_file_kind(path: &str, text: &str) -> Result<ConfigFileKind, Vec<Co
                 None => "the file is neither a group nor a runbook".to_owned(),
             },
         };
-        faults.add(root.at, code::NO_KIND, message, FILE_KIND_REMEDY);
+        faults.add(root.at, btn::NO_KIND, message, FILE_KIND_REMEDY);
         faults.list
     })
 }
@@ -108,7 +108,7 @@ pub fn check_files(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
                     let message = format!("only one access file is allowed, but {other} is also an access file");
                     faults.add(
                         SourcePosition { line: 1, column: 1 },
-                        code::CONTRADICTION,
+                        btn::CONTRADICTION,
                         message,
                         "merge the two files",
                     );
@@ -135,7 +135,7 @@ pub fn check_files(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
                     let remedy = "put all channels into one file";
                     faults.add(
                         SourcePosition { line: 1, column: 1 },
-                        code::DUPLICATE_NOTIFICATION_FILE,
+                        btn::DUPLICATE_NOTIFICATION_FILE,
                         message,
                         remedy,
                     );
@@ -281,7 +281,7 @@ fn check_unattended_runbook(
                 step.line, step.name
             );
             let remedy = "use a runbook without confirm and approval steps, or add \"when\" to that step";
-            faults.add(at, code::CONTRADICTION, message, remedy);
+            faults.add(at, btn::CONTRADICTION, message, remedy);
         }
     }
     if let Some(drills) = &group.drills
@@ -290,7 +290,7 @@ fn check_unattended_runbook(
         check_inputs_and_transfer("a drill runs", name, runbook, at, &mut faults);
         if runbook.kind == RunbookKind::Forced {
             let message = format!("a drill runs {name:?}, which is a forced runbook");
-            faults.add(at, code::CONTRADICTION, message, "use a runbook with kind: planned");
+            faults.add(at, btn::CONTRADICTION, message, "use a runbook with kind: planned");
         }
     }
     diagnostics.append(&mut faults.list);
@@ -308,11 +308,11 @@ fn check_inputs_and_transfer(
     if let Some((input, _)) = runbook.inputs.iter().find(|(_, input)| input.required) {
         let message =
             format!("{subject} {name:?}, but its required input {input:?} cannot be supplied in an unattended run");
-        faults.add(at, code::CONTRADICTION, message, "give the input a default, or use another runbook");
+        faults.add(at, btn::CONTRADICTION, message, "give the input a default, or use another runbook");
     }
     if !runbook.has_transfer() {
         let message = format!("{subject} {name:?}, which does not transfer the primary role");
-        faults.add(at, code::CONTRADICTION, message, "use a runbook with a role.transfer step");
+        faults.add(at, btn::CONTRADICTION, message, "use a runbook with a role.transfer step");
     }
 }
 
@@ -329,7 +329,7 @@ fn check_runbook_references(
     for (name, at) in uses.dependencies.iter().filter(|(name, _)| !is_shadowed && !declared().any(|own| own == name)) {
         let message = format!("group {:?} does not depend on {name:?}", group.name.as_str());
         if let Some(meant) = declared().find(|own| own.split(['-', '.']).next() == Some(name)) {
-            faults.add(*at, code::UNKNOWN_NAME, message, format!("write dependencies['{meant}']"));
+            faults.add(*at, btn::UNKNOWN_NAME, message, format!("write dependencies['{meant}']"));
             continue;
         }
         faults.unknown_name(*at, message, name, declared(), "add it to \"depends_on\" in the group file");
@@ -356,7 +356,7 @@ fn check_runbook_references(
             let subject = if shared { "no member of" } else { "no host in" };
             let message = format!("{subject} group {:?} has the host role {:?}", group.name.as_str(), role.as_str());
             if shared {
-                faults.add(*at, code::UNKNOWN_NAME, message, format!("the role is shared; use on: {role}"));
+                faults.add(*at, btn::UNKNOWN_NAME, message, format!("the role is shared; use on: {role}"));
             } else {
                 faults.unknown_name(*at, message, role.as_str(), known.iter().copied(), "");
             }
@@ -386,7 +386,7 @@ fn check_runbook_references(
         let first = uses.selectors.iter().find(|(selector, _)| matches!(selector, HostSelector::New(_)));
         if let Some((_, at)) = first {
             let message = format!("group {:?} has only one member, so \"new\" selects no hosts", group.name.as_str());
-            faults.add(*at, code::CONTRADICTION, message, "add a member, or use \"old\"");
+            faults.add(*at, btn::CONTRADICTION, message, "add a member, or use \"old\"");
         }
     }
 }
@@ -414,7 +414,7 @@ fn check_vars(
         let fallback_remedy = format!("add to the group's vars: {name}: VALUE");
         match crate::diagnostic::closest_name(name, known.iter().copied()) {
             Some(_) => faults.unknown_name(*at, message, name, known.iter().copied(), &fallback_remedy),
-            None => faults.add(*at, code::UNKNOWN_NAME, message, fallback_remedy),
+            None => faults.add(*at, btn::UNKNOWN_NAME, message, fallback_remedy),
         }
     }
     diagnostics.append(&mut faults.list);

@@ -1,13 +1,11 @@
 //! Task outcomes, observations, output and errors.
 
+use btn::ErrorCodeClass;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{
-    error_code::{self, ErrorCodeClass},
-    time::Moment,
-};
+use crate::time::Moment;
 
 /// The result of an action's dry run (`observe`), which compares the host's current state with the desired state and
 /// changes nothing.
@@ -104,7 +102,7 @@ impl TaskOutput {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
 #[error("{code} {}{}", with_final_period(message), if remedy.is_empty() { String::new() } else { format!(" {remedy}") })]
 pub struct Fault {
-    /// `BTN-NNNN`, documented in cli/console/errors.
+    /// `BTN-NNNN`, documented in shared/errors/catalogue.
     pub code: String,
     pub message: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -124,23 +122,23 @@ impl Fault {
 
     /// Whether the request failed because the host's agent was not connected to the coordinator leader.
     pub fn is_unreachable(&self) -> bool {
-        self.code == error_code::HOST_UNREACHABLE
+        self.code == btn::HOST_UNREACHABLE
     }
     /// Whether the host was unreachable or timed out. Such an error does not show whether the request itself is valid.
     pub fn is_no_response(&self) -> bool {
-        self.is_unreachable() || self.code == error_code::HOST_TIMED_OUT
+        self.is_unreachable() || self.code == btn::HOST_TIMED_OUT
     }
     /// Whether the agent rejected the request because it was overloaded.
     pub fn is_busy(&self) -> bool {
-        self.code == error_code::AGENT_BUSY
+        self.code == btn::AGENT_BUSY
     }
     /// Whether the error is that a program is missing or not executable.
     pub fn is_unstartable_program(&self) -> bool {
-        self.code == error_code::PROGRAM_NOT_STARTED
+        self.code == btn::PROGRAM_NOT_STARTED
     }
     /// Whether the error is that the database server is too old for the action.
     pub fn is_unsupported(&self) -> bool {
-        self.code == error_code::SERVER_TOO_OLD
+        self.code == btn::SERVER_TOO_OLD
     }
     /// Whether the host refused the action without executing anything, because its policy forbids the action or a
     /// required secret is missing.

@@ -8,7 +8,7 @@ use baton_encoding::join_truncated;
 
 use crate::{
     access::AccessRules,
-    diagnostic::{ConfigDiagnostic, code, sort_and_limit},
+    diagnostic::{ConfigDiagnostic, sort_and_limit},
     group::Group,
     notifications::NotificationConfig,
     runbook::Runbook,
@@ -166,7 +166,7 @@ impl<'a> DiagnosticSink<'a> {
             None if known.is_empty() => fallback_remedy.to_owned(),
             None => format!("there are {}", format_names(&known)),
         };
-        self.add(at, code::UNKNOWN_NAME, message, remedy);
+        self.add(at, btn::UNKNOWN_NAME, message, remedy);
     }
 }
 

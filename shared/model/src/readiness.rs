@@ -1,9 +1,10 @@
 //! Runbook readiness: whether planning and prechecks would succeed if the runbook were started now.
 
+use btn::ErrorCodeClass;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{error_code::ErrorCodeClass, outcome::Fault, time::Moment};
+use crate::{outcome::Fault, time::Moment};
 
 /// Whether this error, found by a runbook readiness check, is already reported by a separate alert.
 pub fn has_own_alert(because: &Fault) -> bool {

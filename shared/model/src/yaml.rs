@@ -7,7 +7,7 @@
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 use serde_json::{Number, Value};
 
-use crate::diagnostic::{ConfigDiagnostic, code, sort_and_limit};
+use crate::diagnostic::{ConfigDiagnostic, sort_and_limit};
 
 mod syntax_error;
 
@@ -120,7 +120,7 @@ pub fn parse(file: &str, text: &str) -> Result<YamlNode, Vec<ConfigDiagnostic>> 
     if text.len() > FILE_BYTES_MAX {
         let message = format!("the file is too large ({} bytes)", text.len());
         let start = SourcePosition { line: 1, column: 1 };
-        builder.report_error(start, code::LIMIT, message, format!("the limit is {FILE_BYTES_MAX} bytes"));
+        builder.report_error(start, btn::LIMIT_EXCEEDED, message, format!("the limit is {FILE_BYTES_MAX} bytes"));
         return Err(builder.faults);
     }
     for event in Parser::new_from_str(text) {
@@ -140,7 +140,7 @@ pub fn parse(file: &str, text: &str) -> Result<YamlNode, Vec<ConfigDiagnostic>> 
             return Ok(root);
         }
         let start = SourcePosition { line: 1, column: 1 };
-        builder.report_error(start, code::NO_KIND, "the file is empty", crate::lint::FILE_KIND_REMEDY);
+        builder.report_error(start, btn::NO_KIND, "the file is empty", crate::lint::FILE_KIND_REMEDY);
     }
     Err(sort_and_limit(builder.faults))
 }
@@ -192,7 +192,7 @@ impl YamlTreeBuilder<'_> {
                     let remedy = "put each group or runbook in its own file";
                     self.report_error(
                         at,
-                        code::YAML,
+                        btn::INVALID_YAML,
                         "multiple YAML documents (---) in one file are not supported",
                         remedy,
                     );
@@ -202,7 +202,7 @@ impl YamlTreeBuilder<'_> {
             Event::Alias(_) => {
                 self.report_error(
                     at,
-                    code::YAML,
+                    btn::INVALID_YAML,
                     "YAML aliases (*name) are not supported",
                     "write the value out in full",
                 );
@@ -214,7 +214,7 @@ impl YamlTreeBuilder<'_> {
                 if self.nodes >= NODES_MAX {
                     self.report_error(
                         at,
-                        code::LIMIT,
+                        btn::LIMIT_EXCEEDED,
                         format!("the file has more than {NODES_MAX} values"),
                         "split it",
                     );
@@ -241,7 +241,7 @@ impl YamlTreeBuilder<'_> {
         if anchor != 0 {
             self.report_error(
                 at,
-                code::YAML,
+                btn::INVALID_YAML,
                 "YAML anchors (&name) are not supported",
                 "remove it, or quote the value if it starts with &",
             );
@@ -249,7 +249,7 @@ impl YamlTreeBuilder<'_> {
         if tagged {
             self.report_error(
                 at,
-                code::YAML,
+                btn::INVALID_YAML,
                 "YAML tags (!name) are not supported",
                 "remove it, or quote the value if it starts with !",
             );
@@ -267,7 +267,7 @@ impl YamlTreeBuilder<'_> {
         if self.open.len() >= DEPTH_MAX {
             self.report_error(
                 at,
-                code::LIMIT,
+                btn::LIMIT_EXCEEDED,
                 format!("values are nested more than {DEPTH_MAX} levels deep"),
                 "reduce the nesting",
             );
@@ -306,7 +306,7 @@ impl YamlTreeBuilder<'_> {
                     let message = format!("duplicate key {:?}", key.unwrap_or_default());
                     self.report_error(
                         at,
-                        code::DUPLICATE_KEY,
+                        btn::DUPLICATE_KEY,
                         message,
                         format!("the key is first defined on line {}; keep only one", before.line),
                     );
@@ -315,7 +315,7 @@ impl YamlTreeBuilder<'_> {
                         "write a variable as \"${vars.name}\", in quotes, and quote any string that starts with { or [";
                     self.report_error(
                         at,
-                        code::YAML,
+                        btn::INVALID_YAML,
                         "found a list or mapping where a key or scalar value is expected",
                         remedy,
                     );

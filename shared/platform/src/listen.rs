@@ -48,11 +48,6 @@ impl TcpConnectionListener {
         })?;
         Ok(Self { listener })
     }
-
-    /// Wraps an existing TCP listener, such as one that systemd opened.
-    pub fn from_listener(listener: TcpListener) -> Self {
-        Self { listener }
-    }
 }
 
 /// Builds the error message for a port that is already in use. The usual cause is a coordinator and an agent on one

@@ -51,7 +51,7 @@ impl fmt::Display for Secret {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code} {message}. {remedy}")]
 pub struct SecretError {
-    /// The error code, as documented in cli/console/errors.
+    /// The error code, as documented in shared/errors/catalogue.
     pub code: &'static str,
     pub message: String,
     pub remedy: String,

@@ -4,10 +4,8 @@
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use baton_encoding::truncate_bytes;
-use baton_model::{
-    error_code::{self, ErrorCodeClass},
-    outcome::Fault,
-};
+use baton_model::outcome::Fault;
+use btn::ErrorCodeClass;
 use tonic::{Code, Status, metadata::MetadataValue};
 
 /// The gRPC metadata key that carries a [`Fault`], encoded as JSON in URL-safe base64 without padding.
@@ -85,7 +83,7 @@ pub fn redirect(status: &Status) -> Option<LeaderRedirect> {
 
 fn grpc_code(fault: &Fault) -> Code {
     match fault.code.as_str() {
-        error_code::NO_CLIENT_CERTIFICATE => Code::Unauthenticated,
+        btn::NO_CLIENT_CERTIFICATE => Code::Unauthenticated,
         code if ErrorCodeClass::NotFound.contains(code) => Code::NotFound,
         code if ErrorCodeClass::PermissionDenied.contains(code) => Code::PermissionDenied,
         code if ErrorCodeClass::InvalidRequest.contains(code) || ErrorCodeClass::InvalidFile.contains(code) => {

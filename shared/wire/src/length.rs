@@ -28,7 +28,7 @@ pub fn check_apply(request: &ApplyRequest) -> Result<(), Fault> {
         return Ok(());
     }
     Err(Fault::new(
-        "BTN-0157",
+        btn::FILES_TOO_LARGE,
         format!(
             "cannot apply the configuration: the files total {bytes} bytes, but the request size limit is \
          {REQUEST_BYTES_MAX} bytes."
@@ -53,7 +53,7 @@ pub fn check_to_agent(message: &to_agent::Message) -> Result<(), Fault> {
         return Ok(());
     }
     Err(Fault::new(
-        "BTN-0158",
+        btn::ORDER_TOO_LARGE,
         format!("the message to the agent is {bytes} bytes, but the size limit is {TO_AGENT_BYTES_MAX} bytes."),
         "Shorten the step's parameters: move large values into a file on the host.",
     ))

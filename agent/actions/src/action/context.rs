@@ -197,8 +197,9 @@ impl ActionContext {
     /// Creates an attachment: a file that operators can download after the task, such as `lost-rows-fdb.csv`. The
     /// task's report lists the file only after [`AttachmentFile::finish`] is called. Must not be called from `observe`.
     pub fn attachment(&self, name: &str) -> Result<AttachmentFile, Fault> {
-        let write_error =
-            |reason: String| Fault::new("BTN-0495", format!("cannot write the attachment {name:?}: {reason}"), "");
+        let write_error = |reason: String| {
+            Fault::new(btn::TASK_FILE_UNWRITABLE, format!("cannot write the attachment {name:?}: {reason}"), "")
+        };
         if !is_valid_file_name(name) {
             return Err(write_error("its name may contain only letters, digits, '.', '-' and '_'".to_owned()));
         }

@@ -30,7 +30,7 @@ const DEFAULT_TTL_SECONDS: u32 = 30;
 impl BindAction for DnsRecordParams {
     fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
         if let Some((message, remedy)) = self.find_invalid_params() {
-            return Err(Fault::new("BTN-0498", message, remedy));
+            return Err(Fault::new(btn::INVALID_PARAMS, message, remedy));
         }
         let parse_values = |values: &[String]| {
             values.iter().map(|value| parse_value(self.record_type, value)).collect::<Result<Vec<_>, _>>()
@@ -52,7 +52,7 @@ impl BindAction for DnsRecordParams {
 }
 
 fn invalid_value(value: &str, error: impl std::fmt::Display) -> Fault {
-    Fault::new("BTN-0498", format!("dns.record: invalid value {value:?}: {error}"), "Correct the runbook.")
+    Fault::new(btn::INVALID_PARAMS, format!("dns.record: invalid value {value:?}: {error}"), "Correct the runbook.")
 }
 
 fn parse_name(name: &str) -> Result<Name, Fault> {
@@ -130,14 +130,14 @@ impl DnsRecordAction {
         if !response.metadata.authoritative || !matches!(code, ResponseCode::NoError | ResponseCode::NXDomain) {
             let message = format!("{connection} gave no authoritative answer for {} ({code})", self.subject());
             let remedy = "Set \"server\" to the zone's primary server, and check that it allows queries with this key.";
-            return Err(Fault::new("BTN-0596", message, remedy));
+            return Err(Fault::new(btn::DNS_REFUSED, message, remedy));
         }
         // If the name is a CNAME, the answer also has the records of its target.
         let own = response.answers.into_iter().filter(|record| record.name == self.name);
         let (records, others): (Vec<_>, Vec<_>) = own.partition(|record| record.record_type() == self.record_type);
         if let Some(alias) = others.iter().find(|record| record.record_type() == RecordType::CNAME) {
             let message = format!("cannot set {}: the name is a CNAME for {}", self.subject(), alias.data);
-            return Err(Fault::new("BTN-0595", message, "Remove the CNAME, or use type: CNAME."));
+            return Err(Fault::new(btn::DNS_UNEXPECTED_RECORDS, message, "Remove the CNAME, or use type: CNAME."));
         }
         let existing = ExistingRecords(records);
         let foreign = &(&existing.values() - &self.expected_values) - &to_strings(&self.values);
@@ -150,7 +150,7 @@ impl DnsRecordAction {
             );
             let remedy = "Check that no other service uses this name. Then remove that record, or add its value to \
                           expected_values. If it comes from a wildcard, create the name once by hand.";
-            return Err(Fault::new("BTN-0595", message, remedy));
+            return Err(Fault::new(btn::DNS_UNEXPECTED_RECORDS, message, remedy));
         }
         Ok((connection, existing))
     }
@@ -208,23 +208,23 @@ impl DnsRecordAction {
         let (error_code, reason, remedy) = match code {
             ResponseCode::NoError => return Ok(()),
             ResponseCode::YXDomain => (
-                "BTN-0595",
+                btn::DNS_UNEXPECTED_RECORDS,
                 "the name has records of another type".to_owned(),
                 "Remove those records, or use their type instead of CNAME.",
             ),
             ResponseCode::NXRRSet | ResponseCode::YXRRSet => (
-                "BTN-0597",
+                btn::DNS_CHANGED_MEANWHILE,
                 "the records differ from those just read".to_owned(),
                 "Find out what else updates this name, then retry the step. If a wildcard answers for the name, \
                  create the name once by hand.",
             ),
             ResponseCode::NotAuth | ResponseCode::NotZone => (
-                "BTN-0596",
+                btn::DNS_REFUSED,
                 format!("it is not the primary server of a zone {:?}", self.params.zone),
                 "Correct \"zone\" or \"server\".",
             ),
             other => (
-                "BTN-0596",
+                btn::DNS_REFUSED,
                 other.to_string(),
                 "Check the server's log, and that the zone's update-policy allows this key to change this name.",
             ),

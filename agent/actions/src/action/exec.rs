@@ -27,15 +27,12 @@ pub mod expectation;
 
 use expectation::ProgramOutputExpectation;
 
-/// Error code for a command that exited successfully without evidence that it took effect.
-pub const UNVERIFIED_EFFECT_CODE: &str = "BTN-0560";
-
 /// Requires an absolute program path, so that `PATH` does not decide what runs.
 pub fn check_argv(context_name: &str, argv: &[String]) -> Result<(), Fault> {
     match argv.first() {
         Some(program) if Path::new(program).is_absolute() => Ok(()),
         description => Err(Fault::new(
-            "BTN-0531",
+            btn::PROGRAM_NOT_ABSOLUTE,
             format!(
                 "invalid command in {context_name}: program {:?} is not an absolute path.",
                 description.map_or("", String::as_str)
@@ -95,7 +92,7 @@ async fn run_to_completion(
     let Some(code) = result.code() else {
         let message = format!("{program} was terminated by {}{output_excerpt}", result.format_status());
         return failed(
-            "BTN-0534",
+            btn::KILLED_BY_SIGNAL,
             message,
             "Check the system log for the cause, such as the OOM killer, then retry the step.",
         );
@@ -106,12 +103,12 @@ async fn run_to_completion(
             "{program} failed with exit code {code}, expected {}{output_excerpt}",
             format_exit_codes(success_codes)
         );
-        return failed("BTN-0533", message, "Fix the cause of the failure, then retry the step.");
+        return failed(btn::UNEXPECTED_EXIT_CODE, message, "Fix the cause of the failure, then retry the step.");
     }
     let description = format!("{program} finished with exit code {code}{output_excerpt}");
     if let Some(mismatch) = expect.as_ref().and_then(|expect| expect.mismatch(&result, code, context)) {
         return failed(
-            "BTN-0559",
+            btn::UNEXPECTED_OUTPUT,
             format!("{description}{mismatch}"),
             "Fix the problem shown in the output, then retry the step.",
         );
@@ -127,7 +124,7 @@ async fn run_to_completion(
         let message = format!("{description}: the command may have been denied access, so the stop is unconfirmed");
         let remedy = "Check that the command can log in, or define how to confirm the stop in the group file: set \
              \"expect\", or \"stopped\" in the probe.";
-        return failed(UNVERIFIED_EFFECT_CODE, message, remedy);
+        return failed(btn::STOP_UNCONFIRMED, message, remedy);
     }
     Ok(ActionSuccess {
         summary: format!("{} finished with {}", run.argv[0], result.format_status()),

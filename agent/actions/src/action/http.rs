@@ -35,7 +35,7 @@ struct HttpRequestAction {
 
 impl BindAction for HttpRequestParams {
     fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
-        reject_invalid("BTN-0572", self.find_invalid_params())?;
+        reject_invalid(btn::INVALID_HTTP_REQUEST, self.find_invalid_params())?;
         let request = HttpExchange {
             method: match self.method {
                 HttpMethod::Get => Method::GET,
@@ -125,12 +125,12 @@ impl HostAction for HttpRequestAction {
         let response = request.send(context).await.map_err(|error| match error {
             HttpExchangeError::Invalid(fault) => ActionFailure::Failed(fault),
             HttpExchangeError::NotSent(reason) => ActionFailure::Failed(Fault::new(
-                "BTN-0573",
+                btn::HTTP_NOT_SENT,
                 format!("{request} was not sent: {reason}."),
                 "Check the URL, the server and its certificate, then retry the step.",
             )),
             HttpExchangeError::NoResponse(reason) => ActionFailure::UnknownOutcome(Fault::new(
-                "BTN-0574",
+                btn::HTTP_NO_RESPONSE,
                 format!("{request} was sent, but no response arrived: {reason}."),
                 "Check on the server whether the request took effect, then retry or skip the step.",
             )),
@@ -146,7 +146,7 @@ impl HostAction for HttpRequestAction {
         };
         let message = format!("{returned}, {reason}{}", response::quote_body(&response, context));
         let remedy = "Fix the problem that the server reports or correct the step's \"expect\", then retry the step.";
-        Err(Fault::new("BTN-0575", message, remedy).into())
+        Err(Fault::new(btn::HTTP_UNEXPECTED, message, remedy).into())
     }
 
     async fn unchanged_data(&self, _: &ActionContext) -> Result<Value, Fault> {

@@ -37,7 +37,7 @@ const CHECK_RESULT_BYTES_MAX: usize = 900 * 1024;
 impl BindAction for ExecPowershellParams {
     fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
         check_argv("exec.powershell", std::slice::from_ref(&self.shell))?;
-        let invalid = |message: String, remedy: &str| Fault::new("BTN-0551", message, remedy);
+        let invalid = |message: String, remedy: &str| Fault::new(btn::INVALID_CMDLET, message, remedy);
         script::check_modules(&self.modules)
             .map_err(|reason| invalid(reason, "Write the name of an installed module, not a path."))?;
         for cmdlet in [Some(&self.run), self.get.as_ref()].into_iter().flatten() {
@@ -117,7 +117,7 @@ impl CmdletCheck {
             Ok(Err(reason)) => {
                 let description = format!("cannot read the result of {}: {reason}", format_cmdlet(&self.cmdlet));
                 let remedy = "Set \"properties\" to the properties that \"expect\" reads, or request fewer objects.";
-                let holds = Err(Fault::new("BTN-0549", description.clone(), remedy));
+                let holds = Err(Fault::new(btn::CMDLET_UNREADABLE, description.clone(), remedy));
                 return Ok(CmdletCheckResult { result: Value::Null, description, holds });
             }
             Err(ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault)) => return Err(fault),
@@ -127,7 +127,11 @@ impl CmdletCheck {
         let scope = ExpressionScope::from([("result".to_owned(), result.clone())]);
         let holds = self.expect.holds(&scope).map_err(|error| {
             let message = format!("cannot evaluate the step's \"expect\" expression: {error}; {description}");
-            Fault::new("BTN-0554", message, "Correct the \"expect\" expression, or check what the cmdlet returns.")
+            Fault::new(
+                btn::CMDLET_NOT_EVALUATED,
+                message,
+                "Correct the \"expect\" expression, or check what the cmdlet returns.",
+            )
         });
         Ok(CmdletCheckResult { result, description, holds })
     }
@@ -172,7 +176,7 @@ impl HostAction for PowershellAction {
             }
             let remedy = "Fix the state with the application's own tools or correct the step's \"expect\" \
                  expression, then retry the step.";
-            return Err(Fault::new("BTN-0570", query.describe_mismatch(&description), remedy).into());
+            return Err(Fault::new(btn::CMDLET_CHECK_FAILED, query.describe_mismatch(&description), remedy).into());
         }
         context.progress(format_cmdlet(&self.cmdlet), None);
         let result =
@@ -248,7 +252,7 @@ impl Shell {
             );
             let remedy = "Check that the step's shell is PowerShell, that the user may run it, and that the execution \
                  policy allows Baton's script (Get-ExecutionPolicy -List). Then check whether the cmdlet took effect.";
-            return Err(ActionFailure::UnknownOutcome(Fault::new("BTN-0553", message, remedy)));
+            return Err(ActionFailure::UnknownOutcome(Fault::new(btn::CMDLET_NO_RESULT, message, remedy)));
         };
         if reply.errors.is_empty() {
             if reply.result.as_ref().is_ok_and(PowershellResult::is_reduced) {
@@ -266,7 +270,7 @@ impl Shell {
         let message =
             format!("{} failed ({}): {}", format_cmdlet(cmdlet), exit.format_status(), truncate(&errors.join("; ")));
         let remedy = "Fix the reported problem, then retry the step. Permission errors refer to the agent's user.";
-        Err(ActionFailure::Failed(Fault::new("BTN-0552", message, remedy)))
+        Err(ActionFailure::Failed(Fault::new(btn::CMDLET_FAILED, message, remedy)))
     }
 }
 

@@ -289,7 +289,11 @@ impl OwningSystemdUnits {
 
 fn auto_restart_fault(unit: &str, kind: &str) -> Fault {
     let message = format!("{kind}: systemd restarts the service unit {unit} when its process exits.");
-    Fault::new("BTN-0520", message, format!("Use service.stop with \"name: {unit}\" instead of process.stop."))
+    Fault::new(
+        btn::SYSTEMD_WOULD_RESTART,
+        message,
+        format!("Use service.stop with \"name: {unit}\" instead of process.stop."),
+    )
 }
 
 /// Checks that the policy allows terminating the process. The policy is checked against the real executable, not
@@ -350,7 +354,7 @@ pub fn unexpected_state_fault(running: &ProcessRunningParams, process: &str) -> 
         true => "Start the process, or remove the step.",
         false => "Stop the process with process.stop or manually, then retry.",
     };
-    Fault::new("BTN-0514", format!("the process check failed: {process}."), remedy)
+    Fault::new(btn::WRONG_PROCESS_STATE, format!("the process check failed: {process}."), remedy)
 }
 
 fn matchers(stop: &ProcessStopParams) -> Result<(ProcessMatcher, Vec<ProcessMatcher>), Fault> {
@@ -362,17 +366,17 @@ fn matchers(stop: &ProcessStopParams) -> Result<(ProcessMatcher, Vec<ProcessMatc
 pub(crate) fn bad_selector(error: ProcessSelectorError) -> Fault {
     match error {
         ProcessSelectorError::Empty => Fault::new(
-            "BTN-0511",
+            btn::EMPTY_SELECTOR,
             format!("invalid process selector: {error}."),
             "Set \"program\", \"arguments_contain\" or \"user\" in the step.",
         ),
         ProcessSelectorError::NoSuchUser(_) => Fault::new(
-            "BTN-0516",
+            btn::NO_SUCH_USER,
             format!("cannot select processes by user: {error}."),
             "Correct the step's user, or create the user.",
         ),
         ProcessSelectorError::UnknownUser { .. } => Fault::new(
-            "BTN-0475",
+            btn::USER_LOOKUP_FAILED,
             format!("cannot select processes by user: {error}."),
             "Check that the host can reach its user directory service, then retry.",
         ),
@@ -382,12 +386,12 @@ pub(crate) fn bad_selector(error: ProcessSelectorError) -> Fault {
 
 fn unconfirmed_stop_fault(selector: &ProcessSelector, reason: &str, remedy: &str) -> Fault {
     let message = format!("cannot confirm that every process {} has stopped: {reason}.", describe_selector(selector));
-    Fault::new("BTN-0470", message, remedy)
+    Fault::new(btn::PROCESS_UNIDENTIFIED, message, remedy)
 }
 
 fn cannot_terminate_fault(process: &ProcessInfo, reason: &str) -> Fault {
     Fault::new(
-        "BTN-0512",
+        btn::PROCESS_NOT_TERMINATED,
         format!("cannot terminate process {process} ({}): {reason}.", short_command_line(process)),
         "Stop the process manually, then retry the step.",
     )
@@ -396,7 +400,7 @@ fn cannot_terminate_fault(process: &ProcessInfo, reason: &str) -> Fault {
 async fn respawned(restarted: &ProcessInfo, stop: &ProcessStopParams) -> Fault {
     let origin = processes::describe_origin(restarted).await;
     Fault::new(
-        "BTN-0513",
+        btn::PROCESS_RESTARTED,
         format!(
             "process {restarted} ({}) was restarted within {}; it was started by {origin}.",
             short_command_line(restarted),
@@ -458,7 +462,7 @@ impl HostAction for ProcessStopParams {
                     _ => "no matching process is running now".to_owned(),
                 };
                 return Err(ActionFailure::UnknownOutcome(Fault::new(
-                    "BTN-0517",
+                    btn::PROCESSES_UNCONFIRMED,
                     format!("the step timed out before process {} was confirmed stopped; {process}.", describe_selector(&self.selector())),
                     "Set the step's timeout higher than the sum of its \"grace\" and \"settle\" parameters, \
                      then retry the step.",

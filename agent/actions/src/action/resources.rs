@@ -83,7 +83,7 @@ async fn measure_resources(
     };
     let room = HostResourceGauge::of_this_host().read().ok_or_else(|| {
         let message = "cannot read this host's memory size and processor count.";
-        Fault::new("BTN-0581", message, resources::READ_LOAD_REMEDY)
+        Fault::new(btn::RESOURCES_UNKNOWN, message, resources::READ_LOAD_REMEDY)
     })?;
     Ok(MeasuredHostResources { host: room, disk })
 }
@@ -91,7 +91,7 @@ async fn measure_resources(
 fn disk_space_fault(path: &str, error: &io::Error) -> Fault {
     let message = format!("cannot determine the free disk space at {path}: {error}.");
     let remedy = "Use an existing directory, or mount the file system.";
-    hung_path_fault(error, &message).unwrap_or_else(|| Fault::new("BTN-0581", message, remedy))
+    hung_path_fault(error, &message).unwrap_or_else(|| Fault::new(btn::RESOURCES_UNKNOWN, message, remedy))
 }
 
 #[async_trait]
@@ -99,14 +99,14 @@ impl HostAction for HostResourcesParams {
     fn validate(&self) -> Result<(), Fault> {
         match &self.path {
             None if self.free.is_some() => Err(Fault::new(
-                "BTN-0498",
+                btn::INVALID_PARAMS,
                 "invalid host.room step: the parameter \"free\" is set without \"path\".",
                 "Set path.",
             )),
             Some(path) if !paths::is_absolute(path) => {
                 let message = format!("host.room: path {path:?} is not absolute.");
                 Err(Fault::new(
-                    "BTN-0498",
+                    btn::INVALID_PARAMS,
                     message,
                     format!("Use an absolute path, beginning with {}.", paths::ABSOLUTE_PREFIX),
                 ))
@@ -132,8 +132,12 @@ impl HostAction for HostResourcesParams {
             return Ok(ActionSuccess::unchanged(summary, measured.data()));
         }
         let remedy = "Free up resources or lower the step's requirements, then retry the step.";
-        Err(Fault::new("BTN-0580", format!("the host has insufficient resources: {}.", shortages.join("; ")), remedy)
-            .into())
+        Err(Fault::new(
+            btn::RESOURCES_LOW,
+            format!("the host has insufficient resources: {}.", shortages.join("; ")),
+            remedy,
+        )
+        .into())
     }
 }
 

@@ -98,7 +98,7 @@ fn validate(
     let others = ready.into_iter().flat_map(|ready| ready.services.iter().map(String::as_str));
     if let Some(name) = std::iter::once(name).chain(others).find(|name| is_invalid_service_name(name)) {
         return Err(Fault::new(
-            "BTN-0508",
+            btn::INVALID_SERVICE_NAME,
             format!("{name:?} is not a valid service name."),
             "Use the name of the systemd unit or init script, without a path.",
         ));
@@ -108,7 +108,7 @@ fn validate(
         // services listed in `ready.services`.
         if ready.is_some_and(|ready| !ready.services.is_empty()) {
             return Err(Fault::new(
-                "BTN-0508",
+                btn::INVALID_SERVICE_NAME,
                 format!(
                     "service {name}: \"ready.services\" cannot be used with \"manager.commands\", because \
                      custom commands cannot query other services by name."
@@ -173,7 +173,7 @@ impl ServiceAction {
 
     fn not_found_fault(&self, detail: &str) -> Fault {
         Fault::new(
-            "BTN-0502",
+            btn::NO_SUCH_SERVICE,
             format!("service {} was not found: {detail}.", self.name),
             "Correct the name, or install the service.",
         )
@@ -218,7 +218,7 @@ impl ServiceAction {
                 ManagedServiceState::Stopped(detail) if is_confirmed || since.is_some() => {
                     let message = format!("service {} exited immediately after it was started: {detail}.", self.name);
                     let remedy = "Check the service's log on the host, then retry the step.";
-                    return Err(ActionFailure::Failed(Fault::new("BTN-0503", message, remedy)));
+                    return Err(ActionFailure::Failed(Fault::new(btn::SERVICE_NOT_STARTED, message, remedy)));
                 }
                 ManagedServiceState::Missing(detail) => return Err(self.not_found_fault(detail).into()),
                 ManagedServiceState::Stopped(_)
@@ -226,7 +226,7 @@ impl ServiceAction {
                 | ManagedServiceState::Unknown(_) => since = None,
             }
             if !context.sleep(STATE_POLL_INTERVAL).await {
-                return Err(self.timeout_failure("start", "BTN-0503", state.text()));
+                return Err(self.timeout_failure("start", btn::SERVICE_NOT_STARTED, state.text()));
             }
         }
     }
@@ -255,7 +255,7 @@ impl ServiceAction {
                 other => other.text().to_owned(),
             };
             if !backoff.pause(context).await {
-                return Err(self.timeout_failure("stop", "BTN-0504", &detail));
+                return Err(self.timeout_failure("stop", btn::SERVICE_NOT_STOPPED, &detail));
             }
         }
     }
@@ -328,14 +328,14 @@ impl ServiceAction {
         match self.compare_state(state, manager.as_ref(), context).await? {
             DryRunObservation::InPlace { note } => Ok(unchanged(note)),
             DryRunObservation::Differs { change } => Err(ActionFailure::Failed(Fault::new(
-                "BTN-0507",
+                btn::WRONG_SERVICE_STATE,
                 format!("service {} is not in the expected state; required action: {change}.", self.name),
                 "Bring the service into the expected state, then retry the step.",
             ))),
             DryRunObservation::CannotTell { why: reason } => {
                 let remedy = "Check the service manually on the host.";
                 Err(ActionFailure::Failed(Fault::new(
-                    "BTN-0506",
+                    btn::SERVICE_STATE_UNKNOWN,
                     format!("cannot determine the state of the service: {reason}."),
                     remedy,
                 )))
@@ -364,7 +364,7 @@ impl ServiceAction {
                     self.name
                 );
                 let remedy = "Check the service's log on the host, then retry the step.";
-                return Err(ActionFailure::Failed(Fault::new("BTN-0505", message, remedy)));
+                return Err(ActionFailure::Failed(Fault::new(btn::SERVICE_NOT_READY, message, remedy)));
             }
             let timed_out = tokio::select! {
                 () = context.cancelled() => true,
@@ -379,7 +379,7 @@ impl ServiceAction {
                 );
                 let remedy = "Check the service's log on the host. If the service needs more time, increase \
                  \"ready.within\" in the step.";
-                return Err(ActionFailure::Failed(Fault::new("BTN-0505", message, remedy)));
+                return Err(ActionFailure::Failed(Fault::new(btn::SERVICE_NOT_READY, message, remedy)));
             }
         }
     }

@@ -80,7 +80,7 @@ fn check_origin_is_primary(origin: &str, primary: &str) -> Result<(), Fault> {
          overwrite the primary's data"
     );
     Err(Fault::new(
-        "BTN-0740",
+        btn::SLONY_WRONG_ORIGIN,
         message,
         "Use the primary as the Slony origin. \"baton status GROUP\" shows which host is recorded as the \
          primary. If that is wrong, correct it first.",
@@ -163,8 +163,9 @@ async fn verify_origin(
 ) -> Result<Result<ActionSuccess, Fault>, Fault> {
     let mut parts = Vec::new();
     let mut data = serde_json::Map::new();
-    let mismatch =
-        |text: String| Fault::new("BTN-0741", text, "Check both nodes with slony.state before doing anything else.");
+    let mismatch = |text: String| {
+        Fault::new(btn::SLONY_WRONG_ROLE, text, "Check both nodes with slony.state before doing anything else.")
+    };
     for node in SlonyNode::all(&params.server, &params.databases, &params.cluster, context).await? {
         let (session, view) = connect_and_read_status(&node, context).await?;
         if view.is_none() {
@@ -261,7 +262,7 @@ async fn node_pairs(
             "the Slony origin {} and subscriber {} are the same server, {}:{}",
             origin.name, subscriber.name, origin.address, origin.port
         );
-        return Err(Fault::new("BTN-0730", message, "Correct the group file."));
+        return Err(Fault::new(btn::SLONY_INVALID_PARAMS, message, "Correct the group file."));
     }
     let origins = SlonyNode::all(origin, databases, cluster, context).await?;
     let subscribers = SlonyNode::all(subscriber, databases, cluster, context).await?;

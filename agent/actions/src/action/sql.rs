@@ -35,13 +35,15 @@ fn reject_forced_failover(sql: &str) -> Result<(), Fault> {
         return Ok(());
     }
     let message = "FORCE_FAILOVER_ALLOW_DATA_LOSS is not allowed in an SQL step";
-    Err(Fault::new("BTN-0615", message, "Use mssql.ag.force_failover in a forced runbook."))
+    Err(Fault::new(btn::FORCED_FAILOVER_IN_SQL, message, "Use mssql.ag.force_failover in a forced runbook."))
 }
 
 /// Rejects login and instance settings that contradict each other.
 fn check_login(connection: &baton_model::action::sql::Connection) -> Result<(), Fault> {
     match connection.find_invalid_login() {
-        Some((message, remedy)) => Err(Fault::new("BTN-0622", message, format!("In the connection, {remedy}."))),
+        Some((message, remedy)) => {
+            Err(Fault::new(btn::MSSQL_INVALID_LOGIN, message, format!("In the connection, {remedy}.")))
+        }
         None => Ok(()),
     }
 }
@@ -81,7 +83,7 @@ impl HostAction for SqlExecParams {
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         if let Some(invalid) = self.statements.iter().find(|statement| is_transaction_control(&statement.sql)) {
             let message = format!("{:?} is not allowed: sql.exec manages its own transaction", invalid.sql);
-            return Err(Fault::new("BTN-0719", message, "Remove the statement from the step.").into());
+            return Err(Fault::new(btn::TRANSACTION_CONTROL, message, "Remove the statement from the step.").into());
         }
         self.unless.iter().try_for_each(|unless| read_only::reject_irreversible(self.connection.kind, &unless.sql))?;
         let mut session = SqlSession::open(&self.connection, context).await?;
@@ -109,7 +111,7 @@ impl HostAction for SqlExecParams {
                     statement.sql
                 );
                 return Err(Fault::new(
-                    "BTN-0720",
+                    btn::UNEXPECTED_ROW_COUNT,
                     message,
                     "Check the statement's parameters. A misspelled value matches no rows, but does not \
                      raise an SQL error.",
@@ -153,7 +155,7 @@ async fn evaluate_unless(session: &mut SqlSession, statement: &SqlStatement) -> 
             "the step's `unless` query must return one row with one boolean, but returned {}",
             Value::Array(found.clone())
         );
-        Fault::new("BTN-0721", message, "Correct the step's `unless` query.")
+        Fault::new(btn::INVALID_UNLESS_RESULT, message, "Correct the step's `unless` query.")
     })
 }
 
@@ -176,7 +178,7 @@ fn evaluate_boolean(expectation: &Expression, scope: &BTreeMap<String, Value>) -
 
 fn expect_fault(expect: &str, reason: &str) -> Fault {
     Fault::new(
-        "BTN-0722",
+        btn::EXPECT_NOT_EVALUATED,
         format!("cannot evaluate the \"expect\" expression {expect:?}: {reason}"),
         "Correct the step's `expect` expression.",
     )
@@ -246,7 +248,7 @@ impl HostAction for SqlQueryParams {
                     Ok(false) => {
                         let remedy = "Bring the server into the expected state or correct the step's `expect` \
                          expression, then retry the step.";
-                        Fault::new("BTN-0723", describe_mismatch(self, &found), remedy)
+                        Fault::new(btn::UNEXPECTED_ROWS, describe_mismatch(self, &found), remedy)
                     }
                     // Keep waiting: the `expect` expression may become evaluable once the query returns a row.
                     Err(fault) => fault,

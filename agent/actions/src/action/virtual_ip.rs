@@ -25,7 +25,7 @@ impl BindAction for VirtualIpParams {
 
 pub(crate) fn parse_address(text: &str) -> Result<CidrAddress, Fault> {
     CidrAddress::parse_virtual(text)
-        .map_err(|(message, remedy)| Fault::new("BTN-0498", message, format!("To correct it, {remedy}.")))
+        .map_err(|(message, remedy)| Fault::new(btn::INVALID_PARAMS, message, format!("To correct it, {remedy}.")))
 }
 
 pub(crate) async fn read_addresses(context: &ActionContext) -> Result<Vec<InterfaceAddress>, Fault> {
@@ -72,7 +72,7 @@ impl AssignVirtualIp {
         let find = move || network::find_other_owner(index, mac, ip, &own_macs);
         let Some(owner) = run_network_call(&purpose, context.lookup_timeout(), find).await? else { return Ok(()) };
         Err(Fault::new(
-            "BTN-0545",
+            btn::ADDRESS_IN_USE,
             format!("the virtual IP {ip} is in use by another machine: {owner} answers for it on {name}"),
             "Find the machine with that MAC address, which may be the old primary. Remove the address there or power \
              the machine off, then retry the step.",
@@ -84,7 +84,7 @@ impl AssignVirtualIp {
         let purpose = format!("assign {address} to {}", state.interface.name);
         if context.is_cancelled() {
             let message = format!("cannot {purpose}: the step was cancelled or timed out");
-            return Err(Fault::new("BTN-0547", message, "Retry the step.").into());
+            return Err(Fault::new(btn::ADDRESS_CHANGE_FAILED, message, "Retry the step.").into());
         }
         let add = move || {
             disabled.map_or(Ok(()), network::remove_address)?;

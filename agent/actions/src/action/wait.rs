@@ -4,9 +4,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use baton_model::action::wait::{
-    ReadinessProbe, TcpProbe, WaitHttpParams, WaitTcpParams, WaitUntilParams,
-};
+use baton_model::action::wait::{ReadinessProbe, TcpProbe, WaitHttpParams, WaitTcpParams, WaitUntilParams};
 use baton_model::outcome::{DryRunObservation, Fault};
 use baton_model::time::TimeSpan;
 use serde_json::Value;
@@ -147,7 +145,7 @@ impl HostAction for WaitAction {
         }
         let waited = TimeSpan(started.elapsed().as_millis() as u64);
         Err(ActionFailure::Failed(Fault::new(
-            "BTN-0541",
+            btn::WAIT_TIMED_OUT,
             format!("timed out after {waited} waiting for {}; last result: {last}.", self.condition.description()),
             "Find out why the condition is not met and retry the step, or increase the step's timeout.",
         )))

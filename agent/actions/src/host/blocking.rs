@@ -94,15 +94,15 @@ impl From<BlockingCallError> for Fault {
     fn from(error: BlockingCallError) -> Self {
         let message = error.to_string();
         match error {
-            BlockingCallError::Hung(_) => Fault::new("BTN-0467", message, HUNG_PATH_REMEDY),
+            BlockingCallError::Hung(_) => Fault::new(btn::SYSTEM_CALL_BLOCKED, message, HUNG_PATH_REMEDY),
             BlockingCallError::TooManyCalls | BlockingCallError::NoThread(_) => {
                 let remedy =
                     "Check which network share or directory service is not responding on the host, then retry.";
-                Fault::new("BTN-0468", message, remedy)
+                Fault::new(btn::TOO_MANY_BLOCKED_CALLS, message, remedy)
             }
             BlockingCallError::Processes(_) => {
                 let remedy = format!("If too many files are open, {}. Then retry.", resources::OPEN_FILES_REMEDY);
-                Fault::new("BTN-0468", message, remedy)
+                Fault::new(btn::TOO_MANY_BLOCKED_CALLS, message, remedy)
             }
         }
     }
@@ -114,7 +114,7 @@ const HUNG_PATH_REMEDY: &str =
 /// Converts an I/O timeout, which indicates a hung path, to a user-facing error. Returns `None` for any other I/O
 /// error.
 pub fn hung_path_fault(error: &io::Error, message: &str) -> Option<Fault> {
-    (error.kind() == io::ErrorKind::TimedOut).then(|| Fault::new("BTN-0467", message, HUNG_PATH_REMEDY))
+    (error.kind() == io::ErrorKind::TimedOut).then(|| Fault::new(btn::SYSTEM_CALL_BLOCKED, message, HUNG_PATH_REMEDY))
 }
 
 /// Returns how long an I/O call may make no progress before it counts as hung. `time` is the caller's remaining time.

@@ -74,6 +74,6 @@ pub async fn run_network_call<T: Send + 'static>(
             }
             _ => "Check the interface with \"ip address\" and in the kernel log, then retry.",
         };
-        Fault::new("BTN-0547", format!("cannot {purpose}: {error}"), remedy)
+        Fault::new(btn::ADDRESS_CHANGE_FAILED, format!("cannot {purpose}: {error}"), remedy)
     })
 }

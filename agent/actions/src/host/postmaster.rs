@@ -253,7 +253,7 @@ impl LocalPgServer {
         let server = found.map_err(|reason| {
             let message = format!("PostgreSQL server {} was not found on this host: {reason}", server_spec.name());
             Fault::new(
-                "BTN-0830",
+                btn::PG_SERVER_MISSING,
                 message,
                 "Set server to a cluster name as pg_lsclusters shows it (such as 15/main), or to a map with \
                  the keys \"data\" (the data directory) and \"service\". If a standby's data directory is empty, \
@@ -266,7 +266,7 @@ impl LocalPgServer {
                 "server {name} runs PostgreSQL {version}, but pg.* actions require {MIN_SUPPORTED_VERSION} or later"
             );
             let remedy = "Upgrade it with pg_upgrade. Until then, use a runbook with your own commands (exec.run).";
-            return Err(Fault::new("BTN-0830", message, remedy));
+            return Err(Fault::new(btn::PG_SERVER_MISSING, message, remedy));
         }
         Ok(server)
     }
@@ -279,7 +279,7 @@ impl LocalPgServer {
                 "the agent lacks permission to see the processes of server {}, which runs as user {}",
                 self.name, self.owner
             );
-            return Err(Fault::new("BTN-0831", message, "Run the agent as root, or as that user."));
+            return Err(Fault::new(btn::PG_NO_PERMISSION, message, "Run the agent as root, or as that user."));
         }
         let snapshot = self.read_snapshot(io_timeout).await?;
         // Read the state again if a standby may have started during the first read. The files are read before the
@@ -317,7 +317,7 @@ impl LocalPgServer {
 
     fn file_access_fault(&self, error: &io::Error) -> Fault {
         let message = format!("cannot access the files of {}: {error}", self.name);
-        Fault::new("BTN-0831", message, format!("Check {} on the host.", self.data.display()))
+        Fault::new(btn::PG_NO_PERMISSION, message, format!("Check {} on the host.", self.data.display()))
     }
 
     /// Sets whether the server next starts as a standby or a primary. For a standby, also clears leftover recovery
@@ -422,7 +422,7 @@ impl LocalPgServer {
             ProcessHandle::open(process).and_then(|handle| handle.map_or(Ok(()), |handle| handle.signal(signal)));
         sent.map_err(|error| {
             let message = format!("cannot send {signal:?} to {process} of {}: {error}", self.name);
-            Fault::new("BTN-0831", message, "Run the agent as root, or as the server's own user.")
+            Fault::new(btn::PG_NO_PERMISSION, message, "Run the agent as root, or as the server's own user.")
         })
     }
 
@@ -447,7 +447,7 @@ impl LocalPgServer {
             let message = format!("program {name} of PostgreSQL {version} was not found on this host");
             let remedy = "Install the package that provides it, such as postgresql-client, or add its directory to \
                           the agent's PATH.";
-            Fault::new("BTN-0830", message, remedy)
+            Fault::new(btn::PG_SERVER_MISSING, message, remedy)
         })
     }
 

@@ -47,11 +47,6 @@ pub mod session;
 pub use launch::{DEFAULT_PATH, bind_to_agent, detach};
 pub use session::ProgramProcessSession;
 
-/// The error code for a program that was killed, but some of whose processes survived. The survivors may still change
-/// the host, so a check of the host cannot prove whether the action took effect.
-pub const KILL_INCOMPLETE: &str = "BTN-0469";
-/// Error code for a killed program whose processes have all exited. The coordinators check for this code.
-pub const ALL_KILLED: &str = baton_model::error_code::PROCESS_TREE_KILLED;
 /// Time between TERM and KILL when a task is cancelled.
 pub const KILL_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// How long to read output after the program exits, if a background process keeps the pipe open.
@@ -219,7 +214,7 @@ impl ProgramSpec {
             started = self.start(context, until) => started?,
             () = context.cancelled() => {
                 let message = format!("program {name:?} had not started yet: {}", cancellation_reason(context));
-                return Err(ProgramError::Killed(Fault::new(ALL_KILLED, message, "")));
+                return Err(ProgramError::Killed(Fault::new(btn::PROCESS_TREE_KILLED, message, "")));
             }
         };
         // Declare `session` after `child`, so that `session` is dropped first. It kills processes by the child's pid,
@@ -279,7 +274,7 @@ impl ProgramSpec {
             if !survivors.is_empty() {
                 let survivors = survivors.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
                 return Err(ProgramError::Killed(Fault::new(
-                    KILL_INCOMPLETE,
+                    btn::KILL_INCOMPLETE,
                     format!(
                         "program {name:?} was killed ({reason}), but its child processes with pid \
                          {survivors} could not be terminated"
@@ -292,7 +287,7 @@ impl ProgramSpec {
             let last_line = context.output().last_line(before);
             let last_line = last_line.map_or_else(String::new, |line| format!("; last output: {line}"));
             return Err(ProgramError::Killed(Fault::new(
-                ALL_KILLED,
+                btn::PROCESS_TREE_KILLED,
                 format!("program {name:?} and all its child processes were killed: {reason}{last_line}"),
                 "",
             )));
@@ -307,7 +302,11 @@ impl ProgramSpec {
             drain(stdout, stderr);
         }
         let status = status.map_err(|error| {
-            ProgramError::WaitFailed(Fault::new("BTN-0443", format!("cannot wait for {name:?}: {error}"), ""))
+            ProgramError::WaitFailed(Fault::new(
+                btn::EXIT_STATUS_UNKNOWN,
+                format!("cannot wait for {name:?}: {error}"),
+                "",
+            ))
         })?;
         let last_line = context.output().last_line(before);
         Ok(ProgramOutput { status, stdout: captured, stderr: captured_stderr, last_output_line: last_line })
@@ -398,7 +397,7 @@ pub async fn check_executable(program: &str, timeout: Duration) -> Result<(), Fa
 }
 
 fn cannot_start(program: &str, error: &io::Error) -> Fault {
-    Fault::new("BTN-0441", format!("cannot start {program:?}: {error}"), start_error_remedy(error))
+    Fault::new(btn::PROGRAM_NOT_STARTED, format!("cannot start {program:?}: {error}"), start_error_remedy(error))
 }
 
 fn cancellation_reason(context: &ActionContext) -> &'static str {

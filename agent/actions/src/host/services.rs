@@ -147,24 +147,16 @@ pub trait ServiceManager: Send + Sync {
     }
 }
 
-/// The error code for a reload that was attempted and failed.
-pub const RELOAD_FAILED: &str = "BTN-0539";
-/// The error code for a service that is stopped or has no reload operation.
-pub const CANNOT_RELOAD: &str = "BTN-0540";
 const MANAGER_CANNOT_RELOAD: &str = "its service manager has no reload operation";
 
 fn reload_unsupported_error(name: &str, reason: &str) -> Fault {
     let remedy = "Use service.restart, or run the service's own reload command with exec.run.";
-    Fault::new(CANNOT_RELOAD, format!("cannot reload service {name}: {reason}."), remedy)
+    Fault::new(btn::CANNOT_RELOAD, format!("cannot reload service {name}: {reason}."), remedy)
 }
-
-/// The error code for a service that cannot be killed because its manager does not track its processes. Only the
-/// service's own stop command can stop it.
-pub const PROCESSES_UNTRACKED: &str = "BTN-0510";
 
 fn untracked_processes_error(name: &str) -> Fault {
     let message = format!("cannot kill service {name}: its service manager does not track its processes.");
-    Fault::new(PROCESSES_UNTRACKED, message, own::UNTRACKED_PROCESSES_REMEDY)
+    Fault::new(btn::PROCESSES_UNTRACKED, message, own::UNTRACKED_PROCESSES_REMEDY)
 }
 
 /// Returns the service manager that a step's `manager` parameter selects: custom commands, or one of the host's own

@@ -99,7 +99,7 @@ impl Policy {
             self.file.display(),
             os::RELOAD_HINT
         );
-        Err(Fault::new("BTN-0571", format!("this host's policy does not allow the URL {url:?}"), remedy))
+        Err(Fault::new(btn::URL_DENIED, format!("this host's policy does not allow the URL {url:?}"), remedy))
     }
 }
 

@@ -5,9 +5,9 @@
 
 use baton_model::{
     action::sql::SqlQueryParams,
-    error_code::{self, ErrorCodeClass},
     outcome::{DryRunObservation, Fault},
 };
+use btn::ErrorCodeClass;
 
 use super::ProbeResult;
 use crate::action::{ActionContext, HostAction};
@@ -26,6 +26,5 @@ fn is_probe_side_error(fault: &Fault) -> bool {
     // Detect PostgreSQL's login errors by the SQLSTATE in the message: 28P01 for a wrong password, and 28000 for a host
     // or user that is not allowed.
     let refused = || ["(28P01)", "(28000)"].iter().any(|state| fault.message.contains(state));
-    ErrorCodeClass::InvalidQuery.contains(&fault.code)
-        || (fault.code == error_code::POSTGRES_CONNECTION_FAILED && refused())
+    ErrorCodeClass::InvalidQuery.contains(&fault.code) || (fault.code == btn::POSTGRES_CONNECTION_FAILED && refused())
 }

@@ -93,8 +93,9 @@ impl SelfTestHostContext {
 
     /// Builds the action, replacing each database connection name in `params` with the connection's settings.
     pub fn action(&self, name: &str, mut params: Value) -> Result<Action, Fault> {
-        let invalid =
-            |message: String| Fault::new("BTN-0483", message, "Correct the group's file, or install a newer agent.");
+        let invalid = |message: String| {
+            Fault::new(btn::SELF_TEST_CHECK_FAILED, message, "Correct the group's file, or install a newer agent.")
+        };
         let resolve = |slot: &mut Value| {
             let Some(name) = slot.as_str() else { return Ok(()) };
             let found = self.connections.get(name).ok_or_else(|| format!("the group has no connection {name:?}"))?;

@@ -329,10 +329,14 @@ impl ComponentSupervisor {
     async fn prepare_stop_action(&mut self) -> Result<(Action, Box<dyn HostAction>), Fault> {
         let Some(stop) = &self.watched.stop else {
             let message = format!("component {} has no stop action", self.watched.component);
-            return Err(Fault::new("BTN-0446", message, "Add \"stop\" to the component in the group file."));
+            return Err(Fault::new(btn::NO_STOP_ACTION, message, "Add \"stop\" to the component in the group file."));
         };
         let action = Action::parse(&stop.action, &stop.params).map_err(|error| {
-            Fault::new("BTN-0497", error.to_string(), "Install the same version on agents and coordinators.")
+            Fault::new(
+                btn::ORDER_NOT_UNDERSTOOD,
+                error.to_string(),
+                "Install the same version on agents and coordinators.",
+            )
         })?;
         let host_action = self.performer.prepare(&action, EXPIRED_LEASE_CHECK_TIMEOUT).await?;
         Ok((action, host_action))
@@ -376,7 +380,7 @@ impl ComponentSupervisor {
             ProbeResult::Transitioning(detail) if unverified_stop.is_some() && !host_action.repeatable() => {
                 let message =
                     format!("component {} was stopped but has not exited yet: {detail}", self.watched.component);
-                Err(Fault::new("BTN-0448", message, "Check on the host what keeps it from stopping."))
+                Err(Fault::new(btn::COMPONENT_NOT_STOPPED, message, "Check on the host what keeps it from stopping."))
             }
             ProbeResult::Healthy(detail) | ProbeResult::Transitioning(detail) => {
                 Ok(ComponentRunningState::Running(detail))
@@ -407,7 +411,7 @@ impl ComponentSupervisor {
                     action.name()
                 );
                 Err(Fault::new(
-                    "BTN-0447",
+                    btn::COMPONENT_STATE_UNKNOWN,
                     message,
                     "Add an \"unless\" or \"creates\" check to the component's stop action in the group file.",
                 ))

@@ -81,7 +81,7 @@ impl ComponentKillTarget {
         if let Some(service) = &self.service {
             match kill_service(service, context).await {
                 Ok(()) => return Ok(format!("killed {}", service.name)),
-                Err(fault) if fault.code == services::PROCESSES_UNTRACKED && self.probed.is_some() => {}
+                Err(fault) if fault.code == btn::PROCESSES_UNTRACKED && self.probed.is_some() => {}
                 Err(fault) => return Err(fault),
             }
         }
@@ -116,7 +116,7 @@ impl ComponentKillTarget {
                     format!("refusing to kill {process}: it belongs to component {component} of group {group}");
                 let remedy = "Change the stop action of the component that is being stopped: use service.stop or \
                  process.stop, and name only its own unit or processes.";
-                return Err(Fault::new("BTN-0512", message, remedy));
+                return Err(Fault::new(btn::PROCESS_NOT_TERMINATED, message, remedy));
             }
         }
         Ok(())

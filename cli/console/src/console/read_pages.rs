@@ -12,7 +12,7 @@ use baton_model::{
     outcome::Fault,
 };
 
-use super::{WebConsole, code, field, local_time};
+use super::{WebConsole, field, local_time};
 use crate::{
     page::{self, PageRenderContext},
     query::PageQuery,
@@ -94,7 +94,7 @@ pub(super) async fn help_for_code(
         None => {
             let message = format!("error code {code:?} is not in this version's manual.");
             let remedy = "Look it up in the manual of the coordinators' version.";
-            console.error_page(&Fault::new(code::NOT_FOUND, message, remedy), "help", None)
+            console.error_page(&Fault::new(btn::NO_SUCH_PAGE, message, remedy), "help", None)
         }
     }
 }

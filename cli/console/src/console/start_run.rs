@@ -9,7 +9,6 @@ use axum::{
     response::{Html, IntoResponse, Redirect, Response},
 };
 use baton_model::{
-    error_code,
     ids::{GroupName, RunId, RunbookName},
     outcome::Fault,
     plan::RunbookKind,
@@ -128,7 +127,7 @@ impl WebConsole {
         let planned = self.request_plan(&mut plan_request, &known).await;
         let (status, refused) = match (&planned, refused) {
             (_, Some(refused)) => (StatusCode::CONFLICT, Some(refused)),
-            (Err(fault), None) if fault.code == error_code::AMBIGUOUS_TARGET => (StatusCode::OK, Some(fault.clone())),
+            (Err(fault), None) if fault.code == btn::AMBIGUOUS_TARGET => (StatusCode::OK, Some(fault.clone())),
             (Err(fault), None) => (StatusCode::CONFLICT, Some(fault.clone())),
             (Ok(_), None) => (StatusCode::OK, None),
         };

@@ -1,13 +1,11 @@
 //! The help pages, which show the entries of the error catalogue.
 
 use baton_model::time::Moment;
+use btn::catalogue::{self, LIST_MARKER};
 use maud::{Markup, html};
 
 use super::{PageBody, PageRenderContext, Tab, widgets};
-use crate::{
-    error_catalogue::{self, LIST_MARKER},
-    status::Icon,
-};
+use crate::status::Icon;
 
 const TASKS: [(&str, &str); 4] = [
     ("Move a primary", "Open the group and plan a switchover. Nothing changes until you start the plan."),
@@ -26,7 +24,7 @@ pub fn render(now: Moment, context: &PageRenderContext) -> PageBody {
         }
         section.card.runbooks {
             header { h2 { "Error codes" } p.end { code { "baton explain CODE" } } }
-            @for subject in error_catalogue::subjects() {
+            @for subject in catalogue::subjects() {
                 details {
                     summary { (Icon::Chevron) (subject.title) small { (subject.errors.len()) } }
                     div.body.prose {
@@ -47,7 +45,7 @@ pub fn render(now: Moment, context: &PageRenderContext) -> PageBody {
 /// Renders the page for one error code. Returns `None` if the catalogue does not have it.
 pub fn render_code(code: &str, now: Moment, context: &PageRenderContext) -> Option<PageBody> {
     let code = code.parse().ok()?;
-    let (subject, explanation) = error_catalogue::find(code)?;
+    let (subject, explanation) = catalogue::find(code)?;
     let markup = html! {
         section.card.body.prose {
             h1 { (code.to_string()) ": " (render_code_spans(&explanation.title)) }

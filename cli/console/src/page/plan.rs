@@ -3,7 +3,6 @@
 //! Nothing is truncated, because the operator confirms all of it.
 
 use baton_model::{
-    error_code,
     outcome::Fault,
     plan::RunbookKind,
     time::{Moment, display},
@@ -65,7 +64,7 @@ pub fn render(
             }
         }
         // An ambiguous target is a question that the form asks, and not an error.
-        @for fault in blockers.iter().filter(|fault| fault.code != error_code::AMBIGUOUS_TARGET) {
+        @for fault in blockers.iter().filter(|fault| fault.code != btn::AMBIGUOUS_TARGET) {
             (render_fault(fault, context))
         }
         (render_options(params, view, &blockers, context))
@@ -127,7 +126,7 @@ fn render_options(
         }
     }
     let form = RunbookForm { group, runbook, request: &request, prefix: "" };
-    let is_ambiguous = blockers.iter().any(|fault| fault.code == error_code::AMBIGUOUS_TARGET);
+    let is_ambiguous = blockers.iter().any(|fault| fault.code == btn::AMBIGUOUS_TARGET);
     html! {
         section.card.no-print {
             header { h2 { "Options" } @if is_ambiguous { p.end { "Several members are eligible. Choose one." } } }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use baton_model::{
-    error_code,
     outcome::Fault,
     runbook::{MOVED_GUARD, RunbookInput, RunbookInputType, STANDBY_GUARD},
     view::{GroupView, MemberView, RunbookView},
@@ -173,10 +172,10 @@ impl RunbookForm<'_> {
 
 fn lifting_guard<'a>(blocker: &Fault) -> Option<&'a str> {
     match blocker.code.as_str() {
-        error_code::WINDOW_CLOSED => Some("window"),
-        error_code::MEMBER_DETACHED => Some("detached"),
-        error_code::STANDBY_NOT_READY => Some(STANDBY_GUARD),
-        error_code::ROLE_MOVED_EXTERNALLY => Some(MOVED_GUARD),
+        btn::WINDOW_CLOSED => Some("window"),
+        btn::MEMBER_DETACHED => Some("detached"),
+        btn::STANDBY_NOT_READY => Some(STANDBY_GUARD),
+        btn::ROLE_MOVED_EXTERNALLY => Some(MOVED_GUARD),
         _ => None,
     }
 }

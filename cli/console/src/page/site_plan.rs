@@ -2,7 +2,6 @@
 
 use baton_encoding::join_truncated;
 use baton_model::{
-    error_code,
     ids::GroupName,
     outcome::Fault,
     view::{GroupView, RunSummary, SitePlanGroupView, SitePlanView, SystemStatusView, site_move_kind},
@@ -168,9 +167,9 @@ impl SitePlanPage<'_> {
 /// Replaces a remedy that only names a command-line option.
 fn with_console_remedy(fault: &Fault) -> Fault {
     let remedy = match fault.code.as_str() {
-        error_code::NO_SUCH_RUNBOOK => "Choose another runbook under Options.",
-        error_code::INVALID_INPUTS => "Set the inputs under Options.",
-        error_code::AMBIGUOUS_TARGET => "Choose the new primary under Options.",
+        btn::NO_SUCH_RUNBOOK => "Choose another runbook under Options.",
+        btn::INVALID_INPUTS => "Set the inputs under Options.",
+        btn::AMBIGUOUS_TARGET => "Choose the new primary under Options.",
         _ => &fault.remedy,
     };
     Fault { remedy: remedy.to_owned(), ..fault.clone() }

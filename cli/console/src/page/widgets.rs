@@ -6,11 +6,12 @@ use baton_model::{
     time::TimeSpan,
     view::{ChangeHistoryEntry, TextLine},
 };
+use btn::catalogue;
 use maud::{Markup, html};
 
 use super::PageRenderContext;
 use crate::{
-    error_catalogue, format,
+    format,
     query::PageQuery,
     status::{Status, Tone},
 };
@@ -68,7 +69,7 @@ pub fn text_lines(lines: &[TextLine]) -> Markup {
 
 /// The title of the error's code. Unlike the message, it contains no program output.
 pub fn fault_title(fault: &Fault) -> String {
-    let entry = fault.code.parse().ok().and_then(error_catalogue::find);
+    let entry = fault.code.parse().ok().and_then(catalogue::find);
     entry.map_or_else(|| format!("Error {}", fault.code), |(_, entry)| entry.title.replace('`', ""))
 }
 

@@ -27,7 +27,7 @@ use crate::{
     client::{CoordinatorClient, CoordinatorRetryDecision, classify_status},
     command::CliSession,
     exit::CliExitStatus,
-    failure::{CliError, code},
+    failure::CliError,
 };
 
 /// A certificate that expires within this period is renewed at once, even if a CA rotation would otherwise delay its
@@ -215,7 +215,7 @@ impl RotateCaArgs {
         }
         Err(CliError::new(
             CliExitStatus::Refused,
-            code::OLD_CA_STILL_NEEDED,
+            btn::OLD_CA_STILL_NEEDED,
             format!(
                 "cannot finish the CA rotation, because these hosts or coordinators would be disconnected: {}.",
                 lagging.join(", ")
@@ -255,7 +255,7 @@ impl RotateCaArgs {
 fn no_majority_error() -> CliError {
     CliError::new(
         CliExitStatus::Refused,
-        code::OLD_CA_STILL_NEEDED,
+        btn::OLD_CA_STILL_NEEDED,
         "cannot finish the CA rotation: a majority of coordinators must trust the new CA first, or all \
          clients would be disconnected.",
         "Repeat the command without --finish until they do.",

@@ -28,7 +28,7 @@ use crate::{
     client::{CoordinatorClient, CoordinatorRetryDecision, classify_status},
     command::CliSession,
     exit::CliExitStatus,
-    failure::{CliError, code},
+    failure::CliError,
 };
 
 /// How often `baton ca serve` polls the coordinators for certificate requests.
@@ -174,7 +174,7 @@ pub(super) async fn sign_pending(
     let message = format!("no coordinator can be reached ({}).", unreachable.join("; "));
     let unreachable_error = CliError::new(
         CliExitStatus::Unreachable,
-        code::UNREACHABLE,
+        btn::NO_COORDINATOR_REACHABLE,
         message,
         "Check the addresses, and that the client certificate was issued by the cluster's CA.",
     );

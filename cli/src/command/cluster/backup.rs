@@ -8,11 +8,7 @@ use baton_model::backup::{self, BackupError, BackupManifest};
 use baton_platform::atomic_file::{self, AtomicWriteOptions};
 
 use super::CliSession;
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    output::text,
-};
+use crate::{exit::CliExitStatus, failure::CliError, output::text};
 
 /// Writes a backup. An existing file is replaced only once the new one is complete.
 pub async fn write(session: &CliSession, path: &Path) -> Result<CliExitStatus, CliError> {
@@ -22,7 +18,7 @@ pub async fn write(session: &CliSession, path: &Path) -> Result<CliExitStatus, C
     atomic_file::write(path, &content, &options).map_err(|error| {
         CliError::new(
             CliExitStatus::Usage,
-            code::FILE,
+            btn::LOCAL_FILE_UNUSABLE,
             format!("cannot save the backup: {error}."),
             "Specify a writable path.",
         )
@@ -33,7 +29,12 @@ pub async fn write(session: &CliSession, path: &Path) -> Result<CliExitStatus, C
 pub fn check(session: &CliSession, path: &Path) -> Result<CliExitStatus, CliError> {
     let content = fs::read(path).map_err(|error| {
         let message = format!("cannot read the backup file {}: {error}.", path.display());
-        CliError::new(CliExitStatus::Usage, code::FILE, message, "Specify a file written by \"baton cluster backup\".")
+        CliError::new(
+            CliExitStatus::Usage,
+            btn::LOCAL_FILE_UNUSABLE,
+            message,
+            "Specify a file written by \"baton cluster backup\".",
+        )
     })?;
     let remedy =
         "Use another backup. Each coordinator keeps seven days of backups under \"backups\" in its data directory.";
@@ -44,7 +45,7 @@ pub fn check(session: &CliSession, path: &Path) -> Result<CliExitStatus, CliErro
     if let Some(head) = metadata.audit.as_ref().filter(|head| stored < head.lines) {
         session.print_message(format!(
             "{} {} contains only {stored} of the {} lines of the audit trail. It can be restored. Keep your exports of the other lines.",
-            code::BACKUP_LACKS_AUDIT_LINES,
+            btn::BACKUP_LACKS_AUDIT_LINES,
             path.display(),
             head.lines
         ))?;
@@ -60,7 +61,7 @@ fn format_summary(path: &Path, metadata: &BackupManifest) -> String {
 fn unusable(source: &str, error: &BackupError, remedy: &str) -> CliError {
     CliError::new(
         CliExitStatus::Failed,
-        code::INVALID_BACKUP,
+        btn::INVALID_BACKUP,
         format!("{source} is not a valid backup: {error}."),
         remedy,
     )

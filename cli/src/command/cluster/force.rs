@@ -8,13 +8,7 @@ use baton_proto::v1::ClusterRequest;
 use clap::Args;
 
 use super::{CliSession, members};
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    output::cluster,
-    terminal,
-    values::parse_reason,
-};
+use crate::{exit::CliExitStatus, failure::CliError, output::cluster, terminal, values::parse_reason};
 
 #[derive(Debug, Args)]
 pub struct ForceQuorumArgs {
@@ -79,7 +73,7 @@ pub(super) fn confirm_with_name(given: Option<&str>) -> Result<String, CliError>
     if !terminal::is_interactive() {
         let remedy = "Nothing was changed. Pass --cluster NAME in non-interactive use.";
         let message = "cannot prompt for the cluster name: there is no terminal.";
-        return Err(CliError::new(CliExitStatus::Refused, code::NOT_CONFIRMED, message, remedy));
+        return Err(CliError::new(CliExitStatus::Refused, btn::NOT_CONFIRMED, message, remedy));
     }
     terminal::prompt("Type the cluster name to continue, or anything else to cancel: ")
 }

@@ -18,13 +18,7 @@ use clap::Args;
 use serde_json::json;
 
 use self::script::HostSetupScript;
-use crate::{
-    command::CliSession,
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    output::text,
-    settings,
-};
+use crate::{command::CliSession, exit::CliExitStatus, failure::CliError, output::text, settings};
 
 mod script;
 
@@ -129,13 +123,18 @@ impl ClusterInitArgs {
         let all: Vec<String> = names.chain(addresses).chain(agents).collect();
         if let Some(duplicate) = crate::command::init::first_duplicate(all.iter()) {
             let message = format!("{duplicate} is given twice.");
-            return Err(CliError::new(CliExitStatus::Usage, code::ARGUMENT, message, "Correct or remove one of them."));
+            return Err(CliError::new(
+                CliExitStatus::Usage,
+                btn::INVALID_ARGUMENT,
+                message,
+                "Correct or remove one of them.",
+            ));
         }
         let count = self.coordinators.len();
         if count.is_multiple_of(2) {
             let message = format!("{count} coordinators tolerate no more failures than {}.", count - 1);
             let remedy = "List an odd number of coordinators, usually three.";
-            return Err(CliError::new(CliExitStatus::Usage, code::ARGUMENT, message, remedy));
+            return Err(CliError::new(CliExitStatus::Usage, btn::INVALID_ARGUMENT, message, remedy));
         }
         Ok(())
     }
@@ -161,7 +160,7 @@ fn refuse_existing<'a>(paths: impl IntoIterator<Item = &'a PathBuf>, remedy: &st
         None => Ok(()),
         Some(path) => {
             let message = format!("{} already exists, so nothing was written.", path.display());
-            Err(CliError::new(CliExitStatus::Usage, code::FILE, message, remedy))
+            Err(CliError::new(CliExitStatus::Usage, btn::LOCAL_FILE_UNUSABLE, message, remedy))
         }
     }
 }
@@ -175,6 +174,6 @@ fn write_private_file(path: &Path, text: &str) -> Result<(), CliError> {
     write().map_err(|error| {
         let message = format!("cannot write {}: {error}.", path.display());
         let remedy = "Remove the files that this command has created, and use a directory that you can write to.";
-        CliError::new(CliExitStatus::Usage, code::FILE, message, remedy)
+        CliError::new(CliExitStatus::Usage, btn::LOCAL_FILE_UNUSABLE, message, remedy)
     })
 }

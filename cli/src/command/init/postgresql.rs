@@ -12,10 +12,7 @@ use super::{
     draft::{DraftSetting, GroupDraft, declared_settings, format_value},
     format_host_error,
 };
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-};
+use crate::{exit::CliExitStatus, failure::CliError};
 
 pub const PRODUCT: &str = "postgresql";
 
@@ -100,7 +97,7 @@ fn select_server<'a>(
     let found = servers.iter().map(|server| format!("{} on port {}", format_server_name(server), server.port));
     Err(CliError::new(
         CliExitStatus::Refused,
-        code::SERVER_NOT_SELECTED,
+        btn::SERVER_NOT_SELECTED,
         format!("{problem} (found: {}). Nothing was written.", found.collect::<Vec<_>>().join(", ")),
         "Select one with --set cluster=NAME, --set version=NUMBER or --set port=NUMBER.",
     ))
@@ -158,7 +155,7 @@ fn choose_primary(
     problems: &[String],
 ) -> Result<HostName, CliError> {
     let refuse = |message: String, remedy: &str| {
-        Err(CliError::new(CliExitStatus::Refused, code::PRIMARY_UNCERTAIN, message, remedy))
+        Err(CliError::new(CliExitStatus::Refused, btn::PRIMARY_UNCERTAIN, message, remedy))
     };
     let is_standby = |host: &HostName| servers.iter().any(|(name, server)| *name == host && server.standby.is_some());
     match (given, primaries) {
@@ -233,7 +230,7 @@ fn setting_error(name: &str, problem: &str, example: &str) -> CliError {
         "version" | "port" => format!("All servers of a group need the same {name}."),
         _ => format!("Give a value that is right for all hosts with --set {example}."),
     };
-    CliError::new(CliExitStatus::Refused, code::SETTING_UNCERTAIN, message, remedy)
+    CliError::new(CliExitStatus::Refused, btn::SETTING_UNCERTAIN, message, remedy)
 }
 
 /// The value of the setting `server` for this server.

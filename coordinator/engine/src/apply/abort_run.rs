@@ -24,7 +24,11 @@ pub(super) fn abort(
             return Err(run_finished_error(run, "abort"));
         }
         if context.author.why.trim().is_empty() {
-            return Err(Fault::new("BTN-0122", format!("aborting {id} needs a reason."), "Give one with --reason."));
+            return Err(Fault::new(
+                btn::REASON_REQUIRED,
+                format!("aborting {id} needs a reason."),
+                "Give one with --reason.",
+            ));
         }
         match run.phase {
             RunPhase::Aborting if run.is_blocked_at_gate() && run.fences_settled() => {
@@ -63,7 +67,7 @@ fn abandon_undo(run: &mut Run, level: FeatureLevel) -> Result<(), Fault> {
         let message =
             text!(level, undo_running, "cannot abort {run} again: an undo step is still running.", run = run.id);
         return Err(Fault::new(
-            "BTN-0118",
+            btn::RUN_NOT_HALTED,
             message,
             text!(
                 level,

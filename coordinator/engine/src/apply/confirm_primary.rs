@@ -35,14 +35,14 @@ pub(super) fn confirm(
             "Choose one of: {members}. If the group file has changed, apply it first.",
             members = members.join(", ")
         );
-        return Err(Fault::new("BTN-0294", message, remedy));
+        return Err(Fault::new(btn::CANNOT_CONFIRM_PRIMARY, message, remedy));
     }
     if group.unsettled.is_none() {
         if group.primary == *member {
             return Ok(ProposalResult::Already);
         }
         return Err(Fault::new(
-            "BTN-0294",
+            btn::CANNOT_CONFIRM_PRIMARY,
             text!(
                 level,
                 nothing_to_confirm,
@@ -61,7 +61,7 @@ pub(super) fn confirm(
     }
     if context.author.why.trim().is_empty() {
         let message = text!(level, confirmation_needs_reason, "confirming the primary of {name} needs a reason.", name);
-        return Err(Fault::new("BTN-0122", message, "Give one with --reason."));
+        return Err(Fault::new(btn::REASON_REQUIRED, message, "Give one with --reason."));
     }
     group.unsettled = None;
     group.disputed = None;
@@ -156,7 +156,7 @@ pub(super) fn check_command_allowed(state: &ReplicatedState, command: &LogComman
         primary = group.primary
     );
     Err(Fault::new(
-        "BTN-0293",
+        btn::PRIMARY_UNCONFIRMED,
         message,
         text!(
             state.level,
@@ -182,7 +182,7 @@ pub(super) fn blocked_by_other_group(state: &ReplicatedState, plan: &ExecutionPl
             Some((name, host))
         })?;
     Some(Fault::new(
-        "BTN-0293",
+        btn::PRIMARY_UNCONFIRMED,
         text!(
             state.level,
             shared_host_unconfirmed,
@@ -207,11 +207,11 @@ pub(super) fn blocked_by_other_group(state: &ReplicatedState, plan: &ExecutionPl
 pub(super) fn unconfirmed_primary_error(name: &GroupName, group: &Group, level: FeatureLevel) -> Option<Fault> {
     if let Some(evidence) = &group.disputed {
         let message = format!("the recorded state of {name} is outdated: {evidence}.");
-        return Some(Fault::new("BTN-0293", message, "Run \"baton cluster recover --reason …\"."));
+        return Some(Fault::new(btn::PRIMARY_UNCONFIRMED, message, "Run \"baton cluster recover --reason …\"."));
     }
     group.unsettled.map(|_| {
         Fault::new(
-            "BTN-0293",
+            btn::PRIMARY_UNCONFIRMED,
             text!(
                 level,
                 primary_unconfirmed,

@@ -26,7 +26,7 @@ pub(super) fn confirm(
     with_run(state, id, |state, run| {
         let not_waiting = || {
             Fault::new(
-                "BTN-0116",
+                btn::STEP_NOT_WAITING,
                 text!(
                     context.level,
                     not_awaiting_confirmation,
@@ -94,7 +94,7 @@ pub(super) fn require_second_operator(run: &Run, step: &StepId, context: &LogApp
         return Ok(());
     }
     Err(Fault::new(
-        "BTN-0117",
+        btn::NEEDS_SECOND_PERSON,
         format!(
             "step {step} of {} needs the approval of a second person, and {} started the run.",
             run.id, context.author.who

@@ -26,14 +26,14 @@ pub(super) fn declare(
     }
     if context.author.why.trim().is_empty() {
         return Err(Fault::new(
-            "BTN-0122",
+            btn::REASON_REQUIRED,
             format!("declaring {member} lost needs a reason."),
             "Give one with --reason.",
         ));
     }
     if *member == group.primary || !group.definition.members.contains(member) {
         return Err(Fault::new(
-            "BTN-0124",
+            btn::CANNOT_DECLARE_LOST,
             format!("{member} cannot be declared lost: it is primary of {name}, or not a member."),
             format!("Members: {}.", join(group.definition.members.iter())),
         ));

@@ -35,7 +35,7 @@ pub(super) fn define(
     let defined = (state.level.has(GatedClusterFeature::LeaseAcknowledgement)).then_some(context.index);
     if !definition.members.contains(&definition.first_primary) {
         return Err(Fault::new(
-            "BTN-0112",
+            btn::PRIMARY_NOT_A_MEMBER,
             format!("group {name}: the primary {} is not one of its members.", definition.first_primary),
             "Name a member under \"primary\".",
         ));
@@ -47,7 +47,7 @@ pub(super) fn define(
             && *last != primary
         {
             return Err(Fault::new(
-                "BTN-0186",
+                btn::PRIMARY_CHANGED,
                 format!("group {name}: {last} was primary when it was removed, and the file says {primary}."),
                 format!("Write \"primary: {last}\", and move the role afterwards."),
             ));
@@ -132,7 +132,7 @@ pub(super) fn define(
     }
     if is_confirmed && !definition.members.contains(&group.primary) {
         return Err(Fault::new(
-            "BTN-0113",
+            btn::PRIMARY_REMOVED,
             format!("group {name}: the new definition has no member {}, which is primary now.", group.primary),
             "Move the role to another member first, or keep the member.",
         ));
@@ -142,7 +142,7 @@ pub(super) fn define(
             assign::lease_holders(group).find(|host| host_leaves_primary(&group.primary, host, definition))
     {
         return Err(Fault::new(
-            "BTN-0185",
+            btn::PRIMARY_HOST_REMOVED,
             text!(
                 context.level,
                 lease_holder_removed,
@@ -228,11 +228,11 @@ pub(super) fn remove(state: &mut ReplicatedState, name: &GroupName) -> Result<Pr
     if let Some(dependent) = state.dependents_of(name).next() {
         let message = format!("cannot remove group {name}: group {dependent} depends on it.");
         let remedy = format!("Remove {dependent} first, or apply its file without {name} in \"depends_on\".");
-        return Err(Fault::new("BTN-0276", message, remedy));
+        return Err(Fault::new(btn::GROUP_HAS_DEPENDENTS, message, remedy));
     }
     if state.removed.len() >= REMOVED_MAX {
         return Err(Fault::new(
-            "BTN-0129",
+            btn::TOO_MANY_REMOVED_GROUPS,
             text!(
                 state.level,
                 too_many_removed,
@@ -269,7 +269,7 @@ pub(super) fn remove(state: &mut ReplicatedState, name: &GroupName) -> Result<Pr
 /// it proposes a Raft log entry.
 pub fn group_busy(group: &GroupName, open: &baton_model::ids::RunId, level: FeatureLevel) -> Fault {
     Fault::new(
-        "BTN-0101",
+        btn::GROUP_BUSY,
         text!(level, group_busy, "group {group} is busy: run {open} has not finished.", group, open),
         text!(
             level,

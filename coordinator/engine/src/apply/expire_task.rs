@@ -2,7 +2,6 @@
 //! nor failure.
 
 use baton_model::{
-    error_code,
     ids::TaskId,
     outcome::{Fault, TaskOutcome, TaskReport},
     time::Moment,
@@ -44,7 +43,7 @@ pub(super) fn expire(
         let mut report = timeout_report(id, task, state.level, now);
         if is_optional {
             report.summary = format!("{} does not respond, so the run continues without it", id.host);
-            report.fault = Some(Fault::new(error_code::HOST_UNREACHABLE, report.summary.clone(), "Check the host."));
+            report.fault = Some(Fault::new(btn::HOST_UNREACHABLE, report.summary.clone(), "Check the host."));
         }
         let summary = report.summary.clone();
         task.set(TaskStatus::Ended { outcome: TaskOutcome::Unknown });
@@ -74,7 +73,7 @@ fn timeout_report(id: &TaskId, task: &TaskState, level: FeatureLevel, now: Momen
         TaskStatus::Pending | TaskStatus::Ended { .. } | TaskStatus::Skipped { .. } => (now, String::new()),
     };
     let fault = Fault::new(
-        "BTN-0121",
+        btn::TASK_EXPIRED,
         text!(level, outcome_unknown, "{host}: {waited}; the outcome is unknown.", waited, host = id.host),
         text!(
             level,

@@ -34,7 +34,11 @@ pub(super) fn pause(
     with_run(state, id, |state, run| {
         let stage = pause_stage(state, run, before)?;
         if context.author.why.trim().is_empty() {
-            return Err(Fault::new("BTN-0122", format!("pausing {id} needs a reason."), "Give one with --reason."));
+            return Err(Fault::new(
+                btn::REASON_REQUIRED,
+                format!("pausing {id} needs a reason."),
+                "Give one with --reason.",
+            ));
         }
         if run.pause().is_some_and(|pause| pause.stage == stage) {
             return Ok(ProposalResult::Already);
@@ -53,8 +57,9 @@ pub(super) fn pause(
 /// Returns the stage before which the run would pause.
 pub(super) fn pause_stage(state: &ReplicatedState, run: &Run, before: Option<&StepId>) -> Result<usize, Fault> {
     let id = &run.id;
-    let refuse =
-        |reason: &str, remedy: String| Err(Fault::new("BTN-0274", format!("cannot pause {id}: {reason}."), remedy));
+    let refuse = |reason: &str, remedy: String| {
+        Err(Fault::new(btn::CANNOT_PAUSE, format!("cannot pause {id}: {reason}."), remedy))
+    };
     if run.phase.is_finished() {
         return Err(run_finished_error(run, "pause"));
     }

@@ -25,13 +25,13 @@ pub(super) fn override_guard(
         }
         if context.author.why.trim().is_empty() {
             let message = format!("overriding {guard} in {id} needs a reason.");
-            return Err(Fault::new("BTN-0122", message, "Give one with --reason."));
+            return Err(Fault::new(btn::REASON_REQUIRED, message, "Give one with --reason."));
         }
         let known = overridable_guards(state, run);
         if !known.iter().any(|known| known == guard) {
             let available = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
             return Err(Fault::new(
-                "BTN-0138",
+                btn::INVALID_OVERRIDE,
                 text!(
                     context.level,
                     no_such_safety_check,

@@ -25,7 +25,7 @@ pub(super) fn set_automatic(
     let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
     if context.author.why.trim().is_empty() && action != AutomaticFailoverAction::Resume {
         return Err(Fault::new(
-            "BTN-0122",
+            btn::REASON_REQUIRED,
             text!(
                 level,
                 automatic_needs_reason,

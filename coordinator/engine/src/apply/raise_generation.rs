@@ -8,7 +8,7 @@ use crate::{command::ProposalResult, state::ReplicatedState};
 pub(super) fn raise(state: &mut ReplicatedState, generation: u64) -> Result<ProposalResult, Fault> {
     if generation <= state.generation {
         return Err(Fault::new(
-            "BTN-0125",
+            btn::GENERATION_TOO_LOW,
             text!(
                 state.level,
                 generation_too_low,

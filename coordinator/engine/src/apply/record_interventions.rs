@@ -38,7 +38,7 @@ pub(super) fn record(
 ) -> Result<ProposalResult, Fault> {
     if interventions.len() > INTERVENTIONS_MAX {
         return Err(Fault::new(
-            "BTN-0120",
+            btn::REPORT_TOO_LARGE,
             text!(
                 context.level,
                 too_many_interventions,

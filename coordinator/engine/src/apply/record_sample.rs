@@ -27,7 +27,7 @@ pub(super) fn record(
     let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
     let reject = |reason: String| {
         Err(Fault::new(
-            "BTN-0173",
+            btn::SAMPLE_DISCARDED,
             text!(level, sample_discarded, "sample from {host} discarded: {reason}.", host, reason),
             text!(level, sample_discarded_remedy, "Check \"samples\" in the group file."),
         ))

@@ -38,7 +38,7 @@ pub(super) fn check_start(
     let refuse = |reason: String| {
         let message = format!("cannot start repair {} of {} for {}: {reason}.", repair.name, plan.group, repair.member);
         Err(Fault::new(
-            "BTN-0270",
+            btn::REPAIR_REFUSED,
             message,
             format!("Run it manually with \"baton run {} {}\".", plan.group, plan.runbook),
         ))

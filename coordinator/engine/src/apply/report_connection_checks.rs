@@ -84,7 +84,7 @@ fn check_size(checks: &[CoordinatorConnectivityReport], endpoints: usize, level:
         return Ok(());
     }
     Err(Fault::new(
-        "BTN-0120",
+        btn::REPORT_TOO_LARGE,
         text!(
             level,
             connection_results_too_large,

@@ -157,7 +157,7 @@ fn check_size(report: &TaskReport, level: FeatureLevel) -> Result<(), Fault> {
     let rest = report.summary.len() + report.fault.as_ref().map_or(0, |fault| fault.message.len() + fault.remedy.len());
     if output > OUTPUT_BYTES_MAX || data > DATA_BYTES_MAX || rest > OUTPUT_BYTES_MAX || report.attachments.len() > 64 {
         return Err(Fault::new(
-            "BTN-0120",
+            btn::REPORT_TOO_LARGE,
             format!(
                 "the report is too large: {output} bytes of output, {data} of data, {rest} of summary and fault, {} attachments.",
                 report.attachments.len()

@@ -39,9 +39,17 @@ pub(super) fn resume(
                     id,
                     reason = why.trim_end_matches('.')
                 );
-                Fault::new("BTN-0123", message, text!(context.level, cannot_resume_remedy, "Run {options}", options))
+                Fault::new(
+                    btn::CANNOT_RESUME,
+                    message,
+                    text!(context.level, cannot_resume_remedy, "Run {options}", options),
+                )
             } else {
-                Fault::new("BTN-0123", format!(released!(cannot_resume_before_level_4), id = id, why = why), options)
+                Fault::new(
+                    btn::CANNOT_RESUME,
+                    format!(released!(cannot_resume_before_level_4), id = id, why = why),
+                    options,
+                )
             });
         }
         run.phase = if run.phase.is_abort() { RunPhase::Aborting } else { RunPhase::Running };

@@ -136,7 +136,7 @@ pub(super) fn resume_if_unblocked(run: &mut Run, level: FeatureLevel) {
 
 pub(super) fn run_finished_error(run: &Run, verb: &str) -> Fault {
     Fault::new(
-        "BTN-0127",
+        btn::RUN_IS_OVER,
         format!("run {} has finished ({}); there is nothing to {verb}.", run.id, run.phase.as_str()),
         format!("See \"baton show {}\".", run.id),
     )
@@ -144,7 +144,7 @@ pub(super) fn run_finished_error(run: &Run, verb: &str) -> Fault {
 
 pub(super) fn not_halted_error(run: &Run, verb: &str) -> Fault {
     Fault::new(
-        "BTN-0118",
+        btn::RUN_NOT_HALTED,
         format!("run {} is {}, not halted; there is nothing to {verb}.", run.id, run.phase.as_str()),
         format!("Watch it with \"baton watch {}\".", run.id),
     )
@@ -158,13 +158,13 @@ pub(super) fn no_matching_task_error(run: &Run, target: &TaskSelector, level: Fe
     };
     if at.is_empty() && run.phase.is_halted() {
         let message = format!("nothing in run {} needs a retry or a skip any more.", run.id);
-        return Fault::new("BTN-0119", message, format!("Continue with \"baton resume {}\".", run.id));
+        return Fault::new(btn::NOTHING_TO_RETRY, message, format!("Continue with \"baton resume {}\".", run.id));
     }
     let step = target.step.as_ref().map_or("any step".to_owned(), ToString::to_string);
     let host = target.host.as_ref().map_or("any host".to_owned(), ToString::to_string);
     let open = if at.is_empty() { "nothing".to_owned() } else { at.join(", ") };
     Fault::new(
-        "BTN-0119",
+        btn::NOTHING_TO_RETRY,
         text!(
             level,
             not_blocked_there,

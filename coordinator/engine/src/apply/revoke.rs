@@ -26,7 +26,7 @@ pub(super) fn revoke(
     }
     if let Some(id) = id.filter(|id| state.superseded_revocations.get(identity).is_some_and(|ids| ids.contains(id))) {
         return Err(Fault::new(
-            "BTN-0345",
+            btn::REVOCATION_SUPERSEDED,
             format!(
                 "revocation {id} of {identity} is superseded: repeating it would make revoked certificates valid again."
             ),
@@ -35,7 +35,7 @@ pub(super) fn revoke(
     }
     if state.revoked.len() >= REVOKED_MAX && !state.revoked.contains_key(identity) {
         return Err(Fault::new(
-            "BTN-0337",
+            btn::TOO_MANY_REVOCATIONS,
             text!(
                 context.level,
                 too_many_revocations,

@@ -46,7 +46,7 @@ pub(super) fn schedule_run(
             run = run.id
         );
         return Err(Fault::new(
-            "BTN-0352",
+            btn::ALREADY_SCHEDULED,
             message,
             text!(
                 context.level,
@@ -121,7 +121,7 @@ fn store_schedule(
             author = existing.by.who
         );
         return Err(Fault::new(
-            "BTN-0352",
+            btn::ALREADY_SCHEDULED,
             message,
             text!(level, already_scheduled_remedy, "Cancel it first with \"baton schedule cancel {name}\".", name),
         ));
@@ -181,7 +181,7 @@ pub fn check_schedulable(plan: &ExecutionPlan, at: Moment, now: Moment, level: F
     let message =
         text!(level, time_in_past, "cannot schedule a run for {at}: that time is in the past.", at = at.utc());
     Err(Fault::new(
-        "BTN-0351",
+        btn::TIME_HAS_PASSED,
         message,
         text!(level, time_in_past_remedy, "Specify a future time, or omit --at to start the run now."),
     ))
@@ -199,7 +199,11 @@ fn check_unattended(plan: &ExecutionPlan, level: FeatureLevel) -> Result<(), Fau
         runbook,
         group
     );
-    Err(Fault::new("BTN-0350", message, text!(level, not_schedulable_remedy, "Start it manually, without --at.")))
+    Err(Fault::new(
+        btn::NOT_SCHEDULABLE,
+        message,
+        text!(level, not_schedulable_remedy, "Start it manually, without --at."),
+    ))
 }
 
 /// Cancels the group's scheduled run. An operator can cancel any scheduled run. A coordinator can cancel only a drill
@@ -251,7 +255,7 @@ pub(super) fn start(
             "cannot start the scheduled run of {group}: it is no longer scheduled.",
             group = plan.group
         );
-        return Err(Fault::new("BTN-0353", message, "See \"baton bookings\"."));
+        return Err(Fault::new(btn::NO_LONGER_SCHEDULED, message, "See \"baton bookings\"."));
     };
     check_unattended(plan, context.level)?;
     let description = match scheduled.drill {

@@ -59,7 +59,7 @@ pub(super) fn start(
 fn list_groups(state: &ReplicatedState, request: &SiteMoveStart) -> Result<BTreeMap<GroupName, SiteMoveGroup>, Fault> {
     let invalid = |reason: String| {
         Fault::new(
-            "BTN-0126",
+            btn::INVALID_PLAN,
             format!("the site move cannot be carried out: {reason}."),
             "This is a defect; report it.",
         )
@@ -152,7 +152,11 @@ pub(super) fn record_end(state: &mut ReplicatedState, id: &RunId) {
 }
 
 pub fn site_move_not_found(id: &SiteMoveId) -> Fault {
-    Fault::new("BTN-0111", format!("there is no site move {id}."), "List the site moves with \"baton runs --sites\".")
+    Fault::new(
+        btn::NO_SUCH_RUN,
+        format!("there is no site move {id}."),
+        "List the site moves with \"baton runs --sites\".",
+    )
 }
 
 pub(super) fn control(
@@ -164,14 +168,14 @@ pub(super) fn control(
     let site_move = state.site_move(id).ok_or_else(|| site_move_not_found(id))?.clone();
     let refuse = |reason: &str| {
         let message = format!("cannot {} {id}: {reason}.", action.as_str());
-        Err(Fault::new("BTN-0275", message, format!("See its runs with \"baton show {id}\".")))
+        Err(Fault::new(btn::SITE_COMMAND_NO_EFFECT, message, format!("See its runs with \"baton show {id}\".")))
     };
     if site_move.is_finished() {
         return refuse("it has finished");
     }
     if action != SiteMoveAction::Resume && context.author.why.trim().is_empty() {
         let message = format!("cannot {} {id} without a reason.", action.as_str());
-        return Err(Fault::new("BTN-0122", message, "Give one with --reason."));
+        return Err(Fault::new(btn::REASON_REQUIRED, message, "Give one with --reason."));
     }
     let open = site_move.in_order().into_iter().filter_map(|group| state.runs.get(&group.run));
     let open = open.filter(|run| !run.phase.is_finished());

@@ -46,7 +46,11 @@ pub(super) fn skip(
             return Err(run_finished_error(run, "skip"));
         }
         if context.author.why.trim().is_empty() {
-            return Err(Fault::new("BTN-0122", format!("skipping in {id} needs a reason."), "Give one with --reason."));
+            return Err(Fault::new(
+                btn::REASON_REQUIRED,
+                format!("skipping in {id} needs a reason."),
+                "Give one with --reason.",
+            ));
         }
         if target.step.is_none() && !run.phase.is_halted() {
             return Err(not_halted_error(run, "skip"));
@@ -161,7 +165,7 @@ fn single_blocker(run: &Run, target: &TaskSelector, level: FeatureLevel) -> Resu
         several => {
             let steps: Vec<String> = several.iter().map(|entry| entry.step.to_string()).collect();
             Err(Fault::new(
-                "BTN-0177",
+                btn::SEVERAL_BLOCKING_STEPS,
                 text!(
                     level,
                     several_steps_blocked,
@@ -288,14 +292,14 @@ fn host_not_skippable_error(run: &Run, step: &StepId, level: FeatureLevel) -> Fa
             format!("See \"baton show {}\".", run.id),
         ),
     };
-    Fault::new("BTN-0119", message, remedy)
+    Fault::new(btn::NOTHING_TO_RETRY, message, remedy)
 }
 
 /// Builds the error for an attempt to skip the step that moves the primary role. Skipping that step would let the run
 /// continue as if the role had moved.
 fn transfer_not_skippable_error(run: &Run, level: FeatureLevel) -> Fault {
     Fault::new(
-        "BTN-0128",
+        btn::TRANSFER_NOT_SKIPPABLE,
         format!("the transfer of the role cannot be skipped in {}.", run.id),
         text!(
             level,

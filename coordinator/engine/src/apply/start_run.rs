@@ -57,8 +57,9 @@ pub(super) fn check_start(
         return Err(group_busy(&plan.group, open, state.level));
     }
     let remedy = format!("Run \"baton plan {} {}\" again and start what it shows.", plan.group, plan.runbook);
-    let stale =
-        |reason: String| Err(Fault::new("BTN-0102", format!("the plan is out of date: {reason}."), remedy.clone()));
+    let stale = |reason: String| {
+        Err(Fault::new(btn::PLAN_OUTDATED, format!("the plan is out of date: {reason}."), remedy.clone()))
+    };
     if plan.digest() != *digest {
         return stale(format!("its digest is {}, the one shown was {}", plan.digest().short(), digest.short()));
     }
@@ -239,7 +240,7 @@ pub fn check_data_loss_accepted(plan: &ExecutionPlan, typed: Option<&str>, level
     );
     match typed {
         None => Err(Fault::new(
-            "BTN-0170",
+            btn::LOSS_NOT_ACCEPTED,
             text!(
                 level,
                 data_loss_not_accepted,
@@ -250,7 +251,7 @@ pub fn check_data_loss_accepted(plan: &ExecutionPlan, typed: Option<&str>, level
             remedy,
         )),
         Some(typed) if typed != plan.group.as_str() => Err(Fault::new(
-            "BTN-0171",
+            btn::WRONG_GROUP_TYPED,
             format!("the loss of data is not accepted: {typed:?} was typed, not {:?}.", plan.group.as_str()),
             remedy,
         )),
@@ -263,7 +264,7 @@ pub fn check_data_loss_accepted(plan: &ExecutionPlan, typed: Option<&str>, level
 fn check_well_formed(plan: &ExecutionPlan, level: FeatureLevel) -> Result<(), Fault> {
     let reject = |reason: String| {
         Err(Fault::new(
-            "BTN-0126",
+            btn::INVALID_PLAN,
             format!("the plan cannot be carried out: {reason}."),
             "This is a defect; report it.",
         ))
@@ -355,14 +356,14 @@ fn check_transfer_allowed(state: &ReplicatedState, plan: &ExecutionPlan) -> Resu
     let group = state.groups.get(&plan.group).ok_or_else(|| group_not_found(&plan.group))?;
     let Some(new) = &plan.new else {
         return Err(Fault::new(
-            "BTN-0114",
+            btn::TARGET_MISSING,
             "the plan moves the role but names no target.",
             "Give the target with --to.",
         ));
     };
     if *new == group.primary || !group.definition.members.contains(new) {
         return Err(Fault::new(
-            "BTN-0115",
+            btn::INVALID_TARGET,
             format!("{new} cannot become primary of {}: it is primary already or not a member.", plan.group),
             "Choose another member with --to.",
         ));
@@ -378,7 +379,7 @@ fn check_transfer_allowed(state: &ReplicatedState, plan: &ExecutionPlan) -> Resu
             MemberUnavailability::Detached { .. } if plan.rejoins_before_transfer(member) => {}
             MemberUnavailability::Detached { by, because, .. } if !overridden => {
                 return Err(Fault::new(
-                    "BTN-0103",
+                    btn::MEMBER_DETACHED,
                     match because.as_str() {
                         "" => text!(
                             state.level,
@@ -407,7 +408,7 @@ fn check_transfer_allowed(state: &ReplicatedState, plan: &ExecutionPlan) -> Resu
             }
             MemberUnavailability::Lost { .. } if member == new => {
                 return Err(Fault::new(
-                    "BTN-0104",
+                    btn::TARGET_LOST,
                     format!("{member} was declared lost and cannot become primary."),
                     "Rebuild it and run its rejoin runbook first.",
                 ));

@@ -8,10 +8,6 @@ use crate::{
     state::TaskState,
 };
 
-/// The error code with which an agent reports that it killed a command and all its child processes. With any other
-/// code, the action may still be running and could take effect during later steps.
-const PROCESS_TREE_KILLED_CODE: &str = baton_model::error_code::PROCESS_TREE_KILLED;
-
 /// Without an upstream to fetch from, `replica.catch_up` only waits.
 pub(super) fn only_waits(task: &TaskState) -> bool {
     task.spec().replica == Some(ReplicaOperation::CatchUp) && task.params.get("upstream").is_none_or(Value::is_null)
@@ -24,10 +20,11 @@ pub(super) fn is_harmless(task: &TaskState, level: FeatureLevel) -> bool {
         return false;
     }
     let fault = task.report.as_ref().and_then(|report| report.fault.as_ref());
-    let was_killed = fault.is_some_and(|fault| fault.code == PROCESS_TREE_KILLED_CODE);
+    // With any other code, the action may still be running and could take effect during later steps.
+    let was_killed = fault.is_some_and(|fault| fault.code == btn::PROCESS_TREE_KILLED);
     let repeatable = task.params.get("repeatable") == Some(&Value::Bool(true));
     // See `can_expire_early`. Agents never report this code.
-    let was_left_behind = fault.is_some_and(|fault| fault.code == baton_model::error_code::HOST_UNREACHABLE);
+    let was_left_behind = fault.is_some_and(|fault| fault.code == btn::HOST_UNREACHABLE);
     // Coordinators older than an action do not know that it is read-only.
     let is_read_only = task.spec().is_read_only() && level >= FeatureLevel(task.spec().level);
     is_read_only || only_waits(task) || was_left_behind || (was_killed && repeatable)

@@ -8,7 +8,7 @@ use baton_model::{
 };
 
 use crate::{
-    fixture::{EngineFixture, code, undoable},
+    fixture::{EngineFixture, undoable},
     windows::window,
 };
 

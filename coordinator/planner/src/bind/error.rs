@@ -33,7 +33,7 @@ impl StepResolutionError {
         match self {
             Self::Runbook(fault) => fault,
             Self::Step { line, name, message, remedy, .. } => Fault::new(
-                "BTN-0137",
+                btn::STEP_DOES_NOT_FIT,
                 format!("runbook {}, line {line}, step \"{name}\": {message}.", runbook.name),
                 remedy.unwrap_or("Fix the runbook or the group file and apply it again."),
             ),

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use baton_model::{
-    diagnostic::{ConfigDiagnostic, code},
+    diagnostic::ConfigDiagnostic,
     yaml::{YamlEntry, YamlNode},
 };
 
@@ -107,13 +107,13 @@ impl ProductHistory {
         let version = manifest.get("version").and_then(|version| version.to_json().as_u64());
         let (Some(name), Some(version)) = (name, version) else {
             let remedy = "start the file with product: NAME and version: NUMBER";
-            return Err(error(manifest.at, code::MISSING_KEY, "the product has no name or no version", remedy));
+            return Err(error(manifest.at, btn::MISSING_KEY, "the product has no name or no version", remedy));
         };
         let copy_of = manifest.get("copy_of").map(|node| {
             let text = tree::text_of(node, "\"copy_of\"")?;
             ProductVersion::parse(text).ok_or_else(|| {
                 let message = format!("\"copy_of\" must be a product with its version, not {text:?}");
-                error(node.at, code::WRONG_VALUE, message, "write it as postgresql@1")
+                error(node.at, btn::WRONG_VALUE, message, "write it as postgresql@1")
             })
         });
         let entries = tree::entries_of(manifest, "changelog")?.iter().map(|entry| read_entry(entry, version));
@@ -141,19 +141,19 @@ impl ProductHistory {
 fn read_entry(entry: &YamlEntry, latest: u64) -> ExpandResult<ChangelogEntry> {
     let version = entry.key.parse::<u64>().ok().filter(|version| (1..=latest).contains(version)).ok_or_else(|| {
         let message = format!("the changelog has an entry for {:?}, which is not a version of this product", entry.key);
-        error(entry.at, code::WRONG_VALUE, message, format!("use a number from 1 to {latest}, or raise \"version\""))
+        error(entry.at, btn::WRONG_VALUE, message, format!("use a number from 1 to {latest}, or raise \"version\""))
     })?;
     tree::check_keys(&entry.node, &ENTRY_KEYS, "a changelog entry")?;
     let text = |key: &str| entry.node.get(key).map(|node| tree::text_of(node, &format!("{key:?}"))).transpose();
     let summary = text("summary")?.ok_or_else(|| {
         let message = format!("the changelog entry for version {version} has no summary");
-        error(entry.at, code::MISSING_KEY, message, format!("write {version}: {{ summary: TEXT }}"))
+        error(entry.at, btn::MISSING_KEY, message, format!("write {version}: {{ summary: TEXT }}"))
     })?;
     let earlier_versions_unsafe = entry.node.get("earlier_versions_unsafe").map_or(Ok(false), |node| {
         let value = node.to_json();
         value.as_bool().ok_or_else(|| {
             let message = format!("\"earlier_versions_unsafe\" must be true or false, not {value}");
-            error(node.at, code::WRONG_VALUE, message, "")
+            error(node.at, btn::WRONG_VALUE, message, "")
         })
     })?;
     let after_upgrade = text("after_upgrade")?.map(str::to_owned);

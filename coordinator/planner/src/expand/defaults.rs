@@ -2,7 +2,6 @@
 
 use baton_model::{
     action::ActionCatalogueEntry,
-    diagnostic::code,
     parse::merge_params,
     schema,
     yaml::{YamlContent, YamlEntry, YamlNode},
@@ -29,12 +28,12 @@ impl ActionDefaults {
             if actions.is_empty() {
                 let message = format!("no action matches {:?} in defaults", entry.key);
                 let known = schema::actions().iter().map(|action| action.spec.name);
-                return Err(unknown_name(entry.at, code::UNKNOWN_KEY, message, &entry.key, known));
+                return Err(unknown_name(entry.at, btn::UNKNOWN_KEY, message, &entry.key, known));
             }
             let params = names.substitute(&entry.node)?;
             if !tree::is_map(&params) {
                 let message = format!("the defaults of {} must be a mapping (key: value)", entry.key);
-                return Err(error(entry.at, code::WRONG_VALUE, message, "add its parameters below it"));
+                return Err(error(entry.at, btn::WRONG_VALUE, message, "add its parameters below it"));
             }
             let mut known: Vec<&str> = actions.iter().flat_map(|action| parameter_names(action)).collect();
             known.sort_unstable();

@@ -1,7 +1,7 @@
 //! Expands a group file: merges its products into it, and expands all of its runbooks.
 
 use baton_model::{
-    diagnostic::{closest_name, code},
+    diagnostic::closest_name,
     expression::ExpressionScope,
     lint::resolve_runbook_path,
     yaml::{SourcePosition, YamlEntry, YamlNode},
@@ -55,7 +55,7 @@ pub fn expand(
     inputs: ExpansionFileSources<'_>,
 ) -> ExpandResult<ExpandedFiles> {
     if let Some((YamlEntry { key, at, .. }, meant)) = find_misspelled_key(site) {
-        return Err(error(*at, code::UNKNOWN_KEY, format!("unknown key {key:?}"), format!("did you mean {meant:?}?")));
+        return Err(error(*at, btn::UNKNOWN_KEY, format!("unknown key {key:?}"), format!("did you mean {meant:?}?")));
     }
     let path = sources.user_paths().next().unwrap_or_default().to_owned();
     let beside_site = SourceDirectory::Beside(path.clone());
@@ -149,7 +149,7 @@ fn evaluate_conditions(section: &YamlNode, scope: &FileScope) -> ExpandResult<Ya
         let mut evaluated = match value.as_bool() {
             Some(true) => entry.node.clone(),
             Some(false) => tree::map(entry.node.at, Vec::new()),
-            None => return Err(error(when.at, code::WRONG_VALUE, "\"when\" must be true or false", "")),
+            None => return Err(error(when.at, btn::WRONG_VALUE, "\"when\" must be true or false", "")),
         };
         tree::set(&mut evaluated, "when", tree::from_json(when.at, &value));
         Ok(evaluated)
@@ -162,7 +162,7 @@ fn apply_cases(connection: &YamlNode, scope: &FileScope) -> ExpandResult<YamlNod
     let mut merged = tree::without(connection, &["cases"]);
     for case in tree::items_of(connection, "cases")? {
         if case.get("when").is_none() {
-            return Err(error(case.at, code::MISSING_KEY, "this case lacks \"when\"", "add a condition over vars"));
+            return Err(error(case.at, btn::MISSING_KEY, "this case lacks \"when\"", "add a condition over vars"));
         }
         let evaluated = evaluate_conditions(&tree::map(case.at, vec![tree::entry("case", case.clone())]), scope)?;
         for entry in evaluated.entries() {
@@ -195,7 +195,7 @@ fn expand_connections(connections: &YamlNode, site: &YamlNode) -> ExpandResult<Y
         let role = tree::text_of(on, "\"on\"")?;
         let hosts = roles.get(role).ok_or_else(|| {
             let message = format!("no host has the host role {role:?}");
-            unknown_name(on.at, code::UNKNOWN_NAME, message, role, roles.keys().map(String::as_str))
+            unknown_name(on.at, btn::UNKNOWN_NAME, message, role, roles.keys().map(String::as_str))
         })?;
         expanded = tree::without(&expanded, &[&connection.key]);
         // Skip undefined hosts. They are reported later, when the expanded files are validated.
@@ -228,7 +228,7 @@ fn merge_definitions(
             if let Some(YamlEntry { key, at, .. }) = duplicate {
                 return Err(error(
                     *at,
-                    code::CONTRADICTION,
+                    btn::CONTRADICTION,
                     format!("two products define {key:?}"),
                     "use only one of them",
                 ));
@@ -243,7 +243,7 @@ fn merge_definitions(
     {
         let at = site.entry("automatic").map_or(site.at, |entry| entry.at);
         let message = format!("the product allows no automatic repairs: {reason}");
-        return Err(error(at, code::CONTRADICTION, message, "remove \"repairs\""));
+        return Err(error(at, btn::CONTRADICTION, message, "remove \"repairs\""));
     }
     // Put the keys of the user's group file first, in their original order, because a file's type is recognized by its
     // first key.
@@ -253,7 +253,7 @@ fn merge_definitions(
         if let Some(label) = site.entry("product") {
             return Err(error(
                 label.at,
-                code::CONTRADICTION,
+                btn::CONTRADICTION,
                 "\"product\" cannot be combined with \"use\"",
                 "remove \"product\"",
             ));
@@ -281,7 +281,7 @@ fn merge(under: &YamlNode, over: &YamlNode) -> ExpandResult<YamlNode> {
             None if removes => {
                 let message = format!("cannot remove {:?}: no product defines it", entry.key);
                 let known = under.entries().iter().map(|entry| entry.key.as_str());
-                return Err(unknown_name(entry.at, code::UNKNOWN_NAME, message, &entry.key, known));
+                return Err(unknown_name(entry.at, btn::UNKNOWN_NAME, message, &entry.key, known));
             }
             Some(_) if entry.node.is_null() => {}
             Some(existing) => tree::set(&mut merged, &entry.key, merge(existing, &entry.node)?),

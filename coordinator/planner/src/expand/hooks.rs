@@ -3,9 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use baton_model::{
-    action::ActionSpec, diagnostic::code, expression::Expression, group::DEPENDENCIES, parse::ROOTS, yaml::YamlNode,
-};
+use baton_model::{action::ActionSpec, expression::Expression, group::DEPENDENCIES, parse::ROOTS, yaml::YamlNode};
 use serde_json::json;
 
 use super::{
@@ -38,7 +36,7 @@ fn parse_point(name: &YamlNode) -> ExpandResult<HookPoint> {
     let text = tree::text_of(name, "the name of a hook")?;
     HOOK_POINTS.iter().find(|(known, _)| *known == text).map(|(_, point)| *point).ok_or_else(|| {
         let known = HOOK_POINTS.map(|(known, _)| known);
-        unknown_name(name.at, code::UNKNOWN_KEY, format!("unknown hook {text:?}"), text, known)
+        unknown_name(name.at, btn::UNKNOWN_KEY, format!("unknown hook {text:?}"), text, known)
     })
 }
 
@@ -174,7 +172,7 @@ fn parse_only(only: &YamlNode) -> ExpandResult<String> {
         Some(kind @ ("planned" | "forced")) => Ok(kind.to_owned()),
         _ => Err(error(
             only.at,
-            code::WRONG_VALUE,
+            btn::WRONG_VALUE,
             format!("invalid value {} for \"only\"", only.to_json()),
             "use planned or forced",
         )),
@@ -186,7 +184,7 @@ fn check_marker(marker: &YamlNode, is_precheck: bool) -> ExpandResult<HookPoint>
     let point = parse_point(marker.get("hook").unwrap_or(marker))?;
     if (point == HookPoint::Precheck) != is_precheck {
         let remedy = "put the precheck hook under \"prechecks\", and the other hooks under \"steps\"";
-        return Err(error(marker.at, code::CONTRADICTION, "this hook marker is in the wrong list", remedy));
+        return Err(error(marker.at, btn::CONTRADICTION, "this hook marker is in the wrong list", remedy));
     }
     Ok(point)
 }
@@ -201,7 +199,7 @@ fn isolate(step: &YamlNode, registered: &NamedValues, prefix: &str) -> ExpandRes
     };
     if let Some(entry) = step.entries().iter().find(|entry| is_forbidden(&entry.key)) {
         let message = format!("a hook cannot use {:?}", entry.key);
-        return Err(error(entry.at, code::CONTRADICTION, message, "put this step into a runbook of your own"));
+        return Err(error(entry.at, btn::CONTRADICTION, message, "put this step into a runbook of your own"));
     }
     let mut names = registered.clone();
     let mut renamed_result = None;
@@ -219,7 +217,7 @@ fn isolate(step: &YamlNode, registered: &NamedValues, prefix: &str) -> ExpandRes
         |name: &str| name != "input" && (ROOTS.contains(&name) || name == DEPENDENCIES || names.contains(name));
     if let Some((name, at)) = references(step).into_iter().chain(bare.flatten()).find(|(name, _)| !is_visible(name)) {
         let remedy = "a hook can read group, old, new, host, vars, facts, item, and the results of earlier hook steps";
-        return Err(error(at, code::UNKNOWN_NAME, format!("{name:?} is not defined in a hook"), remedy));
+        return Err(error(at, btn::UNKNOWN_NAME, format!("{name:?} is not defined in a hook"), remedy));
     }
     let mut isolated = substitute_step(step, &names)?;
     if let Some(name) = renamed_result {

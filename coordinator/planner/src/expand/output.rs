@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    diagnostic::{ConfigDiagnostic, code, sort_and_limit},
+    diagnostic::{ConfigDiagnostic, sort_and_limit},
     yaml::{FILE_BYTES_MAX, SourcePosition, YamlContent, YamlNode},
 };
 use serde_json::Value;
@@ -75,7 +75,7 @@ impl ExpandedFiles {
         writer.write_block(root, 0, false);
         if writer.text.len() > FILE_BYTES_MAX {
             let message = format!("the expanded file is larger than {FILE_BYTES_MAX} bytes");
-            return Err(error(root.at, code::LIMIT, message, "repeat fewer blocks and named values"));
+            return Err(error(root.at, btn::LIMIT_EXCEEDED, message, "repeat fewer blocks and named values"));
         }
         self.files.push((path.to_owned(), writer.text));
         self.origins.push(writer.origins);

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use baton_model::{
-    diagnostic::{ConfigDiagnostic, code},
+    diagnostic::ConfigDiagnostic,
     expression::StringTemplate,
     lint::resolve_runbook_path,
     schema,
@@ -59,13 +59,13 @@ impl SourceDirectory {
         match self {
             Self::BuiltIn(product) => match product.files.iter().find(|(name, _)| *name == file) {
                 Some((_, text)) => sources.parse_built_in_file(&format!("{}/{file}", product.id), text),
-                None => Err(error(at, code::UNKNOWN_NAME, format!("product {} has no file {file:?}", product.id), "")),
+                None => Err(error(at, btn::UNKNOWN_NAME, format!("product {} has no file {file:?}", product.id), "")),
             },
             Self::Beside(referrer) => {
                 let path = resolve_runbook_path(referrer, file);
                 let text = (inputs.read_file)(&path).map_err(|reason| {
                     let remedy = "a path is relative to the file that contains it";
-                    error(at, code::UNKNOWN_NAME, format!("cannot read {path}: {reason}"), remedy)
+                    error(at, btn::UNKNOWN_NAME, format!("cannot read {path}: {reason}"), remedy)
                 })?;
                 sources.parse_user_file(&path, &text)
             }
@@ -102,14 +102,14 @@ pub fn load_products(
         let product = load_product(path, reference, sources, inputs)?;
         if products.iter().any(|other| other.name == product.name) {
             let message = format!("product {} is used twice", product.name);
-            return Err(error(reference.at, code::CONTRADICTION, message, "remove one of them"));
+            return Err(error(reference.at, btn::CONTRADICTION, message, "remove one of them"));
         }
         for required in tree::items_of(&product.manifest, "requires")? {
             let name = tree::text_of(required, "a product under \"requires\"")?;
             if products.iter().all(|earlier| earlier.name != name) {
                 let message = format!("{} requires the product {name}", product.id);
                 let remedy = format!("list {name} before it under \"use\"");
-                return Err(error(reference.at, code::CONTRADICTION, message, remedy));
+                return Err(error(reference.at, btn::CONTRADICTION, message, remedy));
             }
         }
         products.push(product);
@@ -137,7 +137,7 @@ fn load_product(
         let remedy = "move it to the group file; a product declares its variables under \"settings\"";
         return Err(error(
             entry.at,
-            code::UNKNOWN_KEY,
+            btn::UNKNOWN_KEY,
             format!("a product cannot have the key {:?}", entry.key),
             remedy,
         ));
@@ -157,19 +157,19 @@ fn find_built_in(written: &str, at: SourcePosition, built_in: &[BuiltInProduct])
     let name_of = |id: &str| id.split('@').next().unwrap_or_default().to_owned();
     Err(match built_in.iter().rfind(|product| name_of(product.id) == name_of(written)) {
         _ if written.contains(',') => {
-            error(at, code::WRONG_VALUE, "several products must be a list", format!("write use: [{written}]"))
+            error(at, btn::WRONG_VALUE, "several products must be a list", format!("write use: [{written}]"))
         }
         Some(latest) if written.contains('@') => {
             let remedy = format!("upgrade baton, or use {}", latest.id);
-            error(at, code::UNKNOWN_NAME, format!("this baton does not have {written}"), remedy)
+            error(at, btn::UNKNOWN_NAME, format!("this baton does not have {written}"), remedy)
         }
         Some(latest) => {
             let remedy = format!("write {}, so that a newer baton does not change the group", latest.id);
-            error(at, code::WRONG_VALUE, format!("product {written} needs a version"), remedy)
+            error(at, btn::WRONG_VALUE, format!("product {written} needs a version"), remedy)
         }
         None => {
             let message = format!("unknown product {written:?} (a directory starts with ./)");
-            unknown_name(at, code::UNKNOWN_NAME, message, written, built_in.iter().map(|product| product.id))
+            unknown_name(at, btn::UNKNOWN_NAME, message, written, built_in.iter().map(|product| product.id))
         }
     })
 }

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    diagnostic::code,
     expression::{ExpressionScope, escape},
     yaml::{SourcePosition, YamlContent, YamlEntry, YamlNode},
 };
@@ -97,7 +96,7 @@ fn collect_declarations(products: &[LoadedProduct]) -> ExpandResult<Vec<&YamlEnt
             check_declaration(setting, true)?;
             if !names.insert((&setting.key, setting.node.entry("on").is_some())) {
                 let message = format!("two products declare the setting {:?}", setting.key);
-                return Err(error(setting.at, code::CONTRADICTION, message, "use only one of them"));
+                return Err(error(setting.at, btn::CONTRADICTION, message, "use only one of them"));
             }
             declared.push(setting);
         }
@@ -113,7 +112,7 @@ fn check_declaration(setting: &YamlEntry, is_top_level: bool) -> ExpandResult<()
         if !TYPES.contains(&name) {
             return Err(unknown_name(
                 kind.at,
-                code::WRONG_VALUE,
+                btn::WRONG_VALUE,
                 format!("unknown type {name:?} of {subject}"),
                 name,
                 TYPES,
@@ -121,14 +120,14 @@ fn check_declaration(setting: &YamlEntry, is_top_level: bool) -> ExpandResult<()
         }
     }
     if let Some(required) = declaration.get("required").filter(|required| !required.to_json().is_boolean()) {
-        return Err(error(required.at, code::WRONG_VALUE, "\"required\" must be true or false", ""));
+        return Err(error(required.at, btn::WRONG_VALUE, "\"required\" must be true or false", ""));
     }
     declaration.get("on").map(|on| tree::text_of(on, "\"on\"")).transpose()?;
     if tree::items_of(declaration, "choices")?.is_empty() == (type_of(declaration) == "choice") {
         let remedy = "use type: choice together with a list of choices";
         return Err(error(
             setting.at,
-            code::CONTRADICTION,
+            btn::CONTRADICTION,
             format!("the type and choices of {subject} do not match"),
             remedy,
         ));
@@ -188,7 +187,7 @@ impl SettingResolver {
             .filter(|entry| !known().any(|name| name == entry.key) && !is_read_by_site(&entry.key))
         {
             let message = format!("unknown setting {path}.{}", entry.key);
-            self.errors.extend(unknown_name(entry.at, code::UNKNOWN_KEY, message, &entry.key, known()));
+            self.errors.extend(unknown_name(entry.at, btn::UNKNOWN_KEY, message, &entry.key, known()));
         }
         let mut resolved = given.clone();
         for setting in settings {
@@ -241,7 +240,7 @@ impl SettingResolver {
                 if is_required(declaration) {
                     let description = declaration.get("description").and_then(YamlNode::text);
                     let remedy = description.map(|text| format!("it is {text}")).unwrap_or_default();
-                    self.errors.extend(error(at, code::MISSING_KEY, format!("the setting {path} is required"), remedy));
+                    self.errors.extend(error(at, btn::MISSING_KEY, format!("the setting {path} is required"), remedy));
                 }
                 tree::from_json(at, &Value::Null)
             }
@@ -253,7 +252,7 @@ impl SettingResolver {
             let is_text = type_of(declaration) == "string";
             let remedy = value.scalar().filter(|_| is_text).map(|scalar| format!("quote it: {:?}", scalar.raw));
             let message = format!("the setting {path} must be {expected}, not {}", value.to_json());
-            self.errors.extend(error(value.at, code::WRONG_VALUE, message, remedy.unwrap_or_default()));
+            self.errors.extend(error(value.at, btn::WRONG_VALUE, message, remedy.unwrap_or_default()));
             return value;
         }
         if let Some(item) = declaration.get("map_of") {

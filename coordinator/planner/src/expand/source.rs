@@ -4,7 +4,7 @@
 //! upper bits of the node's line number.
 
 use baton_model::{
-    diagnostic::{ConfigDiagnostic, closest_name, code, sort_and_limit},
+    diagnostic::{ConfigDiagnostic, closest_name, sort_and_limit},
     parse::format_names,
     yaml::{self, SourcePosition, YamlContent, YamlNode},
 };
@@ -84,7 +84,12 @@ impl SourceFiles {
     fn parse(&mut self, name: SourceFileName, text: &str) -> ExpandResult<YamlNode> {
         if self.files.len() >= FILES_MAX {
             let message = format!("the group refers to more than {FILES_MAX} files");
-            return Err(error(SourcePosition { line: 1, column: 1 }, code::LIMIT, message, "use fewer runbooks"));
+            return Err(error(
+                SourcePosition { line: 1, column: 1 },
+                btn::LIMIT_EXCEEDED,
+                message,
+                "use fewer runbooks",
+            ));
         }
         let offset = (self.files.len() as u32) << LINE_BITS;
         let parsed = yaml::parse(&name.path, text);

@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, rc::Rc};
 
 use baton_model::{
     action::SPECS,
-    diagnostic::code,
     expression::ExpressionScope,
     yaml::{YamlEntry, YamlNode},
 };
@@ -60,11 +59,11 @@ impl FileScope {
             tree::check_keys(&block.node, &["params", "optional", "steps"], &format!("block {:?}", block.key))?;
             if self.find_block(&block.key).is_some() {
                 let message = format!("block {:?} is already defined", block.key);
-                return Err(error(block.at, code::CONTRADICTION, message, "choose another name"));
+                return Err(error(block.at, btn::CONTRADICTION, message, "choose another name"));
             }
             if tree::items_of(&block.node, "steps")?.is_empty() {
                 let message = format!("block {:?} has no steps", block.key);
-                return Err(error(block.at, code::MISSING_KEY, message, "add \"steps:\" with one list item per step"));
+                return Err(error(block.at, btn::MISSING_KEY, message, "add \"steps:\" with one list item per step"));
             }
             scope.blocks.insert(block.key.clone(), block.node.clone());
         }
@@ -114,7 +113,7 @@ impl StepExpander {
                     own.get("register").filter(|name| name.text().is_some_and(|name| scope.names.contains(name)))
                 {
                     let message = format!("cannot register a result as {}: \"let\" defines that name", name.to_json());
-                    return Err(error(name.at, code::CONTRADICTION, message, "choose another name"));
+                    return Err(error(name.at, btn::CONTRADICTION, message, "choose another name"));
                 }
                 let complete = scope.defaults.apply(&own)?;
                 self.budget.charge(&complete, step.at)?;
@@ -138,7 +137,7 @@ impl StepExpander {
             let steps = self.expand_list(std::slice::from_ref(item), scope, names)?;
             if steps.len() != 1 || steps[0].entry("hook").is_some() {
                 let message = "under \"together\", a block must have exactly one step, and a hook is not allowed";
-                return Err(error(item.at, code::CONTRADICTION, message, "move it out of \"together\""));
+                return Err(error(item.at, btn::CONTRADICTION, message, "move it out of \"together\""));
             }
             parallel.extend(steps);
         }
@@ -149,16 +148,16 @@ impl StepExpander {
         let name = tree::text_of(include, "the name of a block")?;
         let Some((block, home)) = scope.find_block(name) else {
             let message = format!("unknown block {name:?}");
-            return Err(unknown_name(include.at, code::UNKNOWN_NAME, message, name, scope.block_names()));
+            return Err(unknown_name(include.at, btn::UNKNOWN_NAME, message, name, scope.block_names()));
         };
         let chain = || format!("{} -> {name}", self.open_blocks.join(" -> "));
         if self.open_blocks.iter().any(|open| open == name) {
             let message = format!("block {name:?} includes itself: {}", chain());
-            return Err(error(include.at, code::CONTRADICTION, message, "remove one of these includes"));
+            return Err(error(include.at, btn::CONTRADICTION, message, "remove one of these includes"));
         }
         if self.open_blocks.len() >= BLOCK_DEPTH_MAX {
             let message = format!("blocks are nested more than {BLOCK_DEPTH_MAX} deep: {}", chain());
-            return Err(error(include.at, code::LIMIT, message, "write the inner steps out"));
+            return Err(error(include.at, btn::LIMIT_EXCEEDED, message, "write the inner steps out"));
         }
         let names = bind_arguments(name, block, step, &home.names)?;
         self.open_blocks.push(name.to_owned());
@@ -181,7 +180,7 @@ fn bind_arguments(name: &str, block: &YamlNode, step: &YamlNode, outer: &NamedVa
     for (param, key) in required.iter().zip(&known) {
         let value = arguments.get(key).ok_or_else(|| {
             let message = format!("block {name:?} needs the parameter {key:?}");
-            error(step.at, code::MISSING_KEY, message, format!("add with: {{ {key}: VALUE }}"))
+            error(step.at, btn::MISSING_KEY, message, format!("add with: {{ {key}: VALUE }}"))
         })?;
         names.define(key, param.at, value.clone())?;
     }

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    diagnostic::code,
     expression::{EXPRESSION_BYTES_MAX, Expression, ExpressionScope, StringTemplate, TemplatePart, render},
     parse::ROOTS,
     yaml::{SourcePosition, YamlContent, YamlEntry, YamlNode},
@@ -51,12 +50,7 @@ impl NamedValues {
             self.0.insert(name.to_owned(), value);
             return Ok(());
         };
-        Err(error(
-            at,
-            code::CONTRADICTION,
-            format!("cannot define the name {name:?}: {problem}"),
-            "choose another name",
-        ))
+        Err(error(at, btn::CONTRADICTION, format!("cannot define the name {name:?}: {problem}"), "choose another name"))
     }
 
     /// Defines the names of a `let` mapping. Each may use the names above it.
@@ -70,7 +64,7 @@ impl NamedValues {
                 let message = format!("{:?} uses {name:?} before it is defined", entry.key);
                 return Err(error(
                     at,
-                    code::CONTRADICTION,
+                    btn::CONTRADICTION,
                     message,
                     "a name under \"let\" can use only the names above it",
                 ));
@@ -161,7 +155,7 @@ impl NamedValues {
                 let message = format!("{:?} has no field {field:?}", token(length - 1));
                 unknown_name(
                     at,
-                    code::UNKNOWN_NAME,
+                    btn::UNKNOWN_NAME,
                     message,
                     field,
                     value.entries().iter().map(|entry| entry.key.as_str()),
@@ -191,14 +185,14 @@ impl NamedValues {
             if let Some(hidden) = names.find(|name| loop_variables.contains(name)) {
                 let message =
                     format!("the loop variable {hidden:?} would change the meaning of the named value {name:?}");
-                return Err(error(at, code::CONTRADICTION, message, "rename the loop variable"));
+                return Err(error(at, btn::CONTRADICTION, message, "rename the loop variable"));
             }
             let (last_start, last) = tokens[index + length - 1];
             replaced.push_str(&source[copied..tokens[index].0]);
             replaced.push_str(&parenthesize(&to_expression(value, at)?, before, token(index + length)));
             if replaced.len() > EXPRESSION_BYTES_MAX {
                 let message = format!("the expanded expression is longer than {EXPRESSION_BYTES_MAX} bytes");
-                return Err(error(at, code::LIMIT, message, "split it up with a step's \"register\""));
+                return Err(error(at, btn::LIMIT_EXCEEDED, message, "split it up with a step's \"register\""));
             }
             (copied, index) = (last_start + last.len(), index + length);
         }
@@ -253,8 +247,7 @@ pub fn references(node: &YamlNode) -> Vec<(String, SourcePosition)> {
 /// Returns the expression of a condition, which may be written with or without `${…}`.
 pub fn condition_source(node: &YamlNode) -> ExpandResult<String> {
     let scalar = node.scalar().filter(|_| !node.is_null());
-    let text =
-        scalar.ok_or_else(|| error(node.at, code::WRONG_VALUE, "\"when\" must be an expression", ""))?.raw.trim();
+    let text = scalar.ok_or_else(|| error(node.at, btn::WRONG_VALUE, "\"when\" must be an expression", ""))?.raw.trim();
     let template = StringTemplate::parse(text).ok();
     Ok(template.as_ref().and_then(StringTemplate::single_expression).map_or(text, Expression::source).to_owned())
 }
@@ -274,7 +267,7 @@ fn to_expression(node: &YamlNode, used_at: SourcePosition) -> ExpandResult<Strin
         YamlContent::Scalar(scalar) => {
             let Value::String(text) = &scalar.value else { return Ok(scalar.value.to_string()) };
             let template = StringTemplate::parse(text)
-                .map_err(|syntax| error(node.at, code::EXPRESSION, syntax.to_string(), ""))?;
+                .map_err(|syntax| error(node.at, btn::INVALID_EXPRESSION, syntax.to_string(), ""))?;
             if let Some(expression) = template.single_expression() {
                 return Ok(expression.source().to_owned());
             }
@@ -283,7 +276,7 @@ fn to_expression(node: &YamlNode, used_at: SourcePosition) -> ExpandResult<Strin
                 TemplatePart::Expression(expression) => Ok(format!("string({expression})")),
                 TemplatePart::Secret(name) => {
                     let message = format!("this expression uses a named value that contains the secret {name:?}");
-                    Err(error(used_at, code::SECRET, message, "use the name on its own, as in \"${name}\""))
+                    Err(error(used_at, btn::MISPLACED_SECRET, message, "use the name on its own, as in \"${name}\""))
                 }
             });
             if template.parts.is_empty() { Ok(quote("")) } else { join(parts.collect(), " + ") }
@@ -298,7 +291,9 @@ fn quote(text: &str) -> String {
 /// Evaluates the templates in a tree now. The result is plain data, in which `${` is not escaped.
 pub fn evaluate(node: &YamlNode, scope: &ExpressionScope) -> ExpandResult<Value> {
     let rendered = render(&node.to_json(), scope, &BTreeSet::new());
-    rendered.map(|rendered| rendered.value).map_err(|failure| error(node.at, code::EXPRESSION, failure.to_string(), ""))
+    rendered
+        .map(|rendered| rendered.value)
+        .map_err(|failure| error(node.at, btn::INVALID_EXPRESSION, failure.to_string(), ""))
 }
 
 /// Evaluates the templates under the given keys now, if they read only `vars`. The expanded file format allows no

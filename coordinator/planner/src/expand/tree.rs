@@ -1,8 +1,7 @@
 //! Builds, inspects and measures YAML nodes.
 
-use baton_model::{
-    diagnostic::code,
-    yaml::{DEPTH_MAX, FILE_BYTES_MAX, NODES_MAX, SourcePosition, YamlContent, YamlEntry, YamlNode, YamlScalar},
+use baton_model::yaml::{
+    DEPTH_MAX, FILE_BYTES_MAX, NODES_MAX, SourcePosition, YamlContent, YamlEntry, YamlNode, YamlScalar,
 };
 use serde_json::Value;
 
@@ -78,7 +77,7 @@ pub fn map_values(
 pub fn entries_of<'a>(parent: &'a YamlNode, key: &str) -> ExpandResult<&'a [YamlEntry]> {
     match parent.get(key) {
         Some(node) if !is_map(node) && !node.is_null() => {
-            Err(error(node.at, code::WRONG_VALUE, format!("{key:?} must be a mapping (key: value)"), ""))
+            Err(error(node.at, btn::WRONG_VALUE, format!("{key:?} must be a mapping (key: value)"), ""))
         }
         node => Ok(node.map_or(&[], YamlNode::entries)),
     }
@@ -88,25 +87,25 @@ pub fn entries_of<'a>(parent: &'a YamlNode, key: &str) -> ExpandResult<&'a [Yaml
 pub fn items_of<'a>(parent: &'a YamlNode, key: &str) -> ExpandResult<&'a [YamlNode]> {
     match parent.get(key) {
         Some(node) if !matches!(node.content, YamlContent::List(_)) && !node.is_null() => {
-            Err(error(node.at, code::WRONG_VALUE, format!("{key:?} must be a list"), "start each item with \"- \""))
+            Err(error(node.at, btn::WRONG_VALUE, format!("{key:?} must be a list"), "start each item with \"- \""))
         }
         node => Ok(node.map_or(&[], YamlNode::items)),
     }
 }
 
 pub fn text_of<'a>(node: &'a YamlNode, subject: &str) -> ExpandResult<&'a str> {
-    node.text().ok_or_else(|| error(node.at, code::WRONG_VALUE, format!("{subject} must be a string"), ""))
+    node.text().ok_or_else(|| error(node.at, btn::WRONG_VALUE, format!("{subject} must be a string"), ""))
 }
 
 /// Fails unless the node is a mapping with no other keys than `known`.
 pub fn check_keys(node: &YamlNode, known: &[&str], subject: &str) -> ExpandResult<()> {
     if !is_map(node) {
-        return Err(error(node.at, code::WRONG_VALUE, format!("{subject} must be a mapping (key: value)"), ""));
+        return Err(error(node.at, btn::WRONG_VALUE, format!("{subject} must be a mapping (key: value)"), ""));
     }
     match node.entries().iter().find(|entry| !known.contains(&entry.key.as_str())) {
         Some(entry) => {
             let message = format!("unknown key {:?} in {subject}", entry.key);
-            Err(unknown_name(entry.at, code::UNKNOWN_KEY, message, &entry.key, known.iter().copied()))
+            Err(unknown_name(entry.at, btn::UNKNOWN_KEY, message, &entry.key, known.iter().copied()))
         }
         None => Ok(()),
     }
@@ -142,7 +141,12 @@ impl ExpansionSizeBudget {
         } else {
             return Ok(());
         };
-        Err(error(at, code::LIMIT, format!("the expanded file {exceeded}"), "repeat fewer blocks and named values"))
+        Err(error(
+            at,
+            btn::LIMIT_EXCEEDED,
+            format!("the expanded file {exceeded}"),
+            "repeat fewer blocks and named values",
+        ))
     }
 
     /// Adds the tree's size, and returns its depth.

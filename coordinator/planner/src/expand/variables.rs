@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    diagnostic::{ConfigDiagnostic, closest_name, code},
+    diagnostic::{ConfigDiagnostic, closest_name},
     lint::{normalize_path, resolve_runbook_path},
     yaml::{self, YamlNode},
 };
@@ -84,7 +84,7 @@ fn unused_variables_of(path: &str, texts: &BTreeMap<String, &str>) -> Vec<Config
         file: path.to_owned(),
         line: variable.at.line,
         column: variable.at.column,
-        code: code::NO_EFFECT,
+        code: btn::NO_EFFECT,
         message: format!("nothing reads vars.{}", variable.key),
         remedy: match closest_name(&variable.key, reads.group.iter().map(String::as_str)) {
             Some(name) => format!("did you mean {name:?}?"),

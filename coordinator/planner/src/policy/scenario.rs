@@ -54,7 +54,7 @@ pub(super) fn list_scenarios<'a>(
              primary, target and inputs.",
             group.name
         );
-        return Err(Fault::new("BTN-0829", message, "Split it into runbooks with fewer inputs."));
+        return Err(Fault::new(btn::TOO_MANY_VARIANTS, message, "Split it into runbooks with fewer inputs."));
     }
     for (input_name, values) in inputs {
         let mut combined = Vec::new();

@@ -1,7 +1,7 @@
 //! The source file that validation findings refer to.
 
 use baton_model::{
-    diagnostic::{ConfigDiagnostic, code},
+    diagnostic::ConfigDiagnostic,
     yaml::{self, SourcePosition, YamlNode},
 };
 
@@ -21,7 +21,7 @@ impl ConfigSourceFile<'_> {
             file: self.path.to_owned(),
             line: at.line,
             column: at.column,
-            code: code::UNPLANNABLE,
+            code: btn::UNPLANNABLE,
             message,
             remedy: remedy.to_owned(),
         }

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    diagnostic::code::UNPLANNABLE,
     expression::{Expression, ExpressionScope},
     group::DEPENDENCIES,
     ids::{Epoch, MemberName},
@@ -21,7 +20,7 @@ use crate::{
     GroupPlanningState, PlanRequest,
     bind::{self, RunbookStepResolver, StepResolutionError},
     scope,
-    window_overlap::{DISJOINT_WINDOWS_CODE, check_window_overlap},
+    window_overlap::check_window_overlap,
 };
 
 /// An arbitrary time used for validation. Maintenance windows recur weekly, so any timestamp works.
@@ -65,7 +64,7 @@ impl ValidationScenarioError {
         match error {
             StepResolutionError::Step { line, message, subject, remedy, .. } => {
                 let remedy = remedy.unwrap_or_else(|| remedy_for(&subject)).to_owned();
-                Self { line: Some(line), subject, message, remedy, is_certain, code: UNPLANNABLE }
+                Self { line: Some(line), subject, message, remedy, is_certain, code: btn::UNPLANNABLE }
             }
             StepResolutionError::Runbook(fault) => {
                 let message = fault.message.trim_end_matches('.').to_owned();
@@ -75,7 +74,7 @@ impl ValidationScenarioError {
                     message,
                     remedy: fault.remedy,
                     is_certain,
-                    code: UNPLANNABLE,
+                    code: btn::UNPLANNABLE,
                 }
             }
         }
@@ -87,7 +86,7 @@ impl ValidationScenarioError {
         let first = block.steps().iter().find(|step| step.window.is_some());
         let message = fault.message.trim_end_matches('.').to_owned();
         let (line, subject) = (first.map(|step| step.line), "window".to_owned());
-        Some(Self { line, subject, message, remedy: fault.remedy, is_certain: false, code: DISJOINT_WINDOWS_CODE })
+        Some(Self { line, subject, message, remedy: fault.remedy, is_certain: false, code: btn::DISJOINT_WINDOWS })
     }
 }
 
@@ -257,7 +256,7 @@ impl<'a> ValidationScenario<'a> {
                     message: error.to_string(),
                     remedy: remedy_for(expect).to_owned(),
                     is_certain: guard.is_none() && !expression.reads(guessed),
-                    code: UNPLANNABLE,
+                    code: btn::UNPLANNABLE,
                 }),
             }
         }

@@ -69,7 +69,7 @@ impl AgentBootHistory {
 /// The error for two agents that use the same host name.
 pub(super) fn duplicate_agent_error(host: &HostName) -> Fault {
     Fault::new(
-        "BTN-0155",
+        btn::DUPLICATE_AGENT,
         format!("two agents are connected as {host} and keep taking over each other's session: neither gets a lease."),
         "One of the two machines is probably a clone. Stop the agent on the clone, and give it its own name \
          and certificate.",

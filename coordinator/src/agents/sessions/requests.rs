@@ -30,7 +30,7 @@ impl AgentSessionRegistry {
     ) -> Result<DryRunObservation, Fault> {
         let (action, params, timeout_ms) = (action.to_owned(), params.to_string().into(), timeout.as_millis() as u64);
         let timeout_error = Fault::new(
-            "BTN-0141",
+            btn::HOST_TIMED_OUT,
             format!("host {host} did not respond to the dry run of {action} within {timeout:?}."),
             "Try again. If the problem persists, check the agent on the host.",
         );
@@ -55,7 +55,7 @@ impl AgentSessionRegistry {
     ) -> Result<Value, Fault> {
         let (action, params, timeout_ms) = (action.to_owned(), params.to_string().into(), timeout.as_millis() as u64);
         let timeout_error = Fault::new(
-            "BTN-0141",
+            btn::HOST_TIMED_OUT,
             format!("host {host} did not respond to the periodic query {action} within {timeout:?}."),
             "Check the agent on the host; it may be running an older version.",
         );
@@ -149,7 +149,7 @@ impl AgentSessionRegistry {
 
 fn not_connected_error(host: &HostName) -> Fault {
     Fault::new(
-        "BTN-0140",
+        btn::HOST_UNREACHABLE,
         format!("{host} is not connected to the leader."),
         "Check that its agent is running with \"baton hosts\".",
     )

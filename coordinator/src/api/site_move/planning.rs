@@ -7,7 +7,6 @@ use baton_encoding::join_truncated;
 use baton_engine::{apply::start_blocker, state::site_move::SITE_MOVE_GROUPS_MAX};
 use baton_model::{
     author::ChangeActor,
-    error_code,
     ids::{GroupName, MemberName, SiteName},
     outcome::Fault,
     plan::{ExecutionPlan, PlanStep, RunbookKind, StepCondition, UnreachableHostPolicy},
@@ -46,7 +45,7 @@ pub struct SitePlan {
 }
 
 fn cannot_move(message: String, remedy: impl Into<String>) -> Fault {
-    Fault::new("BTN-0273", message, remedy.into())
+    Fault::new(btn::GROUP_CANNOT_MOVE, message, remedy.into())
 }
 
 impl OperatorApi {
@@ -126,11 +125,7 @@ impl OperatorApi {
         if plans.len() > 1 {
             let members = join_truncated(plans.iter().flat_map(|plan| &plan.new), LISTED_NAMES_MAX);
             let message = format!("several members at site {} can become primary: {members}.", site.to);
-            return Err(Fault::new(
-                error_code::AMBIGUOUS_TARGET,
-                message,
-                format!("Choose one with --member {name}=MEMBER."),
-            ));
+            return Err(Fault::new(btn::AMBIGUOUS_TARGET, message, format!("Choose one with --member {name}=MEMBER.")));
         }
         let choose_runbook = format!("Choose another runbook with --runbook {name}=RUNBOOK.");
         let plan = plans.pop().ok_or_else(|| match first_fault {
@@ -188,16 +183,12 @@ impl OperatorApi {
             let window = step.window.as_ref().filter(|_| !plan.overrides.contains_key("window"));
             if let Some(window) = window.filter(|window| !window.is_open(now)) {
                 let remedy = "Wait for the window, or pass --override window=REASON.";
-                return Err(Fault::new(error_code::WINDOW_CLOSED, message(window.describe_wait(now)), remedy));
+                return Err(Fault::new(btn::WINDOW_CLOSED, message(window.describe_wait(now)), remedy));
             }
             let mut required = step.tasks().iter().filter(|_| step.unreachable == UnreachableHostPolicy::Fail);
             if let Some(task) = required.find(|task| self.sessions.session_of(&task.host).is_none()) {
                 let message = message(format!("{}, which is not connected", task.host));
-                return Err(Fault::new(
-                    error_code::HOST_UNREACHABLE,
-                    message,
-                    "Start its agent, or fail over instead.",
-                ));
+                return Err(Fault::new(btn::HOST_UNREACHABLE, message, "Start its agent, or fail over instead."));
             }
         }
         Ok(())
@@ -213,19 +204,19 @@ fn check_size(size: usize, limit: usize, unit: &str) -> Result<(), Fault> {
         return Ok(());
     }
     let message = format!("the site move has {size} {unit}, but the limit is {limit}.");
-    Err(Fault::new(error_code::INVALID_SITE_REQUEST, message, "Move the site in several parts, with --only."))
+    Err(Fault::new(btn::INVALID_SITE_REQUEST, message, "Move the site in several parts, with --only."))
 }
 
 fn blocked_by(dependency: &GroupName) -> Fault {
-    Fault::new(error_code::DEPENDENCY_CANNOT_MOVE, format!("it depends on {dependency}, which cannot move."), "")
+    Fault::new(btn::DEPENDENCY_CANNOT_MOVE, format!("it depends on {dependency}, which cannot move."), "")
 }
 
 impl SitePlan {
     /// Records that a group cannot move. The remedy was written for a single run, whose options differ.
     fn block(&mut self, name: GroupName, fault: Fault) {
         let remedy = match fault.code.as_str() {
-            error_code::NO_SUCH_RUNBOOK => format!("Choose another runbook with --runbook {name}=RUNBOOK."),
-            error_code::INVALID_INPUTS => format!("Pass inputs as -i {name}:NAME=VALUE."),
+            btn::NO_SUCH_RUNBOOK => format!("Choose another runbook with --runbook {name}=RUNBOOK."),
+            btn::INVALID_INPUTS => format!("Pass inputs as -i {name}:NAME=VALUE."),
             _ => fault.remedy.replace("--override ", &format!("--override {name}:")).replace(
                 "Choose another member with --to",
                 &format!("Rejoin the member if it is detached, or choose another with --member {name}=MEMBER"),

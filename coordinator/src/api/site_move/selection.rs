@@ -9,7 +9,6 @@ use baton_encoding::join_truncated;
 use baton_engine::command::GroupDefinition;
 use baton_model::{
     access::WildcardNamePattern,
-    error_code,
     group::Group,
     ids::{GroupName, MemberName, SiteName},
     outcome::Fault,
@@ -43,7 +42,7 @@ pub struct SiteSelection {
 }
 
 fn invalid(message: String, remedy: &str) -> Fault {
-    Fault::new(error_code::INVALID_SITE_REQUEST, message, remedy)
+    Fault::new(btn::INVALID_SITE_REQUEST, message, remedy)
 }
 
 /// Selects from `groups`, which are those that the caller may see.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    diagnostic::{closest_name, code},
+    diagnostic::closest_name,
     group::GroupConfigIssue,
     ids::{MemberName, SiteName},
     lint,
@@ -55,7 +55,7 @@ impl<'a> UnknownSiteFinder<'a> {
             ],
         };
         let issue = GroupConfigIssue {
-            code: code::UNKNOWN_NAME,
+            code: btn::UNKNOWN_NAME,
             key_path: key_path.map(str::to_owned).into(),
             message: format!("member {member} is at unknown site {:?}, which no other group uses.", site.as_str()),
             remedy: format!(
@@ -66,7 +66,7 @@ impl<'a> UnknownSiteFinder<'a> {
         let original = extract_original(&source.text);
         let found = lint::to_diagnostic(&source.path, original.as_ref().unwrap_or(&source.text), issue);
         Some(Fault::new(
-            "BTN-0273",
+            btn::GROUP_CANNOT_MOVE,
             format!("{}:{}:{}: {}", found.file, found.line, found.column, found.message),
             found.remedy,
         ))

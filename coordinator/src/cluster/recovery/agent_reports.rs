@@ -72,7 +72,7 @@ impl AgentConnectionReports {
     pub fn check(&self, unheard: u32) -> Result<(), Fault> {
         if let Some((host, name)) = self.other_coordinator() {
             return Err(Fault::new(
-                "BTN-0296",
+                btn::AGENT_HAS_COORDINATOR,
                 format!(
                     "cannot recover the cluster: the agent of {host} is connected to coordinator {name}, which may belong \
                  to a working cluster."
@@ -86,7 +86,7 @@ impl AgentConnectionReports {
         let unreporting = self.unreporting_hosts();
         if unreporting.len() > usize::try_from(unheard).unwrap_or(usize::MAX) {
             return Err(Fault::new(
-                "BTN-0297",
+                btn::AGENTS_UNCHECKED,
                 format!(
                     "cannot rule out that these hosts reach another coordinator, because their agents are disconnected or too old: {}.",
                     unreporting.join(", ")

@@ -75,7 +75,11 @@ impl DisasterRecoveryHandle {
         target: RecoveredClusterCounters,
     ) -> Result<(), Fault> {
         let Some(data) = &self.data else {
-            return Err(Fault::new("BTN-0167", "cannot force quorum: this coordinator has no data directory.", ""));
+            return Err(Fault::new(
+                btn::RECOVERED_LOG_UNWRITABLE,
+                "cannot force quorum: this coordinator has no data directory.",
+                "",
+            ));
         };
         let names = gone.iter().map(|node| node.name.clone()).collect();
         let request = ForceQuorumRequest {
@@ -163,7 +167,11 @@ async fn execute_request(
                 request.author.when.utc(),
                 returned.join(", ")
             );
-            return Err(Fault::new("BTN-0295", message, "To exclude the other coordinators anyway, stop them first."));
+            return Err(Fault::new(
+                btn::CLUSTER_RECOVERY_REFUSED,
+                message,
+                "To exclude the other coordinators anyway, stop them first.",
+            ));
         }
         let old = replica.state.generation;
         let origin = format!(
@@ -193,7 +201,7 @@ pub fn lost_entries(data: &Path, after: u64) -> Result<Vec<String>, Fault> {
     let unreadable = |reason: String| {
         let message = format!("cannot read the Raft log in {}: {}.", data.display(), reason.trim_end_matches('.'));
         Fault::new(
-            "BTN-0169",
+            btn::NO_RAFT_LOG,
             message,
             "Stop the coordinator. Then run this command as the coordinator's user, and pass the coordinator's \
          data directory.",

@@ -93,7 +93,7 @@ fn evaluate_statuses(own_name: &str, statuses: Vec<(String, PeerLogStatus)>) -> 
              run \"baton cluster replace {own_name} --reason …\". If only {name} is running, run \"baton \
              cluster force-quorum {name} --gone … --reason …\". To restore anyway, stop {name} first."
         );
-        return Err(Fault::new("BTN-0295", message, remedy));
+        return Err(Fault::new(btn::CLUSTER_RECOVERY_REFUSED, message, remedy));
     }
     Ok(statuses.into_iter().filter(|(_, status)| *status == PeerLogStatus::Unreachable).map(|(name, _)| name).collect())
 }

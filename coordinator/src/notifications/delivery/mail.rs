@@ -149,13 +149,13 @@ fn refusal_error(refused: &[RefusedRecipient]) -> Fault {
     let refused: Vec<String> =
         refused.iter().map(|refused| format!("{}: {}", refused.address, refused.response)).collect();
     let remedy = "Check the mailbox, or correct the channel's \"mail\".";
-    Fault::new("BTN-0251", format!("the mail server refused {}.", refused.join("; ")), remedy)
+    Fault::new(btn::MAIL_REJECTED, format!("the mail server refused {}.", refused.join("; ")), remedy)
 }
 
 fn send_error(reason: String) -> Fault {
     let remedy = "Check the channel's \"via\" (the SMTP server), \"sender\", \"user\" and \"password\" settings \
          against the mail server's requirements.";
-    Fault::new("BTN-0251", format!("cannot send the mail: {reason}."), remedy)
+    Fault::new(btn::MAIL_REJECTED, format!("cannot send the mail: {reason}."), remedy)
 }
 
 fn compose(channel: &NotificationChannel, notifications: &[AlertNotification]) -> Result<OutgoingMail, String> {

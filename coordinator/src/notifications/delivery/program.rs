@@ -20,14 +20,14 @@ pub async fn run(argv: &[String], allowed: &[String], notification: &Value) -> R
     let Some((program, arguments)) = argv.split_first().filter(|(program, _)| allowed.contains(program)) else {
         let program = argv.first().map_or("", String::as_str);
         return Err(Fault::new(
-            "BTN-0244",
+            btn::NOTIFIER_DENIED,
             format!("this coordinator is not allowed to run the notification program {program:?}."),
             "Add it to \"programs\" under [notices] in coordinator.toml on every coordinator, and restart them.",
         ));
     };
     let failure = |reason: String| {
         let remedy = "Test it on this host as the coordinator's user, with a notification on its standard input.";
-        Fault::new("BTN-0245", format!("notification program {program} failed: {reason}."), remedy)
+        Fault::new(btn::NOTIFIER_FAILED, format!("notification program {program} failed: {reason}."), remedy)
     };
     let mut child = Command::new(program)
         .args(arguments)

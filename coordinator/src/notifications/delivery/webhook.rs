@@ -105,13 +105,13 @@ impl WebhookTarget {
     fn connection_error(&self, reason: &str) -> Fault {
         let remedy = "Check for a firewall or proxy in between. Set \"proxy\" and \"ca_file\" under [notices] in \
              coordinator.toml if needed.";
-        Fault::new("BTN-0242", format!("cannot reach {}: {reason}.", self.address), remedy)
+        Fault::new(btn::RECEIVER_UNREACHABLE, format!("cannot reach {}: {reason}.", self.address), remedy)
     }
 
     fn proxy_error(&self, error: &ProxyError) -> Fault {
         let remedy = "Check the proxy's rules, and \"proxy\", \"proxy_login\" and \"no_proxy\" under [notices] in \
              coordinator.toml.";
-        Fault::new("BTN-0252", format!("cannot reach {}: {error}.", self.address), remedy)
+        Fault::new(btn::PROXY_FAILED, format!("cannot reach {}: {error}.", self.address), remedy)
     }
 }
 
@@ -133,7 +133,7 @@ impl WebhookClient {
     ) -> Result<(), DeliveryError> {
         let webhook = channel.webhook.as_ref().ok_or_else(|| {
             let message = "the notification channel has no webhook, mail address or program.";
-            Fault::new("BTN-0247", message, "Apply the notifications file again.")
+            Fault::new(btn::STORED_CHANNELS_INVALID, message, "Apply the notifications file again.")
         })?;
         let mut secrets = DeliverySecrets::new(&self.secrets);
         let url = secrets.resolve(webhook).await?;
@@ -146,7 +146,7 @@ impl WebhookClient {
         let WebhookRequest { id, path, headers: mut standard_headers, mut body } =
             build_request(channel, notifications, keys.first().map(Secret::expose)).map_err(|error| {
                 Fault::new(
-                    "BTN-0248",
+                    btn::INVALID_WEBHOOK_BODY,
                     format!("cannot render the webhook body of the notification channel: {error}."),
                     "Correct the channel's \"body\" and apply the notification file again.",
                 )
@@ -185,7 +185,11 @@ impl WebhookClient {
     ) -> Result<(), DeliveryError> {
         let target = WebhookTarget::parse(url.expose()).ok_or_else(|| {
             let message = "the webhook URL is invalid after substituting its secrets.";
-            Fault::new("BTN-0246", message, "Use a URL that starts with https:// or http:// and has a host.")
+            Fault::new(
+                btn::INVALID_WEBHOOK_URL,
+                message,
+                "Use a URL that starts with https:// or http:// and has a host.",
+            )
         })?;
         let proxy = self.proxy.as_ref().filter(|proxy| proxy.is_used_for(&target.address));
         let mut authorization = None;
@@ -217,7 +221,7 @@ impl WebhookClient {
         let message = format!("the webhook receiver {}{route} responded with {status}{quoted}.", target.address);
         let remedy = "Check the channel's URL, \"form\" (the payload format), \"headers\" and \"secret\" against the \
              receiver's requirements.";
-        Err(DeliveryError { fault: Fault::new("BTN-0243", message, remedy), retry_after })
+        Err(DeliveryError { fault: Fault::new(btn::WEBHOOK_REJECTED, message, remedy), retry_after })
     }
 
     async fn connect(
@@ -270,7 +274,7 @@ fn insert_header(headers: &mut HeaderMap, name: &str, value: &str) -> Result<(),
     let (Ok(parsed_name), Ok(mut value)) = (name.parse::<HeaderName>(), HeaderValue::from_bytes(value.as_bytes()))
     else {
         let message = format!("the header {name:?} contains a line break or another control character.");
-        return Err(Fault::new("BTN-0254", message, "Correct the secret that the header uses."));
+        return Err(Fault::new(btn::INVALID_WEBHOOK_HEADER, message, "Correct the secret that the header uses."));
     };
     value.set_sensitive(true);
     headers.insert(parsed_name, value);

@@ -53,6 +53,11 @@ use crate::{
     time::TimeSpan,
 };
 
+/// The parameters that all availability group actions have.
+pub trait AvailabilityGroupParams {
+    fn group_and_instances(&self) -> (&str, &Connection, &[Connection]);
+}
+
 /// Declares the parameters of an availability group action: the group, the target instance, and the instances queried
 /// to verify the result.
 macro_rules! of_group {
@@ -69,6 +74,12 @@ macro_rules! of_group {
             #[serde(default)]
             pub replicas: Vec<Connection>,
             $($fields)*
+        }
+
+        impl AvailabilityGroupParams for $name {
+            fn group_and_instances(&self) -> (&str, &Connection, &[Connection]) {
+                (&self.group, &self.connection, &self.replicas)
+            }
         }
     };
 }

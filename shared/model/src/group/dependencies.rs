@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{Group, GroupConfigIssue};
 use crate::{
-    diagnostic::{closest_name, code},
+    diagnostic::closest_name,
     ids::{GroupName, SiteName},
 };
 
@@ -36,7 +36,7 @@ impl<'a> DependencyGraph<'a> {
                 let path = format!("{path} -> {next}");
                 if *next == group.name {
                     let (message, remedy) = (format!("dependency cycle: {path}"), "remove one of these dependencies");
-                    return Some(issue(code::CONTRADICTION, &["depends_on"], message, remedy.to_owned()));
+                    return Some(issue(btn::CONTRADICTION, &["depends_on"], message, remedy.to_owned()));
                 }
                 paths.extend(self.0.get(next).map(|next| (*next, path)));
             }
@@ -52,7 +52,7 @@ impl<'a> DependencyGraph<'a> {
                 None => "apply that group first, or both files together".to_owned(),
             };
             let message = format!("{} depends on unknown group {:?}", group.name, name.as_str());
-            issue(code::UNKNOWN_NAME, &["depends_on"], message, remedy)
+            issue(btn::UNKNOWN_NAME, &["depends_on"], message, remedy)
         });
         unknown.chain(self.find_unknown_sites(group)).collect()
     }
@@ -79,7 +79,7 @@ impl<'a> DependencyGraph<'a> {
                 }
             };
             let message = format!("member {name} is at unknown site {:?}, which no other group uses", site.as_str());
-            Some(issue(code::UNKNOWN_NAME, &path, message, remedy.clone()))
+            Some(issue(btn::UNKNOWN_NAME, &path, message, remedy.clone()))
         });
         issues.collect()
     }

@@ -5,10 +5,7 @@
 use std::fmt;
 
 use super::{AutomaticFailoverSetting, FailoverPolicyMode, Group};
-use crate::{
-    diagnostic::code,
-    ids::{ComponentName, MemberName},
-};
+use crate::ids::{ComponentName, MemberName};
 
 /// A configuration problem in a group, such as a split-brain risk that the file does not explicitly accept.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +64,7 @@ impl Group {
             (format!("no component is exclusive on {}", unfenced.join(", ")), remedy)
         };
         Some(GroupConfigIssue {
-            code: code::UNFENCED,
+            code: btn::UNFENCED,
             key_path: vec!["automatic".to_owned(), "mode".to_owned()],
             message: format!(
                 "automatic failover is on, but nothing fences an old primary that is still running: {reason}"
@@ -89,7 +86,7 @@ impl Group {
 /// primary-only components automatically, so they would not use the action.
 fn unused_stop(name: &ComponentName) -> GroupConfigIssue {
     GroupConfigIssue {
-        code: code::UNUSED_STOP,
+        code: btn::UNUSED_STOP,
         key_path: vec!["components".to_owned(), name.to_string(), "stop".to_owned()],
         message: format!(
             "component {:?} defines \"stop\", but agents never use it because the component is not exclusive",

@@ -13,10 +13,6 @@ use crate::{
     ids::ComponentName,
 };
 
-/// The error code for a component whose stop cannot be verified, because a stopped server and a rejected login give the
-/// same exit code.
-const UNVERIFIABLE_STOP: &str = "BTN-0558";
-
 impl Group {
     /// Finds primary-only components that the agent could mistake for stopped while they are still serving. Only groups
     /// with a lease are checked.
@@ -68,7 +64,7 @@ fn check_stop(name: &ComponentName, component: &MonitoredComponent) -> Option<Gr
     let key = if codes.is_some() { "exit_codes" } else { "expect" };
     let key_path_parts = ["components", name.as_str(), "stop", &action, key];
     Some(GroupConfigIssue {
-        code: UNVERIFIABLE_STOP,
+        code: btn::UNVERIFIABLE_STOP,
         key_path: key_path_parts.map(str::to_owned).to_vec(),
         message: format!(
             "{name} could be mistaken for stopped while it is running: a client that is rejected, e.g. for \

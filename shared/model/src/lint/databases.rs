@@ -12,15 +12,6 @@ use crate::{
     yaml::{self, SourcePosition, YamlEntry, YamlNode},
 };
 
-/// The code of the warning that a query has side effects.
-const QUERY_HAS_SIDE_EFFECTS: &str = "BTN-0726";
-/// The code of the warning that a database connection may be unencrypted.
-const UNENCRYPTED_CONNECTION: &str = "BTN-0727";
-/// The code of the warning that a SQL Server named instance has no port.
-const NAMED_INSTANCE_WITHOUT_PORT: &str = "BTN-0618";
-/// The code of the warning that a connection or probe setting has no effect.
-const INEFFECTIVE_SETTING: &str = "BTN-0728";
-
 /// Checks groups and runbooks, skipping files that do not parse.
 pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
     let read = |(path, text): &(String, String)| {
@@ -132,7 +123,7 @@ impl DatabaseUsageLinter<'_> {
                 "use sql.exec with unless: { sql: … }, a query that returns true once the change is applied",
             ),
         };
-        self.warn(sql.at, QUERY_HAS_SIDE_EFFECTS, message, remedy);
+        self.warn(sql.at, btn::QUERY_HAS_SIDE_EFFECTS, message, remedy);
     }
 
     /// Warns about `wait` and `rows_max` in a SQL probe. These keys only have an effect in runbook steps.
@@ -141,7 +132,7 @@ impl DatabaseUsageLinter<'_> {
         {
             let Some(entry) = probe.entry(key) else { continue };
             let message = format!("{key:?} has no effect in a sql probe: {reason}");
-            self.warn(entry.at, INEFFECTIVE_SETTING, message, "remove it");
+            self.warn(entry.at, btn::INEFFECTIVE_SETTING, message, "remove it");
         }
     }
 
@@ -178,7 +169,7 @@ impl DatabaseUsageLinter<'_> {
                 );
                 self.warn(
                     ca_file.at,
-                    UNENCRYPTED_CONNECTION,
+                    btn::UNENCRYPTED_CONNECTION,
                     message,
                     "set tls: verify once the server's certificate is valid",
                 );
@@ -193,7 +184,7 @@ impl DatabaseUsageLinter<'_> {
                     }
                 };
                 let message = format!("{label} has a password and no tls: {read}");
-                self.warn(at, UNENCRYPTED_CONNECTION, message, certificate);
+                self.warn(at, btn::UNENCRYPTED_CONNECTION, message, certificate);
             }
             _ => {}
         }
@@ -207,7 +198,7 @@ impl DatabaseUsageLinter<'_> {
             );
             self.warn(
                 named.at,
-                NAMED_INSTANCE_WITHOUT_PORT,
+                btn::NAMED_INSTANCE_WITHOUT_PORT,
                 message,
                 "set \"instance_name\" to ask SQL Server Browser, or set \"port\" to a static port",
             );
@@ -222,7 +213,7 @@ impl DatabaseUsageLinter<'_> {
                 _ => continue,
             };
             let message = format!("{:?} has no effect in {label}: {reason}", entry.key);
-            self.warn(entry.at, INEFFECTIVE_SETTING, message, "remove it, or correct the conflicting setting");
+            self.warn(entry.at, btn::INEFFECTIVE_SETTING, message, "remove it, or correct the conflicting setting");
         }
     }
 }

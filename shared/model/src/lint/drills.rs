@@ -4,7 +4,7 @@
 
 use super::{ConfigFileKind, detect_file_kind, normalize_path, resolve_runbook_path, to_diagnostic};
 use crate::{
-    diagnostic::{ConfigDiagnostic, code},
+    diagnostic::ConfigDiagnostic,
     group::{DrillSchedule, Group, GroupConfigIssue, MaintenanceWindow},
     ids::RunbookName,
     parse,
@@ -55,7 +55,7 @@ fn check_windows(group: &Group, drills: &DrillSchedule, windows: &[Option<String
     let closed = closed.as_deref().unwrap_or_default();
     Some(GroupConfigIssue {
         key_path: ["drills", "window"].map(str::to_owned).to_vec(),
-        code: code::CONTRADICTION,
+        code: btn::CONTRADICTION,
         message: format!(
             "drills can never start: they begin when window {:?} opens, but {runbook} requires window \
              {closed:?}, which is closed {when}",
@@ -71,7 +71,7 @@ fn check_frequency(group: &Group, drills: &DrillSchedule) -> Option<GroupConfigI
     let required = group.objective.as_ref()?.drill_every.filter(|required| *required < drills.every)?;
     Some(GroupConfigIssue {
         key_path: ["drills", "every"].map(str::to_owned).to_vec(),
-        code: code::CONTRADICTION,
+        code: btn::CONTRADICTION,
         message: format!("the objective requires a drill every {required}, but drills run only every {}", drills.every),
         remedy: format!("set this to {required} or less, or raise drill_every in the objective"),
     })

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::position::in_step;
 use crate::{
-    diagnostic::{ConfigDiagnostic, code},
+    diagnostic::ConfigDiagnostic,
     expression::Expression,
     plan::{RunbookKind, StepFailurePolicy, UnreachableHostPolicy},
     runbook::{ActionDefinition, Runbook, StepDefinition, StepOperationDefinition, expressions_of},
@@ -32,14 +32,14 @@ pub(super) fn lint(path: &str, text: &str, runbook: &Runbook) -> Vec<ConfigDiagn
     // The parser has refused the actions that only a forced runbook may use.
     for (step, action) in runbook.all_actions().filter(|_| runbook.kind != RunbookKind::Forced) {
         if let Some((message, remedy)) = action.spec().describe_unforced_loss() {
-            linter.add(step, &action.name, "BTN-0152", message, remedy);
+            linter.add(step, &action.name, btn::NEEDS_FORCED_RUNBOOK, message, remedy);
         }
     }
     let first = runbook.steps.iter().flat_map(|block| block.steps()).next();
     if let (Some(first), "switchover" | "failover", None) = (first, runbook.name.as_str(), earlier.transferred) {
         let message = format!("runbook {} has no role.transfer step, so it cannot change the primary", runbook.name);
         let remedy = "add \"- role.transfer: {}\" between stopping the old primary and promoting the new one";
-        linter.add(first, "", code::NO_EFFECT, message, remedy.to_owned());
+        linter.add(first, "", btn::NO_EFFECT, message, remedy.to_owned());
     }
     linter.found
 }
@@ -100,7 +100,7 @@ impl RunbookLinter<'_> {
                 let remedy = format!(
                     "check for null first, as in {name} != null && {name}.…, or {name} != null ? {name}.… : ''"
                 );
-                self.add(step, expression.source(), code::MAY_BE_NULL, message, remedy);
+                self.add(step, expression.source(), btn::MAY_BE_NULL, message, remedy);
             }
         }
     }
@@ -129,7 +129,7 @@ impl RunbookLinter<'_> {
                     _ => None,
                 };
                 if let Some((message, remedy)) = warning {
-                    self.add(step, expression.source(), code::STALE_VALUE, message, remedy.to_owned());
+                    self.add(step, expression.source(), btn::STALE_VALUE, message, remedy.to_owned());
                 }
             }
         }
@@ -149,7 +149,7 @@ impl RunbookLinter<'_> {
         };
         if let Some(work) = without_time.filter(|_| step.timeout.is_some()) {
             let message = format!("\"timeout\" has no effect on {work}, which waits indefinitely");
-            self.add(step, "timeout", code::NO_EFFECT, message, "remove it".to_owned());
+            self.add(step, "timeout", btn::NO_EFFECT, message, "remove it".to_owned());
         }
         for action in actions(step) {
             for (key, message, remedy) in [
@@ -164,7 +164,7 @@ impl RunbookLinter<'_> {
                 };
                 if is_empty {
                     let message = format!("an empty {key:?} in {} {message}", action.name);
-                    self.add(step, key, code::NO_EFFECT, message, remedy.to_owned());
+                    self.add(step, key, btn::NO_EFFECT, message, remedy.to_owned());
                 }
             }
         }
@@ -181,7 +181,7 @@ impl RunbookLinter<'_> {
                     let message =
                         format!("{expression} is interpolated into a SQL statement, which allows SQL injection");
                     let remedy = "use $1 (@P1 for SQL Server) in the statement and pass the input in \"params\"";
-                    self.add(step, expression.source(), code::INPUT_IN_SQL, message, remedy.to_owned());
+                    self.add(step, expression.source(), btn::INPUT_IN_SQL, message, remedy.to_owned());
                 }
             }
         }

@@ -2,7 +2,7 @@
 
 use crate::{
     action::{ActionSpec, Capability, ReplicaOperation, SPECS},
-    diagnostic::{closest_name, code},
+    diagnostic::closest_name,
     expression::Expression,
     group::{
         AutomaticFailoverSetting, FailoverPolicy, FencingMode, Group, GroupConfigIssue, ManagedReplication,
@@ -45,15 +45,15 @@ pub(super) fn check_group(group: &Group) -> Vec<GroupConfigIssue> {
         let path = ["automatic", "unreachable_after"];
         if group.replication.is_none() {
             let message = "\"unreachable_after\" requires a \"replication\" section".to_owned();
-            issues.push(issue(code::CONTRADICTION, &path, message, "remove it"));
+            issues.push(issue(btn::CONTRADICTION, &path, message, "remove it"));
         } else if timeout < UNREACHABLE_AFTER_MIN {
             let message = format!("\"unreachable_after\" is too short: {timeout}");
-            issues.push(issue(code::WRONG_VALUE, &path, message, format!("use at least {UNREACHABLE_AFTER_MIN}")));
+            issues.push(issue(btn::WRONG_VALUE, &path, message, format!("use at least {UNREACHABLE_AFTER_MIN}")));
         } else if let Some(lease) = group.lease.filter(|lease| timeout > lease.lasts) {
             // The primary would stop itself while its host still counts as reachable, and nothing would replace it.
             let message = format!("\"unreachable_after\" is {timeout}, but the lease lasts only {}", lease.lasts);
             let remedy = format!("set automatic.unreachable_after to at most {}, or lengthen the lease", lease.lasts);
-            issues.push(issue(code::CONTRADICTION, &path, message, remedy));
+            issues.push(issue(btn::CONTRADICTION, &path, message, remedy));
         }
     }
     for (name, repair) in &policy.repairs {
@@ -61,14 +61,14 @@ pub(super) fn check_group(group: &Group) -> Vec<GroupConfigIssue> {
         if !group.runbooks.contains_key(runbook) {
             let message = format!("repair {name} needs the runbook {runbook}, which the group does not have");
             let remedy = suggest(runbook.as_str(), group.runbooks.keys().map(|name| name.as_str()));
-            issues.push(issue(code::UNKNOWN_NAME, &["automatic", "repairs", name.as_str()], message, remedy));
+            issues.push(issue(btn::UNKNOWN_NAME, &["automatic", "repairs", name.as_str()], message, remedy));
         }
         let at = ["automatic", "repairs", name.as_str(), "when"];
         issues.extend(check_condition(&repair.when, &at));
         let components = || group.components.keys().map(|name| name.as_str());
         for component in tested_components(&repair.when).filter(|name| !components().any(|known| known == *name)) {
             let message = format!("the group has no component {component:?}");
-            issues.push(issue(code::UNKNOWN_NAME, &at, message, suggest(component, components())));
+            issues.push(issue(btn::UNKNOWN_NAME, &at, message, suggest(component, components())));
         }
     }
     issues
@@ -85,7 +85,7 @@ fn tested_components(condition: &str) -> impl Iterator<Item = &str> {
 fn check_condition(text: &str, at: &[&str]) -> Vec<GroupConfigIssue> {
     let condition = match Expression::parse(text) {
         Ok(condition) => condition,
-        Err(error) => return vec![issue(code::WRONG_VALUE, at, error.to_string(), "write a CEL expression")],
+        Err(error) => return vec![issue(btn::WRONG_VALUE, at, error.to_string(), "write a CEL expression")],
     };
     let unknown = condition.paths().into_iter().filter_map(|path| {
         let variable = path.first()?;
@@ -95,7 +95,7 @@ fn check_condition(text: &str, at: &[&str]) -> Vec<GroupConfigIssue> {
                 suggest(path.get(1).filter(|field| !fields.contains(&field.as_str()))?, fields.iter().copied())
             }
         };
-        Some(issue(code::UNKNOWN_NAME, at, format!("a repair's condition cannot read {}", path.join(".")), remedy))
+        Some(issue(btn::UNKNOWN_NAME, at, format!("a repair's condition cannot read {}", path.join(".")), remedy))
     });
     unknown.collect()
 }
@@ -104,15 +104,15 @@ fn check_replication(group: &Group, section: &ManagedReplication) -> Vec<GroupCo
     let (mut issues, role, settings) = (Vec::new(), &section.on, &section.synchronous);
     for member in group.members.keys().filter(|member| group.hosts_of(member, role).len() != 1) {
         let message = format!("member {member} must have exactly one host with the role {role}");
-        issues.push(issue(code::CONTRADICTION, &["replication", "on"], message, "make each server a member"));
+        issues.push(issue(btn::CONTRADICTION, &["replication", "on"], message, "make each server a member"));
     }
     for member in settings.candidates.iter().filter(|member| !group.members.contains_key(*member)) {
         let remedy = suggest(member.as_str(), group.members.keys().map(|name| name.as_str()));
         let message = format!("{:?} is not a member of the group", member.as_str());
-        issues.push(issue(code::UNKNOWN_NAME, &["replication", "synchronous", "candidates"], message, remedy));
+        issues.push(issue(btn::UNKNOWN_NAME, &["replication", "synchronous", "candidates"], message, remedy));
     }
     if let Err(message) = crate::replication::slots::check_names(&section.permanent_slots) {
-        issues.push(issue(code::WRONG_VALUE, &["replication", "permanent_slots"], message, "correct permanent_slots"));
+        issues.push(issue(btn::WRONG_VALUE, &["replication", "permanent_slots"], message, "correct permanent_slots"));
     }
     let standbys = group.members.keys().filter(|member| settings.is_candidate(member)).count().saturating_sub(1);
     if settings.min > settings.count || usize::from(settings.min) > standbys {
@@ -120,14 +120,14 @@ fn check_replication(group: &Group, section: &ManagedReplication) -> Vec<GroupCo
             "\"min\" is {}, but \"count\" is {} and {standbys} standbys can be synchronous",
             settings.min, settings.count
         );
-        issues.push(issue(code::CONTRADICTION, &["replication", "synchronous", "min"], message, "lower \"min\""));
+        issues.push(issue(btn::CONTRADICTION, &["replication", "synchronous", "min"], message, "lower \"min\""));
     }
     let mut actions =
         group.samples.values().filter(|sample| sample.on == *role).filter_map(|own| own.action_and_params());
     if !actions.any(|(action, _)| ActionSpec::of(action).replica == Some(ReplicaOperation::Status)) {
         let message = format!("\"replication\" requires a sample with replica.status on {role}");
         issues.push(issue(
-            code::MISSING_KEY,
+            btn::MISSING_KEY,
             &["replication"],
             message,
             "with postgresql@1, set self_healing: true in vars",
@@ -140,12 +140,12 @@ fn check_replication(group: &Group, section: &ManagedReplication) -> Vec<GroupCo
         .filter(|component| component.exclusive && component.on == *role && is_database(component));
     if section.failsafe_mode && (group.lease.is_none() || databases.count() != 1) {
         let message = "failsafe mode requires a lease, and one exclusive component that uses pg.stop".to_owned();
-        issues.push(issue(code::CONTRADICTION, &["replication", "failsafe_mode"], message, "add them, or turn it off"));
+        issues.push(issue(btn::CONTRADICTION, &["replication", "failsafe_mode"], message, "add them, or turn it off"));
     }
     let mut others = group.components.iter().filter(|(_, component)| component.exclusive && !is_database(component));
     if let Some((name, _)) = others.next().filter(|_| section.fencing == FencingMode::Quorum) {
         let message = format!("quorum fencing fences only the database, but component {name} is exclusive too");
-        issues.push(issue(code::CONTRADICTION, &["replication", "fencing"], message, "use fencing: lease"));
+        issues.push(issue(btn::CONTRADICTION, &["replication", "fencing"], message, "use fencing: lease"));
     }
     issues
 }
@@ -158,7 +158,7 @@ pub(super) fn check_runbook(group: &Group, name: &str, runbook: &Runbook) -> Vec
             && runbook.all_actions().any(|(_, used)| used.name == action)
         {
             let message = format!("runbook {name} uses {action}, which bypasses the \"replication\" section");
-            issues.push(issue(code::CONTRADICTION, &["runbooks", name], message, format!("use {replacement}")));
+            issues.push(issue(btn::CONTRADICTION, &["runbooks", name], message, format!("use {replacement}")));
         }
     }
     let repairs = policy_of(group).into_iter().flat_map(|policy| &policy.repairs);
@@ -172,7 +172,7 @@ pub(super) fn check_runbook(group: &Group, name: &str, runbook: &Runbook) -> Vec
         });
         issues.extend(forbidden.map(|reason| {
             let message = format!("runbook {name} cannot be a repair, because it {reason}");
-            issue(code::CONTRADICTION, &at, message, "remove that step, or the repair")
+            issue(btn::CONTRADICTION, &at, message, "remove that step, or the repair")
         }));
         for (input, value) in &rule.inputs {
             let (message, remedy) = match runbook.inputs.get(input).map(|declared| declared.parse_value(value)) {
@@ -183,14 +183,14 @@ pub(super) fn check_runbook(group: &Group, name: &str, runbook: &Runbook) -> Vec
                     suggest(input, runbook.inputs.keys().map(String::as_str)),
                 ),
             };
-            issues.push(issue(code::WRONG_VALUE, &at, message, remedy));
+            issues.push(issue(btn::WRONG_VALUE, &at, message, remedy));
         }
         let required = runbook.inputs.iter().filter(|(_, input)| input.required && input.default.is_none());
         for (input, _) in
             required.filter(|(input, _)| *input != REPAIR_MEMBER_INPUT && !rule.inputs.contains_key(*input))
         {
             let message = format!("runbook {name} requires the input {input}");
-            issues.push(issue(code::MISSING_KEY, &at, message, format!("add inputs: {{ {input}: VALUE }}")));
+            issues.push(issue(btn::MISSING_KEY, &at, message, format!("add inputs: {{ {input}: VALUE }}")));
         }
     }
     issues

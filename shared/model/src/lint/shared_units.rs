@@ -14,9 +14,6 @@ use crate::{
     parse,
 };
 
-/// The code of the warning that two groups use the same systemd unit.
-const SHARED_UNIT: &str = "BTN-0459";
-
 /// A group's component on a host, with the systemd unit that stops it.
 struct ComponentSystemdUnit<'a> {
     file: &'a (String, String),
@@ -53,7 +50,8 @@ pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
                 if reported.insert((&server.group.name, server.component, &other.group.name, &other.unit)) {
                     let component_key_path = ["components", server.component.as_str()].map(str::to_owned).to_vec();
                     let remedy = "give each group its own unit, such as postgresql@15-main".to_owned();
-                    let gap = GroupConfigIssue { key_path: component_key_path, code: SHARED_UNIT, message, remedy };
+                    let gap =
+                        GroupConfigIssue { key_path: component_key_path, code: btn::SHARED_UNIT, message, remedy };
                     found.push(to_diagnostic(&server.file.0, &server.file.1, gap));
                 }
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{ConfigFileKind, detect_file_kind, normalize_path, resolve_runbook_path, to_diagnostic};
 use crate::{
-    diagnostic::{ConfigDiagnostic, code},
+    diagnostic::ConfigDiagnostic,
     group::{AutomaticFailoverSetting, FailoverPolicyMode, Group, GroupConfigIssue},
     parse,
     plan::{StepFailurePolicy, UnreachableHostPolicy},
@@ -35,7 +35,7 @@ pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
             "set unreachable: skip on that step, or use a runbook that does not need the old primary".to_owned();
         let gap = GroupConfigIssue {
             key_path: vec!["automatic".to_owned(), "runbook".to_owned()],
-            code: code::CONTRADICTION,
+            code: btn::CONTRADICTION,
             message,
             remedy,
         };

@@ -3,7 +3,6 @@
 use super::{DiagnosticSink, names::YamlStringMode, schema_check::SchemaValidator};
 use crate::{
     access::{AccessRules, WildcardNamePattern},
-    diagnostic::code,
     ids::{GroupName, OperatorName},
     schema,
     yaml::{YamlEntry, YamlNode},
@@ -41,7 +40,7 @@ pub(super) fn read(root: &YamlNode, faults: &mut DiagnosticSink<'_>) -> Option<A
         Err(error) => {
             // Report the decoding error only if the earlier checks found nothing, because their messages are better.
             if faults.list.is_empty() {
-                faults.add(root.at, code::WRONG_VALUE, format!("cannot parse the access file: {error}"), "");
+                faults.add(root.at, btn::WRONG_VALUE, format!("cannot parse the access file: {error}"), "");
             }
             None
         }
@@ -53,12 +52,7 @@ pub(super) fn read(root: &YamlNode, faults: &mut DiagnosticSink<'_>) -> Option<A
 fn check_limits(node: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     for entry in node.entries().iter().filter(|entry| entry.node.is_null()) {
         if let Some((key, remedy)) = RESTRICTION_KEYS.into_iter().find(|(key, _)| *key == entry.key) {
-            faults.add(
-                entry.at,
-                code::WRONG_VALUE,
-                format!("{key:?} is empty and would not restrict anything"),
-                remedy,
-            );
+            faults.add(entry.at, btn::WRONG_VALUE, format!("{key:?} is empty and would not restrict anything"), remedy);
         }
     }
 }
@@ -69,7 +63,7 @@ fn check_name(operator: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
     // invalid names.
     if OperatorName::new(name.as_str()).is_err() && GroupName::new(name.as_str()).is_ok() {
         let message = format!("{name:?} cannot match any certificate: certificate names are lower case");
-        faults.add(operator.at, code::WRONG_VALUE, message, format!("use {}", name.to_lowercase()));
+        faults.add(operator.at, btn::WRONG_VALUE, message, format!("use {}", name.to_lowercase()));
     }
 }
 
@@ -77,7 +71,7 @@ fn check_patterns(operator: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
     let lists = ["groups", "hosts", "runbooks"].into_iter().filter_map(|key| operator.node.get(key));
     for pattern in lists.flat_map(YamlNode::items) {
         if let Some(Err(error)) = pattern.text().map(|text| WildcardNamePattern::try_from(text.to_owned())) {
-            faults.add(pattern.at, code::WRONG_VALUE, error.to_string(), "");
+            faults.add(pattern.at, btn::WRONG_VALUE, error.to_string(), "");
         }
     }
 }
@@ -87,7 +81,7 @@ fn check_patterns(operator: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
 fn check_hosts(operator: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
     if let Some(hosts) = operator.node.get("hosts").filter(|_| operator.node.get("groups").is_none()) {
         let message = format!("{} has \"hosts\" but no \"groups\"", operator.key);
-        faults.add(hosts.at, code::CONTRADICTION, message, "add the groups that may use these hosts");
+        faults.add(hosts.at, btn::CONTRADICTION, message, "add the groups that may use these hosts");
     }
 }
 
@@ -103,7 +97,7 @@ fn check_same_as(operator: &YamlEntry, operators: &[YamlEntry], faults: &mut Dia
         }
         Some(other) if other.node.get("same_as").is_some() => {
             let message = format!("same_as of {name} refers to {same}, which also has same_as");
-            faults.add(node.at, code::CONTRADICTION, message, "point all of a person's other names to one main name");
+            faults.add(node.at, btn::CONTRADICTION, message, "point all of a person's other names to one main name");
         }
         Some(_) => {}
     }

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use super::DiagnosticSink;
-use crate::{diagnostic::code, yaml::YamlNode};
+use crate::yaml::YamlNode;
 
 pub(super) fn check(host: &str, node: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let Some(scalar) = node.scalar().filter(|scalar| scalar.value.is_string()) else { return };
@@ -17,7 +17,7 @@ pub(super) fn check(host: &str, node: &YamlNode, faults: &mut DiagnosticSink<'_>
     }
     if let Some((reason, remedy)) = address_problem(&scalar.raw) {
         let message = format!("the address of host {host:?} is {:?}: {reason}", scalar.raw);
-        faults.warn(node.at, code::INVALID_ADDRESS, message, remedy);
+        faults.warn(node.at, btn::INVALID_ADDRESS, message, remedy);
     }
 }
 
@@ -37,7 +37,7 @@ pub(super) fn check_duplicate<'a>(
     if let Some(other) = seen.get(&address) {
         let message = format!("hosts {other:?} and {host:?} have the same address, {address}");
         let remedy = "correct one address, or define the machine as a single host".to_owned();
-        faults.warn(node.at, code::INVALID_ADDRESS, message, remedy);
+        faults.warn(node.at, btn::INVALID_ADDRESS, message, remedy);
     } else {
         seen.insert(address, host);
     }

@@ -12,7 +12,6 @@ use super::{
 };
 use crate::{
     action::{ActionSpec, Capability, exec::COMMAND_VARIABLES},
-    diagnostic::code,
     expression::Expression,
     group::{COMPONENTS_MAX, LASTS_MAX, LASTS_MIN},
     ids::ComponentName,
@@ -36,18 +35,18 @@ pub(super) fn read(
     let mut read = Map::new();
     if !matches!(components.content, YamlContent::Map(_)) && !components.is_null() {
         let remedy = "add NAME: { on: ROLE, probe: { service: { name: … } } } below it";
-        faults.add(components.at, code::WRONG_VALUE, "\"components\" must be a mapping (key: value)", remedy);
+        faults.add(components.at, btn::WRONG_VALUE, "\"components\" must be a mapping (key: value)", remedy);
     }
     if components.entries().len() > COMPONENTS_MAX {
         let message =
             format!("the group has {} components, but the limit is {COMPONENTS_MAX}", components.entries().len());
-        faults.add(components.at, code::WRONG_VALUE, message, "split it into two groups");
+        faults.add(components.at, btn::WRONG_VALUE, message, "split it into two groups");
     }
     for entry in components.entries() {
         if ComponentName::new(entry.key.as_str()).is_err() {
             let remedy = "use 1 to 63 letters, digits, '-', '_' or '.', starting with a letter or digit";
             let message = format!("{:?} is not a valid component name", entry.key);
-            faults.add(entry.at, code::WRONG_VALUE, message, remedy);
+            faults.add(entry.at, btn::WRONG_VALUE, message, remedy);
         }
         read.insert(entry.key.clone(), read_component(entry, root, uses, faults));
     }
@@ -104,7 +103,7 @@ fn read_component(
             if spec.has(Capability::HoldsAddress) && params.get("absent").is_none_or(|absent| absent.to_json() != true)
             {
                 let message = format!("the stop action of {label} would assign the virtual IP instead of removing it");
-                faults.add(params.at, code::CONTRADICTION, message, "add absent: true");
+                faults.add(params.at, btn::CONTRADICTION, message, "add absent: true");
             }
         }
         if let Value::Object(fields) = &mut decoded {
@@ -113,7 +112,7 @@ fn read_component(
     } else if is_exclusive(entry) && probe_kind(entry).is_some_and(|kind| !STOPPABLE_PROBE_KINDS.contains(&kind)) {
         let message = format!("{label} is exclusive but has no stop action");
         let remedy = "add stop: { service.stop: { name: … } }, or probe its service or process";
-        faults.add(entry.at, code::MISSING_KEY, message, remedy);
+        faults.add(entry.at, btn::MISSING_KEY, message, remedy);
     }
     decoded
 }
@@ -129,7 +128,7 @@ fn check_alert_condition(node: &YamlNode, uses: &mut CrossFileReferences, faults
             let message = format!("{text:?} refers to {root}, but alert_when can use only group and vars");
             faults.add(
                 node.at,
-                code::UNKNOWN_NAME,
+                btn::UNKNOWN_NAME,
                 message,
                 "use an expression such as alert_when: group.primary == vars.home",
             );
@@ -158,7 +157,7 @@ fn check_role(entry: &YamlEntry, root: &YamlNode, faults: &mut DiagnosticSink<'_
     let Some((on, at)) = entry.node.get("on").and_then(|node| Some((node.text()?, node.at))) else { return };
     if is_exclusive(entry) && roles.contains(on) {
         let message = format!("component {:?} is exclusive, but role {on:?} is shared by all members", entry.key);
-        faults.add(at, code::CONTRADICTION, message, "remove \"exclusive\", or use a member's host role");
+        faults.add(at, btn::CONTRADICTION, message, "remove \"exclusive\", or use a member's host role");
     }
     roles.append(&mut of_members);
     if !roles.contains(on) {
@@ -178,7 +177,7 @@ fn check_numbers(entry: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
         };
         if !(EVERY_MIN..=EVERY_MAX).contains(&span) {
             let message = format!("{key:?} of component {:?} is out of range: {span}", entry.key);
-            faults.add(node.at, code::WRONG_VALUE, message, format!("use {EVERY_MIN} to {EVERY_MAX}"));
+            faults.add(node.at, btn::WRONG_VALUE, message, format!("use {EVERY_MIN} to {EVERY_MAX}"));
         }
     }
 }
@@ -194,13 +193,13 @@ pub(super) fn check_lease(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     };
     if !(LASTS_MIN..=LASTS_MAX).contains(&span) {
         let message = format!("lease duration {span} is out of range");
-        faults.add(node.at, code::WRONG_VALUE, message, format!("use {LASTS_MIN} to {LASTS_MAX}"));
+        faults.add(node.at, btn::WRONG_VALUE, message, format!("use {LASTS_MIN} to {LASTS_MAX}"));
     }
     if !exclusive {
         let remedy = "set exclusive: true on the components that must stop when the lease expires, or remove \"lease\"";
         faults.add(
             lease.at,
-            code::CONTRADICTION,
+            btn::CONTRADICTION,
             "the group has a lease but no exclusive component for it to stop",
             remedy,
         );

@@ -5,7 +5,7 @@
 use super::{DiagnosticSink, format_names};
 use crate::{
     action::is_absolute,
-    diagnostic::{closest_name, code},
+    diagnostic::closest_name,
     schema,
     yaml::{YamlContent, YamlEntry, YamlNode},
 };
@@ -20,7 +20,7 @@ pub(super) fn apply_defaults(root: &YamlNode, faults: &mut DiagnosticSink<'_>) -
     let defaults = root.entry("defaults").filter(|defaults| !defaults.node.is_null())?;
     if !matches!(defaults.node.content, YamlContent::Map(_)) {
         let remedy = "add exec.run: { argv: [/path/to/program] } below it";
-        faults.add(defaults.at, code::WRONG_VALUE, "\"defaults\" must be a mapping (key: value)", remedy);
+        faults.add(defaults.at, btn::WRONG_VALUE, "\"defaults\" must be a mapping (key: value)", remedy);
         return None;
     }
     let known: Vec<YamlEntry> =
@@ -41,12 +41,12 @@ fn validate_default(entry: &YamlEntry, faults: &mut DiagnosticSink<'_>) -> Optio
             None => "defaults contains actions with their parameters, such as exec.run: { argv: [/path/to/program] }"
                 .to_owned(),
         };
-        faults.add(entry.at, code::UNKNOWN_KEY, format!("unknown key {:?} in defaults", entry.key), remedy);
+        faults.add(entry.at, btn::UNKNOWN_KEY, format!("unknown key {:?} in defaults", entry.key), remedy);
         return None;
     };
     let YamlContent::Map(inner) = &entry.node.content else {
         let message = format!("the defaults of {} must be a mapping (key: value)", entry.key);
-        faults.add(entry.at, code::WRONG_VALUE, message, "add its parameters below it");
+        faults.add(entry.at, btn::WRONG_VALUE, message, "add its parameters below it");
         return None;
     };
     let properties = action.schema.as_value()["properties"].as_object();
@@ -60,7 +60,7 @@ fn validate_default(entry: &YamlEntry, faults: &mut DiagnosticSink<'_>) -> Optio
             None => format!("it takes {}", format_names(&names)),
         };
         let message = format!("unknown key {:?} in the defaults of {}", inner.key, entry.key);
-        faults.add(inner.at, code::UNKNOWN_KEY, message, remedy);
+        faults.add(inner.at, btn::UNKNOWN_KEY, message, remedy);
     }
     Some(with_node(entry, YamlNode { at: entry.node.at, content: YamlContent::Map(valid) }))
 }

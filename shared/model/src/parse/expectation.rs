@@ -2,7 +2,7 @@
 //! refer only to the result of that action or probe.
 
 use super::{DiagnosticSink, format_names, names::report_syntax_error};
-use crate::{action::ExpectVariables, diagnostic::code, expression::Expression, yaml::YamlNode};
+use crate::{action::ExpectVariables, expression::Expression, yaml::YamlNode};
 
 impl ExpectVariables {
     /// Checks that the expression in `node` parses and uses only these variables. `key` names the setting in error
@@ -17,7 +17,7 @@ impl ExpectVariables {
             let names = format_names(self.names);
             let message = format!("{text:?} refers to {root}, but {key} can use only {names}");
             let remedy = format!("interpolate the value with ${{{root}…}}; examples: {}", self.examples);
-            faults.add(node.at, code::UNKNOWN_NAME, message, remedy);
+            faults.add(node.at, btn::UNKNOWN_NAME, message, remedy);
         }
     }
 }

@@ -12,7 +12,6 @@ use super::{
     schema_check::SchemaValidator,
 };
 use crate::{
-    diagnostic::code,
     group::{AutomaticFailoverSetting, Group, READINESS_INTERVAL_MAX, READINESS_INTERVAL_MIN},
     schema,
     time::TimeSpan,
@@ -21,7 +20,7 @@ use crate::{
 
 pub(super) fn read(root: &YamlNode, uses: &mut CrossFileReferences, faults: &mut DiagnosticSink<'_>) -> Option<Group> {
     let YamlContent::Map(entries) = &root.content else {
-        faults.add(root.at, code::NO_KIND, "the file is not a group definition", "start the file with group: NAME");
+        faults.add(root.at, btn::NO_KIND, "the file is not a group definition", "start the file with group: NAME");
         return None;
     };
     let plain: Vec<YamlEntry> = entries
@@ -60,7 +59,7 @@ pub(super) fn read(root: &YamlNode, uses: &mut CrossFileReferences, faults: &mut
         if let Some(path) = entry.node.text() {
             if path.starts_with('/') {
                 let remedy = "use a path relative to this file";
-                faults.add(entry.node.at, code::WRONG_VALUE, format!("{path:?} is an absolute path"), remedy);
+                faults.add(entry.node.at, btn::WRONG_VALUE, format!("{path:?} is an absolute path"), remedy);
             }
             uses.runbooks.push((entry.key.clone(), path.to_owned(), entry.node.at));
         }
@@ -74,7 +73,7 @@ pub(super) fn read(root: &YamlNode, uses: &mut CrossFileReferences, faults: &mut
             // Report the raw deserialization error only if the checks above found nothing, because their messages are
             // better.
             if faults.list.is_empty() {
-                faults.add(root.at, code::WRONG_VALUE, format!("cannot parse the group: {error}"), "");
+                faults.add(root.at, btn::WRONG_VALUE, format!("cannot parse the group: {error}"), "");
             }
             None
         }
@@ -89,7 +88,7 @@ fn read_connections(connections: &YamlNode, uses: &mut CrossFileReferences, faul
     let mut read = serde_json::Map::new();
     if !matches!(connections.content, YamlContent::Map(_)) && !connections.is_null() {
         let remedy = "add NAME: { host: …, database: …, user: … } below it";
-        faults.add(connections.at, code::WRONG_VALUE, "\"connections\" must be a mapping (key: value)", remedy);
+        faults.add(connections.at, btn::WRONG_VALUE, "\"connections\" must be a mapping (key: value)", remedy);
     }
     for entry in connections.entries() {
         let mut own = CrossFileReferences::default();
@@ -100,7 +99,7 @@ fn read_connections(connections: &YamlNode, uses: &mut CrossFileReferences, faul
         if matches!(entry.node.content, YamlContent::Map(_))
             && ["user", "authentication"].iter().all(|key| entry.node.entry(key).is_none())
         {
-            faults.add(entry.at, code::MISSING_KEY, format!("{label} lacks \"user\""), "add user: text");
+            faults.add(entry.at, btn::MISSING_KEY, format!("{label} lacks \"user\""), "add user: text");
         }
         uses.vars.append(&mut own.vars);
         read.insert(entry.key.clone(), value);
@@ -124,7 +123,7 @@ fn check_names(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
         && members.is_empty()
     {
         let remedy = "add at least one: NAME: { hosts: { ROLE: HOST } }";
-        faults.add(entry.at, code::MISSING_KEY, "the group has no members", remedy);
+        faults.add(entry.at, btn::MISSING_KEY, "the group has no members", remedy);
     }
     if let Some((primary, at)) = root.get("primary").and_then(|node| Some((node.text()?, node.at)))
         && !members.is_empty()
@@ -163,7 +162,7 @@ fn check_hosts(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
         let Some(hosts) = member.node.entry("hosts") else { continue };
         if hosts.node.entries().is_empty() {
             let message = format!("member {:?} has no hosts", member.key);
-            faults.add(hosts.at, code::MISSING_KEY, message, "add at least one: ROLE: HOST");
+            faults.add(hosts.at, btn::MISSING_KEY, message, "add at least one: ROLE: HOST");
         }
         for role in hosts.node.entries() {
             member_roles.insert(&role.key);
@@ -174,7 +173,7 @@ fn check_hosts(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
                     let message =
                         format!("host {host:?} belongs to both member {:?} and member {before:?}", member.key);
                     let remedy = "a host can belong to only one member; list shared hosts under \"roles\"";
-                    faults.add(at, code::CONTRADICTION, message, remedy);
+                    faults.add(at, btn::CONTRADICTION, message, remedy);
                 }
             }
         }
@@ -183,7 +182,7 @@ fn check_hosts(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
         check_role(role, &known, faults);
         if member_roles.contains(role.key.as_str()) {
             let message = format!("role {:?} is defined both as a shared role and as a member's role", role.key);
-            faults.add(role.at, code::CONTRADICTION, message, "rename one of them");
+            faults.add(role.at, btn::CONTRADICTION, message, "rename one of them");
         }
     }
 }
@@ -192,12 +191,12 @@ fn check_role(role: &YamlEntry, known: &[&str], faults: &mut DiagnosticSink<'_>)
     if role.key.contains('.') {
         let remedy =
             format!("use {:?}; a dot separates old, new and others from the role name", role.key.replace('.', "-"));
-        faults.add(role.at, code::WRONG_VALUE, format!("{:?} is not a valid host role name", role.key), remedy);
+        faults.add(role.at, btn::WRONG_VALUE, format!("{:?} is not a valid host role name", role.key), remedy);
     }
     let hosts = hosts_in(&role.node);
     if hosts.is_empty() && matches!(role.node.content, YamlContent::List(_)) {
         let remedy = "add at least one host, or remove the role";
-        faults.add(role.node.at, code::WRONG_VALUE, format!("role {:?} has no hosts", role.key), remedy);
+        faults.add(role.node.at, btn::WRONG_VALUE, format!("role {:?} has no hosts", role.key), remedy);
     }
     let mut seen = BTreeSet::new();
     for (host, at) in hosts {
@@ -210,7 +209,7 @@ fn check_role(role: &YamlEntry, known: &[&str], faults: &mut DiagnosticSink<'_>)
                 }
                 None => faults.add(
                     at,
-                    code::UNKNOWN_NAME,
+                    btn::UNKNOWN_NAME,
                     format!("host {host:?} is not defined in the group's hosts"),
                     fallback_remedy,
                 ),
@@ -219,7 +218,7 @@ fn check_role(role: &YamlEntry, known: &[&str], faults: &mut DiagnosticSink<'_>)
         if !seen.insert(host) {
             faults.add(
                 at,
-                code::CONTRADICTION,
+                btn::CONTRADICTION,
                 format!("host {host:?} is listed twice in role {:?}", role.key),
                 "remove the duplicate",
             );
@@ -234,7 +233,7 @@ fn check_ready(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
         let message = format!("readiness check interval {span} is out of range");
         faults.add(
             every.at,
-            code::WRONG_VALUE,
+            btn::WRONG_VALUE,
             message,
             format!("use {READINESS_INTERVAL_MIN} to {READINESS_INTERVAL_MAX}"),
         );
@@ -288,7 +287,7 @@ fn check_automatic(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
         for other in node.entries().iter().filter(|entry| entry.key != "manual_only") {
             let message =
                 format!("{:?} cannot be combined with manual_only, which disables automatic failover", other.key);
-            faults.add(other.at, code::CONTRADICTION, message, "remove one of them");
+            faults.add(other.at, btn::CONTRADICTION, message, "remove one of them");
         }
         return;
     }
@@ -306,7 +305,7 @@ fn check_automatic(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
         let remedy = "add any: [COMPONENT] (a single failure is enough) or all: [COMPONENT, COMPONENT]";
         faults.add(
             automatic.at,
-            code::MISSING_KEY,
+            btn::MISSING_KEY,
             "\"automatic\" does not specify which component failures trigger a failover",
             remedy,
         );
@@ -315,7 +314,7 @@ fn check_automatic(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     match node.get("runbook") {
         None => {
             let remedy = format!("add runbook: one of {}", format_names(&runbooks));
-            faults.add(automatic.at, code::MISSING_KEY, "\"automatic\" does not specify which runbook to run", remedy);
+            faults.add(automatic.at, btn::MISSING_KEY, "\"automatic\" does not specify which runbook to run", remedy);
         }
         Some(runbook) => {
             if let Some(name) = runbook.text().filter(|name| !runbooks.contains(name)) {
@@ -335,7 +334,7 @@ fn check_automatic(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let repairs = node.get("repairs").map_or(&[][..], YamlNode::entries);
     for limit in repairs.iter().filter_map(|repair| repair.node.get("rate_limit")) {
         if let Some(Err(message)) = limit.text().map(str::parse::<crate::group::RepairRateLimit>) {
-            faults.add(limit.at, code::WRONG_VALUE, message, "");
+            faults.add(limit.at, btn::WRONG_VALUE, message, "");
         }
     }
     match node.get("to") {
@@ -352,7 +351,7 @@ fn check_automatic(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
         }
         None if members.len() == 1 && root.entry("replication").is_none() => {
             let message = "\"automatic\" has no standby to fail over to";
-            faults.add(automatic.at, code::MISSING_KEY, message, "add a second member");
+            faults.add(automatic.at, btn::MISSING_KEY, message, "add a second member");
         }
         None => {}
     }
@@ -379,7 +378,7 @@ fn check_grace_covers_probe_interval(group: &Group, root: &YamlNode, faults: &mu
                 component.every,
             );
             let remedy = format!("increase \"grace\" until the sum exceeds {probe_interval}, or shorten \"every\"");
-            faults.add(at.at, code::CONTRADICTION, message, remedy);
+            faults.add(at.at, btn::CONTRADICTION, message, remedy);
         }
     }
 }
@@ -394,12 +393,7 @@ fn check_automatic_spans(node: &YamlNode, faults: &mut DiagnosticSink<'_>) {
             continue;
         };
         if !(min..=max).contains(&span) {
-            faults.add(
-                at,
-                code::WRONG_VALUE,
-                format!("{key:?} is out of range: {span}"),
-                format!("use {min} to {max}"),
-            );
+            faults.add(at, btn::WRONG_VALUE, format!("{key:?} is out of range: {span}"), format!("use {min} to {max}"));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::DiagnosticSink;
 use crate::{
-    diagnostic::{ConfigDiagnostic, code},
+    diagnostic::ConfigDiagnostic,
     expression::{Expression, ExpressionError, RESERVED, StringTemplate},
     group::DEPENDENCIES,
     runbook::HostSelector,
@@ -94,7 +94,7 @@ impl YamlStringMode<'_> {
             let message = format!("secret('{secret}') is not allowed in {label}, which appears in plans and logs");
             let remedy =
                 "use secrets only in fields that are resolved on the host: password, environment, stdin, content, set";
-            faults.add(at, code::SECRET, message, remedy);
+            faults.add(at, btn::MISPLACED_SECRET, message, remedy);
             return None;
         }
         Some(template.single_expression().is_some())
@@ -115,7 +115,7 @@ impl YamlStringMode<'_> {
             let message = format!("${{…}} is not supported in {label}");
             faults.add(
                 at,
-                code::EXPRESSION,
+                btn::INVALID_EXPRESSION,
                 message,
                 "use a literal value, or move ${…} into the step; write a literal ${ as $${",
             );
@@ -143,7 +143,7 @@ impl NamesInScope {
             let remedy = "secrets are resolved on the host and can only be used alone, as ${secret('name')}";
             faults.add(
                 at,
-                code::SECRET,
+                btn::MISPLACED_SECRET,
                 format!("secret() is not allowed inside the expression {:?}", expression.source()),
                 remedy,
             );
@@ -177,19 +177,19 @@ impl NamesInScope {
         }
         if root == "item" {
             let message = format!("{}, but the step has no \"for\"", describe_reference(expression, "item"));
-            faults.add(at, code::UNKNOWN_NAME, message, "add for: [first, second] to the step");
+            faults.add(at, btn::UNKNOWN_NAME, message, "add for: [first, second] to the step");
         } else if let Some(line) = self.later.get(root) {
             let message =
                 format!("{}, which is not registered until line {line}", describe_reference(expression, root));
             faults.add(
                 at,
-                code::UNKNOWN_NAME,
+                btn::UNKNOWN_NAME,
                 message,
                 "move that step before this one, outside the same \"together\" block",
             );
         } else if ROOTS.contains(&root) || root == DEPENDENCIES {
             let message = format!("{}, which is not available here", describe_reference(expression, root));
-            faults.add(at, code::UNKNOWN_NAME, message, "use group, old, new or vars");
+            faults.add(at, btn::UNKNOWN_NAME, message, "use group, old, new or vars");
         } else {
             let message = format!("{}, which is not defined", describe_reference(expression, root));
             let candidates = ["group", "old", "new", "vars"].into_iter().chain(self.known.iter().map(String::as_str));
@@ -199,7 +199,7 @@ impl NamesInScope {
                     format!("write vars.{root} for a variable, input.{root} for an input, or '{root}' for a string")
                 }
             };
-            faults.add(at, code::UNKNOWN_NAME, message, remedy);
+            faults.add(at, btn::UNKNOWN_NAME, message, remedy);
         }
     }
 }
@@ -226,7 +226,7 @@ pub(crate) fn report_syntax_error(error: &ExpressionError, at: SourcePosition, f
         other => (other.to_string(), String::new()),
     };
     let secret = matches!(error, ExpressionError::EmbeddedSecret { .. });
-    faults.add(at, if secret { code::SECRET } else { code::EXPRESSION }, message, remedy);
+    faults.add(at, if secret { btn::MISPLACED_SECRET } else { btn::INVALID_EXPRESSION }, message, remedy);
 }
 
 /// Checks that the name of a variable, input or registered result is a valid identifier in expressions.
@@ -243,5 +243,5 @@ pub(crate) fn check_identifier(name: &str, subject: &str, at: SourcePosition, fa
     } else {
         "use letters, digits and _, start with a letter, and avoid reserved words".to_owned()
     };
-    faults.add(at, code::WRONG_VALUE, format!("{name:?} cannot be the name of {subject}"), remedy);
+    faults.add(at, btn::WRONG_VALUE, format!("{name:?} cannot be the name of {subject}"), remedy);
 }

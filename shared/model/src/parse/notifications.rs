@@ -12,7 +12,6 @@ use super::{
 };
 use crate::{
     action::http::{HttpHeaders, check_headers},
-    diagnostic::code,
     expression::{Expression, ExpressionScope, StringTemplate, render},
     notifications::{CHANNELS_MAX, CHAT_TEXT_FIELD, FIELDS, NotificationConfig},
     schema,
@@ -42,7 +41,7 @@ pub(super) fn read(
     if !matches!(root.content, YamlContent::Map(_)) {
         faults.add(
             root.at,
-            code::NO_KIND,
+            btn::NO_KIND,
             "the file is not a notification configuration",
             "start the file with notices: NAME",
         );
@@ -60,7 +59,7 @@ pub(super) fn read(
     }
     if channels.len() > CHANNELS_MAX {
         let message = format!("the file has {} channels, but the limit is {CHANNELS_MAX}", channels.len());
-        faults.add(root.at, code::LIMIT, message, "let one channel forward to the other recipients");
+        faults.add(root.at, btn::LIMIT_EXCEEDED, message, "let one channel forward to the other recipients");
     }
     channels.iter().for_each(|channel| check_channel(channel, faults));
     check_alive(root, faults);
@@ -71,7 +70,7 @@ pub(super) fn read(
         .and_then(|filled| serde_json::from_value(filled).map_err(|error| error.to_string()));
     // Report the raw deserialization error only if the checks above found nothing, because their messages are better.
     read.map_err(|error| {
-        faults.add(root.at, code::WRONG_VALUE, format!("cannot parse the notification file: {error}"), "")
+        faults.add(root.at, btn::WRONG_VALUE, format!("cannot parse the notification file: {error}"), "")
     })
     .ok()
 }
@@ -144,7 +143,7 @@ fn check_chat_text(body: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     if template.iter().flat_map(StringTemplate::expressions).any(|used| used.source().trim() == "notice.says") {
         let message = "a chat service acts on mentions and links in ${notice.says}, which quotes operators and hosts";
         let remedy = "use ${notice.chat_text}, or ${string(notice.says)} if the receiver is not a chat";
-        faults.warn(text.at, code::MISLEADING_VALUE, message.to_owned(), remedy.to_owned());
+        faults.warn(text.at, btn::MISLEADING_VALUE, message.to_owned(), remedy.to_owned());
     }
 }
 
@@ -162,7 +161,7 @@ fn check_fields(body: &YamlNode, faults: &mut DiagnosticSink<'_>) {
             && !known.contains(&field.as_str())
         {
             let message = format!("notifications have no field {field:?}, so this channel would never send anything");
-            faults.warn(body.at, code::UNKNOWN_NAME, message, format!("available fields: {}", format_names(&known)));
+            faults.warn(body.at, btn::UNKNOWN_NAME, message, format!("available fields: {}", format_names(&known)));
         }
     }
 }
@@ -184,7 +183,7 @@ fn reject_unknown_expressions(
     if let Some(expression) = template.iter().flat_map(StringTemplate::expressions).find(|one| !is_known(one)) {
         let message = format!("{:?} is not available when a notification is sent", expression.source());
         let remedy = "a body can use notice, as in ${notice.says}; elsewhere use ${secret('NAME')} or a literal value";
-        faults.add(node.at, code::EXPRESSION, message, remedy);
+        faults.add(node.at, btn::INVALID_EXPRESSION, message, remedy);
     }
 }
 
@@ -196,7 +195,7 @@ fn check_channel(channel: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
         let names: Vec<&str> = CHANNEL_TYPES.iter().map(|(channel_type, _)| *channel_type).collect();
         let message =
             format!("channel {:?} must have exactly one delivery method, but has {}", channel.key, types.len());
-        faults.add(channel.at, code::CONTRADICTION, message, format!("set one of {}", format_names(&names)));
+        faults.add(channel.at, btn::CONTRADICTION, message, format!("set one of {}", format_names(&names)));
         return;
     };
     for (other, keys) in CHANNEL_TYPES.iter().filter(|(other, _)| other != channel_type) {
@@ -205,7 +204,7 @@ fn check_channel(channel: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
                 "{:?} applies to {other} channels, but {:?} is a {channel_type} channel",
                 entry.key, channel.key
             );
-            faults.add(entry.at, code::CONTRADICTION, message, "remove it");
+            faults.add(entry.at, btn::CONTRADICTION, message, "remove it");
         }
     }
     check_addresses(node, faults);
@@ -219,7 +218,7 @@ fn check_channel(channel: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
             "\"quiet\" has no effect: channel {:?} receives only critical notifications, which ignore quiet hours",
             channel.key
         );
-        faults.warn(quiet.at, code::NO_EFFECT, message, "remove \"quiet\"".to_owned());
+        faults.warn(quiet.at, btn::NO_EFFECT, message, "remove \"quiet\"".to_owned());
     }
 }
 
@@ -234,7 +233,7 @@ fn check_webhook_headers(channel: &YamlNode, faults: &mut DiagnosticSink<'_>) {
             false => check_headers(&valid),
         };
         if let Some((message, remedy)) = problem {
-            faults.add(header.at, code::WRONG_VALUE, message, remedy);
+            faults.add(header.at, btn::WRONG_VALUE, message, remedy);
             valid.remove(&header.key);
         }
     }
@@ -246,37 +245,37 @@ fn check_mail(channel: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
     for (address, at) in recipients.filter_map(|node| Some((node.text()?, node.at))) {
         if !address.split_once('@').is_some_and(|(name, domain)| !name.is_empty() && !domain.is_empty()) {
             let message = format!("{address:?} is not a valid email address");
-            faults.add(at, code::WRONG_VALUE, message, "use an address such as ops@example.org");
+            faults.add(at, btn::WRONG_VALUE, message, "use an address such as ops@example.org");
         } else if address.contains([',', ';']) && address.matches('@').count() > 1 {
             let message =
                 format!("{address:?} contains several addresses in one entry, so this channel cannot send email");
             faults.warn(
                 at,
-                code::MISLEADING_VALUE,
+                btn::MISLEADING_VALUE,
                 message,
                 "use a list: [first@example.org, second@example.org]".to_owned(),
             );
         }
     }
     if mail.node.items().is_empty() && mail.node.text().is_none() {
-        faults.add(mail.at, code::MISSING_KEY, "\"mail\" has no recipients", "add a list such as [ops@example.org]");
+        faults.add(mail.at, btn::MISSING_KEY, "\"mail\" has no recipients", "add a list such as [ops@example.org]");
     }
     match channel.node.get("via").and_then(|node| Some((node.text()?, node.at))) {
         None => {
             let message = format!("channel {:?} does not specify an SMTP server", channel.key);
-            faults.add(mail.at, code::MISSING_KEY, message, "add via: smtp.example.org:587");
+            faults.add(mail.at, btn::MISSING_KEY, message, "add via: smtp.example.org:587");
         }
         Some((via, at)) if via.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err()) => {
             faults.add(
                 at,
-                code::WRONG_VALUE,
+                btn::WRONG_VALUE,
                 format!("SMTP server {via:?} has no port"),
                 "use HOST:PORT, such as smtp.example.org:587",
             );
         }
         Some((via, at)) if via.contains('/') => {
             let message = format!("{via:?} is not a valid SMTP server name, so this channel cannot send email");
-            faults.warn(at, code::MISLEADING_VALUE, message, "use HOST:PORT, such as smtp.example.org:587".to_owned());
+            faults.warn(at, btn::MISLEADING_VALUE, message, "use HOST:PORT, such as smtp.example.org:587".to_owned());
         }
         Some(_) => {}
     }
@@ -284,7 +283,7 @@ fn check_mail(channel: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
         let message = format!("channel {:?} sets only one of user and password", channel.key);
         faults.add(
             mail.at,
-            code::CONTRADICTION,
+            btn::CONTRADICTION,
             message,
             "set both, or neither if the SMTP server needs no authentication",
         );
@@ -297,7 +296,7 @@ fn check_alive(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let every = alive.get("every").and_then(|node| Some((node.text()?.parse::<TimeSpan>().ok()?, node.at)));
     if let Some((every, at)) = every.filter(|(every, _)| !(EVERY_MIN..=EVERY_MAX).contains(every)) {
         let remedy = format!("use {EVERY_MIN} to {EVERY_MAX}");
-        faults.add(at, code::WRONG_VALUE, format!("\"every\" is out of range: {every}"), remedy);
+        faults.add(at, btn::WRONG_VALUE, format!("\"every\" is out of range: {every}"), remedy);
     }
 }
 
@@ -305,21 +304,21 @@ fn check_form(channel: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
     let Some(form) = channel.node.entry("form") else { return };
     if let Some(body) = channel.node.entry("body") {
         let message = format!("channel {:?} sets both \"form\" and \"body\"", channel.key);
-        faults.add(body.at, code::CONTRADICTION, message, "remove one of them");
+        faults.add(body.at, btn::CONTRADICTION, message, "remove one of them");
     }
     let service = form.node.text().unwrap_or_default();
     if matches!(service, "pagerduty" | "opsgenie") && channel.node.entry("secret").is_none() {
         let message = format!("channel {:?} has no secret, but {service} requires an API key", channel.key);
-        faults.add(form.at, code::MISSING_KEY, message, "add secret: \"${secret('NAME')}\"");
+        faults.add(form.at, btn::MISSING_KEY, message, "add secret: \"${secret('NAME')}\"");
     }
     if let Some(old) = channel.node.entry("old_secret").filter(|_| matches!(service, "pagerduty" | "opsgenie")) {
         let message = format!("\"old_secret\" has no effect: {service} uses a single key");
-        faults.warn(old.at, code::NO_EFFECT, message, "remove it".to_owned());
+        faults.warn(old.at, btn::NO_EFFECT, message, "remove it".to_owned());
     }
     let from = channel.node.get("from").filter(|from| from.text() == Some("info"));
     if let Some(from) = from.filter(|_| matches!(service, "pagerduty" | "opsgenie")) {
         let message = format!("info notifications are never resolved, so {service} would keep them open");
-        faults.add(from.at, code::CONTRADICTION, message, "use warning or critical");
+        faults.add(from.at, btn::CONTRADICTION, message, "use warning or critical");
     }
 }
 
@@ -328,7 +327,7 @@ fn check_url(node: Option<&YamlNode>, faults: &mut DiagnosticSink<'_>) {
         && !["http://", "https://", "${"].iter().any(|begin| url.starts_with(begin))
     {
         let message = format!("{url:?} is not an HTTP or HTTPS URL");
-        faults.add(at, code::WRONG_VALUE, message, "start it with https://");
+        faults.add(at, btn::WRONG_VALUE, message, "start it with https://");
     }
 }
 
@@ -341,6 +340,6 @@ fn check_addresses(node: &YamlNode, faults: &mut DiagnosticSink<'_>) {
         && !program.items().first().and_then(YamlNode::text).is_some_and(|program| program.starts_with('/'))
     {
         let remedy = "use [/path/to/program, argument]";
-        faults.add(program.at, code::WRONG_VALUE, "\"program\" must start with an absolute path", remedy);
+        faults.add(program.at, btn::WRONG_VALUE, "\"program\" must start with an absolute path", remedy);
     }
 }

@@ -11,7 +11,6 @@ use super::{
     schema_check::SchemaValidator,
 };
 use crate::{
-    diagnostic::code,
     expression::{Expression, StringTemplate},
     ids::ComponentName,
     runbook::{BUILT_IN_GUARDS, RunbookPrecondition, RunbookPreconditionSpec},
@@ -30,7 +29,7 @@ pub(super) fn read(
     let of_target = entry.key == "target";
     let YamlContent::List(items) = &entry.node.content else {
         let message = format!("{:?} must be a list of rules", entry.key);
-        faults.add(entry.at, code::WRONG_VALUE, message, "add - { expect: EXPRESSION, because: TEXT } for each rule");
+        faults.add(entry.at, btn::WRONG_VALUE, message, "add - { expect: EXPRESSION, because: TEXT } for each rule");
         return Vec::new();
     };
     let mut known: BTreeSet<String> =
@@ -63,14 +62,14 @@ fn read_rule(
             let remedy = "use \"candidate\", the member being evaluated";
             faults.add(
                 at,
-                code::UNKNOWN_NAME,
+                btn::UNKNOWN_NAME,
                 "\"new\" is not available in target rules, because no target has been chosen yet",
                 remedy,
             );
         }
     }
     if file.because.trim().is_empty() {
-        faults.add(at("because"), code::WRONG_VALUE, "\"because\" is empty", "explain the rule to the operator");
+        faults.add(at("because"), btn::WRONG_VALUE, "\"because\" is empty", "explain the rule to the operator");
     }
     if let Some(guard) = &file.guard {
         check_guard(guard, at("guard"), faults);
@@ -112,9 +111,9 @@ fn parse_expectation(
 pub(super) fn check_guard(guard: &str, at: SourcePosition, faults: &mut DiagnosticSink<'_>) {
     if BUILT_IN_GUARDS.contains(&guard) {
         let message = format!("{guard:?} is the name of a built-in guard");
-        faults.add(at, code::CONTRADICTION, message, "choose a different name");
+        faults.add(at, btn::CONTRADICTION, message, "choose a different name");
     } else if ComponentName::new(guard).is_err() {
         let message = format!("{guard:?} is not a valid guard name");
-        faults.add(at, code::WRONG_VALUE, message, "use letters, digits and -, as in guard: other-site");
+        faults.add(at, btn::WRONG_VALUE, message, "use letters, digits and -, as in guard: other-site");
     }
 }

@@ -13,7 +13,6 @@ use super::{
 };
 use crate::{
     action::ActionSpec,
-    diagnostic::code,
     digest::Digest,
     plan::{RunbookKind, StepFailurePolicy},
     runbook::{
@@ -33,7 +32,7 @@ pub(super) fn read(
     let with_defaults = defaults::apply_defaults(root, faults);
     let root = with_defaults.as_ref().unwrap_or(root);
     let YamlContent::Map(entries) = &root.content else {
-        faults.add(root.at, code::NO_KIND, "the file is not a runbook", "start the file with runbook: NAME");
+        faults.add(root.at, btn::NO_KIND, "the file is not a runbook", "start the file with runbook: NAME");
         return None;
     };
     let is_read_separately =
@@ -84,7 +83,7 @@ pub(super) fn read(
     let misspelt = |entry: &YamlEntry| crate::diagnostic::closest_name(&entry.key, ["steps"]).is_some();
     if root.entry("steps").is_none() && !entries.iter().any(misspelt) {
         let remedy = "add \"steps:\" with one list item per step";
-        faults.add(root.at, code::MISSING_KEY, "the runbook has no steps", remedy);
+        faults.add(root.at, btn::MISSING_KEY, "the runbook has no steps", remedy);
     }
     let kind = check_kind(root, &steps, faults);
     if root.get("kind").and_then(YamlNode::text) != Some("forced") {
@@ -95,7 +94,7 @@ pub(super) fn read(
         Ok(file) => file,
         Err(error) => {
             if faults.list.is_empty() {
-                faults.add(root.at, code::WRONG_VALUE, format!("cannot parse the runbook: {error}"), "");
+                faults.add(root.at, btn::WRONG_VALUE, format!("cannot parse the runbook: {error}"), "");
             }
             return None;
         }
@@ -123,12 +122,12 @@ fn check_input(entry: &YamlEntry, decoded: &Value, uses: &mut CrossFileReference
     let choice = input.kind == RunbookInputType::Choice;
     if choice && input.choices.is_empty() {
         let message = format!("input {:?} has type: choice but no choices", entry.key);
-        faults.add(entry.at, code::MISSING_KEY, message, "add choices: [first, second]");
+        faults.add(entry.at, btn::MISSING_KEY, message, "add choices: [first, second]");
     } else if !choice && !input.choices.is_empty() {
         let at = entry.node.entry("choices").map_or(entry.at, |choices| choices.at);
         faults.add(
             at,
-            code::CONTRADICTION,
+            btn::CONTRADICTION,
             format!("input {:?} has choices, but its type is not choice", entry.key),
             "set type: choice",
         );
@@ -136,7 +135,7 @@ fn check_input(entry: &YamlEntry, decoded: &Value, uses: &mut CrossFileReference
     let Some(default) = entry.node.entry("default").filter(|default| !default.node.is_null()) else { return };
     if input.required {
         let message = format!("input {:?} is required and has a default", entry.key);
-        faults.add(default.at, code::CONTRADICTION, message, "remove \"required\" or \"default\"");
+        faults.add(default.at, btn::CONTRADICTION, message, "remove \"required\" or \"default\"");
     }
     let at = default.node.at;
     if input.kind == RunbookInputType::Integer {
@@ -152,7 +151,7 @@ fn check_input(entry: &YamlEntry, decoded: &Value, uses: &mut CrossFileReference
                 None => String::new(),
             };
             let message = format!("invalid default for input {:?}: {error}", entry.key);
-            faults.add(at, code::WRONG_VALUE, message, remedy);
+            faults.add(at, btn::WRONG_VALUE, message, remedy);
         }
         Some((Value::String(name), Ok(()))) if input.kind == RunbookInputType::Member => {
             uses.members.push((name.clone(), default.node.at));
@@ -181,7 +180,7 @@ fn read_ready(
         let Some(value) = file.ready.inputs.get(&entry.key) else { continue };
         let typed = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         if let Err(error) = input.parse_value(&typed) {
-            faults.add(entry.node.at, code::WRONG_VALUE, format!("input {:?}: {error}", entry.key), "");
+            faults.add(entry.node.at, btn::WRONG_VALUE, format!("input {:?}: {error}", entry.key), "");
         } else if input.kind == RunbookInputType::Member {
             uses.members.push((typed.clone(), entry.node.at));
         }
@@ -216,7 +215,7 @@ fn read_blocks(
             let message = format!("{:?} must be a list", entry.key);
             let remedy = "use one list item per step";
             let remedy = if precheck { format!("{remedy}, or remove it") } else { remedy.to_owned() };
-            faults.add(entry.at, code::WRONG_VALUE, message, remedy);
+            faults.add(entry.at, btn::WRONG_VALUE, message, remedy);
         }
         return Vec::new();
     };
@@ -230,12 +229,12 @@ fn read_blocks(
         };
         for other in item.entries().iter().filter(|other| other.key != "together") {
             let message = format!("{:?} cannot be combined with \"together\"", other.key);
-            faults.add(other.at, code::CONTRADICTION, message, "move it into each step under \"together\"");
+            faults.add(other.at, btn::CONTRADICTION, message, "move it into each step under \"together\"");
         }
         if together.node.items().is_empty() {
             faults.add(
                 together.at,
-                code::WRONG_VALUE,
+                btn::WRONG_VALUE,
                 "\"together\" must be a list of steps",
                 "use one list item per step",
             );
@@ -267,7 +266,7 @@ fn reject_data_loss_actions(steps: Option<&YamlNode>, faults: &mut DiagnosticSin
         let undone = undo.into_iter().chain(undo.map_or(&[][..], YamlNode::items)).flat_map(YamlNode::entries);
         for entry in step.entries().iter().chain(undone).filter(|entry| ActionSpec::of(&entry.key).needs_forced_run()) {
             if let Some((message, remedy)) = ActionSpec::of(&entry.key).describe_unforced_loss() {
-                faults.add(entry.at, code::CONTRADICTION, message, remedy);
+                faults.add(entry.at, btn::CONTRADICTION, message, remedy);
             }
         }
     }
@@ -285,14 +284,14 @@ fn check_kind(root: &YamlNode, steps: &[SingleOrParallelSteps], faults: &mut Dia
     for second in nodes.skip(1) {
         let first = transfers.first().map_or(0, |step| step.line);
         let message = format!("duplicate role.transfer (the first is in the step at line {first})");
-        faults.add(second.at, code::CONTRADICTION, message, "a run can move the role only once; remove one of them");
+        faults.add(second.at, btn::CONTRADICTION, message, "a run can move the role only once; remove one of them");
     }
     let forced = root.get("kind").and_then(YamlNode::text) == Some("forced");
     for step in items.iter().filter_map(|item| item.get("role.transfer")) {
         if let Some(because) = step.entry("because").filter(|_| !forced && step.entry("detach_old").is_none()) {
             let message =
                 "\"because\" explains why the old primary is detached, but a planned runbook does not detach it";
-            faults.add(because.at, code::CONTRADICTION, message, "add detach_old: true, or remove \"because\"");
+            faults.add(because.at, btn::CONTRADICTION, message, "add detach_old: true, or remove \"because\"");
         }
     }
     let implied = if transfers.is_empty() { RunbookKind::Maintenance } else { RunbookKind::Planned };
@@ -310,7 +309,7 @@ fn check_kind(root: &YamlNode, steps: &[SingleOrParallelSteps], faults: &mut Dia
             _ => None,
         };
         if let Some((message, remedy)) = error {
-            faults.add(kind.at, code::CONTRADICTION, message, remedy);
+            faults.add(kind.at, btn::CONTRADICTION, message, remedy);
         }
     }
     implied

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     action::{ActionParams as _, ActionSpec, Capability, file::FileDigestParams, mssql::AgSampleParams},
-    diagnostic::{closest_name, code},
+    diagnostic::closest_name,
     expression::{Expression, StringTemplate},
     group::SAMPLED_HOSTS_MAX,
     ids::SampleName,
@@ -78,21 +78,21 @@ pub(super) fn read(
     if !matches!(section.content, YamlContent::Map(_)) && !section.is_null() {
         let remedy = format!("add NAME: {{ on: ROLE, action: {{ {}: {{ … }} }} }} below it", kind.example);
         let message = format!("{:?} must be a mapping (key: value)", kind.key);
-        faults.add(section.at, code::WRONG_VALUE, message, remedy);
+        faults.add(section.at, btn::WRONG_VALUE, message, remedy);
     }
     let mut host_count = 0;
     for entry in section.entries() {
         if SampleName::new(entry.key.as_str()).is_err() {
             let remedy = "use 1 to 63 letters, digits, '-', '_' or '.', starting with a letter or digit";
             let message = format!("{:?} is not a valid {} name", entry.key, kind.noun);
-            faults.add(entry.at, code::WRONG_VALUE, message, remedy);
+            faults.add(entry.at, btn::WRONG_VALUE, message, remedy);
         }
         host_count += count_hosts(kind, entry, root, faults);
         read.insert(entry.key.clone(), read_entry(kind, entry, root, uses, faults));
     }
     if host_count > SAMPLED_HOSTS_MAX {
         let message = format!("the {}s cover {host_count} hosts, but the limit is {SAMPLED_HOSTS_MAX}", kind.noun);
-        faults.add(section.at, code::WRONG_VALUE, message, "use fewer host roles, or split the group");
+        faults.add(section.at, btn::WRONG_VALUE, message, "use fewer host roles, or split the group");
     }
     Value::Object(read)
 }
@@ -125,7 +125,7 @@ fn read_entry(
         && !(kind.every_min..=kind.every_max).contains(&span)
     {
         let message = format!("{} interval {span} is out of range", kind.noun);
-        faults.add(every.at, code::WRONG_VALUE, message, format!("use {} to {}", kind.every_min, kind.every_max));
+        faults.add(every.at, btn::WRONG_VALUE, message, format!("use {} to {}", kind.every_min, kind.every_max));
     }
     for key in ["primary"].iter().chain(&STATUS_KEYS) {
         if let Some(expression) = entry.node.get(key) {
@@ -155,12 +155,12 @@ fn check_replication_keys(sample: &YamlNode, action: Option<&YamlEntry>, faults:
         sample.get("primary").and_then(YamlNode::text).is_some_and(|primary| primary.trim() == "false");
     if let Some(entry) = sample.entry("healthy").filter(|_| is_never_primary) {
         let remedy = "write an expression that is true on the primary, or remove healthy";
-        faults.add(entry.at, code::WRONG_VALUE, "\"healthy\" has no effect while \"primary\" is false", remedy);
+        faults.add(entry.at, btn::WRONG_VALUE, "\"healthy\" has no effect while \"primary\" is false", remedy);
     }
     for (key, required) in requirements.chain([("healthy", "primary")]) {
         if let Some(entry) = sample.entry(key).filter(|_| sample.get(required).is_none_or(YamlNode::is_null)) {
             let remedy = format!("add {required}: EXPRESSION to the sample, or remove {key}");
-            faults.add(entry.at, code::MISSING_KEY, format!("{key:?} has no effect without {required:?}"), remedy);
+            faults.add(entry.at, btn::MISSING_KEY, format!("{key:?} has no effect without {required:?}"), remedy);
         }
     }
 }
@@ -180,7 +180,7 @@ fn check_expression(key: &str, node: &YamlNode, action: Option<&YamlEntry>, faul
     let roots = expression.references().into_iter().filter(|root| !known.contains(&root.as_str()));
     for root in roots.filter(|_| !known.is_empty()) {
         let message = format!("{text:?} refers to {root}, but {key} can use only the action's result");
-        faults.add(node.at, code::UNKNOWN_NAME, message, format!("{action_name} returns {}", format_names(known)));
+        faults.add(node.at, btn::UNKNOWN_NAME, message, format!("{action_name} returns {}", format_names(known)));
     }
 }
 
@@ -204,17 +204,17 @@ pub(super) fn read_single_action(
             "action" => "use action: { mssql.ag.sample: { … } }".to_owned(),
             key => format!("use {key}: {{ service.stop: {{ name: … }} }}"),
         };
-        faults.add(entry.at, code::WRONG_VALUE, format!("{label} must have exactly one action"), remedy);
+        faults.add(entry.at, btn::WRONG_VALUE, format!("{label} must have exactly one action"), remedy);
         return json!({});
     };
     let Some(action) = catalogue.iter().find(|action| action.spec.name == only.key) else {
         let known = catalogue.iter().map(|action| action.spec.name);
         let remedy = closest_name(&only.key, known).map_or(String::new(), |name| format!("did you mean {name:?}?"));
-        faults.add(only.at, code::UNKNOWN_KEY, format!("unknown action {:?}", only.key), remedy);
+        faults.add(only.at, btn::UNKNOWN_KEY, format!("unknown action {:?}", only.key), remedy);
         return json!({});
     };
     if let Err((message, remedy)) = permitted(&only.key) {
-        faults.add(only.at, code::CONTRADICTION, message, remedy);
+        faults.add(only.at, btn::CONTRADICTION, message, remedy);
     }
     let names = NamesInScope { known: BTreeSet::from(["host".to_owned()]), ..NamesInScope::default() };
     let mut own = CrossFileReferences::default();
@@ -249,7 +249,7 @@ pub(super) fn reject_old_and_new(node: &YamlNode, faults: &mut DiagnosticSink<'_
     for expression in template.expressions() {
         for root in expression.references().into_iter().filter(|root| root == "old" || root == "new") {
             let message = format!("{:?} refers to {root}, which exists only during a run", expression.source());
-            faults.add(node.at, code::UNKNOWN_NAME, message, "use group, host or vars");
+            faults.add(node.at, btn::UNKNOWN_NAME, message, "use group, host or vars");
         }
     }
 }

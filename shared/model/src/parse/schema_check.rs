@@ -10,7 +10,7 @@ mod wording;
 
 use super::{DiagnosticSink, format_names, names::YamlStringMode};
 use crate::{
-    diagnostic::{closest_name, code},
+    diagnostic::closest_name,
     yaml::{SourcePosition, YamlContent, YamlEntry, YamlNode},
 };
 
@@ -108,7 +108,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
             let remedy = "use a single ${…} with no surrounding text";
             self.faults.add(
                 node.at,
-                code::WRONG_VALUE,
+                btn::WRONG_VALUE,
                 format!("{label} must be {expected}, but the text around ${{…}} makes it a string"),
                 remedy,
             );
@@ -190,7 +190,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
         }
         if read.len() > 1 || entries.is_empty() {
             let message = format!("{label} must have exactly one key");
-            self.faults.add(at, code::WRONG_VALUE, message, format!("use one of {}", format_names(&tags)));
+            self.faults.add(at, btn::WRONG_VALUE, message, format!("use one of {}", format_names(&tags)));
         }
         Value::Object(read)
     }
@@ -249,7 +249,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
             let misspelt = || unknown().any(|entry| closest_name(&entry.key, known.iter().copied()) == Some(key));
             if !is_present && !misspelt() {
                 let remedy = format!("add {key}: {}", self.example_value(key, &fields["properties"][key]));
-                self.faults.add(at, code::MISSING_KEY, format!("{label} lacks {key:?}"), remedy);
+                self.faults.add(at, btn::MISSING_KEY, format!("{label} lacks {key:?}"), remedy);
             }
         }
         Value::Object(read)
@@ -281,7 +281,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
                 let message = format!("{:?} is ambiguous: it can be a string or the boolean {meant}", scalar.raw);
                 self.faults.add(
                     node.at,
-                    code::WRONG_VALUE,
+                    btn::WRONG_VALUE,
                     message,
                     format!("use {meant} for the boolean, or {:?} in quotes for the string", scalar.raw),
                 );
@@ -319,7 +319,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
         if refused {
             let letters = if lower_only { "lower-case letters" } else { "letters" };
             let remedy = format!("use 1 to 63 {letters}, digits, '-', '_' or '.', starting with a letter or digit");
-            self.faults.add(at, code::WRONG_VALUE, format!("{text:?} cannot be {what}"), remedy);
+            self.faults.add(at, btn::WRONG_VALUE, format!("{text:?} cannot be {what}"), remedy);
         }
     }
 }

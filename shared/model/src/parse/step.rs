@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     action::{self, ActionCatalogueEntry as Action, ActionSpec},
-    diagnostic::{ConfigDiagnostic, closest_name, code},
+    diagnostic::{ConfigDiagnostic, closest_name},
     expression::{Expression, StringTemplate},
     plan::{RetryPolicy, StepFailurePolicy, UnreachableHostPolicy},
     runbook::{
@@ -69,7 +69,7 @@ pub(super) fn read(
     let YamlContent::Map(entries) = &node.content else {
         faults.add(
             node.at,
-            code::WRONG_VALUE,
+            btn::WRONG_VALUE,
             "a step must be a mapping (key: value)",
             "write it as - service.stop: { name: NAME }",
         );
@@ -103,7 +103,7 @@ pub(super) fn read(
     let saved_to = node.get("saved_to").map(|context| reader.display_text(context, "\"saved_to\""));
     if let Some(entry) = node.entry("saved_to").filter(|_| node.entry("overwrites_data").is_none()) {
         let message = "\"saved_to\" has no effect without \"overwrites_data\"";
-        reader.faults.add(entry.at, code::MISSING_KEY, message, "add overwrites_data: true, or remove saved_to");
+        reader.faults.add(entry.at, btn::MISSING_KEY, message, "add overwrites_data: true, or remove saved_to");
     }
     let for_each = node.entry("for").and_then(|each| reader.for_each(each));
     if let Some(register) = &options.register {
@@ -148,7 +148,7 @@ impl StepParser<'_, '_> {
         let is_reserved = super::names::ROOTS.contains(&name) || name == "secret" || name == "rows";
         if is_reserved && let Some(entry) = node.entry("register") {
             let message = format!("cannot register a result as {name:?}: the name is reserved in expressions");
-            self.faults.add(entry.node.at, code::CONTRADICTION, message, "choose a different name for \"register\"");
+            self.faults.add(entry.node.at, btn::CONTRADICTION, message, "choose a different name for \"register\"");
         }
     }
 
@@ -164,18 +164,19 @@ impl StepParser<'_, '_> {
         let mut works = entries.iter().filter(|entry| is_work(&entry.key));
         let Some(first) = works.next() else {
             // A misspelled action has already been reported as an unknown key.
-            let already_reported = self.faults.list.iter().any(|fault| {
-                fault.code == code::UNKNOWN_KEY && entries.iter().any(|entry| entry.at.line == fault.line)
-            });
+            let already_reported =
+                self.faults.list.iter().any(|fault| {
+                    fault.code == btn::UNKNOWN_KEY && entries.iter().any(|entry| entry.at.line == fault.line)
+                });
             if !already_reported {
                 let remedy = "add one action (service.stop, sql.exec, exec.run, …), confirm, approval or role.transfer";
-                self.faults.add(node.at, code::MISSING_KEY, "the step has no action", remedy);
+                self.faults.add(node.at, btn::MISSING_KEY, "the step has no action", remedy);
             }
             return None;
         };
         for second in works {
             let message = format!("the step has two actions, {:?} and {:?}", first.key, second.key);
-            self.faults.add(second.at, code::CONTRADICTION, message, "split it into one step per action");
+            self.faults.add(second.at, btn::CONTRADICTION, message, "split it into one step per action");
         }
         let work = match first.key.as_str() {
             "confirm" => StepOperationDefinition::Confirm(self.prompt(first)),
@@ -186,7 +187,7 @@ impl StepParser<'_, '_> {
                     let message = "\"because\" has no effect with detach_old: false, since no member is detached";
                     self.faults.add(
                         because.at,
-                        code::CONTRADICTION,
+                        btn::CONTRADICTION,
                         message,
                         "remove either \"because\" or detach_old: false",
                     );
@@ -264,7 +265,7 @@ impl StepParser<'_, '_> {
             && is_static
             && let Err(error) = action::Action::parse(&entry.key, &params)
         {
-            self.faults.add(entry.at, code::WRONG_VALUE, error.to_string(), "");
+            self.faults.add(entry.at, btn::WRONG_VALUE, error.to_string(), "");
         }
         ActionDefinition { name: entry.key.clone(), params }
     }
@@ -280,12 +281,12 @@ impl StepParser<'_, '_> {
             })
         };
         for fault in &mut self.faults.list[before..] {
-            if fault.code == code::UNKNOWN_KEY && misplaced(fault) {
+            if fault.code == btn::UNKNOWN_KEY && misplaced(fault) {
                 fault.remedy = format!(
                     "this is a step option: put it at the same indentation level as {}, not inside it",
                     entry.key
                 );
-            } else if fault.code == code::MISSING_KEY && entry.node.is_null() {
+            } else if fault.code == btn::MISSING_KEY && entry.node.is_null() {
                 fault.remedy.push_str(&format!("; put it under {}, indented by two more spaces", entry.key));
             }
         }
@@ -295,7 +296,7 @@ impl StepParser<'_, '_> {
         let text = self.display_text(&entry.node, &format!("{:?}", entry.key));
         if text.trim().is_empty() && entry.node.scalar().is_some() {
             let message = format!("{:?} has an empty prompt", entry.key);
-            self.faults.add(entry.at, code::WRONG_VALUE, message, "describe what the operator must verify");
+            self.faults.add(entry.at, btn::WRONG_VALUE, message, "describe what the operator must verify");
         }
         text
     }
@@ -305,7 +306,7 @@ impl StepParser<'_, '_> {
         let Some(text) = node.scalar() else {
             self.faults.add(
                 node.at,
-                code::WRONG_VALUE,
+                btn::WRONG_VALUE,
                 format!("{label} must be text"),
                 "quote the text if it contains \": \" or starts with [ or {",
             );
@@ -323,7 +324,7 @@ impl StepParser<'_, '_> {
         let Some(scalar) = node.scalar().filter(|scalar| !scalar.value.is_null()) else {
             self.faults.add(
                 node.at,
-                code::WRONG_VALUE,
+                btn::WRONG_VALUE,
                 format!("{key:?} must be an expression"),
                 format!("write it as in {key}: input.mode == 'full'"),
             );
@@ -356,7 +357,7 @@ impl StepParser<'_, '_> {
         let names = NamesInScope { item: false, ..self.names.clone() };
         match &node.content {
             YamlContent::List(items) if items.is_empty() => {
-                self.faults.add(node.at, code::WRONG_VALUE, "the \"for\" list is empty", "write for: [first, second]");
+                self.faults.add(node.at, btn::WRONG_VALUE, "the \"for\" list is empty", "write for: [first, second]");
                 None
             }
             YamlContent::List(_) => {
@@ -378,7 +379,7 @@ impl StepParser<'_, '_> {
                     }
                     Err(_) if text.contains(',') && !text.contains("${") => {
                         let message = format!("\"for\" must be a list, not the text {text:?}");
-                        self.faults.add(node.at, code::WRONG_VALUE, message, format!("write for: [{text}]"));
+                        self.faults.add(node.at, btn::WRONG_VALUE, message, format!("write for: [{text}]"));
                         None
                     }
                     Err(error) => {
@@ -389,7 +390,7 @@ impl StepParser<'_, '_> {
             }
             YamlContent::Scalar(_) | YamlContent::Map(_) => {
                 let remedy = "write for: [first, second] or for: \"${vars.names}\"";
-                self.faults.add(node.at, code::WRONG_VALUE, "\"for\" must be a list", remedy);
+                self.faults.add(node.at, btn::WRONG_VALUE, "\"for\" must be a list", remedy);
                 None
             }
         }
@@ -399,7 +400,7 @@ impl StepParser<'_, '_> {
         if context.precheck {
             self.faults.add(
                 entry.at,
-                code::CONTRADICTION,
+                btn::CONTRADICTION,
                 "\"undo\" is not allowed in a precheck, because prechecks are read-only",
                 "remove \"undo\"",
             );
@@ -413,7 +414,7 @@ impl StepParser<'_, '_> {
         if nodes.is_empty() {
             self.faults.add(
                 entry.node.at,
-                code::WRONG_VALUE,
+                btn::WRONG_VALUE,
                 "\"undo\" must be an action",
                 "write it as in undo: { service.start: { name: NAME } }",
             );
@@ -430,7 +431,7 @@ impl StepParser<'_, '_> {
             };
             self.faults.add(
                 action.at,
-                code::UNKNOWN_KEY,
+                btn::UNKNOWN_KEY,
                 format!("unknown action {:?} in \"undo\"", action.key),
                 remedy,
             );
@@ -450,7 +451,7 @@ impl StepParser<'_, '_> {
                 let message = format!("{} is not allowed in prechecks, which must be read-only", action.name);
                 let remedy =
                     "move it to steps, or check with service.running, process.running, sql.query or exec.check";
-                self.faults.add(entry.at, code::CONTRADICTION, message, remedy);
+                self.faults.add(entry.at, btn::CONTRADICTION, message, remedy);
             }
             StepOperationDefinition::Transfer { .. }
             | StepOperationDefinition::Rejoined { .. }
@@ -459,13 +460,13 @@ impl StepParser<'_, '_> {
                 if context.precheck =>
             {
                 let message = format!("{} is not allowed in prechecks, which must be read-only", entry.key);
-                self.faults.add(entry.at, code::CONTRADICTION, message, "move it to steps");
+                self.faults.add(entry.at, btn::CONTRADICTION, message, "move it to steps");
             }
             StepOperationDefinition::Transfer { .. } if context.together => {
                 let remedy = "move it out of \"together\"; the role transfer cannot run in parallel with other steps";
                 self.faults.add(
                     entry.at,
-                    code::CONTRADICTION,
+                    btn::CONTRADICTION,
                     "role.transfer is not allowed inside \"together\"",
                     remedy,
                 );
@@ -478,7 +479,7 @@ impl StepParser<'_, '_> {
                 let message = format!("{key:?} is not allowed on role.transfer, which must run exactly once");
                 self.faults.add(
                     entry.at,
-                    code::CONTRADICTION,
+                    btn::CONTRADICTION,
                     message,
                     "remove it, and write a separate runbook for each variant",
                 );

@@ -12,7 +12,6 @@ use super::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatu
 use crate::{
     data_loss::{HostSamples, TimestampedHostSample, format_duration},
     database::{Database, ServerReport, ServerSample},
-    error_code,
     ids::{HostName, MemberName, SampleName},
     outcome::Fault,
     time::{Moment, TimeSpan},
@@ -197,8 +196,7 @@ impl<'a> ReplicationAssessor<'a> {
             (Some(fault), _) => {
                 // If the result of a built-in status query was discarded for being too large, treat the host as not
                 // sampled instead of unhealthy. This can happen on a healthy server with many databases.
-                let is_too_large =
-                    fault.code == error_code::SAMPLE_DISCARDED && !self.sample.database.rules().is_user_defined;
+                let is_too_large = fault.code == btn::SAMPLE_DISCARDED && !self.sample.database.rules().is_user_defined;
                 let problem = if fault.is_refusal() || fault.is_unsupported() || is_too_large {
                     StandbyProblem::NotSampled
                 } else {

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use super::{PlanView, RunSummary};
 use crate::{
     author::ChangeAuthor,
-    error_code,
     ids::{GroupName, MemberName, RunId, RunbookName, SiteMoveId, SiteName},
     outage::Outage,
     outcome::Fault,
@@ -81,11 +80,11 @@ impl SitePlanView {
 /// Builds the error for a site move with groups that cannot move. Returns `None` if there are none.
 pub fn site_blocked_error(from: &SiteName, blocked: &BTreeMap<GroupName, Fault>) -> Option<Fault> {
     let mut causes = Vec::from_iter(blocked);
-    causes.sort_by_key(|(_, cause)| cause.code == error_code::DEPENDENCY_CANNOT_MOVE);
+    causes.sort_by_key(|(_, cause)| cause.code == btn::DEPENDENCY_CANNOT_MOVE);
     let causes = causes.into_iter().map(|(group, cause)| format!("{group} ({})", cause.message.trim_end_matches('.')));
     let message = format!("these groups cannot leave site {from}: {}.", join_truncated(causes, LISTED_NAMES_MAX));
     let remedy = "Nothing was started. Fix the causes, or exclude the groups with --except GROUP.";
-    (!blocked.is_empty()).then(|| Fault::new("BTN-0272", message, remedy))
+    (!blocked.is_empty()).then(|| Fault::new(btn::SITE_MOVE_BLOCKED, message, remedy))
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -4,7 +4,7 @@
 use baton_encoding::{name_of, normalize_line_endings};
 use saphyr_parser::ScanError;
 
-use crate::diagnostic::{ConfigDiagnostic, code};
+use crate::diagnostic::ConfigDiagnostic;
 
 /// Builds a diagnostic by checking the failing line and the one before it for common mistakes.
 pub(super) fn explain_syntax_error(file: &str, text: &str, error: &ScanError) -> ConfigDiagnostic {
@@ -75,7 +75,7 @@ pub(super) fn explain_syntax_error(file: &str, text: &str, error: &ScanError) ->
         file: file.to_owned(),
         line: number(line),
         column: number(column),
-        code: code::YAML,
+        code: btn::INVALID_YAML,
         message,
         remedy: remedy.to_owned(),
     }

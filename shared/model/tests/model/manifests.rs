@@ -12,10 +12,11 @@ use baton_test_kit::repository;
 /// Dependencies used only by generated code.
 const GENERATED_CODE_DEPENDENCIES: [(&str, &str); 1] = [("baton-bench", "tonic-prost")];
 
-/// The workspace crates that each product crate may depend on.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 15] = [
+/// The workspace crates that each product crate may depend on, apart from `baton-errors`, which all may use.
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 16] = [
     ("baton-proto", &[]),
     ("baton-encoding", &[]),
+    ("baton-errors", &[]),
     ("baton-model", &["baton-encoding"]),
     ("baton-wire", &["baton-encoding", "baton-model", "baton-proto"]),
     ("baton-platform", &["baton-encoding", "baton-proto"]),
@@ -69,7 +70,8 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 15] = [
 
 /// Crates with pure decision logic. They must not block, use the network, generate random numbers, or read a clock or
 /// disk.
-const PURE_CRATES: [&str; 5] = ["baton-encoding", "baton-model", "baton-engine", "baton-planner", "baton-agent-engine"];
+const PURE_CRATES: [&str; 6] =
+    ["baton-encoding", "baton-errors", "baton-model", "baton-engine", "baton-planner", "baton-agent-engine"];
 const EFFECTFUL: [&str; 11] =
     ["futures", "jiff", "libc", "openraft", "rand", "redb", "rustix", "tiberius", "tokio", "tokio-postgres", "tonic"];
 /// The model crate may depend on `jiff`, because it uses it only for time zones and never reads the clock.
@@ -133,7 +135,7 @@ fn read(path: &Path, text: &mut String) {
 }
 
 fn mentions_crate(source: &str, dependency: &str) -> bool {
-    let name = dependency.replace('-', "_");
+    let name = dependency.replace("baton-errors", "btn").replace('-', "_");
     let is_part = |letter: Option<char>| letter.is_some_and(|letter| letter.is_alphanumeric() || letter == '_');
     source
         .match_indices(&name)
@@ -146,14 +148,14 @@ fn crate_dependencies_follow_allowed_layering() {
     let product = packages.iter().filter(|package| !package.is_for_tests());
     let stands_on = |package: &WorkspacePackage| {
         let mut ours = package.dependencies("[dependencies]");
-        ours.retain(|dependency| dependency.starts_with("baton-"));
+        ours.retain(|dependency| dependency.starts_with("baton-") && *dependency != "baton-errors");
         ours.sort_unstable();
         (package.name().to_owned(), ours.join(" "))
     };
     let found: BTreeMap<String, String> = product.map(stands_on).collect();
     let expected: BTreeMap<String, String> =
         ALLOWED_DEPENDENCIES.iter().map(|(name, below)| ((*name).to_owned(), below.join(" "))).collect();
-    assert_eq!(found, expected, "add the new dependency to this table and to ARCHITECTURE.md");
+    assert_eq!(found, expected, "add the new dependency to this table");
 }
 
 #[test]

@@ -72,13 +72,13 @@ fn replacement_advice(id: Option<RevocationId>) -> String {
 }
 
 impl PeerAuthError {
-    /// The error code, as documented in cli/console/errors.
+    /// The error code, as documented in shared/errors/catalogue.
     pub fn code(&self) -> &'static str {
         match self {
-            PeerAuthError::NoCertificate => "BTN-0301",
-            PeerAuthError::Unusable { .. } | PeerAuthError::WrongKind { .. } => "BTN-0302",
-            PeerAuthError::Expired { .. } => "BTN-0325",
-            PeerAuthError::Revoked { .. } => "BTN-0335",
+            PeerAuthError::NoCertificate => btn::NO_CLIENT_CERTIFICATE,
+            PeerAuthError::Unusable { .. } | PeerAuthError::WrongKind { .. } => btn::WRONG_CERTIFICATE_KIND,
+            PeerAuthError::Expired { .. } => btn::CLIENT_CERTIFICATE_EXPIRED,
+            PeerAuthError::Revoked { .. } => btn::CERTIFICATE_REVOKED,
         }
     }
 }

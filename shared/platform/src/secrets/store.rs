@@ -64,7 +64,7 @@ impl SecretStore {
         let program = command.argv.first().map(String::as_str).unwrap_or_default();
         let refuse = |reason: String| {
             SecretError::new(
-                "BTN-0423",
+                btn::SECRET_COMMAND_FAILED,
                 format!("the secret command {program:?} failed for secret {name:?}: {reason}"),
                 "Run the command on this host as the user that Baton runs as, with the secret's name as its \
                  last argument.",
@@ -125,7 +125,7 @@ fn open(path: &Path, name: &str, user: UserId, is_credential: bool) -> Result<Op
 
 fn secret_file_error(path: &Path, name: &str, reason: &str, remedy: String) -> SecretError {
     let message = format!("cannot read the secret {name:?} from {}: {reason}", path.display());
-    SecretError::new("BTN-0422", message, remedy)
+    SecretError::new(btn::SECRET_FILE_UNUSABLE, message, remedy)
 }
 
 /// Returns the advice that an error message gives for a missing or unreadable secret.
@@ -171,7 +171,7 @@ impl SecretStore {
         if !is_plain_name(name) {
             let message = format!("invalid secret name {name:?}: only letters, digits, '.', '-' and '_' are allowed");
             return Err(SecretError::new(
-                "BTN-0421",
+                btn::INVALID_SECRET_NAME,
                 message,
                 "Correct the name in the file that references the secret.",
             ));
@@ -186,12 +186,12 @@ impl SecretStore {
         match &self.options.command {
             Some(command) => self.read_from_command(command, name).await,
             None if locations.is_empty() => Err(SecretError::new(
-                "BTN-0420",
+                btn::NO_SUCH_SECRET,
                 format!("cannot read the secret {name:?}: no secret source is configured for this program"),
                 "Set \"secrets.directory\" in this program's configuration file.",
             )),
             None => Err(SecretError::new(
-                "BTN-0420",
+                btn::NO_SUCH_SECRET,
                 format!("secret {name:?} not found on this host; looked for {}", locations.join(" and ")),
                 write_secret_hint(Path::new(locations.last().expect("not empty"))),
             )),

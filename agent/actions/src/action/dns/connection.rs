@@ -53,7 +53,11 @@ impl SignedDnsConnection {
     /// Signs and sends a request. Returns the response only if its signature is valid.
     pub async fn exchange(&mut self, mut request: Message, context: &ActionContext) -> Result<Message, Fault> {
         let cannot_encode = |reason: String| {
-            Fault::new("BTN-0498", format!("dns.record: cannot encode the request: {reason}"), "Correct the runbook.")
+            Fault::new(
+                btn::INVALID_PARAMS,
+                format!("dns.record: cannot encode the request: {reason}"),
+                "Correct the runbook.",
+            )
         };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |age| age.as_secs());
         let verifier = request.finalize(&self.signer, now).map_err(|error| cannot_encode(error.to_string()))?;
@@ -89,21 +93,21 @@ impl SignedDnsConnection {
             ),
             other => (format!("TSIG error {}", u16::from(other)), "Check the server's log."),
         };
-        Fault::new("BTN-0593", format!("{self} rejected the key {:?}: {reason}", self.key_name), remedy)
+        Fault::new(btn::DNS_KEY_REJECTED, format!("{self} rejected the key {:?}: {reason}", self.key_name), remedy)
     }
 
     fn unverified_fault(&self, reason: impl fmt::Display) -> Fault {
         let message = format!("the response of {self} has no valid signature of the key {:?}: {reason}", self.key_name);
         let remedy = "Check that \"server\" is the zone's primary server, and that no proxy or firewall changes DNS \
                       messages on the way.";
-        Fault::new("BTN-0594", message, remedy)
+        Fault::new(btn::DNS_INVALID_RESPONSE, message, remedy)
     }
 }
 
 async fn load_key(params: &DnsRecordParams, context: &ActionContext) -> Result<TSigner, Fault> {
     let unusable = |reason: &str| {
         let remedy = "Store only the value of \"secret\" from the output of tsig-keygen, without the quotes.";
-        Fault::new("BTN-0593", format!("cannot use the key {:?}: {reason}", params.key.name), remedy)
+        Fault::new(btn::DNS_KEY_REJECTED, format!("cannot use the key {:?}: {reason}", params.key.name), remedy)
     };
     let secret = context.resolve(&params.key.secret).await?;
     // The decoder's error is dropped, because it quotes a part of the secret.
@@ -134,5 +138,9 @@ async fn with_timeout<T>(context: &ActionContext, operation: impl Future<Output 
 }
 
 fn network_fault(message: String) -> Fault {
-    Fault::new("BTN-0592", message, "Check \"server\" and \"port\", and that the firewall allows TCP to that port.")
+    Fault::new(
+        btn::DNS_UNREACHABLE,
+        message,
+        "Check \"server\" and \"port\", and that the firewall allows TCP to that port.",
+    )
 }

@@ -21,7 +21,7 @@ fn path(context: &ActionContext, params: &DnsRecordParams) -> Option<PathBuf> {
 
 fn file_fault(verb: &str, path: &Path, error: impl std::fmt::Display) -> Fault {
     let message = format!("cannot {verb} the previous DNS records in {}: {error}", path.display());
-    Fault::new("BTN-0598", message, "Check the disk of the agent's state directory, then retry the step.")
+    Fault::new(btn::DNS_BACKUP_FAILED, message, "Check the disk of the agent's state directory, then retry the step.")
 }
 
 pub async fn save(context: &ActionContext, params: &DnsRecordParams, result: &Value) -> Result<(), Fault> {

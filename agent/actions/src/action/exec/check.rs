@@ -148,7 +148,7 @@ impl HostAction for ExecCheckAction {
             CheckCommandOutcome::Unexpected(description) => {
                 let remedy =
                     "Fix the problem shown in the output or correct the step's \"expect\", then retry the step.";
-                Err(Fault::new("BTN-0555", description, remedy).into())
+                Err(Fault::new(btn::CHECK_FAILED, description, remedy).into())
             }
             CheckCommandOutcome::NotRun(fault) => Err(fault.into()),
         }

@@ -16,7 +16,11 @@ impl ProgramOutputExpectation {
     pub fn parse(label: &str, text: &str) -> Result<Self, Fault> {
         let read = Expression::parse(text).map(Self);
         read.map_err(|error| {
-            Fault::new("BTN-0556", format!("invalid expression in {label}: {error}"), "Correct the expression.")
+            Fault::new(
+                btn::INVALID_EXPECT,
+                format!("invalid expression in {label}: {error}"),
+                "Correct the expression.",
+            )
         })
     }
 

@@ -92,8 +92,7 @@ async fn stop_command_that_accepts_several_exit_codes_does_not_prove_shutdown() 
     ] {
         let run = json!({ "argv": ["/bin/sh", "-c", script], "expect": expect });
         let result = action("exec.run", run).act_unverified(&fixture.context("1", TIMEOUT)).await;
-        let is_unproven =
-            matches!(&result, Err(ActionFailure::Failed(fault)) if fault.code == super::UNVERIFIED_EFFECT_CODE);
+        let is_unproven = matches!(&result, Err(ActionFailure::Failed(fault)) if fault.code == btn::STOP_UNCONFIRMED);
         assert!(if is_proven { result.is_ok() } else { is_unproven }, "{script}, {expect}: {result:?}");
     }
 }

@@ -58,7 +58,7 @@ impl FileDigestAction {
 
 fn expect_error(reason: &str) -> Fault {
     Fault::new(
-        "BTN-0583",
+        btn::INVALID_DIGEST_EXPECT,
         format!("invalid \"expect\" in file.digest: {reason}"),
         "Correct the step's \"expect\" expression.",
     )
@@ -80,7 +80,7 @@ fn digest_files(paths: &[String], worker: &FileOperationWorker<'_>) -> Result<Fi
         worker.allowed_path(path)?;
         let found = glob::glob_with(path, GLOB_OPTIONS).map_err(|error| {
             Fault::new(
-                "BTN-0498",
+                btn::INVALID_PARAMS,
                 format!("{path:?} is not a valid glob pattern: {error}."),
                 "Correct the path. The wildcards are *, ?, ** and [a-z].",
             )
@@ -88,7 +88,7 @@ fn digest_files(paths: &[String], worker: &FileOperationWorker<'_>) -> Result<Fi
         for file in found {
             let file = file.map_err(|error| {
                 Fault::new(
-                    "BTN-0521",
+                    btn::FILE_UNREADABLE,
                     format!("cannot list files matching {path}: {error}."),
                     "Check that the agent's user can read the directory.",
                 )
@@ -102,7 +102,7 @@ fn digest_files(paths: &[String], worker: &FileOperationWorker<'_>) -> Result<Fi
             if files.len() >= FILES_MAX {
                 let message = format!("{path} matches more than {FILES_MAX} files.");
                 return Err(Fault::new(
-                    "BTN-0584",
+                    btn::TOO_MANY_FILES,
                     message,
                     "Use a narrower pattern, or split it across several checks.",
                 ));
@@ -129,7 +129,7 @@ impl HostAction for FileDigestAction {
         let files = self.compute_digests(context).await?;
         if let Some(mismatch) = self.mismatch(&files)? {
             let remedy = "Find out why the files changed, or correct the step's \"expect\", then retry the step.";
-            return Err(Fault::new("BTN-0582", mismatch, remedy).into());
+            return Err(Fault::new(btn::DIGEST_MISMATCH, mismatch, remedy).into());
         }
         Ok(ActionSuccess::unchanged(format_digests(&files), json!({ "files": files })))
     }

@@ -21,7 +21,7 @@ pub fn desired_file(bytes: Vec<u8>, summary: impl Into<String>) -> DesiredFileSt
 }
 
 pub fn invalid_params_error(message: String, remedy: &str) -> Fault {
-    Fault::new("BTN-0524", message, remedy)
+    Fault::new(btn::INVALID_EDIT, message, remedy)
 }
 
 /// Rejects property edits that contradict each other, because the result would be wrong in whichever order they were
@@ -82,7 +82,7 @@ impl FileEdit for FilePropertiesParams {
             let message =
                 format!("{} is encoded as UTF-16, which Java does not support for properties files.", self.path);
             return Err(Fault::new(
-                "BTN-0529",
+                btn::FILE_ENCODING,
                 message,
                 "Save it as ASCII, with \\uXXXX escapes for other characters.",
             ));
@@ -187,13 +187,14 @@ async fn lookup_owner(name: &str, context: &ActionContext) -> Result<FileOwner, 
         Ok(Some(user)) => Ok(FileOwner::Exactly(user.uid, user.gid)),
         Ok(None) => {
             let message = format!("user {name:?} does not exist on this host.");
-            Err(Fault::new("BTN-0516", message, "Correct the step's \"owner\" parameter, or create the user."))
+            Err(Fault::new(btn::NO_SUCH_USER, message, "Correct the step's \"owner\" parameter, or create the user."))
         }
         Err(error) => {
             let message = format!("cannot look up user {name:?}: {error}.");
             let timeout_error = hung_path_fault(&error, &message);
-            Err(timeout_error
-                .unwrap_or_else(|| Fault::new("BTN-0516", message, "Check the host's name service, then retry.")))
+            Err(timeout_error.unwrap_or_else(|| {
+                Fault::new(btn::NO_SUCH_USER, message, "Check the host's name service, then retry.")
+            }))
         }
     }
 }

@@ -95,7 +95,7 @@ impl<'a> DecodedFile<'a> {
             "{path} is not UTF-8 and its encoding is unknown, but the step contains the non-ASCII character \
              {character:?}."
         );
-        Err(Fault::new("BTN-0529", message, ENCODING_REMEDY))
+        Err(Fault::new(btn::FILE_ENCODING, message, ENCODING_REMEDY))
     }
 
     pub fn text(&self) -> &str {
@@ -115,7 +115,7 @@ impl<'a> DecodedFile<'a> {
             let message =
                 format!("{path} uses {name}, which cannot represent all characters that the step would write.");
             Fault::new(
-                "BTN-0529",
+                btn::FILE_ENCODING,
                 message,
                 "Use only characters that the encoding supports, or convert the file to UTF-8.",
             )
@@ -145,7 +145,11 @@ impl<'a> DecodedFile<'a> {
 pub fn lookup_encoding(path: &str, name: &str) -> Result<&'static Encoding, Fault> {
     Encoding::for_label_no_replacement(name.as_bytes()).ok_or_else(|| {
         let message = format!("cannot edit file {path}: unknown encoding {name:?}.");
-        Fault::new("BTN-0524", message, "Use a standard name such as utf-8, utf-16le, windows-1252 or iso-8859-15.")
+        Fault::new(
+            btn::INVALID_EDIT,
+            message,
+            "Use a standard name such as utf-8, utf-16le, windows-1252 or iso-8859-15.",
+        )
     })
 }
 
@@ -178,7 +182,11 @@ fn is_utf16_without_bom(bytes: &[u8]) -> bool {
 }
 
 fn encoding_error(path: &str, reason: &str) -> Fault {
-    Fault::new("BTN-0529", format!("cannot edit {path}: the file {reason}; nothing was changed."), ENCODING_REMEDY)
+    Fault::new(
+        btn::FILE_ENCODING,
+        format!("cannot edit {path}: the file {reason}; nothing was changed."),
+        ENCODING_REMEDY,
+    )
 }
 
 const ENCODING_REMEDY: &str =

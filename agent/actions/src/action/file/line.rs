@@ -60,7 +60,7 @@ impl FileLineEdit {
         if found.len() > 1 && !found.iter().all(|at| is_target_line(lines[*at])) {
             let numbers = found.iter().take(8).map(|at| (at + 1).to_string()).collect::<Vec<_>>().join(", ");
             return Err(Fault::new(
-                "BTN-0526",
+                btn::SEVERAL_LINES_MATCH,
                 format!(
                     "the regular expression matches {} lines of {path} instead of one (lines {numbers}).",
                     found.len()

@@ -39,7 +39,7 @@ impl FileSnapshot {
 
     pub fn read(path: &Path, call: &BlockingCallHandle) -> Result<Self, Fault> {
         let read_error = |reason: String, remedy: &str| {
-            Fault::new("BTN-0521", format!("cannot read {}: {reason}.", path.display()), remedy)
+            Fault::new(btn::FILE_UNREADABLE, format!("cannot read {}: {reason}.", path.display()), remedy)
         };
         let failed = |error: io::Error| {
             let timeout_error = hung_path_fault(&error, &format!("cannot read {}: {error}.", path.display()));
@@ -61,7 +61,11 @@ impl FileSnapshot {
                 path.display(),
                 metadata.len()
             );
-            return Err(Fault::new("BTN-0523", message, "Use exec.run with a program that can handle large files."));
+            return Err(Fault::new(
+                btn::FILE_TOO_LARGE,
+                message,
+                "Use exec.run with a program that can handle large files.",
+            ));
         }
         if metadata.len() > LARGE_FILE_BYTES {
             call.acquire_large_file_slot().map_err(failed)?;
@@ -92,7 +96,7 @@ impl FileSnapshot {
     pub fn required(&self, path: &str) -> Result<&[u8], Fault> {
         self.bytes.as_deref().ok_or_else(|| {
             Fault::new(
-                "BTN-0528",
+                btn::NO_SUCH_FILE,
                 format!("file {path} does not exist."),
                 "Correct the step's path, or create the file.",
             )

@@ -151,7 +151,7 @@ fn match_count_error(replace: &FileReplaceParams, found: usize, replacement_coun
         "the text to replace occurs {found} times in {}, but the step expects it {expected}.{replacement}",
         replace.path
     );
-    Fault::new("BTN-0525", message, "Inspect the file: its content is not what the runbook expects.")
+    Fault::new(btn::TEXT_NOT_FOUND, message, "Inspect the file: its content is not what the runbook expects.")
 }
 
 /// Whether an earlier run already made the replacement. This is evaluated when a file does not contain the search text.

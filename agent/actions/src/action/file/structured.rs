@@ -99,7 +99,7 @@ impl StructuredFileEdit {
             let size = bytes.len();
             let message =
                 format!("{path} is too large for file.edit: {size} bytes exceeds the limit of {DOCUMENT_BYTES_MAX}.");
-            return Err(Fault::new("BTN-0523", message, "Use file.line or file.replace."));
+            return Err(Fault::new(btn::FILE_TOO_LARGE, message, "Use file.line or file.replace."));
         }
         let encoding = match (encoding, self.targets.format) {
             (None, EditedFileFormat::Xml) => xml_encoding::detect(path, bytes)?,

@@ -59,7 +59,7 @@ impl FileUndoStore {
     fn directory(&self) -> Result<&Path, Fault> {
         self.directory.as_deref().ok_or_else(|| {
             let message = "cannot save the original of a file during a dry run.";
-            Fault::new("BTN-0527", message, "Run the step outside a dry run.")
+            Fault::new(btn::ORIGINAL_FILE_IO, message, "Run the step outside a dry run.")
         })
     }
 }
@@ -216,7 +216,7 @@ fn stem(directory: &Path, step: &str, path: &Path) -> PathBuf {
 
 fn store_error(operation: &str, path: &Path, reason: &str) -> Fault {
     Fault::new(
-        "BTN-0527",
+        btn::ORIGINAL_FILE_IO,
         format!("cannot {operation} {}: {reason}.", path.display()),
         "Check that the agent's state directory has free space and is owned by the agent's user.",
     )

@@ -69,7 +69,8 @@ impl FileOperationWorker<'_> {
         };
         allowed.map_err(|error| {
             let message = format!("file {} was not changed: {error}.", path.display());
-            hung_path_fault(&error, &message).unwrap_or_else(|| Fault::new("BTN-0476", message, "Retry the step."))
+            hung_path_fault(&error, &message)
+                .unwrap_or_else(|| Fault::new(btn::FILE_WRITE_ABANDONED, message, "Retry the step."))
         })
     }
 
@@ -114,7 +115,7 @@ fn write_error(path: &Path, error: &io::Error) -> Fault {
 /// Builds the error for a write that failed without changing the file.
 pub fn write_refused_error(path: &Path, reason: &str) -> Fault {
     Fault::new(
-        "BTN-0522",
+        btn::FILE_UNWRITABLE,
         format!("cannot write {}: {reason}; the file is unchanged.", path.display()),
         "Check that the directory exists, has free space, and is writable by the agent's user.",
     )
@@ -124,5 +125,5 @@ pub fn write_refused_error(path: &Path, reason: &str) -> Fault {
 pub fn concurrent_write_error(path: &Path) -> Fault {
     let message =
         format!("cannot edit {}: another process keeps modifying it; the file was not changed.", path.display());
-    Fault::new("BTN-0530", message, "Stop the process that writes to the file, then retry the step.")
+    Fault::new(btn::FILE_KEEPS_CHANGING, message, "Stop the process that writes to the file, then retry the step.")
 }

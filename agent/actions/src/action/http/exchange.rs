@@ -119,7 +119,11 @@ impl HttpExchange {
 
     async fn build(&self, context: &ActionContext) -> Result<Request<Vec<u8>>, Fault> {
         let invalid = |reason: String| {
-            Fault::new("BTN-0572", format!("cannot build {self}: {reason}."), "Correct the runbook or the secret.")
+            Fault::new(
+                btn::INVALID_HTTP_REQUEST,
+                format!("cannot build {self}: {reason}."),
+                "Correct the runbook or the secret.",
+            )
         };
         let body = match &self.body {
             Some(body) => context.resolve(body).await?.expose().as_bytes().to_vec(),

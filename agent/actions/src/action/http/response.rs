@@ -35,7 +35,11 @@ impl HttpResponseExpectation {
     /// `label` names the expression in error messages.
     pub fn parse(label: &str, text: Option<&str>) -> Result<Self, Fault> {
         text.map(Expression::parse).transpose().map(Self).map_err(|error| {
-            Fault::new("BTN-0556", format!("invalid expression in {label}: {error}"), "Correct the expression.")
+            Fault::new(
+                btn::INVALID_EXPECT,
+                format!("invalid expression in {label}: {error}"),
+                "Correct the expression.",
+            )
         })
     }
 

@@ -114,7 +114,7 @@ fn write_marker(context: &ActionContext, path: &str, what: &str, text: &str) -> 
     });
     written.map_err(|error| {
         Fault::new(
-            "BTN-0664",
+            btn::LOCAL_RECORD_IO,
             format!("cannot write backup marker file {}: {error}", marker.display()),
             "Free up disk space.",
         )
@@ -201,7 +201,12 @@ impl SqlServerBackupAction {
                         "cannot confirm the backup on {}: BACKUP reported success, but {found}",
                         instance.label()
                     );
-                    return Err(Fault::new("BTN-0681", message, "Inspect the file with RESTORE HEADERONLY.").into());
+                    return Err(Fault::new(
+                        btn::BACKUP_UNCONFIRMED,
+                        message,
+                        "Inspect the file with RESTORE HEADERONLY.",
+                    )
+                    .into());
                 }
             }
         }
@@ -222,7 +227,7 @@ impl SqlServerBackupAction {
             }
             let message = format!("verification of backup {} failed: {error}", self.path);
             ActionFailure::Failed(Fault::new(
-                "BTN-0682",
+                btn::BACKUP_UNVERIFIED,
                 message,
                 "Do not use this backup. Check the disk, then take a new backup to a different path.",
             ))
@@ -306,7 +311,7 @@ impl HostAction for SqlServerBackupAction {
                     self.path
                 );
                 return Err(Fault::new(
-                    "BTN-0680",
+                    btn::BACKUP_EXISTS,
                     message,
                     "Specify another path or move the file away. Existing files are never overwritten.",
                 )
@@ -322,7 +327,12 @@ impl HostAction for SqlServerBackupAction {
                 instance.label(),
                 self.database
             );
-            return Err(Fault::new("BTN-0681", message, "Check the state of the database before you continue.").into());
+            return Err(Fault::new(
+                btn::BACKUP_UNCONFIRMED,
+                message,
+                "Check the state of the database before you continue.",
+            )
+            .into());
         }
         let verified = if self.verify { ", verified" } else { "" };
         let sessions = killed.format_suffix("sessions killed");

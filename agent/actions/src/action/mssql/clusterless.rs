@@ -54,7 +54,7 @@ impl FailoverProgressFile {
     fn error(&self, verb: &str, cause: &dyn std::fmt::Display) -> Fault {
         let path = self.path.as_ref().map(|path| format!(" {}", path.display())).unwrap_or_default();
         Fault::new(
-            "BTN-0652",
+            btn::AG_PROGRESS_FILE,
             format!("cannot {verb} the failover's progress file{path}: {cause}"),
             "Free up disk space or repair the agent's state directory, then retry the step.",
         )
@@ -89,7 +89,7 @@ pub async fn run(
     context.output().line(format!("{}; reverting to {}", obstacle.reason, failover.source));
     match advance(&mut reverted, &file, sessions, context).await? {
         Ok(warning) => Err(ActionFailure::Failed(Fault::new(
-            "BTN-0653",
+            btn::AG_FAILOVER_REVERTED,
             format!(
                 "cannot fail over {group} to {}: {}; {} is primary as before, and no data was lost{}",
                 failover.target,
@@ -108,7 +108,7 @@ pub async fn run(
 
 fn unfinished_failure(group: &str, failover: &ClusterlessFailover, reason: &str) -> ActionFailure {
     ActionFailure::UnknownOutcome(Fault::new(
-        "BTN-0650",
+        btn::AG_FAILOVER_UNFINISHED,
         format!("availability group {group}: the {failover} is unfinished: {reason}"),
         format!(
             "The availability group may have no primary, or its commits may be blocked. Make both instances \

@@ -12,9 +12,7 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use super::{
-    decide::{
-        LogDiscardedOnResume, NO_PRIMARY, SuspendedDatabase, select_databases, suspended_databases, target_replica,
-    },
+    decide::{LogDiscardedOnResume, SuspendedDatabase, select_databases, suspended_databases, target_replica},
     replica_sessions::{AvailabilityGroupSessions, read_group_state},
     send::{
         SqlServerStatementOutcome, StatementResendThrottle, classify_result, format_last_error, send, set_hadr_sql,
@@ -57,7 +55,7 @@ impl HostAction for AgResumeParams {
                 self.group
             );
             return Err(Fault::new(
-                NO_PRIMARY,
+                btn::AG_NO_PRIMARY,
                 message,
                 "Bring the primary back online, or list its instance in `replicas`, then retry.",
             )

@@ -56,7 +56,7 @@ impl SqlServerInstanceSession<'_> {
         self.read_database_state(database).await?.ok_or_else(|| {
             let message = format!("SQL Server instance {} has no database {database}", self.label());
             Fault::new(
-                "BTN-0661",
+                btn::NO_SUCH_DATABASE,
                 message,
                 "Correct the database name or the connection, or restore the database first.",
             )
@@ -109,7 +109,7 @@ impl SqlServerInstanceSession<'_> {
                 self.label()
             );
             Fault::new(
-                "BTN-0662",
+                btn::NO_RESTORE_HISTORY,
                 message,
                 "Restore the database from a full backup (mssql.restore). The log chain cannot be verified \
                  without a known LSN.",

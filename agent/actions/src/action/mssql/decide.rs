@@ -18,9 +18,6 @@ mod suspension;
 pub use lag::{ReplicaSynchronizationProgress, check_synchronization};
 pub use suspension::{LogDiscardedOnResume, SuspendedDatabase, has_diverged, select_databases, suspended_databases};
 
-/// Error code for an availability group without a reachable primary.
-pub const NO_PRIMARY: &str = "BTN-0632";
-
 /// Detects split brain: if two instances report PRIMARY, no statement may be sent to either.
 pub fn check_no_split_brain(state: &AvailabilityGroupState) -> Result<(), Fault> {
     let primaries = state.primaries();
@@ -34,7 +31,7 @@ pub fn check_no_split_brain(state: &AvailabilityGroupState) -> Result<(), Fault>
         state.summary()
     );
     Err(Fault::new(
-        "BTN-0630",
+        btn::AG_SPLIT_BRAIN,
         message,
         "Keep clients away from the replica that should not be primary. Save the data written to it since \
          the split, because demoting it discards that data. Then demote it manually. For cluster types NONE \
@@ -55,7 +52,7 @@ pub fn target_replica(state: &AvailabilityGroupState) -> Result<&AvailabilityRep
                 state.group
             );
             Err(Fault::new(
-                "BTN-0631",
+                btn::AG_NOT_FOUND,
                 message,
                 "Correct the availability group name or the connection, or grant the login VIEW ANY \
                  DEFINITION and VIEW SERVER STATE.",
@@ -63,7 +60,7 @@ pub fn target_replica(state: &AvailabilityGroupState) -> Result<&AvailabilityRep
         }
         Some((_, ReplicaStateQueryResult::Unreachable(fault))) => Err(fault.clone()),
         None => Err(Fault::new(
-            "BTN-0631",
+            btn::AG_NOT_FOUND,
             format!("cannot read availability group {}: no SQL Server instance was specified", state.group),
             "",
         )),
@@ -79,7 +76,7 @@ pub fn primary(state: &AvailabilityGroupState) -> Result<&AvailabilityReplicaSta
             state.summary()
         );
         Fault::new(
-            NO_PRIMARY,
+            btn::AG_NO_PRIMARY,
             message,
             "List the instance of every replica in `replicas`. Use mssql.ag.role to see the role that each reports.",
         )
@@ -99,7 +96,7 @@ fn database_names<'a>(
             catalog.name, catalog.hidden_name_count, state.group
         );
         return Err(Fault::new(
-            "BTN-0631",
+            btn::AG_NOT_FOUND,
             message,
             "Grant the login VIEW ANY DATABASE. The names are also unavailable while the cluster has no quorum.",
         ));
@@ -107,7 +104,7 @@ fn database_names<'a>(
     if catalog.databases.is_empty() {
         let message = format!("availability group {} has no databases on {}", state.group, catalog.name);
         return Err(Fault::new(
-            "BTN-0617",
+            btn::AG_HAS_NO_DATABASES,
             message,
             "Find out why the databases were removed. Add one with mssql.ag.add.",
         ));
@@ -165,7 +162,7 @@ pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<Availab
                 state.summary()
             );
             return Ok(AvailabilityGroupFailoverStatus::Behind(Fault::new(
-                "BTN-0651",
+                btn::AG_CANNOT_COMMIT,
                 message,
                 "Make the other replicas secondaries with SET (ROLE = SECONDARY) and resume their data \
                  movement, or lower REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT. Then retry the step.",
@@ -186,7 +183,7 @@ pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<Availab
             state.summary()
         );
         return Err(Fault::new(
-            "BTN-0634",
+            btn::AG_NEEDS_PRIMARY,
             message,
             "Bring the primary back online, and list its instance in `replicas`. If that is not possible, \
              plan a forced failover: the plan shows the data that would be lost.",
@@ -211,7 +208,7 @@ pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<Availab
                  shows the data that would be lost."
             }
         };
-        let fault = Fault::new("BTN-0633", message, remedy);
+        let fault = Fault::new(btn::AG_WOULD_LOSE_DATA, message, remedy);
         return Ok(if behind {
             AvailabilityGroupFailoverStatus::Behind(fault)
         } else {
@@ -236,7 +233,7 @@ fn pacemaker_managed_error(state: &AvailabilityGroupState) -> Fault {
         state.summary()
     );
     Fault::new(
-        "BTN-0641",
+        btn::AG_UNDER_PACEMAKER,
         message,
         "Fail over with Pacemaker: run \"pcs resource move RESOURCE NODE --master\", and \"pcs resource \
          clear RESOURCE\" once the resource has moved. Then retry the step, which checks the roles first. \
@@ -269,7 +266,7 @@ pub fn decide_forced_failover(state: &AvailabilityGroupState) -> Result<Availabi
             format_databases(target)
         );
         return Err(Fault::new(
-            "BTN-0649",
+            btn::AG_NOTHING_JOINED,
             message,
             "Choose another replica, or bring the primary back. Otherwise recover the databases outside the availability group, from backups or with RESTORE DATABASE … WITH RECOVERY.",
         ));
@@ -292,7 +289,7 @@ pub fn decide_forced_failover(state: &AvailabilityGroupState) -> Result<Availabi
             broken.join("; ")
         );
         return Err(Fault::new(
-            "BTN-0640",
+            btn::AG_TARGET_UNFIT,
             message,
             "Choose another replica. Or, to fail over without these databases, remove them from the \
              availability group on this replica (ALTER DATABASE … SET HADR OFF) and retry.",
@@ -352,7 +349,7 @@ fn primary_alive_error(
             observer.name,
             state.summary()
         );
-        return Fault::new("BTN-0638", message, "Use the planned failover runbook (mssql.ag.failover).");
+        return Fault::new(btn::AG_FORCE_NOT_NEEDED, message, "Use the planned failover runbook (mssql.ag.failover).");
     }
     let message = format!(
         "availability group {}: replica {primary} is still the primary according to {} ({}); a forced \
@@ -362,7 +359,7 @@ fn primary_alive_error(
         state.summary()
     );
     Fault::new(
-        "BTN-0639",
+        btn::AG_OLD_PRIMARY_RUNNING,
         message,
         "Stop or isolate the old primary's instance first. If it is already down, retry after the session \
          timeout (10 s by default). With CLUSTER_TYPE = NONE, the old primary may keep running if the \

@@ -171,7 +171,7 @@ fn require_acceptance(params: &AgForceFailoverParams) -> Result<(), Fault> {
         params.group
     );
     Err(Fault::new(
-        "BTN-0637",
+        btn::AG_LOSS_NOT_ACCEPTED,
         message,
         "Review the data-loss estimate in the plan, then start the run with --accept-data-loss and the \
          group's name.",

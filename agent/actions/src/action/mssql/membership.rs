@@ -94,7 +94,7 @@ fn check_joined(state: &AvailabilityGroupState, database: &str) -> Result<Databa
         && !primary.databases.iter().any(|one| same_name(one, database))
     {
         let message = format!("database {database} is not in availability group {} on {}", state.group, primary.name);
-        return Err(Fault::new("BTN-0648", message, "Add it on the primary first (mssql.ag.add)."));
+        return Err(Fault::new(btn::AG_MEMBERSHIP_FAILED, message, "Add it on the primary first (mssql.ag.add)."));
     }
     let unjoined = replica.membership(&replica.name, database).and_then(|one| one.joined) == Some(false);
     Ok(match replica.local_database(database) {
@@ -113,7 +113,7 @@ fn check_left(state: &AvailabilityGroupState, database: &str) -> Result<Database
              replica (error 35240)",
             replica.name, state.group
         );
-        return Err(Fault::new("BTN-0648", message, "Run the step on a secondary."));
+        return Err(Fault::new(btn::AG_MEMBERSHIP_FAILED, message, "Run the step on a secondary."));
     }
     let unjoined = replica.membership(&replica.name, database).and_then(|one| one.joined) == Some(false);
     Ok(match replica.local_database(database) {

@@ -4,7 +4,10 @@
 use futures::future::BoxFuture;
 use std::time::Duration;
 
-use baton_model::{action::sql::Connection, outcome::Fault};
+use baton_model::{
+    action::{mssql::AvailabilityGroupParams, sql::Connection},
+    outcome::Fault,
+};
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -68,26 +71,6 @@ const COLUMNS_SINCE_2017: &str = "ag.cluster_type_desc, ag.required_synchronized
 /// "Invalid column name". See [`crate::host::sqlserver::number`] for the sources of error numbers.
 const INVALID_COLUMN: u32 = 207;
 
-/// The parameters that all availability group actions have.
-pub trait AvailabilityGroupParams {
-    fn group_and_instances(&self) -> (&str, &Connection, &[Connection]);
-}
-
-macro_rules! availability_group_params {
-    ($($params:ident)*) => {$(
-        impl AvailabilityGroupParams for baton_model::action::mssql::$params {
-            fn group_and_instances(&self) -> (&str, &Connection, &[Connection]) {
-                (&self.group, &self.connection, &self.replicas)
-            }
-        }
-    )*};
-}
-
-availability_group_params! {
-    AgAddParams AgFailoverParams AgForceFailoverParams AgJoinParams AgLeaveParams AgResumeParams AgRoleParams
-    AgSetModeParams AgSuspendParams AgSynchronizedParams
-}
-
 /// Reads the group's state once, for a caller that sends no statement.
 pub async fn read_group_state(
     params: &impl AvailabilityGroupParams,
@@ -136,7 +119,11 @@ impl AvailabilityGroupSessions {
                      run in master",
                     target.database
                 );
-                return Err(Fault::new("BTN-0614", message, "Set \"database: master\" in the connection."));
+                return Err(Fault::new(
+                    btn::UNSUITABLE_CONNECTION,
+                    message,
+                    "Set \"database: master\" in the connection.",
+                ));
             }
             if !sessions.iter().any(|session| session.target.address() == target.address()) {
                 sessions.push(SqlServerReplicaSession {

@@ -28,7 +28,7 @@ impl BindAction for MssqlRestoreParams {
     fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
         if self.paths.is_empty() {
             return Err(Fault::new(
-                "BTN-0498",
+                btn::INVALID_PARAMS,
                 "invalid parameters for mssql.restore: \"paths\" is empty",
                 "List the backup files in \"paths\".",
             ));
@@ -36,7 +36,11 @@ impl BindAction for MssqlRestoreParams {
         if self.leave_out_unproven && self.then == RestoreRecoveryMode::Recovery {
             let message = "mssql.restore: \"leave_out_unproven\" cannot be combined with \"then: recovery\", because the \
          database could come online with data missing and no error";
-            return Err(Fault::new("BTN-0498", message, "Use \"leave_out_unproven\" only with \"then: norecovery\"."));
+            return Err(Fault::new(
+                btn::INVALID_PARAMS,
+                message,
+                "Use \"leave_out_unproven\" only with \"then: norecovery\".",
+            ));
         }
         Ok(Box::new(SqlServerRestoreAction(self.clone())))
     }
@@ -108,7 +112,7 @@ impl SqlServerRestoreAction {
                         self.database,
                         header.location()
                     );
-                    return Err(Fault::new("BTN-0669", message, "Use another copy of the backup file."));
+                    return Err(Fault::new(btn::BACKUP_DAMAGED, message, "Use another copy of the backup file."));
                 }
             };
             let unproven = gap.other_fork().filter(|log| self.leave_out_unproven && !log.damaged);
@@ -174,7 +178,7 @@ impl SqlServerRestoreAction {
             self.database,
             descriptions.join(", ")
         );
-        Fault::new("BTN-0683", message, "Add a full backup of that database to \"paths\".")
+        Fault::new(btn::NO_FULL_BACKUP, message, "Add a full backup of that database to \"paths\".")
     }
 
     /// Whether the database is in the desired state.
@@ -204,7 +208,7 @@ impl SqlServerRestoreAction {
                  group (error 3104)"
             );
             return Err(Fault::new(
-                "BTN-0684",
+                btn::DATABASE_IN_AG,
                 message,
                 "To overwrite this replica, remove it from the availability group first (mssql.ag.leave).",
             ));
@@ -217,7 +221,7 @@ impl SqlServerRestoreAction {
                 snapshot.full.location()
             );
             return Err(Fault::new(
-                "BTN-0685",
+                btn::RESTORE_DISCARDS_WRITES,
                 message,
                 "Drop the database manually if it is no longer needed, or take a newer backup.",
             ));
@@ -234,7 +238,11 @@ impl SqlServerRestoreAction {
                 .map(|applied| format!(", restored to LSN {applied}, but the files only reach {}", snapshot.end_lsn()))
                 .unwrap_or_default();
             let message = format!("{label}: database {database} already exists and is {}{beyond}", copy.format_state());
-            return Err(Fault::new("BTN-0687", message, "Set \"replace: true\" to overwrite it with the backup."));
+            return Err(Fault::new(
+                btn::DATABASE_EXISTS,
+                message,
+                "Set \"replace: true\" to overwrite it with the backup.",
+            ));
         }
         let sessions = instance.connected_sessions(database).await?;
         if !sessions.is_empty() {
@@ -271,7 +279,7 @@ impl SqlServerRestoreAction {
 fn unusable_file_error(instance: &SqlServerInstanceSession<'_>, path: &str, reason: &str) -> Fault {
     let message = format!("{}: cannot use backup file {path}: {reason}", instance.label());
     Fault::new(
-        "BTN-0688",
+        btn::BACKUP_UNREADABLE,
         message,
         "Check that the file exists, is complete, and is readable by the SQL Server service account.",
     )
@@ -351,7 +359,9 @@ impl HostAction for SqlServerRestoreAction {
              LSN is {applied}",
                 instance.label()
             );
-            return Err(Fault::new("BTN-0673", message, "Check msdb.dbo.restorehistory, then retry.").into());
+            return Err(
+                Fault::new(btn::RESTORE_NOT_RECORDED, message, "Check msdb.dbo.restorehistory, then retry.").into()
+            );
         }
         Ok(ActionSuccess { summary, data: self.result_data(&snapshot), changed: None })
     }

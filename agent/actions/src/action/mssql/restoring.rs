@@ -62,7 +62,12 @@ pub async fn restore_log(
                     restored.applied,
                     header.last
                 );
-                return Err(Fault::new("BTN-0673", message, "Check msdb.dbo.restorehistory, then retry.").into());
+                return Err(Fault::new(
+                    btn::RESTORE_NOT_RECORDED,
+                    message,
+                    "Check msdb.dbo.restorehistory, then retry.",
+                )
+                .into());
             }
             Err(error) if error.number() == Some(3101) => {
                 instance.kill_for_exclusive_access(database, refused, killed).await?;
@@ -136,7 +141,11 @@ pub fn in_use_error(label: &str, database: &str, sessions: &[SqlServerClientSess
         sessions.iter().take(10).map(SqlServerClientSession::describe).collect::<Vec<_>>().join("; ")
     };
     let message = format!("SQL Server instance {label}: cannot replace {database} while it is in use: {session_list}");
-    Fault::new("BTN-0686", message, "Identify the sessions, kill them with mssql.kill_connections, then retry.")
+    Fault::new(
+        btn::DATABASE_IN_USE,
+        message,
+        "Identify the sessions, kill them with mssql.kill_connections, then retry.",
+    )
 }
 
 /// Executes `RESTORE DATABASE … WITH RECOVERY`, disconnecting readers of a standby database. Success is judged by the
@@ -197,7 +206,12 @@ pub async fn recover(
                      a restore",
                     instance.label()
                 );
-                return Err(Fault::new("BTN-0665", message, "Check the SQL Server error log for the cause.").into());
+                return Err(Fault::new(
+                    btn::RECOVERY_REFUSED,
+                    message,
+                    "Check the SQL Server error log for the cause.",
+                )
+                .into());
             }
         }
         if !context.sleep(POLL_INTERVAL).await {
@@ -213,11 +227,15 @@ pub async fn recover(
 
 /// The failure of a step that was interrupted between two backup files.
 pub fn interrupted_failure(message: String) -> ActionFailure {
-    ActionFailure::UnknownOutcome(Fault::new("BTN-0674", message, "Retry the step to continue from there."))
+    ActionFailure::UnknownOutcome(Fault::new(
+        btn::RESTORE_INTERRUPTED,
+        message,
+        "Retry the step to continue from there.",
+    ))
 }
 
 /// The failure of a step that ended before the database was known to be online.
 pub fn unconfirmed_recovery_failure(message: String) -> ActionFailure {
     let remedy = "Check the state of the database. \"baton retry\" also checks the state before it repeats the step.";
-    ActionFailure::UnknownOutcome(Fault::new("BTN-0666", message, remedy))
+    ActionFailure::UnknownOutcome(Fault::new(btn::RECOVERY_TIMED_OUT, message, remedy))
 }

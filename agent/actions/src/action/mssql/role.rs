@@ -64,7 +64,7 @@ fn report(state: &AvailabilityGroupState) -> Value {
 fn check_conditions(params: &AgRoleParams, state: &AvailabilityGroupState) -> Result<Option<Fault>, Fault> {
     let mismatch = |message: String| {
         Ok(Some(Fault::new(
-            "BTN-0647",
+            btn::AG_UNEXPECTED_ROLES,
             message,
             "Compare the replica state with what the runbook expects before you continue.",
         )))

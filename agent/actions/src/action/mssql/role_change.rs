@@ -200,7 +200,7 @@ impl ReplicaRoleChange<'_> {
             self.group, self.start.target,
         );
         ActionFailure::UnknownOutcome(Fault::new(
-            "BTN-0635",
+            btn::AG_FAILOVER_UNCONFIRMED,
             message,
             "Check the replica roles with mssql.ag.role. \"baton retry\" checks them first and does not \
              repeat a completed failover.",

@@ -111,7 +111,7 @@ impl UnclassifiedSqlErrorCounter {
 
 fn pacemaker_managed_error(error: &SqlServerError) -> Fault {
     Fault::new(
-        "BTN-0641",
+        btn::AG_UNDER_PACEMAKER,
         format!("{error}: the availability group is managed by Pacemaker"),
         "Make the change with Pacemaker's tools (pcs), then retry. The action checks the state first.",
     )
@@ -150,14 +150,14 @@ pub fn format_last_error(last: Option<Fault>) -> String {
 pub fn unconfirmed_state_failure(message: String) -> ActionFailure {
     let remedy =
         "Check the replica state with mssql.ag.role. \"baton retry\" also checks the state before it repeats the step.";
-    ActionFailure::UnknownOutcome(Fault::new("BTN-0643", message, remedy))
+    ActionFailure::UnknownOutcome(Fault::new(btn::AG_EFFECT_UNCONFIRMED, message, remedy))
 }
 
 /// Like [`unconfirmed_state_failure`], for the statements before and after a forced failover.
 pub fn unconfirmed_role_failure(message: String) -> ActionFailure {
     let remedy =
         "Check the replica roles with mssql.ag.role. \"baton retry\" also checks them before it repeats the step.";
-    ActionFailure::UnknownOutcome(Fault::new("BTN-0643", message, remedy))
+    ActionFailure::UnknownOutcome(Fault::new(btn::AG_EFFECT_UNCONFIRMED, message, remedy))
 }
 
 #[cfg(test)]

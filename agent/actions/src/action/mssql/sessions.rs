@@ -118,7 +118,7 @@ impl SqlServerInstanceSession<'_> {
             self.label()
         );
         Err(Fault::new(
-            "BTN-0606",
+            btn::MSSQL_NO_PERMISSION,
             message,
             "Grant the login VIEW SERVER STATE (since SQL Server 2022: VIEW SERVER PERFORMANCE STATE).",
         ))
@@ -195,7 +195,7 @@ impl SqlServerInstanceSession<'_> {
             );
             let remedy = "Find the lock holder (sys.dm_tran_locks, resource_type DATABASE), or check whether an earlier \
                 RESTORE is still running, then retry.";
-            return Fault::new("BTN-0663", message, remedy);
+            return Fault::new(btn::SESSIONS_REMAIN, message, remedy);
         }
         let message = format!(
             "SQL Server instance {label}: sessions in {database} keep reconnecting or do not terminate: {}",
@@ -203,6 +203,6 @@ impl SqlServerInstanceSession<'_> {
         );
         let remedy = "Stop the services and connection pools that connect to the database. Use KILL … WITH STATUSONLY to see \
                       whether a session is still rolling back. Then retry.";
-        Fault::new("BTN-0663", message, remedy)
+        Fault::new(btn::SESSIONS_REMAIN, message, remedy)
     }
 }

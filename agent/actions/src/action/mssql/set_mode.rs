@@ -12,7 +12,7 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use super::{
-    decide::{NO_PRIMARY, check_no_split_brain, primary},
+    decide::{check_no_split_brain, primary},
     replica_sessions::{AvailabilityGroupSessions, read_group_state},
     send::{
         SqlServerStatementOutcome, StatementResendThrottle, classify_result, format_last_error, send,
@@ -54,7 +54,7 @@ impl HostAction for AgSetModeParams {
             // If the primary has moved or is restarting, keep polling until the step times out.
             let pending = match pending_settings(self, &state) {
                 Ok(steps) => steps,
-                Err(fault) if fault.code == NO_PRIMARY && !sent.is_empty() => {
+                Err(fault) if fault.code == btn::AG_NO_PRIMARY && !sent.is_empty() => {
                     last = Some(fault);
                     vec![String::new()]
                 }
@@ -151,7 +151,11 @@ fn pending_settings(params: &AgSetModeParams, state: &AvailabilityGroupState) ->
     let Some(current) = primary.mode(&replica) else {
         let known = primary.modes.keys().cloned().collect::<Vec<_>>().join(", ");
         let message = format!("availability group {} has no replica {replica:?} (replicas: {known})", state.group);
-        return Err(Fault::new("BTN-0631", message, "Use the name that SELECT @@SERVERNAME returns on that instance."));
+        return Err(Fault::new(
+            btn::AG_NOT_FOUND,
+            message,
+            "Use the name that SELECT @@SERVERNAME returns on that instance.",
+        ));
     };
     if let Some(mode) = params.failover {
         let allowed = match primary.cluster {
@@ -167,7 +171,7 @@ fn pending_settings(params: &AgSetModeParams, state: &AvailabilityGroupState) ->
                 state.group,
                 primary.cluster.description()
             );
-            return Err(Fault::new("BTN-0646", message, "Remove the `failover` parameter."));
+            return Err(Fault::new(btn::AG_MODE_UNSUPPORTED, message, "Remove the `failover` parameter."));
         }
     }
     if params.availability == DesiredMode::Asynchronous && params.failover == Some(AgFailoverMode::Automatic) {
@@ -175,7 +179,7 @@ fn pending_settings(params: &AgSetModeParams, state: &AvailabilityGroupState) ->
             "cannot set the modes of replica {replica}: an asynchronous replica cannot fail over \
              automatically (error 35211)"
         );
-        return Err(Fault::new("BTN-0646", message, "Set \"failover: manual\"."));
+        return Err(Fault::new(btn::AG_MODE_UNSUPPORTED, message, "Set \"failover: manual\"."));
     }
     Ok(mode_transitions(current, availability(params.availability), params.failover))
 }

@@ -51,7 +51,7 @@ impl HostAction for AgSynchronizedParams {
                     let (estimate_text, percent) = estimate(behind_kb, rate_kb, max_queue_kb);
                     context.progress(format!("{note}{estimate_text}"), percent);
                     Fault::new(
-                        "BTN-0645",
+                        btn::AG_NOT_SYNCHRONIZED,
                         format!("the availability replica is not synchronized: {note}{estimate_text}"),
                         "Set \"wait: true\" to wait for the replica, or investigate why it is lagging.",
                     )

@@ -43,7 +43,7 @@ async fn describe_server(postmaster: &ProcessInfo, context: &ActionContext) -> R
     // A postmaster's working directory is its data directory.
     let data = processes::working_directory(postmaster.pid).map_err(|error| {
         let message = format!("cannot find the data directory of {postmaster}: {error}");
-        Fault::new("BTN-0831", message, "Run the agent as root, or as the server's own user.")
+        Fault::new(btn::PG_NO_PERMISSION, message, "Run the agent as root, or as the server's own user.")
     })?;
     let data = data.display().to_string();
     let debian_name = debian_cluster_name(&postmaster.arguments);

@@ -284,7 +284,7 @@ impl HostAction for PgFollowParams {
             return Ok(());
         }
         let message = format!("{:?} is not a valid standby name", self.name);
-        Err(Fault::new("BTN-0498", message, "Use only letters, digits, '.', '-' and '_', as in ${host.name}."))
+        Err(Fault::new(btn::INVALID_PARAMS, message, "Use only letters, digits, '.', '-' and '_', as in ${host.name}."))
     }
 
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
@@ -352,7 +352,7 @@ impl HostAction for PgFollowParams {
         if status.mode() == PgServerMode::Writable && !status.is_starting() {
             let message =
                 format!("cannot make {} a standby while it accepts writes: {}", server.name, status.describe());
-            return Err(Fault::new("BTN-0837", message, "Stop it with pg.stop first.").into());
+            return Err(Fault::new(btn::PG_START_FAILED, message, "Stop it with pg.stop first.").into());
         }
         let upstream_identity = target.upstream.identify_system().await?;
         let (mut method, mut reason) = (PgRejoinMethod::Follow, String::new());
@@ -407,7 +407,7 @@ impl HostAction for PgFollowParams {
         let remedy = "To allow pg_rewind, set \"at_worst: rewind\" in the step; to allow a new base backup, set \
          \"at_worst: copy\". Or run the \"rejoin\" runbook. Do this only if you can afford to lose data \
          that no other server has.";
-        Err(Fault::new("BTN-0843", message, remedy).into())
+        Err(Fault::new(btn::PG_CANNOT_FOLLOW, message, remedy).into())
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

@@ -55,7 +55,7 @@ async fn read_status(params: &PgLogicalStateParams, context: &ActionContext) -> 
     };
     if !session.is_version_at_least(100_000) {
         let message = format!("cannot read logical replication of {target}: the server is older than PostgreSQL 10");
-        return Err(Fault::new("BTN-0853", message, "Check the host and port of the connection."));
+        return Err(Fault::new(btn::PG_TOO_OLD_FOR_LOGICAL, message, "Check the host and port of the connection."));
     }
     Ok(limit_size(match subscriber::read_status(&session, params, context).await? {
         Some(status) => status,

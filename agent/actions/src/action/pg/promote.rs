@@ -95,7 +95,9 @@ async fn promote(
     }
     if status.mode() != PgServerMode::ReadOnly && !status.is_promotion_requested() {
         let message = format!("cannot promote {}: it is not a running standby ({})", server.name, status.describe());
-        return Err(Fault::new("BTN-0837", message, "Start the server with pg.start and \"role: standby\".").into());
+        return Err(
+            Fault::new(btn::PG_START_FAILED, message, "Start the server with pg.start and \"role: standby\".").into()
+        );
     }
     // Open the SQL session before requesting the promotion, because connecting takes time.
     let standby = ConnectedServer::connect(server, status, context).await?;
@@ -120,7 +122,7 @@ async fn promote(
                 );
                 let remedy =
                     "Start the old primary as a standby so that it can send the missing WAL, then retry the step.";
-                return Err(Fault::new("BTN-0833", message, remedy).into());
+                return Err(Fault::new(btn::PG_MAY_LACK_COMMITS, message, remedy).into());
             }
         }
         reason = proof.describe();
@@ -165,7 +167,7 @@ pub(super) async fn promote_and_wait(
                 format!("promotion of {} was requested, but the server does not accept writes yet", server.name);
             let remedy =
                 "Check the PostgreSQL log on the host: the server may still be replaying WAL. Then retry the step.";
-            return Err(ActionFailure::UnknownOutcome(Fault::new("BTN-0838", message, remedy)));
+            return Err(ActionFailure::UnknownOutcome(Fault::new(btn::PG_PROMOTION_UNFINISHED, message, remedy)));
         }
     }
     let took = started.elapsed().as_millis();
@@ -213,7 +215,7 @@ impl HostAction for PgForcePromoteParams {
                 self.server.name()
             );
             let remedy = "Run \"baton run GROUP force\" and accept the data loss.";
-            return Err(Fault::new("BTN-0833", message, remedy).into());
+            return Err(Fault::new(btn::PG_MAY_LACK_COMMITS, message, remedy).into());
         }
         promote(&self.server, None, context).await
     }

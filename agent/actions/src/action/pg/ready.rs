@@ -206,7 +206,7 @@ impl HostAction for PgReadyParams {
         }
         if !found.reasons.is_empty() {
             let message = format!("standby {} cannot take over: {}", self.server.name(), found.reasons.join("; "));
-            return Err(Fault::new("BTN-0835", message, "Fix these problems, then retry the step.").into());
+            return Err(Fault::new(btn::PG_STANDBY_UNFIT, message, "Fix these problems, then retry the step.").into());
         }
         let summary = format!("the standby is ready to take over at {}", found.replication.replayed);
         Ok(ActionSuccess::unchanged(summary, json!({ "wal": found.replication.replayed.0 })))

@@ -48,7 +48,11 @@ impl<'a> ConnectedServer<'a> {
         let (server, status) = find_and_inspect(location, context).await?;
         if !is_expected(&status) {
             let message = format!("{} is not a running {role}: {}", server.name, status.describe());
-            return Err(Fault::new("BTN-0837", message, "Start the server in that role, then retry the step."));
+            return Err(Fault::new(
+                btn::PG_START_FAILED,
+                message,
+                "Start the server in that role, then retry the step.",
+            ));
         }
         Self::connect(server, status, context).await
     }
@@ -74,7 +78,7 @@ fn read_incarnation(server: &LocalPgServer, status: &LocalPgServerStatus) -> Res
     let Some(postmaster) = status.postmaster() else { return Ok(None) };
     if matches!(ProcessHandle::open(postmaster), Ok(None)) {
         let message = format!("{} stopped while its state was being read", server.name);
-        return Err(Fault::new("BTN-0837", message, "Retry the step."));
+        return Err(Fault::new(btn::PG_START_FAILED, message, "Retry the step."));
     }
     Ok(Some(format!("{}/{}/{}", os::boot_id(), postmaster.pid, postmaster.started_ticks)))
 }
@@ -124,5 +128,5 @@ async fn read_unverified_state(location: &PgServer, context: &ActionContext) -> 
 
 fn missing_parameter(name: &str) -> Fault {
     let message = format!("the parameter {name:?} is missing; the coordinators set it");
-    Fault::new("BTN-0498", message, "Run the step in a group that has a \"replication\" section.")
+    Fault::new(btn::INVALID_PARAMS, message, "Run the step in a group that has a \"replication\" section.")
 }

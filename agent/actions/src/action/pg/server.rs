@@ -72,11 +72,15 @@ pub async fn open_session(
     let Some(socket) = server.socket_login(status) else {
         let message =
             format!("PostgreSQL server {} is not listening on a Unix socket: {}", server.name, status.describe());
-        return Err(Fault::new("BTN-0832", message, "Start the server, and set unix_socket_directories."));
+        return Err(Fault::new(
+            btn::PG_LOCAL_CONNECTION,
+            message,
+            "Start the server, and set unix_socket_directories.",
+        ));
     };
     PgSession::open_local(&socket, context.limits())
         .await
-        .map_err(|error| Fault::new("BTN-0832", error.to_string(), remedy))
+        .map_err(|error| Fault::new(btn::PG_LOCAL_CONNECTION, error.to_string(), remedy))
 }
 
 /// Builds the result data for a server whose WAL ends at the LSN `end`. A later promotion step uses this data to check

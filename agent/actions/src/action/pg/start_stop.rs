@@ -98,7 +98,7 @@ impl HostAction for PgStopParams {
                     );
                     let remedy = "Retry the step: the next checkpoint will have less data to flush. Or increase the \
                      step's timeout.";
-                    return Err(Fault::new("BTN-0836", message, remedy).into());
+                    return Err(Fault::new(btn::PG_STOP_TIMED_OUT, message, remedy).into());
                 }
             }
             // Only a runbook step waits for WAL archiving. When the agent fences a server, it stops the server
@@ -202,7 +202,7 @@ async fn shut_down_cleanly(
             );
             let remedy = "The server rejects connections while it shuts down. Check the PostgreSQL log. To force an \
              immediate shutdown and restart the server, run pg.start with \"role: primary\".";
-            return Err(Fault::new("BTN-0836", message, remedy).into());
+            return Err(Fault::new(btn::PG_STOP_TIMED_OUT, message, remedy).into());
         }
         status = server.inspect(context.lookup_timeout()).await?;
         for stuck in senders.find_stalled(&status.control, &status.processes, Instant::now()) {
@@ -418,11 +418,13 @@ pub(super) async fn start(
     }
     if server.rewind_marker_path().exists() {
         let message = format!("pg_rewind of {} was interrupted; the data directory is inconsistent", server.name);
-        return Err(Fault::new("BTN-0837", message, "Run the rejoin runbook to take a new base backup.").into());
+        return Err(
+            Fault::new(btn::PG_START_FAILED, message, "Run the rejoin runbook to take a new base backup.").into()
+        );
     }
     if let Some(other) = start_blocker(role, &status) {
         let message = format!("cannot start PostgreSQL server {}: it {other}", server.name);
-        return Err(Fault::new("BTN-0837", message, start_blocker_remedy(role)).into());
+        return Err(Fault::new(btn::PG_START_FAILED, message, start_blocker_remedy(role)).into());
     }
     let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
     // The loop below forces an immediate shutdown in two cases: the server is stuck shutting down, or its child
@@ -509,7 +511,7 @@ fn state_timeout_failure(server: &LocalPgServer, status: &LocalPgServerStatus) -
         format!("PostgreSQL server {} did not reach the requested state in time: {}", server.name, status.describe());
     let remedy =
         "Check the PostgreSQL log on the host. If the server is in crash recovery, increase the step's timeout.";
-    ActionFailure::Failed(Fault::new("BTN-0837", message, remedy))
+    ActionFailure::Failed(Fault::new(btn::PG_START_FAILED, message, remedy))
 }
 
 #[cfg(test)]

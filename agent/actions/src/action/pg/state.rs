@@ -171,6 +171,6 @@ impl HostAction for PgStateParams {
             return Ok(ActionSuccess::unchanged(summary, data));
         }
         let remedy = "Bring the server into the expected state or correct the step's \"expect\" expression, then retry the step.";
-        Err(Fault::new("BTN-0834", summary, remedy).into())
+        Err(Fault::new(btn::PG_UNEXPECTED_STATE, summary, remedy).into())
     }
 }

@@ -25,7 +25,7 @@ pub(super) use unverified::{drop_unverified_copies, mark_all_unverified};
 fn primary_slots(params: &PgSyncSlotsParams) -> Result<Option<PrimarySlots>, Fault> {
     let parsed = params.primary.as_ref().map(PrimarySlots::deserialize).transpose().map_err(|error| {
         let message = format!("\"primary\" is not a result of pg.sync_slots: {error}");
-        Fault::new("BTN-0498", message, "Register the result of pg.sync_slots on the primary, and pass it.")
+        Fault::new(btn::INVALID_PARAMS, message, "Register the result of pg.sync_slots on the primary, and pass it.")
     })?;
     // The names become paths, and only those in `permanent` have been validated.
     Ok(parsed.map(|mut primary| {
@@ -37,7 +37,8 @@ fn primary_slots(params: &PgSyncSlotsParams) -> Result<Option<PrimarySlots>, Fau
 #[async_trait]
 impl HostAction for PgSyncSlotsParams {
     fn validate(&self) -> Result<(), Fault> {
-        check_names(&self.permanent).map_err(|message| Fault::new("BTN-0498", message, "Correct \"permanent\"."))?;
+        check_names(&self.permanent)
+            .map_err(|message| Fault::new(btn::INVALID_PARAMS, message, "Correct \"permanent\"."))?;
         primary_slots(self).map(drop)
     }
 

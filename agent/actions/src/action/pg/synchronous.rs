@@ -53,7 +53,7 @@ async fn connect_to_primary<'a>(
     let (server, status) = find_and_inspect(&params.server, context).await?;
     if !status.accepts_writes() {
         let message = format!("{} is not a running primary: {}", server.name, status.describe());
-        return Err(Fault::new("BTN-0837", message, "Run this step on the group's primary."));
+        return Err(Fault::new(btn::PG_START_FAILED, message, "Run this step on the group's primary."));
     }
     ConnectedServer::connect(server, status, context).await
 }
@@ -99,7 +99,7 @@ async fn wait_until_synchronous(names: &[String], session: &PgSession, context: 
                 let message =
                     format!("two standbys share the application_name {name}, so commits wait for only one of them");
                 let remedy = format!("Abort this run, and give each standby its own name: {RENAME_STANDBY}");
-                return Err(Fault::new("BTN-0841", message, remedy));
+                return Err(Fault::new(btn::PG_NOT_SYNCHRONOUS, message, remedy));
             }
             let message = format!(
                 "synchronous replication to {} was not established in time (lagging: {behind:?}, not \
@@ -108,7 +108,7 @@ async fn wait_until_synchronous(names: &[String], session: &PgSession, context: 
             );
             let remedy = "Start these standbys and retry the step; or abort this run and turn synchronous replication \
                 off: \"baton run GROUP synchronous -i on=false\".";
-            return Err(Fault::new("BTN-0841", message, remedy));
+            return Err(Fault::new(btn::PG_NOT_SYNCHRONOUS, message, remedy));
         }
     }
 }
@@ -171,7 +171,7 @@ impl HostAction for PgSynchronousParams {
             if let Some(reason) = read_asynchronous_commit_reason(session).await? {
                 let message = format!("synchronous replication would have no effect on {}: {reason}", server.name);
                 let remedy = "Set synchronous_commit = on, reload the configuration, then retry the step.";
-                return Err(Fault::new("BTN-0841", message, remedy).into());
+                return Err(Fault::new(btn::PG_NOT_SYNCHRONOUS, message, remedy).into());
             }
             for row in session.rows(ASYNCHRONOUS_OVERRIDES_QUERY, &[]).await.map_err(Fault::from)? {
                 context.output().line(format!(
@@ -201,7 +201,7 @@ impl HostAction for PgSynchronousParams {
                  step. If it is connected under another name, abort this run and rename the standby: \
                  {RENAME_STANDBY}"
             );
-            return Err(Fault::new("BTN-0841", message, remedy).into());
+            return Err(Fault::new(btn::PG_NOT_SYNCHRONOUS, message, remedy).into());
         }
         server.write_settings(status, &[(SYNCHRONOUS_STANDBY_NAMES, &format_standby_names(&self.standbys))])?;
         wait_until_synchronous(&self.standbys, session, context).await?;

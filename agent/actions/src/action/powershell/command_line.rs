@@ -32,7 +32,7 @@ async fn configured_options(path: &Path) -> Result<Vec<String>, Fault> {
         Err(error) => error.to_string(),
     };
     Err(Fault::new(
-        "BTN-0548",
+        btn::SCRIPT_UNUSABLE,
         format!("cannot use powershell_script {}: {problem}", path.display()),
         format!("Copy {SCRIPT_NAME} from this release's Windows archive there, and sign it if your site requires it."),
     ))

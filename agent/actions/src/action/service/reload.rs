@@ -10,7 +10,7 @@ use baton_model::{
 use super::{DesiredServiceState, MIN_UPTIME, ServiceAction, validate};
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, BindAction, HostAction},
-    host::services::{CANNOT_RELOAD, ManagedServiceState, RELOAD_FAILED, ServiceManager},
+    host::services::{ManagedServiceState, ServiceManager},
 };
 
 struct ServiceReloadAction(ServiceAction);
@@ -49,7 +49,7 @@ impl HostAction for ServiceReloadAction {
         let (name, manager) = (&self.0.name, self.0.service_manager(context).await?);
         if let ManagedServiceState::Stopped(detail) = self.state(manager.as_ref(), context).await? {
             let message = format!("cannot reload service {name}: it is not running: {detail}.");
-            return Err(Fault::new(CANNOT_RELOAD, message, "Start the service, then retry the step.").into());
+            return Err(Fault::new(btn::CANNOT_RELOAD, message, "Start the service, then retry the step.").into());
         }
         context.progress(format!("reloading {name}"), None);
         manager.reload_service(name, context).await?;
@@ -59,7 +59,7 @@ impl HostAction for ServiceReloadAction {
         {
             let message = format!("service {name} exited after it was reloaded: {detail}.");
             let remedy = "Check the service's log on the host, correct its configuration, then start it.";
-            return Err(Fault::new(RELOAD_FAILED, message, remedy).into());
+            return Err(Fault::new(btn::RELOAD_FAILED, message, remedy).into());
         }
         self.0.wait_until_ready(manager.as_ref(), context).await?;
         Ok(ActionSuccess::new(format!("reloaded {name}")))

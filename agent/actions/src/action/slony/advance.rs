@@ -115,7 +115,9 @@ impl HostAction for SlonyAdvanceSequencesParams {
                 let message = format!(
                     "cannot advance sequences on {node}: slon is running and would reset them at the next SYNC"
                 );
-                return Err(Fault::new("BTN-0746", message, "Stop the slon daemons first (slony.stop).").into());
+                return Err(
+                    Fault::new(btn::SLON_BLOCKS_ADVANCE, message, "Stop the slon daemons first (slony.stop).").into()
+                );
             }
             let targets = match read_recorded_targets(&session, view.as_ref()).await? {
                 Some(targets) => targets,

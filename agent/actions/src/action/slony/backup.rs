@@ -20,7 +20,7 @@ use super::{
 fn cannot_save(node: &SlonyNode, reason: impl std::fmt::Display) -> Fault {
     let message = format!("cannot back up {node} before overwriting it: {reason}");
     Fault::new(
-        "BTN-0790",
+        btn::SAFETY_DUMP_FAILED,
         message,
         "The database is unchanged. Free up space in the agent's state directory, then retry.",
     )

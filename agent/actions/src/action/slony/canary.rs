@@ -51,7 +51,7 @@ pub(super) async fn replicate_test_row(
                 subscriber.0,
                 started.elapsed()
             );
-            return Err(Fault::new("BTN-0760", message, "Check both slon daemons and their logs."));
+            return Err(Fault::new(btn::TEST_ROW_MISSING, message, "Check both slon daemons and their logs."));
         }
     }
 }

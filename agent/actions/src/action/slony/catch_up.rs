@@ -40,7 +40,7 @@ impl<'a> SlonyNodePair<'a> {
             tokio::try_join!(connect_and_read_status(origin, context), connect_and_read_status(subscriber, context))?;
         let mismatch = |node: &SlonyNode, problem: String| {
             Fault::new(
-                "BTN-0742",
+                btn::SLONY_SETS_DIFFER,
                 format!("unexpected Slony replication state: {node} {problem}"),
                 "Check both nodes with slony.state.",
             )
@@ -67,7 +67,7 @@ impl<'a> SlonyNodePair<'a> {
         let (subscriber, session, _) = &self.subscriber;
         let Some(applied) = read_node_status(session, subscriber).await?.and_then(|view| view.applied) else {
             return Err(Fault::new(
-                "BTN-0743",
+                btn::SLONY_POSITION_UNKNOWN,
                 format!("Slony subscriber {subscriber} does not report its last applied SYNC"),
                 "Check the node with slony.state.",
             ));
@@ -103,7 +103,7 @@ impl<'a> SlonyNodePair<'a> {
                 let message = format!("{} has data that Slony does not replicate: {}", node.name, abbreviate(&names));
                 let remedy =
                     "Add it to the replication set, then retry. To continue without that data, skip this step.";
-                return Err(Fault::new("BTN-0791", message, remedy));
+                return Err(Fault::new(btn::NOT_REPLICATED, message, remedy));
             }
         }
         check_columns_match(self.origin.0, &self.origin.1, self.subscriber.0, &self.subscriber.1).await
@@ -140,7 +140,7 @@ impl<'a> SlonyNodePair<'a> {
                     origin.name
                 );
                 return Err(Fault::new(
-                    "BTN-0744",
+                    btn::SLONY_NOT_CAUGHT_UP,
                     message,
                     "Check that both slon daemons are running, check their logs, then retry.",
                 ));

@@ -127,7 +127,7 @@ async fn open_standalone_target(to: &SlonyNode, context: &ActionContext) -> Resu
         None => Ok(session),
         Some(view) => {
             let message = format!("cannot copy into {to}: it still has a Slony schema ({})", view.role().as_str());
-            Err(Fault::new("BTN-0786", message, "Drop the schema first (slony.drop), then retry."))
+            Err(Fault::new(btn::COPY_TARGET_REPLICATES, message, "Drop the schema first (slony.drop), then retry."))
         }
     }
 }
@@ -192,7 +192,7 @@ impl HostAction for SlonyCopyParams {
             if !different.is_empty() {
                 let message = format!("{to} differs from {from} after the restore: {}", abbreviate(&different));
                 let remedy = "Stop all services that still write to either database, then retry.";
-                return Err(Fault::new("BTN-0787", message, remedy).into());
+                return Err(Fault::new(btn::COPY_DIFFERS, message, remedy).into());
             }
             let rows = |fingerprint: &RelationFingerprint| {
                 if let RelationFingerprint::Rows(rows, _) = fingerprint { *rows } else { 0 }
@@ -219,7 +219,7 @@ impl HostAction for SlonyCopyParams {
 
 /// Dumps a database into a file in the task's directory that only the agent can read. Returns the file and its digest.
 async fn dump(from: &SlonyNode, context: &ActionContext) -> Result<(PathBuf, String), ActionFailure> {
-    let dry_run_fault = || Fault::new("BTN-0788", "internal error: pg_dump was requested during a dry run", "");
+    let dry_run_fault = || Fault::new(btn::DUMP_FILE_IO, "internal error: pg_dump was requested during a dry run", "");
     let file = context.directory().ok_or_else(dry_run_fault)?.join(format!("copy-{}.dump", from.database));
     context.progress(format!("{from}: pg_dump"), None);
     // Pass the database to `pg_dump` as the last argument, because versions before 9.3 have no `--dbname` option.
@@ -300,7 +300,7 @@ pub(super) async fn run_pg_tool(
 fn tool_failure(program: &str, node: &SlonyNode, ended: &ProgramOutput, context: &ActionContext) -> Fault {
     let (exit_status, last_output) = (ended.format_status(), ended.last_line_suffix(context));
     let message = format!("{node}: {program} failed with {exit_status} and left the database unchanged{last_output}");
-    Fault::new("BTN-0789", message, "Fix the reported problem, then retry.")
+    Fault::new(btn::DUMP_PROGRAM_FAILED, message, "Fix the reported problem, then retry.")
 }
 
 fn program_path(name: &str) -> Result<String, Fault> {
@@ -309,12 +309,14 @@ fn program_path(name: &str) -> Result<String, Fault> {
 
 pub(super) fn path_string(path: &Path) -> Result<String, Fault> {
     let message = || format!("path {} is not valid UTF-8", path.display());
-    path.to_str().map(str::to_owned).ok_or_else(|| Fault::new("BTN-0788", message(), "Rename the file or directory."))
+    path.to_str()
+        .map(str::to_owned)
+        .ok_or_else(|| Fault::new(btn::DUMP_FILE_IO, message(), "Rename the file or directory."))
 }
 
 fn file_error(path: &Path, error: &std::io::Error) -> Fault {
     Fault::new(
-        "BTN-0788",
+        btn::DUMP_FILE_IO,
         format!("cannot access the dump file {}: {error}", path.display()),
         "Free up disk space, then retry.",
     )

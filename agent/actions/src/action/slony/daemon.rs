@@ -104,7 +104,7 @@ impl ProcessSnapshot {
         let is_same_process = || processes::start_ticks(self.pid) == Some(self.started);
         processes::signal_if(self.pid, signal, is_same_process).map_err(|error| {
             let message = format!("cannot terminate {}: {error}", self.describe());
-            Fault::new("BTN-0751", message, "Stop the process manually, then retry.")
+            Fault::new(btn::SLON_NOT_STOPPED, message, "Stop the process manually, then retry.")
         })
     }
 }
@@ -208,7 +208,7 @@ pub(super) async fn terminate_matching(
         if !context.sleep(PROCESS_POLL_INTERVAL).await {
             let remaining: Vec<String> = filter.find(context).await?.iter().map(ProcessSnapshot::describe).collect();
             return Err(Fault::new(
-                "BTN-0751",
+                btn::SLON_NOT_STOPPED,
                 format!("processes did not exit in time: {}", remaining.join(", ")),
                 "If another program restarts them, add that program to the step's \"watchdogs\" list, so \
                  that the step stops it too.",

@@ -39,7 +39,7 @@ impl HostAction for SlonyEvidenceParams {
         let written = file.write_all(&full_json).and_then(|()| file.finish());
         written.map_err(|error| {
             Fault::new(
-                "BTN-0745",
+                btn::EVIDENCE_NOT_SAVED,
                 format!("cannot save the record of the last applied Slony SYNC: {error}"),
                 "Free up disk space, then retry.",
             )

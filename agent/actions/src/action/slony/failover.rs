@@ -34,7 +34,7 @@ async fn plan_failover(
     context: &ActionContext,
 ) -> Result<Option<(i64, i64, serde_json::Value)>, Fault> {
     let (_, view) = connect_and_read_status(backup, context).await?;
-    let reject = |message: String, remedy: &str| Fault::new("BTN-0774", message, remedy);
+    let reject = |message: String, remedy: &str| Fault::new(btn::SLONY_FAILOVER_REFUSED, message, remedy);
     let Some(view) = view else {
         return Err(reject(
             format!("cannot fail over: {backup} has no Slony schema"),
@@ -96,7 +96,9 @@ impl HostAction for SlonyFailoverParams {
             let (_, view) = connect_and_read_status(&backup, context).await?;
             if !view.is_some_and(|view| view.is_origin()) {
                 let message = format!("{backup} is not the origin, although slonik reported a successful FAILOVER");
-                return Err(Fault::new("BTN-0775", message, "Check slony.state and the task output.").into());
+                return Err(
+                    Fault::new(btn::SLONY_FAILOVER_FAILED, message, "Check slony.state and the task output.").into()
+                );
             }
             data.insert(backup.database.clone(), json!({ "applied": applied, "failed_node": from }));
             parts.push((backup.label(), format!("is now the origin; node {from} was abandoned")));

@@ -100,7 +100,7 @@ impl SlonyInitProgress {
             view.set().map_or(0, |set| set.tables)
         );
         Err(Fault::new(
-            "BTN-0761",
+            btn::SLONY_SCHEMA_EXISTS,
             message,
             "Save the node's state with slony.evidence or slony.lost_rows. Then remove the schema with \
              slony.drop and retry.",
@@ -176,7 +176,9 @@ impl HostAction for SlonyInitParams {
             let (session, view) = connect_and_read_status(node, context).await?;
             let SlonyInitProgress::Done = SlonyInitProgress::detect(&session, node, view.as_ref(), self).await? else {
                 let message = format!("{node}: the replication set is incomplete, although slonik reported success");
-                return Err(Fault::new("BTN-0762", message, "Check slony.state and the task output.").into());
+                return Err(
+                    Fault::new(btn::SLONY_SET_INCOMPLETE, message, "Check slony.state and the task output.").into()
+                );
             };
             let candidates = TablesAndSequencesToReplicate::read(&session, node).await?;
             for table in &candidates.keyless {
@@ -221,7 +223,7 @@ pub(super) fn build_init_script(
             Ok(format!("'{text}'"))
         } else {
             Err(Fault::new(
-                "BTN-0763",
+                btn::INVALID_SLONIK_NAME,
                 message,
                 "Choose a name without single quotes, backslashes or line breaks, or initialize Slony manually.",
             ))

@@ -58,7 +58,7 @@ pub(super) async fn plan_join(
     let (_, view) = connect_and_read_status(origin, context).await?;
     let Some(view) = view.filter(SlonyNodeStatus::is_origin) else {
         return Err(Fault::new(
-            "BTN-0764",
+            btn::SLONY_NO_SET,
             format!("cannot add a Slony node: {origin} is not the origin of a replication set"),
             "Initialize it first (slony.init).",
         ));
@@ -107,7 +107,11 @@ fn old_schema_fault(node: &SlonyNode, view: &SlonyNodeStatus) -> Fault {
         view.role().as_str(),
         view.local_id
     );
-    Fault::new("BTN-0765", message, "Save the lost rows with slony.lost_rows, run slony.drop on that node, then retry.")
+    Fault::new(
+        btn::SLONY_STALE_SCHEMA,
+        message,
+        "Save the lost rows with slony.lost_rows, run slony.drop on that node, then retry.",
+    )
 }
 
 /// Fails if the joining node still has the Slony schema of a previous cluster. `slony.init` calls this before it

@@ -53,7 +53,7 @@ fn parse_last_applied_sync(evidence: &Value, node: &SlonyNode) -> Result<LastApp
     let missing = |reason: String| {
         let message = format!("{node}: cannot determine which rows were lost: {reason}");
         Fault::new(
-            "BTN-0780",
+            btn::NO_EVIDENCE,
             message,
             format!(
                 "Pass this step the result of the slony.evidence step that ran during the failover. {NO_LOG_REMEDY}"
@@ -80,7 +80,7 @@ async fn check_evidence_matches(
 ) -> Result<(), Fault> {
     let mismatch = |reason: String| {
         Fault::new(
-            "BTN-0781",
+            btn::EVIDENCE_MISMATCH,
             format!("cannot list the lost rows of {node}: {reason}"),
             format!(
                 "The slony.evidence result does not match this node's Slony log. Nothing was changed. {NO_LOG_REMEDY}"
@@ -117,7 +117,7 @@ async fn check_slon_stopped(node: &SlonyNode, view: &SlonyNodeStatus, context: &
         None => return Ok(()),
     };
     let message = format!("{node}: slon is running ({description}) and could modify the Slony log while it is read");
-    Err(Fault::new("BTN-0782", message, "Stop slon first (slony.stop), then retry."))
+    Err(Fault::new(btn::SLON_BLOCKS_LISTING, message, "Stop slon first (slony.stop), then retry."))
 }
 
 /// Where a database's list of lost rows comes from.
@@ -130,7 +130,7 @@ enum LostRowsSource {
 
 fn archive_fault(node: &SlonyNode, error: &std::io::Error) -> Fault {
     let message = format!("{node}: cannot save or read the list of lost rows: {error}");
-    Fault::new("BTN-0784", message, "Free up disk space, then retry.")
+    Fault::new(btn::LOST_ROWS_NOT_SAVED, message, "Free up disk space, then retry.")
 }
 
 /// If the Slony log has been dropped, returns the list of lost rows that an earlier attempt saved for the same
@@ -161,7 +161,7 @@ async fn find_sources(
         }
         let Some(view) = view else {
             let message = format!("cannot list lost rows: {node} has no Slony schema, so its Slony log is gone");
-            return Err(Fault::new("BTN-0783", message, NO_LOG_REMEDY));
+            return Err(Fault::new(btn::SLONY_LOG_GONE, message, NO_LOG_REMEDY));
         };
         check_slon_stopped(&node, &view, context).await?;
         check_evidence_matches(&last_sync, &node, &session, &view).await?;
@@ -329,7 +329,11 @@ async fn write_logged_changes(
 ) -> Result<LostChangeCounts, Fault> {
     let schema = node.schema();
     let write_fault = |error: std::io::Error| {
-        Fault::new("BTN-0784", format!("{node}: cannot save the lost rows: {error}"), "Free up disk space, then retry.")
+        Fault::new(
+            btn::LOST_ROWS_NOT_SAVED,
+            format!("{node}: cannot save the lost rows: {error}"),
+            "Free up disk space, then retry.",
+        )
     };
     let lines = [
         format!("-- Changes committed in {} that the new origin never received, in Slony log order.", node.label()),
@@ -359,7 +363,7 @@ async fn write_logged_changes(
         };
         let statement = change.sql().map_err(|reason| {
             Fault::new(
-                "BTN-0785",
+                btn::INVALID_SLONY_LOG,
                 format!("{node}: cannot parse Slony log entry {}: {reason}", change.sequence),
                 "Do not drop this schema. Inspect the Slony log manually.",
             )

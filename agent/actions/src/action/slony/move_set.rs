@@ -45,8 +45,6 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 const MOVE_SET_TIMEOUT: Duration = Duration::from_secs(60);
 const UNLOCK_SET_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The error code for a failed connection to a server.
-const UNREACHABLE: &str = "BTN-0710";
 
 /// How far one database's MOVE SET has progressed, derived from the state of both nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,7 +81,7 @@ fn derive_stage(
 ) -> Result<SlonyMoveSetStage, Fault> {
     let invalid = |message: String| {
         Fault::new(
-            "BTN-0770",
+            btn::SET_CANNOT_MOVE,
             message,
             "Check both nodes with slony.state. A set can only be moved between an origin and its subscriber.",
         )
@@ -140,7 +138,7 @@ impl ReplicationSetMove {
     /// node takes it.
     async fn stage(&self, context: &ActionContext) -> Result<SlonyMoveSetStage, Fault> {
         let fault = match self.read_both_nodes(context).await {
-            Err(fault) if fault.code == UNREACHABLE => fault,
+            Err(fault) if fault.code == btn::POSTGRES_CONNECTION_FAILED => fault,
             result => return result.map(|(stage, ..)| stage),
         };
         match connect_and_read_status(&self.new, context).await {
@@ -171,7 +169,11 @@ impl ReplicationSetMove {
                     "cannot move the replication set: no slon is connected to {node}, so the move would \
                      leave no origin to accept writes"
                 );
-                return Err(Fault::new("BTN-0771", message, "Start slon (slony.start), check its log, then retry."));
+                return Err(Fault::new(
+                    btn::MOVE_NEEDS_SLON,
+                    message,
+                    "Start slon (slony.start), check its log, then retry.",
+                ));
             }
         }
         Ok(())
@@ -214,7 +216,7 @@ impl ReplicationSetMove {
                     self.old.database
                 );
                 return Err(Fault::new(
-                    "BTN-0773",
+                    btn::MOVE_TIMED_OUT,
                     message,
                     "Check the logs of both slon daemons, then retry this step.",
                 ));
@@ -230,7 +232,7 @@ impl ReplicationSetMove {
             self.old.database, node.name
         );
         let remedy = "Start that slon (slony.start) and retry this step. Both nodes reject writes until then. If the old origin is down, use slony.failover.";
-        Fault::new("BTN-0772", message, remedy)
+        Fault::new(btn::SET_HAS_NO_ORIGIN, message, remedy)
     }
 
     /// Waits until the slon daemons are connected and the subscriber has caught up, so that the replication set can be
@@ -317,7 +319,7 @@ impl ReplicationSetMove {
                     self.old.database, self.new.name
                 );
                 return Err(Fault::new(
-                    "BTN-0773",
+                    btn::MOVE_TIMED_OUT,
                     message,
                     "Check the logs of both slon daemons, then retry this step. It resumes where it stopped.",
                 ));

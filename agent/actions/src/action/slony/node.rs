@@ -31,7 +31,7 @@ impl SlonyClusterName {
         }
         let message =
             format!("{name:?} is not a valid Slony cluster name: use lower-case letters, digits and underscores");
-        Err(Fault::new("BTN-0730", message, "Correct the step's \"cluster\" parameter."))
+        Err(Fault::new(btn::SLONY_INVALID_PARAMS, message, "Correct the step's \"cluster\" parameter."))
     }
     pub fn name(&self) -> &str {
         &self.0
@@ -64,7 +64,11 @@ impl SlonyNode {
             let is_valid = !value.is_empty()
                 && !value.contains(|c: char| c.is_whitespace() || c.is_control() || "'\"\\;=".contains(c));
             let message = format!("{field} {value:?} is not valid in a connection string");
-            if is_valid { Ok(()) } else { Err(Fault::new("BTN-0730", message, "Correct the group file.")) }
+            if is_valid {
+                Ok(())
+            } else {
+                Err(Fault::new(btn::SLONY_INVALID_PARAMS, message, "Correct the group file."))
+            }
         };
         validate("address", &server.address)?;
         validate("user", &server.user)?;
@@ -101,7 +105,7 @@ impl SlonyNode {
         }
         if nodes.is_empty() {
             return Err(Fault::new(
-                "BTN-0730",
+                btn::SLONY_INVALID_PARAMS,
                 "the list of databases is empty, but a Slony action needs at least one database",
                 "Correct the step's \"databases\" parameter.",
             ));

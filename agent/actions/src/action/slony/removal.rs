@@ -45,14 +45,14 @@ fn drop_blocker(node: &SlonyNode, view: &SlonyNodeStatus, evidence: &NullableAct
              dropping the schema would lose them",
             view.version
         );
-        return Some(Fault::new("BTN-0747", message, "Remove this node with Slony's own UNINSTALL NODE."));
+        return Some(Fault::new(btn::SLONY_OLD_SCHEMA, message, "Remove this node with Slony's own UNINSTALL NODE."));
     }
     let evidence = evidence.0.as_ref()?;
     let remedy = "Run slony.evidence (or slony.lost_rows on the old origin) on this host first, and pass its result \
          to this step.";
     let Some(entry) = find_database_entry(evidence, &node.database) else {
         return Some(Fault::new(
-            "BTN-0748",
+            btn::DROP_NEEDS_EVIDENCE,
             format!(
                 "refusing to drop the Slony schema on {node}: no slony.evidence result was given for database {}",
                 node.database
@@ -69,7 +69,7 @@ fn drop_blocker(node: &SlonyNode, view: &SlonyNodeStatus, evidence: &NullableAct
              another schema (taken from {source_server})",
             node.database
         );
-        return Some(Fault::new("BTN-0748", message, remedy));
+        return Some(Fault::new(btn::DROP_NEEDS_EVIDENCE, message, remedy));
     }
     None
 }
@@ -171,7 +171,7 @@ async fn remove_schema(
     let state = error.state().cloned();
     if state == Some(SqlState::T_R_DEADLOCK_DETECTED) {
         let message = format!("{node}: dropping the Slony schema deadlocked {ATTEMPTS_MAX} times");
-        return Err(Fault::new("BTN-0750", message, "Stop slon on both nodes, then retry.").into());
+        return Err(Fault::new(btn::DROP_DEADLOCKED, message, "Stop slon on both nodes, then retry.").into());
     }
     let is_timed_out = state == Some(SqlState::QUERY_CANCELED) && !session.supports_lock_timeout();
     if is_timed_out || state == Some(SqlState::LOCK_NOT_AVAILABLE) {
@@ -184,7 +184,7 @@ async fn remove_schema(
         );
         let remedy = "Wait for the blocking session to finish, or set the step's \"end_blockers\" parameter to \
          terminate it, then retry.";
-        return Err(Fault::new("BTN-0749", message, remedy).into());
+        return Err(Fault::new(btn::DROP_BLOCKED, message, remedy).into());
     }
     if error.is_uncertain() {
         // It is unknown whether the DROP committed. It is atomic, so check whether the schema still exists.

@@ -51,7 +51,7 @@ pub(super) fn find_program(name: &str) -> Result<PathBuf, Fault> {
         .find(|file| file.is_file());
     found.ok_or_else(|| {
         Fault::new(
-            "BTN-0732",
+            btn::SLONY_NOT_INSTALLED,
             format!("program {name} was not found on this host"),
             "Install Slony-I, or add its programs to the agent's PATH.",
         )
@@ -130,7 +130,7 @@ impl SlonikScript {
         program::bind_to_agent(&mut command, context);
         let failed = |reason: String| {
             Fault::new(
-                "BTN-0733",
+                btn::SLONIK_FAILED,
                 format!("the slonik script failed ({label}): {reason}"),
                 "See the task output for slonik's full output.",
             )
@@ -181,7 +181,7 @@ impl SlonikScript {
 
     fn password_file(&self, context: &ActionContext) -> Result<tempfile::NamedTempFile, Fault> {
         let failed = |error: std::io::Error| {
-            Fault::new("BTN-0733", format!("cannot write the password file for slonik: {error}"), "")
+            Fault::new(btn::SLONIK_FAILED, format!("cannot write the password file for slonik: {error}"), "")
         };
         // The password file is readable only by its owner, and is removed when the returned handle is dropped.
         let mut builder = tempfile::Builder::new();

@@ -65,7 +65,7 @@ async fn check_slon_running(node: &SlonyNode, context: &ActionContext) -> Result
     }
     let message = format!("cannot determine whether these slon processes serve {node}: {}", unidentified.join(", "));
     Err(Fault::new(
-        "BTN-0752",
+        btn::SLON_ALREADY_RUNNING,
         message,
         "Stop them (slony.stop), then retry. A second slon for the same node would disrupt the first.",
     ))
@@ -139,7 +139,11 @@ async fn start_watchdogs(start: &SlonyStartParams, context: &ActionContext) -> R
         while find_watchdog_processes(name, start, context).await?.is_empty() {
             if !context.sleep(POLL_INTERVAL).await {
                 let message = format!("the watchdog start script {script} finished, but no {name} process is running");
-                return Err(Fault::new("BTN-0753", message, "Run the script manually and check its output."));
+                return Err(Fault::new(
+                    btn::SLON_NOT_STARTED,
+                    message,
+                    "Run the script manually and check its output.",
+                ));
             }
         }
         results.push((name.clone(), is_missing));
@@ -165,7 +169,7 @@ async fn wait_for_slon(node: &SlonyNode, context: &ActionContext) -> Result<Stri
                 format!("it is running as {}", process.describe())
             });
             return Err(Fault::new(
-                "BTN-0753",
+                btn::SLON_NOT_STARTED,
                 format!("{node}: slon was started but did not connect in time; {results}"),
                 "Check the slon log.",
             ));
@@ -176,7 +180,7 @@ async fn wait_for_slon(node: &SlonyNode, context: &ActionContext) -> Result<Stri
 fn lookup_user(user: &str) -> Result<OsUser, Fault> {
     users::find_local(user).ok_or_else(|| {
         Fault::new(
-            "BTN-0754",
+            btn::NO_SLON_USER,
             format!("cannot start slon: there is no user {user:?} on this host"),
             "Correct the step's \"user\" parameter.",
         )
@@ -195,7 +199,7 @@ async fn run_script(script: &str, user: Option<&str>, label: &str, context: &Act
     let path = context.policy().check_program_with_timeout(script, context.lookup_timeout()).await?;
     let failed = |reason: String| {
         Fault::new(
-            "BTN-0753",
+            btn::SLON_NOT_STARTED,
             format!("cannot run the start script {script} ({label}): {reason}"),
             "Run the script manually and check its output.",
         )
@@ -227,7 +231,8 @@ async fn run_script(script: &str, user: Option<&str>, label: &str, context: &Act
 }
 
 fn start_directly(user: Option<&str>, node: &SlonyNode) -> Result<(), Fault> {
-    let failed = |error: std::io::Error| Fault::new("BTN-0753", format!("cannot start slon for {node}: {error}"), "");
+    let failed =
+        |error: std::io::Error| Fault::new(btn::SLON_NOT_STARTED, format!("cannot start slon for {node}: {error}"), "");
     let mut command = Command::new(find_program("slon")?);
     let directory = PathBuf::from(RUN_DIRECTORY);
     std::fs::create_dir_all(&directory).map_err(failed)?;

@@ -172,7 +172,11 @@ pub(super) async fn read_node_status(session: &PgSession, node: &SlonyNode) -> R
             return Ok(None);
         }
         let message = format!("{node}: schema {schema} exists but is not a Slony schema");
-        return Err(Fault::new("BTN-0731", message, "Inspect the schema manually. Baton has not changed it."));
+        return Err(Fault::new(
+            btn::SLONY_SCHEMA_UNSUPPORTED,
+            message,
+            "Inspect the schema manually. Baton has not changed it.",
+        ));
     }
     let sql = NODE_STATUS_QUERY.replace('@', &schema).replace('#', activity_view(session));
     match session.rows(&sql, &[&schema, &(SET_ID as i32)]).await {
@@ -184,7 +188,11 @@ pub(super) async fn read_node_status(session: &PgSession, node: &SlonyNode) -> R
         Err(error) if error.state() == Some(&SqlState::UNDEFINED_TABLE) => Ok(None),
         Err(error) if error.state() == Some(&SqlState::UNDEFINED_COLUMN) => {
             let message = format!("{node}: the Slony tables do not have the layout of Slony 2.0 or later: {error}");
-            Err(Fault::new("BTN-0731", message, "Nothing was changed. Use the tools of that Slony version."))
+            Err(Fault::new(
+                btn::SLONY_SCHEMA_UNSUPPORTED,
+                message,
+                "Nothing was changed. Use the tools of that Slony version.",
+            ))
         }
         Err(error) => Err(error.into()),
     }
@@ -292,7 +300,11 @@ pub(super) async fn read_relations(session: &PgSession, node: &SlonyNode) -> Res
     // Require PostgreSQL 9.1, because the query below uses `pg_class.relpersistence` to find permanent tables.
     if !session.is_version_at_least(90_100) {
         let message = format!("cannot list the tables to replicate in {node}: the server is older than PostgreSQL 9.1");
-        return Err(Fault::new("BTN-0479", message, "Nothing was changed. Use a newer server, or Slony's own tools."));
+        return Err(Fault::new(
+            btn::SERVER_TOO_OLD,
+            message,
+            "Nothing was changed. Use a newer server, or Slony's own tools.",
+        ));
     }
     let rows = session
         .rows(

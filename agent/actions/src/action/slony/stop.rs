@@ -50,7 +50,7 @@ impl HostAction for SlonyStopParams {
             let list: Vec<String> = restarted.iter().map(ProcessSnapshot::describe).collect();
             let message = format!("the slon watchdogs were restarted after being stopped: {}", list.join(", "));
             return Err(Fault::new(
-                "BTN-0751",
+                btn::SLON_NOT_STOPPED,
                 message,
                 "Stop the cron job or init script that restarts them, then retry.",
             )

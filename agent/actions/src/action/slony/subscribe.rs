@@ -43,7 +43,7 @@ async fn verify_direction(
     let (other_session, other_view) = connect_and_read_status(other, context).await?;
     let invalid = |message: String| {
         Fault::new(
-            "BTN-0766",
+            btn::COPY_DIRECTION_UNKNOWN,
             message,
             "Check both nodes with slony.state: a copy in the wrong direction would overwrite the good data.",
         )
@@ -114,9 +114,12 @@ impl HostAction for SlonySubscribeParams {
                 if view.slons == 0 {
                     let message =
                         format!("cannot subscribe: no slon is connected to {node}, so SUBSCRIBE would wait forever");
-                    return Err(
-                        Fault::new("BTN-0767", message, "Start slon on both nodes (slony.start), then retry.").into()
-                    );
+                    return Err(Fault::new(
+                        btn::SUBSCRIBE_NEEDS_SLON,
+                        message,
+                        "Start slon on both nodes (slony.start), then retry.",
+                    )
+                    .into());
                 }
             }
             check_columns_match(origin, &session, other, &other_session).await?;
@@ -218,7 +221,7 @@ async fn wait_for_initial_copy(
             let copies = if copy_polls == 0 { "no COPY was observed" } else { "a COPY was observed" };
             let message = format!("{other}: the subscription did not become active in time; {slon}, {copies}");
             return Err(Fault::new(
-                "BTN-0768",
+                btn::SUBSCRIBE_TIMED_OUT,
                 message,
                 "Slony retries a failed copy forever. Find the cause in the slon log, then retry this step.",
             ));
@@ -249,7 +252,7 @@ async fn count_overwritten(
             Err(error) if error.state() == Some(&tokio_postgres::error::SqlState::UNDEFINED_TABLE) => {
                 let message = format!("the Slony subscriber {other} has no table {table}");
                 return Err(Fault::new(
-                    "BTN-0769",
+                    btn::SUBSCRIBER_LACKS_TABLE,
                     message,
                     "Create the table as it is on the origin. Otherwise the copy will keep failing.",
                 ));
@@ -290,7 +293,7 @@ pub(super) async fn check_columns_match(
     let list = missing.iter().take(10).map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
     let message = format!("Slony subscriber {other} is missing {} columns that {origin} has: {list}", missing.len());
     Err(Fault::new(
-        "BTN-0769",
+        btn::SUBSCRIBER_LACKS_TABLE,
         message,
         "Update the subscriber's schema to match the origin. Otherwise slon cannot apply the rows.",
     ))

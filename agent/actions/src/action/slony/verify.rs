@@ -215,7 +215,7 @@ impl HostAction for SlonyVerifyParams {
         }
         if !verification.failures.is_empty() {
             let message = format!("Slony replication check failed: {}", verification.failures.join("; "));
-            return Err(Fault::new("BTN-0776", message, "See the task output for all checks.").into());
+            return Err(Fault::new(btn::SLONY_CHECK_FAILED, message, "See the task output for all checks.").into());
         }
         for text in &verification.unverified {
             context.output().line(format!("not verified: {text}"));

@@ -38,14 +38,14 @@ pub(in crate::action) async fn target(
             Some(SqlTlsMode::Off) => PgTlsMode::Off,
             Some(SqlTlsMode::Strict | SqlTlsMode::Trust) => {
                 return Err(Fault::new(
-                    "BTN-0711",
+                    btn::SQL_CERTIFICATE_REJECTED,
                     "PostgreSQL connections support only \"tls: off\" and \"tls: verify\"",
                     "Set \"tls: verify\" and \"ca_file\" on the connection.",
                 ));
             }
             Some(SqlTlsMode::Verify) => PgTlsMode::Verify(connection.ca_file.clone().ok_or_else(|| {
                 Fault::new(
-                    "BTN-0711",
+                    btn::SQL_CERTIFICATE_REJECTED,
                     "the PostgreSQL connection sets \"tls: verify\", but has no ca_file to verify the \
                      server's certificate against",
                     "Set ca_file on the connection.",
@@ -115,7 +115,10 @@ async fn query_json_rows(
     let values: Vec<JsonSqlParameter> = params.iter().map(JsonSqlParameter).collect();
     let values: Vec<&(dyn ToSql + Sync)> = values.iter().map(|value| value as &(dyn ToSql + Sync)).collect();
     let found = session.rows_of(&statement, &values).await.map_err(to_fault)?;
-    found.iter().map(|row| cell::object(row).map_err(|reason| Fault::new("BTN-0718", reason, ""))).collect()
+    found
+        .iter()
+        .map(|row| cell::object(row).map_err(|reason| Fault::new(btn::SQL_ROW_UNCONVERTIBLE, reason, "")))
+        .collect()
 }
 
 fn check_parameter_count(sql: &str, expected: usize, given: usize) -> Result<(), Fault> {
@@ -123,7 +126,7 @@ fn check_parameter_count(sql: &str, expected: usize, given: usize) -> Result<(),
         return Ok(());
     }
     Err(Fault::new(
-        "BTN-0715",
+        btn::SQL_PARAMS_MISMATCH,
         format!("SQL statement {sql:?} takes {expected} parameters, but {given} were given"),
         "Correct the step's \"params\" list.",
     ))

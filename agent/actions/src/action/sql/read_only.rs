@@ -11,11 +11,6 @@ use baton_model::{
 
 use crate::action::ActionContext;
 
-/// The error code for a read-only query that tries to write.
-const WRITE_ATTEMPT_CODE: &str = "BTN-0725";
-/// The error code for a linked-server query that needs an unavailable distributed transaction coordinator.
-const DISTRIBUTED_TRANSACTION_CODE: &str = "BTN-0477";
-
 /// Whether SQL queries must be read-only in this context. This is true in a precheck step, and when there is no task,
 /// as in a dry run.
 pub(super) fn is_read_only(context: &ActionContext) -> bool {
@@ -27,7 +22,7 @@ pub(super) fn reject_irreversible(kind: DatabaseKind, sql: &str) -> Result<(), F
     let SqlQuerySideEffect::NonTransactional(operation) = SqlQuerySideEffect::of(kind, sql) else { return Ok(()) };
     let message = format!("{operation} cannot be rolled back, so it is not allowed in a read-only query: {sql}");
     Err(Fault::new(
-        "BTN-0724",
+        btn::QUERY_NOT_RUN,
         message,
         "Run the statement in a sql.exec step instead. Give that step an \"unless\" query that returns true \
          once the statement has taken effect.",
@@ -37,7 +32,7 @@ pub(super) fn reject_irreversible(kind: DatabaseKind, sql: &str) -> Result<(), F
 /// Builds the error for a read-only query that the server rejected because it tried to write.
 pub(super) fn write_attempt_fault(server_message: &str) -> Fault {
     let message = format!("the query must be read-only here, but tried to modify data: {server_message}");
-    Fault::new(WRITE_ATTEMPT_CODE, message, "Use a plain SELECT. Make changes in a sql.exec step.")
+    Fault::new(btn::WRITE_ATTEMPT, message, "Use a plain SELECT. Make changes in a sql.exec step.")
 }
 
 /// Builds the error for a query that cannot reach a linked server from inside a transaction.
@@ -48,7 +43,7 @@ pub(super) fn distributed_transaction_fault(server_message: &str) -> Fault {
     );
     let remedy = "Query that server with a plain SELECT: SELECT … FROM OPENQUERY(SERVER, 'SELECT …'). Or start the \
      Distributed Transaction Coordinator (MSDTC) on both servers.";
-    Fault::new(DISTRIBUTED_TRANSACTION_CODE, message, remedy)
+    Fault::new(btn::DISTRIBUTED_TRANSACTION, message, remedy)
 }
 
 /// Builds the error for a connection pooler that rejects BEGIN. The server itself does respond, so this error does not
@@ -60,10 +55,10 @@ pub(super) fn statement_pooler_fault(server_message: &str) -> Fault {
     );
     let remedy = "A connection pooler is in statement mode. Set its pool_mode to transaction or session, or connect to \
      the server directly.";
-    Fault::new("BTN-0478", message, remedy)
+    Fault::new(btn::NO_TRANSACTIONS, message, remedy)
 }
 
 /// Whether this error is permanent, so that retrying the query is pointless.
 pub(super) fn is_final(fault: &Fault) -> bool {
-    [WRITE_ATTEMPT_CODE, DISTRIBUTED_TRANSACTION_CODE].contains(&fault.code.as_str())
+    [btn::WRITE_ATTEMPT, btn::DISTRIBUTED_TRANSACTION].contains(&fault.code.as_str())
 }

@@ -39,7 +39,7 @@ pub(in crate::action) fn target<'a>(
                 connection.port()
             );
             return Err(Fault::new(
-                "BTN-0614",
+                btn::UNSUITABLE_CONNECTION,
                 message,
                 "Set \"kind: sqlserver\" on the connection, or use another connection.",
             ));
@@ -155,7 +155,7 @@ pub(super) async fn acquire_lock(
                 "{}: another session is running the same statements (sp_getapplock returned {got:?})",
                 session.session_label()
             );
-            Err(Fault::new("BTN-0609", message, "Wait for that session to finish, then retry."))
+            Err(Fault::new(btn::MSSQL_BLOCKED, message, "Wait for that session to finish, then retry."))
         }
     }
 }
@@ -178,7 +178,7 @@ fn bind_parameters<'a>(sql: &str, params: &'a [Value]) -> Result<Vec<SqlServerPa
     if expected != params.len() {
         let message = format!("SQL statement {sql:?} takes {expected} parameters, but {} were given", params.len());
         return Err(Fault::new(
-            "BTN-0715",
+            btn::SQL_PARAMS_MISMATCH,
             message,
             "Correct the step's \"params\" list. In the statement, refer to the parameters as @P1, @P2 and so on.",
         ));
@@ -201,7 +201,11 @@ fn parameter(value: &Value) -> Result<SqlServerParameter<'_>, Fault> {
 }
 
 fn unsupported_parameter_fault(value: &Value) -> Fault {
-    Fault::new("BTN-0715", format!("cannot convert {value} to a SQL Server parameter"), "Pass it as a string.")
+    Fault::new(
+        btn::SQL_PARAMS_MISMATCH,
+        format!("cannot convert {value} to a SQL Server parameter"),
+        "Pass it as a string.",
+    )
 }
 
 /// Returns the highest `n` of any `@Pn` parameter in the statement, ignoring strings, quoted names and comments.

@@ -11,7 +11,7 @@ pub(super) fn find_virtual_ip(ip: IpAddr, addresses: &[InterfaceAddress]) -> Res
     let found: Vec<_> = addresses.iter().filter(|assigned| assigned.address.ip == ip).copied().collect();
     if found.iter().any(|assigned| is_own_address(assigned, addresses)) {
         return Err(Fault::new(
-            "BTN-0546",
+            btn::ADDRESS_IS_OWN,
             format!("{ip} is this host's own address, not a virtual IP: its interface has no other primary address"),
             "Choose an unused address. If this is a virtual IP that was added by hand, remove it with \"ip address \
              del\" and let Baton assign it.",
@@ -51,7 +51,7 @@ pub(super) fn choose_interface<'a>(
     addresses: &[InterfaceAddress],
 ) -> Result<&'a NetworkInterface, Fault> {
     let refuse = |problem: String, remedy: &str| {
-        Err(Fault::new("BTN-0544", format!("cannot assign the virtual IP {address}: {problem}"), remedy))
+        Err(Fault::new(btn::NO_INTERFACE, format!("cannot assign the virtual IP {address}: {problem}"), remedy))
     };
     let addresses_of = |interface: &NetworkInterface| -> Vec<CidrAddress> {
         addresses.iter().filter(|own| own.interface_index == interface.index).map(|own| own.address).collect()

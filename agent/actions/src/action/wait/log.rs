@@ -26,7 +26,6 @@ mod file;
 mod journal;
 mod rotation;
 
-const INVALID_PARAMS: &str = "BTN-0535";
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// Reads a log from a position. A position is text that only the same kind of reader understands.
@@ -73,10 +72,10 @@ struct WaitLogAction {
 
 impl BindAction for WaitLogParams {
     fn bind(&self) -> Result<Box<dyn HostAction>, Fault> {
-        reject_invalid(INVALID_PARAMS, self.find_invalid_params())?;
+        reject_invalid(btn::INVALID_LOG_WAIT, self.find_invalid_params())?;
         let compile = |pattern: &Option<String>| {
             let compiled = pattern.as_deref().map(Regex::new).transpose();
-            compiled.map_err(|error| Fault::new(INVALID_PARAMS, error.to_string(), "Correct the runbook."))
+            compiled.map_err(|error| Fault::new(btn::INVALID_LOG_WAIT, error.to_string(), "Correct the runbook."))
         };
         let fail_on = compile(&self.fail_on)?;
         let search = compile(&self.matches)?.map(|matches| LogLineSearch { matches, fail_on });
@@ -117,7 +116,7 @@ impl WaitLogAction {
         }
         let message = format!("since {offset:?} is not an offset in {} on this host.", self.log_name());
         let remedy = "Use the \"offset\" that an earlier wait.log step registered for the same log and host.";
-        Err(Fault::new(INVALID_PARAMS, message, remedy))
+        Err(Fault::new(btn::INVALID_LOG_WAIT, message, remedy))
     }
 
     async fn wait(&self, search: &LogLineSearch, context: &ActionContext) -> Result<ActionSuccess, Fault> {
@@ -138,7 +137,11 @@ impl WaitLogAction {
                 let shown = redact_line(line, context);
                 if search.is_failure(line) {
                     let message = format!("{log} has a line that matches \"fail_on\": {shown}");
-                    return Err(Fault::new("BTN-0537", message, "Fix the problem that the line reports."));
+                    return Err(Fault::new(
+                        btn::LOG_REPORTS_FAILURE,
+                        message,
+                        "Fix the problem that the line reports.",
+                    ));
                 }
                 let data = json!({ "line": shown, "offset": self.offset_prefix(context) + position.as_str() });
                 return Ok(ActionSuccess::unchanged(format!("found in {log}: {shown}"), data));
@@ -152,7 +155,7 @@ impl WaitLogAction {
             last_line.map_or("no new lines".to_owned(), |line| format!("last line: {}", redact_line(&line, context)));
         let remedy = "Check the log and the pattern. If the line was logged before this step, set \"since\". If it \
              comes later, increase the step's timeout.";
-        Err(Fault::new("BTN-0541", format!("timed out after {waited} waiting for {awaited}; {last}."), remedy))
+        Err(Fault::new(btn::WAIT_TIMED_OUT, format!("timed out after {waited} waiting for {awaited}; {last}."), remedy))
     }
 }
 

@@ -21,11 +21,11 @@ impl HostAction for WaitPauseParams {
         if self.lasts.to_std() > left {
             let left = TimeSpan(left.as_millis() as u64);
             let message = format!("a pause of {} exceeds the step's remaining time of {left}", self.lasts);
-            return Err(Fault::new("BTN-0557", message, "Increase the step's timeout.").into());
+            return Err(Fault::new(btn::PAUSE_INCOMPLETE, message, "Increase the step's timeout.").into());
         }
         if !context.sleep(self.lasts.to_std()).await {
             let message = format!("a pause of {} was interrupted", self.lasts);
-            return Err(Fault::new("BTN-0557", message, "Retry the step, or skip it.").into());
+            return Err(Fault::new(btn::PAUSE_INCOMPLETE, message, "Retry the step, or skip it.").into());
         }
         Ok(ActionSuccess { changed: Some(false), ..ActionSuccess::new(format!("paused for {}", self.lasts)) })
     }

@@ -27,7 +27,7 @@ pub struct HttpResponseCheck {
 
 impl HttpResponseCheck {
     pub fn new(params: &WaitHttpParams) -> Result<Self, Fault> {
-        reject_invalid("BTN-0572", params.find_invalid_headers())?;
+        reject_invalid(btn::INVALID_HTTP_REQUEST, params.find_invalid_headers())?;
         let expect = HttpResponseExpectation::parse("expect of wait.http", params.expect.as_deref())?;
         let request = HttpExchange {
             method: Method::GET,

@@ -83,30 +83,31 @@ impl From<PgError> for Fault {
     fn from(error: PgError) -> Self {
         let (code, remedy) = match &error {
             PgError::Connect { .. } => (
-                "BTN-0710",
+                btn::POSTGRES_CONNECTION_FAILED,
                 "Check that the server is running, that the address is correct, and that pg_hba.conf allows \
                  this host and user.",
             ),
-            PgError::Authority { .. } => ("BTN-0711", "Correct the connection's ca_file."),
+            PgError::Authority { .. } => (btn::SQL_CERTIFICATE_REJECTED, "Correct the connection's ca_file."),
             PgError::Certificate { .. } => (
-                "BTN-0711",
+                btn::SQL_CERTIFICATE_REJECTED,
                 "Set \"ca_file\" to the CA that signed the server's certificate, or to a copy of that \
                  certificate (server.crt). Set \"host\" to a name that appears in the certificate.",
             ),
             PgError::Statement { error, .. } if *error.code() == SqlState::LOCK_NOT_AVAILABLE => (
-                "BTN-0712",
+                btn::SQL_BLOCKED,
                 "Another session holds the lock. Find it in pg_stat_activity (pg_blocking_pids), wait for it to \
                  finish, then retry.",
             ),
-            PgError::Statement { .. } => ("BTN-0713", ""),
-            PgError::Broken { .. } => {
-                ("BTN-0714", "Check the server's log. The last statement may or may not have taken effect.")
-            }
-            PgError::Unsendable { .. } => ("BTN-0715", "Correct the statement's parameters."),
+            PgError::Statement { .. } => (btn::SQL_REJECTED, ""),
+            PgError::Broken { .. } => (
+                btn::SQL_CONNECTION_LOST,
+                "Check the server's log. The last statement may or may not have taken effect.",
+            ),
+            PgError::Unsendable { .. } => (btn::SQL_PARAMS_MISMATCH, "Correct the statement's parameters."),
             PgError::TooSlow { .. } => {
-                ("BTN-0716", "Find out what the server is waiting for, or increase the step's timeout.")
+                (btn::SQL_TIMED_OUT, "Find out what the server is waiting for, or increase the step's timeout.")
             }
-            PgError::Cancelled { .. } => ("BTN-0717", ""),
+            PgError::Cancelled { .. } => (btn::SQL_CANCELLED, ""),
         };
         Fault::new(code, error.to_string(), remedy)
     }

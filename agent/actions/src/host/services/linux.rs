@@ -21,7 +21,11 @@ pub async fn manager(manager: &ServiceManagerSpec, context: &ActionContext) -> R
         ServiceManagerSpec::Sysv => return Ok(Box::new(sysv)),
         ServiceManagerSpec::Systemd if !host.use_systemd => {
             let message = "this agent does not use systemd, because it was started with BATON_SYSTEMD=off";
-            return Err(Fault::new("BTN-0501", message, "Choose another manager in the step, or unset the variable."));
+            return Err(Fault::new(
+                btn::NO_SYSTEMD,
+                message,
+                "Choose another manager in the step, or unset the variable.",
+            ));
         }
         ServiceManagerSpec::Systemd => return Ok(Box::new(SystemdManager::connect(host.bus.as_deref()).await?)),
         ServiceManagerSpec::Auto if !has_systemd(host) => return Ok(Box::new(sysv)),

@@ -50,7 +50,11 @@ fn scm_fault(name: &str, error: &ScmError) -> Fault {
         ScmErrorKind::Disabled => "The service is disabled. Change its startup type on the host.",
         _ => "Check the service and the agent's permissions for it on the host, then retry the step.",
     };
-    Fault::new("BTN-0564", format!("the Windows service manager rejected the request for {name}: {error}"), remedy)
+    Fault::new(
+        btn::SCM_REFUSED,
+        format!("the Windows service manager rejected the request for {name}: {error}"),
+        remedy,
+    )
 }
 
 impl Scm {
@@ -121,7 +125,7 @@ impl Scm {
             "service {name} is managed by a failover cluster as resource {resource:?}; the cluster would undo the change."
         );
         let remedy = "Use exec.powershell with Stop-ClusterResource or Start-ClusterResource.";
-        Err(Fault::new("BTN-0565", message, remedy))
+        Err(Fault::new(btn::CLUSTERED_SERVICE, message, remedy))
     }
 
     /// Repeats the stop request until the service accepts it, then waits until the service has stopped.
@@ -148,7 +152,7 @@ impl Scm {
             if !context.sleep(POLL_INTERVAL).await {
                 let state = rules::state_of(&status);
                 let message = format!("service {name} did not stop in time; last state: {}.", state.text());
-                return Err(Fault::new("BTN-0504", message, CHECK_LOG_REMEDY));
+                return Err(Fault::new(btn::SERVICE_NOT_STOPPED, message, CHECK_LOG_REMEDY));
             }
         }
         Ok(())
@@ -190,7 +194,7 @@ impl Scm {
                 }
                 _ => return Ok(()),
             };
-            return Err(Fault::new("BTN-0503", message, CHECK_LOG_REMEDY));
+            return Err(Fault::new(btn::SERVICE_NOT_STARTED, message, CHECK_LOG_REMEDY));
         }
     }
 }
@@ -273,7 +277,7 @@ impl ServiceManager for Scm {
         killed.map_err(|error| {
             let message = format!("cannot terminate {process}, the process of {name}: {error}");
             let remedy = "Grant the agent's user permission to terminate it, or terminate it manually.";
-            Fault::new("BTN-0564", message, remedy)
+            Fault::new(btn::SCM_REFUSED, message, remedy)
         })?;
         prevented
     }

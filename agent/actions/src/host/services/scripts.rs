@@ -159,9 +159,9 @@ fn check_exit_status(
         return Ok(());
     }
     let code = match verb {
-        "start" => "BTN-0503",
-        "reload" => super::RELOAD_FAILED,
-        _ => "BTN-0504",
+        "start" => btn::SERVICE_NOT_STARTED,
+        "reload" => btn::RELOAD_FAILED,
+        _ => btn::SERVICE_NOT_STOPPED,
     };
     Err(ActionFailure::Failed(Fault::new(
         code,

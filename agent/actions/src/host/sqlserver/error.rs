@@ -106,11 +106,6 @@ impl SqlServerError {
         )
     }
 
-    /// Whether the task timed out or was cancelled, as opposed to the server returning an error.
-    pub fn is_task_interruption(&self) -> bool {
-        matches!(self, SqlServerError::TimedOut { .. } | SqlServerError::Cancelled { .. })
-    }
-
     pub(super) fn from_login_error(
         label: &SqlServerSessionLabel,
         target: &SqlServerConnectionTarget,
@@ -223,42 +218,43 @@ impl From<&SqlServerError> for Fault {
     fn from(error: &SqlServerError) -> Self {
         let (code, remedy) = match error {
             SqlServerError::Unreachable { who, .. } if who.target.contains('\\') => (
-                "BTN-0601",
+                btn::MSSQL_UNREACHABLE,
                 "Check that the instance is running and listening on this port. A named instance needs a static \
                  port, or \"instance_name\" instead of \"port\". Then check the firewall.",
             ),
             SqlServerError::Unreachable { .. } => (
-                "BTN-0601",
+                btn::MSSQL_UNREACHABLE,
                 "Check that the instance is running, that the address and port are correct, that TCP is \
                  enabled, and that the firewall allows the connection.",
             ),
             SqlServerError::Browser { .. } => (
-                "BTN-0621",
+                btn::BROWSER_GAVE_NO_PORT,
                 "Check \"instance_name\", that the SQL Server Browser service is running, that the instance is not \
                  hidden, and that the firewall allows UDP port 1434. Or set \"port\" to a static port instead.",
             ),
             SqlServerError::NoWindowsAuthentication { .. } => {
-                ("BTN-0620", "Run the step on a Windows host, or use a SQL Server login.")
+                (btn::NEEDS_WINDOWS_AGENT, "Run the step on a Windows host, or use a SQL Server login.")
             }
-            SqlServerError::Ntlm { .. } => {
-                ("BTN-0603", "Check that this host may send NTLM logins, and that the agent's account is valid.")
-            }
-            SqlServerError::CaFile { .. } => ("BTN-0602", "Correct the connection's ca_file."),
+            SqlServerError::Ntlm { .. } => (
+                btn::MSSQL_LOGIN_FAILED,
+                "Check that this host may send NTLM logins, and that the agent's account is valid.",
+            ),
+            SqlServerError::CaFile { .. } => (btn::MSSQL_TLS_REJECTED, "Correct the connection's ca_file."),
             SqlServerError::Insecure { .. } => (
-                "BTN-0602",
+                btn::MSSQL_TLS_REJECTED,
                 "Set \"ca_file\" to the CA that signed the instance's certificate, and \"certificate_name\" to \
                  the name in that certificate. Alternatively, install a certificate that is valid for the host \
                  name. An instance without a configured certificate uses a self-signed one, which is accepted \
                  only with \"tls: trust\".",
             ),
             SqlServerError::Handshake { .. } => (
-                "BTN-0616",
+                btn::MSSQL_HANDSHAKE_CLOSED,
                 "The TLS ciphers that Baton supports require Windows Server 2016 or later. On older versions, \
                  omit the connection's \"tls\" setting; the password is then sent in clear text. If the error \
                  is intermittent, retry: the instance was starting or stopping.",
             ),
             SqlServerError::Login { server_error, .. } if number::is_login_error(server_error.number) => (
-                "BTN-0603",
+                btn::MSSQL_LOGIN_FAILED,
                 "Correct the connection's user and password; the instance's error log has the reason. A SQL \
                  Server login needs mixed mode. A Windows account needs \"authentication: windows\", a login on \
                  the instance, and a domain that allows NTLM.",
@@ -267,27 +263,27 @@ impl From<&SqlServerError> for Fault {
                 code_and_remedy(server_error.number)
             }
             SqlServerError::Routed { .. } => (
-                "BTN-0604",
+                btn::MSSQL_REDIRECTED,
                 "Connect to the instance directly, not through a listener or read-only routing: an action must \
                  know which instance it is connected to.",
             ),
             SqlServerError::OtherInstance { .. } => (
-                "BTN-0605",
+                btn::MSSQL_WRONG_INSTANCE,
                 "Correct the connection's \"host\", \"port\" or \"server_name\". The value of \"server_name\" \
                  must match SELECT @@SERVERNAME on the instance.",
             ),
             SqlServerError::Broken { .. } => (
-                "BTN-0608",
+                btn::MSSQL_SESSION_KILLED,
                 "The session was terminated (KILL, failover or restart), or the network failed. Check the \
                  instance's error log. The last statement may or may not have taken effect.",
             ),
             SqlServerError::Unsendable { .. } | SqlServerError::Unreadable { .. } => {
-                ("BTN-0613", "Cast the value to nvarchar in the statement, or use a different value.")
+                (btn::MSSQL_INVALID_VALUE, "Cast the value to nvarchar in the statement, or use a different value.")
             }
             SqlServerError::TimedOut { .. } => {
-                ("BTN-0611", "Find out what the instance is waiting for, or increase the step's timeout.")
+                (btn::MSSQL_TIMED_OUT, "Find out what the instance is waiting for, or increase the step's timeout.")
             }
-            SqlServerError::Cancelled { .. } => ("BTN-0612", ""),
+            SqlServerError::Cancelled { .. } => (btn::MSSQL_CANCELLED, ""),
         };
         Fault::new(code, error.to_string(), remedy)
     }
@@ -309,67 +305,83 @@ impl From<SqlServerError> for ActionFailure {
 fn code_and_remedy(number: u32) -> (&'static str, &'static str) {
     match number {
         15151 => (
-            "BTN-0606",
+            btn::MSSQL_NO_PERMISSION,
             "The object does not exist, or the login cannot see it. Correct the name, or grant the login ALTER ANY AVAILABILITY GROUP, VIEW SERVER STATE and VIEW ANY DEFINITION.",
         ),
         297 | 300 => (
-            "BTN-0606",
+            btn::MSSQL_NO_PERMISSION,
             "GRANT VIEW SERVER STATE to the login (SQL Server 2022 and later: VIEW SERVER PERFORMANCE STATE).",
         ),
-        6102 => ("BTN-0606", "GRANT ALTER ANY CONNECTION to the login."),
-        14260 | 21089 => {
-            ("BTN-0606", "This procedure requires the sysadmin role. Add the login to that role on the instance.")
+        6102 => (btn::MSSQL_NO_PERMISSION, "GRANT ALTER ANY CONNECTION to the login."),
+        14260 | 21089 => (
+            btn::MSSQL_NO_PERMISSION,
+            "This procedure requires the sysadmin role. Add the login to that role on the instance.",
+        ),
+        _ if number::is_permission_error(number) => {
+            (btn::MSSQL_NO_PERMISSION, "Grant the login the permission named in the error.")
         }
-        _ if number::is_permission_error(number) => ("BTN-0606", "Grant the login the permission named in the error."),
-        911 | 4060 => ("BTN-0607", "Check the connection's database. Use master for instance-level statements."),
-        927 => ("BTN-0607", "Connect to master instead: the database is being restored and accepts no connections."),
+        911 | 4060 => (
+            btn::MSSQL_DATABASE_UNAVAILABLE,
+            "Check the connection's database. Use master for instance-level statements.",
+        ),
+        927 => (
+            btn::MSSQL_DATABASE_UNAVAILABLE,
+            "Connect to master instead: the database is being restored and accepts no connections.",
+        ),
         976 | 978 | 979 => (
-            "BTN-0607",
+            btn::MSSQL_DATABASE_UNAVAILABLE,
             "Connect to the primary replica or to master: this secondary replica does not accept the connection.",
         ),
-        988 => ("BTN-0607", "The failover cluster has no quorum. First bring nodes back online or force quorum."),
-        942 | 945 => ("BTN-0607", "The database is offline. Check the instance's error log for the reason."),
+        988 => (
+            btn::MSSQL_DATABASE_UNAVAILABLE,
+            "The failover cluster has no quorum. First bring nodes back online or force quorum.",
+        ),
+        942 | 945 => {
+            (btn::MSSQL_DATABASE_UNAVAILABLE, "The database is offline. Check the instance's error log for the reason.")
+        }
         1222 | 1205 => (
-            "BTN-0609",
+            btn::MSSQL_BLOCKED,
             "Another session holds the lock. Find it in sys.dm_exec_requests (blocking_session_id), then retry.",
         ),
         41105 => (
-            "BTN-0610",
+            btn::MSSQL_REJECTED,
             "The availability group resource type is not registered in the failover cluster. Disable Always \
              On for the instance and enable it again.",
         ),
         41146 => (
-            "BTN-0610",
+            btn::MSSQL_REJECTED,
             "The Cluster service is not running on that node, or has no quorum. First start it or force quorum.",
         ),
         41161 | 41162 => (
-            "BTN-0610",
+            btn::MSSQL_REJECTED,
             "The availability group's configuration in the failover cluster is corrupt. Check the error \
              log; the group may have to be recreated.",
         ),
         1408 | 1412 | 1478 => (
-            "BTN-0610",
+            btn::MSSQL_REJECTED,
             "The secondary database needs transaction log records that the primary no longer has. Restore a \
              newer full backup and all later log backups, then join the database to the availability group \
              again.",
         ),
         _ if number::is_database_unavailable(number) => {
-            ("BTN-0607", "Wait until the database is online on that instance, then retry.")
+            (btn::MSSQL_DATABASE_UNAVAILABLE, "Wait until the database is online on that instance, then retry.")
         }
         _ => match number::class(number) {
-            SqlServerErrorClass::Retry => ("BTN-0610", "The error should be transient. Retry the step."),
+            SqlServerErrorClass::Retry => (btn::MSSQL_REJECTED, "The error should be transient. Retry the step."),
             SqlServerErrorClass::WrongInstanceOrState => (
-                "BTN-0610",
+                btn::MSSQL_REJECTED,
                 "The statement ran on the wrong instance, or too early. Check the role of each instance \
                  (mssql.ag.role).",
             ),
-            SqlServerErrorClass::Kill => {
-                ("BTN-0610", "Open sessions block the operation. Terminate them (mssql.kill_connections), then retry.")
-            }
-            SqlServerErrorClass::Permission => {
-                ("BTN-0610", "Correct the permissions or configuration that prevent the operation, then retry.")
-            }
-            _ => ("BTN-0610", ""),
+            SqlServerErrorClass::Kill => (
+                btn::MSSQL_REJECTED,
+                "Open sessions block the operation. Terminate them (mssql.kill_connections), then retry.",
+            ),
+            SqlServerErrorClass::Permission => (
+                btn::MSSQL_REJECTED,
+                "Correct the permissions or configuration that prevent the operation, then retry.",
+            ),
+            _ => (btn::MSSQL_REJECTED, ""),
         },
     }
 }

@@ -14,7 +14,7 @@ pub fn check(action: &ActionSpec) -> Result<(), Fault> {
         false => "Run the step on another host, or use service.start and service.stop to control the server.",
     };
     Err(Fault::new(
-        "BTN-0562",
+        btn::REQUIRES_LINUX,
         format!("action {} requires a Linux host, but this host runs Windows.", action.name),
         remedy,
     ))

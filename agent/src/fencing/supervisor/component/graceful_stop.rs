@@ -12,7 +12,7 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{ComponentSupervisor, EXIT_POLL_INTERVAL, EXIT_TIMEOUT, UnverifiedComponentStop, duty_changed};
 use crate::{
-    action::{ActionFailure, HostAction, exec::UNVERIFIED_EFFECT_CODE},
+    action::{ActionFailure, HostAction},
     fencing::supervisor::ComponentSupervisorInput,
     host_state::RequiredComponentStop,
     probe::ProbeResult,
@@ -47,7 +47,7 @@ impl ComponentSupervisor {
             }
             None => {
                 let message = format!("stop action {} timed out after {within:?}", action.name());
-                Err(Fault::new("BTN-0448", message, "Check on the host what keeps it from stopping."))
+                Err(Fault::new(btn::COMPONENT_NOT_STOPPED, message, "Check on the host what keeps it from stopping."))
             }
         };
         let deadline = Instant::now() + EXIT_TIMEOUT;
@@ -69,19 +69,23 @@ impl ComponentSupervisor {
             (Ok(DryRunObservation::InPlace { note }), stop_result) => Ok(stop_result.unwrap_or(note)),
             (Ok(DryRunObservation::Differs { change }), Ok(_)) if self.probe_disagrees => {
                 self.mark_seen_running();
-                Err(Fault::new("BTN-0458", change, self.stray_process_remedy()))
+                Err(Fault::new(btn::PROBE_FINDS_COMPONENT, change, self.stray_process_remedy()))
             }
             (Ok(DryRunObservation::Differs { change }), Ok(summary)) => {
                 self.mark_seen_running();
                 let message = format!(
                     "component {component} was stopped ({summary}), but is still running or has restarted: {change}"
                 );
-                Err(Fault::new("BTN-0448", message, "Check whether another process on the host restarts it."))
+                Err(Fault::new(
+                    btn::COMPONENT_NOT_STOPPED,
+                    message,
+                    "Check whether another process on the host restarts it.",
+                ))
             }
             (Ok(DryRunObservation::CannotTell { .. }) | Err(_), Ok(summary)) => {
                 self.verify_stop_with_probe(stopping, summary, still_runs, duties).await
             }
-            (Ok(DryRunObservation::CannotTell { .. }) | Err(_), Err(fault)) if fault.code == UNVERIFIED_EFFECT_CODE => {
+            (Ok(DryRunObservation::CannotTell { .. }) | Err(_), Err(fault)) if fault.code == btn::STOP_UNCONFIRMED => {
                 self.verify_unproven_stop(stopping, fault, duties).await
             }
             (_, Err(fault)) => Err(fault),
@@ -128,7 +132,7 @@ impl ComponentSupervisor {
                     probe_result.text()
                 );
                 return Err(Fault::new(
-                    "BTN-0448",
+                    btn::COMPONENT_NOT_STOPPED,
                     message,
                     "Check that the stop action and the probe refer to the same process.",
                 ));
@@ -188,6 +192,10 @@ impl ComponentSupervisor {
              component may be allowed to run again",
             self.watched.component
         );
-        Fault::new("BTN-0448", message, "No action is needed. The agent checks the component again automatically.")
+        Fault::new(
+            btn::COMPONENT_NOT_STOPPED,
+            message,
+            "No action is needed. The agent checks the component again automatically.",
+        )
     }
 }

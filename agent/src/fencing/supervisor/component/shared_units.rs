@@ -50,7 +50,11 @@ impl ComponentSupervisor {
              is allowed to run on this host",
             stop.name
         );
-        Some(Fault::new("BTN-0457", message, "Give each group its own systemd unit, such as postgresql@15-main."))
+        Some(Fault::new(
+            btn::UNIT_OF_OTHER_GROUP,
+            message,
+            "Give each group its own systemd unit, such as postgresql@15-main.",
+        ))
     }
 
     /// Skips the stop and reports `fault` instead. This happens if the component's state is unknown, or if stopping it

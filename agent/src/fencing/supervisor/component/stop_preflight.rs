@@ -128,7 +128,7 @@ impl ComponentSupervisor {
         let reason = self.probe_error.as_ref().filter(|_| probe_is_client && matches!(action, Action::ExecRun(_)))?;
         let message =
             format!("the probe cannot check the component ({reason}), so the server may reject the stop command too");
-        Some(Fault::new("BTN-0561", message, "Check on the host why the server rejects the probe."))
+        Some(Fault::new(btn::STOP_MAY_FAIL, message, "Check on the host why the server rejects the probe."))
     }
 }
 

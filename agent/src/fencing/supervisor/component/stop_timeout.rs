@@ -91,7 +91,7 @@ impl ComponentSupervisor {
                     self.watched.component
                 );
                 return Err(Fault::new(
-                    "BTN-0456",
+                    btn::COMPONENT_SURVIVED,
                     message,
                     "Find the process on the host that keeps the component running, and stop that process.",
                 ));

@@ -17,7 +17,7 @@ pub(super) fn check_automatic_start(
     let refuse = |code: &str, message: String, remedy: String| Err(Fault::new(code, message, remedy));
     if !matches!(context.author.who, ChangeActor::Coordinator(_)) {
         return refuse(
-            "BTN-0180",
+            btn::NOT_A_COORDINATOR,
             format!("{} asked for an automatic failover of {name}.", context.author.who),
             text!(
                 context.level,
@@ -28,7 +28,7 @@ pub(super) fn check_automatic_start(
     }
     let Some(rule) = group.definition.automatic.as_ref().filter(|rule| rule.runbook == plan.runbook) else {
         return refuse(
-            "BTN-0181",
+            btn::RUNBOOK_NOT_AUTOMATIC,
             text!(
                 context.level,
                 automatic_not_configured,
@@ -45,14 +45,14 @@ pub(super) fn check_automatic_start(
     };
     if let Some(paused) = &group.automatic.paused {
         return refuse(
-            "BTN-0182",
+            btn::AUTOMATIC_PAUSED,
             format!("automatic failover of {name} is paused by {}: {}.", paused.who, paused.why),
             text!(context.level, automatic_paused_remedy, "Resume it with \"baton auto resume {name}\".", name),
         );
     }
     if let Some(limited) = &group.automatic.limited {
         return refuse(
-            "BTN-0183",
+            btn::AUTOMATIC_DISARMED,
             match state.level.has(GatedClusterFeature::DetailedHistory) {
                 true => {
                     text!(
@@ -84,7 +84,7 @@ pub(super) fn check_automatic_start(
     if let Some(remaining) = group.automatic.remaining_cooldown(rule.cooldown, context.author.when) {
         let since = TimeSpan(rule.cooldown.0 - remaining.0);
         return refuse(
-            "BTN-0184",
+            btn::AUTOMATIC_COOLDOWN,
             text!(
                 context.level,
                 automatic_cooldown,

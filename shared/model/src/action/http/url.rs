@@ -73,7 +73,7 @@ impl ParsedHttpUrl {
     /// The error for an unusable URL.
     pub fn fault(url: &str, reason: &str) -> Fault {
         let remedy = "Write it as http://host:port/path or https://host:port/path.";
-        Fault::new("BTN-0542", format!("the URL {:?} {reason}.", passwords::mask_script(url)), remedy)
+        Fault::new(btn::INVALID_URL, format!("the URL {:?} {reason}.", passwords::mask_script(url)), remedy)
     }
 
     /// Returns the path, and the query without its `?`.

@@ -5,10 +5,7 @@
 use baton_encoding::find_stray_character;
 
 use super::SchemaValidator;
-use crate::{
-    diagnostic::code,
-    yaml::{YamlNode, YamlScalar},
-};
+use crate::yaml::{YamlNode, YamlScalar};
 
 impl SchemaValidator<'_, '_, '_> {
     /// Warns about a number that changes when it is converted to a string, such as `3.10`, which becomes "3.1".
@@ -18,7 +15,7 @@ impl SchemaValidator<'_, '_, '_> {
         if text != *raw {
             let message = format!("{raw} is parsed as a number and becomes {text} when used as a string");
             let remedy = format!("use {raw:?} in quotes for the string, or {text} for the number");
-            self.faults.warn(node.at, code::MISLEADING_VALUE, message, remedy);
+            self.faults.warn(node.at, btn::MISLEADING_VALUE, message, remedy);
         }
     }
 
@@ -30,13 +27,13 @@ impl SchemaValidator<'_, '_, '_> {
             if let Some(escaped) = find_windows_path_escape(&scalar.raw) {
                 let message =
                     format!(r"this path contains {escaped:?}, because \ starts an escape sequence in double quotes");
-                self.faults.warn(node.at, code::MISLEADING_VALUE, message, "use single quotes".to_owned());
+                self.faults.warn(node.at, btn::MISLEADING_VALUE, message, "use single quotes".to_owned());
             }
             return;
         }
         if let Some(remedy) = find_stray_character(&scalar.raw).and_then(baton_encoding::remedy) {
             let message = format!("{:?} contains a stray character that becomes part of the value", scalar.raw);
-            self.faults.warn(node.at, code::MISLEADING_VALUE, message, remedy);
+            self.faults.warn(node.at, btn::MISLEADING_VALUE, message, remedy);
         }
     }
 }

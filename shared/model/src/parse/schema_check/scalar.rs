@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use super::{ResolvedSchema, SchemaValidator, choices, first_type};
 use crate::{
-    diagnostic::{closest_name, code},
+    diagnostic::closest_name,
     group::{TimeOfDay, TimeZoneName},
     parse::format_names,
     size::ByteSize,
@@ -34,7 +34,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
             let message = format!("{label} is empty");
             self.faults.add(
                 node.at,
-                code::WRONG_VALUE,
+                btn::WRONG_VALUE,
                 message,
                 format!("set it to {}, or remove the line", self.expected(kind)),
             );
@@ -96,7 +96,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
                 (Some(low), None) => format!("the minimum is {low}"),
                 _ => "use a smaller value".to_owned(),
             };
-            self.faults.add(node.at, code::WRONG_VALUE, format!("{label} is out of range: {number}"), range);
+            self.faults.add(node.at, btn::WRONG_VALUE, format!("{label} is out of range: {number}"), range);
         }
         scalar.value.clone()
     }
@@ -127,7 +127,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
                 Some(name) => format!("did you mean {name:?}?"),
                 None => format!("valid values: {}", format_names(&choices)),
             };
-            self.faults.add(node.at, code::WRONG_VALUE, format!("{label} cannot be {text:?}"), remedy);
+            self.faults.add(node.at, btn::WRONG_VALUE, format!("{label} cannot be {text:?}"), remedy);
         }
         if !PROSE_KEYS.contains(&label) {
             self.warn_stray_characters(node);
@@ -137,7 +137,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
                 let message = format!("{label} must be a time of day, not {text:?}");
                 self.faults.add(
                     node.at,
-                    code::WRONG_VALUE,
+                    btn::WRONG_VALUE,
                     message,
                     "use HH:MM, from 00:00 to 23:59, such as \"09:30\"",
                 );
@@ -147,7 +147,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
                     Some(name) => format!("did you mean {name:?}?"),
                     None => "use an IANA time zone name, such as Europe/Berlin, America/New_York or UTC".to_owned(),
                 };
-                self.faults.add(node.at, code::WRONG_VALUE, format!("unknown time zone {text:?}"), remedy);
+                self.faults.add(node.at, btn::WRONG_VALUE, format!("unknown time zone {text:?}"), remedy);
             }
             "TimeZoneName" => {}
             name if name.ends_with("Name") || name == "HostRole" => {
@@ -164,7 +164,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
         match scalar.value.as_str().unwrap_or("").parse::<TimeSpan>() {
             Ok(span) if span == TimeSpan::default() && label != ZERO_DURATION_KEY => {
                 let remedy = "use a duration such as 30s or 5m";
-                self.faults.add(node.at, code::WRONG_VALUE, format!("{label} must be greater than zero"), remedy);
+                self.faults.add(node.at, btn::WRONG_VALUE, format!("{label} must be greater than zero"), remedy);
             }
             Ok(_) => return scalar.value.clone(),
             Err(_) => {
@@ -174,7 +174,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
                     Err(_) => suggest_duration(raw),
                 };
                 let message = format!("{label} must be a duration, not {:?}", scalar.raw);
-                self.faults.add(node.at, code::WRONG_VALUE, message, remedy);
+                self.faults.add(node.at, btn::WRONG_VALUE, message, remedy);
             }
         }
         Value::Null
@@ -188,7 +188,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
         let is_well_formed = scalar.raw.strip_suffix('d').is_some_and(|days| days.parse::<u64>().is_ok());
         let remedy =
             if is_well_formed { format!("use 1d to {}", DayCount::MAX) } else { "use a value such as 90d".to_owned() };
-        self.faults.add(node.at, code::WRONG_VALUE, message, remedy);
+        self.faults.add(node.at, btn::WRONG_VALUE, message, remedy);
         Value::Null
     }
 
@@ -198,7 +198,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
             return Value::from(scalar.raw.as_str());
         }
         let message = format!("{label} must be a size, not {:?}", scalar.raw);
-        self.faults.add(node.at, code::WRONG_VALUE, message, "use a number and a unit, such as 500MiB or 20GiB");
+        self.faults.add(node.at, btn::WRONG_VALUE, message, "use a number and a unit, such as 500MiB or 20GiB");
         Value::Null
     }
 }

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::{ResolvedSchema, SchemaValidator, choices, first_type};
 use crate::{
-    diagnostic::{closest_name, code},
+    diagnostic::closest_name,
     parse::format_names,
     yaml::{YamlContent, YamlEntry, YamlNode},
 };
@@ -40,7 +40,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
             None if known.is_empty() => "no keys are allowed here".to_owned(),
             None => format!("valid keys are {}", format_names(known)),
         };
-        self.faults.add(entry.at, code::UNKNOWN_KEY, format!("unknown key {:?} in {label}", entry.key), remedy);
+        self.faults.add(entry.at, btn::UNKNOWN_KEY, format!("unknown key {:?} in {label}", entry.key), remedy);
     }
 
     pub(super) fn report_wrong_type(&mut self, node: &YamlNode, label: &str, expected: &str, remedy: &str) {
@@ -54,7 +54,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
                 _ => format!("the text {:?}", scalar.raw.chars().take(60).collect::<String>()),
             },
         };
-        self.faults.add(node.at, code::WRONG_VALUE, format!("{label} must be {expected}, not {found}"), remedy);
+        self.faults.add(node.at, btn::WRONG_VALUE, format!("{label} must be {expected}, not {found}"), remedy);
     }
 
     pub(super) fn describe_alternatives(&self, alternatives: &[ResolvedSchema<'a>]) -> String {

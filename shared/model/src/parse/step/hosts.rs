@@ -2,7 +2,7 @@
 
 use super::{StepParser, UNREACHABLE};
 use crate::{
-    diagnostic::{closest_name, code},
+    diagnostic::closest_name,
     parse::names::YamlStringMode,
     runbook::HostSelector,
     yaml::{YamlContent, YamlEntry, YamlNode},
@@ -16,7 +16,7 @@ impl StepParser<'_, '_> {
                 let message = format!("{} has no target hosts: \"on\" is missing", work.key);
                 self.faults.add(
                     work.at,
-                    code::MISSING_KEY,
+                    btn::MISSING_KEY,
                     message,
                     "add on: ROLE, old.ROLE, new.ROLE, others.ROLE or host:NAME",
                 );
@@ -25,7 +25,7 @@ impl StepParser<'_, '_> {
         };
         if !is_action && work.key != UNREACHABLE {
             let message = format!("{} does not run on hosts, so \"on\" is not allowed", work.key);
-            self.faults.add(on.at, code::CONTRADICTION, message, "remove \"on\"");
+            self.faults.add(on.at, btn::CONTRADICTION, message, "remove \"on\"");
             return Vec::new();
         }
         let nodes: Vec<&YamlNode> = match &on.node.content {
@@ -35,7 +35,7 @@ impl StepParser<'_, '_> {
         if nodes.is_empty() {
             self.faults.add(
                 on.node.at,
-                code::WRONG_VALUE,
+                btn::WRONG_VALUE,
                 "\"on\" is an empty list",
                 "write ROLE, old.ROLE, new.ROLE, others.ROLE or host:NAME",
             );
@@ -53,7 +53,7 @@ impl StepParser<'_, '_> {
             };
             self.faults.add(
                 node.at,
-                code::WRONG_VALUE,
+                btn::WRONG_VALUE,
                 "\"on\" must be a host selector or a list of host selectors",
                 remedy,
             );
@@ -82,7 +82,7 @@ impl StepParser<'_, '_> {
                     }
                     _ => remedy.to_owned(),
                 };
-                self.faults.add(node.at, code::WRONG_VALUE, format!("{text:?} is not a valid host selector"), remedy);
+                self.faults.add(node.at, btn::WRONG_VALUE, format!("{text:?} is not a valid host selector"), remedy);
                 None
             }
         }
@@ -97,7 +97,7 @@ impl StepParser<'_, '_> {
             self.faults.unknown_name(node.at, message, name, known, &declare_hint);
         } else if !self.names.members.contains(name) {
             let message = format!("input {name:?} cannot select hosts: its type is not member");
-            self.faults.add(node.at, code::CONTRADICTION, message, "declare it with type: member");
+            self.faults.add(node.at, btn::CONTRADICTION, message, "declare it with type: member");
         }
     }
 }

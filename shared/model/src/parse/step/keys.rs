@@ -6,7 +6,7 @@ use super::{NON_ACTION_STEPS, OWN_KEYS, RunbookStepContext, StepParser, UNREACHA
 use crate::{
     action::ActionCatalogueEntry as Action,
     action::{ActionParams as _, exec::ExecRunParams, service::ServiceStartParams},
-    diagnostic::{closest_name, code},
+    diagnostic::closest_name,
     parse::{
         format_names,
         names::{YamlStringMode, check_identifier},
@@ -96,7 +96,7 @@ impl StepParser<'_, '_> {
             _ => None,
         };
         if let Some(remedy) = hint {
-            self.faults.add(entry.at, code::UNKNOWN_KEY, format!("unknown key {:?} in a step", entry.key), remedy);
+            self.faults.add(entry.at, btn::UNKNOWN_KEY, format!("unknown key {:?} in a step", entry.key), remedy);
             return;
         }
         let remedy = match (foreign.or_else(|| closest_name(&entry.key, known.iter().copied())), family) {
@@ -118,7 +118,7 @@ impl StepParser<'_, '_> {
                 )
             }
         };
-        self.faults.add(entry.at, code::UNKNOWN_KEY, format!("unknown key {:?} in a step", entry.key), remedy);
+        self.faults.add(entry.at, btn::UNKNOWN_KEY, format!("unknown key {:?} in a step", entry.key), remedy);
     }
 
     /// Validates the `guard` key, which gives a safety check a name so that an operator can override it. Only two kinds
@@ -129,7 +129,7 @@ impl StepParser<'_, '_> {
         }
         let message = format!("\"guard\" is not allowed on {}", work.key);
         let remedy = format!("remove \"guard\"; it applies only to {UNREACHABLE} and to prechecks with \"refuse\"");
-        self.faults.add(entry.at, code::CONTRADICTION, message, remedy);
+        self.faults.add(entry.at, btn::CONTRADICTION, message, remedy);
     }
 
     /// Parses a precheck's `refuse` key, and returns its message for the operator. If a precheck with this key fails,
@@ -147,22 +147,22 @@ impl StepParser<'_, '_> {
             let message = "\"refuse\" has an empty message";
             self.faults.add(
                 entry.at,
-                code::WRONG_VALUE,
+                btn::WRONG_VALUE,
                 message,
                 "describe what the operator must do before the run can start",
             );
         }
         if !context.precheck {
             let message = "\"refuse\" is allowed only in prechecks";
-            self.faults.add(entry.at, code::CONTRADICTION, message, "move the step to prechecks, or remove \"refuse\"");
+            self.faults.add(entry.at, btn::CONTRADICTION, message, "move the step to prechecks, or remove \"refuse\"");
         } else if !on_hosts {
             let message = format!("\"refuse\" is not allowed on {}", work.key);
             let remedy = "remove \"refuse\"; it applies only to actions that are checked on hosts";
-            self.faults.add(entry.at, code::CONTRADICTION, message, remedy);
+            self.faults.add(entry.at, btn::CONTRADICTION, message, remedy);
         }
         if let Some(on_failure) = step.entry("on_failure").filter(|entry| entry.node.text() == Some("continue")) {
             let message = "on_failure: continue conflicts with \"refuse\", which prevents the run from starting";
-            self.faults.add(on_failure.at, code::CONTRADICTION, message, "remove either \"on_failure\" or \"refuse\"");
+            self.faults.add(on_failure.at, btn::CONTRADICTION, message, "remove either \"on_failure\" or \"refuse\"");
         }
         remedy
     }
@@ -172,7 +172,7 @@ impl StepParser<'_, '_> {
     pub(super) fn check_holds(&mut self, step: &YamlNode, context: RunbookStepContext) {
         if let Some(entry) = step.entry("holds").filter(|_| !context.precheck) {
             let message = "\"holds\" is allowed only in prechecks";
-            self.faults.add(entry.at, code::CONTRADICTION, message, "remove \"holds\"");
+            self.faults.add(entry.at, btn::CONTRADICTION, message, "remove \"holds\"");
         }
     }
 
@@ -192,7 +192,7 @@ impl StepParser<'_, '_> {
         ];
         for entry in entries.iter().filter(|entry| HOST_KEYS.contains(&entry.key.as_str())) {
             let message = format!("{:?} is not allowed on {}", entry.key, work.key);
-            self.faults.add(entry.at, code::CONTRADICTION, message, "remove the key");
+            self.faults.add(entry.at, btn::CONTRADICTION, message, "remove the key");
         }
     }
 }

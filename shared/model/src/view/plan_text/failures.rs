@@ -6,7 +6,6 @@ use baton_encoding::join_truncated;
 
 use super::{HOSTS_MAX, group_by_key};
 use crate::{
-    error_code,
     ids::HostName,
     outcome::Fault,
     plan::{ExecutionPlan, PlanStep, UnreachableHostPolicy},
@@ -37,7 +36,7 @@ impl<'a> DryRunFailure<'a> {
         let failures = observations.iter().filter_map(|observed| {
             Some(Self { step: steps.get(&observed.step)?, host: &observed.host, fault: observed.fault.as_ref()? })
         });
-        failures.filter(|failure| failure.fault.code != error_code::DEPENDS_ON_EARLIER_STEPS).collect()
+        failures.filter(|failure| failure.fault.code != btn::DEPENDS_ON_EARLIER_STEPS).collect()
     }
 
     /// The entry of `PlanView::warnings`.

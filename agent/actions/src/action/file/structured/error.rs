@@ -35,7 +35,7 @@ impl DocumentError {
         let message = |reason: &str| format!("cannot edit {subject}: {reason}; nothing was changed.");
         match self {
             Self::Syntax(reason) => Fault::new(
-                "BTN-0585",
+                btn::WRONG_FILE_FORMAT,
                 message(&format!("the file is not valid {format}: {reason}")),
                 "Correct the file, or the step's \"format\".",
             ),
@@ -44,7 +44,7 @@ impl DocumentError {
                     true => "Correct the key path, or set \"create: true\" to add the key.",
                     false => "Correct the key path.",
                 };
-                Fault::new("BTN-0586", message(reason), remedy)
+                Fault::new(btn::NO_SUCH_KEY_PATH, message(reason), remedy)
             }
             Self::Ambiguous { step, lines } => {
                 let lines = lines.iter().map(usize::to_string).collect::<Vec<_>>().join(", ");
@@ -52,19 +52,27 @@ impl DocumentError {
                     EditedFileFormat::Xml => "Select one element with a filter such as [@name='x'] or [2].",
                     _ => "Remove the duplicate from the file, or use file.line.",
                 };
-                Fault::new("BTN-0587", message(&format!("{step:?} occurs more than once (lines {lines})")), remedy)
+                Fault::new(
+                    btn::AMBIGUOUS_KEY_PATH,
+                    message(&format!("{step:?} occurs more than once (lines {lines})")),
+                    remedy,
+                )
             }
             Self::Layout { line, reason } => Fault::new(
-                "BTN-0588",
+                btn::UNSAFE_FILE_LAYOUT,
                 message(&format!("at line {line}, {reason}")),
                 "Change the key path or that part of the file, or use file.line or file.replace.",
             ),
-            Self::Value(reason) => {
-                Fault::new("BTN-0589", message(reason), "Use a different value, or write it with file.template.")
-            }
-            Self::Verification(reason) => {
-                Fault::new("BTN-0590", message(reason), "Check the step's key paths, or use file.line or file.replace.")
-            }
+            Self::Value(reason) => Fault::new(
+                btn::VALUE_DOES_NOT_FIT,
+                message(reason),
+                "Use a different value, or write it with file.template.",
+            ),
+            Self::Verification(reason) => Fault::new(
+                btn::EDIT_UNVERIFIED,
+                message(reason),
+                "Check the step's key paths, or use file.line or file.replace.",
+            ),
         }
     }
 }

@@ -35,7 +35,7 @@ pub fn detect(path: &str, bytes: &[u8]) -> Result<Option<String>, Fault> {
     let refuse = |reason: &str| {
         let message =
             format!("cannot edit {path}: the file declares the encoding {name:?}, {reason}; nothing was changed.");
-        Err(Fault::new("BTN-0529", message, "Correct the XML declaration, or set \"encoding\" in the step."))
+        Err(Fault::new(btn::FILE_ENCODING, message, "Correct the XML declaration, or set \"encoding\" in the step."))
     };
     let Some(declared) = Encoding::for_label_no_replacement(name.as_bytes()) else {
         return refuse("which is not supported");

@@ -39,8 +39,9 @@ pub fn check_synchronization(
     if replica.role == AvailabilityReplicaRole::Primary {
         return Ok(ReplicaSynchronizationProgress::Reached(format!("{} is the primary", replica.name)));
     }
-    let blocked =
-        |text: String, remedy: &str| Ok(ReplicaSynchronizationProgress::Blocked(Fault::new("BTN-0644", text, remedy)));
+    let blocked = |text: String, remedy: &str| {
+        Ok(ReplicaSynchronizationProgress::Blocked(Fault::new(btn::AG_CANNOT_SYNCHRONIZE, text, remedy)))
+    };
     let suspended: Vec<String> =
         replica.local_databases().filter(|copy| copy.is_suspended()).map(DatabaseReplicaState::describe).collect();
     if !suspended.is_empty() {

@@ -59,7 +59,11 @@ pub fn select_databases<'a>(
                 state.group,
                 format_databases(replica)
             );
-            Fault::new("BTN-0642", message, "Correct the names, or join the database first (mssql.ag.join).")
+            Fault::new(
+                btn::AG_NO_DATABASE_REPLICA,
+                message,
+                "Correct the names, or join the database first (mssql.ag.join).",
+            )
         })
     };
     requested.iter().map(of).collect()

@@ -32,7 +32,7 @@ impl BindAction for LogShippingApplyParams {
         let until = match self.until_lsn.as_deref().map(str::trim).filter(|text| !text.is_empty()) {
             Some(text) => Some(SqlServerLsn::parse(text).ok_or_else(|| {
                 Fault::new(
-                    "BTN-0670",
+                    btn::INVALID_UNTIL_LSN,
                     format!("invalid parameter until_lsn: {text:?} is not a valid LSN"),
                     "Use digits only, as RESTORE HEADERONLY prints it.",
                 )
@@ -71,7 +71,11 @@ impl ApplyLogBackupsAction {
         let directory_path = context.allowed_path(directory).await?.to_string_lossy().into_owned();
         let entries = directory::list(&directory_path, context).await.map_err(|reason| {
             let message = format!("cannot read directory {directory}: {reason}");
-            Fault::new("BTN-0672", message, "Correct \"directory\", or give the agent's user read access to it.")
+            Fault::new(
+                btn::AGENT_LACKS_DIRECTORY,
+                message,
+                "Correct \"directory\", or give the agent's user read access to it.",
+            )
         })?;
         let files = directory::read_headers(instance, self.server_directory(), &entries, context).await?;
         Ok(LogRestoreStateAndPlan { copy, plan: plan_log_restore(&restored, &files, self.until), restored })
@@ -91,7 +95,7 @@ impl ApplyLogBackupsAction {
                     self.describe_plan(snapshot)
                 );
                 Err(Fault::new(
-                    "BTN-0667",
+                    btn::RECOVERED_TOO_EARLY,
                     message,
                     "The database was recovered before all log backups were applied. Restore it again from \
                      a full backup.",
@@ -107,7 +111,7 @@ impl ApplyLogBackupsAction {
                     header.last
                 );
                 Err(Fault::new(
-                    "BTN-0669",
+                    btn::BACKUP_DAMAGED,
                     format!("{message}; nothing was restored"),
                     "Copy the file again from its source.",
                 ))
@@ -169,7 +173,7 @@ pub fn gap_error(database: &str, gap: &LogChainGap) -> Fault {
              the gap."
         }
     };
-    Fault::new("BTN-0668", message, remedy)
+    Fault::new(btn::LOG_CHAIN_BROKEN, message, remedy)
 }
 
 #[async_trait]

@@ -161,7 +161,7 @@ impl<'a> LogBackupCopier<'a> {
         let entries = directory::list(&here, self.context).await.map_err(|reason| {
             let message = format!("cannot read directory {}: {reason}", self.parameters.destination);
             Fault::new(
-                "BTN-0672",
+                btn::AGENT_LACKS_DIRECTORY,
                 message,
                 "Correct \"destination\", or give the agent's user read and write access to it.",
             )
@@ -193,7 +193,7 @@ impl<'a> LogBackupCopier<'a> {
         );
         let remedy = "Restore access to the share and retry. If the site that hosts the share is lost, set \
          \"source_may_be_down: true\" to continue without the missing backups.";
-        Fault::new("BTN-0675", message, remedy)
+        Fault::new(btn::SHARE_UNREADABLE, message, remedy)
     }
 
     /// Checks which files on the network share the secondary needs. Also copies those files if `copy` is true.
@@ -289,7 +289,7 @@ impl<'a> LogBackupCopier<'a> {
                 );
                 let remedy = "Set \"destination_at_server\" to the directory's path on the server, and give the SQL \
                  Server service account read access.";
-                return Err(Fault::new("BTN-0671", message, remedy).into());
+                return Err(Fault::new(btn::SERVER_LACKS_DIRECTORY, message, remedy).into());
             }
         };
         match decision {
@@ -335,7 +335,7 @@ impl<'a> LogBackupCopier<'a> {
                 }
             );
             return Err(Fault::new(
-                "BTN-0676",
+                btn::SERVER_SEES_OTHER_COPY,
                 message,
                 "Check for other writers to the share and verify \"destination_at_server\", then retry.",
             )

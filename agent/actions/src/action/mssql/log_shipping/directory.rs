@@ -96,7 +96,7 @@ pub async fn read_headers(
             format!("SQL Server instance {} cannot open any of the {attempted} files in {directory}", instance.label());
         let remedy = "Set \"directory_at_server\" or \"destination_at_server\" to the directory's path on the server, \
          and give the SQL Server service account read access.";
-        return Err(Fault::new("BTN-0671", message, remedy));
+        return Err(Fault::new(btn::SERVER_LACKS_DIRECTORY, message, remedy));
     }
     Ok(all)
 }

@@ -64,8 +64,9 @@ async fn find(
     let Some(finished) = instance.restored_backup_finished(database).await? else { return Ok(Vec::new()) };
     let path = context.allowed_path(directory).await?;
     let entries = directory::list(&path.to_string_lossy(), context).await;
-    let entries =
-        entries.map_err(|why| Fault::new("BTN-0672", why, "Give the agent's user read access to the directory."))?;
+    let entries = entries.map_err(|why| {
+        Fault::new(btn::AGENT_LACKS_DIRECTORY, why, "Give the agent's user read access to the directory.")
+    })?;
     let files = directory::read_headers(instance, directory, &entries, context).await?;
     let diverged = files.into_iter().filter_map(|seen| match seen {
         BackupFileContents::Sets(sets) if sets.iter().all(|header| is_diverged(header, &restored, &finished)) => {

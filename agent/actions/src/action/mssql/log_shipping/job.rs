@@ -90,7 +90,7 @@ pub fn settings_conflict_error(label: &str, database: &str, changes: &[String]) 
         changes.join(", ")
     );
     Fault::new(
-        "BTN-0679",
+        btn::SHIPPING_DIFFERS,
         message,
         "Change or remove the existing configuration, then retry. The mssql.log_shipping.remove action \
          saves a copy of the configuration before removing it.",

@@ -116,9 +116,12 @@ impl HostAction for LogShippingPrimaryParams {
                 instance.label(),
                 copy.format_state()
             );
-            return Err(
-                Fault::new("BTN-0678", message, "Bring the database online first, or specify another one.").into()
-            );
+            return Err(Fault::new(
+                btn::WRONG_DATABASE_STATE,
+                message,
+                "Bring the database online first, or specify another one.",
+            )
+            .into());
         }
         let before = read_config(self, &mut instance).await?;
         match &before.entry {

@@ -130,7 +130,7 @@ pub(super) fn path(
 
 fn record_file_error(path: &Path, why: &str) -> Fault {
     Fault::new(
-        "BTN-0664",
+        btn::LOCAL_RECORD_IO,
         format!("cannot read or write the log shipping record {}: {why}", path.display()),
         "Free up disk space or repair the file. Log shipping was not removed.",
     )

@@ -44,7 +44,7 @@ pub fn reject_manual_recovery(
         return Ok(());
     }
     Err(Fault::new(
-        "BTN-0689",
+        btn::RECOVERED_EXTERNALLY,
         format!(
             "SQL Server instance {}: database {} is open for writing: it was recovered at LSN {} outside \
              this run. The database lacks the primary's later changes and may hold test data",

@@ -142,9 +142,12 @@ impl HostAction for LogShippingSecondaryParams {
                 instance.label(),
                 copy.format_state()
             );
-            return Err(
-                Fault::new("BTN-0678", message, "Restore the database WITH NORECOVERY first (mssql.restore).").into()
-            );
+            return Err(Fault::new(
+                btn::WRONG_DATABASE_STATE,
+                message,
+                "Restore the database WITH NORECOVERY first (mssql.restore).",
+            )
+            .into());
         }
         // Skip the search for diverged log backups during an undo. An undo only restores the previous configuration,
         // and the network share may be down.

@@ -37,5 +37,5 @@ pub(super) fn path_text(path: &Path) -> String {
 
 pub(super) fn file_error(path: &Path, error: &io::Error) -> Fault {
     let message = format!("cannot create, move or remove {}: {error}", path.display());
-    Fault::new("BTN-0842", message, "Fix the problem on the host, then retry the step.")
+    Fault::new(btn::PG_DATA_NOT_REPLACED, message, "Fix the problem on the host, then retry the step.")
 }

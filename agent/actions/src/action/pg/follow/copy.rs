@@ -32,7 +32,7 @@ impl PgFollowContext<'_> {
             );
             let remedy = "Run pg_basebackup manually and retry the step, or move the data into a subdirectory of the \
                  mount point.";
-            return Err(Fault::new("BTN-0842", message, remedy).into());
+            return Err(Fault::new(btn::PG_DATA_NOT_REPLACED, message, remedy).into());
         }
         context.progress(format!("taking a base backup of {} for {}", self.address(), server.data.display()), None);
         let run_id = context.task().map(|task| task.run.to_string()).unwrap_or_default();

@@ -43,7 +43,7 @@ impl PgFollowContext<'_> {
         if let Some(obstacle) = obstacle {
             let message = format!("no base backup of {} is taken, because {obstacle}: {reason}", self.server.name);
             let remedy = "Find the cause in the PostgreSQL log and in the earlier runs, correct it, and rejoin again.";
-            return Err(Fault::new("BTN-0847", message, remedy).into());
+            return Err(Fault::new(btn::PG_BACKUP_LIMIT, message, remedy).into());
         }
         let copied = self.replace_with_base_backup().await;
         let attempts = match copied {

@@ -67,6 +67,6 @@ impl PgFollowContext<'_> {
         let remedy = "The standby's data was not changed. Cancel the blocking query or run SELECT \
          pg_wal_replay_resume(), then retry the step. If PostgreSQL paused replay automatically, do not \
          resume it: correct the setting named in the PostgreSQL log and restart the server.";
-        Fault::new("BTN-0845", self.describe_hold(hold), remedy)
+        Fault::new(btn::PG_REPLAY_PAUSED, self.describe_hold(hold), remedy)
     }
 }

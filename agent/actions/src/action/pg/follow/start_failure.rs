@@ -47,7 +47,7 @@ impl PgFollowContext<'_> {
         let message = format!("cannot start {} as a standby: {cause}", self.server.name);
         let remedy = "Correct the problem on the host; the PostgreSQL log has the details. A new base backup would not \
                       help, so none was taken.";
-        Some(Fault::new("BTN-0846", message, remedy))
+        Some(Fault::new(btn::PG_STANDBY_NOT_STARTED, message, remedy))
     }
 
     /// The command that prints a setting from the server's configuration files.

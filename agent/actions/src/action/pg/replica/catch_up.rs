@@ -81,7 +81,7 @@ impl ConnectedServer<'_> {
                     obstacle.unwrap_or("the step timed out")
                 );
                 let remedy = "Check the PostgreSQL log on the host, then retry the step or choose another standby.";
-                return Err(Fault::new("BTN-0833", message, remedy));
+                return Err(Fault::new(btn::PG_MAY_LACK_COMMITS, message, remedy));
             }
         }
     }

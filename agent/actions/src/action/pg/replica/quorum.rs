@@ -161,7 +161,7 @@ impl ConnectedServer<'_> {
                 let message = format!("{} has not reloaded {STANDBY_NAMES} and synchronous_commit", self.server.name);
                 let remedy = "Check the PostgreSQL log for errors in the configuration files, and that the server's \
                     command line sets neither value. Then retry the step.";
-                return Err(Fault::new("BTN-0841", message, remedy));
+                return Err(Fault::new(btn::PG_NOT_SYNCHRONOUS, message, remedy));
             }
         }
     }

@@ -31,7 +31,7 @@ async fn check_restore_command(server: &LocalPgServer, session: &PgSession) -> R
          standby, or upgrade to {RELOADS_RESTORE_COMMAND} or later",
         server.name, server.version
     );
-    Err(Fault::new("BTN-0841", message, ""))
+    Err(Fault::new(btn::PG_NOT_SYNCHRONOUS, message, ""))
 }
 
 async fn is_waiting_for_wal(session: &PgSession) -> Result<bool, Fault> {
@@ -44,7 +44,7 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
     // A failover changes this standby's settings by a reload, so it must not rely on the standby.
     if let Some(error) = data["config_error"].as_str() {
         let message = format!("{} cannot reload its configuration: {error}. Correct the file", server.name);
-        return Err(Fault::new("BTN-0841", message, ""));
+        return Err(Fault::new(btn::PG_NOT_SYNCHRONOUS, message, ""));
     }
     if server.version < RELOADS_RESTORE_COMMAND && matches!(replication, ServerReplication::Standby { .. }) {
         check_restore_command(&server, &open_session(&server, &status, context).await?).await?;

@@ -128,7 +128,7 @@ impl ConnectedServer<'_> {
                 );
                 let remedy = "Correct the configuration files, and check that the server's command line sets neither \
                     value. Then retry the step.";
-                return Err(Fault::new("BTN-0841", message, remedy));
+                return Err(Fault::new(btn::PG_NOT_SYNCHRONOUS, message, remedy));
             }
         }
     }
@@ -159,7 +159,11 @@ impl ConnectedServer<'_> {
                     None => format!("replay is still in progress at {}", progress.replayed),
                 };
                 let message = format!("replication on {} did not stop in time: {cause}", self.server.name);
-                return Err(Fault::new("BTN-0837", message, "Check the PostgreSQL log, then retry the step."));
+                return Err(Fault::new(
+                    btn::PG_START_FAILED,
+                    message,
+                    "Check the PostgreSQL log, then retry the step.",
+                ));
             }
         }
     }

@@ -34,7 +34,7 @@ pub async fn wait_for_archiver(
             );
             let remedy = "Stopping now would block clients until archiving finishes. Find out why archive_command is \
                  slow, then retry the step.";
-            return Err(Fault::new("BTN-0836", message, remedy).into());
+            return Err(Fault::new(btn::PG_STOP_TIMED_OUT, message, remedy).into());
         }
     }
     Ok(())

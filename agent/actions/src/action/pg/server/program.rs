@@ -50,7 +50,7 @@ pub fn successful_output(name: &str, exit: &ProgramOutput) -> Result<String, Fau
     }
     let stderr = String::from_utf8_lossy(&exit.stderr).trim().replace('\n', "; ");
     Err(Fault::new(
-        "BTN-0839",
+        btn::PG_PROGRAM_FAILED,
         format!("PostgreSQL program {name} ended with {}: {stderr}", exit.format_status()),
         "Fix the reported problem, then retry the step.",
     ))

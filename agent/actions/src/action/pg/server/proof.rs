@@ -34,7 +34,7 @@ impl NoDataLossProof {
             let message = format!("cannot prove that this standby has all acknowledged commits: {reason}");
             let remedy = "Bring the old primary back, at least as a standby, and retry. Or run a forced failover runbook \
              and accept the data loss.";
-            Err(Fault::new("BTN-0833", message, remedy))
+            Err(Fault::new(btn::PG_MAY_LACK_COMMITS, message, remedy))
         };
         let number = |key: &str| registered.get(key).and_then(Value::as_u64);
         let Some(timeline) = number("timeline") else {

@@ -57,7 +57,7 @@ impl<'a> UpstreamClient<'a> {
                      check the password."
                 ),
             };
-            Fault::new("BTN-0840", message, remedy)
+            Fault::new(btn::REPLICATION_CONNECTION_FAILED, message, remedy)
         })
     }
 
@@ -66,7 +66,11 @@ impl<'a> UpstreamClient<'a> {
         parse_identify_system(&response).ok_or_else(|| {
             let PgUpstream { host, port, .. } = self.conninfo.upstream;
             let message = format!("IDENTIFY_SYSTEM on {host}:{port} returned an unexpected response: {response:?}");
-            Fault::new("BTN-0840", message, "Connect to PostgreSQL directly, not through a connection pooler.")
+            Fault::new(
+                btn::REPLICATION_CONNECTION_FAILED,
+                message,
+                "Connect to PostgreSQL directly, not through a connection pooler.",
+            )
         })
     }
 

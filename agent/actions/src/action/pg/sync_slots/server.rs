@@ -145,7 +145,11 @@ impl<'a> SlotServer<'a> {
         while self.setting(name).await? == before {
             if !backoff.pause(self.context).await {
                 let message = format!("cannot set {name} on {}: it is still {before:?}", self.server.name);
-                return Err(Fault::new("BTN-0834", message, "Look for a configuration error in the server's log."));
+                return Err(Fault::new(
+                    btn::PG_UNEXPECTED_STATE,
+                    message,
+                    "Look for a configuration error in the server's log.",
+                ));
             }
         }
         self.context.output().line(format!("set {name} to '{value}'"));
@@ -170,7 +174,7 @@ impl<'a> SlotServer<'a> {
             let measure = move |call: &BlockingCallHandle| DiskSpace::of(&wal, call);
             let disk = blocking::run_blocking_call(self.context.lookup_timeout(), measure).await?.map_err(|error| {
                 let message = format!("cannot read the free space for the WAL of {}: {error}", self.server.name);
-                Fault::new("BTN-0831", message, format!("Set {KEEP_SIZE_SETTING} yourself."))
+                Fault::new(btn::PG_NO_PERMISSION, message, format!("Set {KEEP_SIZE_SETTING} yourself."))
             })?;
             let end = self.wal_end().await?;
             let oldest = self.slots().await?.iter().filter_map(|slot| slot.restart).min().unwrap_or(end);
@@ -190,7 +194,7 @@ impl<'a> SlotServer<'a> {
     pub fn wrong_role(&self, expected: &str) -> Fault {
         let message = format!("{} is not {expected}: {}", self.server.name, self.status.describe());
         Fault::new(
-            "BTN-0837",
+            btn::PG_START_FAILED,
             message,
             "Run this step without \"primary\" on the primary, and with it on its standbys.",
         )

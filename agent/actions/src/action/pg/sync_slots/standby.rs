@@ -177,7 +177,7 @@ pub(super) async fn synchronize(mut local: SlotServer<'_>, primary: &PrimarySlot
     }
     let message = format!("cannot copy every permanent slot to {}: {}", local.server.name, obstacles.join("; "));
     let remedy = "Fix the problem, or let the consumer catch up. Then run the \"slots\" runbook.";
-    Err(Fault::new("BTN-0835", message, remedy).into())
+    Err(Fault::new(btn::PG_STANDBY_UNFIT, message, remedy).into())
 }
 
 /// Marks those of the `advanced` copies as verified whose `catalog_xmin` the primary holds, and describes the others.
@@ -226,7 +226,11 @@ async fn wait_for_wal(local: &SlotServer<'_>, position: u64) -> Result<(), Fault
                 local.server.name,
                 Lsn(position)
             );
-            return Err(Fault::new("BTN-0835", message, "Let the standby catch up, then run the \"slots\" runbook."));
+            return Err(Fault::new(
+                btn::PG_STANDBY_UNFIT,
+                message,
+                "Let the standby catch up, then run the \"slots\" runbook.",
+            ));
         }
     }
     Ok(())
@@ -297,7 +301,7 @@ async fn install<'a>(
     let sql = "SELECT current_setting('max_replication_slots')::int8 - count(*) FROM pg_replication_slots";
     if local.query_row(sql, &[]).await?.get::<_, i64>(0).unsigned_abs() < slots.len() as u64 {
         let message = format!("cannot copy {} slots to {}: too few slots are free", slots.len(), server.name);
-        return Err(Fault::new("BTN-0835", message, "Increase max_replication_slots.").into());
+        return Err(Fault::new(btn::PG_STANDBY_UNFIT, message, "Increase max_replication_slots.").into());
     }
     if server.inspect(context.lookup_timeout()).await?.mode() != PgServerMode::ReadOnly {
         return Err(local.wrong_role("a standby").into());
@@ -356,7 +360,7 @@ async fn advance(local: &SlotServer<'_>, slot: &ReplicationSlot) -> Result<(), F
     let session = PgSession::open_local_database(&login, &decoding.database, local.context.limits()).await;
     let session = session.map_err(|error| {
         let remedy = format!("Add the line \"local all {} peer\" to pg_hba.conf.", login.user);
-        Fault::new("BTN-0832", error.to_string(), remedy)
+        Fault::new(btn::PG_LOCAL_CONNECTION, error.to_string(), remedy)
     })?;
     // The first call moves `restart_lsn` and `catalog_xmin` by one step only, because the rest is not confirmed yet.
     for _ in 0..2 {

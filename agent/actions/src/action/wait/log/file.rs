@@ -52,7 +52,8 @@ impl LogFileReader {
         result.map_err(|error| {
             let message = format!("cannot read the log {}: {error}.", self.path);
             let remedy = "Check that the path is a regular file that the agent's user can read.";
-            blocking::hung_path_fault(&error, &message).unwrap_or_else(|| Fault::new("BTN-0536", message, remedy))
+            blocking::hung_path_fault(&error, &message)
+                .unwrap_or_else(|| Fault::new(btn::LOG_UNREADABLE, message, remedy))
         })
     }
 }

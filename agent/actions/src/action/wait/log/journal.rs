@@ -1,9 +1,9 @@
 //! Follows the journal of a systemd unit. A position is a journal cursor, or empty if the unit had logged nothing.
 
 use async_trait::async_trait;
-use baton_model::{error_code::NO_SUCH_SERVICE, outcome::Fault};
+use baton_model::outcome::Fault;
 
-use super::{INVALID_PARAMS, LogBatch, LogLineSearch, LogReader};
+use super::{LogBatch, LogLineSearch, LogReader};
 use crate::{
     action::ActionContext,
     host::services::{ManagedServiceState, ServiceManager as _, systemd::SystemdManager, systemd_of},
@@ -19,12 +19,12 @@ impl JournalReader {
     pub async fn open(unit: &str, context: &ActionContext) -> Result<Self, Fault> {
         let systemd = systemd_of(context.host()).await?.ok_or_else(|| {
             let message = format!("cannot read the journal of {unit}: this host does not run systemd.");
-            Fault::new(INVALID_PARAMS, message, "Name a log file with \"path\" instead of \"unit\".")
+            Fault::new(btn::INVALID_LOG_WAIT, message, "Name a log file with \"path\" instead of \"unit\".")
         })?;
         // The journal of a misspelt unit is merely empty.
         if let ManagedServiceState::Missing(detail) = systemd.state(unit, context).await? {
             let message = format!("service {unit} was not found: {detail}.");
-            return Err(Fault::new(NO_SUCH_SERVICE, message, "Correct the name, or install the service."));
+            return Err(Fault::new(btn::NO_SUCH_SERVICE, message, "Correct the name, or install the service."));
         }
         Ok(Self { systemd, unit: unit.to_owned(), cursor: None })
     }

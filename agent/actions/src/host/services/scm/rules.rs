@@ -56,7 +56,7 @@ pub fn automatic_starts(name: &str, config: ScmServiceConfig, dependents: &[(Str
     }
     let at_boot = |service: &str, reason: String| {
         let remedy = format!("Run \"Set-Service '{service}' -StartupType Manual\" there.");
-        Fault::new("BTN-0568", format!("Windows starts {name} at boot, because {reason}."), remedy)
+        Fault::new(btn::STARTS_AT_BOOT, format!("Windows starts {name} at boot, because {reason}."), remedy)
     };
     let mut warnings = Vec::new();
     if config.start_type == ScmStartType::Automatic {
@@ -67,7 +67,7 @@ pub fn automatic_starts(name: &str, config: ScmServiceConfig, dependents: &[(Str
     }
     if matches!(config.restart, ScmRestartPolicy::AfterCrash | ScmRestartPolicy::AfterAnyFailure) {
         warnings.push(Fault::new(
-            "BTN-0569",
+            btn::RECOVERY_ACTIONS_RESTART,
             format!("the recovery actions of {name} may restart it after a failure."),
             "Select \"Take No Action\" for every failure on the service's Recovery tab.",
         ));

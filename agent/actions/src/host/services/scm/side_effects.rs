@@ -61,7 +61,11 @@ impl Scm {
                     "{name} is running, but its dependent service {dependent} did not start: {}",
                     fault.message
                 );
-                Fault::new("BTN-0577", message, format!("{} To leave {dependent} stopped, disable it.", fault.remedy))
+                Fault::new(
+                    btn::DEPENDENT_NOT_STARTED,
+                    message,
+                    format!("{} To leave {dependent} stopped, disable it.", fault.remedy),
+                )
             })?;
             notes.push(format!("also started its dependent service {dependent}"));
         }
@@ -121,7 +125,7 @@ impl Scm {
         disabled.await.map(drop).map_err(|fault| {
             let message = format!("cannot disable service {name}, so Windows may restart it: {}", fault.message);
             let remedy = "Disable the service on the host, or allow the agent's user to configure it.";
-            Fault::new("BTN-0576", message, remedy)
+            Fault::new(btn::CANNOT_DISABLE_SERVICE, message, remedy)
         })
     }
 

@@ -20,7 +20,7 @@ use crate::{
         test_support::{ActionTestFixture, action},
     },
     host::{
-        services::{PROCESSES_UNTRACKED, ServiceManager as _},
+        services::ServiceManager as _,
         start_condition::{StartPermitKey, StartPermitProvider},
     },
 };
@@ -171,7 +171,7 @@ async fn stop_waits_until_starting_service_accepts_it() {
 async fn shared_process_is_neither_awaited_nor_killed() {
     let host = WindowsHostFixture::new();
     host.scm.edit("sql", |service| service.status.has_own_process = false);
-    assert_eq!(host.kill().await.unwrap_err().code, PROCESSES_UNTRACKED);
+    assert_eq!(host.kill().await.unwrap_err().code, btn::PROCESSES_UNTRACKED);
     host.act("service.stop").await.unwrap();
     assert_eq!(host.scm.edit("sql", |service| service.process.as_mut().unwrap().try_wait().unwrap()), None);
 }

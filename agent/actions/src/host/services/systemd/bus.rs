@@ -152,7 +152,11 @@ fn dbus_fault(operation: &str, error: &zbus::Error) -> Fault {
         "UnitMasked" => "The unit is masked. To allow it to start, run \"systemctl unmask\" on the host.",
         _ => "Run \"systemctl status\" for the unit on the host, fix the cause, then retry the step.",
     };
-    Fault::new("BTN-0509", format!("systemd refused to {operation}: {}.", description.trim_end_matches('.')), remedy)
+    Fault::new(
+        btn::SYSTEMD_REFUSED,
+        format!("systemd refused to {operation}: {}.", description.trim_end_matches('.')),
+        remedy,
+    )
 }
 
 /// Returns the D-Bus error name without the `org.freedesktop.systemd1.` prefix, or `None` if the error did not come
@@ -166,7 +170,7 @@ pub(super) fn systemd_error_name(error: &zbus::Error) -> Option<&str> {
 
 pub(super) fn bus_failure(operation: &str, error: &str) -> Fault {
     Fault::new(
-        "BTN-0501",
+        btn::NO_SYSTEMD,
         format!("cannot ask systemd to {operation}: {error}."),
         "Check that the system bus (dbus) is running and that the agent's user may manage services, or \
          choose another service manager with the \"manager\" parameter.",

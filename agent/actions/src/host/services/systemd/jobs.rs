@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     action::{ActionContext, ActionFailure},
-    host::services::{ManagedServiceState, RELOAD_FAILED, ServiceStartOutcome},
+    host::services::{ManagedServiceState, ServiceStartOutcome},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,9 +38,9 @@ impl SystemdJobKind {
 
     fn code(self) -> &'static str {
         match self {
-            SystemdJobKind::Start | SystemdJobKind::Restart => "BTN-0503",
-            SystemdJobKind::Stop => "BTN-0504",
-            SystemdJobKind::Reload => RELOAD_FAILED,
+            SystemdJobKind::Start | SystemdJobKind::Restart => btn::SERVICE_NOT_STARTED,
+            SystemdJobKind::Stop => btn::SERVICE_NOT_STOPPED,
+            SystemdJobKind::Reload => btn::RELOAD_FAILED,
         }
     }
 }
@@ -159,7 +159,7 @@ impl SystemdManager {
         if is_tested && !call_systemd(&operation, unit.condition_result()).await? {
             let message = format!("systemd did not start {name}: a start condition of the unit was not met.");
             let remedy = format!("Run \"systemctl status {full}\" on the host to see which condition failed.");
-            return Err(ActionFailure::Failed(Fault::new("BTN-0503", message, remedy)));
+            return Err(ActionFailure::Failed(Fault::new(btn::SERVICE_NOT_STARTED, message, remedy)));
         }
         let last_result = self.last_result(&unit, name).await?;
         if last_result.is_none() && full.ends_with(".service") {
@@ -172,6 +172,6 @@ impl SystemdManager {
         }
         let message = format!("service {name} exited immediately after starting: {observed}.");
         let remedy = format!("Run \"journalctl -u {full}\" on the host, fix the cause, then retry the step.");
-        Err(ActionFailure::Failed(Fault::new("BTN-0503", message, remedy)))
+        Err(ActionFailure::Failed(Fault::new(btn::SERVICE_NOT_STARTED, message, remedy)))
     }
 }

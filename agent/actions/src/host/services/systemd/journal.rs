@@ -65,7 +65,7 @@ async fn run(options: Vec<String>, context: &ActionContext) -> Result<ProgramOut
 async fn read(name: &str, mut options: Vec<String>, context: &ActionContext) -> Result<Vec<JournalEntry>, Fault> {
     let unreadable = |reason: String| {
         let remedy = format!("Check on the host that \"journalctl --unit {name}\" works for the agent's user.");
-        Fault::new("BTN-0536", format!("cannot read the journal of {name}: {reason}."), remedy)
+        Fault::new(btn::LOG_UNREADABLE, format!("cannot read the journal of {name}: {reason}."), remedy)
     };
     options.push(format!("--unit={}", unit_name(name)));
     options.extend(["--output=json", "--all", "--quiet", "--no-pager"].map(str::to_owned));

@@ -154,7 +154,7 @@ impl SystemdManager {
         });
         let failed_checks = failed_checks.collect::<Vec<_>>().join(", ");
         Fault::new(
-            "BTN-0503",
+            btn::SERVICE_NOT_STARTED,
             format!("systemd did not start {name}: an assertion of the unit failed ({failed_checks})."),
             format!("Run \"systemctl cat {}\" on the host, fix the cause, then retry the step.", unit_name(name)),
         )
@@ -210,7 +210,7 @@ fn needed_permits(checks: &[SystemdUnitStartCheck], permits: &dyn StartPermitPro
 
 fn start_denied_error(name: &str, (group, component): &StartPermitKey, reason: &str) -> Fault {
     Fault::new(
-        "BTN-0515",
+        btn::START_NOT_ALLOWED,
         format!(
             "cannot start service {name}: component {component} of {group} is not permitted to run on this host: {reason}."
         ),

@@ -27,7 +27,7 @@ pub fn local_scm() -> Option<Arc<dyn ScmApi>> {
 pub async fn manager(manager: &ServiceManagerSpec, _: &ActionContext) -> Result<Box<dyn ServiceManager>, Fault> {
     let name = if *manager == ServiceManagerSpec::Sysv { "sysv" } else { "systemd" };
     let message = format!("service manager {name} is not available on Windows.");
-    Err(Fault::new("BTN-0563", message, "Omit \"manager\" to use the Windows service manager."))
+    Err(Fault::new(btn::MANAGER_NOT_ON_WINDOWS, message, "Omit \"manager\" to use the Windows service manager."))
 }
 
 /// Always `None`: Windows has no systemd.

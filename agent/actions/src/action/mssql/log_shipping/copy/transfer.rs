@@ -47,7 +47,7 @@ impl BackupTransferPaths {
                     Err(_) => "an incomplete copy may still exist, and the retry removes it",
                 };
                 let remedy = format!("Check the share and the free disk space, then retry: {cleanup}.");
-                Err(Fault::new("BTN-0677", message, remedy).into())
+                Err(Fault::new(btn::BACKUP_NOT_COPIED, message, remedy).into())
             }
         }
     }
@@ -58,7 +58,7 @@ impl BackupTransferPaths {
         let b = check_policy(&self.destination.join(file), context).await?;
         let unreadable = |error: io::Error| {
             Fault::new(
-                "BTN-0677",
+                btn::BACKUP_NOT_COPIED,
                 format!("cannot read {file} to compare it with its copy: {error}"),
                 "Check the share, then retry.",
             )
@@ -96,7 +96,7 @@ impl BackupTransferPaths {
             call.write(&paths.destination).map_err(|error| {
                 let message =
                     format!("cannot change the destination directory {}: {error}", paths.destination.display());
-                Fault::new("BTN-0677", message, "Check the destination directory, then retry.")
+                Fault::new(btn::BACKUP_NOT_COPIED, message, "Check the destination directory, then retry.")
             })?;
             change(&paths)
         };
@@ -113,7 +113,7 @@ impl BackupTransferPaths {
         })();
         renamed.map_err(|error: io::Error| {
             Fault::new(
-                "BTN-0677",
+                btn::BACKUP_NOT_COPIED,
                 format!("cannot rename the copy to {}: {error}", path.display()),
                 "Check the destination directory, then retry.",
             )
@@ -139,7 +139,7 @@ async fn check_policy(path: &Path, context: &ActionContext) -> Result<PathBuf, F
 fn remove(path: &Path) -> Result<(), Fault> {
     remove_if_found(path).map_err(|error| {
         let message = format!("cannot remove the incomplete backup copy {}: {error}", path.display());
-        Fault::new("BTN-0677", message, "Remove the file manually, then retry.")
+        Fault::new(btn::BACKUP_NOT_COPIED, message, "Remove the file manually, then retry.")
     })
 }
 
