@@ -112,9 +112,9 @@ fn collect_source_text(directory: &Path, found: &mut String) {
 }
 
 #[test]
-fn architecture_doc_references_only_existing_tests() {
+fn testing_guide_references_only_existing_tests() {
     let root = repository::root();
-    let page = fs::read_to_string(root.join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");
+    let page = fs::read_to_string(root.join("tests/README.md")).expect("tests/README.md");
     // Treat a snake_case identifier of at least four words as a test name.
     let is_test_name = |name: &&str| {
         name.matches('_').count() > 2 && name.chars().all(|c| c.is_ascii_lowercase() || c == '_' || c.is_ascii_digit())
@@ -127,5 +127,5 @@ fn architecture_doc_references_only_existing_tests() {
     }
     let exists = |name: &str| ["(", "<"].iter().any(|next| sources.contains(&format!("fn {name}{next}")));
     let missing: Vec<&&str> = named.iter().filter(|name| !exists(name)).collect();
-    assert!(missing.is_empty(), "ARCHITECTURE.md names tests that do not exist: {missing:?}");
+    assert!(missing.is_empty(), "tests/README.md names tests that do not exist: {missing:?}");
 }
