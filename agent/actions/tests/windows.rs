@@ -227,7 +227,7 @@ fn policy_matches_windows_paths_case_insensitively() {
 
 #[test]
 fn shipped_persistent_chat_policy_allows_powershell_cmdlets() {
-    let policy = policy(include_str!("../../../deploy/runbooks/persistent-chat/policy.toml"));
+    let policy = policy(include_str!("../../../deploy/products/persistent-chat/policy.toml"));
     policy.check_program(r"C:\Windows\System32\WindowsPowerShell\v1.0\powershell.exe").expect("allowed");
     for cmdlet in ["Get-CsPersistentChatState", "Install-CsMirrorDatabase", "Uninstall-CsMirrorDatabase"] {
         policy.check_cmdlet(cmdlet).expect("allowed");

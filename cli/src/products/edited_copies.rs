@@ -1,38 +1,25 @@
 //! Recognizes a group that has its own, edited copies of a built-in product's runbooks.
 
 use baton_model::{digest::Digest, yaml};
-use serde_json::Value;
+use baton_planner::expand::{BuiltInProduct, ExpansionFileSources, expand_group};
 
-use super::{latest_version, unsafe_copies::check_copy, warnings::UpgradeWarning};
+use super::{BUILT_IN, latest_version, unsafe_copies::check_copy, warnings::UpgradeWarning};
 
 const EDITED_COPY: &str = "BTN-0025";
+/// The plain runbooks of release cb1120f4, which differ from the generated ones but lack no safety fix. Each line holds
+/// a [`content_digest`] and the path under `/usr/share/baton/runbooks`.
+const RELEASED_RUNBOOKS: &str = include_str!("released_runbooks.txt");
 
-macro_rules! shipped {
-    ($($product:literal: [$($runbook:literal),+]),+ $(,)?) => {
-        &[$($(($product, include_str!(concat!("../../../deploy/runbooks/", $product, "/", $runbook, ".yaml")))),+),+]
-    };
-}
-
-/// The product and text of each runbook in `deploy/runbooks`.
-const SHIPPED_RUNBOOKS: &[(&str, &str)] = shipped! {
-    "avaya-pom": ["resume-data-movement", "start", "stop", "switchover"],
-    "genesys-framework": ["add-database", "failover", "reseed", "start", "switchback"],
-    "horizon-daas": ["enable-writes", "promote-provider", "promote-tenant", "rejoin", "switchover"],
-    "persistent-chat": ["failback", "failover"],
-    "postgresql": ["failover", "force", "patch", "rejoin", "return", "start", "switch-site", "switchover", "synchronous"],
-    "teradata-data-mover": ["configure", "failover", "switchback"],
-};
-
-/// Returns a note if `product` is built in, and one of the runbooks, given by name and text, differs from all that this
-/// release ships for it. Comments and layout are ignored. Known unsafe copies have their own warning.
+/// Returns a note if `product` is built in, and one of the runbooks, given by name and text, differs from all that Baton
+/// ships for it. Comments and layout are ignored. Known unsafe copies have their own warning.
 pub fn check_edits(product: &str, runbooks: &[(&str, &str)]) -> Option<UpgradeWarning> {
     let is_runbook = |(name, _): &(&str, &str)| *name != "product.yaml" && !name.starts_with("example");
     let built_in = latest_version(product).filter(|built_in| built_in.files.iter().any(is_runbook))?;
-    let shipped = || SHIPPED_RUNBOOKS.iter().filter(|(of, _)| *of == product).map(|(_, text)| *text);
-    let is_shipped = |text: &str| {
-        shipped().any(|shipped| shipped == text)
-            || content(text).is_some_and(|own| shipped().filter_map(content).any(|shipped| shipped == own))
-    };
+    let released = RELEASED_RUNBOOKS.lines().filter_map(|line| line.split_once(' '));
+    let released = released.filter(|(_, path)| path.split('/').next() == Some(product));
+    let shipped: Vec<_> =
+        released.map(|(digest, _)| Digest(digest.to_owned())).chain(expand_examples(built_in)).collect();
+    let is_shipped = |text: &str| content_digest(text).is_some_and(|digest| shipped.contains(&digest));
     let is_edited = |text: &str| !is_shipped(text) && check_copy("", &Digest::of_text(text)).is_none();
     let edited: Vec<&str> = runbooks.iter().filter(|(_, text)| is_edited(text)).map(|(name, _)| *name).collect();
     (!edited.is_empty()).then(|| UpgradeWarning {
@@ -45,28 +32,22 @@ pub fn check_edits(product: &str, runbooks: &[(&str, &str)]) -> Option<UpgradeWa
     })
 }
 
-fn content(text: &str) -> Option<Value> {
-    yaml::parse("", text).ok().map(|root| root.to_json())
+/// Returns the [`content_digest`] of each file that the packages generate from the product's examples.
+fn expand_examples(product: &BuiltInProduct) -> impl Iterator<Item = Digest> {
+    let sources = ExpansionFileSources { read_file: &|_| Err("it is not built in".to_owned()), built_in: BUILT_IN };
+    let examples = product.files.iter().filter(|(name, _)| name.starts_with("example"));
+    let expansions = examples
+        .filter_map(move |(name, text)| expand_group(name, text, sources).expect("tests validate the examples"));
+    expansions.flat_map(|expansion| expansion.files).filter_map(|(_, text)| content_digest(&text))
+}
+
+fn content_digest(text: &str) -> Option<Digest> {
+    yaml::parse("", text).ok().map(|root| Digest::of(&root.to_json()))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, path::Path};
-
-    use baton_test_kit::repository;
-
     use super::*;
-
-    #[test]
-    fn every_shipped_runbook_is_compiled_in() {
-        let list = |directory: &Path| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-        let root = repository::path("deploy/runbooks");
-        for path in list(&root).flat_map(|product| list(&product).collect::<Vec<_>>()) {
-            let text = fs::read_to_string(&path).unwrap();
-            let is_runbook = content(&text).is_some_and(|content| content.get("runbook").is_some());
-            assert!(!is_runbook || SHIPPED_RUNBOOKS.iter().any(|(_, shipped)| *shipped == text), "{}", path.display());
-        }
-    }
 
     #[test]
     fn label_of_unknown_product_or_add_on_gets_no_note() {

@@ -6,7 +6,7 @@ use super::{latest_version, warnings::UpgradeWarning};
 
 const UNSAFE_COPY: &str = "BTN-0023";
 /// The runbooks from earlier releases that lack later safety fixes. All of them move the primary role or overwrite a
-/// database. Each line holds one version's SHA-256 digest and its path under `deploy/runbooks`.
+/// database. Each line holds one version's SHA-256 digest and its path under `/usr/share/baton/runbooks`.
 const UNSAFE_RUNBOOKS: &str = include_str!("unsafe_runbooks.txt");
 
 /// Warns if the file with this [`Digest::of_text`] is an unsafe copy. `subject` names the file in the message.

@@ -18,6 +18,7 @@ mod products;
 mod init;
 mod cluster_init;
 mod upgrades;
+mod plain_files;
 mod policy;
 mod requests;
 mod audit;

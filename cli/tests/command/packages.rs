@@ -211,17 +211,11 @@ mod slow {
         }
         let mut listed = CLI_PACKAGE_FILES.map(str::to_owned).to_vec();
         let deploy = Path::new(ROOT).join("deploy");
-        for directory in ["monitoring", "runbooks"] {
+        for directory in ["monitoring", "samples/your-product"] {
             list_installed(&deploy.join(directory), &format!("/usr/share/baton/{directory}"), &mut listed);
         }
+        list_installed(crate::plain_files::generated().path(), "/usr/share/baton", &mut listed);
         list_installed(&Path::new(ROOT).join("proto/baton"), "/usr/share/baton/proto/baton", &mut listed);
-        for sample in ["mariadb", "your-product"] {
-            list_installed(
-                &deploy.join("samples").join(sample),
-                &format!("/usr/share/baton/samples/{sample}"),
-                &mut listed,
-            );
-        }
         list_installed(&manual, "/usr/share/doc/baton", &mut listed);
         listed.sort();
         assert_eq!(deb_contents(&package("baton")), listed);

@@ -3,7 +3,6 @@
 use std::{fs, path::Path};
 
 use baton_cli::{files::load_files, policy::describe_host_changes};
-use baton_test_kit::repository;
 use serde_json::Value;
 
 use crate::{
@@ -65,24 +64,6 @@ fn invalid_changelog_is_reported_at_its_line() {
         let refused = run(directory.path(), &["check", "pom.yaml"]).expect(2).stdout;
         assert!(refused.starts_with("ours/product.yaml:3:") && refused.contains(expected), "{line}: {refused}");
     }
-}
-
-#[test]
-fn copied_runbooks_get_a_note_only_after_an_edit() {
-    let directory = tempfile::tempdir().unwrap();
-    for entry in fs::read_dir(repository::path("deploy/runbooks/postgresql")).unwrap() {
-        let entry = entry.unwrap();
-        fs::copy(entry.path(), directory.path().join(entry.file_name())).unwrap();
-    }
-    let check = || run(directory.path(), &["check", "group.yaml"]).expect(0).stderr;
-    let switchover = directory.path().join("switchover.yaml");
-    edit(&switchover, |text| format!("# Reviewed.\n{text}").replace('\n', "\r\n"));
-    edit(&directory.path().join("group.yaml"), |text| format!("{text}hooks: {{}}\n"));
-    assert!(!check().contains("BTN-0025"));
-    edit(&switchover, |text| text.replace("timeout: 2m", "timeout: 3m"));
-    let noted = check();
-    assert!(noted.starts_with("note: group.yaml:") && noted.contains("BTN-0025"), "{noted}");
-    assert!(noted.contains("shipped for postgresql: switchover;") && noted.ends_with("no problems found\n"), "{noted}");
 }
 
 #[test]

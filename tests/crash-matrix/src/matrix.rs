@@ -153,11 +153,9 @@ fn git(arguments: &[&str]) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        collections::BTreeSet,
-        fs,
-        path::{Path, PathBuf},
-    };
+    use std::collections::BTreeSet;
+
+    use baton_test_kit::{products, repository};
 
     use super::*;
     use crate::series;
@@ -172,20 +170,14 @@ mod tests {
     /// The runbooks that have no file of their own, because `self_healing` replaces the blocks that they include.
     const VARIANTS: [&str; 2] = ["postgresql@1/healing-switchover", "postgresql@1/healing-rejoin"];
 
-    fn list(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-        fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path())
-    }
-
     #[test]
     fn crash_matrix_covers_every_shipped_runbook() {
-        let name = |path: &Path| path.file_stem().unwrap().to_str().unwrap().to_owned();
         let mut shipped = BTreeSet::from(VARIANTS.map(str::to_owned));
-        for product in list(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/products")) {
-            for version in list(&product) {
-                let is_runbook =
-                    |file: &PathBuf| fs::read_to_string(file).unwrap().lines().any(|line| line.starts_with("runbook:"));
-                let id = |file: PathBuf| format!("{}@{}/{}", name(&product), name(&version), name(&file));
-                shipped.extend(list(&version).filter(is_runbook).map(id));
+        for (product, directory) in products::versions() {
+            for (file, path) in products::list(&directory) {
+                if repository::read(path).lines().any(|line| line.starts_with("runbook:")) {
+                    shipped.insert(format!("{product}/{}", file.trim_end_matches(".yaml")));
+                }
             }
         }
         for (runbook, reason) in EXEMPT {

@@ -1,11 +1,13 @@
 //! Seed inputs for fuzzing: this repository's files, and strings extracted from them.
 
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
+    sync::LazyLock,
 };
 
-use baton_test_kit::repository;
+use baton_test_kit::{products, repository};
 
 /// Returns all files under `directory` whose names end in `suffix`, sorted by path.
 ///
@@ -36,9 +38,23 @@ pub fn texts(directory: &str, suffix: &str) -> Vec<Vec<u8>> {
     files(directory, suffix).into_iter().map(|(_, text)| text).collect()
 }
 
+/// Returns the plain files that a product's example expands to, the group file first.
+pub fn expand_example(example: PathBuf) -> Vec<String> {
+    let loaded = baton_cli::files::load_files(&[example]).expect("the example is readable");
+    assert_eq!(loaded.diagnostics, []);
+    loaded.files.into_iter().map(|(_, text)| text).collect()
+}
+
+/// Returns the contents of the plain groups and runbooks of all products.
+pub fn shipped_files() -> Vec<Vec<u8>> {
+    static FILES: LazyLock<BTreeSet<String>> =
+        LazyLock::new(|| products::examples().into_iter().flat_map(|(_, path)| expand_example(path)).collect());
+    FILES.iter().map(|text| text.as_bytes().to_vec()).collect()
+}
+
 /// Returns the contents of all group and runbook YAML files: the shipped ones and the invalid test fixtures.
 pub fn yaml_files() -> Vec<Vec<u8>> {
-    ["deploy/runbooks", "shared/model/tests"].iter().flat_map(|directory| texts(directory, ".yaml")).collect()
+    [shipped_files(), texts("shared/model/tests", ".yaml")].concat()
 }
 
 /// Returns seed expressions, extracted from `${…}` templates and from `when` and `expect` conditions.

@@ -8,14 +8,8 @@ use baton_model::yaml;
 use serde::Deserialize;
 use serde_json::Value;
 
-/// The checklists, keyed by the group file's `product`.
-const PRODUCTS: [(&str, &str); 5] = [
-    ("avaya-pom", include_str!("checklist/avaya-pom.yaml")),
-    ("genesys-framework", include_str!("checklist/genesys-framework.yaml")),
-    ("horizon-daas", include_str!("checklist/horizon-daas.yaml")),
-    ("persistent-chat", include_str!("checklist/persistent-chat.yaml")),
-    ("teradata-data-mover", include_str!("checklist/teradata-data-mover.yaml")),
-];
+/// The checklists `deploy/products/NAME/self-test.yaml`, keyed by the group file's `product`. `build.rs` lists them.
+const PRODUCTS: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/checklists.rs"));
 const COMMON: [&str; 2] = [include_str!("checklist/host.yaml"), include_str!("checklist/sqlserver.yaml")];
 
 #[derive(Debug, Clone, Deserialize)]

@@ -1,17 +1,31 @@
-//! Checks each product's self-test checklist against the shipped group files.
+//! Checks each product's self-test checklist against its example group files.
 
 use std::fs;
 
-use baton_test_kit::repository;
+use baton_planner::expand::{ExpansionFileSources, expand_group};
+use baton_test_kit::products;
+use tempfile::NamedTempFile;
 
 use super::*;
 
-/// The group files of a product.
+/// Expands the example group files of a product, as an administrator does before the self-test.
+fn group_files(product: &str) -> Vec<NamedTempFile> {
+    let read_file = |path: &str| fs::read_to_string(path).map_err(|error| error.to_string());
+    let examples = products::examples().into_iter().filter(|(id, _)| id.split('@').next() == Some(product));
+    let expand = |(id, path): (String, PathBuf)| {
+        let text = fs::read_to_string(&path).expect("an example").replace(&format!("use: {id}"), "use: ./.");
+        let sources = ExpansionFileSources { read_file: &read_file, built_in: &[] };
+        let expansion = expand_group(&path.display().to_string(), &text, sources).expect("a valid example");
+        let file = NamedTempFile::new().expect("a file");
+        fs::write(&file, &expansion.expect("the example uses a product").files[0].1).expect("written");
+        file
+    };
+    examples.map(expand).collect()
+}
+
 fn groups(product: &str) -> Vec<Group> {
-    let directory = repository::path("deploy/runbooks").join(product);
-    let files = fs::read_dir(&directory).expect("the product's directory").map(|entry| entry.expect("an entry").path());
-    let is_group = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("group"));
-    files.filter(is_group).map(|path| read_group(&path, product).unwrap_or_else(|error| panic!("{error:#}"))).collect()
+    let read = |file: NamedTempFile| read_group(file.path(), product).unwrap_or_else(|error| panic!("{error:#}"));
+    group_files(product).into_iter().map(read).collect()
 }
 
 #[test]
@@ -90,8 +104,8 @@ fn self_test_rejects_unknown_host_and_wrong_product() {
     assert_eq!(local_host_name(group, Some("dm2")).expect("it is there").as_str(), "dm2");
     let unknown = local_host_name(group, Some("dm9")).expect_err("the host is unknown").to_string();
     assert!(unknown.contains("\"dm9\"") && unknown.contains("dm1, dm2"), "{unknown}");
-    let file = repository::path("deploy/runbooks/avaya-pom/group.yaml");
+    let file = group_files("avaya-pom").remove(0);
     let other =
-        read_group(&file, "teradata-data-mover").expect_err("the group file is for another product").to_string();
+        read_group(file.path(), "teradata-data-mover").expect_err("the group file is for another product").to_string();
     assert!(other.starts_with("BTN-0482") && other.contains("avaya-pom"), "{other}");
 }

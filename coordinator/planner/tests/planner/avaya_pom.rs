@@ -4,26 +4,22 @@ use std::collections::BTreeMap;
 
 use baton_model::{
     expression::{Expression, TemplateRenderer},
-    parse::{parse_group, parse_runbook},
     plan::{
         ExecutionPlan, PlanStep, PlannedTask, StepCondition, StepFailurePolicy, StepOperation, UnreachableHostPolicy,
     },
 };
 use baton_planner::{GroupPlanningState, PlanRequest, plan};
-use baton_test_kit::repository;
 use serde_json::{Value, json};
 
-use crate::{group_state, request};
+use crate::{example::ProductExample, group_state, request};
 
-fn shipped(file: &str) -> String {
-    repository::read(format!("deploy/runbooks/avaya-pom/{file}"))
+fn example() -> ProductExample {
+    ProductExample::read("avaya-pom", "example.yaml")
 }
 
 /// Plans a runbook for the given group file and inputs.
-fn plan_for_group(group: &str, runbook: &str, inputs: &[(&str, &str)]) -> ExecutionPlan {
-    let file = format!("{runbook}.yaml");
-    let group = parse_group("group.yaml", group).unwrap_or_else(|faults| panic!("{faults:#?}"));
-    let read = parse_runbook(&file, &shipped(&file)).unwrap_or_else(|faults| panic!("{faults:#?}"));
+fn plan_for_group(group: &ProductExample, runbook: &str, inputs: &[(&str, &str)]) -> ExecutionPlan {
+    let (group, read) = group.expand(runbook);
     let inputs = inputs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let overrides = BTreeMap::from([("window".to_owned(), "a test".to_owned())]);
     let request = PlanRequest { runbook: read.name.clone(), inputs, overrides, ..request() };
@@ -32,7 +28,7 @@ fn plan_for_group(group: &str, runbook: &str, inputs: &[(&str, &str)]) -> Execut
 }
 
 fn plan_shipped(runbook: &str, inputs: &[(&str, &str)]) -> ExecutionPlan {
-    plan_for_group(&shipped("group.yaml"), runbook, inputs)
+    plan_for_group(&example(), runbook, inputs)
 }
 
 fn tasks(step: &PlanStep) -> &[PlannedTask] {
@@ -106,9 +102,8 @@ fn switchover_checks_database_access_before_stopping_pom() {
 /// noticed after POM is stopped and its database has moved.
 #[test]
 fn switchover_checks_pom_dependencies_before_stopping_pom() {
-    let needs = "  needs: { licence-server: { host: weblm.example.org, port: 52233 } }\n";
-    let text = shipped("group.yaml").replace("connections:\n", &format!("{needs}connections:\n"));
-    let plan = plan_for_group(&text, "switchover", &[]);
+    let group = example().with_var("needs: { licence-server: { host: weblm.example.org, port: 52233 } }");
+    let plan = plan_for_group(&group, "switchover", &[]);
     let asked = preflight_tasks(&plan)
         .into_iter()
         .find(|task| task.params["port"] == 52233)
@@ -116,15 +111,9 @@ fn switchover_checks_pom_dependencies_before_stopping_pom() {
     assert_eq!((asked.action.as_str(), asked.host.as_str()), ("wait.tcp", "pom1"));
 }
 
-/// Older group files must keep working: a check whose variable is missing is skipped.
 #[test]
 fn prechecks_are_skipped_when_their_group_variables_are_missing() {
-    let newer = ["  listener:", "  login:"];
-    let text = shipped("group.yaml");
-    let remaining_lines: Vec<&str> =
-        text.lines().filter(|line| !newer.iter().any(|key| line.starts_with(key))).collect();
-    assert_eq!(remaining_lines.len() + newer.len(), text.lines().count());
-    let plan = plan_for_group(&remaining_lines.join("\n"), "switchover", &[]);
+    let plan = plan_for_group(&example().without_var("listener").without_var("login"), "switchover", &[]);
     let left: Vec<&str> = plan.steps().flat_map(tasks).map(|task| task.action.as_str()).collect();
     assert!(!left.contains(&"wait.tcp") && !left.contains(&"sql.query"), "{left:?}");
 }
@@ -181,12 +170,8 @@ fn switchover_precheck_rejects_availability_group_under_pacemaker() {
 /// short, the confirmations must come after all slow prechecks.
 #[test]
 fn confirmations_and_custom_queries_are_the_last_prechecks() {
-    let checks = "  checks: { campaigns: { connection: pomdb1, sql: select 1 as n, expect: 'rows[0].n == 1' } }\n";
-    let plan = plan_for_group(
-        &shipped("group.yaml").replace("connections:\n", &format!("{checks}connections:\n")),
-        "switchover",
-        &[],
-    );
+    let checks = "checks: { campaigns: { connection: pomdb1, sql: select 1 as n, expect: 'rows[0].n == 1' } }";
+    let plan = plan_for_group(&example().with_var(checks), "switchover", &[]);
     let runs = plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_)));
     let last: Vec<&str> = runs.take_while(|step| step.id.is_precheck()).map(|step| step.name.as_str()).collect();
     let expected = [
@@ -347,10 +332,9 @@ fn data_movement_resumes_before_pom_starts() {
 /// processes, so the runbooks must check that none is left running.
 #[test]
 fn leftover_pom_processes_are_detected_with_configured_pattern() {
-    let processes = "  processes: { arguments_contain: /opt/pom }\n";
-    let text = shipped("group.yaml").replace("connections:\n", &format!("{processes}connections:\n"));
+    let group = example().with_var("processes: { arguments_contain: /opt/pom }");
     let checks = |runbook: &str, inputs: &[(&str, &str)]| -> Vec<bool> {
-        let plan = plan_for_group(&text, runbook, inputs);
+        let plan = plan_for_group(&group, runbook, inputs);
         let checks = plan.steps().flat_map(tasks).filter(|task| task.action == "process.running");
         checks
             .filter(|task| task.params["arguments_contain"] == "/opt/pom")

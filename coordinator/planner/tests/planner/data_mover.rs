@@ -1,36 +1,23 @@
-//! Tests the shipped Teradata Data Mover runbooks: configured checks run, and group files without newer variables still
-//! work.
+//! Tests the shipped Teradata Data Mover runbooks: the order of steps, and the effect of optional settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
     expression::{Expression, ExpressionScope},
-    group::Group,
-    parse::{parse_group, parse_runbook},
     plan::{ExecutionPlan, PlanStep, StepCondition, StepFailurePolicy, StepOperation, UnreachableHostPolicy},
 };
 use baton_planner::{GroupPlanningState, PlanRequest, plan};
-use baton_test_kit::repository;
 use serde_json::{Value, json};
 
-use crate::{group_state, request};
+use crate::{example::ProductExample, group_state, request};
 
-fn shipped(file: &str) -> String {
-    repository::read(format!("deploy/runbooks/teradata-data-mover/{file}"))
+fn example() -> ProductExample {
+    ProductExample::read("teradata-data-mover", "example.yaml")
 }
 
-/// Parses the shipped Data Mover example group and overrides the given variables.
-fn group(vars: &[(&str, Value)]) -> Group {
-    let mut group =
-        parse_group("group.yaml", &shipped("group.yaml")).unwrap_or_else(|faults| panic!("group.yaml: {faults:#?}"));
-    group.vars.extend(vars.iter().map(|(name, value)| ((*name).to_owned(), value.clone())));
-    group
-}
-
-fn plan_shipped(group: &Group, runbook: &str) -> ExecutionPlan {
-    let file = format!("{runbook}.yaml");
-    let runbook = parse_runbook(&file, &shipped(&file)).unwrap_or_else(|faults| panic!("{file}: {faults:#?}"));
-    let primary = if file == "switchback.yaml" { "secondary" } else { "primary" };
+fn plan_shipped(group: &ProductExample, name: &str) -> ExecutionPlan {
+    let (group, runbook) = group.expand(name);
+    let primary = if name == "switchback" { "secondary" } else { "primary" };
     let situation = GroupPlanningState {
         primary: primary.parse().expect("a name"),
         member_statuses: BTreeMap::new(),
@@ -38,7 +25,7 @@ fn plan_shipped(group: &Group, runbook: &str) -> ExecutionPlan {
         ..group_state()
     };
     let request = PlanRequest { runbook: runbook.name.clone(), inputs: BTreeMap::new(), ..request() };
-    plan(group, &runbook, &situation, &request).unwrap_or_else(|fault| panic!("{file}: {fault}"))
+    plan(&group, &runbook, &situation, &request).unwrap_or_else(|fault| panic!("{name}: {fault}"))
 }
 
 /// Returns the conditions of the skipped steps.
@@ -60,7 +47,7 @@ fn first_task_params<'a>(plan: &'a ExecutionPlan, name: &str) -> &'a Value {
 }
 
 const RUNBOOKS: [&str; 3] = ["configure", "failover", "switchback"];
-const NO_JOBS: &str = "size(vars.jobs.argv) > 0";
+const NO_JOBS: &str = "vars.jobs != null";
 const NO_BROKERS: &str = "size(vars.brokers) > 0";
 const NO_REPLICATION: &str = "vars.replication.subscription != ''";
 const NO_REPLICATION_CHECK: &str = "vars.replication.subscription != '' && !accepted_data_loss";
@@ -68,27 +55,26 @@ const NO_ACCEPTED_LOSS: &str = "accepted_data_loss";
 const NO_LOCK_CHECK: &str = "vars.replication.subscription != '' && accepted_data_loss";
 
 #[test]
-fn optional_steps_are_skipped_when_their_variables_are_missing() {
-    let mut before = group(&[("daemon_properties", json!("/etc/daemon.properties"))]);
-    for new in ["shared_agents", "brokers", "settings", "monitors", "jobs", "replication"] {
-        before.vars.remove(new).unwrap_or_else(|| panic!("the sample has no {new}"));
-    }
-    before.connections.remove("replication").expect("the example group has a replication connection");
+fn optional_steps_are_skipped_when_their_settings_are_empty() {
+    let group = example().with_var("daemon_properties: /etc/daemon.properties").with_var("brokers: []");
+    let group = group.with_var("shared_agents: false");
+    let group = group
+        .replace("datamover_sub, slot: datamover_sub, publication: datamover_pub", "'', slot: '', publication: ''");
     for (runbook, expected) in [
         ("configure", BTreeSet::from([NO_JOBS, NO_BROKERS, NO_REPLICATION])),
         ("failover", BTreeSet::from([NO_REPLICATION, NO_REPLICATION_CHECK, NO_ACCEPTED_LOSS, NO_LOCK_CHECK])),
         ("switchback", BTreeSet::from([NO_JOBS, NO_REPLICATION])),
     ] {
-        assert_eq!(skipped_conditions(&plan_shipped(&before, runbook)), expected, "{runbook}");
+        assert_eq!(skipped_conditions(&plan_shipped(&group, runbook)), expected, "{runbook}");
     }
 }
 
 #[test]
 fn plan_includes_optional_checks_that_the_group_configures() {
     let jobs = json!({ "argv": ["/usr/bin/list", "jobs"], "expect": "output == '[]'" });
-    let site = group(&[("jobs", jobs.clone()), ("monitors", json!(["dma1"]))]);
+    let site = example().with_var(&format!("jobs: {jobs}")).with_var("monitors: [dma1]");
     let plan = plan_shipped(&site, "configure");
-    assert_eq!(skipped_conditions(&plan), BTreeSet::from(["!vars.shared_agents", "vars.daemon_properties != ''"]));
+    assert_eq!(skipped_conditions(&plan), BTreeSet::from(["!vars.shared_agents", "vars.daemon_properties != null"]));
     let asked = first_task_params(&plan, "Check that no job is running");
     assert_eq!((&asked["argv"], &asked["expect"]), (&jobs["argv"], &jobs["expect"]));
     first_task_params(&plan, "Check that dmcluster's monitor is not running on dma1");
@@ -105,7 +91,7 @@ fn plan_includes_optional_checks_that_the_group_configures() {
 /// only be noticed after Data Mover has restarted.
 #[test]
 fn missing_replication_slot_is_detected_in_precheck() {
-    let plan = plan_shipped(&group(&[]), "configure");
+    let plan = plan_shipped(&example(), "configure");
     let name = "Check that the primary repository has a replication slot for the secondary";
     let step = plan.steps().find(|step| step.name == name).expect("the plan has the replication slot check");
     assert!(step.id.is_precheck() && step.refusal.is_some());
@@ -117,7 +103,7 @@ fn missing_replication_slot_is_detected_in_precheck() {
 #[test]
 fn unreachable_data_mover_agent_does_not_halt_run() {
     for runbook in RUNBOOKS {
-        let plan = plan_shipped(&group(&[("shared_agents", json!(false))]), runbook);
+        let plan = plan_shipped(&example().with_var("shared_agents: false"), runbook);
         let mut asked = 0;
         for step in plan.steps() {
             let StepOperation::Act { tasks } = &step.work else { continue };
@@ -137,7 +123,7 @@ fn unreachable_data_mover_agent_does_not_halt_run() {
 #[test]
 fn rollback_starts_data_mover_services_in_dependency_order() {
     for runbook in ["failover", "configure"] {
-        let plan = plan_shipped(&group(&[]), runbook);
+        let plan = plan_shipped(&example(), runbook);
         let steps: Vec<&PlanStep> = plan.steps().collect();
         let undone = steps.iter().rev().flat_map(|step| &step.undo).filter(|task| task.action == "service.start");
         let mut started: Vec<&str> = undone.filter_map(|task| task.params["name"].as_str()).collect();
@@ -151,7 +137,7 @@ fn rollback_starts_data_mover_services_in_dependency_order() {
 /// standby repository.
 #[test]
 fn subscription_is_disabled_after_writes_stop_and_before_role_transfer() {
-    let plan = plan_shipped(&group(&[]), "failover");
+    let plan = plan_shipped(&example(), "failover");
     let stage = |name: &str| {
         let position = plan.stages.iter().position(|stage| stage.steps.iter().any(|step| step.name == name));
         position.unwrap_or_else(|| panic!("no step {name:?}"))
@@ -171,7 +157,7 @@ fn subscription_is_disabled_after_writes_stop_and_before_role_transfer() {
 #[test]
 fn failover_records_remaining_manual_steps_in_group_status() {
     let because = |dsa: bool| {
-        let plan = plan_shipped(&group(&[("dsa", json!(dsa))]), "failover");
+        let plan = plan_shipped(&example().with_var(&format!("dsa: {dsa}")), "failover");
         let transfer = plan.steps().find_map(|step| match &step.work {
             StepOperation::Transfer { because, .. } => because.clone(),
             _ => None,
@@ -187,7 +173,7 @@ fn failover_records_remaining_manual_steps_in_group_status() {
 /// If the standby repository was not kept in sync, Data Mover would start with outdated jobs after the failover.
 #[test]
 fn failover_precheck_requires_enabled_and_synchronized_subscription() {
-    let plan = plan_shipped(&group(&[]), "failover");
+    let plan = plan_shipped(&example(), "failover");
     let name = "Check that the subscription is enabled and its initial copy is complete";
     assert!(
         plan.steps()
@@ -207,7 +193,7 @@ fn failover_precheck_requires_enabled_and_synchronized_subscription() {
 /// permission or an outdated pg_dump would only be noticed during the outage.
 #[test]
 fn switchback_tests_dump_and_restore_before_stopping_services() {
-    let plan = plan_shipped(&group(&[]), "switchback");
+    let plan = plan_shipped(&example(), "switchback");
     let at = |name: &str| plan.steps().position(|step| step.name == name).unwrap_or_else(|| panic!("no step {name:?}"));
     let order = [
         "Dump the original server's repository",

@@ -4,22 +4,19 @@ use std::collections::BTreeMap;
 
 use baton_model::{
     expression::{Expression, ExpressionScope},
-    parse::{parse_group, parse_runbook},
     plan::{ExecutionPlan, PlanStep, StepCondition, StepFailurePolicy, StepOperation},
 };
 use baton_planner::{GroupPlanningState, PlanRequest, plan};
-use baton_test_kit::repository;
 use serde_json::{Value, json};
 
-use crate::{group_state, request};
+use crate::{example::ProductExample, group_state, request};
 
-fn shipped(file: &str) -> String {
-    repository::read(format!("deploy/runbooks/genesys-framework/{file}"))
+fn example() -> ProductExample {
+    ProductExample::read("genesys-framework", "example.yaml")
 }
 
-fn plan_of(file: &str, primary: &str, group: &str, inputs: &[(&str, &str)]) -> ExecutionPlan {
-    let group = parse_group("group.yaml", group).unwrap_or_else(|faults| panic!("{faults:#?}"));
-    let runbook = parse_runbook(file, &shipped(file)).unwrap_or_else(|faults| panic!("{file}: {faults:#?}"));
+fn plan_of(name: &str, primary: &str, group: &ProductExample, inputs: &[(&str, &str)]) -> ExecutionPlan {
+    let (group, runbook) = group.expand(name);
     let situation = GroupPlanningState {
         primary: primary.parse().expect("a name"),
         member_statuses: BTreeMap::new(),
@@ -27,12 +24,12 @@ fn plan_of(file: &str, primary: &str, group: &str, inputs: &[(&str, &str)]) -> E
     };
     let inputs = inputs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let request = PlanRequest { runbook: runbook.name.clone(), inputs, ..request() };
-    plan(&group, &runbook, &situation, &request).unwrap_or_else(|fault| panic!("{file}: {fault}"))
+    plan(&group, &runbook, &situation, &request).unwrap_or_else(|fault| panic!("{name}: {fault}"))
 }
 
 /// Returns the names of the steps that would run, in order.
-fn step_names(file: &str, primary: &str, group: &str, inputs: &[(&str, &str)]) -> Vec<String> {
-    let steps = plan_of(file, primary, group, inputs).stages.into_iter().flat_map(|stage| stage.steps);
+fn step_names(name: &str, primary: &str, group: &ProductExample, inputs: &[(&str, &str)]) -> Vec<String> {
+    let steps = plan_of(name, primary, group, inputs).stages.into_iter().flat_map(|stage| stage.steps);
     steps.filter(|step| !matches!(step.condition, StepCondition::Never(_))).map(|step| step.name).collect()
 }
 
@@ -49,7 +46,7 @@ fn check_passes(plan: &ExecutionPlan, name: &str, output: Value) -> bool {
 /// Server must stay available during that time, so the services at Site 2 are stopped only afterwards.
 #[test]
 fn switchback_stops_site_2_only_after_node_1_is_synchronized() {
-    let steps = step_names("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
+    let steps = step_names("switchback", "site2", &example(), &[]);
     let at = |name: &str| {
         steps.iter().position(|step| step == name).unwrap_or_else(|| panic!("there is no {name:?} in {steps:#?}"))
     };
@@ -67,13 +64,11 @@ fn switchback_stops_site_2_only_after_node_1_is_synchronized() {
 
 #[test]
 fn dns_update_is_scripted_manual_or_skipped_as_configured() {
-    let group = shipped("group.yaml");
-    let with_program = group.replace("  # point_name: ", "  point_name: ");
-    let without_names: String =
-        group.lines().filter(|line| !line.starts_with("  names: ")).collect::<Vec<_>>().join("\n");
-    assert!(with_program != group && without_names.len() + 10 < group.len(), "the example group file has changed");
-    for (runbook, primary, site) in [("failover.yaml", "site1", "site2"), ("switchback.yaml", "site2", "site1")] {
-        let of_names = |group: &str| -> Vec<String> {
+    let group = example();
+    let with_program = example().with_var("point_name: /opt/point-name");
+    let without_names = example().without_var("names");
+    for (runbook, primary, site) in [("failover", "site1", "site2"), ("switchback", "site2", "site1")] {
+        let of_names = |group: &ProductExample| -> Vec<String> {
             let mut steps = step_names(runbook, primary, group, &[]);
             steps.retain(|step| step.contains("example.com") || step.contains("the DNS names"));
             steps
@@ -93,9 +88,9 @@ fn dns_update_is_scripted_manual_or_skipped_as_configured() {
 /// site's database node to be a connected secondary.
 #[test]
 fn one_site_can_be_started_while_the_other_is_down() {
-    let group = shipped("group.yaml");
+    let group = example();
     let databases = |inputs: &[(&str, &str)]| -> Vec<String> {
-        let mut steps = step_names("start.yaml", "site2", &group, inputs);
+        let mut steps = step_names("start", "site2", &group, inputs);
         steps.retain(|step| step.contains(" node"));
         steps
     };
@@ -108,7 +103,7 @@ fn one_site_can_be_started_while_the_other_is_down() {
 /// reports these problems, and starts the services anyway.
 #[test]
 fn start_runbook_reports_failover_problems_without_halting() {
-    let plan = plan_of("start.yaml", "site1", &shipped("group.yaml"), &[]);
+    let plan = plan_of("start", "site1", &example(), &[]);
     let name = "Check that the availability group uses a Windows cluster without automatic failover";
     for (cluster, mode, passes) in [("WSFC", "MANUAL", true), ("WSFC", "AUTOMATIC", false), ("NONE", "MANUAL", false)] {
         let replicas = json!({ "NODE1": { "failover_mode": mode }, "NODE2": { "error": "it does not answer" } });
@@ -129,8 +124,8 @@ fn start_runbook_reports_failover_problems_without_halting() {
 /// The DNS server may have been in the lost site, so a failed DNS precheck must not halt the run.
 #[test]
 fn failed_dns_precheck_does_not_halt_failover() {
-    for (runbook, primary) in [("failover.yaml", "site1"), ("start.yaml", "site2")] {
-        let plan = plan_of(runbook, primary, &shipped("group.yaml"), &[]);
+    for (runbook, primary) in [("failover", "site1"), ("start", "site2")] {
+        let plan = plan_of(runbook, primary, &example(), &[]);
         let checks = plan.steps().filter(|step| step.id.is_precheck() && step.name.contains(".example.com"));
         let halts: Vec<StepFailurePolicy> = checks.map(|step| step.on_failure).collect();
         assert_eq!(halts, [StepFailurePolicy::Continue; 2], "{runbook}");
@@ -141,7 +136,7 @@ fn failed_dns_precheck_does_not_halt_failover() {
 /// moment, neither site runs a Master Configuration Server. The runbook must still start the services at Site 1.
 #[test]
 fn switchback_starts_site_1_even_if_node_2_is_unreachable() {
-    let plan = plan_of("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
+    let plan = plan_of("switchback", "site2", &example(), &[]);
     let own = json!({ "role": "PRIMARY", "databases": { "config": { "state": "ONLINE" } } });
     let opening = json!({ "role": "PRIMARY", "databases": { "config": { "state": "RECOVERING" } } });
     let unreachable = json!({ "error": "it does not answer" });
@@ -164,8 +159,8 @@ fn switchback_starts_site_1_even_if_node_2_is_unreachable() {
 /// that happens.
 #[test]
 fn servers_start_in_parallel_with_dns_update() {
-    let group = shipped("group.yaml").replace("  # point_name: ", "  point_name: ");
-    for (runbook, primary) in [("failover.yaml", "site1"), ("switchback.yaml", "site2")] {
+    let group = example().with_var("point_name: /opt/point-name");
+    for (runbook, primary) in [("failover", "site1"), ("switchback", "site2")] {
         let plan = plan_of(runbook, primary, &group, &[]);
         let is_pointed = |name: &str| name.starts_with("Point ");
         let stage = plan.stages.iter().find(|stage| stage.steps.iter().any(|step| is_pointed(&step.name)));
@@ -181,7 +176,7 @@ fn servers_start_in_parallel_with_dns_update() {
 /// caught up.
 #[test]
 fn rollback_resumes_data_movement_before_failing_back() {
-    let plan = plan_of("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
+    let plan = plan_of("switchback", "site2", &example(), &[]);
     let step = plan.steps().find(|step| step.name == "Fail over to node1").expect("the plan has the failover step");
     let of_node2 = step.undo.iter().filter(|task| task.host.as_str() == "node2");
     let undone: Vec<(&str, &Value)> =
@@ -195,7 +190,7 @@ fn rollback_resumes_data_movement_before_failing_back() {
 /// 2 would stay stopped although their databases are online.
 #[test]
 fn switchback_rollback_needs_no_agent_at_site_1() {
-    let plan = plan_of("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
+    let plan = plan_of("switchback", "site2", &example(), &[]);
     let undoable: Vec<&PlanStep> = plan.steps().filter(|step| !step.undo.is_empty()).collect();
     assert_eq!(undoable.len(), 7, "both modes, four servers and the failover");
     for step in undoable {
@@ -211,7 +206,7 @@ fn switchback_rollback_needs_no_agent_at_site_1() {
 /// If the backup Genesys Configuration Server started before the primary one was ready, it would take over.
 #[test]
 fn rollback_waits_for_primary_configuration_server_before_starting_backup() {
-    let plan = plan_of("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
+    let plan = plan_of("switchback", "site2", &example(), &[]);
     let name = "Stop the secondary live Master Configuration Server at site2, primary";
     let step = plan.steps().find(|step| step.name == name).expect("the plan has the stop step");
     assert_eq!(step.undo[0].params["ready"]["probe"]["tcp"]["port"], 8888);
@@ -220,7 +215,7 @@ fn rollback_waits_for_primary_configuration_server_before_starting_backup() {
 /// An aborted failover may already have made Node 2 primary. That must not halt the next failover.
 #[test]
 fn failover_proceeds_when_aborted_run_already_promoted_node_2() {
-    let plan = plan_of("failover.yaml", "site1", &shipped("group.yaml"), &[]);
+    let plan = plan_of("failover", "site1", &example(), &[]);
     let name = "Check that node1 is unreachable and the databases at node2 are Not Synchronizing";
     let copy = |role: &str, movement: &str| json!({ "role": role, "databases": { "config": { "synchronization_state": movement } } });
     let unreachable = json!({ "error": "it does not answer" });
@@ -242,7 +237,7 @@ fn failover_proceeds_when_aborted_run_already_promoted_node_2() {
 /// services are stopped. The precheck does not query the lost site.
 #[test]
 fn forced_failover_precheck_detects_pacemaker_cluster() {
-    let plan = plan_of("failover.yaml", "site1", &shipped("group.yaml"), &[]);
+    let plan = plan_of("failover", "site1", &example(), &[]);
     let name = "Check that SQL Server can move the role (under Pacemaker, promote node2 with Pacemaker first)";
     let step = plan.steps().find(|step| step.name == name).expect("the plan has the Pacemaker check");
     assert!(step.id.is_precheck());
@@ -261,8 +256,8 @@ fn forced_failover_precheck_detects_pacemaker_cluster() {
 /// failure to start it does not halt the run, because one server of the pair is enough.
 #[test]
 fn starting_backup_configuration_server_does_not_wait_for_its_port() {
-    for (runbook, primary) in [("start.yaml", "site1"), ("failover.yaml", "site1"), ("switchback.yaml", "site2")] {
-        let plan = plan_of(runbook, primary, &shipped("group.yaml"), &[]);
+    for (runbook, primary) in [("start", "site1"), ("failover", "site1"), ("switchback", "site2")] {
+        let plan = plan_of(runbook, primary, &example(), &[]);
         let launched = |which: &str| {
             let is_match = |name: &str| name.starts_with("Launch ") && name.contains(which);
             let step =
@@ -279,7 +274,7 @@ fn starting_backup_configuration_server_does_not_wait_for_its_port() {
 /// before SQL Server 2016 have no automatic seeding and still need the restore.
 #[test]
 fn add_database_runbook_skips_restore_with_automatic_seeding() {
-    let plan = plan_of("add-database.yaml", "site1", &shipped("group.yaml"), &[("databases", "crm")]);
+    let plan = plan_of("add-database", "site1", &example(), &[("databases", "crm")]);
     let waits = |step: &PlanStep| match &step.condition {
         StepCondition::Deferred(condition) => Some((step.name.clone(), condition.clone())),
         StepCondition::Always | StepCondition::Never(_) => None,
@@ -298,7 +293,7 @@ fn add_database_runbook_skips_restore_with_automatic_seeding() {
 /// A regular log backup would break the backup chain: a later restore would need a file that only this run knows about.
 #[test]
 fn add_database_runbook_takes_copy_only_log_backup() {
-    let plan = plan_of("add-database.yaml", "site1", &shipped("group.yaml"), &[("databases", "crm")]);
+    let plan = plan_of("add-database", "site1", &example(), &[("databases", "crm")]);
     let logs: Vec<&Value> = plan.tasks().map(|task| &task.params).filter(|params| params["kind"] == "log").collect();
     assert_eq!(logs.len(), 1);
     assert_eq!(logs[0]["copy_only"], true);

@@ -18,6 +18,7 @@ mod avaya_pom;
 mod data_mover;
 mod deferred;
 mod drift;
+mod example;
 mod genesys_framework;
 mod keys;
 mod data_loss;

@@ -4,24 +4,19 @@ use std::collections::BTreeMap;
 
 use baton_model::{
     expression::{Expression, TemplateRenderer},
-    parse::{parse_group, parse_runbook},
     plan::{ExecutionPlan, PlanStep, StepCondition, StepFailurePolicy, StepOperation},
 };
 use baton_planner::{GroupPlanningState, PlanRequest, plan};
-use baton_test_kit::repository;
 use serde_json::{Value, json};
 
-use crate::{group_state, request};
+use crate::{example::ProductExample, group_state, request};
 
-fn shipped(file: &str) -> String {
-    repository::read(format!("deploy/runbooks/persistent-chat/{file}"))
+fn example() -> ProductExample {
+    ProductExample::read("persistent-chat", "example.yaml")
 }
 
-/// Plans a runbook for the shipped group, after applying `change` to the group file.
-fn plan_shipped(runbook: &str, change: impl Fn(String) -> String) -> ExecutionPlan {
-    let group =
-        parse_group("group.yaml", &change(shipped("group.yaml"))).unwrap_or_else(|faults| panic!("{faults:#?}"));
-    let runbook = parse_runbook(runbook, &shipped(runbook)).unwrap_or_else(|faults| panic!("{faults:#?}"));
+fn plan_shipped(runbook: &str, group: &ProductExample) -> ExecutionPlan {
+    let (group, runbook) = group.expand(runbook);
     let primary = if runbook.name.as_str() == "failover" { "atlanta" } else { "dallas" };
     let primary = primary.parse().expect("a name");
     let situation =
@@ -53,8 +48,8 @@ fn step_position(plan: &ExecutionPlan, name: &str) -> usize {
 /// file.
 #[test]
 fn topology_check_and_confirmations_run_before_first_change() {
-    for (runbook, first_change) in [("failover.yaml", "mssql.log_shipping.remove"), ("failback.yaml", "mssql.backup")] {
-        let plan = plan_shipped(runbook, |text| text);
+    for (runbook, first_change) in [("failover", "mssql.log_shipping.remove"), ("failback", "mssql.backup")] {
+        let plan = plan_shipped(runbook, &example());
         assert!(step_position(&plan, "Get-CsPersistentChatState") < step_position(&plan, first_change), "{runbook}");
         let confirmations =
             plan.steps().enumerate().filter(|(_, step)| matches!(step.work, StepOperation::Confirm { .. }));
@@ -67,7 +62,7 @@ fn topology_check_and_confirmations_run_before_first_change() {
 /// at both sites.
 #[test]
 fn failback_checks_pool_state_at_both_sites() {
-    let plan = plan_shipped("failback.yaml", |text| text);
+    let plan = plan_shipped("failback", &example());
     let step = plan.steps().nth(step_position(&plan, "Get-CsPersistentChatState")).expect("the step exists");
     let StepOperation::Act { tasks } = &step.work else { panic!("{}", step.name) };
     let queried: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
@@ -77,12 +72,12 @@ fn failback_checks_pool_state_at_both_sites() {
 
 #[test]
 fn only_essential_steps_run_while_persistent_chat_is_down() {
-    let plan = plan_shipped("failover.yaml", |text| text);
+    let plan = plan_shipped("failover", &example());
     let mirror = step_position(&plan, "Install-CsMirrorDatabase");
     assert!(step_position(&plan, "Set-CsPersistentChatActiveServer") < mirror, "the mirror may take an hour, and fail");
     assert_eq!(plan.steps().nth(mirror).map(|step| step.on_failure), Some(StepFailurePolicy::Continue));
 
-    let plan = plan_shipped("failback.yaml", |text| text);
+    let plan = plan_shipped("failback", &example());
     let steps: Vec<&PlanStep> = plan.steps().collect();
     let sets = |step: &&PlanStep| parameters(step)["run"]["cmdlet"] == "Set-CsPersistentChatActiveServer";
     let outage = steps.iter().skip_while(|step| !sets(step)).skip(1).take_while(|step| !sets(step));
@@ -99,18 +94,18 @@ fn only_essential_steps_run_while_persistent_chat_is_down() {
 /// If no SQL Server instance name is passed, the PowerShell cmdlets use the default instance.
 #[test]
 fn sql_instance_name_is_passed_only_when_configured() {
-    let named = |text: String| text.replace("\nvars:\n", "\nvars:\n  sql_instance: RTC\n");
+    let named = example().with_var("sql_instance: RTC");
     for (runbook, cmdlet) in [
-        ("failover.yaml", "Install-CsMirrorDatabase"),
-        ("failback.yaml", "Install-CsMirrorDatabase"),
-        ("failback.yaml", "Uninstall-CsMirrorDatabase"),
+        ("failover", "Install-CsMirrorDatabase"),
+        ("failback", "Install-CsMirrorDatabase"),
+        ("failback", "Uninstall-CsMirrorDatabase"),
     ] {
         let instance = |plan: &ExecutionPlan| {
             let step = plan.steps().nth(step_position(plan, cmdlet)).expect("the step exists");
             parameters(step)["run"]["parameters"].get("SqlInstanceName").cloned()
         };
-        assert_eq!(instance(&plan_shipped(runbook, |text| text)), None, "{runbook}");
-        assert_eq!(instance(&plan_shipped(runbook, named)), Some(json!("RTC")), "{runbook}");
+        assert_eq!(instance(&plan_shipped(runbook, &example())), None, "{runbook}");
+        assert_eq!(instance(&plan_shipped(runbook, &named)), Some(json!("RTC")), "{runbook}");
     }
 }
 
@@ -118,8 +113,8 @@ fn sql_instance_name_is_passed_only_when_configured() {
 /// omit that parameter.
 #[test]
 fn mirror_state_query_omits_version_specific_database_type() {
-    for runbook in ["failover.yaml", "failback.yaml"] {
-        let plan = plan_shipped(runbook, |text| text);
+    for runbook in ["failover", "failback"] {
+        let plan = plan_shipped(runbook, &example());
         let gets = plan.steps().map(|step| &parameters(step)["get"]);
         let queried: Vec<&Value> = gets.filter(|get| get["cmdlet"] == "Get-CsDatabaseMirrorState").collect();
         assert!(!queried.is_empty(), "{runbook}");
@@ -129,11 +124,9 @@ fn mirror_state_query_omits_version_specific_database_type() {
 
 #[test]
 fn failover_without_mirrors_skips_mirror_steps() {
-    let without = |text: String| {
-        let others = text.lines().filter(|line| !line.trim_start().starts_with("mirror: "));
-        others.map(|line| format!("{line}\n")).collect::<String>()
-    };
-    let plan = plan_shipped("failover.yaml", without);
+    let without =
+        example().replace(" mirror: atl-sql-2.litwareinc.com,", "").replace(" mirror: dal-sql-2.litwareinc.com,", "");
+    let plan = plan_shipped("failover", &without);
     let tried: Vec<&Vec<String>> = plan
         .steps()
         .filter_map(|step| match &step.work {
@@ -157,7 +150,7 @@ fn failover_without_mirrors_skips_mirror_steps() {
 /// role moves.
 #[test]
 fn failback_prechecks_detect_leftover_state_at_previously_failed_site() {
-    let plan = plan_shipped("failback.yaml", |text| text);
+    let plan = plan_shipped("failback", &example());
     let prechecks = plan.steps().filter(|step| step.id.is_precheck());
     let remedies: Vec<&str> = prechecks.filter_map(|step| Some(step.refusal.as_ref()?.remedy.as_str())).collect();
     let [login, mirroring, unsaved, attempt, shipping, agent] = remedies[..] else { panic!("{remedies:?}") };
@@ -174,8 +167,8 @@ fn failback_prechecks_detect_leftover_state_at_previously_failed_site() {
 #[test]
 fn non_sysadmin_login_is_rejected_before_run_starts() {
     let (atlanta, dallas) = ("atl-sql-1.litwareinc.com", "dal-sql-1.litwareinc.com");
-    for (runbook, hosts) in [("failover.yaml", vec![dallas]), ("failback.yaml", vec![dallas, atlanta])] {
-        let plan = plan_shipped(runbook, |text| text);
+    for (runbook, hosts) in [("failover", vec![dallas]), ("failback", vec![dallas, atlanta])] {
+        let plan = plan_shipped(runbook, &example());
         let asks =
             |step: &&PlanStep| parameters(step)["sql"].as_str().is_some_and(|sql| sql.contains("IS_SRVROLEMEMBER"));
         let step = plan.steps().find(asks).expect("the plan checks for sysadmin");
@@ -190,7 +183,7 @@ fn non_sysadmin_login_is_rejected_before_run_starts() {
 /// failback.
 #[test]
 fn failback_terminates_connections_only_if_old_database_exists() {
-    let plan = plan_shipped("failback.yaml", |text| text);
+    let plan = plan_shipped("failback", &example());
     let step =
         plan.steps().find(|step| step.name == "Close all connections to the old mgc").expect("the plan has the step");
     let StepCondition::Deferred(when) = &step.condition else { panic!("{:?}", step.condition) };
@@ -211,9 +204,9 @@ fn failback_terminates_connections_only_if_old_database_exists() {
 /// on the format.
 #[test]
 fn configured_pool_prefix_is_added_to_powershell_identity_parameter() {
-    let named = |text: String| text.replace("\nvars:\n", "\nvars:\n  pool_prefix: 'PersistentChatServer:'\n");
-    for runbook in ["failover.yaml", "failback.yaml"] {
-        let plan = plan_shipped(runbook, named);
+    let named = example().with_var("pool_prefix: 'PersistentChatServer:'");
+    for runbook in ["failover", "failback"] {
+        let plan = plan_shipped(runbook, &named);
         let gets = plan.steps().map(|step| &parameters(step)["get"]);
         let states = gets.filter(|get| get["cmdlet"] == "Get-CsPersistentChatState");
         let pools: Vec<&Value> = states.map(|get| &get["parameters"]["Identity"]).collect();
@@ -226,7 +219,7 @@ fn configured_pool_prefix_is_added_to_powershell_identity_parameter() {
 /// without running any command at that site. Otherwise Persistent Chat would stay down.
 #[test]
 fn failback_rollback_needs_no_agent_at_target_site() {
-    let plan = plan_shipped("failback.yaml", |text| text);
+    let plan = plan_shipped("failback", &example());
     let undone: Vec<&str> = plan.steps().flat_map(|step| &step.undo).map(|task| task.host.as_str()).collect();
     assert_eq!(undone, ["dal-tools.litwareinc.com", "dal-sql-1.litwareinc.com"]);
 }
@@ -249,7 +242,7 @@ fn undo_params(plan: &ExecutionPlan, action: &str, name: &str, value: Value) -> 
 /// restore the wrong settings.
 #[test]
 fn failover_rollback_restores_previous_log_shipping_settings() {
-    let plan = plan_shipped("failover.yaml", |text| text);
+    let plan = plan_shipped("failover", &example());
     let again = |state: Value| {
         let params = undo_params(&plan, "mssql.log_shipping.secondary", "state", state);
         ["primary_server", "source", "destination", "retention"].map(|key| params[key].clone())
@@ -265,7 +258,7 @@ fn failover_rollback_restores_previous_log_shipping_settings() {
 /// that selection.
 #[test]
 fn failback_rollback_restores_previous_active_servers() {
-    let plan = plan_shipped("failback.yaml", |text| text);
+    let plan = plan_shipped("failback", &example());
     let again = |active: Value| {
         let params = undo_params(&plan, "exec.powershell", "active", active);
         params["run"]["parameters"]["ActiveServers"].clone()

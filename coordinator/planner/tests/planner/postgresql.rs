@@ -4,19 +4,13 @@ use std::collections::BTreeMap;
 
 use baton_model::{
     expression::{Expression, ExpressionScope, TemplateRenderer},
-    parse::{parse_group, parse_runbook},
     plan::{ExecutionPlan, PlanStep, PlannedTask, StepCondition, StepOperation},
     time::TimeSpan,
 };
 use baton_planner::{GroupPlanningState, PlanRequest, plan};
-use baton_test_kit::repository;
 use serde_json::{Value, json};
 
-use crate::{group_state, request};
-
-fn shipped(file: &str) -> String {
-    repository::read(format!("deploy/runbooks/postgresql/{file}"))
-}
+use crate::{example::ProductExample, group_state, request};
 
 /// The plan for the shipped group, whose primary is a1.
 fn plan_shipped(runbook: &str, inputs: &[(&str, &str)]) -> ExecutionPlan {
@@ -25,8 +19,7 @@ fn plan_shipped(runbook: &str, inputs: &[(&str, &str)]) -> ExecutionPlan {
 
 /// Plans a runbook with `facts` stored by earlier runs.
 fn plan_with_facts(facts: BTreeMap<String, Value>, runbook: &str, inputs: &[(&str, &str)]) -> ExecutionPlan {
-    let group = parse_group("group.yaml", &shipped("group.yaml")).unwrap_or_else(|faults| panic!("{faults:#?}"));
-    let runbook = parse_runbook(runbook, &shipped(runbook)).unwrap_or_else(|faults| panic!("{faults:#?}"));
+    let (group, runbook) = ProductExample::read("postgresql", "example.yaml").expand(runbook);
     let primary = "a1".parse().expect("a name");
     let situation = GroupPlanningState { primary, member_statuses: BTreeMap::new(), facts, ..group_state() };
     let inputs = inputs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
@@ -50,7 +43,7 @@ fn describe_step(step: &PlanStep) -> String {
 /// does not prove that a server is up to date, so the runbook compares timelines.
 #[test]
 fn runbook_named_return_compares_postgresql_timelines_before_moving_primary() {
-    let plan = plan_shipped("return.yaml", &[]);
+    let plan = plan_shipped("return", &[]);
     let steps: Vec<&PlanStep> = plan.steps().collect();
     let transfer = steps.iter().position(|step| describe_step(step) == "transfer").expect("the role moves");
     let compares = |step: &PlanStep| match &step.work {
@@ -75,7 +68,7 @@ fn active_steps(plan: &ExecutionPlan) -> Vec<&PlanStep> {
 #[test]
 fn record_of_synchronous_replication_is_cleared_before_switching_to_async() {
     let stored_facts = |inputs: &[(&str, &str)]| {
-        let plan = plan_shipped("synchronous.yaml", inputs);
+        let plan = plan_shipped("synchronous", inputs);
         let steps = active_steps(&plan).into_iter();
         steps
             .map(|step| format!("{}: {}", describe_step(step), step.keep.as_deref().unwrap_or_default()))
@@ -96,7 +89,7 @@ fn record_of_synchronous_replication_is_cleared_before_switching_to_async() {
 fn rejoin_reenables_synchronous_replication_after_failover() {
     let waits = |standbys: Value| {
         let facts = BTreeMap::from([("synchronous".to_owned(), json!({ "timeline": 1, "standbys": standbys }))]);
-        let plan = plan_with_facts(facts, "rejoin.yaml", &[("member", "a2")]);
+        let plan = plan_with_facts(facts, "rejoin", &[("member", "a2")]);
         active_steps(&plan).into_iter().map(describe_step).any(|step| step == "pg.synchronous pg1")
     };
     assert!(waits(json!(["pg1"])));
@@ -107,7 +100,7 @@ fn rejoin_reenables_synchronous_replication_after_failover() {
 /// runbook must promote it.
 #[test]
 fn start_runbook_promotes_primary_that_rebooted_as_standby() {
-    let plan = plan_shipped("start.yaml", &[]);
+    let plan = plan_shipped("start", &[]);
     let steps: Vec<String> = plan.steps().map(describe_step).collect();
     let last = |wanted: &str| steps.iter().rposition(|step| step == wanted);
     assert!(last("pg.promote pg1").is_some() && last("pg.promote pg1") < last("pg.start pg1"), "{steps:?}");
@@ -117,7 +110,7 @@ fn start_runbook_promotes_primary_that_rebooted_as_standby() {
 /// server can prove that no data is lost.
 #[test]
 fn failover_allows_crashed_primary_time_for_wal_replay() {
-    let plan = plan_shipped("failover.yaml", &[]);
+    let plan = plan_shipped("failover", &[]);
     let starts = |step: &&&PlanStep| describe_step(step) == "pg.start pg1";
     let steps = active_steps(&plan);
     let longest = steps.iter().filter(starts).map(|step| step.timeout).max();
@@ -167,7 +160,7 @@ fn actions_and_proof(plan: &ExecutionPlan, registered: &Value) -> (Vec<String>, 
 /// Regression: the old primary was always started and replayed its WAL, even if the standby already had all of it.
 #[test]
 fn crashed_primary_is_restarted_only_if_standby_lacks_wal() {
-    let plan = plan_shipped("failover.yaml", &[]);
+    let plan = plan_shipped("failover", &[]);
     let (stop, start, ready) = ("pg.stop pg1", "pg.start pg1", "pg.ready pg2");
     let (dead, rest) = (json!({ "role": "dead", "wal": 100 }), json!({ "role": "standby", "wal": 100 }));
     let stopped = json!({ "role": "stopped", "wal": 100 });
@@ -190,7 +183,7 @@ fn crashed_primary_is_restarted_only_if_standby_lacks_wal() {
 
 /// Plans the failover with the given stored facts.
 fn failover_with(facts: &Value) -> ExecutionPlan {
-    plan_with_facts(facts.as_object().cloned().into_iter().flatten().collect(), "failover.yaml", &[])
+    plan_with_facts(facts.as_object().cloned().into_iter().flatten().collect(), "failover", &[])
 }
 
 /// Regression test: both hosts lost power. The old primary came back alone, was promoted and accepted writes.
@@ -229,8 +222,8 @@ fn failover_ignores_synchronous_replication_recorded_before_last_promotion() {
 
 #[test]
 fn every_promotion_invalidates_stored_record_of_synchronous_replication() {
-    for file in ["switchover.yaml", "switch-site.yaml", "patch.yaml", "failover.yaml", "force.yaml", "start.yaml"] {
-        let plan = plan_shipped(file, &[]);
+    for runbook in ["switchover", "switch-site", "patch", "failover", "force", "start"] {
+        let plan = plan_shipped(runbook, &[]);
         let steps: Vec<&PlanStep> = plan.steps().collect();
         let promotes = steps.iter().position(|step| describe_step(step).contains("promote")).expect("a promotion");
         // The saved value `waited` proves that replication was synchronous, so every promotion must overwrite it.
@@ -240,7 +233,7 @@ fn every_promotion_invalidates_stored_record_of_synchronous_replication() {
         // it.
         let moves = steps[..promotes].iter().any(|step| describe_step(step) == "transfer");
         let ends = if moves { &steps[promotes..=promotes] } else { &steps[..promotes] };
-        assert!(ends.iter().any(|step| step.keep.as_deref() == Some("waited")), "{file}");
+        assert!(ends.iter().any(|step| step.keep.as_deref() == Some("waited")), "{runbook}");
     }
 }
 

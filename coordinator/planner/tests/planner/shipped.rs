@@ -3,40 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    group::Group,
     outcome::Fault,
-    parse::{parse_group, parse_runbook},
     plan::{ExecutionPlan, PlanStep, StepCondition, StepFailurePolicy, StepOperation},
     time::TimeSpan,
 };
 use baton_planner::{GroupPlanningState, PlanRequest, plan};
-use baton_test_kit::repository;
 use serde_json::json;
 
-use crate::{describe_result, group_state, request};
+use crate::{describe_result, example::ProductExample, group_state, request};
 
-fn shipped(file: &str) -> String {
-    repository::read(format!("deploy/runbooks/horizon-daas/{file}"))
-}
-
-/// Returns a shipped group of Horizon DaaS appliances (servers), as it is after a failover to member `b`. If `third` is
-/// true, the group has a third appliance.
-fn appliances(file: &str, third: bool) -> Group {
-    let mut text = shipped(file);
-    if third {
-        text = text.replace("\nmembers:\n", "\nmembers:\n  c: { site: dc2, hosts: { appliance: third } }\n");
-        text = text.replace(
-            "\nhosts:\n",
-            "\nhosts:\n  third: { address: 10.0.9.9, vars: { root: \"\", slon_scripts: {} } }\n",
-        );
-    }
-    parse_group(file, &text).unwrap_or_else(|faults| panic!("{file}: {faults:#?}"))
+/// Returns the example group of Horizon DaaS appliances (servers). `kind` is `provider` or `tenant`.
+fn appliances(kind: &str) -> ProductExample {
+    ProductExample::read("horizon-daas", &format!("example-{kind}.yaml"))
 }
 
 type RunbookInputPairs<'a> = &'a [(&'a str, &'a str)];
 
-fn plan_shipped(runbook: &str, group: &Group, inputs: RunbookInputPairs<'_>) -> Result<ExecutionPlan, Fault> {
-    let runbook = parse_runbook(runbook, &shipped(runbook)).unwrap_or_else(|faults| panic!("{runbook}: {faults:#?}"));
+/// Plans a runbook as if member `b` had become primary in a failover.
+fn plan_shipped(runbook: &str, group: &ProductExample, inputs: RunbookInputPairs<'_>) -> Result<ExecutionPlan, Fault> {
+    let (group, runbook) = group.expand(runbook);
     let inputs = inputs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let request = PlanRequest { runbook: runbook.name.clone(), inputs, ..request() };
     // Simulate an earlier failover by supplying the value that it would have saved under the name `evidence`.
@@ -47,7 +32,7 @@ fn plan_shipped(runbook: &str, group: &Group, inputs: RunbookInputPairs<'_>) -> 
         facts,
         ..group_state()
     };
-    plan(group, &runbook, &situation, &request)
+    plan(&group, &runbook, &situation, &request)
 }
 
 /// These runbooks assume a pair of Horizon DaaS appliances (servers), one of which has failed. In a group of three,
@@ -55,14 +40,17 @@ fn plan_shipped(runbook: &str, group: &Group, inputs: RunbookInputPairs<'_>) -> 
 #[test]
 fn runbooks_written_for_two_members_reject_group_with_three() {
     let cases: [(&str, &str, RunbookInputPairs<'_>); 3] = [
-        ("promote-provider.yaml", "group-provider.yaml", &[]),
-        ("promote-tenant.yaml", "group-tenant.yaml", &[("provider", "sp-a")]),
-        ("rejoin.yaml", "group-provider.yaml", &[("member", "a")]),
+        ("promote", "provider", &[]),
+        ("promote", "tenant", &[("provider", "sp-a")]),
+        ("rejoin", "provider", &[("member", "a")]),
     ];
     for (runbook, group, input) in cases {
-        let message = describe_result(plan_shipped(runbook, &appliances(group, false), input));
+        let message = describe_result(plan_shipped(runbook, &appliances(group), input));
         assert!(message.starts_with("planned: "), "{runbook} with two appliances: {message}");
-        let message = describe_result(plan_shipped(runbook, &appliances(group, true), input));
+        let three = appliances(group)
+            .replace("\nmembers:\n", "\nmembers:\n  c: { site: dc2, hosts: { appliance: third } }\n")
+            .replace("\nhosts:\n", "\nhosts:\n  third: { address: 10.0.9.9 }\n");
+        let message = describe_result(plan_shipped(runbook, &three, input));
         assert!(message.starts_with("BTN-0139 "), "{runbook} with three appliances: {message}");
         assert!(message.contains(r#"has 3 members, ["a","b","c"]"#), "{runbook}: {message}");
         assert!(message.contains("Keep only b and the "), "what to do, {runbook}: {message}");
@@ -72,16 +60,16 @@ fn runbooks_written_for_two_members_reject_group_with_three() {
 /// Overwriting a healthy Horizon DaaS appliance (server) would destroy its replication schema or its data.
 #[test]
 fn promote_and_rejoin_runbooks_refuse_to_overwrite_healthy_member() {
-    let provider = appliances("group-provider.yaml", false);
-    let message = describe_result(plan_shipped("rejoin.yaml", &provider, &[("member", "b")]));
+    let provider = appliances("provider");
+    let message = describe_result(plan_shipped("rejoin", &provider, &[("member", "b")]));
     assert!(
         message.starts_with("BTN-0139 ") && message.contains("b is the primary, and its data would be replaced"),
         "{message}"
     );
-    let tenant = appliances("group-tenant.yaml", false);
-    let cases: [(&str, &Group, RunbookInputPairs<'_>, &str); 2] = [
-        ("promote-provider.yaml", &provider, &[], "Use the host names from table appliance"),
-        ("promote-tenant.yaml", &tenant, &[("provider", "sp-a")], "the provider's current primary"),
+    let tenant = appliances("tenant");
+    let cases: [(&str, &ProductExample, RunbookInputPairs<'_>, &str); 2] = [
+        ("promote", &provider, &[], "Use the host names from table appliance"),
+        ("promote", &tenant, &[("provider", "sp-a")], "the provider's current primary"),
     ];
     for (runbook, group, inputs, wrong_names) in cases {
         let plan = plan_shipped(runbook, group, inputs).expect("a plan");
@@ -97,9 +85,8 @@ fn promote_and_rejoin_runbooks_refuse_to_overwrite_healthy_member() {
 #[test]
 fn av_setup_step_is_skipped_without_av_manager_service() {
     let of_services = |services: &str| {
-        let text = shipped("group-provider.yaml").replace("[dtService, av-manager, diagnose]", services);
-        let group = parse_group("group.yaml", &text).unwrap_or_else(|faults| panic!("{faults:#?}"));
-        let plan = plan_shipped("enable-writes.yaml", &group, &[]).expect("a plan");
+        let group = appliances("provider").with_var(&format!("services: {services}"));
+        let plan = plan_shipped("failover", &group, &[]).expect("a plan");
         let step =
             plan.steps().find(|step| step.name.starts_with("Run av-setup")).expect("the plan has the av-setup step");
         !matches!(step.condition, StepCondition::Never(_))
@@ -111,8 +98,8 @@ fn av_setup_step_is_skipped_without_av_manager_service() {
 /// rollback is no longer possible.
 #[test]
 fn horizon_switchover_checks_same_services_before_and_after_outage() {
-    for group in ["group-provider.yaml", "group-tenant.yaml"] {
-        let plan = plan_shipped("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
+    for group in ["provider", "tenant"] {
+        let plan = plan_shipped("switchover", &appliances(group), &[]).expect("a plan");
         let services = |precheck: bool| -> BTreeSet<String> {
             let stages = plan.stages.iter().filter(|stage| stage.precheck == precheck);
             let steps = stages.flat_map(|stage| &stage.steps).filter(|step| step.refusal.is_some() == precheck);
@@ -130,15 +117,15 @@ fn horizon_switchover_checks_same_services_before_and_after_outage() {
 /// from scratch and time out too, so the timeout must be long.
 #[test]
 fn starting_horizon_service_has_ten_minute_timeout() {
-    let cases: [(&str, RunbookInputPairs<'_>); 5] = [
-        ("enable-writes.yaml", &[]),
-        ("promote-provider.yaml", &[]),
-        ("promote-tenant.yaml", &[("provider", "sp-a")]),
-        ("rejoin.yaml", &[("member", "a")]),
-        ("switchover.yaml", &[]),
+    let cases: [(&str, &str, RunbookInputPairs<'_>); 5] = [
+        ("failover", "tenant", &[]),
+        ("promote", "provider", &[]),
+        ("promote", "tenant", &[("provider", "sp-a")]),
+        ("rejoin", "tenant", &[("member", "a")]),
+        ("switchover", "tenant", &[]),
     ];
-    for (runbook, inputs) in cases {
-        let plan = plan_shipped(runbook, &appliances("group-tenant.yaml", false), inputs).expect("a plan");
+    for (runbook, group, inputs) in cases {
+        let plan = plan_shipped(runbook, &appliances(group), inputs).expect("a plan");
         let starts = |step: &&PlanStep| match &step.work {
             StepOperation::Act { tasks } => tasks.iter().any(|task| task.action == "service.start"),
             _ => false,
@@ -151,10 +138,10 @@ fn starting_horizon_service_has_ten_minute_timeout() {
 /// Parallel edits shorten the outage, which lasts from the first service stop until the services are running again.
 #[test]
 fn horizon_switchover_edits_files_in_parallel() {
-    for group in ["group-provider.yaml", "group-tenant.yaml"] {
-        let plan = plan_shipped("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
+    for group in ["provider", "tenant"] {
+        let plan = plan_shipped("switchover", &appliances(group), &[]).expect("a plan");
         let steps = plan.stages.iter().filter(|stage| !stage.precheck).map(|stage| stage.steps.len());
-        let files = if group == "group-tenant.yaml" { 4 } else { 2 };
+        let files = if group == "tenant" { 4 } else { 2 };
         // Each expected number is the count of parallel steps in one stage. The stages are, in order: service stops,
         // file edits, Slony origin move, change of primary, service starts, HTTP checks and final verification.
         assert_eq!(steps.collect::<Vec<_>>(), [1, 1, 1, files, 1, 1, 1, 1, 1, 3, 1], "{group}");
@@ -164,8 +151,8 @@ fn horizon_switchover_edits_files_in_parallel() {
 /// If the Slony origin moved first, an unwritable file would only be noticed when rollback is no longer possible.
 #[test]
 fn horizon_switchover_edits_files_before_moving_slony_origin() {
-    for group in ["group-provider.yaml", "group-tenant.yaml"] {
-        let plan = plan_shipped("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
+    for group in ["provider", "tenant"] {
+        let plan = plan_shipped("switchover", &appliances(group), &[]).expect("a plan");
         // Returns, for each file-editing step, the number of hosts on which a rollback restores the old file.
         let edits = |steps: &[&PlanStep]| -> Vec<usize> {
             let is_edit = |work: &StepOperation| match work {
@@ -187,8 +174,8 @@ fn horizon_switchover_edits_files_before_moving_slony_origin() {
 /// need the target's agent. Otherwise writes would stay blocked until an operator unlocked the databases.
 #[test]
 fn switchover_rollback_runs_slony_move_on_old_primary_host() {
-    for group in ["group-provider.yaml", "group-tenant.yaml"] {
-        let plan = plan_shipped("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
+    for group in ["provider", "tenant"] {
+        let plan = plan_shipped("switchover", &appliances(group), &[]).expect("a plan");
         let back = plan.steps().flat_map(|step| &step.undo).find(|task| task.action == "slony.move_set");
         let back = back.expect("the origin moves back");
         assert_eq!(back.params["new_origin"]["name"].as_str(), Some(back.host.as_str()), "{group}");
@@ -199,12 +186,10 @@ fn switchover_rollback_runs_slony_move_on_old_primary_host() {
 /// clients connect to it.
 #[test]
 fn promotion_rollback_starts_application_service_only_on_primary() {
-    let cases: [(&str, &str, RunbookInputPairs<'_>); 2] = [
-        ("promote-provider.yaml", "group-provider.yaml", &[]),
-        ("promote-tenant.yaml", "group-tenant.yaml", &[("provider", "sp-a")]),
-    ];
+    let cases: [(&str, &str, RunbookInputPairs<'_>); 2] =
+        [("promote", "provider", &[]), ("promote", "tenant", &[("provider", "sp-a")])];
     for (runbook, group, inputs) in cases {
-        let group = appliances(group, false);
+        let group = appliances(group);
         let plan = plan_shipped(runbook, &group, inputs).expect("a plan");
         let hosts = |action: &str, undone: bool| -> BTreeSet<String> {
             let tasks = plan.steps().flat_map(|step| match &step.work {
@@ -223,7 +208,7 @@ fn promotion_rollback_starts_application_service_only_on_primary() {
 /// that the service ports are unreachable too.
 #[test]
 fn horizon_failover_verifies_old_primary_is_unreachable_before_role_transfer() {
-    let plan = plan_shipped("enable-writes.yaml", &appliances("group-tenant.yaml", false), &[]).expect("a plan");
+    let plan = plan_shipped("failover", &appliances("tenant"), &[]).expect("a plan");
     let works: Vec<&StepOperation> = plan.steps().map(|step| &step.work).collect();
     let proof = works.iter().position(|work| match work {
         StepOperation::ProveUnreachable { endpoints, .. } => {
@@ -239,7 +224,7 @@ fn horizon_failover_verifies_old_primary_is_unreachable_before_role_transfer() {
 /// cannot start, which halts the rollback. The rollback must therefore start the secondary appliance first.
 #[test]
 fn horizon_failover_rollback_starts_services_on_secondary_before_failed_primary() {
-    let plan = plan_shipped("enable-writes.yaml", &appliances("group-provider.yaml", false), &[]).expect("a plan");
+    let plan = plan_shipped("failover", &appliances("provider"), &[]).expect("a plan");
     let steps: Vec<&PlanStep> =
         plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_))).collect();
     let undone = steps.iter().rev().flat_map(|step| &step.undo).filter(|task| task.action.ends_with(".start"));
@@ -250,16 +235,16 @@ fn horizon_failover_rollback_starts_services_on_secondary_before_failed_primary(
 
 #[test]
 fn permanent_failover_runs_its_sql_update_on_service_provider_host() {
-    let (provider, tenant) = (appliances("group-provider.yaml", false), appliances("group-tenant.yaml", false));
-    let message = describe_result(plan_shipped("enable-writes.yaml", &tenant, &[("permanent", "true")]));
+    let (provider, tenant) = (appliances("provider"), appliances("tenant"));
+    let message = describe_result(plan_shipped("failover", &tenant, &[("permanent", "true")]));
     assert!(message.starts_with("BTN-0139 ") && message.contains("-i provider=HOST"), "{message}");
-    let cases: [(&Group, RunbookInputPairs<'_>, &[&str]); 3] = [
+    let cases: [(&ProductExample, RunbookInputPairs<'_>, &[&str]); 3] = [
         (&provider, &[("permanent", "true")], &["sp-a"]),
         (&tenant, &[("permanent", "true"), ("provider", "sp-b")], &["sp-b"]),
         (&tenant, &[], &[]),
     ];
     for (group, inputs, expected) in cases {
-        let plan = plan_shipped("enable-writes.yaml", group, inputs).expect("a plan");
+        let plan = plan_shipped("failover", group, inputs).expect("a plan");
         let hosts: Vec<&str> =
             plan.tasks().filter(|task| task.action == "sql.exec").map(|task| task.host.as_str()).collect();
         assert_eq!(hosts, expected, "{inputs:?}");
@@ -270,7 +255,7 @@ fn permanent_failover_runs_its_sql_update_on_service_provider_host() {
 /// service provider server, so they must validate their `provider` input in the same way.
 #[test]
 fn promotion_and_permanent_failover_run_same_checks_on_service_provider() {
-    let tenant = appliances("group-tenant.yaml", false);
+    let tenant = appliances("tenant");
     let checks = |runbook: &str, inputs: RunbookInputPairs<'_>| -> Vec<String> {
         let plan = plan_shipped(runbook, &tenant, inputs).expect("a plan");
         let queries = plan.tasks().filter(|task| task.params["sql"].to_string().contains("'promoted'"));
@@ -278,32 +263,31 @@ fn promotion_and_permanent_failover_run_same_checks_on_service_provider() {
     };
     // Compare only the promotion's first two queries. Its third query just reads the service provider's state again and
     // always passes.
-    let promotion = checks("promote-tenant.yaml", &[("provider", "sp-b")]);
-    assert_eq!(checks("enable-writes.yaml", &[("permanent", "true"), ("provider", "sp-b")]), promotion[..2]);
+    let promotion = checks("promote", &[("provider", "sp-b")]);
+    assert_eq!(checks("failover", &[("permanent", "true"), ("provider", "sp-b")]), promotion[..2]);
 }
 
 /// The vendor's av-setup tool writes no marker file. Checking for one by default would fail after the role transfer,
 /// during the outage.
 #[test]
 fn av_setup_marker_file_is_checked_only_when_configured() {
-    let marker_path = |vars: &str| {
-        let text = shipped("group-tenant.yaml").replace("\nvars:\n", &format!("\nvars:\n{vars}"));
-        let group = parse_group("group.yaml", &text).unwrap_or_else(|faults| panic!("{faults:#?}"));
-        let plan = plan_shipped("enable-writes.yaml", &group, &[]).expect("a plan");
+    let marker_path = |line: &str| {
+        let group = appliances("tenant").with_var(line);
+        let plan = plan_shipped("failover", &group, &[]).expect("a plan");
         let step =
             plan.steps().find(|step| step.name.starts_with("Run av-setup")).expect("the plan has the av-setup step");
         let StepOperation::Act { tasks } = &step.work else { panic!("the step has no tasks") };
         tasks[0].params["unless"]["argv"].as_array().and_then(|argv| argv.last().cloned())
     };
     assert_eq!(marker_path(""), None);
-    assert_eq!(marker_path("  av_setup_done: /var/av-setup.done\n"), Some(json!("/var/av-setup.done")));
+    assert_eq!(marker_path("av_setup_done: /var/av-setup.done"), Some(json!("/var/av-setup.done")));
 }
 
 /// Baton omits passwords when it writes Slony's paths (the connection strings between nodes). A slon daemon that relies
 /// on a password in a path would then stop replicating.
 #[test]
 fn failover_precheck_warns_about_passwords_in_slony_paths() {
-    let plan = plan_shipped("enable-writes.yaml", &appliances("group-tenant.yaml", false), &[]).expect("a plan");
+    let plan = plan_shipped("failover", &appliances("tenant"), &[]).expect("a plan");
     let name = "Check that Slony's paths contain no passwords";
     let step = plan.steps().find(|step| step.name == name).expect("the plan has the password check");
     assert!(step.id.is_precheck() && step.on_failure == StepFailurePolicy::Continue);
@@ -315,9 +299,9 @@ fn failover_precheck_warns_about_passwords_in_slony_paths() {
 /// dropped.
 #[test]
 fn dump_disk_space_is_prechecked_only_when_copying_database() {
-    let group = appliances("group-tenant.yaml", false);
+    let group = appliances("tenant");
     let asked = |copy: &str| {
-        let plan = plan_shipped("enable-writes.yaml", &group, &[("copy_database", copy)]).expect("a plan");
+        let plan = plan_shipped("failover", &group, &[("copy_database", copy)]).expect("a plan");
         let asks = |step: &&PlanStep| match &step.work {
             StepOperation::Act { tasks } => tasks.iter().any(|task| task.action == "host.room"),
             _ => false,
@@ -332,8 +316,8 @@ fn dump_disk_space_is_prechecked_only_when_copying_database() {
 /// noticed after the Slony schema was dropped.
 #[test]
 fn failover_verifies_databases_are_readable_before_dropping_schema() {
-    let group = appliances("group-tenant.yaml", false);
-    let plan = plan_shipped("enable-writes.yaml", &group, &[("copy_database", "true")]).expect("a plan");
+    let group = appliances("tenant");
+    let plan = plan_shipped("failover", &group, &[("copy_database", "true")]).expect("a plan");
     let steps: Vec<&PlanStep> =
         plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_))).collect();
     let at = |is_match: &dyn Fn(&PlanStep) -> bool| {

@@ -1,6 +1,6 @@
 //! Tests that validation finds unplannable runbooks in advance, with the position in the file.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::collections::BTreeMap;
 
 use baton_model::{
     ids::RunbookName,
@@ -8,7 +8,7 @@ use baton_model::{
     parse::parse_group,
 };
 use baton_planner::validate::{ConfigSourceFile, ConfigValidationFinding, validate_files, validate_group};
-use baton_test_kit::repository;
+use baton_test_kit::{products, repository};
 use serde_json::json;
 
 const GROUP: &str = "group: pom
@@ -357,46 +357,18 @@ fn identically_structured_hosts_are_validated_only_once() {
     assert!(found.iter().all(|finding| finding.is_fatal && finding.diagnostic.code == "BTN-0014"));
 }
 
-/// Validates each group in a directory with the runbooks next to it, in every direction. Returns the number of groups.
-fn validate_directory(directory: &Path) -> usize {
-    let files = fs::read_dir(directory)
-        .expect("the product directory is readable")
-        .map(|file| file.expect("a file").file_name());
-    let names: Vec<String> =
-        files.map(|name| name.into_string().expect("a plain name")).filter(|name| name.ends_with(".yaml")).collect();
-    let groups: Vec<&String> = names.iter().filter(|name| name.starts_with("group")).collect();
-    for group in &groups {
-        let of_group = names.iter().filter(|name| name == group || !name.starts_with("group"));
-        let read = |name: &String| (name.clone(), fs::read_to_string(directory.join(name)).expect("a file is text"));
-        let files: Vec<(String, String)> = of_group.map(read).collect();
-        let group_path = directory.join(group);
-        let group_path = group_path.display();
-        assert_eq!(check_files(&files), [], "{group_path}");
-        assert_eq!(lines(&validate_files(&files)), [""; 0], "{group_path}");
-        assert_eq!(check_warnings(&files), [], "{group_path}");
-        // Prove that the files were validated: misspelled names must produce findings.
-        let broken = |text: &str| text.replace(".address", ".adress").replace("host.vars.", "host.vrs.");
-        let broken: Vec<(String, String)> = files.iter().map(|(name, text)| (name.clone(), broken(text))).collect();
-        assert_ne!(lines(&validate_files(&broken)), [""; 0], "{group_path}");
-    }
-    groups.len()
-}
-
+/// Users copy this template for products that Baton was never tested with, so it must be valid.
 #[test]
-fn shipped_groups_are_valid_for_every_switchover_direction() {
-    let products = repository::path("deploy/runbooks");
-    let products = fs::read_dir(&products).expect("the runbooks directory is readable").flatten();
-    let groups: usize = products.map(|product| validate_directory(&product.path())).sum();
-    assert!(groups >= 6, "only {groups} groups");
-}
-
-/// Users copy these templates for products that Baton was never tested with, so the templates must be valid.
-#[test]
-fn sample_templates_are_valid_for_every_switchover_direction() {
-    let samples = repository::path("deploy/samples");
-    for product in ["your-product", "mariadb"] {
-        assert_eq!(validate_directory(&samples.join(product)), 1, "{product}");
-    }
+fn sample_template_is_valid_for_every_switchover_direction() {
+    let files = products::list(&repository::path("deploy/samples/your-product")).into_iter();
+    let files = files.filter(|(name, _)| name.ends_with(".yaml"));
+    let files: Vec<(String, String)> = files.map(|(name, path)| (name, repository::read(path))).collect();
+    assert_eq!(check_files(&files), []);
+    assert_eq!(lines(&validate_files(&files)), [""; 0]);
+    assert_eq!(check_warnings(&files), []);
+    // Prove that the files were validated: misspelled names must produce findings.
+    let broken: Vec<_> = files.iter().map(|(name, text)| (name.clone(), text.replace(".address", ".adress"))).collect();
+    assert_ne!(lines(&validate_files(&broken)), [""; 0]);
 }
 
 #[test]

@@ -1,16 +1,14 @@
 //! Tests the expansion of short group files, and the products in `deploy/products`.
 
-use std::path::PathBuf;
-
 use baton_model::{diagnostic::ConfigDiagnostic, lint::check_files};
 use baton_planner::{
     expand::{BuiltInProduct, ExpandedFiles, ExpansionFileSources, expand_group, locate_all},
     validate::validate_files,
 };
-use baton_test_kit::repository;
+use baton_test_kit::{products, repository};
 
-mod equivalence;
 mod dependencies;
+mod examples;
 mod hooks;
 mod language;
 mod manual;
@@ -23,22 +21,13 @@ mod virtual_ip;
 /// Reads the shipped products from disk, so that a change to one needs no rebuild.
 fn shipped_products() -> &'static [BuiltInProduct] {
     static PRODUCTS: std::sync::OnceLock<Vec<BuiltInProduct>> = std::sync::OnceLock::new();
-    let list = |directory: PathBuf| {
-        let entries = std::fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry"));
-        entries.map(|entry| (entry.file_name().into_string().expect("a name"), entry.path())).collect::<Vec<_>>()
-    };
     PRODUCTS.get_or_init(|| {
-        let mut products = Vec::new();
-        for (name, directory) in list(repository::path("deploy/products")) {
-            for (version, directory) in list(directory) {
-                let read = |(name, path): (String, PathBuf)| {
-                    (&*name.leak(), &*std::fs::read_to_string(path).expect("text").leak())
-                };
-                let files: Vec<_> = list(directory).into_iter().map(read).collect();
-                products.push(BuiltInProduct { id: format!("{name}@{version}").leak(), files: files.leak() });
-            }
-        }
-        products
+        let products = products::versions().into_iter().map(|(id, directory)| {
+            let files = products::list(&directory).into_iter();
+            let files: Vec<_> = files.map(|(name, path)| (&*name.leak(), &*repository::read(path).leak())).collect();
+            BuiltInProduct { id: id.leak(), files: files.leak() }
+        });
+        products.collect()
     })
 }
 

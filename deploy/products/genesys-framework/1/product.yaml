@@ -1,4 +1,4 @@
-# deploy/runbooks/genesys-framework/README.md maps every sentence of the vendor's page to a step.
+# deploy/products/genesys-framework/README.md maps every sentence of the vendor's page to a step.
 product: genesys-framework
 version: 1
 description: Genesys Framework on two sites, with its databases in an availability group

@@ -1,6 +1,6 @@
 # The vendor's "Enable Write Operations on the Secondary Database".
 # The primary appliance is lost. Makes the secondary's databases writable and points its services to them.
-# deploy/runbooks/horizon-daas/README.md maps every sentence of the vendor's page to a step, and explains why some run earlier.
+# deploy/products/horizon-daas/README.md maps every sentence of the vendor's page to a step, and explains why some run earlier.
 runbook: failover
 description: Enable write operations on the secondary appliance after the primary is lost
 kind: forced

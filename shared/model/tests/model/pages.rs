@@ -43,62 +43,6 @@ fn access_file_example_is_valid() {
     assert_eq!(faults, "");
 }
 
-/// Returns the step names of a runbook that ships with Baton.
-fn step_names(product: &str, runbook: &str) -> Vec<String> {
-    let path = repository::path("deploy/runbooks").join(product).join(runbook);
-    let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    text.lines().filter_map(|line| line.trim_start().strip_prefix("- name: ")).map(str::to_owned).collect()
-}
-
-/// Asserts that the README next to the runbooks lists exactly the steps of these runbooks. It writes a step as
-/// the runbook name followed by the quoted step name: `rejoin` "Drop the old replication schema".
-fn assert_docs_list_steps(product: &str, runbooks: &[&str]) {
-    let page = page(&format!("../deploy/runbooks/{product}/README.md"));
-    let page = page.split_whitespace().collect::<Vec<_>>().join(" ");
-    for runbook in runbooks {
-        let names = step_names(product, &format!("{runbook}.yaml"));
-        assert!(names.len() > 1, "{runbook}: {names:?}");
-        let documented: Vec<&str> = page
-            .split(&format!("`{runbook}` \""))
-            .skip(1)
-            .map(|rest| rest.split('"').next().unwrap_or_default())
-            .collect();
-        let undocumented: Vec<&String> = names.iter().filter(|name| !documented.contains(&name.as_str())).collect();
-        assert!(undocumented.is_empty(), "{runbook}: not on the page: {undocumented:?}");
-        let unknown: Vec<&&str> =
-            documented.iter().filter(|documented| !names.iter().any(|name| name == *documented)).collect();
-        assert!(unknown.is_empty(), "{runbook} has no steps {unknown:?}");
-    }
-}
-
-#[test]
-fn horizon_daas_docs_match_runbook_step_names() {
-    assert_docs_list_steps(
-        "horizon-daas",
-        &["enable-writes", "promote-provider", "promote-tenant", "rejoin", "switchover"],
-    );
-}
-
-#[test]
-fn genesys_framework_docs_match_runbook_step_names() {
-    assert_docs_list_steps("genesys-framework", &["start", "failover", "switchback", "reseed", "add-database"]);
-}
-
-#[test]
-fn avaya_pom_docs_match_runbook_step_names() {
-    assert_docs_list_steps("avaya-pom", &["switchover", "resume-data-movement", "stop", "start"]);
-}
-
-#[test]
-fn persistent_chat_docs_match_runbook_step_names() {
-    assert_docs_list_steps("persistent-chat", &["failover", "failback"]);
-}
-
-#[test]
-fn teradata_data_mover_docs_match_runbook_step_names() {
-    assert_docs_list_steps("teradata-data-mover", &["configure", "failover", "switchback"]);
-}
-
 /// Appends all Rust source under a directory to `found`.
 fn collect_source_text(directory: &Path, found: &mut String) {
     for entry in fs::read_dir(directory).expect("a directory").flatten() {

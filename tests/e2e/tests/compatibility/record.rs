@@ -47,6 +47,9 @@ fn record_release_for_compatibility_tests() {
     let shipped = "git archive \"$0\" deploy | tar --extract --directory \"$1\"";
     let shipped = Command::new("sh").args(["-c", shipped, &name]).arg(root.path()).current_dir(repository).status();
     assert!(shipped.expect("a shell").success() && root.path().join("deploy").exists(), "the shipped files of {name}");
+    let deploy = root.path().join("deploy");
+    let generated = Command::new(deploy.join("package/plain-files")).arg(&programs.baton).arg(&deploy).status();
+    assert!(generated.expect("the release's script starts").success(), "the plain files of {name}");
     let servers = LedgerServers::start();
     set_up(root.path(), &programs, &servers.directory());
     let mut installation = RecordedInstallation::open(root, programs.clone());

@@ -25,7 +25,7 @@ use crate::{
 };
 
 const MANUAL: &str = "docs/products/postgresql-clients.md";
-const DATABASE_POLICY: &str = include_str!("../../../../deploy/runbooks/postgresql/policy.toml");
+const DATABASE_POLICY: &str = include_str!("../../../../deploy/products/postgresql/policy.toml");
 const SECTION: &str = "PgBouncer with a virtual IP";
 const PLANNED_MOVES: usize = 20;
 const TIMEOUT: Duration = Duration::from_secs(120);

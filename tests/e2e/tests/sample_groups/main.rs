@@ -1,4 +1,4 @@
-//! The sample groups in `deploy/samples`, on real MariaDB and Redis servers, and the policies of the products' examples.
+//! The shipped sample groups on real MariaDB and Redis servers, and the policies of the products' examples.
 
 mod mariadb;
 mod mariadb_pair;

@@ -2,8 +2,13 @@
 
 use std::process::{Child, Stdio};
 
-use baton_lab::mariadb::{self, MariaDbServer};
+use baton_lab::{
+    cluster::BatonBinaries,
+    mariadb::{self, MariaDbServer},
+};
 use baton_system_tests::eventually;
+use baton_test_kit::products;
+use tempfile::TempDir;
 
 use crate::sample_group::{ExampleGroupFixture, PASSWORD};
 
@@ -11,15 +16,19 @@ pub struct MariaDbPair {
     // This field is declared first so that the servers stop before their data directory is removed.
     pub servers: [MariaDbServer; 2],
     pub group: ExampleGroupFixture,
+    _plain_files: TempDir,
 }
 
 impl MariaDbPair {
     /// Starts both servers and applies the sample group. Server 0 is the primary and has the table `shop.orders`.
     pub fn start() -> Self {
-        let group = ExampleGroupFixture::start("mariadb", "shopdb", ["db1", "db2"], ["h1", "h2"]);
+        let plain = tempfile::tempdir().expect("a directory");
+        products::generate_plain_files(&BatonBinaries::locate().expect("the programs are built").baton, plain.path());
+        let group =
+            ExampleGroupFixture::start(plain.path().join("samples/mariadb"), "shopdb", ["db1", "db2"], ["h1", "h2"]);
         let addresses = [0, 1].map(|member| group.address(member));
         let servers = mariadb::build_pair(&group.world.registry, &group.world.path(""), addresses, PASSWORD);
-        let db = Self { servers: servers.expect("two MariaDB servers"), group };
+        let db = Self { servers: servers.expect("two MariaDB servers"), group, _plain_files: plain };
         db.apply(&[]);
         db.group.wait_until_healthy();
         db

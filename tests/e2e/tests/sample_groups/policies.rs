@@ -1,10 +1,6 @@
 //! Checks the output of `baton policy` with the agent's own policy code, against real plans.
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, fs, path::Path};
 
 use baton_agent::policy::{Policy, PolicyRequirement, policy_requirements};
 use baton_cli::{files::load_files, policy::format_policies};
@@ -21,7 +17,7 @@ use baton_model::{
     time::Moment,
 };
 use baton_planner::{GroupPlanningState, PlanRequest, assign, sample};
-use baton_test_kit::repository;
+use baton_test_kit::products;
 
 /// What the agent of one host will check against its policy.
 #[derive(Default)]
@@ -173,20 +169,11 @@ fn assert_complete_and_minimal(policy: &str, checks: &HostChecks) {
     }
 }
 
-fn list_directory(directory: &Path) -> Vec<PathBuf> {
-    fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path()).collect()
-}
-
 #[test]
 fn policies_of_product_examples_are_complete_and_minimal() {
-    let products = list_directory(&repository::path("deploy/products"));
-    let files =
-        products.iter().flat_map(|product| list_directory(product)).flat_map(|version| list_directory(&version));
-    let is_example =
-        |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("example"));
-    let examples: Vec<PathBuf> = files.filter(is_example).collect();
+    let examples = products::examples();
     assert!(examples.len() >= 9, "{examples:?}");
-    for example in examples {
+    for (_, example) in examples {
         // A Linux agent rejects Windows paths.
         let share = r"share: '\\files.litwareinc.com\logshipping\mgc'";
         let group = fs::read_to_string(&example)

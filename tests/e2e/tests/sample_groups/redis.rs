@@ -4,6 +4,7 @@ use std::process::Command;
 
 use baton_lab::processes::TestChildProcess;
 use baton_system_tests::{CommandOutput, eventually};
+use baton_test_kit::repository;
 
 use crate::sample_group::{ExampleGroupFixture, PASSWORD, assert_exit};
 
@@ -38,7 +39,8 @@ fn start_server(group: &ExampleGroupFixture, member: usize) -> TestChildProcess 
 
 #[test]
 fn redis_failover_to_disconnected_replica_requires_accepting_data_loss() {
-    let group = ExampleGroupFixture::start("your-product", "shop", ["a", "b"], ["redis1", "redis2"]);
+    let sample = repository::path("deploy/samples/your-product");
+    let group = ExampleGroupFixture::start(sample, "shop", ["a", "b"], ["redis1", "redis2"]);
     let mut servers = [0, 1].map(|member| start_server(&group, member));
     redis(&group, 1, &format!("REPLICAOF {} 6379", group.address(0)));
     let saved = group.world.path("").display().to_string();

@@ -1,10 +1,13 @@
 //! A cluster with two agents and a sample group whose files are adapted to this machine.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
 
 use baton_lab::{cluster::TestAgentConfig, processes::TestChildProcess};
 use baton_system_tests::{CommandOutput, TestInstallation, eventually};
-use baton_test_kit::repository;
 use serde_json::Value;
 
 pub const PASSWORD: &str = "sample-password";
@@ -15,12 +18,12 @@ pub struct ExampleGroupFixture {
     pub world: TestInstallation,
     pub name: &'static str,
     pub members: [&'static str; 2],
-    directory: &'static str,
+    directory: PathBuf,
 }
 
 impl ExampleGroupFixture {
     /// Starts the agents with the sample's own policy. The group is not applied yet.
-    pub fn start(directory: &'static str, name: &'static str, members: [&'static str; 2], hosts: [&str; 2]) -> Self {
+    pub fn start(directory: PathBuf, name: &'static str, members: [&'static str; 2], hosts: [&str; 2]) -> Self {
         let mut group = Self { world: TestInstallation::start(&[]), name, members, directory };
         let setting = TestAgentConfig {
             policy: group.shipped("policy.toml"),
@@ -36,8 +39,7 @@ impl ExampleGroupFixture {
     }
 
     fn shipped(&self, file: &str) -> String {
-        let path = repository::path("deploy/samples").join(self.directory).join(file);
-        fs::read_to_string(path).expect("a shipped file")
+        fs::read_to_string(self.directory.join(file)).expect("a shipped file")
     }
 
     pub fn address(&self, member: usize) -> String {

@@ -5,7 +5,7 @@ use std::{fs, time::SystemTime};
 use baton_model::time::Moment;
 use baton_platform::identity::OperatorRole;
 use baton_system_tests::{TestInstallation, world::CommandOutput};
-use baton_test_kit::repository;
+use baton_test_kit::{products, repository};
 use serde_json::json;
 
 const SHOP: &str = "group: shop\nprimary: a\nmembers:\n  a: { hosts: { database: db1 } }\n  b: { hosts: { database: db2 } }\n\
@@ -57,11 +57,10 @@ fn stored_files_are_read_back_and_apply_unchanged() {
 #[test]
 fn copied_runbooks_are_replaced_by_product_after_readable_diff() {
     let world = TestInstallation::start(&[]);
-    let deploy = repository::path("deploy");
-    for entry in fs::read_dir(deploy.join("runbooks/postgresql")).expect("the shipped runbooks") {
-        let path = entry.expect("an entry").path();
-        let text = fs::read_to_string(&path).expect("a shipped file").replace("10.0.0.", "127.0.0.");
-        world.write(&path.file_name().expect("a name").to_string_lossy(), &text);
+    let released = tempfile::tempdir().expect("a directory");
+    products::unpack_released("deploy/runbooks/postgresql", released.path());
+    for (name, path) in products::list(released.path()) {
+        world.write(&name, &fs::read_to_string(path).expect("a released file").replace("10.0.0.", "127.0.0."));
     }
     world.write("switchover.yaml", &include_str!("upgrades/unsafe-switchover.yaml").replace('\n', "\r\n"));
     let applied = baton(&world, &["apply", "group.yaml"]).stderr;
@@ -71,7 +70,7 @@ fn copied_runbooks_are_replaced_by_product_after_readable_diff() {
         assert!(warned.starts_with("warning: orders: BTN-0023 runbook switchover is a copy of"), "{warned}");
     }
 
-    let short = fs::read_to_string(deploy.join("products/postgresql/1/example.yaml")).expect("the example");
+    let short = repository::read("deploy/products/postgresql/1/example.yaml");
     let short = format!("# Ours\n\n{}", short.replace("10.0.0.", "127.0.0."));
     world.write("orders.yaml", &short);
     let diff = baton(&world, &["apply", "orders.yaml", "--dry-run"]).stdout;

@@ -23,7 +23,7 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use super::{FuzzTarget, combine_shapes, shape, shape_of, text};
-use crate::corpus::texts;
+use crate::corpus::shipped_files;
 
 pub(super) const ALL: &[FuzzTarget] = &[
     FuzzTarget {
@@ -142,7 +142,7 @@ fn reply(case: &[u8]) -> u64 {
 /// and its JSON parameters on the second.
 fn actions() -> Vec<Vec<u8>> {
     let mut found = Vec::new();
-    for text in texts("deploy/runbooks", ".yaml") {
+    for text in shipped_files() {
         let Ok(runbook) = parse_runbook("r.yaml", &String::from_utf8_lossy(&text)) else { continue };
         for (_, action) in runbook.all_actions() {
             let mut params = action.params.clone();

@@ -102,8 +102,8 @@ fn assert_round_trip<T: serde::Serialize + serde::de::DeserializeOwned + Partial
 /// Returns the shipped example group, which has the host roles that the fuzzed runbooks refer to.
 fn sample_group() -> &'static Group {
     static GROUP: LazyLock<Group> = LazyLock::new(|| {
-        let text = std::fs::read_to_string(repository::path("deploy/runbooks/avaya-pom/group.yaml"));
-        parse_group("group.yaml", &text.expect("the shipped group")).expect("the shipped group is valid")
+        let files = corpus::expand_example(repository::path("deploy/products/avaya-pom/1/example.yaml"));
+        parse_group("group.yaml", &files[0]).expect("the shipped group is valid")
     });
     &GROUP
 }

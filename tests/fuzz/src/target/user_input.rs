@@ -160,7 +160,7 @@ fn window(case: &[u8]) -> u64 {
 }
 
 fn files() -> Vec<Vec<u8>> {
-    texts("deploy/samples", ".toml")
+    texts("deploy", ".toml")
 }
 
 fn parse_config_files(case: &[u8]) -> u64 {

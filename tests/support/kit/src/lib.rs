@@ -3,4 +3,5 @@
 pub mod poll;
 #[cfg(unix)]
 pub mod postgresql;
+pub mod products;
 pub mod repository;

@@ -31,7 +31,7 @@ use crate::{
 
 /// A script that ships with Baton. It wraps the vendor's `av-setup` script, so that `av-setup` runs only once per
 /// failover.
-const AV_SETUP_ONCE: &str = include_str!("../../../../deploy/runbooks/horizon-daas/av-setup-once");
+const AV_SETUP_ONCE: &str = include_str!("../../../../deploy/products/horizon-daas/av-setup-once");
 
 const AGENT_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout of a switchover, including its prechecks.

@@ -1,22 +1,21 @@
-//! Moves a running group from copies of `deploy/runbooks/postgresql` to the built-in product.
+//! Moves a running group from copies of the released PostgreSQL runbooks to the built-in product.
 
 use std::fs;
 
 use anyhow::{Result, ensure};
 use baton_lab::group_file::LabGroupFile;
+use baton_test_kit::products;
 
 use super::{PostgresTestCluster, with_cluster};
-
-const PLAIN_FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/runbooks/postgresql");
 
 fn apply_copies(cluster: &PostgresTestCluster) -> Result<()> {
     let directory = cluster.directory.path().join("copies");
     fs::create_dir(&directory)?;
-    for entry in fs::read_dir(PLAIN_FILES)? {
-        let entry = entry?;
+    products::unpack_released("deploy/runbooks/postgresql", &directory);
+    for (_, path) in products::list(&directory) {
         // The servers share a machine, so each host needs its own `server`.
-        let text = fs::read_to_string(entry.path())?.replace("${vars.server}", "${host.vars.server}");
-        fs::write(directory.join(entry.file_name()), text)?;
+        let text = fs::read_to_string(&path)?.replace("${vars.server}", "${host.vars.server}");
+        fs::write(path, text)?;
     }
     let file = LabGroupFile::new(directory.join("group.yaml"));
     for server in &cluster.lab.world.servers {

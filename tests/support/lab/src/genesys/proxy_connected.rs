@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
 
-const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../deploy/runbooks/genesys-framework/proxy-connected");
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../deploy/products/genesys-framework/proxy-connected");
 /// A fake `/proc/net/tcp` table. The proxy listens on port 8889, and a different process is connected to
 /// 10.1.0.12:8888.
 const TCP: &str = "\

@@ -252,7 +252,7 @@ fn apps_machine_services(
 fn copy_script(machine: &SimulatedMachine) -> Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     let path = machine.path("/bin/proxy-connected");
-    fs::write(&path, include_str!("../../../../../deploy/runbooks/genesys-framework/proxy-connected"))
+    fs::write(&path, include_str!("../../../../../deploy/products/genesys-framework/proxy-connected"))
         .and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o755)))
         .with_context(|| format!("write {}", path.display()))
 }

@@ -188,7 +188,7 @@ fn failback_runbook_detects_log_backup_taken_after_full_backup() {
     take_five_log_backups(&mut simulator);
     let path = |name: &str| dir.path().join(name).display().to_string();
     let full = path("full.bak");
-    let runbook = include_str!("../../../../../../deploy/runbooks/persistent-chat/failback.yaml");
+    let runbook = include_str!("../../../../../../deploy/products/persistent-chat/1/failback.yaml");
     let mut queries = runbook.lines().filter_map(|line| line.trim_start().strip_prefix("sql: "));
     let query = queries.find(|sql| sql.contains("later.last_lsn > whole.last_lsn")).expect("the runbook has the query");
     let query = query.replace("@P1", "N'mgc'").replace("@P2", &format!("N'{full}'"));

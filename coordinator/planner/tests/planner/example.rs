@@ -1,0 +1,53 @@
+//! Expands the example group files of the products in `deploy/products`.
+
+use std::fs;
+
+use baton_model::{
+    group::Group,
+    parse::{parse_group, parse_runbook},
+    runbook::Runbook,
+};
+use baton_planner::expand::{ExpansionFileSources, expand_group};
+use baton_test_kit::repository;
+
+/// The short group file that a product comes with. It uses the product's directory instead of the built-in product.
+#[derive(Clone)]
+pub struct ProductExample {
+    path: String,
+    text: String,
+}
+
+impl ProductExample {
+    pub fn read(product: &str, file: &str) -> Self {
+        let path = repository::path(format!("deploy/products/{product}/1/{file}")).display().to_string();
+        Self { text: repository::read(&path), path }.replace(&format!("use: {product}@1"), "use: ../1")
+    }
+
+    /// Edits the file. Panics if it does not contain `from`.
+    #[track_caller]
+    pub fn replace(self, from: &str, to: &str) -> Self {
+        assert!(self.text.contains(from), "{} does not contain {from:?}", self.path);
+        Self { text: self.text.replace(from, to), ..self }
+    }
+
+    /// Adds a line such as `port: 5433` under `vars`.
+    pub fn with_var(self, line: &str) -> Self {
+        self.replace("\nvars:\n", &format!("\nvars:\n  {line}\n"))
+    }
+
+    /// Removes the line that sets a variable.
+    pub fn without_var(self, name: &str) -> Self {
+        self.replace(&format!("\n  {name}: "), "\n  # ")
+    }
+
+    /// Returns the expanded group, and its runbook with this name.
+    pub fn expand(&self, runbook: &str) -> (Group, Runbook) {
+        let read_file = |path: &str| fs::read_to_string(path).map_err(|error| error.to_string());
+        let sources = ExpansionFileSources { read_file: &read_file, built_in: &[] };
+        let expansion = expand_group(&self.path, &self.text, sources).unwrap_or_else(|faults| panic!("{faults:#?}"));
+        let files = expansion.expect("the example uses a product").files;
+        let group = parse_group(&files[0].0, &files[0].1).unwrap_or_else(|faults| panic!("{faults:#?}"));
+        let (path, text) = files.iter().find(|(path, _)| path.ends_with(&format!("/{runbook}.yaml"))).expect(runbook);
+        (group, parse_runbook(path, text).unwrap_or_else(|faults| panic!("{faults:#?}")))
+    }
+}
