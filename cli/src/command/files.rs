@@ -114,7 +114,7 @@ fn recover_original(stored: &GroupFilesView) -> (ConfigFileContents, Vec<String>
     );
     let warning = (!is_complete).then(|| {
         format!(
-            "{INCOMPLETE_ORIGINAL} {name} alone does not reproduce the stored files; add your own runbooks and product \
+            "BTN-0026 {name} alone does not reproduce the stored files; add your own runbooks and product \
              directories, which are stored only in expanded form, and compare with \"baton apply {name} --dry-run\""
         )
     });

@@ -19,7 +19,7 @@ pub fn describe_host_changes(old: &[(String, String)], new: &[(String, String)])
     let hosts: Vec<_> = new.keys().filter(needs_more).collect();
     let policy_warning = (!hosts.is_empty()).then(|| {
         format!(
-            "{POLICY_OUTDATED} the new definition needs further permissions on {}; runs, health probes and \
+            "BTN-0027 the new definition needs further permissions on {}; runs, health probes and \
              fencing may fail there until you update the policies with \"baton policy\"",
             baton_encoding::join_truncated(hosts, LISTED_HOSTS_MAX)
         )
@@ -27,7 +27,7 @@ pub fn describe_host_changes(old: &[(String, String)], new: &[(String, String)])
     let kept = virtual_ips(new.values());
     let abandoned = virtual_ips(old.values()).into_iter().filter(|address| !kept.contains(address)).map(|address| {
         format!(
-            "{ADDRESS_ABANDONED} the virtual IP {address} no longer follows the primary; move its clients, then delete \
+            "BTN-0028 the virtual IP {address} no longer follows the primary; move its clients, then delete \
              it on the primary's host with \"ip address del\""
         )
     });

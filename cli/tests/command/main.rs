@@ -19,6 +19,7 @@ mod products;
 mod init;
 mod cluster_init;
 mod upgrades;
+mod plain_files;
 mod policy;
 mod requests;
 mod audit;
