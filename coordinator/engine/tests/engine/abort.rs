@@ -11,7 +11,7 @@ use baton_model::{
     time::TimeSpan,
 };
 
-use crate::fixture::{EngineFixture, action_step, group, name, operator, step_with, transfer, undoable};
+use crate::fixture::{EngineFixture, action_step, code, group, name, operator, step_with, transfer, undoable};
 
 fn member_status(fixture: &EngineFixture, member: &str) -> Option<MemberUnavailability> {
     fixture.state.groups[&group()].standings.get(member).cloned()

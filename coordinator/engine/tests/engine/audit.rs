@@ -14,7 +14,7 @@ use baton_model::{
     time::TimeSpan,
 };
 
-use crate::fixture::{EngineFixture, action_step, definition, group, name, transfer};
+use crate::fixture::{EngineFixture, action_step, code, definition, group, name, transfer};
 use crate::golden::assert_golden;
 
 /// Returns the audit lines that a coordinator computes by replaying the whole log.

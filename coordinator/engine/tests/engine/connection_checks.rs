@@ -14,7 +14,7 @@ use baton_model::{
     plan::{PlanStep, StepFailurePolicy, StepOperation},
 };
 
-use crate::fixture::{EngineFixture, action_step, operator, step_with};
+use crate::fixture::{EngineFixture, action_step, code, operator, step_with};
 
 pub fn probe(id: &str, from: u32, guard: Option<&str>) -> PlanStep {
     let endpoints = vec!["chat1:5041".to_owned(), "chat2:5041".to_owned()];

@@ -11,7 +11,7 @@ use baton_model::{
 };
 use serde_json::json;
 
-use crate::fixture::{EngineFixture, action_step, definition, group, name, step_with, transfer};
+use crate::fixture::{EngineFixture, action_step, code, definition, group, name, step_with, transfer};
 
 fn member_status(fixture: &EngineFixture, member: &str) -> MemberUnavailability {
     let member: baton_model::ids::MemberName = name(member);

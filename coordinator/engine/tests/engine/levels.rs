@@ -14,7 +14,7 @@ use baton_model::{
     time::TimeSpan,
 };
 
-use crate::fixture::{EngineFixture, name, operator, transfer};
+use crate::fixture::{EngineFixture, code, name, operator, transfer};
 use crate::golden::assert_golden;
 
 /// The golden files that use features added after the first release, grouped by the feature level that they require.

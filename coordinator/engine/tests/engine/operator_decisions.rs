@@ -14,7 +14,7 @@ use baton_model::{
     time::TimeSpan,
 };
 
-use crate::fixture::{EngineFixture, action_step, group, name, operator, step_with};
+use crate::fixture::{EngineFixture, action_step, code, group, name, operator, step_with};
 
 fn blocked_steps(fixture: &EngineFixture, run: &RunId) -> Vec<String> {
     let describe = |blocker: RunBlocker| {

@@ -8,7 +8,7 @@ use baton_model::{
 };
 
 use crate::{
-    fixture::{EngineFixture, undoable},
+    fixture::{EngineFixture, code, undoable},
     windows::window,
 };
 

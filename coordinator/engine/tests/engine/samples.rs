@@ -13,7 +13,7 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use crate::{
-    fixture::{EngineFixture, action_step, definition, group, name, transfer},
+    fixture::{EngineFixture, action_step, code, definition, group, name, transfer},
     golden::assert_golden,
 };
 

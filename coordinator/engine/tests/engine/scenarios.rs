@@ -16,7 +16,9 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
-use crate::fixture::{EngineFixture, action_step, definition, group, name, operator, step_with, transfer, undoable};
+use crate::fixture::{
+    EngineFixture, action_step, code, definition, group, name, operator, step_with, transfer, undoable,
+};
 
 fn confirm(fixture: &mut EngineFixture, run: &baton_model::ids::RunId, who: &str, step: &str) -> ProposalResult {
     let command = LogCommand::ConfirmStep { run: run.clone(), step: StepId(step.to_owned()) };

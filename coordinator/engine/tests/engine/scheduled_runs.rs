@@ -13,7 +13,7 @@ use baton_model::{
 };
 
 use crate::{
-    fixture::{EngineFixture, action_step, group, name, operator, transfer},
+    fixture::{EngineFixture, action_step, code, group, name, operator, transfer},
     golden::assert_golden,
 };
 

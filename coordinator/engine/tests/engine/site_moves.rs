@@ -6,7 +6,7 @@ use baton_model::{
     plan::{ExecutionPlan, PlanStep, RunbookKind, StepFailurePolicy},
 };
 
-use crate::fixture::{EngineFixture, action_step, definition, name, transfer, undoable};
+use crate::fixture::{EngineFixture, action_step, code, definition, name, transfer, undoable};
 
 /// `web` depends on `api`, and `api` on `db`. `mail` is unrelated.
 const GROUPS: [(&str, &[&str]); 4] = [("db", &[]), ("mail", &[]), ("api", &["db"]), ("web", &["api"])];

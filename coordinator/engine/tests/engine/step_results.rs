@@ -12,7 +12,7 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
-use crate::fixture::{EngineFixture, action_step, group, step_with};
+use crate::fixture::{EngineFixture, action_step, code, group, step_with};
 
 fn with_action(mut step: PlanStep, action: &str, params: Value) -> PlanStep {
     let StepOperation::Act { tasks } = &mut step.work else { panic!("an action") };

@@ -10,7 +10,7 @@ use baton_model::{
     plan::UnreachableHostPolicy,
 };
 
-use crate::fixture::{EngineFixture, action_step};
+use crate::fixture::{EngineFixture, action_step, code};
 
 #[test]
 fn abort_completes_when_dead_host_never_acknowledges_cancellation() {

@@ -14,7 +14,7 @@ use baton_model::{
 };
 use serde_json::json;
 
-use crate::fixture::{EngineFixture, action_step, operator, step_with, transfer, undoable};
+use crate::fixture::{EngineFixture, action_step, code, operator, step_with, transfer, undoable};
 
 /// The test clock's start time, in Unix seconds.
 pub const BEGIN: u64 = 1_700_000_000;
