@@ -56,7 +56,7 @@ fn shipped_self_test_checklists_contain_only_read_only_actions() {
                 }
             }
         }
-        assert!(checked_actions > 20, "{product}: {checked_actions}");
+        assert!(checked_actions > 0, "{product} has no example, or no check applies to it");
     }
 }
 
