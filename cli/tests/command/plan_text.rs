@@ -192,23 +192,105 @@ fn deferred_condition_names_the_earlier_steps_that_decide_it() {
     assert_contains(&plan::render(&view, &style()), &["may be skipped, depending on the results of step 1\n"]);
 }
 
-#[test]
-fn plan_shows_commands_that_the_dry_run_did_not_describe() {
-    let mut view = documents::plan(RunbookKind::Planned);
-    let mut set_params = |stage: usize, position: usize, params: Value| {
-        let StepOperation::Act { tasks } = &mut view.plan.stages[stage].steps[position].work else { panic!("no task") };
-        tasks[0].params = params;
+/// Renders a plan whose first step has one task, and undoes it with `undo`.
+fn render_task(action: &str, params: Value, dry_run: Option<&str>, undo: &[(&str, Value)]) -> String {
+    let task = |action: &str, params: &Value| PlannedTask {
+        host: "db1".parse().unwrap(),
+        action: action.into(),
+        params: params.clone(),
+        deferred: params.to_string().contains("${"),
     };
-    set_params(2, 1, json!({ "statements": [{ "sql": "DROP TABLE a" }, { "sql": "DROP TABLE b" }] }));
-    set_params(5, 0, json!({ "argv": ["/bin/notify", "--password", "hunter2"] }));
-    set_params(1, 0, json!({ "argv": ["/bin/halt-pom"] }));
-    let observation = Some(DryRunObservation::Differs { change: "run /bin/halt-pom".into() });
-    view.observations[0] =
-        TaskDryRunResult { step: StepId("1".into()), host: "db1".parse().unwrap(), observation, fault: None };
-    let output = plan::render(&view, &style());
-    let sql = "SQL:\n        | DROP TABLE a; DROP TABLE b\n";
-    assert_contains(&output, &[sql, "command:\n        | /bin/notify --password [hidden]\n"]);
+    let mut view = documents::plan(RunbookKind::Planned);
+    let step = &mut view.plan.stages[1].steps[0];
+    step.work = StepOperation::Act { tasks: vec![task(action, &params)] };
+    step.undo = undo.iter().map(|(action, params)| task(action, params)).collect();
+    let observation = dry_run.map(|change| DryRunObservation::Differs { change: change.into() });
+    view.observations =
+        vec![TaskDryRunResult { step: StepId("1".into()), host: "db1".parse().unwrap(), observation, fault: None }];
+    plan::render(&view, &style())
+}
+
+#[test]
+fn plan_shows_everything_that_a_task_executes() {
+    let statements =
+        json!([{ "sql": "DELETE FROM a WHERE n = $1 -- tidy", "params": ["x"] }, { "sql": "DROP TABLE b" }]);
+    let cmdlet = json!({ "cmdlet": "Remove-Item", "parameters": { "Path": "${found.path}" } });
+    for (action, params, expected) in [
+        (
+            "sql.exec",
+            json!({ "statements": statements }),
+            "tidy\n        |   -- parameters: [x]\n        | DROP TABLE b\n",
+        ),
+        ("sql.query", json!({ "sql": "SELECT pg_terminate_backend(7)" }), "| SELECT pg_terminate_backend(7)\n"),
+        ("exec.run", json!({ "argv": ["/bin/do", "a b", "", "c;d"] }), "| /bin/do 'a b' '' 'c;d'\n"),
+        (
+            "exec.run",
+            json!({ "argv": ["/bin/do"], "environment": { "MODE": "wipe" } }),
+            "| environment: { MODE: wipe }\n",
+        ),
+        (
+            "exec.powershell",
+            json!({ "run": cmdlet }),
+            "| run: { cmdlet: Remove-Item, parameters: { Path: ${found.path} } }\n",
+        ),
+        (
+            "file.line",
+            json!({ "path": "/etc/x", "line": "${r.a && r.b ? 1 : 2}" }),
+            "| line: ${computed from r.a, r.b}\n",
+        ),
+    ] {
+        assert_contains(&render_task(action, params, None, &[]), &[expected]);
+    }
+}
+
+#[test]
+fn command_that_the_dry_run_quotes_is_shown_once() {
+    let output = render_task("exec.run", json!({ "argv": ["/bin/halt-pom"] }), Some("run /bin/halt-pom"), &[]);
     assert_eq!(output.matches("/bin/halt-pom").count(), 1, "{output}");
+}
+
+#[test]
+fn plan_shows_each_undo_action_with_its_parameters() {
+    let undo = ("file.line", json!({ "path": "/etc/x", "line": "on" }));
+    let output = render_task("exec.run", json!({}), None, &[undo.clone(), undo]);
+    for line in ["undo: file.line on db1\n", "| path: /etc/x\n"] {
+        assert_eq!(output.matches(line).count(), 2, "{output}");
+    }
+}
+
+#[test]
+fn plan_hides_passwords_but_not_the_rest_of_a_statement() {
+    let statements = json!([
+        { "sql": "ALTER ROLE app PASSWORD 'hunter2' VALID UNTIL 'infinity'" },
+        { "sql": "ALTER USER app IDENTIFIED BY 'hunter2'" },
+        { "sql": "ALTER LOGIN app WITH PASSWORD = N'two hunter2'" },
+        { "sql": "UPDATE t SET password = $1 WHERE name = 'app'", "params": ["hunter2"] },
+    ]);
+    let undo = [
+        ("exec.run", json!({ "argv": ["/bin/psql"], "stdin": "ALTER ROLE x PASSWORD 'hunter2';" })),
+        (
+            "exec.run",
+            json!({ "argv": ["/bin/sh", "-c", "cd /; mysql -phunter2 shop"], "environment": { "PGPASSWORD": "hunter2" } }),
+        ),
+        ("exec.run", json!({ "argv": ["/bin/notify", "--password", "hunter2"] })),
+        ("file.properties", json!({ "path": "/etc/x", "set": { "db.password": "hunter2" } })),
+    ];
+    let output = render_task("sql.exec", json!({ "statements": statements }), None, &undo);
+    assert!(!output.contains("hunter2"), "{output}");
+    assert_contains(
+        &output,
+        &["PASSWORD [hidden] VALID UNTIL", "password = [hidden] WHERE name = 'app'", "-p[hidden] shop"],
+    );
+}
+
+#[test]
+fn compound_expectation_is_not_quoted() {
+    let render = |expect: &str| {
+        let change = format!("it printed \"no\", which does not satisfy {expect}");
+        render_task("exec.check", json!({ "expect": expect }), Some(&change), &[])
+    };
+    assert_contains(&render("lines[0] == 'a' &&\n  lines[1] == 'b'"), &["does not satisfy the step's condition\n"]);
+    assert_contains(&render("output == 'yes'"), &["does not satisfy output == 'yes'\n"]);
 }
 
 #[test]

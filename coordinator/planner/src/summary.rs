@@ -1,6 +1,7 @@
 //! Builds the plan summary that an operator confirms: the plan's effect on the primary role and on data.
 
 use baton_model::{
+    action::Capability,
     plan::{ExecutionPlan, OverwrittenData, RunbookKind, StepCondition, StepOperation},
     runbook::STANDBY_GUARD,
 };
@@ -27,6 +28,8 @@ pub fn summarize(plan: &ExecutionPlan) -> String {
         format!(" Transactions not yet replicated from {} will be lost.", plan.old)
     } else if plan.kind == RunbookKind::Forced {
         format!(" {new} is promoted only if it is proven to have every acknowledged commit.")
+    } else if plan.runs(Capability::LosesData) {
+        format!(" Transactions not yet replicated from {} may be lost.", plan.old)
     } else if plan.overrides.contains_key(STANDBY_GUARD) {
         format!(" {new} is not checked: writes that it has not received may be lost.")
     } else if only_records || !overwritten.is_empty() {

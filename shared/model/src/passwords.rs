@@ -37,6 +37,13 @@ static IN_URL: LazyLock<Regex> = LazyLock::new(|| Regex::new(r#"(://[^\s:/@"']*:
 /// Matches the next key in a connection string, which ends the current value.
 static NEXT: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\s+[\w.-]+\s*=").expect("valid regex"));
 
+/// Matches a password in SQL that no `=` precedes, or whose literal has a prefix. Group 1 is the text before it.
+static IN_SQL: LazyLock<Regex> = LazyLock::new(|| {
+    let keyword = r"\bpassword\s*[(=]?|\bidentified\s+(?:(?:with|via)\s+\S+\s+)?(?:by|using|as)";
+    Regex::new(&format!(r"(?i)((?:{keyword})\s*)[NE]?'(?:[^']|'')*'")).expect("valid regex")
+});
+static SPACE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\s").expect("valid regex"));
+
 /// Short command-line options that take a password, each with the programs that use it. The password is either attached
 /// to the option or is the next argument.
 const PASSWORD_OPTIONS: &[(&str, &[&str])] = &[
@@ -131,7 +138,43 @@ pub fn mask_script(text: &str) -> String {
     text.split('\n').map(mask_argument).collect::<Vec<_>>().join("\n")
 }
 
+/// Whether SQL names a password, so that one of its parameters may be one.
+pub fn mentions_password(sql: &str) -> bool {
+    NAMED.is_match(sql)
+}
+
+/// Masks passwords in SQL. An unquoted value ends at the next space, so that a `WHERE` clause stays visible.
+pub fn mask_sql(sql: &str) -> String {
+    mask_values(&IN_SQL.replace_all(sql, format!("${{1}}{HIDDEN}")), &SPACE)
+}
+
+/// Like [`mask_script`], for a text that a plan shows in full: it also finds SQL, and commands within a line.
+pub fn mask_shown_script(text: &str) -> String {
+    let mask_line = |line: &str| {
+        let mut words: Vec<String> = mask_argument(line).split(' ').map(str::to_owned).collect();
+        let takes_password = |word: &str| PASSWORD_OPTIONS.iter().any(|(_, all)| all.contains(&&*program_name(word)));
+        for start in 0..words.len() {
+            if takes_password(&words[start]) || (start == 0 && words.len() > 1) {
+                let masked = mask_each_argument(&words[start..]);
+                words.splice(start.., masked);
+            }
+        }
+        words.join(" ")
+    };
+    IN_SQL.replace_all(text, format!("${{1}}{HIDDEN}")).split('\n').map(mask_line).collect::<Vec<_>>().join("\n")
+}
+
+/// Masks a command's arguments, each of which may be a script.
+pub fn mask_shown_arguments(arguments: &[String]) -> Vec<String> {
+    mask_each_argument(&arguments.iter().map(|argument| mask_shown_script(argument)).collect::<Vec<_>>())
+}
+
 fn mask_argument(argument: &str) -> String {
+    mask_values(argument, &NEXT)
+}
+
+/// Masks the value of each password key. An unquoted value ends where `end` matches.
+fn mask_values(argument: &str, end: &Regex) -> String {
     let argument = without_url_passwords(argument);
     let mut masked = String::with_capacity(argument.len());
     let mut rest = &*argument;
@@ -141,7 +184,8 @@ fn mask_argument(argument: &str) -> String {
         let end = match value.chars().next() {
             None => 0,
             Some(quote @ ('\'' | '"')) => value[1..].find(quote).map_or(value.len(), |at| at + 2),
-            Some(_) => NEXT.find(value).map_or(value.len(), |next| next.start()),
+            Some(_) if value.starts_with(HIDDEN) => HIDDEN.len(),
+            Some(_) => end.find(value).map_or(value.len(), |next| next.start()),
         };
         if end > 0 {
             masked.push_str(HIDDEN);

@@ -1,7 +1,10 @@
 //! Strings that may reference secrets. A secret is resolved only on the host that uses it.
 
 use std::fmt;
+use std::sync::LazyLock;
 
+use crate::passwords;
+use regex::Regex;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +26,26 @@ pub enum TextSegment {
     Secret(String),
 }
 
+/// Matches a secret reference in a template that has not been rendered yet.
+static SECRET: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"\$\{\s*secret\(\s*'([^']*)'\s*\)\s*\}").expect("valid regex"));
+
 impl TextWithSecrets {
+    /// Returns the text for display, with passwords masked and secrets shown by name.
+    pub fn masked(&self) -> String {
+        let text = match self {
+            Self::Plain(text) => SECRET.replace_all(text, "[secret $1]").into_owned(),
+            Self::Pieces { pieces } => {
+                let shown = |piece: &TextSegment| match piece {
+                    TextSegment::Text(text) => text.clone(),
+                    TextSegment::Secret(name) => format!("[secret {name}]"),
+                };
+                pieces.iter().map(shown).collect()
+            }
+        };
+        passwords::mask_shown_script(&text)
+    }
+
     /// The plain string, if there is no secret in it.
     pub fn plain(&self) -> Option<&str> {
         match self {

@@ -124,4 +124,5 @@ fn planned_slony_failover_starts_with_a_warning() {
     let decision = decide(&plan, RunTrigger::Operator, &RunAdmissionEvidence::default());
     assert_eq!((outcome(&decision), plan.loses_data), ("starts", false));
     assert!(decision.warnings.iter().any(|warning| warning.starts_with("slony.failover can lose data")));
+    assert!(baton_planner::summary::summarize(&plan).contains("from a may be lost"));
 }

@@ -23,6 +23,7 @@ pub(crate) const COMMAND_VARIABLES: ExpectVariables = ExpectVariables {
     names: &["output", "lines", "stderr", "exit_code"],
     examples: "output == 'ready', size(lines), exit_code == 0",
 };
+pub(super) const COMMAND_PARAMETERS: &[&str] = &["argv", "user", "directory", "environment"];
 pub(super) const COMMAND_RESULT_FIELDS: [&str; 4] = ["output", "exit_code", "lines", "fields"];
 
 /// Exit codes that do not show the state of a server. Client programs also return them when authentication fails, and
@@ -116,6 +117,7 @@ pub struct ExecRunParams {
 
 spec! {
     ExecRunParams = "exec.run", Mutating, level: 1, timeout: 600, [RunsProgram, RunsOnce, StopsComponent],
+        executes: COMMAND_PARAMETERS,
         parameter_levels: &[(5, &["expect"])],
         expect: Some(COMMAND_VARIABLES);
     policy: |p, needs| {
@@ -178,6 +180,7 @@ pub struct ExecCheckParams {
 
 spec! {
     ExecCheckParams = "exec.check", ReadOnly, level: 4, timeout: 60, [],
+        executes: COMMAND_PARAMETERS,
         expect: Some(COMMAND_VARIABLES),
         result_fields: &COMMAND_RESULT_FIELDS;
     policy: |p, needs| needs.check(p);
@@ -310,6 +313,7 @@ impl ExecPowershellParams {
 
 spec! {
     ExecPowershellParams = "exec.powershell", Mutating, level: 1, timeout: 600, [RunsOnce],
+        executes: &["run"],
         expect: Some(ExpectVariables { names: &["result"], examples: "result.State == 'Online'" }),
         parser_checks_expect: false;
     policy: |p, needs| {

@@ -18,12 +18,14 @@ pub struct ActionSpec {
     /// Applies if the step sets no `timeout`.
     pub timeout: TimeSpan,
     pub capabilities: &'static [Capability],
+    /// The parameters that say what the user's command, statement or request is. A plan shows them.
+    pub executes: &'static [&'static str],
     /// The parameters that need a higher feature level than the action.
     pub parameter_levels: &'static [(u32, &'static [&'static str])],
     /// The variables of the `expect` parameter.
     pub expect: Option<ExpectVariables>,
     /// Whether an unknown variable in `expect` keeps a runbook from parsing. If not, stored runbooks may have one, and
-    /// only validation reports it.
+    /// it gets a warning.
     pub parser_checks_expect: bool,
     /// The fields that a sample's expressions may read, if the result always has the same ones.
     pub result_fields: &'static [&'static str],
@@ -136,6 +138,7 @@ impl ActionSpec {
         level: 1,
         timeout: TimeSpan::from_secs(60),
         capabilities: &[],
+        executes: &[],
         parameter_levels: &[],
         expect: None,
         parser_checks_expect: true,

@@ -204,6 +204,7 @@ pub struct SqlExecParams {
 
 spec! {
     SqlExecParams = "sql.exec", Mutating, level: 1, timeout: 60, [ConnectsToDatabase, RunsOnce],
+        executes: &["statements"],
         query_parameter: Some(&["unless", "sql"]);
     policy: |p, needs| needs.connection(&p.connection);
     check: |p, _| check_connection(&p.connection);
@@ -247,6 +248,7 @@ pub struct SqlQueryParams {
 
 spec! {
     SqlQueryParams = "sql.query", ReadOnly, level: 1, timeout: 60, [ConnectsToDatabase, Comparable],
+        executes: &["sql"],
         expect: Some(ExpectVariables { names: &["rows"], examples: "rows[0].column, size(rows)" }),
         result_fields: &["rows"],
         query_parameter: Some(&["sql"]);

@@ -27,10 +27,8 @@ const USE_ABSOLUTE_PATH: &str = "use an absolute path";
 impl Action {
     /// Finds a parameter that is invalid on every host.
     pub fn find_invalid_params(&self) -> Option<InvalidActionParams> {
-        with_params!(self, params => params.find_invalid()).or_else(|| {
-            let (variables, params) = (self.spec().expect?, with_params!(self, params => json!(params)));
-            invalid_expectation(params["expect"].as_str()?, variables.names)
-        })
+        with_params!(self, params => params.find_invalid())
+            .or_else(|| invalid_expression("expect", with_params!(self, params => json!(params))["expect"].as_str()?))
     }
 }
 
@@ -46,7 +44,7 @@ impl ComponentProbe {
             ComponentProbe::Command(command) => check_program("the probe", &command.argv)
                 .or_else(|| invalid_expression("stopped", command.stopped.as_deref()?)),
             ComponentProbe::Sql(query) => {
-                check_connection(&query.connection).or_else(|| invalid_expectation(query.expect.as_deref()?, &["rows"]))
+                check_connection(&query.connection).or_else(|| invalid_row_check(query.expect.as_deref()?))
             }
         }
     }
@@ -57,12 +55,12 @@ pub(super) fn invalid_expression(key: &str, text: &str) -> Option<InvalidActionP
     Some((format!("{key}: {error}"), "write a CEL expression, and compare with =="))
 }
 
-fn invalid_expectation(text: &str, variables: &[&str]) -> Option<InvalidActionParams> {
+fn invalid_row_check(text: &str) -> Option<InvalidActionParams> {
     let Ok(expression) = Expression::parse(text) else { return invalid_expression("expect", text) };
-    let unknown = expression.references().into_iter().find(|root| !variables.contains(&root.as_str()))?;
+    let unknown = expression.references().into_iter().find(|root| root != "rows")?;
     Some((
-        format!("expect: {text:?} refers to {unknown}, but can use only {}", variables.join(", ")),
-        "correct the name, or interpolate the value with ${…}",
+        format!("expect: {text:?} refers to {unknown}, but only \"rows\" is available"),
+        "use an expression such as rows[0].column == 1",
     ))
 }
 
@@ -217,16 +215,6 @@ mod tests {
                 "support only tls: off and tls: verify",
             ),
             ("sql.exec", json!({ "connection": closed, "statements": [] }), "port 0"),
-            (
-                "exec.powershell",
-                json!({ "shell": "/x", "run": { "cmdlet": "Set-X" }, "get": { "cmdlet": "Get-X" }, "expect": "reslut" }),
-                "refers to reslut, but can use only result",
-            ),
-            (
-                "mssql.ag.role",
-                json!({ "group": "g", "connection": postgres("off"), "expect": "primry == 'a'" }),
-                "refers to primry",
-            ),
             ("pg.stop", json!({ "server": "15-main" }), "not a valid PostgreSQL cluster name"),
             ("pg.state", json!({ "server": "/var/lib/postgresql/15/main" }), "not a valid PostgreSQL cluster name"),
             ("pg.stop", json!({ "server": { "data": "srv/pg", "service": "pg" } }), "\"srv/pg\" is not an absolute"),

@@ -11,7 +11,7 @@ use crate::{text::TextWithSecrets, time::TimeSpan};
 
 use super::{
     InvalidActionParams,
-    exec::{COMMAND_RESULT_FIELDS, COMMAND_VARIABLES, CommandSpec, ExecCheckParams},
+    exec::{COMMAND_PARAMETERS, COMMAND_RESULT_FIELDS, COMMAND_VARIABLES, CommandSpec, ExecCheckParams},
     http::{self, HttpHeaders, RESPONSE_VARIABLES},
     requirements::PolicyRequirement,
     spec::spec,
@@ -217,6 +217,7 @@ pub struct WaitUntilParams {
 
 spec! {
     WaitUntilParams = "wait.until", ReadOnly, level: 1, timeout: 300, [Waits],
+        executes: COMMAND_PARAMETERS,
         parameter_levels: &[(4, &["environment", "user", "directory", "stdin", "expect"])],
         expect: Some(COMMAND_VARIABLES),
         result_fields: &COMMAND_RESULT_FIELDS;

@@ -29,10 +29,18 @@ pub(super) fn lint(path: &str, text: &str, runbook: &Runbook) -> Vec<ConfigDiagn
         }
         block.steps().iter().for_each(|step| earlier.record(step));
     }
-    // The parser has refused the actions that only a forced runbook may use.
-    for (step, action) in runbook.all_actions().filter(|_| runbook.kind != RunbookKind::Forced) {
-        if let Some((message, remedy)) = action.spec().describe_unforced_loss() {
+    // The parser refuses these faults, except in the actions for which released versions did not.
+    for (step, action) in runbook.all_actions() {
+        if let Some((message, remedy)) =
+            action.spec().describe_unforced_loss().filter(|_| runbook.kind != RunbookKind::Forced)
+        {
             linter.add(step, &action.name, btn::NEEDS_FORCED_RUNBOOK, message, remedy);
+        }
+        let expect = action.params["expect"].as_str().filter(|text| !text.contains("${"));
+        if let (Some(variables), Some(Ok(expect))) = (action.spec().expect, expect.map(Expression::parse)) {
+            for (message, remedy) in variables.find_unknown(&expect, "expect") {
+                linter.add(step, "expect", btn::UNKNOWN_NAME, message, remedy);
+            }
         }
     }
     let first = runbook.steps.iter().flat_map(|block| block.steps()).next();

@@ -13,11 +13,19 @@ impl ExpectVariables {
             Ok(expression) => expression,
             Err(error) => return report_syntax_error(&error, node.at, faults),
         };
-        for root in expression.references().into_iter().filter(|root| !self.names.contains(&root.as_str())) {
-            let names = format_names(self.names);
-            let message = format!("{text:?} refers to {root}, but {key} can use only {names}");
-            let remedy = format!("interpolate the value with ${{{root}…}}; examples: {}", self.examples);
+        for (message, remedy) in self.find_unknown(&expression, key) {
             faults.add(node.at, btn::UNKNOWN_NAME, message, remedy);
         }
+    }
+
+    /// Returns a message and a remedy for each other variable that the expression reads.
+    pub(crate) fn find_unknown(&self, expression: &Expression, key: &str) -> Vec<(String, String)> {
+        let unknown = expression.references().into_iter().filter(|root| !self.names.contains(&root.as_str()));
+        let describe = |root| {
+            let (text, names) = (expression.source(), format_names(self.names));
+            let remedy = format!("interpolate the value with ${{{root}…}}; examples: {}", self.examples);
+            (format!("{text:?} refers to {root}, but {key} can use only {names}"), remedy)
+        };
+        unknown.map(describe).collect()
     }
 }

@@ -1,21 +1,10 @@
 //! Extracts the standard input of a plan's commands for display to the operator. Destructive statements are often
 //! passed on standard input instead of the command line.
 
-use std::sync::LazyLock;
-
-use regex::Regex;
 use serde::{Deserialize, Serialize};
 
 use super::PlannedTask;
-use crate::{
-    ids::HostName,
-    passwords,
-    text::{TextSegment, TextWithSecrets},
-};
-
-/// Matches a secret reference in a template that has not been rendered yet.
-static SECRET: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r"\$\{\s*secret\(\s*'([^']*)'\s*\)\s*\}").expect("valid regex"));
+use crate::{ids::HostName, text::TextWithSecrets};
 
 /// A standard input text and the hosts whose commands receive it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +22,7 @@ impl PlannedCommandStdin {
             let Some(text) = task.params.get("stdin").and_then(|stdin| TextWithSecrets::deserialize(stdin).ok()) else {
                 continue;
             };
-            let (text, host) = (masked_text(&text), task.host.clone());
+            let (text, host) = (text.masked(), task.host.clone());
             match found.iter_mut().find(|known| known.text == text) {
                 Some(known) => known.hosts.push(host),
                 None => found.push(Self { hosts: vec![host], text }),
@@ -41,20 +30,6 @@ impl PlannedCommandStdin {
         }
         found
     }
-}
-
-fn masked_text(text: &TextWithSecrets) -> String {
-    let text = match text {
-        TextWithSecrets::Plain(text) => SECRET.replace_all(text, "[secret $1]").into_owned(),
-        TextWithSecrets::Pieces { pieces } => {
-            let shown = |piece: &TextSegment| match piece {
-                TextSegment::Text(text) => text.clone(),
-                TextSegment::Secret(name) => format!("[secret {name}]"),
-            };
-            pieces.iter().map(shown).collect()
-        }
-    };
-    passwords::mask_script(&text)
 }
 
 #[cfg(test)]

@@ -1,16 +1,19 @@
-//! Describes a step's `when` condition in words. Expanded expressions run to hundreds of characters, so only JSON
+//! Describes a step's expressions in words. Expanded expressions run to hundreds of characters, so only JSON
 //! output shows them.
 
 use std::collections::BTreeSet;
 
 use baton_encoding::join_truncated;
+use serde_json::Value;
 
 use crate::{
-    expression::Expression,
+    expression::{Expression, StringTemplate},
     plan::{PlanStep, StepCondition},
 };
 
 const NAMES_MAX: usize = 4;
+/// A single comparison of at most this length, such as `output == 'ready'`, is clearer than any words for it.
+const QUOTED_CHARS_MAX: usize = 40;
 
 /// Conditions on one variable, written `_`, and what is known about the variable if the condition is false.
 const SIMPLE_CONDITIONS: [(&str, &str); 8] = [
@@ -32,8 +35,7 @@ pub(super) fn describe_false(source: &str) -> String {
         let (_, state) = SIMPLE_CONDITIONS.iter().find(|(form, _)| form.replace('_', &name) == source.trim())?;
         Some(format!("{name} {state}"))
     });
-    let names = BTreeSet::from_iter(paths.iter().map(|path| path[..path.len().min(2)].join(".")));
-    let on = if names.is_empty() { String::new() } else { format!(" on {}", join_truncated(names, NAMES_MAX)) };
+    let on = name_variables(" on", &paths);
     format!("does not apply ({})", simple.unwrap_or_else(|| format!("its condition{on} is false")))
 }
 
@@ -49,4 +51,37 @@ pub(super) fn describe_deferred<'a>(source: &str, earlier: impl Iterator<Item = 
         _ => format!("steps {}", join_truncated(ids, NAMES_MAX)),
     };
     format!("may be skipped, depending on the results of {steps}")
+}
+
+fn name_variables<'a>(preposition: &str, paths: impl IntoIterator<Item = &'a Vec<String>>) -> String {
+    let names = BTreeSet::from_iter(paths.into_iter().map(|path| path[..path.len().min(2)].join(".")));
+    if names.is_empty() { String::new() } else { format!("{preposition} {}", join_truncated(names, NAMES_MAX)) }
+}
+
+fn is_compound(source: &str) -> bool {
+    source.len() > QUOTED_CHARS_MAX || ["&&", "||", "?"].iter().any(|operator| source.contains(operator))
+}
+
+/// Replaces the `expect` expression that an agent's `message` quotes.
+pub(super) fn describe_expectation(message: &str, params: &Value) -> String {
+    let quoted = [&params["expect"], &params["unless"]["expect"]].into_iter().filter_map(Value::as_str).map(str::trim);
+    let compound = quoted.filter(|source| is_compound(source));
+    compound.fold(message.to_owned(), |message, source| message.replace(source, "the step's condition"))
+}
+
+/// Replaces the expressions in parameters that are evaluated during the run by the names of what they read.
+pub(super) fn describe_templates(params: &Value) -> Value {
+    match params {
+        Value::String(text) => {
+            let Ok(template) = StringTemplate::parse(text) else { return params.clone() };
+            let compound = template.expressions().filter(|expression| is_compound(expression.source()));
+            let replace = |text: String, expression: &Expression| {
+                text.replace(expression.source(), &format!("computed{}", name_variables(" from", &expression.paths())))
+            };
+            compound.fold(text.clone(), replace).into()
+        }
+        Value::Array(items) => items.iter().map(describe_templates).collect(),
+        Value::Object(fields) => fields.iter().map(|(key, own)| (key.clone(), describe_templates(own))).collect(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => params.clone(),
+    }
 }

@@ -108,6 +108,9 @@ struct PlanStepWriter<'a> {
 
 impl<'a> PlanStepWriter<'a> {
     fn notes(&self, step: &PlanStep, is_parallel: bool) -> Vec<(TextColor, String)> {
+        if matches!(step.condition, StepCondition::Never(_)) {
+            return Vec::new();
+        }
         let rolls_back = step.on_failure == StepFailurePolicy::Rollback && self.plan.is_before_transfer(step);
         let notes = [
             is_parallel.then(|| "in parallel with the rest of its block".to_owned()),
@@ -145,12 +148,15 @@ impl<'a> PlanStepWriter<'a> {
             add(Dim, format!("the run cannot start unless this check passes{guard}: {}", refusal.remedy));
         }
         match &step.work {
+            StepOperation::Act { tasks } if tasks.is_empty() => {
+                add(Dim, "no host is selected: nothing to do".to_owned())
+            }
             StepOperation::Act { tasks } => {
                 let results =
                     tasks.iter().map(|task| (self.dry_run_result(step, task, precheck), task.host.to_string()));
                 let results = group_by_key(results).into_iter().map(|(line, hosts)| TextLine { hosts, ..line });
                 lines.extend(results);
-                lines.extend(commands::describe(tasks, "", &lines));
+                lines.extend(commands::describe(tasks, "", Some(&lines)));
             }
             StepOperation::Transfer { detach_old, because } => {
                 let new = plan.new.as_ref().map_or("the target", |new| new.as_str());
@@ -170,9 +176,13 @@ impl<'a> PlanStepWriter<'a> {
             StepOperation::Confirm { text } => add(Warn, format!("requires confirmation: {text}")),
             StepOperation::Approval { text } => add(Warn, format!("requires approval by a second person: {text}")),
         }
-        if !step.undo.is_empty() && plan.is_before_transfer(step) {
-            lines.push(TextLine::new(Dim, format!("undo: {}", summarize_tasks(&step.undo))));
-            lines.extend(commands::describe(&step.undo, "undo ", &[]));
+        // A host may have several undo actions, which run in order.
+        let by_host =
+            group_by_key(step.undo.iter().filter(|_| plan.is_before_transfer(step)).map(|task| (&task.host, task)));
+        for round in 0..by_host.iter().map(|(_, tasks)| tasks.len()).max().unwrap_or_default() {
+            let tasks = Vec::from_iter(by_host.iter().filter_map(|(_, tasks)| tasks.get(round).copied().cloned()));
+            lines.push(TextLine::new(Dim, format!("undo: {}", summarize_tasks(&tasks))));
+            lines.extend(commands::describe(&tasks, "undo ", None));
         }
         lines
     }
@@ -193,11 +203,16 @@ impl<'a> PlanStepWriter<'a> {
                 Some(DryRunObservation::InPlace { note }) => (Done, Plain, format!("nothing to do: {note}")),
                 Some(DryRunObservation::CannotTell { why }) => (Unknown, Warn, format!("cannot determine: {why}")),
                 Some(DryRunObservation::Differs { change }) => {
-                    return describe_change(step, task, precheck, change.trim_end());
+                    return describe_change(
+                        step,
+                        task,
+                        precheck,
+                        condition::describe_expectation(change, &task.params).trim_end(),
+                    );
                 }
             },
         };
-        TextLine::marked(glyph, color, text)
+        TextLine::marked(glyph, color, condition::describe_expectation(&text, &task.params))
     }
 
     /// Returns the error in full for the first step that has it, and a reference for later steps.

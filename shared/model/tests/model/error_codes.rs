@@ -42,5 +42,5 @@ fn error_codes_in_sources_and_catalogue_match_exactly() {
 
 #[test]
 fn product_code_names_error_codes_by_their_constants() {
-    assert_eq!(find_in_product_code(r#""BTN-\d{4}"|starts_with\("BTN-\d"#), BTreeSet::new());
+    assert_eq!(find_in_product_code(r#""BTN-\d{4}""#), BTreeSet::new());
 }

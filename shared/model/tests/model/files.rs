@@ -245,6 +245,14 @@ fn lint_warns_about_suspicious_runbook_steps_without_rejecting_them() {
     for (steps, expected) in [
         (format!("{query_step} }}\n{read}"), ""),
         (
+            "- { on: a, mssql.ag.role: { group: g, connection: c, expect: primry == 'a' } }".to_owned(),
+            "4:54: BTN-0007 \"primry == 'a'\" refers to primry",
+        ),
+        (
+            "- { on: a, exec.powershell: { shell: /x, run: { cmdlet: X }, expect: reslut } }".to_owned(),
+            "4:62: BTN-0007 \"reslut\" refers to reslut, but expect can use only",
+        ),
+        (
             "- { on: a, slony.failover: { databases: [d], failed: '${vars.on}', backup: '${vars.on}' } }".to_owned(),
             "4:12: BTN-0152 slony.failover can lose data, but the runbook is not forced",
         ),

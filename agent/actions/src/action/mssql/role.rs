@@ -94,9 +94,7 @@ fn check_conditions(params: &AgRoleParams, state: &AvailabilityGroupState) -> Re
     let scope = AG_ROLE_VARIABLES.map(part).into_iter().collect();
     match evaluate_expect(expect, &scope)? {
         true => Ok(None),
-        false => {
-            mismatch(format!("expect {expect:?} is not satisfied: {}; paused: {}", state.summary(), data["paused"]))
-        }
+        false => mismatch(format!("{}; paused: {}, which does not satisfy {expect}", state.summary(), data["paused"])),
     }
 }
 
