@@ -37,16 +37,12 @@ pub struct OperatorPermissions {
     pub runbooks: Option<Vec<WildcardNamePattern>>,
     /// Whether this operator is a person. Set to false for a script: it then cannot answer prompts, approve runs or
     /// accept data loss.
-    #[serde(default = "default_true", skip_serializing_if = "is_true")]
+    #[serde(default = "crate::default_true", skip_serializing_if = "is_true")]
     pub person: bool,
     /// The name of another certificate that belongs to the same person. This prevents the person from starting a run
     /// under one name and approving it under the other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub same_as: Option<OperatorName>,
-}
-
-fn default_true() -> bool {
-    true
 }
 
 fn is_true(flag: &bool) -> bool {

@@ -42,3 +42,8 @@ pub mod yaml;
 pub mod view;
 pub mod alert;
 pub mod notifications;
+
+/// For `#[serde(default = …)]`.
+fn default_true() -> bool {
+    true
+}

@@ -116,6 +116,7 @@ fn plan_edit<E: FileEdit>(
     Ok((path, original, desired))
 }
 
+/// Edits are idempotent, because they describe the desired content.
 #[async_trait]
 impl<E: FileEdit> HostAction for FileEditAction<E> {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
@@ -126,11 +127,6 @@ impl<E: FileEdit> HostAction for FileEditAction<E> {
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let (edit, inputs) = (self.0.clone(), self.0.resolve_inputs(context).await?);
         Ok(run_file_operation(context, move |worker| act(&edit, &inputs, worker)).await?)
-    }
-
-    /// Edits are idempotent, because they describe the desired content.
-    fn repeatable(&self) -> bool {
-        true
     }
 }
 

@@ -425,6 +425,7 @@ fn short_command_line(process: &ProcessInfo) -> String {
     line::short(&process.arguments)
 }
 
+/// Safe to repeat, because the action only ensures that the selected processes are not running.
 #[async_trait]
 impl HostAction for ProcessStopParams {
     fn validate(&self) -> Result<(), Fault> {
@@ -478,11 +479,6 @@ impl HostAction for ProcessStopParams {
 
     async fn unchanged_data(&self, _: &ActionContext) -> Result<Value, Fault> {
         Ok(json!({ "ended": [], "killed": [] }))
-    }
-
-    /// Safe to repeat, because the action only ensures that the selected processes are not running.
-    fn repeatable(&self) -> bool {
-        true
     }
 }
 

@@ -61,7 +61,7 @@ pub trait AvailabilityGroupParams {
 /// Declares the parameters of an availability group action: the group, the target instance, and the instances queried
 /// to verify the result.
 macro_rules! of_group {
-    ($(#[$doc:meta])* $name:ident { $($fields:tt)* }) => {
+    ($(#[$doc:meta])* $name:ident { $($fields:tt)* } $($spec:tt)*) => {
         $(#[$doc])*
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
         #[serde(deny_unknown_fields)]
@@ -81,12 +81,14 @@ macro_rules! of_group {
                 (&self.group, &self.connection, &self.replicas)
             }
         }
+
+        spec! { [shared: |p, needs| needs.group(&p.connection, &p.replicas)] $name = $($spec)* }
     };
 }
 
 /// Parameters of an action on one database of an instance.
 macro_rules! of_database {
-    ($(#[$doc:meta])* $name:ident { $($fields:tt)* }) => {
+    ($(#[$doc:meta])* $name:ident { $($fields:tt)* } $($spec:tt)*) => {
         $(#[$doc])*
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
         #[serde(deny_unknown_fields)]
@@ -97,10 +99,12 @@ macro_rules! of_database {
             pub database: String,
             $($fields)*
         }
+
+        spec! { [shared: |p, needs| needs.database(&p.connection, &p.database)] $name = $($spec)* }
     };
 }
 
-of_group!(
+of_group! {
     /// Makes the instance the primary, without data loss.
     ///
     /// - Registers: `primary`, `from`, and `paused` (the databases that are suspended afterwards).
@@ -141,14 +145,10 @@ of_group!(
     ///   exec.run: { argv: [/usr/sbin/pcs, resource, clear, ag_cluster-clone] }
     /// ```
     AgFailoverParams {}
-);
-
-spec! {
-    AgFailoverParams = "mssql.ag.failover", Mutating, level: 1, timeout: 600, [ConnectsToDatabase];
-    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+    "mssql.ag.failover", Mutating, level: 1, timeout: 600, [ConnectsToDatabase];
 }
 
-of_group!(
+of_group! {
     /// Makes the instance the primary even if data may be lost. It is allowed only in a runbook of `kind: forced`.
     ///
     /// - Registers: `primary`, `had` (the instance's position in each database), `suspended` (each
@@ -178,16 +178,12 @@ of_group!(
         /// Whether an operator has accepted data loss for this run. Write `${accepted_data_loss}`.
         pub accept_data_loss: bool,
     }
-);
-
-spec! {
-    AgForceFailoverParams = "mssql.ag.force_failover", Mutating, level: 1, timeout: 600,
+    "mssql.ag.force_failover", Mutating, level: 1, timeout: 600,
         [ConnectsToDatabase, LosesData],
         planned_alternative: Some("mssql.ag.failover");
-    policy: |p, needs| needs.group(&p.connection, &p.replicas);
 }
 
-of_group!(
+of_group! {
     /// Resumes data movement for the instance's suspended databases.
     ///
     /// - Registers: `resumed`, by database.
@@ -204,14 +200,10 @@ of_group!(
         #[serde(default)]
         pub databases: Vec<String>,
     }
-);
-
-spec! {
-    AgResumeParams = "mssql.ag.resume", Mutating, level: 1, timeout: 300, [ConnectsToDatabase, DiscardsDivergedWrites];
-    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+    "mssql.ag.resume", Mutating, level: 1, timeout: 300, [ConnectsToDatabase, DiscardsDivergedWrites];
 }
 
-of_group!(
+of_group! {
     /// Suspends data movement for the instance's databases. On the primary, this affects every secondary.
     ///
     /// - Registers: `suspended`.
@@ -220,14 +212,10 @@ of_group!(
         #[serde(default)]
         pub databases: Vec<String>,
     }
-);
-
-spec! {
-    AgSuspendParams = "mssql.ag.suspend", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
-    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+    "mssql.ag.suspend", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
 }
 
-of_group!(
+of_group! {
     /// Sets the availability mode and the failover mode of a replica.
     ///
     /// - Observed by: the primary's catalog views.
@@ -245,14 +233,10 @@ of_group!(
         #[serde(default)]
         pub failover: Option<AgFailoverMode>,
     }
-);
-
-spec! {
-    AgSetModeParams = "mssql.ag.set_mode", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
-    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+    "mssql.ag.set_mode", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
 }
 
-of_group!(
+of_group! {
     /// Checks that every database of the instance's replica has all commits that the primary acknowledged.
     ///
     /// Both the primary and the replica must report this. While the action waits, it shows the database that is
@@ -270,14 +254,10 @@ of_group!(
         #[serde(default)]
         pub state: AgSynchronizationState,
     }
-);
-
-spec! {
-    AgSynchronizedParams = "mssql.ag.synchronized", ReadOnly, level: 1, timeout: 900, [ConnectsToDatabase];
-    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+    "mssql.ag.synchronized", ReadOnly, level: 1, timeout: 900, [ConnectsToDatabase];
 }
 
-of_group!(
+of_group! {
     /// Reports the role, health and databases of every replica, and checks them.
     ///
     /// - Registers: `primary`, `cluster_type`, `replicas` and `paused`.
@@ -300,19 +280,15 @@ of_group!(
         #[serde(default)]
         pub wait: bool,
     }
-);
+    "mssql.ag.role", ReadOnly, level: 1, timeout: 120, [ConnectsToDatabase],
+        expect: Some(ExpectVariables { names: &AG_ROLE_VARIABLES, examples: "primary == 'SQL1', size(paused) == 0" }),
+        parser_checks_expect: false;
+}
 
 /// The fields of the result that `expect` can read.
 pub const AG_ROLE_VARIABLES: [&str; 4] = ["primary", "cluster_type", "replicas", "paused"];
 
-spec! {
-    AgRoleParams = "mssql.ag.role", ReadOnly, level: 1, timeout: 120, [ConnectsToDatabase],
-        expect: Some(ExpectVariables { names: &AG_ROLE_VARIABLES, examples: "primary == 'SQL1', size(paused) == 0" }),
-        parser_checks_expect: false;
-    policy: |p, needs| needs.group(&p.connection, &p.replicas);
-}
-
-of_group!(
+of_group! {
     /// Reads the replication progress of one instance, for
     /// [standby health and the data-loss estimate](../../concepts/standby-health.md).
     ///
@@ -326,28 +302,20 @@ of_group!(
     /// action also registers `log_truncation_blocked`, with their `replicas` and `databases`. This raises the alert
     /// `log-truncation`. The login needs VIEW ANY DATABASE for it, which every login has by default.
     AgSampleParams {}
-);
-
-spec! {
-    AgSampleParams = "mssql.ag.sample", ReadOnly, level: 1, timeout: 30, [ConnectsToDatabase],
+    "mssql.ag.sample", ReadOnly, level: 1, timeout: 30, [ConnectsToDatabase],
         database: Some(&AvailabilityGroup);
-    policy: |p, needs| needs.group(&p.connection, &p.replicas);
 }
 
-of_group!(
+of_group! {
     /// Adds a database to the availability group. The statement runs on the current primary.
     AgAddParams {
         /// The name of the database, as in `sys.databases`.
         pub database: String,
     }
-);
-
-spec! {
-    AgAddParams = "mssql.ag.add", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
-    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+    "mssql.ag.add", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
 }
 
-of_group!(
+of_group! {
     /// Joins a database that was restored WITH NORECOVERY on the instance to the availability group.
     ///
     /// The action retries while the connection to the primary is not active (error 35250). SQL Server rejects a
@@ -357,25 +325,17 @@ of_group!(
         /// The name of the database, as in `sys.databases`.
         pub database: String,
     }
-);
-
-spec! {
-    AgJoinParams = "mssql.ag.join", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
-    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+    "mssql.ag.join", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
 }
 
-of_group!(
+of_group! {
     /// Removes the instance's secondary database from the availability group, and leaves it in the restoring state. It
     /// fails on the primary.
     AgLeaveParams {
         /// The name of the database, as in `sys.databases`.
         pub database: String,
     }
-);
-
-spec! {
-    AgLeaveParams = "mssql.ag.leave", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
-    policy: |p, needs| needs.group(&p.connection, &p.replicas);
+    "mssql.ag.leave", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -412,7 +372,7 @@ pub enum AgReplicaRole {
     Secondary,
 }
 
-of_database!(
+of_database! {
     /// Backs up a database WITH CHECKSUM, and verifies that the server can read the file.
     ///
     /// - Observed by: the header of the backup file.
@@ -434,17 +394,13 @@ of_database!(
         #[serde(default)]
         pub copy_only: bool,
         /// Run RESTORE VERIFYONLY afterwards.
-        #[serde(default = "default_true")]
+        #[serde(default = "crate::default_true")]
         pub verify: bool,
     }
-);
-
-spec! {
-    MssqlBackupParams = "mssql.backup", Mutating, level: 1, timeout: 4 * 3600, [ConnectsToDatabase];
-    policy: |p, needs| needs.database(&p.connection, &p.database);
+    "mssql.backup", Mutating, level: 1, timeout: 4 * 3600, [ConnectsToDatabase];
 }
 
-of_database!(
+of_database! {
     /// Restores a database from the newest full backup among the files, and from every log backup that continues it by
     /// LSN.
     ///
@@ -479,15 +435,11 @@ of_database!(
         #[serde(default)]
         pub leave_out_unproven: bool,
     }
-);
-
-spec! {
-    MssqlRestoreParams = "mssql.restore", Mutating, level: 1, timeout: 4 * 3600, [ConnectsToDatabase],
+    "mssql.restore", Mutating, level: 1, timeout: 4 * 3600, [ConnectsToDatabase],
         overwrites_data: |params| params["replace"] == true;
-    policy: |p, needs| needs.database(&p.connection, &p.database);
 }
 
-of_database!(
+of_database! {
     /// Kills all sessions of a database, and repeats this until none is left.
     ///
     /// - Observed by: `sys.dm_exec_sessions`, for which the login needs VIEW SERVER STATE.
@@ -496,14 +448,10 @@ of_database!(
     /// The action never kills a system session or its own. It does not use SINGLE_USER, because another client could
     /// take the only connection. If a client reconnects faster than it is killed, stop that client first.
     KillConnectionsParams {}
-);
-
-spec! {
-    KillConnectionsParams = "mssql.kill_connections", Transient, level: 1, timeout: 120, [ConnectsToDatabase];
-    policy: |p, needs| needs.database(&p.connection, &p.database);
+    "mssql.kill_connections", Transient, level: 1, timeout: 120, [ConnectsToDatabase];
 }
 
-of_database!(
+of_database! {
     /// Reports the log shipping status of a primary or secondary database. Use it as a replication sample on both.
     ///
     /// - Registers: `replication`, `copy` (the state of the database), `standing` (the last applied LSN, the family and
@@ -525,15 +473,11 @@ of_database!(
     /// The lag is the age of the newest restored log backup, in whole minutes after the first minute. Its limit is
     /// `restore_threshold`.
     LogShippingStateParams {}
-);
-
-spec! {
-    LogShippingStateParams = "mssql.log_shipping.state", ReadOnly, level: 1, timeout: 60, [ConnectsToDatabase],
+    "mssql.log_shipping.state", ReadOnly, level: 1, timeout: 60, [ConnectsToDatabase],
         database: Some(&Reported { identifies_primary: true });
-    policy: |p, needs| needs.database(&p.connection, &p.database);
 }
 
-of_database!(
+of_database! {
     /// Removes the log shipping configuration of a secondary with `sp_delete_log_shipping_secondary_database`.
     ///
     /// - Registers: `primary_server`, `primary_database`, `source`, `destination`, `last_copied_file`,
@@ -543,14 +487,10 @@ of_database!(
     /// group's directory on the agent's host. If log shipping has already been removed, the task is `unchanged` and
     /// registers the saved values.
     LogShippingRemoveParams {}
-);
-
-spec! {
-    LogShippingRemoveParams = "mssql.log_shipping.remove", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
-    policy: |p, needs| needs.database(&p.connection, &p.database);
+    "mssql.log_shipping.remove", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
 }
 
-of_database!(
+of_database! {
     /// Copies the log backups that the secondary lacks from the share to its directory.
     ///
     /// - Policy: both directories and their files under `paths`, such as `/srv/ls` and `/srv/ls/*`.
@@ -572,19 +512,15 @@ of_database!(
         #[serde(default)]
         pub source_may_be_down: bool,
     }
-);
-
-spec! {
-    LogShippingCopyParams = "mssql.log_shipping.copy", Mutating, level: 1, timeout: 3600, [ConnectsToDatabase];
+    "mssql.log_shipping.copy", Mutating, level: 1, timeout: 3600, [ConnectsToDatabase];
     policy: |p, needs| {
-        needs.database(&p.connection, &p.database);
         needs.path(&p.source);
         needs.path(&p.destination);
         needs.at_run_time.extend([&p.source, &p.destination].map(|path| RunTimeRequirement::Directory(path.clone())));
     };
 }
 
-of_database!(
+of_database! {
     /// Restores all log backups in a directory that follow the last applied LSN, in LSN order and WITH NORECOVERY.
     ///
     /// - Policy: the directory, under `paths`.
@@ -607,17 +543,11 @@ of_database!(
         #[serde(default)]
         pub until_lsn: Option<String>,
     }
-);
-
-spec! {
-    LogShippingApplyParams = "mssql.log_shipping.apply", Mutating, level: 1, timeout: 4 * 3600, [ConnectsToDatabase];
-    policy: |p, needs| {
-        needs.database(&p.connection, &p.database);
-        needs.path(&p.directory);
-    };
+    "mssql.log_shipping.apply", Mutating, level: 1, timeout: 4 * 3600, [ConnectsToDatabase];
+    policy: |p, needs| needs.path(&p.directory);
 }
 
-of_database!(
+of_database! {
     /// Brings a secondary database online WITH RECOVERY. No further log backups can be applied afterwards.
     ///
     /// - Registers: `lsn`.
@@ -626,14 +556,10 @@ of_database!(
     /// log backup that Baton started is still running on the instance, the action waits for it first, because that
     /// backup may leave the database in the restoring state.
     LogShippingRecoverParams {}
-);
-
-spec! {
-    LogShippingRecoverParams = "mssql.log_shipping.recover", Mutating, level: 1, timeout: 3600, [ConnectsToDatabase];
-    policy: |p, needs| needs.database(&p.connection, &p.database);
+    "mssql.log_shipping.recover", Mutating, level: 1, timeout: 3600, [ConnectsToDatabase];
 }
 
-of_database!(
+of_database! {
     /// Configures an online database as a log shipping primary.
     ///
     /// - Observed by: the log shipping tables in msdb.
@@ -658,14 +584,10 @@ of_database!(
         #[serde(default)]
         pub secondary_database: Option<String>,
     }
-);
-
-spec! {
-    LogShippingPrimaryParams = "mssql.log_shipping.primary", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
-    policy: |p, needs| needs.database(&p.connection, &p.database);
+    "mssql.log_shipping.primary", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
 }
 
-of_database!(
+of_database! {
     /// Configures a database that was restored WITH NORECOVERY as a log shipping secondary.
     ///
     /// - Observed by: the log shipping tables in msdb.
@@ -694,12 +616,8 @@ of_database!(
         #[serde(default = "retention")]
         pub retention: TimeSpan,
     }
-);
-
-spec! {
-    LogShippingSecondaryParams = "mssql.log_shipping.secondary", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    "mssql.log_shipping.secondary", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
     policy: |p, needs| {
-        needs.database(&p.connection, &p.database);
         // The action renames log backups that were left over from an abandoned recovery fork.
         needs.at_run_time.extend([&p.source, &p.destination].map(|path| RunTimeRequirement::ServerDirectory(path.clone())));
     };
@@ -724,10 +642,6 @@ pub enum RestoreRecoveryMode {
     #[default]
     Norecovery,
     Recovery,
-}
-
-fn default_true() -> bool {
-    true
 }
 
 fn default_interval() -> TimeSpan {

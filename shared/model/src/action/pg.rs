@@ -100,7 +100,7 @@ fn port() -> u16 {
 }
 
 macro_rules! params {
-    ($(#[$doc:meta])* $name:ident { $($fields:tt)* }) => {
+    ($(#[$doc:meta])* $name:ident { $($fields:tt)* } $($spec:tt)*) => {
         $(#[$doc])*
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
         #[serde(deny_unknown_fields)]
@@ -110,10 +110,16 @@ macro_rules! params {
             pub server: PgServer,
             $($fields)*
         }
+
+        spec! {
+            [shared: |p, needs| needs.postgres(&p.server)]
+            $name = $($spec)*
+            check: |p, name| check_pg_server(name, &p.server);
+        }
     };
 }
 
-params!(
+params! {
     /// Reports the role, WAL position, standbys and replication slots of a server.
     ///
     /// - Registers: `role`, `system`, `version`, `timeline`, `wal` (the end of WAL, in bytes), `replayed`, `upstream`,
@@ -139,18 +145,13 @@ params!(
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub expect: Option<String>,
     }
-);
-
-spec! {
-    PgStateParams = "pg.state", ReadOnly, level: 5, timeout: 60, [UsesLocalServer, LinuxOnly],
+    "pg.state", ReadOnly, level: 5, timeout: 60, [UsesLocalServer, LinuxOnly],
         expect: Some(ExpectVariables { names: &EXPECT_FIELDS, examples: "role == 'standby', size(standbys)" }),
         result_fields: &EXPECT_FIELDS,
         database: Some(&PostgreSql);
-    policy: |p, needs| needs.postgres(&p.server);
-    check: |p, name| check_pg_server(name, &p.server);
 }
 
-params!(
+params! {
     /// Checks that a standby could be promoted now.
     ///
     /// - Registers: `wal`.
@@ -175,15 +176,10 @@ params!(
         #[serde(default, deserialize_with = "deserialize_present", skip_serializing_if = "Option::is_none")]
         pub proof: Option<Value>,
     }
-);
-
-spec! {
-    PgReadyParams = "pg.ready", ReadOnly, level: 5, timeout: 60, [UsesLocalServer, LinuxOnly];
-    policy: |p, needs| needs.postgres(&p.server);
-    check: |p, name| check_pg_server(name, &p.server);
+    "pg.ready", ReadOnly, level: 5, timeout: 60, [UsesLocalServer, LinuxOnly];
 }
 
-params!(
+params! {
     /// Stops a server that accepts writes. A standby is left running.
     ///
     /// - Registers: a [proof](pg.md#proofs), if the server shut down cleanly or `read_log` found the end of its WAL.
@@ -201,22 +197,17 @@ params!(
         /// Run a checkpoint first, while clients are still connected, to shorten the downtime. If the checkpoint takes
         /// nearly all of the step's timeout, the server is not stopped. With `false`, a step kills a server that has
         /// not shut down after a third of the step's timeout.
-        #[serde(default = "default_true")]
+        #[serde(default = "crate::default_true")]
         pub checkpoint: bool,
         /// If the server has crashed, find the end of its WAL with `pg_waldump`, without starting it. Default: `false`.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub read_log: bool,
     }
-);
-
-spec! {
-    PgStopParams = "pg.stop", Mutating, level: 5, timeout: 60,
+    "pg.stop", Mutating, level: 5, timeout: 60,
         [UsesLocalServer, StopsServer, StopsComponent, LinuxOnly];
-    policy: |p, needs| needs.postgres(&p.server);
-    check: |p, name| check_pg_server(name, &p.server);
 }
 
-params!(
+params! {
     /// Starts a server as a primary or as a standby, and waits until it accepts connections.
     ///
     /// - Registers: for a standby, a [proof](pg.md#proofs) with the end of its WAL.
@@ -227,15 +218,10 @@ params!(
         /// A `primary` accepts writes. A `standby` serves read-only queries, and sends its WAL to other servers.
         pub role: PgRole,
     }
-);
-
-spec! {
-    PgStartParams = "pg.start", Mutating, level: 5, timeout: 60, [UsesLocalServer, StartsServer, LinuxOnly];
-    policy: |p, needs| needs.postgres(&p.server);
-    check: |p, name| check_pg_server(name, &p.server);
+    "pg.start", Mutating, level: 5, timeout: 60, [UsesLocalServer, StartsServer, LinuxOnly];
 }
 
-params!(
+params! {
     /// Promotes a standby, given a proof that it has every acknowledged commit.
     ///
     /// - Registers: `timeline`.
@@ -251,33 +237,23 @@ params!(
         /// The [proof](pg.md#proofs) that an earlier `pg.stop`, `pg.start` or `pg.synchronous` step registered.
         pub proof: Value,
     }
-);
-
-spec! {
-    PgPromoteParams = "pg.promote", Mutating, level: 5, timeout: 60,
+    "pg.promote", Mutating, level: 5, timeout: 60,
         [UsesLocalServer, PromotesWithProof, ResetsSynchronous, LinuxOnly],
         managed_alternative: Some("replica.promote");
-    policy: |p, needs| needs.postgres(&p.server);
-    check: |p, name| check_pg_server(name, &p.server);
 }
 
-params!(
+params! {
     /// Promotes a standby even if commits may be lost. It is allowed only in a runbook of `kind: forced`.
     PgForcePromoteParams {
         /// Whether an operator has accepted data loss for this run. Write `${accepted_data_loss}`.
         pub accept_data_loss: bool,
     }
-);
-
-spec! {
-    PgForcePromoteParams = "pg.force_promote", Mutating, level: 5, timeout: 60, [UsesLocalServer, LosesData, LinuxOnly],
+    "pg.force_promote", Mutating, level: 5, timeout: 60, [UsesLocalServer, LosesData, LinuxOnly],
         planned_alternative: Some("pg.promote"),
         managed_alternative: Some("replica.force_promote");
-    policy: |p, needs| needs.postgres(&p.server);
-    check: |p, name| check_pg_server(name, &p.server);
 }
 
-params!(
+params! {
     /// Makes a server a standby of `upstream`, and waits until it is streaming.
     ///
     /// - Registers: `how` (the method that was used) and `why`.
@@ -330,20 +306,13 @@ params!(
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub limit_rebuilds: bool,
     }
-);
-
-spec! {
-    PgFollowParams = "pg.follow", Mutating, level: 5, timeout: 60,
+    "pg.follow", Mutating, level: 5, timeout: 60,
         [UsesLocalServer, Follows, ConcernsStandby, LinuxOnly],
         overwrites_data: |params| matches!(params["at_worst"].as_str(), Some("rewind" | "copy"));
-    policy: |p, needs| {
-        needs.postgres(&p.server);
-        p.upstream.password.iter().for_each(|text| needs.text(text));
-    };
-    check: |p, name| check_pg_server(name, &p.server);
+    policy: |p, needs| p.upstream.password.iter().for_each(|text| needs.text(text));
 }
 
-params!(
+params! {
     /// Turns on synchronous replication from the primary to the named standbys, or turns it off.
     ///
     /// - Registers: a [proof](pg.md#proofs).
@@ -355,17 +324,12 @@ params!(
         /// The names of the standbys, as set by `pg.follow`. An empty list turns synchronous replication off.
         pub standbys: Vec<String>,
     }
-);
-
-spec! {
-    PgSynchronousParams = "pg.synchronous", Mutating, level: 5, timeout: 60,
+    "pg.synchronous", Mutating, level: 5, timeout: 60,
         [UsesLocalServer, SetsSynchronous, LinuxOnly],
         managed_alternative: Some("replica.set_synchronous");
-    policy: |p, needs| needs.postgres(&p.server);
-    check: |p, name| check_pg_server(name, &p.server);
 }
 
-params!(
+params! {
     /// Keeps copies of the primary's permanent replication slots on a standby, so that they survive a move.
     ///
     /// - Registers: on the primary, the state of its slots.
@@ -394,13 +358,8 @@ params!(
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub primary: Option<Value>,
     }
-);
-
-spec! {
-    PgSyncSlotsParams = "pg.sync_slots", Mutating, level: 7, timeout: 60,
+    "pg.sync_slots", Mutating, level: 7, timeout: 60,
         [UsesLocalServer, ConcernsStandby, CopiesSlots, LinuxOnly];
-    policy: |p, needs| needs.postgres(&p.server);
-    check: |p, name| check_pg_server(name, &p.server);
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -434,10 +393,6 @@ fn deserialize_present<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Val
 
 fn lag() -> ByteSize {
     ByteSize(16 << 20)
-}
-
-fn default_true() -> bool {
-    true
 }
 
 /// Reports the logical replication status of a publisher or subscriber. It requires PostgreSQL 10 or later.

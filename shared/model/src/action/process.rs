@@ -98,7 +98,7 @@ pub struct ProcessRunningParams {
     #[serde(default)]
     pub user: Option<String>,
     /// Set to `false` to require that no matching process is running.
-    #[serde(default = "default_true")]
+    #[serde(default = "crate::default_true")]
     pub running: bool,
 }
 
@@ -107,10 +107,6 @@ spec! {
     // Reading the process table needs no permission.
     policy: |_, _| {};
     check: |p, name| check_process_selector(name, &p.selector());
-}
-
-fn default_true() -> bool {
-    true
 }
 
 impl ProcessStopParams {

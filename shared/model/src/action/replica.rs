@@ -28,7 +28,7 @@ use crate::{
 };
 
 macro_rules! params {
-    ($(#[$doc:meta])* $name:ident { $($fields:tt)* }) => {
+    ($(#[$doc:meta])* $name:ident { $($fields:tt)* } $($spec:tt)*) => {
         $(#[$doc])*
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
         #[serde(deny_unknown_fields)]
@@ -37,61 +37,52 @@ macro_rules! params {
             pub server: PgServer,
             $($fields)*
         }
+
+        spec! {
+            [shared: |p, needs| needs.postgres(&p.server)]
+            $name = $($spec)*
+            check: |p, name| check_pg_server(name, &p.server);
+        }
     };
 }
 
-params!(
+params! {
     /// Reports the role, position and standbys of a server. Use it as the group's replication sample.
     ///
     /// - Registers: the fields of `pg.state`, and `replica`.
     ///
     /// It fails on a PostgreSQL 13 standby that has a `restore_command`, because its replication cannot be stopped.
     ReplicaStatusParams {}
-);
-
-spec! {
-    ReplicaStatusParams = "replica.status", ReadOnly, level: 7, timeout: 60, [ConcernsStandby, LinuxOnly],
+    "replica.status", ReadOnly, level: 7, timeout: 60, [ConcernsStandby, LinuxOnly],
         result_fields: &EXPECT_FIELDS,
         database: Some(&PostgreSql),
         replica: Some(ReplicaOperation::Status);
-    policy: |p, needs| needs.postgres(&p.server);
-    check: |p, name| check_pg_server(name, &p.server);
 }
 
-params!(
+params! {
     /// Tries to log in to a standby's upstream. The coordinators use it to confirm that the primary's host is lost.
     ///
     /// - Registers: `reachable`, which is true if the upstream responded within the timeout, even with an error.
     ReplicaCheckUpstreamParams {}
-);
-
-spec! {
-    ReplicaCheckUpstreamParams = "replica.check_upstream", ReadOnly, level: 7, timeout: 60, [LinuxOnly],
+    "replica.check_upstream", ReadOnly, level: 7, timeout: 60, [LinuxOnly],
         replica: Some(ReplicaOperation::CheckUpstream);
-    policy: |p, needs| needs.postgres(&p.server);
-    check: |p, name| check_pg_server(name, &p.server);
 }
 
-params!(
+params! {
     /// Stops a server that accepts writes, as `pg.stop` does, and reports where its WAL ends.
     ///
     /// - Registers: the [proof](replica.md#proofs).
     ReplicaStopParams {
         /// Run a checkpoint first, to shorten the downtime. With `false`, a server that has not shut down after a
         /// third of the step's timeout is killed.
-        #[serde(default = "default_true")]
+        #[serde(default = "crate::default_true")]
         pub checkpoint: bool,
     }
-);
-
-spec! {
-    ReplicaStopParams = "replica.stop", Mutating, level: 7, timeout: 60, [StopsServer, LinuxOnly],
+    "replica.stop", Mutating, level: 7, timeout: 60, [StopsServer, LinuxOnly],
         replica: Some(ReplicaOperation::Stop);
-    policy: |p, needs| needs.postgres(&p.server);
-    check: |p, name| check_pg_server(name, &p.server);
 }
 
-params!(
+params! {
     /// Disconnects a standby from its upstream, waits until it has replayed its WAL, and reports its final position.
     ///
     /// - Registers: the [proof](replica.md#proofs).
@@ -99,28 +90,18 @@ params!(
     /// The standby stays disconnected after a restart, until `pg.follow` or `replica.resume_replication` runs. A
     /// delayed standby is disconnected, but reports no position.
     ReplicaStopReplicationParams {}
-);
-
-spec! {
-    ReplicaStopReplicationParams = "replica.stop_replication", Mutating, level: 7, timeout: 60, [LinuxOnly],
+    "replica.stop_replication", Mutating, level: 7, timeout: 60, [LinuxOnly],
         replica: Some(ReplicaOperation::StopReplication);
-    policy: |p, needs| needs.postgres(&p.server);
-    check: |p, name| check_pg_server(name, &p.server);
 }
 
-params!(
+params! {
     /// Undoes `replica.stop_replication`: the standby reconnects to its earlier upstream once that is available.
     ReplicaResumeReplicationParams {}
-);
-
-spec! {
-    ReplicaResumeReplicationParams = "replica.resume_replication", Mutating, level: 7, timeout: 60, [LinuxOnly],
+    "replica.resume_replication", Mutating, level: 7, timeout: 60, [LinuxOnly],
         replica: Some(ReplicaOperation::ResumeReplication);
-    policy: |p, needs| needs.postgres(&p.server);
-    check: |p, name| check_pg_server(name, &p.server);
 }
 
-params!(
+params! {
     /// Brings a standby to the position of the run's proof.
     ReplicaCatchUpParams {
         /// The server to fetch missing WAL from. Replication stops again afterwards. Default: keep the current upstream.
@@ -130,19 +111,14 @@ params!(
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub until: Option<ReplicationPosition>,
     }
-);
-
-spec! {
-    ReplicaCatchUpParams = "replica.catch_up", Mutating, level: 7, timeout: 60, [LinuxOnly],
+    "replica.catch_up", Mutating, level: 7, timeout: 60, [LinuxOnly],
         replica: Some(ReplicaOperation::CatchUp);
     policy: |p, needs| {
-        needs.postgres(&p.server);
         p.upstream.iter().flat_map(|upstream| &upstream.password).for_each(|text| needs.text(text));
     };
-    check: |p, name| check_pg_server(name, &p.server);
 }
 
-params!(
+params! {
     /// Promotes the member that has the primary role. Synchronous replication is in effect from its first commit.
     ///
     /// Without a `role.transfer` before it, the step restarts the current primary. It then fails if that server is
@@ -158,16 +134,11 @@ params!(
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub quorum: Option<CommitQuorum>,
     }
-);
-
-spec! {
-    ReplicaPromoteParams = "replica.promote", Mutating, level: 7, timeout: 60, [PromotesWithProof, LinuxOnly],
+    "replica.promote", Mutating, level: 7, timeout: 60, [PromotesWithProof, LinuxOnly],
         replica: Some(ReplicaOperation::Promote);
-    policy: |p, needs| needs.postgres(&p.server);
-    check: |p, name| check_pg_server(name, &p.server);
 }
 
-params!(
+params! {
     /// Promotes the target even if commits may be lost. It is allowed only in a runbook of `kind: forced`.
     ReplicaForcePromoteParams {
         /// The highest timeline that an earlier promotion may have started. The coordinators set it.
@@ -177,17 +148,12 @@ params!(
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub quorum: Option<CommitQuorum>,
     }
-);
-
-spec! {
-    ReplicaForcePromoteParams = "replica.force_promote", Mutating, level: 7, timeout: 60, [LosesData, LinuxOnly],
+    "replica.force_promote", Mutating, level: 7, timeout: 60, [LosesData, LinuxOnly],
         replica: Some(ReplicaOperation::ForcePromote),
         planned_alternative: Some("replica.promote");
-    policy: |p, needs| needs.postgres(&p.server);
-    check: |p, name| check_pg_server(name, &p.server);
 }
 
-params!(
+params! {
     /// Makes the healthy, direct standbys the primary's synchronous standbys.
     ///
     /// The coordinators choose the standbys from the results of earlier `replica.status` steps of the run, which must
@@ -200,15 +166,6 @@ params!(
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub quorum: Option<CommitQuorum>,
     }
-);
-
-spec! {
-    ReplicaSetSynchronousParams = "replica.set_synchronous", Mutating, level: 7, timeout: 60, [LinuxOnly],
+    "replica.set_synchronous", Mutating, level: 7, timeout: 60, [LinuxOnly],
         replica: Some(ReplicaOperation::SetSynchronous);
-    policy: |p, needs| needs.postgres(&p.server);
-    check: |p, name| check_pg_server(name, &p.server);
-}
-
-fn default_true() -> bool {
-    true
 }

@@ -84,7 +84,7 @@ fn set_comment() -> String {
 }
 
 macro_rules! params {
-    ($(#[$doc:meta])* $name:ident { $($fields:tt)* }) => {
+    ($(#[$doc:meta])* $name:ident { $($fields:tt)* } $($spec:tt)*) => {
         $(#[$doc])*
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
         #[serde(deny_unknown_fields)]
@@ -96,10 +96,12 @@ macro_rules! params {
             pub databases: Vec<String>,
             $($fields)*
         }
+
+        spec! { $name = $($spec)* }
     };
 }
 
-params!(
+params! {
     /// Reports the Slony status of each database. Use it as a replication sample on the origin and the subscriber.
     ///
     /// - Registers: the origin, sets, subscriptions, triggers and lag of each database, and `replication` for all of
@@ -119,15 +121,12 @@ params!(
         /// The node to query.
         pub server: SlonyServer,
     }
-);
-
-spec! {
-    SlonyStateParams = "slony.state", ReadOnly, level: 1, timeout: 60, [ConnectsToDatabase],
+    "slony.state", ReadOnly, level: 1, timeout: 60, [ConnectsToDatabase],
         database: Some(&Reported { identifies_primary: true });
     policy: |p, needs| needs.servers(&[Some(&p.server)], &p.databases);
 }
 
-params!(
+params! {
     /// Replaces each database with the one on an old origin that is still readable.
     ///
     /// First stop all clients that write to the old origin. The action dumps each database without its replication
@@ -146,15 +145,12 @@ params!(
         /// The new origin. The contents of its databases are replaced.
         pub to: SlonyServer,
     }
-);
-
-spec! {
-    SlonyCopyParams = "slony.copy", Mutating, level: 1, timeout: 3600, [ConnectsToDatabase],
+    "slony.copy", Mutating, level: 1, timeout: 3600, [ConnectsToDatabase],
         overwrites_data: |_| true;
     policy: |p, needs| needs.servers(&[Some(&p.from), Some(&p.to)], &p.databases);
 }
 
-params!(
+params! {
     /// Records which of the origin's events a node has applied, and the positions of its sequences.
     ///
     /// - Registers: for each database, the last applied SYNC (`ssy_seqno`, `ssy_snapshot` and its time), the node ids
@@ -166,14 +162,11 @@ params!(
         /// The subscriber that is about to become the origin.
         pub server: SlonyServer,
     }
-);
-
-spec! {
-    SlonyEvidenceParams = "slony.evidence", Recording, level: 1, timeout: 60, [ConnectsToDatabase];
+    "slony.evidence", Recording, level: 1, timeout: 60, [ConnectsToDatabase];
     policy: |p, needs| needs.servers(&[Some(&p.server)], &p.databases);
 }
 
-params!(
+params! {
     /// Advances the replicated sequences, so that values from lost transactions are not used again.
     ///
     /// The sequences are advanced only once, even if the step is repeated. The step fails while slon is running,
@@ -185,14 +178,11 @@ params!(
         #[serde(default = "default_increment")]
         pub by: u64,
     }
-);
-
-spec! {
-    SlonyAdvanceSequencesParams = "slony.advance_sequences", Mutating, level: 1, timeout: 60, [ConnectsToDatabase];
+    "slony.advance_sequences", Mutating, level: 1, timeout: 60, [ConnectsToDatabase];
     policy: |p, needs| needs.servers(&[Some(&p.server)], &p.databases);
 }
 
-params!(
+params! {
     /// Drops the replication schema of each database.
     ///
     /// In each database, the schema is dropped completely or not at all. A schema that is already gone is not an error.
@@ -211,14 +201,11 @@ params!(
         #[serde(default, skip_serializing_if = "NullableActionParam::is_absent")]
         pub evidence: NullableActionParam,
     }
-);
-
-spec! {
-    SlonyDropParams = "slony.drop", Mutating, level: 1, timeout: 120, [ConnectsToDatabase];
+    "slony.drop", Mutating, level: 1, timeout: 120, [ConnectsToDatabase];
     policy: |p, needs| needs.servers(&[Some(&p.server)], &p.databases);
 }
 
-params!(
+params! {
     /// Starts the slon daemons that are not running. It never starts a second daemon for a node.
     ///
     /// - Policy: also the scripts under `programs`, and `user` under `users`.
@@ -239,10 +226,7 @@ params!(
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub arguments_contain: Option<String>,
     }
-);
-
-spec! {
-    SlonyStartParams = "slony.start", Mutating, level: 1, timeout: 120, [ConnectsToDatabase, LinuxOnly],
+    "slony.start", Mutating, level: 1, timeout: 120, [ConnectsToDatabase, LinuxOnly],
         parameter_levels: &[(4, &["arguments_contain", "watchdogs"])];
     policy: |p, needs| {
         needs.servers(&[Some(&p.server)], &p.databases);
@@ -254,7 +238,7 @@ spec! {
     };
 }
 
-params!(
+params! {
     /// Stops the watchdogs, and then all slon daemons on the host, including orphaned workers.
     ///
     /// - Policy: also `slon` and the watchdogs under `programs`.
@@ -274,10 +258,7 @@ params!(
         #[serde(default = "grace")]
         pub grace: TimeSpan,
     }
-);
-
-spec! {
-    SlonyStopParams = "slony.stop", Mutating, level: 1, timeout: 120, [ConnectsToDatabase, StopsProcesses, LinuxOnly];
+    "slony.stop", Mutating, level: 1, timeout: 120, [ConnectsToDatabase, StopsProcesses, LinuxOnly];
     policy: |p, needs| {
         needs.servers(&[Some(&p.server)], &p.databases);
         needs.declared.push(PolicyRequirement::Process("slon".to_owned()));
@@ -285,7 +266,7 @@ spec! {
     };
 }
 
-params!(
+params! {
     /// Creates a Slony cluster with the new origin as node 1, and one set of all tables and sequences.
     ///
     /// Tables without a primary key cannot be replicated, and the action lists them. The step fails if an old
@@ -304,14 +285,11 @@ params!(
         /// The name of the member that Baton records as the group's primary. Must equal `origin.name`.
         pub primary: String,
     }
-);
-
-spec! {
-    SlonyInitParams = "slony.init", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    "slony.init", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
     policy: |p, needs| needs.servers(&[Some(&p.origin), p.subscriber.as_ref()], &p.databases);
 }
 
-params!(
+params! {
     /// Adds a second node to the cluster, with the paths between the two nodes.
     SlonyJoinParams {
         /// The origin of the set.
@@ -321,14 +299,11 @@ params!(
         /// The member that Baton records as the group's primary, which must equal `origin.name`.
         pub primary: String,
     }
-);
-
-spec! {
-    SlonyJoinParams = "slony.join", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    "slony.join", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
     policy: |p, needs| needs.servers(&[Some(&p.origin), Some(&p.subscriber)], &p.databases);
 }
 
-params!(
+params! {
     /// Subscribes the second node, and waits until the initial copy is complete. **This replaces the subscriber's data
     /// with the origin's.**
     ///
@@ -350,15 +325,12 @@ params!(
         /// must be the origin of the replication set.
         pub primary: String,
     }
-);
-
-spec! {
-    SlonySubscribeParams = "slony.subscribe", Mutating, level: 1, timeout: 900, [ConnectsToDatabase],
+    "slony.subscribe", Mutating, level: 1, timeout: 900, [ConnectsToDatabase],
         overwrites_data: |_| true;
     policy: |p, needs| needs.servers(&[Some(&p.origin), Some(&p.subscriber)], &p.databases);
 }
 
-params!(
+params! {
     /// Waits until the subscriber has applied everything that the origin had when the step began.
     ///
     /// - Check: no, but it is allowed in `prechecks`.
@@ -372,14 +344,11 @@ params!(
         /// The node to wait for.
         pub subscriber: SlonyServer,
     }
-);
-
-spec! {
-    SlonyCaughtUpParams = "slony.caught_up", Probing, level: 1, timeout: 300, [ConnectsToDatabase];
+    "slony.caught_up", Probing, level: 1, timeout: 300, [ConnectsToDatabase];
     policy: |p, needs| needs.servers(&[Some(&p.origin), Some(&p.subscriber)], &p.databases);
 }
 
-params!(
+params! {
     /// Moves the origin to another node, without data loss.
     ///
     /// The action first checks both slon daemons, and gives a daemon that has lost its connection 15 seconds to
@@ -395,14 +364,11 @@ params!(
         /// The subscriber that becomes the origin.
         pub new_origin: SlonyServer,
     }
-);
-
-spec! {
-    SlonyMoveSetParams = "slony.move_set", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    "slony.move_set", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
     policy: |p, needs| needs.servers(&[Some(&p.old_origin), Some(&p.new_origin)], &p.databases);
 }
 
-params!(
+params! {
     /// Runs Slony's FAILOVER command. The step fails if the old origin still responds.
     ///
     /// Transactions that have not reached the subscriber are lost. Use it in a runbook of `kind: forced`: any other gets
@@ -413,35 +379,29 @@ params!(
         /// The subscriber that becomes the origin.
         pub backup: SlonyServer,
     }
-);
-
-spec! {
-    SlonyFailoverParams = "slony.failover", Mutating, level: 1, timeout: 300,
+    "slony.failover", Mutating, level: 1, timeout: 300,
         [ConnectsToDatabase, LosesData, AllowedUnforced],
         planned_alternative: Some("slony.move_set");
     policy: |p, needs| needs.servers(&[Some(&p.failed), Some(&p.backup)], &p.databases);
 }
 
-params!(
+params! {
     /// Checks that a node is the origin of the set, or that it is not.
     SlonyOriginParams {
         /// The node to check.
         pub server: SlonyServer,
         /// Set to `false` to require that the node is not the origin.
-        #[serde(default = "default_true")]
+        #[serde(default = "crate::default_true")]
         pub is: bool,
         /// The local Slony node id that the server must report.
         #[serde(default)]
         pub local_id: Option<i64>,
     }
-);
-
-spec! {
-    SlonyOriginParams = "slony.origin", ReadOnly, level: 1, timeout: 60, [ConnectsToDatabase];
+    "slony.origin", ReadOnly, level: 1, timeout: 60, [ConnectsToDatabase];
     policy: |p, needs| needs.servers(&[Some(&p.server)], &p.databases);
 }
 
-params!(
+params! {
     /// Verifies that replication works, and reports anything that it cannot verify.
     ///
     /// - Check: no, but it is allowed in `prechecks`.
@@ -456,14 +416,11 @@ params!(
         #[serde(default)]
         pub subscriber: Option<SlonyServer>,
     }
-);
-
-spec! {
-    SlonyVerifyParams = "slony.verify", Probing, level: 1, timeout: 300, [ConnectsToDatabase];
+    "slony.verify", Probing, level: 1, timeout: 300, [ConnectsToDatabase];
     policy: |p, needs| needs.servers(&[Some(&p.origin), p.subscriber.as_ref()], &p.databases);
 }
 
-params!(
+params! {
     /// Lists the rows on the old origin that never reached the new one.
     ///
     /// - Registers: `rows`, the number of lost rows.
@@ -481,10 +438,7 @@ params!(
         /// The result of the failover's `slony.evidence` step.
         pub evidence: serde_json::Value,
     }
-);
-
-spec! {
-    SlonyLostRowsParams = "slony.lost_rows", Recording, level: 1, timeout: 300, [ConnectsToDatabase, ListsLostRows];
+    "slony.lost_rows", Recording, level: 1, timeout: 300, [ConnectsToDatabase, ListsLostRows];
     policy: |p, needs| needs.servers(&[Some(&p.server)], &p.databases);
 }
 
@@ -494,8 +448,4 @@ fn default_increment() -> u64 {
 
 fn grace() -> TimeSpan {
     TimeSpan::from_secs(10)
-}
-
-fn default_true() -> bool {
-    true
 }

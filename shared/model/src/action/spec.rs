@@ -213,11 +213,14 @@ pub trait ActionParams {
 
 /// Declares an action: its name, effect, feature level, timeout in seconds, capabilities and policy requirements.
 /// Other fields of [`ActionSpec`] may follow the capabilities. `check` gets the parameters and the action's name.
+///
+/// A family's macro, which adds the parameters that its actions share, passes their requirements as `shared`.
 macro_rules! spec {
     (
-        $type:ty = $name:literal, $effect:ident, level: $level:literal, timeout: $seconds:expr,
+        $([shared: $shared:expr])?
+        $type:ident = $name:literal, $effect:ident, level: $level:literal, timeout: $seconds:expr,
             [$($capability:ident),*] $(, $field:ident: $value:expr)*;
-        policy: $policy:expr;
+        $(policy: $policy:expr;)?
         $(check: $check:expr;)?
     ) => {
         impl $crate::action::ActionParams for $type {
@@ -232,8 +235,9 @@ macro_rules! spec {
             };
 
             fn require(&self, needs: &mut $crate::action::requirements::PolicyRequirements) {
-                let require: fn(&Self, &mut $crate::action::requirements::PolicyRequirements) = $policy;
-                require(self, needs);
+                const RULES: &[fn(&$type, &mut $crate::action::requirements::PolicyRequirements)] = &[$($shared,)? $($policy)?];
+                const { assert!(!RULES.is_empty(), "declare the action's policy requirements") };
+                RULES.iter().for_each(|rule| rule(self, needs));
             }
 
             $(fn find_invalid(&self) -> Option<$crate::action::InvalidActionParams> {

@@ -57,16 +57,12 @@ pub struct HttpProbe {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<String>,
     /// For HTTPS: set to `false` to skip certificate verification. Default: `true`.
-    #[serde(default = "default_true", skip_serializing_if = "is_true")]
+    #[serde(default = "crate::default_true", skip_serializing_if = "is_true")]
     pub verify: bool,
 }
 
 fn default_status() -> u16 {
     200
-}
-
-fn default_true() -> bool {
-    true
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -127,7 +123,7 @@ pub struct WaitHttpParams {
     pub ca_file: Option<String>,
     /// For HTTPS: set to `false` to accept any certificate, such as a component's self-signed one. The check then does
     /// not prove which server responded. Default: `true`.
-    #[serde(default = "default_true", skip_serializing_if = "is_true")]
+    #[serde(default = "crate::default_true", skip_serializing_if = "is_true")]
     pub verify: bool,
     /// The request headers, as for `http.request`. With `verify: false`, secrets are sent only to a loopback address.
     /// Requires feature level 7.

@@ -242,6 +242,7 @@ impl SqlServerBackupAction {
     }
 }
 
+/// The action is safe to retry, because a retry recognizes the backup of an earlier attempt by its name.
 #[async_trait]
 impl HostAction for SqlServerBackupAction {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
@@ -356,10 +357,5 @@ impl HostAction for SqlServerBackupAction {
             BackupDestinationState::Own(header) => result_data(self, &header),
             _ => Value::Null,
         })
-    }
-
-    /// The action is safe to retry, because a retry recognizes the backup of an earlier attempt by its name.
-    fn repeatable(&self) -> bool {
-        true
     }
 }

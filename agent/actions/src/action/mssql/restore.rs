@@ -285,6 +285,7 @@ fn unusable_file_error(instance: &SqlServerInstanceSession<'_>, path: &str, reas
     )
 }
 
+/// The action is safe to retry, because a retry continues from the restore position recorded in msdb.
 #[async_trait]
 impl HostAction for SqlServerRestoreAction {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
@@ -370,10 +371,5 @@ impl HostAction for SqlServerRestoreAction {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
         let snapshot = self.read_snapshot(&mut instance).await?;
         Ok(self.result_data(&snapshot))
-    }
-
-    /// The action is safe to retry, because a retry continues from the restore position recorded in msdb.
-    fn repeatable(&self) -> bool {
-        true
     }
 }

@@ -132,6 +132,7 @@ async fn open_standalone_target(to: &SlonyNode, context: &ActionContext) -> Resu
     }
 }
 
+/// The action is safe to retry, because each restore is one transaction and identical databases are skipped.
 #[async_trait]
 impl HostAction for SlonyCopyParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
@@ -209,11 +210,6 @@ impl HostAction for SlonyCopyParams {
             parts.push((to.label(), text));
         }
         Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), data.into()))
-    }
-
-    /// The action is safe to retry, because each restore is one transaction and identical databases are skipped.
-    fn repeatable(&self) -> bool {
-        true
     }
 }
 

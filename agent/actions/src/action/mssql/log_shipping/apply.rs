@@ -176,6 +176,7 @@ pub fn gap_error(database: &str, gap: &LogChainGap) -> Fault {
     Fault::new(btn::LOG_CHAIN_BROKEN, message, remedy)
 }
 
+/// The action is safe to retry, because a retry continues from the last applied LSN.
 #[async_trait]
 impl HostAction for ApplyLogBackupsAction {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
@@ -243,10 +244,5 @@ impl HostAction for ApplyLogBackupsAction {
         let mut instance = SqlServerInstanceSession::open(&self.parameters.connection, context).await?;
         let snapshot = self.read_snapshot(&mut instance, context).await?;
         Ok(self.result_data(snapshot.restored.applied, snapshot.restored.applied, &[], &snapshot.plan))
-    }
-
-    /// The action is safe to retry, because a retry continues from the last applied LSN.
-    fn repeatable(&self) -> bool {
-        true
     }
 }

@@ -73,6 +73,7 @@ fn setting_differences(params: &LogShippingPrimaryParams, entry: &SqlServerRow) 
     pairs.iter().filter_map(other).collect()
 }
 
+/// The action is safe to retry, because it adds only the parts of the log shipping configuration that are missing.
 #[async_trait]
 impl HostAction for LogShippingPrimaryParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
@@ -166,10 +167,5 @@ impl HostAction for LogShippingPrimaryParams {
             before.entry.is_none() || !before.lists_secondary || !before.jobs.iter().all(SqlAgentJob::is_active);
         let names: Vec<&str> = jobs.iter().map(|job| job.name.as_str()).collect();
         Ok(ActionSuccess::changed_if(changed, summary, json!({ "jobs": names })))
-    }
-
-    /// The action is safe to retry, because it adds only the parts of the log shipping configuration that are missing.
-    fn repeatable(&self) -> bool {
-        true
     }
 }

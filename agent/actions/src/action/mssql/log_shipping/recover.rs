@@ -65,6 +65,7 @@ async fn wait_for_backup(
     }
 }
 
+/// The action is safe to retry: recovering a database that is already online only returns error 3153.
 #[async_trait]
 impl HostAction for LogShippingRecoverParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
@@ -106,10 +107,5 @@ impl HostAction for LogShippingRecoverParams {
             format!("{} is online, recovered to LSN {lsn_text}{sessions}", self.database),
             json!({ "lsn": lsn, "ended": killed.json_summary() }),
         ))
-    }
-
-    /// The action is safe to retry: recovering a database that is already online only returns error 3153.
-    fn repeatable(&self) -> bool {
-        true
     }
 }

@@ -16,6 +16,7 @@ use crate::{
     host::sqlserver::text::literal,
 };
 
+/// The action is safe to retry, because removing log shipping a second time changes nothing.
 #[async_trait]
 impl HostAction for LogShippingRemoveParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
@@ -73,11 +74,6 @@ impl HostAction for LogShippingRemoveParams {
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
         let instance = SqlServerInstanceSession::open(&self.connection, context).await?;
         Ok(result_data(None, record::load_saved(context, &instance, &self.database)?))
-    }
-
-    /// The action is safe to retry, because removing log shipping a second time changes nothing.
-    fn repeatable(&self) -> bool {
-        true
     }
 }
 

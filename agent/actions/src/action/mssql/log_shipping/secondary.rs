@@ -97,6 +97,7 @@ fn setting_differences(params: &LogShippingSecondaryParams, config: &LogShipping
     changes
 }
 
+/// The action is safe to retry, because it adds only the parts of the log shipping configuration that are missing.
 #[async_trait]
 impl HostAction for LogShippingSecondaryParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
@@ -213,10 +214,5 @@ impl HostAction for LogShippingSecondaryParams {
         let names: Vec<&str> = jobs.iter().map(|job| job.name.as_str()).collect();
         let diverged = truncated_list_json(diverged_backups.renamed.iter().map(|path| json!(path)).collect());
         Ok(ActionSuccess::changed_if(!before.is_complete(), summary, json!({ "jobs": names, "diverged": diverged })))
-    }
-
-    /// The action is safe to retry, because it adds only the parts of the log shipping configuration that are missing.
-    fn repeatable(&self) -> bool {
-        true
     }
 }
