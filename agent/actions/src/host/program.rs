@@ -11,7 +11,11 @@ use std::{
     io::{self, Read},
     path::PathBuf,
     process::{ExitStatus, Stdio},
-    sync::mpsc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+        mpsc,
+    },
     time::Duration,
 };
 
@@ -209,12 +213,19 @@ impl ProgramSpec {
         let before = context.output().length();
         let name = self.argv.first().cloned().unwrap_or_default();
         let (thread, until) = mpsc::channel();
+        // The start and a cancellation compete for this flag. A program that may already have child processes must be
+        // terminated like any other, because dropping it would kill only the program itself.
+        let is_decided = Arc::new(AtomicBool::new(false));
+        let mut start = std::pin::pin!(self.start(context, until, is_decided.clone()));
         let mut child = tokio::select! {
             biased;
-            started = self.start(context, until) => started?,
+            started = &mut start => started?,
             () = context.cancelled() => {
-                let message = format!("program {name:?} had not started yet: {}", cancellation_reason(context));
-                return Err(ProgramError::Killed(Fault::new(btn::PROCESS_TREE_KILLED, message, "")));
+                if !is_decided.swap(true, Ordering::SeqCst) {
+                    let message = format!("program {name:?} had not started yet: {}", cancellation_reason(context));
+                    return Err(ProgramError::Killed(Fault::new(btn::PROCESS_TREE_KILLED, message, "")));
+                }
+                start.await?
             }
         };
         // Declare `session` after `child`, so that `session` is dropped first. It kills processes by the child's pid,
@@ -315,7 +326,12 @@ impl ProgramSpec {
     /// Starts the program from a dedicated thread, because the start blocks if the program's files are on a hung
     /// network share. The thread must live as long as the program, because the kernel kills the program when its parent
     /// thread exits (see [`ProgramSpec::command`]).
-    async fn start(&self, context: &ActionContext, until: mpsc::Receiver<()>) -> Result<Child, ProgramError> {
+    async fn start(
+        &self,
+        context: &ActionContext,
+        until: mpsc::Receiver<()>,
+        is_decided: Arc<AtomicBool>,
+    ) -> Result<Child, ProgramError> {
         let account = match &self.user {
             None => None,
             Some(name) => {
@@ -342,6 +358,9 @@ impl ProgramSpec {
             call.enter(&program)?;
             // Disable the hung-I/O timeout before spawning, because starting a process may be slow on a busy host.
             call.leave();
+            if is_decided.swap(true, Ordering::SeqCst) {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
             let _runtime = runtime.enter();
             command.spawn()
         };
