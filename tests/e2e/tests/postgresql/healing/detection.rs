@@ -12,7 +12,7 @@ use anyhow::{Result, ensure};
 use baton_lab::postgresql::NAME;
 use baton_test_kit::poll::poll_until;
 
-use super::fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, with_group};
+use super::fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, SERVERS, with_group};
 
 /// The grace period and the lease are so long that a failover which waits for either fails the tests.
 const TUNED: &str = "
@@ -51,7 +51,7 @@ fn lose_primary_on(group: &mut HealingGroup, host: usize) -> Result<()> {
 
 #[test]
 fn lost_primary_host_is_replaced_before_lease_expires() {
-    with_tuned_group(|group| lose_primary_on(group, (group.cluster.leader()? + 1) % HOSTS.len()));
+    with_tuned_group(|group| lose_primary_on(group, (group.cluster.leader()? + 1) % SERVERS));
 }
 
 #[test]
@@ -128,7 +128,7 @@ mod long {
         with_group(&HealingOptions::default(), |group| {
             thread::sleep(WARM_UP);
             let leader = group.cluster.leader()?;
-            let primary = (leader + 1) % HOSTS.len();
+            let primary = (leader + 1) % SERVERS;
             if primary != 0 {
                 group.run("switchover", &["--to", MEMBERS[primary]])?;
                 group.wait_until_healthy()?;
@@ -153,7 +153,7 @@ mod long {
                 group.cluster.kill_agent(HOSTS[0]);
                 thread::sleep(Duration::from_secs(2));
                 group.cluster.start_agent(&group.registry, HOSTS[0])?;
-                group.cluster.wait_for_agents(&HOSTS, RECOVERY_TIMEOUT)?;
+                group.cluster.wait_for_agents(&HOSTS[..SERVERS], RECOVERY_TIMEOUT)?;
                 thread::sleep(Duration::from_secs(1));
                 ensure!(group.wait_until_healthy()? == 0, "the primary has moved");
             }

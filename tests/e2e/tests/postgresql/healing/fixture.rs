@@ -1,4 +1,5 @@
-//! Three hosts in network namespaces, each with a PostgreSQL server, an agent and a coordinator.
+//! Two to four hosts in network namespaces, each with a PostgreSQL server and an agent. The first three nodes also run
+//! a coordinator.
 //!
 //! Host 0 is `pg1`, with member `a1` and coordinator `c1`. It is the first primary.
 
@@ -31,12 +32,14 @@ use tokio::runtime::Runtime;
 
 use super::clients::{WriteClients, check_no_loss};
 
-pub const HOSTS: [&str; 3] = ["pg1", "pg2", "pg3"];
-pub const MEMBERS: [&str; 3] = ["a1", "a2", "a3"];
+pub const HOSTS: [&str; 4] = ["pg1", "pg2", "pg3", "pg4"];
+pub const MEMBERS: [&str; 4] = ["a1", "a2", "a3", "a4"];
+/// The default number of servers.
+pub const SERVERS: usize = 3;
 /// How long the group may take to repair itself after the last fault has ended.
 pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The network namespace of each host.
-const NODES: [&str; 3] = COORDINATORS;
+const NODES: [&str; 4] = [COORDINATORS[0], COORDINATORS[1], COORDINATORS[2], network::HOSTS[0]];
 const INSTALL_ROOT: &str = "/usr/lib/postgresql";
 const INSTALLED_VERSION: u32 = 15;
 const NICENESS: i32 = -10;
@@ -56,6 +59,8 @@ pub struct HealingOptions {
     pub coordinator_settings: String,
     /// Versions other than 15 come from `BATON_POSTGRESQL`, a directory with the layout of `/usr/lib/postgresql`.
     pub version: u32,
+    /// The site of each server.
+    pub sites: Vec<&'static str>,
 }
 
 impl Default for HealingOptions {
@@ -65,6 +70,7 @@ impl Default for HealingOptions {
             server_settings: String::new(),
             coordinator_settings: String::new(),
             version: INSTALLED_VERSION,
+            sites: vec!["east"; SERVERS],
         }
     }
 }
@@ -145,7 +151,8 @@ async fn build_servers(
     network: &LinuxNamespaceNetwork,
     options: &HealingOptions,
 ) -> Result<Vec<PostgresServer>> {
-    let endpoints = HOSTS.iter().zip(1..).map(|(host, number)| (host.to_string(), format!("127.0.0.{number}"), 5432));
+    let hosts = HOSTS.iter().take(options.sites.len());
+    let endpoints = hosts.zip(1..).map(|(host, number)| (host.to_string(), format!("127.0.0.{number}"), 5432));
     let programs = Path::new(INSTALL_ROOT).join(options.version.to_string()).join("bin");
     let setup = PostgresServerOptions { programs, endpoints: endpoints.collect(), fsync: true };
     let mut servers = servers::build(root, &setup).await?;
@@ -164,7 +171,7 @@ async fn build_servers(
         edit(root.join("init.d").join(server.service()), "runuser", &enter)?;
         server.run_init_script("start")?;
     }
-    servers[0].wait_for_standbys(2).await?;
+    servers[0].wait_for_standbys((servers.len() - 1).try_into()?).await?;
     Ok(servers)
 }
 
@@ -215,7 +222,7 @@ impl HealingGroup {
             };
             cluster.add_agent(&registry, &server.name, &agent)?;
         }
-        cluster.wait_for_agents(&HOSTS, RECOVERY_TIMEOUT)?;
+        cluster.wait_for_agents(&HOSTS[..servers.len()], RECOVERY_TIMEOUT)?;
         Ok(Self {
             clients: WriteClients::start(&runtime, &servers),
             runtime,
@@ -232,9 +239,9 @@ impl HealingGroup {
 
     fn apply_first(&self, options: &HealingOptions) -> Result<()> {
         let (mut members, mut hosts) = (String::new(), String::new());
-        for (server, member) in self.servers.iter().zip(MEMBERS) {
+        for ((server, member), site) in self.servers.iter().zip(MEMBERS).zip(&options.sites) {
             let PostgresServer { name, address, .. } = server;
-            members += &format!("\n  {member}: {{ site: east, hosts: {{ database: {name} }} }}");
+            members += &format!("\n  {member}: {{ site: {site}, hosts: {{ database: {name} }} }}");
             hosts += &format!("\n  {name}: {{ address: {address}, vars: {{ local_server: {} }} }}", server.location());
         }
         // The hosts share one process table, so the probe must tell the servers apart.
@@ -264,8 +271,10 @@ automatic: {{ mode: on }}
         self.update_links(host)?;
         self.network.processes(NODES[host]).kill()?;
         self.cluster.kill_agent(HOSTS[host]);
-        self.cluster.kill_coordinator(host);
-        registry::clean_up_dead_server(&self.servers[host].data());
+        if host < COORDINATORS.len() {
+            self.cluster.kill_coordinator(host);
+        }
+        self.servers.get(host).into_iter().for_each(|server| registry::clean_up_dead_server(&server.data()));
         Ok(())
     }
 
@@ -276,8 +285,13 @@ automatic: {{ mode: on }}
         }
         renew_boot_id(&self.root, host)?;
         self.update_links(host)?;
-        self.cluster.start_coordinator(&self.registry, host)?;
-        self.cluster.start_agent(&self.registry, HOSTS[host])
+        if host < COORDINATORS.len() {
+            self.cluster.start_coordinator(&self.registry, host)?;
+        }
+        if host < self.servers.len() {
+            self.cluster.start_agent(&self.registry, HOSTS[host])?;
+        }
+        Ok(())
     }
 
     /// Silently drops all packets between two hosts. Clients still reach both.
@@ -287,19 +301,17 @@ automatic: {{ mode: on }}
         self.update_links(other)
     }
 
-    /// Cuts the links to both other hosts. Clients still reach the host.
+    /// Cuts the links to all other hosts. Clients still reach the host.
     pub fn isolate(&mut self, host: usize) -> Result<()> {
-        let others = [(host + 1) % HOSTS.len(), (host + 2) % HOSTS.len()];
-        self.cuts.extend(others.iter().flat_map(|&other| [(host, other), (other, host)]));
-        [host, others[0], others[1]].into_iter().try_for_each(|host| self.update_links(host))
+        (0..NODES.len()).filter(|&other| other != host).try_for_each(|other| self.cut(host, other))
     }
 
     /// Ends all faults: restores the links, resumes frozen servers and boots the hosts.
     pub fn end_faults(&mut self) -> Result<()> {
         self.cuts.clear();
-        for host in 0..HOSTS.len() {
+        self.servers.iter().for_each(PostgresServer::thaw);
+        for host in 0..NODES.len() {
             self.update_links(host)?;
-            self.servers[host].thaw();
             self.boot(host)?;
         }
         Ok(())
@@ -347,11 +359,11 @@ automatic: {{ mode: on }}
     }
 
     pub fn kill_coordinators(&mut self) {
-        (0..HOSTS.len()).for_each(|host| self.cluster.kill_coordinator(host));
+        (0..COORDINATORS.len()).for_each(|host| self.cluster.kill_coordinator(host));
     }
 
     pub fn start_coordinators(&mut self) -> Result<()> {
-        (0..HOSTS.len()).try_for_each(|host| self.cluster.start_coordinator(&self.registry, host))
+        (0..COORDINATORS.len()).try_for_each(|host| self.cluster.start_coordinator(&self.registry, host))
     }
 
     pub fn sql(&self, host: usize, sql: &str) -> Result<()> {
@@ -398,7 +410,7 @@ automatic: {{ mode: on }}
         self.group_file.apply(&self.cluster, "test").map(drop)
     }
 
-    /// Waits for one primary with two streaming standbys in its quorum, and for automatic failover to be armed. Then
+    /// Waits for one primary with all standbys streaming in its quorum, and for automatic failover to be armed. Then
     /// checks that the primary has every acknowledged commit, and returns its host.
     pub fn wait_until_healthy(&self) -> Result<usize> {
         let primary = poll_until(RECOVERY_TIMEOUT, "healthy group", || self.check_health())?;
@@ -411,7 +423,7 @@ automatic: {{ mode: on }}
         let standbys = "SELECT string_agg(concat_ws(' ', application_name, state, sync_state), ', ') \
                         FROM pg_stat_replication";
         let standbys = self.query(primary, standbys)?;
-        for host in (0..HOSTS.len()).filter(|&host| host != primary) {
+        for host in (0..self.servers.len()).filter(|&host| host != primary) {
             let expected = format!("{} streaming quorum", HOSTS[host]);
             ensure!(standbys.contains(&expected), "the standbys of {} are [{standbys}]", HOSTS[primary]);
             ensure!(self.query(host, "pg_is_in_recovery()")? == "true", "{} is a second primary", HOSTS[host]);

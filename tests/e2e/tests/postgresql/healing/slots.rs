@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use baton_lab::postgresql::{PostgresServer, PostgresServerOptions, servers};
 use baton_test_kit::poll::poll_until;
 
-use super::fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, with_group};
+use super::fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, SERVERS, with_group};
 
 const USABLE_SLOTS: &str =
     "SELECT string_agg(slot_name, ' ' ORDER BY slot_name) FROM pg_replication_slots WHERE wal_status <> 'lost'";
@@ -33,7 +33,7 @@ fn options(version: u32, overrides: &str) -> HealingOptions {
 /// Waits until every server has the permanent slots, and only the primary has member slots. Returns the primary.
 fn wait_for_copies(group: &HealingGroup) -> Result<usize> {
     let primary = group.wait_until_healthy()?;
-    let standbys = || (0..HOSTS.len()).filter(|&host| host != primary);
+    let standbys = || (0..SERVERS).filter(|&host| host != primary);
     let member_slots: String = standbys().map(|host| format!("baton_{} ", HOSTS[host])).collect();
     poll_until(RECOVERY_TIMEOUT, "copies of the slots", || {
         let slots = group.query(primary, USABLE_SLOTS)?;
@@ -168,7 +168,7 @@ fn write_and_clean_up(group: &HealingGroup, primary: usize) -> Result<()> {
         group.sql(primary, sql)?;
     }
     let end = group.query(primary, "pg_current_wal_lsn()")?;
-    for host in (0..HOSTS.len()).filter(|&host| host != primary) {
+    for host in (0..SERVERS).filter(|&host| host != primary) {
         poll_until(RECOVERY_TIMEOUT, "replay", || {
             ensure!(group.query(host, &format!("pg_last_wal_replay_lsn() >= '{end}'"))? == "true");
             Ok(())
@@ -232,7 +232,7 @@ fn move_while_consumers_are_stopped(group: &mut HealingGroup, consumers: &SlotCo
     switch_over(group, 1)?;
     write_and_clean_up(group, 1)?;
     consumers.catch_up(group, 1)?;
-    (0..HOSTS.len()).try_for_each(|host| {
+    (0..SERVERS).try_for_each(|host| {
         ensure!(group.query(host, "current_setting('max_slot_wal_keep_size')")? != "-1", "WAL is unlimited");
         ensure!(group.query(host, "current_setting('wal_keep_size')")? == "0", "wal_keep_size was not restored");
         Ok(())

@@ -13,7 +13,7 @@ use baton_system_tests::seed;
 use baton_test_kit::poll::poll_until;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 
-use crate::healing::fixture::{HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
+use crate::healing::fixture::{HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, SERVERS, with_group};
 
 const DEFAULT_MINUTES: f64 = 5.0;
 /// The product's limits assume that faults are rare.
@@ -52,13 +52,13 @@ impl Injection {
 
     /// Starts the fault and returns its description.
     fn inject(self, group: &mut HealingGroup, primary: usize) -> Result<String> {
-        let host = (primary + self.offset) % HOSTS.len();
+        let host = (primary + self.offset) % SERVERS;
         match self.fault {
             Fault::PowerLoss => group.power_off(host)?,
             Fault::KilledServer => group.servers[host].power_off()?,
             Fault::FrozenServer => group.servers[host].freeze(),
             Fault::Isolation => group.isolate(host)?,
-            Fault::CutLink => group.cut(host, (host + 1) % HOSTS.len())?,
+            Fault::CutLink => group.cut(host, (host + 1) % SERVERS)?,
         }
         Ok(format!("{:?} of {} {}", self.fault, if host == primary { "primary" } else { "standby" }, HOSTS[host]))
     }
@@ -69,9 +69,8 @@ impl Injection {
 fn plan_rounds(rng: &mut StdRng) -> Vec<(Injection, Option<Injection>)> {
     let mut rounds = Vec::new();
     for fault in FAULTS {
-        for offset in [0, rng.random_range(1..HOSTS.len())] {
-            let second =
-                Injection::new(FAULTS[rng.random_range(0..FAULTS.len())], rng.random_range(0..HOSTS.len()), rng);
+        for offset in [0, rng.random_range(1..SERVERS)] {
+            let second = Injection::new(FAULTS[rng.random_range(0..FAULTS.len())], rng.random_range(0..SERVERS), rng);
             rounds.push((Injection::new(fault, offset, rng), rng.random_ratio(1, 3).then_some(second)));
         }
     }
