@@ -1,21 +1,16 @@
 //! Decides whether a run may start. The check happens before any service is stopped. It applies to runs started by
 //! operators, schedules, drills and automatic failover, and to the periodic readiness check.
 //!
-//! This file gathers the evidence, and [`decision`] evaluates it.
+//! This file queries the hosts, [`observation`] derives the evidence, and [`decision`] evaluates it.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
-use baton_engine::{
-    apply::{automatic_start_blocker, start_blocker},
-    assign,
-    state::{MemberUnavailability, ReplicatedState, Run},
-};
 use baton_log::RaftLog;
 use baton_model::{
-    action::Capability,
-    ids::{HostName, MemberName, RunId},
+    data_loss::GroupSamples,
+    ids::{GroupName, MemberName, RunId},
     outcome::Fault,
-    plan::{ExecutionPlan, PlanStep, RunbookKind, UnreachableHostPolicy},
+    plan::{ExecutionPlan, RunbookKind},
     replication::{MemberReplicationStatus, StandbyProblem},
     view::TaskDryRunResult,
 };
@@ -28,6 +23,7 @@ use crate::{
 };
 
 mod decision;
+mod observation;
 pub mod plan_checks;
 pub mod dry_run;
 pub mod readiness;
@@ -40,6 +36,7 @@ pub mod unattended_promotion;
 
 pub use decision::{RunAdmissionDecision, RunTrigger};
 use decision::{RunAdmissionEvidence, decide, needs_ready_target};
+pub use observation::GroupObservation;
 
 /// How long the target of a planned switchover may take to reach the primary's current replication position.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -136,13 +133,6 @@ impl RunAdmissionChecker<'_> {
         }
     }
 
-    fn is_connected(&self, plan: &ExecutionPlan, host: &HostName) -> bool {
-        self.log.with(|replica| match replica.state.groups.get(&plan.group) {
-            Some(group) => silence::is_responsive(group, self.sessions, host),
-            None => self.sessions.session_of(host).is_some(),
-        })
-    }
-
     fn target(&self, plan: &ExecutionPlan) -> Option<MemberReplicationStatus> {
         self.sampler.replication(&plan.group).remove(plan.new.as_ref()?)
     }
@@ -169,106 +159,28 @@ impl RunAdmissionChecker<'_> {
         }
     }
 
+    /// Returns what the leader knows about the group's hosts, without querying them.
+    pub fn observe(&self, name: &GroupName) -> GroupObservation {
+        let (connected, is_managed) = self.log.with(|replica| {
+            let Some(group) = replica.state.groups.get(name) else { return Default::default() };
+            let hosts = group.definition.hosts.iter().filter(|host| silence::is_responsive(group, self.sessions, host));
+            (hosts.cloned().collect(), group.definition.replication.is_some())
+        });
+        GroupObservation {
+            drift: self.sampler.drift(name),
+            replication: self.sampler.replication(name),
+            samples: if is_managed { self.sampler.samples(name) } else { GroupSamples::default() },
+            connected,
+        }
+    }
+
     fn evidence<'o>(
         &self,
         plan: &ExecutionPlan,
         trigger: RunTrigger,
         observations: &'o [TaskDryRunResult],
     ) -> RunAdmissionEvidence<'o> {
-        let drift = self.sampler.drift(&plan.group);
-        let replication = self.sampler.replication(&plan.group);
-        let required = plan
-            .halting_after_transfer()
-            .filter(|step| step.unreachable == UnreachableHostPolicy::Fail)
-            .flat_map(PlanStep::tasks);
-        let mut target_hosts = required.map(|task| &task.host).filter(|host| plan.member_of(host) == plan.new);
-        let unreachable_target_host = target_hosts.find(|host| !self.is_connected(plan, host)).cloned();
-        let can_stop_old_primary = plan.steps().flat_map(PlanStep::tasks).any(|task| {
-            let is_on_old = plan.member_of(&task.host).as_ref() == Some(&plan.old);
-            task.spec().has(Capability::StopsServer) && is_on_old && self.is_connected(plan, &task.host)
-        });
-        let is_managed = self.log.with(|replica| {
-            replica.state.groups.get(&plan.group).is_some_and(|group| group.definition.replication.is_some())
-        });
-        let samples = is_managed.then(|| self.sampler.samples(&plan.group));
-        self.log.with(|replica| {
-            let state = &replica.state;
-            let managed = state.groups.get(&plan.group).zip(samples.as_ref());
-            let unattended_obstacle =
-                managed.and_then(|(group, samples)| unattended_promotion::obstacle(group, plan.new.as_ref()?, samples));
-            let missing_proof = managed.and_then(|(group, samples)| {
-                let is_connected = |host: &_| silence::is_responsive(group, self.sessions, host);
-                unattended_promotion::missing_proof(group, samples, is_connected)
-            });
-            let is_target_paused = managed.and_then(|(group, samples)| {
-                let host = group.definition.replication.as_ref()?.hosts.get(plan.new.as_ref()?)?;
-                Some(unattended_promotion::latest_replicas(samples).get(host)?.is_paused)
-            });
-            let may_hold_writes =
-                |member: &&MemberName| may_hold_unreplicated_writes(state, plan, member, replication.get(*member));
-            let members = state.groups.get(&plan.group).into_iter().flat_map(|group| &group.definition.members);
-            let with_unreplicated_writes: BTreeSet<MemberName> = members.filter(may_hold_writes).cloned().collect();
-            let unreachable_lease_holders = state.groups.get(&plan.group).and_then(|group| {
-                let holders =
-                    assign::lease_holders(group).filter(|host| !silence::is_responsive(group, self.sessions, host));
-                let holders: Vec<_> = holders.cloned().collect();
-                assign::max_lease_validity(group).filter(|_| !holders.is_empty()).map(|validity| (holders, validity))
-            });
-            RunAdmissionEvidence {
-                state_refusal: match trigger {
-                    RunTrigger::Automatic => automatic_start_blocker(state, plan),
-                    RunTrigger::Operator | RunTrigger::Scheduled { .. } => start_blocker(state, plan),
-                },
-                drift_refusal: drift.as_ref().and_then(|drift| role_drift::drift_refusal(state, drift, plan)),
-                target_has_taken_over: drift
-                    .as_ref()
-                    .is_some_and(|drift| !drift.is_ambiguous() && Some(&drift.member) == plan.new.as_ref()),
-                continues_aborted_run: state
-                    .unresolved_aborted_run(&plan.group)
-                    .is_some_and(|run| run.plan.new == plan.new),
-                with_unreplicated_writes,
-                missed_catch_up: None,
-                unreachable_target_host,
-                unreachable_lease_holders,
-                can_stop_old_primary,
-                unattended_obstacle,
-                missing_proof,
-                is_target_paused,
-                is_primary_outdated: (state.groups.get(&plan.group))
-                    .is_some_and(|group| group.replication.is_primary_outdated),
-                slots_refusal: managed.and_then(|(group, samples)| permanent_slots::refusal(group, plan, samples)),
-                observations,
-                replication: replication.clone(),
-            }
-        })
+        let observed = self.observe(&plan.group);
+        self.log.with(|replica| observed.evidence(&replica.state, plan, trigger, observations))
     }
-}
-
-/// Whether a member may hold acknowledged writes that the primary lacks.
-fn may_hold_unreplicated_writes(
-    state: &ReplicatedState,
-    plan: &ExecutionPlan,
-    member: &MemberName,
-    replication: Option<&MemberReplicationStatus>,
-) -> bool {
-    // A run with `replica.*` steps may have had a proof although it was forced. Otherwise it has flagged the member.
-    let keeps_flags = state.groups.get(&plan.group).is_some_and(|group| group.definition.replication.is_some());
-    let is_covered_by_flag = |run: &Run| keeps_flags && !run.replication.is_default();
-    let is_lossy = |run: Option<&Run>| run.is_none_or(|run| run.plan.may_lose_writes() && !is_covered_by_flag(run));
-    let condition = state.groups.get(&plan.group).and_then(|group| group.standings.get(member));
-    let by_history = match condition {
-        Some(MemberUnavailability::Lost { .. }) => true,
-        Some(MemberUnavailability::Detached { by, .. }) => is_lossy(state.runs.get(by)),
-        // Baton records this member as a normal standby. But if its replication broke after a forced failover, it may
-        // have been ahead of the member that was promoted. It would then hold writes that the primary lacks.
-        None => {
-            let is_broken = replication
-                .is_some_and(|standby| matches!(standby.problem, Some(StandbyProblem::Broken | StandbyProblem::Stale)));
-            is_broken && state.promoting_run(&plan.group).is_some_and(|run| run.plan.may_lose_writes())
-        }
-    };
-    let is_flagged = state.groups.get(&plan.group).is_some_and(|group| {
-        group.replication.is_primary_outdated || group.replication.possibly_diverged.contains(member)
-    });
-    *member != plan.old && (by_history || is_flagged || replication.is_some_and(|standby| standby.has_own_writes))
 }

@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use baton_model::ids::SiteName;
 use baton_platform::{
     config::ConfigSource,
     http_client::proxy::{HttpProxy, NoProxyList, ProxyAddress, ProxyLogin},
@@ -33,6 +34,9 @@ pub struct CoordinatorConfig {
     pub identity: PathBuf,
     /// The data directory, for the Raft log and its snapshots.
     pub data: PathBuf,
+    /// The site where this coordinator runs, as group files name it. The forecast for the loss of a site uses it.
+    #[serde(default)]
+    pub site: Option<SiteName>,
     /// Every coordinator of the cluster, this one included, by number.
     pub members: BTreeMap<String, CoordinatorMemberConfig>,
     #[serde(default)]

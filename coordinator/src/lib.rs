@@ -23,5 +23,6 @@ pub mod triggers;
 pub mod monitoring;
 pub mod notifications;
 pub mod http;
+mod forecast;
 pub mod authorization;
 pub mod leader_task;

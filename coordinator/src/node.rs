@@ -170,17 +170,25 @@ async fn serve(
     let reachability =
         ReachabilityPoller::new(log.clone(), sessions.clone(), name.clone(), env.clock.clone(), probes.clone());
     let peer_clients = PeerClients::new(log.clone(), env.connector.clone());
-    let reachability = reachability.with_tls(env.tls.clone()).with_peers(peer_clients.clone());
+    let reachability =
+        reachability.with_tls(env.tls.clone()).with_peers(peer_clients.clone()).with_site(config.site.clone());
     let proposer = RaftProposer::new(log.clone(), env.clock.clone(), name.clone(), reachability.clone());
     let (lease_renewal, lease_renewal_task) =
         LeaseRenewalManager::new(log.clone(), sessions.clone(), env.clock.clone());
     let sampler = HostStatusSampler::new(log.clone(), proposer.clone(), sessions.clone());
+    let drift_checker = ConfigDriftChecker::new(log.clone(), proposer.clone(), sessions.clone());
+    let readiness = RunbookReadinessChecker::new(
+        log.clone(),
+        proposer.clone(),
+        sessions.clone(),
+        sampler.clone(),
+        drift_checker.clone(),
+    );
     let automatic_failover = AutomaticFailoverMonitor::new(
         log.clone(),
         proposer.clone(),
         reachability.clone(),
-        sampler.clone(),
-        sessions.clone(),
+        readiness.clone(),
         env.clock.clone(),
         TimeSpan(config.delivery.unreachable_after_ms).min(AGENT_RECONNECT_TIME),
     );
@@ -198,14 +206,6 @@ async fn serve(
     let leader_tasks =
         LeaderTaskDriver { supervisor: tasks.clone(), leadership: log.leadership(), stop: background.clone() };
     leader_tasks.start(dispatcher);
-    let drift_checker = ConfigDriftChecker::new(log.clone(), proposer.clone(), sessions.clone());
-    let readiness = RunbookReadinessChecker::new(
-        log.clone(),
-        proposer.clone(),
-        sessions.clone(),
-        sampler.clone(),
-        drift_checker.clone(),
-    );
     leader_tasks.start(lease_renewal_task);
     leader_tasks.start(HostLossMonitor(automatic_failover.clone()));
     leader_tasks.start(automatic_failover);
@@ -343,6 +343,7 @@ async fn serve(
         sessions: sessions.clone(),
         clock: env.clock.clone(),
         probes,
+        site: config.site.clone(),
         tls: env.tls,
         local: announcer,
         greetings: announcements,

@@ -17,6 +17,7 @@ mod transfer;
 mod gate;
 pub mod site_move;
 pub mod waits;
+pub mod way_back;
 pub mod run_commands;
 
 #[cfg(test)]

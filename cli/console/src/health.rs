@@ -1,12 +1,12 @@
 //! Puts the coordinators' assessment of groups, members and hosts into words. Unknown is never shown as healthy.
 
 use baton_model::{
-    alert,
     assignment::ComponentHealth,
     plan::RunbookKind,
     readiness::RunbookReadiness,
     replication::{ReplicationMode, ReplicationRole, ReplicationState, StandbyPromotionReadiness},
     time::TimeSpan,
+    verdict::{GroupVerdict, ServiceState},
     view::{ComponentView, GroupView, HostView, MemberView},
 };
 
@@ -23,37 +23,15 @@ pub fn standbys(group: &GroupView) -> impl Iterator<Item = &MemberView> + Clone 
     group.members.iter().filter(|member| !member.primary)
 }
 
-/// Whether the group's service is up. Without probes, only the state of the database server is known.
 pub fn service(group: &GroupView) -> Status {
-    if group.drift.as_ref().is_some_and(|drift| drift.both) {
-        return Status::critical("Split brain");
-    } else if group.drift.is_some() || !group.dual_active.is_empty() {
-        return Status::critical("Role conflict");
-    } else if group.unsettled.is_some() {
-        return Status::unknown("Unconfirmed");
-    }
-    let Some(primary) = primary(group).filter(|primary| primary.hosts.iter().any(is_connected)) else {
-        return Status::unknown("Unknown");
-    };
-    let probes = group.components.iter().filter(|view| {
-        Some(&view.component) == group.served_by.as_ref() && view.member.as_ref().is_none_or(|own| *own == primary.name)
-    });
-    let probed = probes.filter_map(|view| view.health.filter(|health| *health != ComponentHealth::Unknown));
-    let probed = probed.map(|health| matches!(health, ComponentHealth::Healthy | ComponentHealth::Intruding)).max();
-    let replication = primary.replication.as_ref();
-    match (alert::is_serving(group).into_iter().chain(probed).min(), replication.map(|own| own.status.role)) {
-        (Some(false), _) | (_, Some(ReplicationRole::Down)) => Status::critical("Down"),
-        _ if replication.is_some_and(|own| own.blocked_commits.is_some()) => Status::critical("No commits"),
-        (Some(true), _) => Status::ok("Serving"),
-        // The run may have stopped an application that has no probe.
-        (None, Some(_))
-            if group.open_run.as_ref().is_some_and(|run| run.changed && run.kind != RunbookKind::Maintenance) =>
-        {
-            Status::unknown("Unknown")
+    let service = GroupVerdict::of(group).service;
+    let label = capitalize(service.label());
+    match service {
+        ServiceState::Serving | ServiceState::PrimaryUp => Status::ok(label),
+        ServiceState::Unknown | ServiceState::Unconfirmed | ServiceState::NoProbes => Status::unknown(label),
+        ServiceState::NoCommits | ServiceState::Down | ServiceState::SplitBrain | ServiceState::RoleConflict => {
+            Status::critical(label)
         }
-        (None, Some(ReplicationRole::Primary | ReplicationRole::Standalone)) => Status::ok("Primary up"),
-        (None, None) if group.components.is_empty() => Status::unknown("No probes"),
-        (None, _) => Status::unknown("Unknown"),
     }
 }
 

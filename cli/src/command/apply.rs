@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use baton_model::{
     diagnostic::ConfigDiagnostic,
+    forecast::LossForecast,
     group::Group,
     ids::GroupName,
     lint::{normalize_path, resolve_runbook_path},
@@ -31,6 +32,8 @@ use crate::{
     values::OutputFormat,
 };
 
+mod forecast;
+
 /// Create or update groups, access rules or notification channels
 #[derive(Debug, Args)]
 pub struct ApplyArgs {
@@ -47,6 +50,8 @@ pub struct ApplyArgs {
 /// The JSON output: the coordinators' response, and what the CLI adds to it.
 #[derive(Serialize)]
 struct ApplyOutput<'a> {
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    forecasts: &'a BTreeMap<GroupName, Vec<LossForecast>>,
     #[serde(flatten)]
     view: &'a ApplyResultView,
     /// Set for a dry run. False if the coordinators are too old to send the stored files.
@@ -96,7 +101,10 @@ impl ApplyArgs {
             }
         }
         let diffs = if self.dry_run { compare_groups(&stored, &view.changes, &sent, &loaded)? } else { None };
+        let forecasts =
+            if self.dry_run { BTreeMap::new() } else { forecast::fetch(session, &mut client, &view).await? };
         let document = ApplyOutput {
+            forecasts: &forecasts,
             view: &view,
             diff_available: self.dry_run.then_some(diffs.is_some()),
             diffs: diffs.as_deref(),
@@ -125,6 +133,9 @@ impl ApplyArgs {
             }
             session.print_message("Dry run: nothing was changed.")?;
         } else if session.format == OutputFormat::Table {
+            for (group, forecast) in forecasts.iter().flat_map(|(group, all)| all.iter().map(move |one| (group, one))) {
+                session.print_message(format!("{group}: {forecast}."))?;
+            }
             for AppliedGroupChange { group, .. } in view.changes.iter().filter(|change| change.change == "changed") {
                 session
                     .print_message(format!("Test the runbooks on the hosts with \"baton plan {group} RUNBOOK\"."))?;

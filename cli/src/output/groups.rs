@@ -6,6 +6,7 @@ use baton_encoding::truncate_list;
 use baton_model::{
     alert::Alert,
     ids::{GroupName, HostRole},
+    verdict::GroupVerdict,
     view::{ApplyResultView, GroupView, HostResources, HostView, MemberView, RunSummary, SystemStatusView},
 };
 
@@ -40,10 +41,12 @@ pub fn status(view: &SystemStatusView, style: &OutputStyle) -> String {
     for alert in &view.matters {
         alerts_by_group.entry(alert.group.as_ref()).or_default().push(alert);
     }
-    let mut table = TextTable::new(&["GROUP", "PRIMARY", "SINCE", "OTHERS", "REACHABLE", "RUN", "ALERTS"]);
+    let mut table =
+        TextTable::new(&["GROUP", "PRIMARY", "SINCE", "OTHERS", "REACHABLE", "RUN", "ALERTS", "SERVICE", "FAILOVER"]);
     for group in &view.groups {
         let others = group.members.iter().filter(|member| !member.primary);
         let others: Vec<String> = others.map(|member| format!("{} {}", member.name, member.standing)).collect();
+        let verdict = GroupVerdict::of(group);
         let of_group = alerts_by_group.remove(&Some(&group.name)).unwrap_or_default();
         table.row([
             (TextColor::Bold, group.name.to_string()),
@@ -56,6 +59,8 @@ pub fn status(view: &SystemStatusView, style: &OutputStyle) -> String {
             reachable_hosts_cell(group),
             group.open_run.as_ref().map_or_else(|| (TextColor::Dim, "-".to_owned()), open_run),
             alerts::count(of_group.into_iter()),
+            (health::service_color(verdict.service), verdict.service.label().to_owned()),
+            (TextColor::Plain, verdict.protection.label().to_owned()),
         ]);
     }
     output.push_str(&table.draw(style));

@@ -33,7 +33,7 @@ pub fn failures_after_transfer(plan: &ExecutionPlan, observations: &[TaskDryRunR
 }
 
 /// Returns whether an error seen in the dry run would still occur when the real run reaches the step.
-fn error_would_persist(plan: &ExecutionPlan, step: &PlanStep, task: &PlannedTask, fault: &Fault) -> bool {
+pub fn error_would_persist(plan: &ExecutionPlan, step: &PlanStep, task: &PlannedTask, fault: &Fault) -> bool {
     if fault.is_unreachable() {
         return step.unreachable == UnreachableHostPolicy::Fail;
     }

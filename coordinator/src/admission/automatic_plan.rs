@@ -1,6 +1,6 @@
 //! Plans the run that automatic failover would start for a group, and finds anything that would block it.
 //!
-//! `leader/automatic_failover` uses this to start the run. The group status uses it too, so that operators see a
+//! `triggers/automatic_failover` uses this to start the run. The group status uses it too, so that operators see a
 //! blocker before an incident.
 
 use std::collections::BTreeMap;
@@ -8,19 +8,20 @@ use std::collections::BTreeMap;
 use baton_engine::state::{self, MemberUnavailability, ReplicatedState};
 use baton_model::{
     group::{AutomaticFailoverSetting, FailoverPolicy, FailoverPolicyMode, Group},
-    ids::MemberName,
+    ids::{MemberName, RunbookName},
     outcome::Fault,
     plan::ExecutionPlan,
     time::Moment,
 };
 use baton_planner::PlanRequest;
 
+use super::{GroupObservation, permanent_slots, readiness::DryRunFindings};
 use crate::state::definitions;
 
-/// Returns the failover targets to try, best first. `None` leaves the choice to the planner, whose error explains why
-/// no member is eligible.
-pub fn targets(group: &state::Group, definition: &Group, policy: &FailoverPolicy) -> Vec<Option<MemberName>> {
-    let mut members = policy.to.clone();
+/// Returns the failover targets to try, in the order of `preferred` if it is not empty. `None` leaves the choice to the
+/// planner, whose error explains why no member is eligible.
+fn targets(group: &state::Group, definition: &Group, preferred: &[MemberName]) -> Vec<Option<MemberName>> {
+    let mut members = preferred.to_vec();
     if members.is_empty() {
         members.extend(definition.members.keys().cloned());
         members.sort_by_key(|member| definition.site_of(member) != definition.site_of(&group.primary));
@@ -31,9 +32,50 @@ pub fn targets(group: &state::Group, definition: &Group, policy: &FailoverPolicy
         .map(Some)
         .collect();
     if eligible.is_empty() {
-        eligible.push(policy.fixed_target().cloned());
+        eligible.push(preferred.first().filter(|_| preferred.len() == 1).cloned());
     }
     eligible
+}
+
+/// Returns the failover targets, best first. A member comes last if it is unreachable or has failed a dry run, so that
+/// it is neither chosen nor blamed while there is another.
+pub fn ranked_targets(
+    group: &state::Group,
+    definition: &Group,
+    preferred: &[MemberName],
+    observed: &GroupObservation,
+    findings: &DryRunFindings,
+) -> Vec<Option<MemberName>> {
+    let mut targets = permanent_slots::sort_targets(group, targets(group, definition, preferred), &observed.samples);
+    targets.sort_by_cached_key(|target| {
+        let hosts = || definition.all_hosts().filter(|host| definition.member_of(host) == target.as_ref());
+        (!hosts().any(|host| observed.is_connected(host)), hosts().any(|host| findings.has_failed_on(host)))
+    });
+    targets
+}
+
+/// The request for a run without inputs and overrides.
+pub fn request(runbook: &RunbookName, to: Option<MemberName>, now: Moment) -> PlanRequest {
+    let (inputs, overrides) = (BTreeMap::new(), BTreeMap::new());
+    PlanRequest {
+        runbook: runbook.clone(),
+        to,
+        inputs,
+        reason: String::new(),
+        overrides,
+        accepted_data_loss: false,
+        now,
+    }
+}
+
+pub fn plan_request(
+    state: &ReplicatedState,
+    group: &state::Group,
+    definition: &Group,
+    request: &PlanRequest,
+) -> Result<ExecutionPlan, Fault> {
+    let runbook = definitions::runbook_of(group, definition.name.as_str(), &request.runbook)?;
+    baton_planner::plan(definition, &runbook, &definitions::planning_state(state, group), request)
 }
 
 /// Builds the plan that the automatic failover policy would start now. `evidence` says what has failed and for how
@@ -47,17 +89,8 @@ pub fn plan(
     evidence: &str,
     now: Moment,
 ) -> Result<ExecutionPlan, Fault> {
-    let request = PlanRequest {
-        runbook: policy.runbook.clone(),
-        to,
-        inputs: BTreeMap::new(),
-        reason: format!("automatic: {evidence}"),
-        overrides: BTreeMap::new(),
-        accepted_data_loss: false,
-        now,
-    };
-    let runbook = definitions::runbook_of(group, definition.name.as_str(), &policy.runbook)?;
-    baton_planner::plan(definition, &runbook, &definitions::planning_state(state, group), &request)
+    let request = PlanRequest { reason: format!("automatic: {evidence}"), ..request(&policy.runbook, to, now) };
+    plan_request(state, group, definition, &request)
 }
 
 /// Returns a warning if automatic failover is enabled but blocked. Returns `None` if the group's status already shows
@@ -89,22 +122,30 @@ pub fn inactive_reason(
     refusal: impl Fn(&ExecutionPlan) -> Option<Fault>,
     now: Moment,
 ) -> Option<String> {
+    match active_policy(group, definition) {
+        Ok(policy) => find_blocker(state, group, definition, policy, refusal, now).or(unproven),
+        Err(reason) => Some(reason),
+    }
+}
+
+/// Returns the policy if automatic failover is on and armed, and otherwise the reason why it is not.
+pub fn active_policy<'a>(group: &state::Group, definition: &'a Group) -> Result<&'a FailoverPolicy, String> {
     let automatic_state = &group.automatic;
     if let Some(paused) = &automatic_state.paused {
-        return Some(format!("it was paused by {}: {}", paused.who, paused.why));
+        return Err(format!("it was paused by {}: {}", paused.who, paused.why));
     }
     if let Some(limited) = &automatic_state.limited {
-        return Some(format!("it was triggered in {} and has not been rearmed since", limited.by));
+        return Err(format!("it was triggered in {} and has not been rearmed since", limited.by));
     }
     match &definition.automatic {
-        None => Some("the group file has no automatic section".to_owned()),
+        None => Err("the group file has no automatic section".to_owned()),
         Some(AutomaticFailoverSetting::ManualOnly(reason)) => {
-            Some(format!("the group allows only manual failover: {reason}"))
+            Err(format!("the group allows only manual failover: {reason}"))
         }
         Some(AutomaticFailoverSetting::Policy(policy)) => match policy.mode {
-            FailoverPolicyMode::Off => Some("the group file sets mode: off".to_owned()),
-            FailoverPolicyMode::Observe => Some("the group file sets mode: observe".to_owned()),
-            FailoverPolicyMode::On => find_blocker(state, group, definition, policy, refusal, now).or(unproven),
+            FailoverPolicyMode::Off => Err("the group file sets mode: off".to_owned()),
+            FailoverPolicyMode::Observe => Err("the group file sets mode: observe".to_owned()),
+            FailoverPolicyMode::On => Ok(policy),
         },
     }
 }
@@ -137,7 +178,7 @@ pub fn find_blocker(
         Ok(plan) => refusal(&plan).map(message),
         Err(fault) => Some(message(fault)),
     };
-    let blockers: Option<Vec<String>> = targets(group, definition, policy).into_iter().map(blocker).collect();
+    let blockers: Option<Vec<String>> = targets(group, definition, &policy.to).into_iter().map(blocker).collect();
     blockers?.into_iter().next()
 }
 

@@ -8,7 +8,7 @@ use std::{
 
 use baton_model::{
     action::Capability,
-    ids::{HostName, MemberName},
+    ids::{HostName, MemberName, RunbookName},
     outcome::Fault,
     plan::{ExecutionPlan, OverwrittenData, OverwrittenDataOwner, RunbookKind, StepOperation},
     replication::{MemberReplicationStatus, ReplicationMode, ReplicationRole, StandbyProblem},
@@ -55,9 +55,11 @@ pub(super) struct RunAdmissionEvidence<'a> {
     pub can_stop_old_primary: bool,
     /// Why the target must not be promoted without an operator, in a group with a `replication` section.
     pub unattended_obstacle: Option<String>,
-    /// Why a failover could not prove that it loses no commit, in such a group.
+    /// Why a failover could not prove that it loses no commit.
     pub missing_proof: Option<String>,
-    /// Whether the target's replay is paused, and not merely blocked by a query. Known only in such a group.
+    /// The group's failover runbook that needs no proof. Set only if the proof is missing.
+    pub lossy_runbook: Option<RunbookName>,
+    /// Whether the target's replay is paused, and not merely blocked by a query. Known only with that section.
     pub is_target_paused: Option<bool>,
     /// Whether the primary runs on an old copy of its data, so that no standby can replicate from it.
     pub is_primary_outdated: bool,
@@ -268,10 +270,13 @@ fn is_acceptable_loss(plan: &ExecutionPlan, target: &UnreadyFailoverTarget<'_>) 
 fn missing_proof_refusal(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>) -> Option<Fault> {
     let needs_proof = plan.kind == RunbookKind::Forced && !plan.loses_data && needs_ready_target(plan, evidence);
     let (member, reason) = plan.new.as_ref().zip(evidence.missing_proof.as_ref()).filter(|_| needs_proof)?;
+    let alternative = evidence.lossy_runbook.as_ref().map_or_else(String::new, |runbook| {
+        format!(", or run \"baton run {} {runbook} --to {member} --accept-data-loss\"", plan.group)
+    });
     Some(Fault::new(
         btn::STANDBY_NOT_READY,
         format!("{member} is not ready to become primary of {}: {reason}.", plan.group),
-        "Nothing was stopped. Bring the missing host back, or use a runbook that accepts data loss, such as \"force\".",
+        format!("Nothing was stopped. Bring the missing host back{alternative}."),
     ))
 }
 

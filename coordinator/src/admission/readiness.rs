@@ -1,27 +1,26 @@
-//! Decides whether a runbook could run if it were started now. Lists the checks that its plan needs on the hosts, and
-//! evaluates their results.
+//! Decides whether a runbook could run if it were started now, from the dry run of its plan.
 //!
-//! This module does no I/O; the leader runs the checks. A runbook that would be rejected at the start is never ready.
-//! Prechecks that pass only during an incident, or that an operator confirms, are listed but do not affect readiness.
+//! This module does no I/O; the leader runs the checks. A runbook is not ready if its start would be rejected, or if its
+//! plan predicts that a step fails. Prechecks that pass only during an incident, or that an operator confirms, are
+//! listed but do not affect readiness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_engine::state::{self, MemberUnavailability, ReplicatedState};
 use baton_model::{
-    action::sql,
+    action::{Capability, sql},
     group::Group,
     ids::{HostName, MemberName, RunbookName},
     outcome::{DryRunObservation, Fault},
     plan::{
-        ExecutionPlan, PlanStep, PlannedTask, RunbookKind, StepCondition, StepFailurePolicy, StepOperation,
-        UnreachableHostPolicy,
+        ExecutionPlan, PlanStep, PlannedTask, RunbookKind, StepCondition, StepFailurePolicy, UnreachableHostPolicy,
     },
     readiness::{RunbookReadiness, has_own_alert},
     runbook::{ADOPT, Runbook, RunbookInput, SingleOrParallelSteps},
     time::Moment,
     view::ConfigDriftView,
 };
-use baton_planner::{PlanRequest, validate::has_target};
+use baton_planner::{PlanRequest, prediction::error_would_persist, validate::has_target};
 
 use crate::state::definitions;
 
@@ -39,14 +38,37 @@ pub type HostCheckResults = BTreeMap<HostCheckKey, Result<DryRunObservation, Fau
 /// A dry run of one task on one host.
 #[derive(Debug, Clone, PartialEq)]
 pub struct HostTaskDryRun {
+    /// The plan and the step that the task belongs to, as indexes.
+    place: (usize, usize),
     step: String,
-    /// Whether the task is a precheck. A precheck must succeed for the runbook to be ready. For any other task, the
-    /// host only has to be able to attempt it.
-    is_precheck: bool,
+    /// Whether the task is a precheck. A precheck must succeed for the runbook to be ready. Any other task must not
+    /// have an error that the run would meet too.
+    pub is_precheck: bool,
     pub task: PlannedTask,
-    unreachable: UnreachableHostPolicy,
-    /// The remedy to show if this precheck fails and blocks the run from starting.
-    remedy: Option<String>,
+}
+
+/// What the last dry runs of the runbooks that move the role have found on a group's hosts.
+#[derive(Debug, Clone, Default)]
+pub struct DryRunFindings {
+    /// The error at which a runbook would halt, by runbook and target.
+    halts: BTreeMap<(RunbookName, MemberName), Fault>,
+    failed_hosts: BTreeSet<HostName>,
+}
+
+impl DryRunFindings {
+    pub fn halt_of(&self, runbook: &RunbookName, target: &MemberName) -> Option<&Fault> {
+        self.halts.get(&(runbook.clone(), target.clone()))
+    }
+
+    pub fn has_failed_on(&self, host: &HostName) -> bool {
+        self.failed_hosts.contains(host)
+    }
+
+    pub fn merge(mut self, other: &Self) -> Self {
+        self.halts.extend(other.halts.clone());
+        self.failed_hosts.extend(other.failed_hosts.iter().cloned());
+        self
+    }
 }
 
 /// The work for one runbook's readiness check: the planning errors found so far, and the checks to run on the hosts.
@@ -55,12 +77,15 @@ pub struct HostTaskDryRun {
 pub struct RunbookReadinessPlan {
     /// Planning errors, and reasons why a plan would not start.
     faults: Vec<Fault>,
+    plans: Vec<ExecutionPlan>,
     pub checks: Vec<HostTaskDryRun>,
     /// The names of the prechecks that a readiness check skips, such as those that pass only during an incident or that
     /// an operator confirms.
     pub skipped: BTreeSet<String>,
     /// The hosts of the members that would become primary.
     successors: BTreeSet<HostName>,
+    /// Whether it is a planned move beside the group's switchover, such as `patch`, which a site need not use.
+    is_optional: bool,
 }
 
 impl RunbookReadinessPlan {
@@ -95,6 +120,8 @@ pub fn plan(
     }
     let deferred_prechecks = incident_only_prechecks(&runbook);
     let (mut planned, mut not_applicable, mut plans) = (RunbookReadinessPlan::default(), Vec::new(), 0);
+    planned.is_optional = runbook.kind == RunbookKind::Planned
+        && group.definition.runbooks.keys().any(|other| other != name && other.as_str() == "switchover");
     for to in targets(group, definition, &runbook) {
         let request = PlanRequest {
             runbook: name.clone(),
@@ -111,7 +138,7 @@ pub fn plan(
             Ok(plan) => {
                 plans += 1;
                 planned.faults.extend(refusal(&plan));
-                planned.add_plan(&plan, definition, &deferred_prechecks);
+                planned.add_plan(plan, definition, &deferred_prechecks);
             }
             Err(fault) if is_not_applicable(&fault, to, group) => not_applicable.push(fault.message),
             Err(fault) => planned.faults.push(fault),
@@ -158,55 +185,81 @@ fn is_not_applicable(fault: &Fault, to: Option<&MemberName>, group: &state::Grou
 impl RunbookReadinessPlan {
     /// Adds the host checks that one plan needs. Prechecks that are expected to pass only during an incident are
     /// skipped.
-    fn add_plan(&mut self, plan: &ExecutionPlan, definition: &Group, deferred_prechecks: &BTreeSet<String>) {
+    fn add_plan(&mut self, plan: ExecutionPlan, definition: &Group, deferred_prechecks: &BTreeSet<String>) {
         if let Some(member) = plan.new.as_ref().and_then(|new| definition.members.get(new)) {
             self.successors.extend(member.hosts.values().flat_map(|hosts| hosts.0.iter().cloned()));
         }
         // A forced runbook assumes that the old primary's hosts are lost, so its tasks on those hosts are not checked.
-        let is_on_lost_host = |task: &&PlannedTask| {
+        let is_on_lost_host = |task: &PlannedTask| {
             plan.kind == RunbookKind::Forced && definition.member_of(&task.host) == Some(&plan.old)
         };
-        // Check only unconditional steps. A condition that depends on earlier steps can only be evaluated during the
-        // run.
-        let steps = |precheck: bool| {
-            let stages = plan.stages.iter().filter(move |stage| stage.precheck == precheck);
-            stages.flat_map(|stage| &stage.steps).filter(|step| step.condition == StepCondition::Always)
-        };
-        for step in steps(true) {
-            let id = step.id.0.split('[').next().unwrap_or_default();
-            match &step.work {
-                // Ignore prechecks whose failure would not stop the run.
-                StepOperation::Act { .. } if step.on_failure == StepFailurePolicy::Continue => {}
-                _ if deferred_prechecks.contains(id) => {
-                    self.skipped.insert(step.name.clone());
+        let moves_role = plan.transfer_stage().is_some();
+        let steps = plan.stages.iter().flat_map(|stage| stage.steps.iter().map(|step| (step, stage.precheck)));
+        for (index, (step, is_precheck)) in steps.enumerate() {
+            let is_deferred =
+                is_precheck && deferred_prechecks.contains(step.id.0.split('[').next().unwrap_or_default());
+            // A condition that depends on earlier steps can only be evaluated during the run.
+            let must_pass = step.condition == StepCondition::Always && step.on_failure != StepFailurePolicy::Continue;
+            let is_needed = |task: &PlannedTask| match is_precheck {
+                true => must_pass && !is_deferred,
+                // A move may go on without a standby that cannot follow, but the next failure would find it missing.
+                false if moves_role => {
+                    must_pass || (logs_in(task) && !matches!(step.condition, StepCondition::Never(_)))
                 }
-                StepOperation::Act { tasks } => {
-                    let (on_lost_hosts, on_live_hosts): (Vec<&PlannedTask>, Vec<&PlannedTask>) =
-                        tasks.iter().partition(is_on_lost_host);
-                    if !on_lost_hosts.is_empty() || on_live_hosts.iter().any(|task| may_write(task)) {
-                        self.skipped.insert(step.name.clone());
-                    }
-                    self.checks
-                        .extend(on_live_hosts.into_iter().filter_map(|task| HostTaskDryRun::for_task(step, task)));
-                }
-                _ => {
-                    self.skipped.insert(step.name.clone());
-                }
+                // A renamed service would halt the run halfway.
+                false => must_pass && task.spec().manages_service(),
+            };
+            let is_checked = |task: &&PlannedTask| is_needed(task) && !is_on_lost_host(task) && !may_write(task);
+            let is_complete = !step.tasks().is_empty() && step.tasks().iter().all(|task| is_checked(&task));
+            if is_precheck && must_pass && !is_complete {
+                self.skipped.insert(step.name.clone());
+            }
+            let tasks = step.tasks().iter().filter(is_checked).filter(|task| !task.deferred);
+            self.checks.extend(tasks.map(|task| HostTaskDryRun {
+                place: (self.plans.len(), index),
+                step: step.name.clone(),
+                is_precheck,
+                task: task.clone(),
+            }));
+        }
+        self.plans.push(plan);
+    }
+
+    /// Returns each check that failed, with its plan, its step and its error.
+    fn failures<'a>(
+        &'a self,
+        results: &'a HostCheckResults,
+    ) -> impl Iterator<Item = (&'a HostTaskDryRun, &'a ExecutionPlan, &'a PlanStep, Fault)> {
+        self.checks.iter().filter_map(|check| {
+            let plan = self.plans.get(check.place.0)?;
+            let step = plan.steps().nth(check.place.1)?;
+            Some((check, plan, step, check.problem(plan, step, results.get(&check.key())?)?))
+        })
+    }
+
+    /// Returns the failures for the choice of a target and for the forecast. Those know best which hosts are reachable.
+    pub fn findings(&self, results: &HostCheckResults) -> DryRunFindings {
+        let mut findings = DryRunFindings::default();
+        for (check, plan, step, fault) in self.failures(results).filter(|(.., fault)| !fault.is_no_response()) {
+            let Some(target) = plan.new.clone().filter(|_| plan.transfer_stage().is_some()) else { continue };
+            findings.failed_hosts.insert(check.task.host.clone());
+            if step.on_failure != StepFailurePolicy::Continue {
+                findings.halts.entry((plan.runbook.clone(), target)).or_insert(fault);
             }
         }
-        // Also check the later steps that start or stop services, because a renamed service would halt the run halfway.
-        for step in steps(false).filter(|step| step.on_failure != StepFailurePolicy::Continue) {
-            let StepOperation::Act { tasks } = &step.work else { continue };
-            let managed = tasks.iter().filter(|task| task.spec().manages_service() && !is_on_lost_host(task));
-            let checks = managed.filter_map(|task| HostTaskDryRun::for_task(step, task));
-            self.checks.extend(checks.map(|check| HostTaskDryRun { is_precheck: false, ..check }));
-        }
+        findings
     }
 
     /// Decides whether the runbook is ready to run, from the host check results and the hosts' configuration drift.
     pub fn verdict(&self, results: &HostCheckResults, drift: &[ConfigDriftView]) -> RunbookReadiness {
         let mut problems = self.faults.clone();
-        problems.extend(self.checks.iter().filter_map(|check| check.problem(results.get(&check.key())?)));
+        let (forbidden, failed): (Vec<_>, Vec<_>) = self.failures(results).partition(|(check, .., fault)| {
+            self.is_optional
+                && !check.is_precheck
+                && !check.task.spec().manages_service()
+                && fault.is_permanent_refusal()
+        });
+        problems.extend(failed.into_iter().map(|(.., fault)| fault));
         problems.extend(drift.iter().filter(|view| self.successors.contains(&view.host)).filter_map(drift_error));
         // Sort problems that have their own alert last. The other problems are reported nowhere else, so they must come
         // first.
@@ -219,7 +272,11 @@ impl RunbookReadinessPlan {
         }
         let more = unique.len().saturating_sub(1);
         match unique.into_iter().next() {
-            None => RunbookReadiness::Ready,
+            // A host's policy that forbids such a runbook is a choice, and needs no alert.
+            None => match forbidden.into_iter().next() {
+                Some((.., fault)) => RunbookReadiness::NotTried { because: fault.message },
+                None => RunbookReadiness::Ready,
+            },
             Some(because) if more == 0 => RunbookReadiness::NotReady { because },
             Some(Fault { code, message, remedy }) => {
                 let message = format!("{}; and {more} more.", message.trim_end_matches('.'));
@@ -230,43 +287,41 @@ impl RunbookReadinessPlan {
 }
 
 impl HostTaskDryRun {
-    /// Builds the host check for a task. Returns `None` if the task is not checked on a host.
-    fn for_task(step: &PlanStep, task: &PlannedTask) -> Option<Self> {
-        let remedy = step.refusal.as_ref().map(|refusal| refusal.remedy.clone());
-        let is_needed = !task.deferred && !may_write(task);
-        let (name, unreachable) = (step.name.clone(), step.unreachable);
-        is_needed.then(|| Self { step: name, is_precheck: true, task: task.clone(), unreachable, remedy })
-    }
-
     pub fn key(&self) -> HostCheckKey {
         (self.task.host.clone(), self.task.action.clone(), self.task.params.to_string())
     }
 
     /// Returns an error if this dry-run result means that the runbook is not ready to run.
-    fn problem(&self, result: &Result<DryRunObservation, Fault>) -> Option<Fault> {
+    fn problem(
+        &self,
+        plan: &ExecutionPlan,
+        own: &PlanStep,
+        result: &Result<DryRunObservation, Fault>,
+    ) -> Option<Fault> {
         let (step, host) = (&self.step, &self.task.host);
+        let remedy = own.refusal.as_ref().map(|refusal| refusal.remedy.clone());
         let kind = if self.is_precheck { "precheck" } else { "step" };
         let finding = match result {
             Ok(_) if !self.is_precheck => return None,
             Ok(DryRunObservation::InPlace { .. }) => return None,
             Ok(DryRunObservation::Differs { change }) => format!("{host} requires: {}", first_line(change)),
-            Ok(DryRunObservation::CannotTell { why: reason }) if self.remedy.is_some() => {
+            Ok(DryRunObservation::CannotTell { why: reason }) if remedy.is_some() => {
                 format!("cannot be determined on {host}: {}", first_line(reason))
             }
             Ok(DryRunObservation::CannotTell { .. }) => return None,
             // An unreachable host is no problem if the step is configured to skip unreachable hosts.
-            Err(fault) if fault.is_unreachable() && self.unreachable == UnreachableHostPolicy::Skip => return None,
+            Err(fault) if fault.is_unreachable() && own.unreachable == UnreachableHostPolicy::Skip => return None,
             // If the agent was too busy to answer, do not report the runbook as not ready.
             Err(fault) if fault.is_busy() => return None,
             Err(fault) if fault.is_no_response() => return Some(fault.clone()),
-            Err(fault) if !self.is_precheck && !is_permanent(fault) => return None,
+            Err(fault) if !self.is_precheck && !would_recur(plan, own, &self.task, fault) => return None,
             Err(fault) => {
                 let message = format!("{kind} \"{step}\" cannot run on {host}: {}", first_line(&fault.message));
                 return Some(Fault::new(&fault.code, message, fault.remedy.clone()));
             }
         };
-        let remedy = self.remedy.clone().unwrap_or_default();
-        Some(Fault::new(btn::RUNBOOK_NOT_READY, format!("precheck \"{step}\" failed: {finding}."), remedy))
+        let message = format!("precheck \"{step}\" failed: {finding}.");
+        Some(Fault::new(btn::RUNBOOK_NOT_READY, message, remedy.unwrap_or_default()))
     }
 }
 
@@ -276,10 +331,17 @@ fn may_write(task: &PlannedTask) -> bool {
     !task.deferred && sql::dry_run_skip_reason(&task.action, &task.params).is_some()
 }
 
-/// Whether no earlier step can fix this error: the service does not exist, the host's policy forbids the action, or a
-/// secret is missing.
-fn is_permanent(fault: &Fault) -> bool {
-    fault.is_permanent_refusal() || fault.code == btn::NO_SUCH_SERVICE
+/// Whether the run would meet this error of a step too, by the prediction that `baton plan` shows.
+fn would_recur(plan: &ExecutionPlan, step: &PlanStep, task: &PlannedTask, fault: &Fault) -> bool {
+    // The service manager may fail to respond for a moment.
+    let is_transient =
+        task.spec().manages_service() && fault.code != btn::NO_SUCH_SERVICE && !fault.is_permanent_refusal();
+    !is_transient && error_would_persist(plan, step, task, fault)
+}
+
+/// Whether the task's dry run logs in to another server as a standby does.
+pub fn logs_in(task: &PlannedTask) -> bool {
+    task.spec().has(Capability::Follows)
 }
 
 /// Returns an error if a host of the target member lacks configuration items that the primary's host has.

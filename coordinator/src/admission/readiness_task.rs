@@ -32,11 +32,12 @@ use futures::{StreamExt as _, stream};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
+use self::logins::LoginChecks;
 use crate::monitoring::{config_drift::ConfigDriftChecker, sampler::HostStatusSampler};
 use crate::{
     admission::{
         RunAdmissionChecker, RunTrigger,
-        readiness::{self, HostCheckKey, HostCheckResults, RunbookReadinessPlan},
+        readiness::{self, DryRunFindings, HostCheckKey, HostCheckResults, RunbookReadinessPlan},
     },
     agents::sessions::{AgentSessionRegistry, SessionId},
     blocking,
@@ -45,12 +46,14 @@ use crate::{
     state::{definitions, replica::StateReplica},
 };
 
+mod logins;
+
 /// How often to look for groups whose runbook readiness check is due.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay between a change to a group and its readiness check, so that a burst of changes needs only one check.
 const DEBOUNCE_DELAY: TimeSpan = TimeSpan::from_secs(30);
 /// Minimum interval between checks of a group. A runbook that was not ready is rechecked after this time.
-const MIN_CHECK_INTERVAL: TimeSpan = TimeSpan::from_secs(60);
+const MIN_CHECK_INTERVAL: TimeSpan = TimeSpan::from_secs(45);
 /// If one of a group's runbooks is not ready, the group is checked again this long after a run ends.
 const RECHECK_DELAY: TimeSpan = TimeSpan::from_secs(3);
 /// Limit on groups that are checked concurrently.
@@ -99,17 +102,20 @@ struct RunbookReadinessSchedule {
     /// Runbooks that have failed exactly one readiness check. They count as not ready only if they also fail the next
     /// one.
     failed_once: BTreeSet<RunbookName>,
+    logins: LoginChecks,
 }
 
 struct CachedRunbookReadiness {
     verdict: LatestRunbookReadiness,
     skipped: Vec<String>,
+    findings: DryRunFindings,
 }
 
 /// The result of one readiness check of a runbook.
 struct ReadinessCheckResult {
     readiness: RunbookReadiness,
     skipped: Vec<String>,
+    findings: DryRunFindings,
 }
 
 /// Returns the time of the group's first regular readiness check after `after`. The offset within the interval is a
@@ -132,15 +138,17 @@ impl RunbookReadinessSchedule {
             busy: false,
             verdicts: BTreeMap::new(),
             failed_once: BTreeSet::new(),
+            logins: LoginChecks::default(),
         }
     }
 
-    fn is_due(&self, now: Moment) -> bool {
+    fn can_check(&self) -> bool {
         let (_, _, is_open) = self.version;
-        self.interval.is_some()
-            && !self.busy
-            && !is_open
-            && (self.next <= now || self.recheck.is_some_and(|at| at <= now))
+        self.interval.is_some() && !self.busy && !is_open
+    }
+
+    fn is_due(&self, now: Moment) -> bool {
+        self.can_check() && (self.next <= now || self.recheck.is_some_and(|at| at <= now))
     }
 
     /// Schedules an extra check if a runbook is not ready. A run that just finished may have fixed the cause, and the
@@ -169,12 +177,14 @@ impl RunbookReadinessSchedule {
     ) {
         self.last_checked = now;
         self.verdicts.retain(|runbook, _| results.contains_key(runbook));
-        for (runbook, ReadinessCheckResult { readiness, skipped }) in results {
+        for (runbook, ReadinessCheckResult { readiness, skipped, findings }) in results {
             let before = self.verdicts.get(&runbook).map(|known| &known.verdict).or_else(|| recorded.get(&runbook));
             let is_broken = |readiness: &RunbookReadiness| matches!(readiness, RunbookReadiness::NotReady { .. });
             let is_change = is_broken(&readiness) && before.is_none_or(|before| !is_broken(&before.readiness));
-            if is_change && self.failed_once.insert(runbook.clone()) {
+            if is_broken(&readiness) {
                 self.next = self.next.min(now.plus(MIN_CHECK_INTERVAL));
+            }
+            if is_change && self.failed_once.insert(runbook.clone()) {
                 continue;
             }
             self.failed_once.remove(&runbook);
@@ -182,7 +192,7 @@ impl RunbookReadinessSchedule {
                 before.filter(|before| before.readiness.has_same_state(&readiness)).map_or(now, |before| before.since);
             self.verdicts.insert(
                 runbook,
-                CachedRunbookReadiness { verdict: LatestRunbookReadiness { since, readiness }, skipped },
+                CachedRunbookReadiness { verdict: LatestRunbookReadiness { since, readiness }, skipped, findings },
             );
         }
     }
@@ -213,6 +223,7 @@ impl LeaderTask for RunbookReadinessChecker {
             let check = self.clone();
             spawn_child(async move { check.check_group(&name).await });
         }
+        self.start_login_checks(now);
         Self::INTERVAL
     }
 
@@ -231,6 +242,10 @@ impl RunbookReadinessChecker {
     ) -> Self {
         let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_QUERIES));
         Self { log, proposer, sessions, sampler, drift_checker, term_state: Arc::default(), permits }
+    }
+
+    pub fn admission(&self) -> RunAdmissionChecker<'_> {
+        RunAdmissionChecker { log: &self.log, sampler: &self.sampler, sessions: &self.sessions }
     }
 
     fn lock(&self) -> MutexGuard<'_, ReadinessCheckerState> {
@@ -263,6 +278,7 @@ impl RunbookReadinessChecker {
                     }
                     if !is_same {
                         known.recheck_if_not_ready(now);
+                        known.logins.forget_queries();
                         changed.push((name.clone(), group.clone()));
                     }
                 }
@@ -343,7 +359,7 @@ impl RunbookReadinessChecker {
         let state = self.log.with(|replica| replica.group(name));
         let group = state.groups.get(name)?;
         let definition = definitions::group_of(group).ok()?;
-        let admission = RunAdmissionChecker { log: &self.log, sampler: &self.sampler, sessions: &self.sessions };
+        let admission = self.admission();
         let refusal =
             |plan: &ExecutionPlan| admission.check_cached(plan, RunTrigger::Operator).first_blocker_or_unready_target();
         let mut dry_runs: BTreeMap<&RunbookName, Result<RunbookReadinessPlan, String>> = BTreeMap::new();
@@ -351,10 +367,13 @@ impl RunbookReadinessChecker {
             let plan = || readiness::plan(&state, &definition, runbook, refusal, self.proposer.now());
             dry_runs.insert(runbook, blocking::run_queued(plan).await);
         }
-        let checks = dry_runs.values().flatten().flat_map(|dry_run| &dry_run.checks);
-        let queries: BTreeMap<HostCheckKey, Value> =
-            checks.map(|check| (check.key(), check.task.params.clone())).collect();
-        let query_count = queries.len();
+        let mut checks: Vec<_> = dry_runs.values().flatten().flat_map(|dry_run| &dry_run.checks).collect();
+        checks.sort_by_key(|check| !check.is_precheck);
+        let mut keys = BTreeSet::new();
+        checks.retain(|check| keys.insert(check.key()));
+        let query_count = checks.len();
+        let queries = checks.iter().take(MAX_QUERIES_PER_CHECK).map(|check| (check.key(), check.task.params.clone()));
+        let queries: BTreeMap<HostCheckKey, Value> = queries.collect();
         let skipped_queries = (query_count > MAX_QUERIES_PER_CHECK).then(|| {
             format!("{} of {query_count} host queries: too many for one check", query_count - MAX_QUERIES_PER_CHECK)
         });
@@ -364,11 +383,14 @@ impl RunbookReadinessChecker {
             let results = match dry_run {
                 Ok(dry_run) => ReadinessCheckResult {
                     readiness: dry_run.verdict(&responses, &drift),
+                    findings: dry_run.findings(&responses),
                     skipped: dry_run.skipped.into_iter().chain(skipped_queries.clone()).collect(),
                 },
-                Err(because) => {
-                    ReadinessCheckResult { readiness: RunbookReadiness::NotTried { because }, skipped: Vec::new() }
-                }
+                Err(because) => ReadinessCheckResult {
+                    readiness: RunbookReadiness::NotTried { because },
+                    skipped: Vec::new(),
+                    findings: DryRunFindings::default(),
+                },
             };
             (runbook.clone(), results)
         });
@@ -392,28 +414,33 @@ impl RunbookReadinessChecker {
             })
         };
         let (known, is_unchanged) = (&known, &is_unchanged);
-        let responses =
-            stream::iter(queries.into_iter().take(MAX_QUERIES_PER_CHECK)).map(|(query, params)| async move {
-                let _permit = self.permits.acquire().await.ok()?;
-                if !is_unchanged() {
-                    return None;
-                }
-                let earlier_error = known().get(&query.0).cloned();
-                let response = match earlier_error {
-                    Some(fault) => Err(fault),
-                    None => self.sessions.observe(&query.0, &query.1, &params, QUERY_TIMEOUT).await,
-                };
-                // An unreachable host is not queried again in the same check.
-                if let Err(fault) = &response
-                    && fault.is_no_response()
-                {
-                    known().insert(query.0.clone(), fault.clone());
-                }
-                Some((query, response))
-            });
+        let responses = stream::iter(queries).map(|(query, params)| async move {
+            let _permit = self.permits.acquire().await.ok()?;
+            if !is_unchanged() {
+                return None;
+            }
+            let earlier_error = known().get(&query.0).cloned();
+            let response = match earlier_error {
+                Some(fault) => Err(fault),
+                None => self.sessions.observe(&query.0, &query.1, &params, QUERY_TIMEOUT).await,
+            };
+            // An unreachable host is not queried again in the same check.
+            if let Err(fault) = &response
+                && fault.is_no_response()
+            {
+                known().insert(query.0.clone(), fault.clone());
+            }
+            Some((query, response))
+        });
         let responses: Vec<_> = responses.buffered(MAX_CONCURRENT_QUERIES).collect().await;
         let responses: Option<HostCheckResults> = responses.into_iter().collect();
         responses.filter(|_| is_unchanged())
+    }
+
+    pub fn findings(&self, name: &GroupName) -> DryRunFindings {
+        let term_state = self.lock();
+        let verdicts = term_state.groups.get(name).into_iter().flat_map(|schedule| schedule.verdicts.values());
+        verdicts.fold(DryRunFindings::default(), |all, known| all.merge(&known.findings))
     }
 
     /// Adds the readiness of each runbook to the group's runbook views.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use baton_engine::level::FeatureLevel;
-use baton_model::time::TimeSpan;
+use baton_model::{ids::SiteName, time::TimeSpan};
 use baton_planner::bind::ENDPOINTS_MAX;
 use baton_platform::{clock::Clock, identity::require_coordinator, tls::ReloadableTlsIdentity};
 use baton_proto::v1::{
@@ -29,6 +29,7 @@ pub struct PeerApi {
     pub sessions: AgentSessionRegistry,
     pub clock: Arc<dyn Clock>,
     pub probes: TcpProber,
+    pub site: Option<SiteName>,
     pub tls: Arc<ReloadableTlsIdentity>,
     pub local: CoordinatorAddressAnnouncer,
     pub greetings: PeerAnnouncements,
@@ -50,6 +51,7 @@ impl Coordinators for PeerApi {
             hosts: hosts.iter().map(ToString::to_string).collect(),
             state_index,
             state_digest,
+            site: self.site.as_ref().map(ToString::to_string).unwrap_or_default(),
             now_unix_ms: self.clock.now_unix_ms(),
             seen: (seen.iter())
                 .map(|(host, seen)| (host.to_string(), baton_wire::assignment::encode_component_reports(seen).into()))

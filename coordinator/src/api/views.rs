@@ -15,6 +15,7 @@ use baton_model::{
     ids::{GroupName, HostName, RunId, StepId},
     quarter::CalendarQuarter,
     time::Moment,
+    verdict::GroupVerdict,
     view::{AuditExportPage, GroupView, QuarterlyReportView, RunView, SystemStatusView},
 };
 use baton_wire::{fault::to_status, length::RESPONSE_BYTES_MAX};
@@ -33,6 +34,7 @@ use crate::{
     authorization::{AuthorizationTarget, OperatorApiCall, VisibleGroups},
     blocking,
     cluster::recovery::DisasterRecoveryStatus,
+    forecast::{ForecastInput, forecast},
     notifications::notifier::AlertSource,
     peers::reachability::ReachabilitySnapshot,
     state::{definitions, replica::StateReplica},
@@ -165,6 +167,17 @@ impl OperatorApi {
             if definition.readiness_interval().is_some() {
                 self.readiness.add_readiness(name, group, &mut view.runbooks);
             }
+            views::way_back::add_required_acceptance(&mut view, &state, &definition, self.admission());
+            view.forecast = forecast(&ForecastInput {
+                state: &state,
+                group,
+                definition: &definition,
+                observed: &self.admission().observe(name),
+                findings: &self.readiness.findings(name),
+                coordinators: &views::cluster::voters(&self.log, survey),
+                fencing_obstacle: views::health::fencing_warnings(name, group, &self.sessions).into_iter().next(),
+                now,
+            });
         }
         // Hide a mismatch between the recorded and actual primary if an aborted run caused it, because that run already
         // reports the problem.
@@ -180,6 +193,7 @@ impl OperatorApi {
             member.lag_history_ms = self.sampler.lag_history(name, &member.name);
         }
         views::group::mark_runbooks_without_target(&mut view, group);
+        view.verdict = Some(GroupVerdict::of(&view));
         Some(view)
     }
 

@@ -210,6 +210,7 @@ mod tests {
             node: node("c3"),
         };
         let api = PeerApi {
+            site: None,
             sessions: sessions.clone(),
             clock: clock.clone(),
             probes: probes.clone(),

@@ -13,7 +13,7 @@ use baton_engine::{
 use baton_log::RaftLog;
 use baton_model::{
     assignment::ComponentProbeResult,
-    ids::HostName,
+    ids::{HostName, SiteName},
     time::{Moment, TimeSpan},
 };
 use baton_platform::{clock::Clock, identity::Identity, tls::ReloadableTlsIdentity};
@@ -51,6 +51,7 @@ pub struct ReachabilityPoller {
     log: RaftLog<StateReplica>,
     sessions: AgentSessionRegistry,
     local_name: String,
+    site: Option<SiteName>,
     clock: Arc<dyn Clock>,
     probes: TcpProber,
     /// `None` in a test without other coordinators.
@@ -87,6 +88,8 @@ pub struct ReachabilitySnapshot {
     pub revoked_hosts: BTreeSet<HostName>,
     /// The feature level (Raft log format version) that each coordinator supports.
     pub levels: MemberFeatureLevels,
+    /// The site of each coordinator that responded and has one.
+    pub sites: BTreeMap<String, SiteName>,
     /// The number of voting coordinators.
     pub coordinators: usize,
 }
@@ -166,11 +169,25 @@ impl ReachabilityPoller {
         clock: Arc<dyn Clock>,
         probes: TcpProber,
     ) -> Self {
-        Self { log, sessions, local_name, clock, probes, peers: None, tls: None, peer_clocks: Arc::default() }
+        Self {
+            log,
+            sessions,
+            local_name,
+            site: None,
+            clock,
+            probes,
+            peers: None,
+            tls: None,
+            peer_clocks: Arc::default(),
+        }
     }
 
     pub fn with_peers(self, peers: PeerClients) -> Self {
         Self { peers: Some(peers), ..self }
+    }
+
+    pub fn with_site(self, site: Option<SiteName>) -> Self {
+        Self { site, ..self }
     }
 
     fn peer_clients(&self) -> Vec<PeerClient> {
@@ -354,6 +371,9 @@ impl ReachabilityPoller {
         let trusted_cas = trusted.chain(own_trusted).filter(|(_, trusted)| !trusted.is_empty()).collect();
         let mut clock_skews = self.peer_clocks().skews(&self.local_name, self.own_clock());
         clock_skews.retain(|name, _| *name == self.local_name || replies.iter().any(|(peer, _)| peer.name == *name));
+        // A coordinator without a site sends an empty text, which is not a name.
+        let sites = replies.iter().filter_map(|(peer, reply)| Some((peer.name.clone(), reply.site.parse().ok()?)));
+        let sites = sites.chain(self.site.clone().map(|site| (self.local_name.clone(), site))).collect();
         let mut diverged = BTreeSet::new();
         for (peer, reply) in &replies {
             if self.has_diverged(reply).await {
@@ -413,6 +433,7 @@ impl ReachabilityPoller {
             clock_skews,
             revoked_hosts: self.revoked_hosts(),
             levels,
+            sites,
             coordinators: self.voters(),
         }
     }

@@ -32,7 +32,7 @@ use baton_platform::{clock::Clock, supervisor::spawn_child};
 use tokio::time::Instant;
 
 use crate::{
-    admission::{RunAdmissionChecker, RunTrigger, automatic_plan, permanent_slots},
+    admission::{RunAdmissionChecker, RunTrigger, automatic_plan, readiness_task::RunbookReadinessChecker},
     agents::sessions::AgentSessionRegistry,
     blocking,
     leader_task::{LeaderTask, LeaderTaskActivation, LeaderTaskActivationReason},
@@ -65,6 +65,7 @@ pub struct AutomaticFailoverMonitor {
     reachability: ReachabilityPoller,
     sampler: HostStatusSampler,
     sessions: AgentSessionRegistry,
+    readiness: RunbookReadinessChecker,
     clock: Arc<dyn Clock>,
     /// How long a host may be unreachable while its agent restarts.
     agent_restart_grace: TimeSpan,
@@ -149,12 +150,13 @@ impl AutomaticFailoverMonitor {
         log: RaftLog<StateReplica>,
         proposer: RaftProposer,
         reachability: ReachabilityPoller,
-        sampler: HostStatusSampler,
-        sessions: AgentSessionRegistry,
+        readiness: RunbookReadinessChecker,
         clock: Arc<dyn Clock>,
         agent_restart_grace: TimeSpan,
     ) -> Self {
-        Self { log, proposer, reachability, sampler, sessions, clock, agent_restart_grace, term_state: Arc::default() }
+        let (sampler, sessions) = (readiness.admission().sampler.clone(), readiness.admission().sessions.clone());
+        let term_state = Arc::default();
+        Self { log, proposer, reachability, sampler, sessions, readiness, clock, agent_restart_grace, term_state }
     }
 
     fn lock(&self) -> MutexGuard<'_, FailoverMonitorState> {
@@ -356,8 +358,8 @@ impl AutomaticFailoverMonitor {
         let state = self.log.with(|replica| replica.group_with_dependencies(name));
         let group = state.groups.get(name).ok_or_else(|| (Some(group_not_found(name)), false))?;
         let (mut blocker, mut waits_for_target) = (None, false);
-        let targets = automatic_plan::targets(group, definition, policy);
-        for to in permanent_slots::sort_targets(group, targets, &self.sampler.samples(name)) {
+        let (observed, findings) = (self.admission().observe(name), self.readiness.findings(name));
+        for to in automatic_plan::ranked_targets(group, definition, &policy.to, &observed, &findings) {
             match blocking::run_now(|| automatic_plan::plan(&state, group, definition, policy, to, evidence, now)) {
                 Ok(plan) => {
                     let decision = self.admission().check_start(&plan, RunTrigger::Automatic).await;

@@ -9,6 +9,7 @@ use baton_model::{
 
 use crate::{
     cluster::quarantine::to_view,
+    forecast::VotingCoordinator,
     peers::{discovery::PeerAnnouncements, reachability::ReachabilitySnapshot},
     state::replica::StateReplica,
 };
@@ -78,4 +79,17 @@ pub fn view(
         hosts_ahead: Default::default(),
         restore_pending: None,
     }
+}
+
+/// Lists the coordinators that count towards the quorum.
+pub fn voters(log: &RaftLog<StateReplica>, snapshot: &ReachabilitySnapshot) -> Vec<VotingCoordinator> {
+    let (status, quarantined) = (log.status(), log.quarantined().borrow().clone());
+    let voters = status.members.iter().filter(|(_, member)| member.voter).map(|(id, member)| VotingCoordinator {
+        name: member.node.name.clone(),
+        address: member.node.address.clone(),
+        site: snapshot.sites.get(&member.node.name).cloned(),
+        is_up: snapshot.connected_hosts.contains_key(&member.node.name) && !quarantined.contains_key(id),
+        is_leader: status.leader_id == Some(*id),
+    });
+    voters.collect()
 }

@@ -12,7 +12,7 @@ use baton_model::{
     plan::SkippedHostTasks,
     readiness::RunbookReadiness,
     replication::StandbyProblem,
-    runbook::{Runbook, StepOperationDefinition},
+    runbook::Runbook,
     time::{Moment, TimeSpan},
     view::{
         AutoFailoverView, FailoverDisarmedView, GroupView, HostView, LastPrimaryChangeView, MemberView, RunbookView,
@@ -25,7 +25,7 @@ use crate::{
     agents::sessions::AgentSessionRegistry,
     peers::reachability::ReachabilitySnapshot,
     state::definitions,
-    views::{expected_down, health, run, schedule, self_healing},
+    views::{expected_down, health, run, schedule, self_healing, way_back::WayBack},
 };
 
 pub fn view(
@@ -62,7 +62,7 @@ pub fn view(
                 }
                 Some(MemberUnavailability::Lost { since, why: reason }) => (reason.clone(), Some(*since), None),
             };
-            let rejoin = condition.and_then(|_| rejoin_command(name, &runbooks, member_name, group));
+            let rejoin = condition.and_then(|_| WayBack::find(name, group, member_name));
             MemberView {
                 name: member_name.clone(),
                 site: definition.site_of(member_name).map(ToString::to_string),
@@ -75,8 +75,8 @@ pub fn view(
                 because,
                 since,
                 by,
-                way_back_moves: rejoin.as_ref().is_some_and(|(_, moves)| *moves),
-                way_back: rejoin.map(|(command, _)| command),
+                way_back_moves: rejoin.as_ref().is_some_and(|way| way.moves_role),
+                way_back: rejoin.map(|way| way.command(name)),
                 // Placeholder. `HostStatusSampler` later fills in whether the member replicates from the primary.
                 follows: false,
                 replication: None,
@@ -165,6 +165,8 @@ pub fn view(
         matters: Vec::new(),
         served_by: definition.served_by().cloned(),
         endpoints: Vec::new(),
+        forecast: Vec::new(),
+        verdict: None,
         now,
     }
 }
@@ -259,52 +261,10 @@ fn restrictions(automatic: Option<&AutoFailoverView>, group: &Group) -> Vec<Stri
     limited.into_iter().chain(conditions).collect()
 }
 
-/// Returns the `baton` command that brings an unavailable member back into replication, and whether that command also
-/// makes the member primary.
-///
-/// Runbooks that do not move the primary role are preferred. If the runbook does move it, the command is `baton plan`
-/// instead of `baton run`, so that pasting it does not start a run.
-fn rejoin_command(
-    name: &GroupName,
-    runbooks: &[(&RunbookName, Arc<Runbook>)],
-    member: &MemberName,
-    group: &Group,
-) -> Option<(String, bool)> {
-    let candidates = runbooks
-        .iter()
-        .filter_map(|(runbook, parsed)| Some((runbook, rejoin_arguments(parsed, member, group)?, parsed)));
-    let (runbook, arguments, parsed) = candidates.min_by_key(|(_, _, parsed)| parsed.has_transfer())?;
-    let verb = if parsed.has_transfer() { "plan" } else { "run" };
-    Some((format!("baton {verb} {name} {runbook}{arguments}"), parsed.has_transfer()))
-}
-
 /// The inputs that an operator must provide.
-fn required_inputs(runbook: &Runbook) -> impl Iterator<Item = &str> {
+pub(super) fn required_inputs(runbook: &Runbook) -> impl Iterator<Item = &str> {
     let required = runbook.inputs.iter().filter(|(_, input)| input.required && input.default.is_none());
     required.map(|(name, _)| name.as_str())
-}
-
-/// Returns the command-line arguments that make the runbook rejoin this member as a standby. Returns `None` if the
-/// runbook cannot do that, or needs other inputs as well.
-fn rejoin_arguments(runbook: &Runbook, member: &MemberName, group: &Group) -> Option<String> {
-    let needs_input = |except: Option<&str>| required_inputs(runbook).any(|name| Some(name) != except);
-    runbook.all_steps().find_map(|step| {
-        let StepOperationDefinition::Rejoined { member: named } = &step.work else { return None };
-        let named = named.replace(' ', "");
-        let template = named.strip_prefix("${").and_then(|named| named.strip_suffix('}'));
-        match template {
-            None => (named == member.as_str() && !needs_input(None)).then(String::new),
-            Some("new.name") => (*member != group.primary && !needs_input(None)).then(|| format!(" --to {member}")),
-            Some(template) => {
-                let input = template.strip_prefix("input.")?;
-                // `input.X.name` refers to a runbook input whose type is `member`. The operator sets it with `-i
-                // X=NAME`, so remove the suffix.
-                let input = input.strip_suffix(".name").unwrap_or(input);
-                let is_enough = runbook.inputs.contains_key(input) && !needs_input(Some(input));
-                is_enough.then(|| format!(" -i {input}={member}"))
-            }
-        }
-    })
 }
 
 /// Builds the status message for a member that is detached (not replicating) or was declared lost, with the time and
@@ -360,7 +320,7 @@ pub fn hosts(
 
 #[cfg(test)]
 mod tests {
-    use baton_model::{parse::parse_runbook, view::HostResources};
+    use baton_model::view::HostResources;
     use baton_proto::v1::Hello;
 
     use super::*;
@@ -382,23 +342,6 @@ mod tests {
         };
         assert_eq!(limits_of("  b: { hosts: { database: [db2, db3] } }\n"), 1);
         assert_eq!(limits_of("  b: { hosts: { database: db2 } }\n  c: { hosts: { database: db3 } }\n"), 1);
-    }
-
-    #[test]
-    fn rejoin_command_prefers_runbook_without_role_transfer() {
-        let (_, group) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
-        let parsed =
-            |text: &str| Arc::new(parse_runbook("r.yaml", text).unwrap_or_else(|faults| panic!("{faults:#?}")));
-        let names: [RunbookName; 2] = ["back", "rejoin"].map(|name| name.parse().expect("a name"));
-        let rejoined = "  - role.rejoined: { member: \"${new.name}\" }\n";
-        let back = parsed(&format!("runbook: back\nsteps:\n{rejoined}  - role.transfer: {{}}\n"));
-        let rejoin = parsed(&format!("runbook: rejoin\nsteps:\n{rejoined}"));
-        let all = [(&names[0], back), (&names[1], rejoin)];
-        let way = |runbooks: &[(&RunbookName, Arc<Runbook>)]| {
-            rejoin_command(&"shop".parse().expect("a name"), runbooks, &"b".parse().expect("a name"), &group)
-        };
-        assert_eq!(way(&all), Some(("baton run shop rejoin --to b".to_owned(), false)));
-        assert_eq!(way(&all[..1]), Some(("baton plan shop back --to b".to_owned(), true)));
     }
 
     #[test]
@@ -425,17 +368,5 @@ mod tests {
         let view = view(&state, &group.name, shop, &ReachabilitySnapshot::default(), &sessions, Moment(1));
         let shown = (view.description.as_str(), view.product.as_deref(), view.runbooks[0].description.as_str());
         assert_eq!(shown, ("Web shop", Some("redis"), "Take over"));
-    }
-
-    #[test]
-    fn rejoin_command_passes_member_as_runbook_input() {
-        let (_, group) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
-        let rejoin = |input: &str| {
-            let inputs = format!("inputs: {{ back: {{ type: {input}, required: true }} }}");
-            let text = format!("runbook: r\n{inputs}\nsteps:\n  - role.rejoined: {{ member: \"${{input.back}}\" }}\n");
-            let runbook = parse_runbook("r.yaml", &text).unwrap_or_else(|faults| panic!("{faults:#?}"));
-            rejoin_arguments(&runbook, &"b".parse().expect("a name"), &group)
-        };
-        assert_eq!([rejoin("string"), rejoin("member")], [" -i back=b"; 2].map(|arguments| Some(arguments.to_owned())));
     }
 }

@@ -3258,6 +3258,9 @@ pub struct ReachedReply {
     pub state_index: u64,
     #[prost(string, tag = "9")]
     pub state_digest: ::prost::alloc::string::String,
+    /// The site in its configuration file. Empty if it has none.
+    #[prost(string, tag = "10")]
+    pub site: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TryConnectionsRequest {

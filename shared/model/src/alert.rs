@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use baton_encoding::join_truncated;
 use serde::{Deserialize, Serialize};
 
-use self::remedy::{adopt_command, failover_plan_command, status_command};
+use self::remedy::{adopt_command, can_run_on, recovery_command, status_command};
 use crate::{
     assignment::ComponentHealth,
     ids::{GroupName, RunId},
@@ -32,8 +32,8 @@ mod recovery;
 mod remedy;
 mod repair;
 mod replication;
+mod service;
 
-pub use component::is_serving;
 pub use debounce::reminder_interval;
 
 /// Maximum number of names listed in a message; the rest are counted.
@@ -105,11 +105,6 @@ impl Alert {
         Self { key, grade: severity, group: Some(group.name.clone()), since: None, says: message, command: None }
     }
 
-    /// Whether this is a split-brain alert, the most serious kind.
-    pub fn is_split_brain(&self) -> bool {
-        self.says.starts_with(TWO_ACTIVE)
-    }
-
     fn with_since(self, since: Option<Moment>) -> Self {
         Self { since, ..self }
     }
@@ -168,7 +163,11 @@ fn collect_group_alerts(group: &GroupView) -> Vec<Alert> {
     found.extend(blocked_run(group));
     found.extend(aborted_run(group));
     found.extend(rollback(group));
-    found.extend(component::health_alerts(group));
+    let of_components = component::health_alerts(group);
+    let is_outage_reported = of_components.iter().any(|alert| alert.grade == AlertSeverity::Critical);
+    found.extend(of_components);
+    found.extend(service::no_commits(group, is_outage_reported));
+    found.extend(service::missed_objective(group));
     found.extend(replication::alerts(group));
     found.extend(repair::alerts(group));
     found.extend(host::skipped(group));
@@ -302,7 +301,7 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
             AlertSeverity::Critical,
             format!("automatic failover {}", judged.what),
         );
-        alert.with_since(Some(judged.at)).with_command(failover_plan_command(group, None))
+        alert.with_since(Some(judged.at)).with_command(recovery_command(group))
     });
     [paused, limited, missed].into_iter().flatten().collect()
 }
@@ -341,7 +340,7 @@ fn member_alerts(group: &GroupView) -> Vec<Alert> {
             (format!(" and must rejoin before {blocked}{moves}"), member.way_back.clone())
         };
         let message = format!("limited: {because}{} is detached{by}{consequence}", member.name);
-        let rejoin_command = rejoin_command.filter(|_| group.open_run.is_none());
+        let rejoin_command = rejoin_command.filter(|_| can_run_on(group, &member.hosts));
         Alert::for_group(group, &format!("member/{}", member.name), AlertSeverity::Warning, message)
             .with_since(member.since)
             .with_command(rejoin_command)

@@ -18,6 +18,7 @@ pub mod discovery;
 pub mod ended_run;
 pub mod expression;
 pub mod fence;
+pub mod forecast;
 pub mod group;
 pub mod history;
 pub mod ids;
@@ -39,6 +40,7 @@ pub mod text;
 pub mod time;
 pub mod yaml;
 
+pub mod verdict;
 pub mod view;
 pub mod alert;
 pub mod notifications;

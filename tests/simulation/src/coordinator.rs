@@ -64,6 +64,7 @@ impl SimulatedCoordinator {
         let members: BTreeMap<String, CoordinatorMemberConfig> =
             known.map(|name| (number(name).to_string(), member(name))).collect();
         CoordinatorConfig {
+            site: None,
             cluster: CLUSTER.to_owned(),
             id: number(own),
             listen: ([10, 0, 0, 1], PORT).into(),

@@ -42,6 +42,7 @@ pub fn render(
                     }
                     (topology::render(view, context))
                 }
+                (actions::render_forecast(view))
                 (tables::render_members(view, context))
             }
             div #actions .stack { (actions::render_moves(view, context)) (actions::render_protection(view, context)) }

@@ -86,6 +86,19 @@ fn readiness_check_detects_renamed_service() {
 }
 
 #[test]
+fn move_is_not_ready_if_its_plan_predicts_failure() {
+    let promote = "  - { name: Promote, on: new.database, exec.run: { argv: [/bin/promote] } }\n";
+    let planned = plan_runbook(&format!("{TRANSFER_STEPS}{promote}"), None).expect("the runbook can be checked");
+    let forbidden = Err(Fault::new("BTN-0403", "the policy forbids it.", ""));
+    let message = "BTN-0403 step \"Promote\" cannot run on db2: the policy forbids it";
+    assert_eq!(format_readiness(readiness_for(&planned, &forbidden)), message);
+    let findings = planned.findings(&planned.checks.iter().map(|check| (check.key(), forbidden.clone())).collect());
+    assert!(findings.halt_of(&"failover".parse().expect("a name"), &"b".parse().expect("a name")).is_some());
+    let optional = RunbookReadinessPlan { is_optional: true, ..planned };
+    assert!(matches!(readiness_for(&optional, &forbidden), RunbookReadiness::NotTried { .. }));
+}
+
+#[test]
 fn readiness_check_skips_prechecks_that_need_an_outage_or_operator() {
     let prechecks = "kind: forced\nprechecks:
   - { name: Nobody answers, coordinators.unreachable: { tcp: [\"10.0.0.1:1\"], from: 2 } }

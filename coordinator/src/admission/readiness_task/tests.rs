@@ -56,7 +56,7 @@ fn readiness_check_is_suspended_while_run_is_in_progress() {
 }
 
 #[test]
-fn frequently_changing_group_gets_one_readiness_check_per_minute() {
+fn frequent_changes_do_not_cause_frequent_readiness_checks() {
     let mut schedule = RunbookReadinessSchedule { next: NOW.plus(CHECK_INTERVAL), ..RunbookReadinessSchedule::new() };
     schedule.schedule_soon(NOW);
     assert_eq!(schedule.next, NOW.plus(DEBOUNCE_DELAY));
@@ -83,8 +83,11 @@ fn finished_run_triggers_readiness_recheck_only_if_runbook_was_not_ready() {
             last_checked: NOW,
             ..RunbookReadinessSchedule::new()
         };
-        let known =
-            CachedRunbookReadiness { verdict: LatestRunbookReadiness { since: NOW, readiness }, skipped: Vec::new() };
+        let known = CachedRunbookReadiness {
+            verdict: LatestRunbookReadiness { since: NOW, readiness },
+            skipped: Vec::new(),
+            findings: DryRunFindings::default(),
+        };
         schedule.verdicts.insert(named("switchover"), known);
         schedule.schedule_soon(NOW);
         schedule.recheck_if_not_ready(NOW);
@@ -99,7 +102,7 @@ fn runbook_becomes_not_ready_after_two_consecutive_failures() {
     let mut schedule = RunbookReadinessSchedule { next: NOW.plus(CHECK_INTERVAL), ..RunbookReadinessSchedule::new() };
     let mut check =
         |readiness: RunbookReadiness, minute: u64, recorded: &BTreeMap<RunbookName, LatestRunbookReadiness>| {
-            let result = ReadinessCheckResult { readiness, skipped: Vec::new() };
+            let result = ReadinessCheckResult { readiness, skipped: Vec::new(), findings: DryRunFindings::default() };
             let now = NOW.plus(TimeSpan::from_secs(60 * minute));
             schedule.apply_results([(runbook.clone(), result)].into(), recorded, now);
             let known = schedule.verdicts.get(&runbook).map(|known| known.verdict.clone());
@@ -131,7 +134,11 @@ fn new_leader_keeps_runbook_readiness_recorded_by_previous_leader() {
     let before = LatestRunbookReadiness { since: NOW, readiness: not_ready("5 GiB are needed.") };
     let recorded: BTreeMap<RunbookName, LatestRunbookReadiness> = [(runbook.clone(), before)].into();
     let mut schedule = RunbookReadinessSchedule::new();
-    let result = ReadinessCheckResult { readiness: not_ready("4 GiB are needed."), skipped: Vec::new() };
+    let result = ReadinessCheckResult {
+        readiness: not_ready("4 GiB are needed."),
+        skipped: Vec::new(),
+        findings: DryRunFindings::default(),
+    };
     schedule.apply_results([(runbook.clone(), result)].into(), &recorded, NOW.plus(CHECK_INTERVAL));
     assert_eq!(
         schedule.verdicts[&runbook].verdict,

@@ -1,14 +1,15 @@
-//! Exports the group status as metrics. Serious problems are taken from the alert list, so that Prometheus alerts and
-//! `baton status` agree.
+//! Exports the group status as metrics. They display the verdict and the alerts, so Prometheus and `baton status`
+//! agree.
 
 use std::collections::BTreeMap;
 
 use baton_model::{
-    alert::{Alert, AlertSeverity, is_serving},
+    alert::AlertSeverity,
     assignment::ComponentHealth,
-    ids::GroupName,
+    forecast::{DataLoss, ForecastOutcome, Recovery},
     readiness::RunbookReadiness,
     replication::StandbyPromotionReadiness,
+    verdict::{GroupVerdict, ServiceState, probes_show_service},
     view::{GroupView, SystemStatusView},
 };
 use baton_web::metrics::{MetricDefinition, MetricsWriter};
@@ -33,6 +34,25 @@ const SERVING: MetricDefinition<1> = MetricDefinition::gauge(
     "baton_group_serving",
     ["group"],
     "1 if the probes show every exclusive component up, 0 if one is down, also during a run; absent if unknown.",
+);
+const COMMITS: MetricDefinition<1> = MetricDefinition::gauge(
+    "baton_group_accepts_commits",
+    ["group"],
+    "1 if clients can commit, 0 if the service is down or commits are blocked; absent if unknown.",
+);
+const FORECAST_AUTOMATIC: MetricDefinition<2> = MetricDefinition::gauge(
+    "baton_forecast_automatic",
+    ["group", "loss"],
+    "1 if the service would return without an operator after the loss of the primary's server, host or site.",
+);
+const FORECAST_RECOVERABLE: MetricDefinition<2> =
+    MetricDefinition::gauge("baton_forecast_recoverable", ["group", "loss"], "1 if a run could restore the service.");
+const FORECAST_LOSSLESS: MetricDefinition<2> =
+    MetricDefinition::gauge("baton_forecast_lossless", ["group", "loss"], "1 if that run would lose no commit.");
+const FORECAST_DOWNTIME: MetricDefinition<2> = MetricDefinition::gauge(
+    "baton_forecast_downtime_seconds",
+    ["group", "loss"],
+    "The expected downtime, not counting an operator's delay.",
 );
 const DUAL_ACTIVE: MetricDefinition<1> = MetricDefinition::gauge(
     "baton_group_dual_active",
@@ -79,17 +99,24 @@ const COORDINATORS: MetricDefinition<1> =
 
 pub(super) fn write_metrics(page: &mut MetricsWriter, status: &SystemStatusView) {
     write_alert_counts(page, status);
-    let entry = alerts_by_group(status);
-    let mut put = |metric: &MetricDefinition<1>, number: fn(&GroupAlerts<'_>) -> Option<f64>| {
-        page.write_series(metric, entry.iter().filter_map(|entry| Some(([entry.group.name.as_str()], number(entry)?))));
+    let mut put = |metric: &MetricDefinition<1>, number: fn(&GroupView) -> Option<f64>| {
+        page.write_series(
+            metric,
+            status.groups.iter().filter_map(|group| Some(([group.name.as_str()], number(group)?))),
+        );
     };
-    put(&EPOCH, |entry| Some(entry.group.epoch.0 as f64));
-    put(&SERVING, |entry| entry.serving());
-    put(&DUAL_ACTIVE, |entry| Some(f64::from(entry.has_alert(Alert::is_split_brain))));
-    put(&DRIFTED, |entry| Some(f64::from(entry.group.drift.as_ref().is_some_and(|drift| !drift.both))));
-    put(&OUTAGE, |entry| Some(entry.group.outage?.max_duration(entry.group.now).0 as f64 / 1_000.0));
-    put(&DRILL_DUE, |entry| Some(entry.group.drill_due?.0 as f64 / 1_000.0));
-    put(&WAITING, |entry| Some(f64::from(entry.group.open_run.as_ref().is_some_and(|run| run.waiting))));
+    put(&EPOCH, |group| Some(group.epoch.0 as f64));
+    // The last probe of an unreachable primary is outdated.
+    put(&SERVING, |group| {
+        probes_show_service(group).filter(|up| !up || service(group) != ServiceState::Unknown).map(f64::from)
+    });
+    put(&COMMITS, |group| service(group).accepts_commits().map(f64::from));
+    put(&DUAL_ACTIVE, |group| Some(f64::from(service(group) == ServiceState::SplitBrain)));
+    put(&DRIFTED, |group| Some(f64::from(group.drift.as_ref().is_some_and(|drift| !drift.both))));
+    put(&OUTAGE, |group| Some(group.outage?.max_duration(group.now).0 as f64 / 1_000.0));
+    put(&DRILL_DUE, |group| Some(group.drill_due?.0 as f64 / 1_000.0));
+    put(&WAITING, |group| Some(f64::from(group.open_run.as_ref().is_some_and(|run| run.waiting))));
+    write_forecasts(page, status);
     let groups = || status.groups.iter().map(|group| (group.name.as_str(), group));
     let members = groups().flat_map(|(name, group)| group.members.iter().map(move |member| (name, member)));
     page.write_series(
@@ -180,36 +207,20 @@ fn severity_label(severity: AlertSeverity) -> &'static str {
     }
 }
 
-/// The kind of an alert, such as `run` in `orders/run`, or `serving` in `orders/serving/db`.
-fn alert_kind(alert: &Alert) -> &str {
-    alert.key.split('/').nth(1).unwrap_or_default()
+fn service(group: &GroupView) -> ServiceState {
+    GroupVerdict::of(group).service
 }
 
-/// A group and its alerts.
-struct GroupAlerts<'a> {
-    group: &'a GroupView,
-    alerts: Vec<&'a Alert>,
-}
-
-fn alerts_by_group(status: &SystemStatusView) -> Vec<GroupAlerts<'_>> {
-    let mut alerts: BTreeMap<Option<&GroupName>, Vec<&Alert>> = BTreeMap::new();
-    for alert in &status.matters {
-        alerts.entry(alert.group.as_ref()).or_default().push(alert);
-    }
-    let groups = status.groups.iter();
-    groups.map(|group| GroupAlerts { group, alerts: alerts.remove(&Some(&group.name)).unwrap_or_default() }).collect()
-}
-
-impl GroupAlerts<'_> {
-    fn has_alert(&self, predicate: impl Fn(&Alert) -> bool) -> bool {
-        self.alerts.iter().copied().any(predicate)
-    }
-
-    fn serving(&self) -> Option<f64> {
-        let is_unreachable =
-            self.has_alert(|alert| alert.grade == AlertSeverity::Critical && alert_kind(alert) == "hosts");
-        // If no coordinator can reach the primary, its last successful health check is outdated. Report that it is
-        // unknown whether the group is serving.
-        is_serving(self.group).filter(|serving| !(*serving && is_unreachable)).map(f64::from)
-    }
+fn write_forecasts(page: &mut MetricsWriter, status: &SystemStatusView) {
+    let mut put = |metric: &MetricDefinition<2>, number: fn(&ForecastOutcome) -> Option<f64>| {
+        let forecasts = status.groups.iter().flat_map(|group| group.forecast.iter().map(move |own| (&group.name, own)));
+        page.write_series(
+            metric,
+            forecasts.filter_map(|(name, own)| Some(([name.as_str(), own.loss.as_str()], number(&own.outcome)?))),
+        );
+    };
+    put(&FORECAST_AUTOMATIC, |outcome| Some(f64::from(outcome.recovery == Recovery::Automatic)));
+    put(&FORECAST_RECOVERABLE, |outcome| Some(f64::from(outcome.recovery != Recovery::None)));
+    put(&FORECAST_LOSSLESS, |outcome| Some(f64::from(outcome.data_loss == Some(DataLoss::None))));
+    put(&FORECAST_DOWNTIME, |outcome| Some(outcome.downtime?.0 as f64 / 1_000.0));
 }

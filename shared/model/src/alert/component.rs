@@ -1,36 +1,29 @@
 //! Alerts about components that are running where they must not, are down where they should run, or are in an unknown
 //! state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::{
     Alert, AlertSeverity, TWO_ACTIVE, format_names,
-    remedy::{failover_plan_command, plan_command, status_command},
+    remedy::{failover_plan_command, plan_command, recovery_command, status_command},
 };
 use crate::{
     assignment::ComponentHealth,
-    ids::{ComponentName, MemberName},
-    plan::RunbookKind,
+    ids::MemberName,
     time::TimeSpan,
+    verdict::probes::{
+        all_exclusive_are_up, by_component, exclusive_is_up, is_failing_over, is_of_primary, is_unexpectedly_down,
+        is_up, output_suffix, primary_has_failed,
+    },
     view::{AgentInterventionView, ComponentView, ExpectedDowntimeReason, GroupView},
 };
 
-/// Maximum characters of probe output quoted in a message, since the output can be arbitrarily long.
-const QUOTED_OUTPUT_MAX: usize = 160;
 /// How long a state must be unknown before it is reported. Shorter periods may be a restart or a newly started agent.
 const UNKNOWN_ALERT_DELAY: TimeSpan = TimeSpan::from_secs(300);
 /// The shortest such delay for a component that triggers automatic failover.
 const UNKNOWN_TRIGGER_DELAY_MIN: TimeSpan = TimeSpan::from_secs(15);
 /// A probe failure that begins within this time after an agent has stopped a component is attributed to that stop.
 const FENCING_REPORT_WINDOW: TimeSpan = TimeSpan::from_secs(60);
-
-fn is_up(view: &ComponentView) -> bool {
-    matches!(view.health, Some(ComponentHealth::Healthy | ComponentHealth::Intruding))
-}
-
-fn is_of_primary(group: &GroupView, view: &ComponentView) -> bool {
-    view.member.as_ref() == Some(&group.primary)
-}
 
 /// Returns an alert for each primary-only (`exclusive`) component that runs on a member that is not primary. This is a
 /// split brain only if the component also runs on the primary. Otherwise, it may be the only instance that is serving
@@ -69,64 +62,6 @@ pub(super) fn health_alerts(group: &GroupView) -> Vec<Alert> {
         .flat_map(|views| [failed(group, &views), unknown_state(group, &views), unstopped(group, &views)])
         .flatten()
         .collect()
-}
-
-/// Groups the per-host status entries by component. Omits a component that is down on a host where the configuration
-/// expects it to be down.
-fn by_component(group: &GroupView) -> BTreeMap<&ComponentName, Vec<&ComponentView>> {
-    let mut by_name: BTreeMap<&ComponentName, Vec<&ComponentView>> = BTreeMap::new();
-    let is_off = |view: &ComponentView| view.expected_down == Some(ExpectedDowntimeReason::Configured) && !is_up(view);
-    for view in group.components.iter().filter(|view| !is_off(view)) {
-        by_name.entry(&view.component).or_default().push(view);
-    }
-    by_name
-}
-
-/// Whether the health probes show that the group's service is up. `None` if they are inconclusive.
-pub fn is_serving(group: &GroupView) -> Option<bool> {
-    let has_failed = by_component(group).values().any(|views| primary_has_failed(group, views));
-    if has_failed { Some(false) } else { all_exclusive_are_up(group) }
-}
-
-/// Whether this component triggers automatic failover and is down on all of the primary's hosts. It does not matter
-/// whether automatic failover is enabled. Such a failure is an outage even if the primary-only services are still
-/// running, for example if the server hangs.
-fn primary_has_failed(group: &GroupView, views: &[&ComponentView]) -> bool {
-    let is_watched = |view: &ComponentView| {
-        group.automatic.as_ref().is_some_and(|automatic| automatic.watches_any.contains(&view.component))
-    };
-    let mut required = views.iter().filter(|view| view.member.is_none() || is_of_primary(group, view)).peekable();
-    // If a primary-only component runs on another member, that member may be serving clients. A separate alert covers
-    // that case.
-    group.dual_active.is_empty()
-        && required.peek().is_some()
-        && required.all(|view| is_watched(view) && is_unexpectedly_down(view))
-}
-
-fn is_unexpectedly_down(view: &ComponentView) -> bool {
-    view.health == Some(ComponentHealth::Failed) && view.expected_down.is_none()
-}
-
-fn all_exclusive_are_up(group: &GroupView) -> Option<bool> {
-    let components = by_component(group).into_values();
-    let exclusive = components.filter(|views| views.iter().any(|view| view.exclusive));
-    exclusive.filter_map(|views| exclusive_is_up(group, &views)).min()
-}
-
-fn exclusive_is_up(group: &GroupView, views: &[&ComponentView]) -> Option<bool> {
-    if views.iter().any(|view| is_up(view)) {
-        return Some(true);
-    }
-    let is_down =
-        |view: &&ComponentView| matches!(view.health, Some(ComponentHealth::Failed | ComponentHealth::Stopped));
-    // During a forced failover, count the service as down until it is healthy on some member. Until then, the probe
-    // results of both the old and the new primary are still changing.
-    let is_down = is_failing_over(group) || views.iter().any(|view| is_of_primary(group, view) && is_down(view));
-    is_down.then_some(false)
-}
-
-fn is_failing_over(group: &GroupView) -> bool {
-    group.open_run.as_ref().is_some_and(|run| run.kind == RunbookKind::Forced && run.changed)
 }
 
 /// Returns the alert keys of components that have not been seen healthy on every host where they should run.
@@ -170,7 +105,7 @@ fn failed(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
             let message = format!("service is down: {detail}{}", cause.unwrap_or_default());
             let start = start_command(group).filter(|_| fencing.is_some() || lacks_only_virtual_ip(group));
             Alert::for_group(group, &key, AlertSeverity::Critical, message)
-                .with_command(start.unwrap_or_else(|| failover_plan_command(group, None)))
+                .with_command(start.unwrap_or_else(|| recovery_command(group)))
         }
         false => Alert::for_group(group, &key, AlertSeverity::Warning, detail).with_command(status_command(group)),
     };
@@ -247,13 +182,4 @@ fn unstopped(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
             .with_since(view.since)
             .with_command(status_command(group)),
     )
-}
-
-/// Formats probe output as a `: text` suffix, truncated if needed.
-fn output_suffix(detail: &str) -> String {
-    let mut text: String = detail.chars().take(QUOTED_OUTPUT_MAX).collect();
-    if text.len() < detail.len() {
-        text.push('…');
-    }
-    if text.is_empty() { text } else { format!(": {text}") }
 }

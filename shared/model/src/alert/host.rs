@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{Alert, AlertSeverity, format_names, remedy::failover_plan_command};
+use super::{
+    Alert, AlertSeverity, format_names,
+    remedy::{can_run_on, recovery_command},
+};
 use crate::{
     ids::HostName,
     runbook::CATCH_UP,
@@ -37,7 +40,7 @@ pub(super) fn unreachable_hosts(group: &GroupView) -> Option<Alert> {
     let alert = if !of_primary.is_empty() && of_primary.iter().all(|host| is_unreachable(host)) {
         let unknown = format!("it is unknown whether {} is serving", group.primary);
         Alert::for_group(group, "hosts", AlertSeverity::Critical, message([Some(unknown), replace]))
-            .with_command(failover_plan_command(group, None))
+            .with_command(recovery_command(group))
     } else {
         let place = if revoked.is_empty() { "there".to_owned() } else { format!("on {}", names_of(&silent)) };
         let check = (!silent.is_empty()).then(|| format!("check that baton-agent is running {place}"));
@@ -54,7 +57,9 @@ pub(super) fn skipped(group: &GroupView) -> Option<Alert> {
     let steps = format_names(first.steps.iter().map(String::as_str).collect());
     let message =
         format!("{} skipped steps on {hosts} while unreachable; not done on {}: {steps}", first.run, first.host);
-    let command = group.open_run.is_none().then(|| format!("baton run {} {CATCH_UP}", group.name));
+    let skipped =
+        group.hosts().into_values().filter(|host| group.skipped_hosts.iter().any(|own| own.host == host.name));
+    let command = can_run_on(group, skipped).then(|| format!("baton run {} {CATCH_UP}", group.name));
     Some(
         Alert::for_group(group, "skipped", AlertSeverity::Warning, message)
             .with_since(Some(first.since))

@@ -1,26 +1,27 @@
 //! Alerts about replication: standbys that are not ready, and problems with synchronous replication.
 
-use super::{Alert, AlertSeverity, remedy::status_command};
+use super::{
+    Alert, AlertSeverity,
+    remedy::{can_run_on, status_command, synchronous_command},
+};
 use crate::{
     plan::RunbookKind,
     replication::{MemberReplicationStatus, ReplicationState, StandbyProblem, StandbyPromotionReadiness},
-    time::TimeSpan,
-    view::{GroupReplicationView, GroupView, MemberView, RunSummary},
+    view::{GroupView, MemberView, RunSummary},
 };
 
 const LOG_TRUNCATION_KEY: &str = "log-truncation";
-/// How long commits may wait for the standbys to follow a new primary before that raises an alert.
-const RECONNECT_TIME: TimeSpan = TimeSpan::from_secs(10);
+
+/// The open run, if it is moving the primary role, which interrupts replication on purpose.
+pub(super) fn moving_run(group: &GroupView) -> Option<&RunSummary> {
+    let is_moving =
+        |run: &&RunSummary| run.kind != RunbookKind::Maintenance && run.changed && !run.waiting && !run.until_window;
+    group.open_run.as_ref().filter(is_moving)
+}
 
 pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
-    // Raise no replication alerts while a run is moving the primary role, because that interrupts replication on
-    // purpose.
-    let is_moving =
-        |run: &RunSummary| run.kind != RunbookKind::Maintenance && run.changed && !run.waiting && !run.until_window;
-    if let Some(run) = group.open_run.as_ref().filter(|run| is_moving(run)) {
-        let is_overdue =
-            group.primary_since >= run.started.when && group.now.since(group.primary_since) >= RECONNECT_TIME;
-        return blocked_commits(group).filter(|_| is_overdue).into_iter().collect();
+    if moving_run(group).is_some() {
+        return Vec::new();
     }
     // The other alerts would blame the standbys, and advise turning synchronous replication off.
     if group.replication.as_ref().is_some_and(|replication| replication.primary_outdated) {
@@ -36,7 +37,7 @@ pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
     });
     let synchronous =
         synchronous_off(group).or_else(|| asynchronous_fallback(group)).or_else(|| restarted_standby(group));
-    let of_primary = [blocked_commits(group), blocked_log_truncation(group), shared_standby_name(group), synchronous];
+    let of_primary = [blocked_log_truncation(group), shared_standby_name(group), synchronous];
     unready.chain(of_primary.into_iter().flatten()).collect()
 }
 
@@ -84,21 +85,6 @@ fn unready_standbys(group: &GroupView) -> impl Iterator<Item = (&MemberView, &Me
     standbys().filter(move |(_, standby)| standby.problem.is_some() && (all_delayed || !is_delayed(standby)))
 }
 
-fn blocked_commits(group: &GroupView) -> Option<Alert> {
-    let sampled = group.members.iter().find_map(|member| member.replication.as_ref()?.blocked_commits.as_deref());
-    let is_below_minimum = group.replication.as_ref().is_some_and(GroupReplicationView::blocks_commits);
-    let reason =
-        sampled.or(is_below_minimum.then_some("fewer standbys are available than replication.synchronous.min"))?;
-    let message = format!(
-        "commits on {} are blocked: {reason}; restore the standby, or turn synchronous replication off",
-        group.primary
-    );
-    Some(
-        Alert::for_group(group, "commits-blocked", AlertSeverity::Critical, message)
-            .with_command(synchronous_command(group, " -i on=false")),
-    )
-}
-
 /// Detached and lost members count here too, because SQL Server keeps the log for them all the same.
 fn blocked_log_truncation(group: &GroupView) -> Option<Alert> {
     let reason =
@@ -133,7 +119,7 @@ fn synchronous_off(group: &GroupView) -> Option<Alert> {
         group.primary
     );
     let alert = Alert::for_group(group, "synchronous", AlertSeverity::Warning, message).with_since(Some(since));
-    Some(alert.with_command(synchronous_command(group, "")))
+    Some(alert.with_command(enable_synchronous_command(group)))
 }
 
 /// Returns an alert if the group file asks for synchronous replication, but no standby is recorded as synchronous.
@@ -147,8 +133,7 @@ fn asynchronous_fallback(group: &GroupView) -> Option<Alert> {
          primary's host to be reachable",
         group.primary
     );
-    let has_standby = group.members.iter().any(|member| member.standing == "standby");
-    let command = if has_standby { synchronous_command(group, "") } else { status_command(group) };
+    let command = enable_synchronous_command(group);
     Some(Alert::for_group(group, "synchronous", AlertSeverity::Warning, message).with_command(command))
 }
 
@@ -161,16 +146,17 @@ fn restarted_standby(group: &GroupView) -> Option<Alert> {
          the primary's host to be reachable"
     );
     let alert = Alert::for_group(group, "synchronous", AlertSeverity::Warning, message);
-    Some(alert.with_command(synchronous_command(group, "")))
+    Some(alert.with_command(enable_synchronous_command(group)))
 }
 
-fn synchronous_command(group: &GroupView, arguments: &str) -> String {
-    // No other run can start until a switchover or failover has ended.
-    if let Some(run) = group.open_run.as_ref().filter(|run| run.kind != RunbookKind::Maintenance) {
-        return format!("baton show {}", run.id);
-    }
-    match group.runbooks.iter().any(|runbook| runbook.name.as_str() == "synchronous") {
-        true => format!("baton run {} synchronous{arguments}", group.name),
+/// Turning synchronous replication on needs a working primary and a standby that replicates.
+fn enable_synchronous_command(group: &GroupView) -> String {
+    let replicates = |member: &&MemberView| {
+        member.standing == "standby" && member.replication.as_ref().is_none_or(|standby| standby.problem.is_none())
+    };
+    let standby = group.members.iter().find(replicates);
+    match standby.is_some_and(|standby| can_run_on(group, &standby.hosts)) {
+        true => synchronous_command(group, ""),
         false => status_command(group),
     }
 }

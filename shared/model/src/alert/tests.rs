@@ -3,7 +3,10 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::replication::{ReplicationStatus, StandbyProblem};
+use crate::{
+    replication::{ReplicationStatus, StandbyProblem},
+    verdict::probes_show_service,
+};
 
 /// Builds the view of a healthy group, with the given fields overridden.
 fn group(fields: Value) -> GroupView {
@@ -84,7 +87,7 @@ fn outage_alert_stays_open_until_probe_is_healthy() {
         let mut components = json!([component("db1", "a", health), component("db2", "b", "stopped")]);
         components[0]["expected_down"] = "by_run".into();
         let moving = group(json!({ "open_run": run("running", "", false), "components": components }));
-        assert_eq!((alert_summary(&moving).0.len(), is_serving(&moving)), (0, serving), "{health}");
+        assert_eq!((alert_summary(&moving).0.len(), probes_show_service(&moving)), (0, serving), "{health}");
         assert_eq!(unverified_keys(&moving).any(|key| key == "shop/serving/db"), is_unverified, "{health}");
     }
 }
@@ -103,7 +106,7 @@ fn failed_components_that_trigger_failover_raise_only_one_outage_alert() {
         let view = group(json!({ "components": [component("db1", "a", db), answers], "automatic": automatic }));
         let alerts = group_alerts(&view).into_iter().filter(|alert| alert.grade == AlertSeverity::Critical);
         assert_eq!(alerts.map(|alert| alert.key).collect::<Vec<_>>(), critical, "{db} {host} {watched}");
-        assert_eq!(is_serving(&view), Some(serving), "{db} {host} {watched}");
+        assert_eq!(probes_show_service(&view), Some(serving), "{db} {host} {watched}");
     }
 }
 
@@ -637,3 +640,5 @@ fn run_at_gate_raises_alert_after_five_minutes_unless_blocked() {
     assert_eq!(["pause", "other_groups", "blocked"].map(|kind| alerts(kind, 300_999)), [0, 0, 1]);
     assert_eq!(["pause", "other_groups"].map(|kind| alerts(kind, 301_000)), [1, 1]);
 }
+
+mod verdict;

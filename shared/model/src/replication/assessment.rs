@@ -124,6 +124,9 @@ pub struct MemberReplicationStatus {
     /// Set on the primary if its commits are blocked by a missing synchronous standby. Holds the explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_commits: Option<String>,
+    /// Set on the primary if it responds but cannot commit for another reason. Holds the explanation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cannot_commit: Option<String>,
     /// Set on the primary if it could not become a standby after a switchover. Holds the explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cannot_follow: Option<String>,
@@ -250,6 +253,7 @@ impl<'a> ReplicationAssessor<'a> {
             problem: None,
             has_own_writes: false,
             blocked_commits: None,
+            cannot_commit: None,
             cannot_follow: None,
             blocked_log_truncation: None,
             shared_standby_names: BTreeSet::new(),

@@ -13,6 +13,7 @@ use crate::{
     config_drift::ConfigDrift,
     digest::Digest,
     ended_run::RunResultCounts,
+    forecast::{ForecastOutcome, LossForecast, LossScope},
     group::RecoveryObjective,
     ids::{ComponentName, Epoch, GroupName, HostName, HostRole, MemberName, RunId, RunbookName, SampleName},
     outage::Outage,
@@ -21,6 +22,7 @@ use crate::{
     replication::MemberReplicationStatus,
     runbook::RunbookInput,
     time::{Moment, TimeSpan},
+    verdict::GroupVerdict,
 };
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -127,9 +129,19 @@ pub struct GroupView {
     /// The endpoints through which clients reach the primary, in that order. Only set for a single group.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub endpoints: Vec<ClientEndpointView>,
+    /// What would happen if the primary's server, host or site were lost now. Empty while a run moves the role.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forecast: Vec<LossForecast>,
+    /// [`GroupVerdict::of`] this view, for scripts. Older coordinators do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<GroupVerdict>,
 }
 
 impl GroupView {
+    pub fn forecast_for(&self, loss: LossScope) -> Option<&ForecastOutcome> {
+        self.forecast.iter().find(|forecast| forecast.loss == loss).map(|forecast| &forecast.outcome)
+    }
+
     /// Returns each host of the group once, including shared hosts that belong to no member.
     pub fn hosts(&self) -> BTreeMap<&HostName, &HostView> {
         let of_members = self.members.iter().flat_map(|member| &member.hosts);

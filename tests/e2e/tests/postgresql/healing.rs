@@ -4,6 +4,7 @@ mod clients;
 mod detection;
 mod failsafe;
 mod fixture;
+mod forecast;
 mod manual_changes;
 mod operations;
 mod rebuilds;

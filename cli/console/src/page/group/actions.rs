@@ -1,6 +1,7 @@
 //! The forms of the group page. Each leads to a plan, so none of them changes anything.
 
 use baton_model::{
+    forecast::{DataLoss, ForecastOutcome, LossScope, Recovery},
     plan::RunbookKind,
     readiness::RunbookReadiness,
     runbook::ADOPT,
@@ -15,11 +16,14 @@ use crate::{
     status::{Icon, Status, Tone},
 };
 
-/// The runbook of this kind that gets a card of its own: the one with the usual name, or else the only one.
+/// The runbook of this kind that gets a card of its own: the one that would restore the service now, or else the
+/// one with the usual name, or the only one.
 fn main_runbook(view: &GroupView, kind: RunbookKind) -> Option<&RunbookView> {
     let own: Vec<_> =
         view.runbooks.iter().filter(|own| own.transfers && own.kind == kind && own.name.as_str() != ADOPT).collect();
-    own.iter().find(|runbook| own.len() == 1 || matches!(runbook.name.as_str(), "switchover" | "failover")).copied()
+    let forecast = view.forecast_for(LossScope::Server).and_then(|forecast| forecast.runbook.as_ref());
+    let usual = |runbook: &&&RunbookView| own.len() == 1 || matches!(runbook.name.as_str(), "switchover" | "failover");
+    own.iter().find(|runbook| Some(&runbook.name) == forecast).or_else(|| own.iter().find(usual)).copied()
 }
 
 pub fn render_moves(view: &GroupView, context: &PageRenderContext) -> Markup {
@@ -33,9 +37,35 @@ pub fn render_moves(view: &GroupView, context: &PageRenderContext) -> Markup {
         }
         @if let Some(runbook) = main_runbook(view, RunbookKind::Forced) {
             section.card.danger {
-                header { (Icon::Warning) h2 { "Forced failover" } p.end { "Can lose data" } }
+                header { (Icon::Warning) h2 { "Forced failover" } p.end { (describe_data_loss(view, runbook)) } }
                 p.lead { (render_primary_warning(view)) }
                 (render_form(view, runbook, true, context))
+            }
+        }
+    }
+}
+
+fn describe_data_loss(view: &GroupView, runbook: &RunbookView) -> &'static str {
+    let forecast = view.forecast_for(LossScope::Server).filter(|own| own.runbook.as_ref() == Some(&runbook.name));
+    if forecast.is_some_and(|own| own.data_loss == Some(DataLoss::None)) { "No data loss" } else { "Can lose data" }
+}
+
+pub fn render_forecast(view: &GroupView) -> Markup {
+    let status = |outcome: &ForecastOutcome| match (outcome.recovery, outcome.data_loss) {
+        (Recovery::None, _) => Status::critical("Stays down"),
+        (recovery, Some(DataLoss::None)) => Status::ok(format::capitalize(recovery.as_str())),
+        (recovery, _) => Status::warning(format::capitalize(recovery.as_str())),
+    };
+    html! {
+        @if !view.forecast.is_empty() {
+            section.card {
+                header { h2 { "Forecast" } }
+                dl.body.facts {
+                    @for forecast in &view.forecast {
+                        dt { (format::capitalize(&forecast.condition())) } dd { (status(&forecast.outcome)) }
+                        dd.wide-field { small { (format::capitalize(&forecast.says)) } }
+                    }
+                }
             }
         }
     }

@@ -12,6 +12,8 @@ use crate::{ids::HostName, time::Moment};
 /// The JSON key that Baton adds to a stored `pg.synchronous` result when it notices that synchronous replication is
 /// off. Its value is the time when that was noticed.
 const VOIDED_KEY: &str = "voided_ms";
+/// The fact in which the built-in runbooks keep the current proof. If it exists, they use no other.
+const CURRENT_PROOF_FACT: &str = "waited";
 
 /// The stored result of the `pg.synchronous` action. It proves that the named standbys have every acknowledged commit.
 #[derive(Deserialize)]
@@ -28,6 +30,20 @@ pub(super) fn valid_proof(fact: &Value) -> Option<SynchronousReplicationRecord> 
     SynchronousReplicationRecord::deserialize(fact)
         .ok()
         .filter(|proof| proof.role.is_none() && !proof.standbys.is_empty())
+}
+
+/// Whether a stored result proves that `standby` has every commit that `primary` has acknowledged.
+pub fn has_stored_proof(facts: &BTreeMap<String, Value>, primary: &HostName, standby: &HostName) -> bool {
+    let names =
+        |proof: &SynchronousReplicationRecord, host: &HostName| proof.standbys.iter().any(|own| own == host.as_str());
+    let current = facts.get(CURRENT_PROOF_FACT);
+    let mut proofs =
+        facts.values().filter(|fact| current.is_none_or(|current| current == *fact)).filter_map(valid_proof);
+    proofs.any(|proof| {
+        proof.host.as_ref().is_none_or(|host| host == primary.as_str())
+            && names(&proof, standby)
+            && !names(&proof, primary)
+    })
 }
 
 /// Invalidates `fact` if the host's current status contradicts it. `fact` is a stored `pg.synchronous` result, which

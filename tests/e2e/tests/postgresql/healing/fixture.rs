@@ -61,6 +61,8 @@ pub struct HealingOptions {
     pub version: u32,
     /// The site of each server.
     pub sites: Vec<&'static str>,
+    /// Without it, replication starts asynchronous and nothing is repaired.
+    pub self_healing: bool,
 }
 
 impl Default for HealingOptions {
@@ -71,6 +73,7 @@ impl Default for HealingOptions {
             coordinator_settings: String::new(),
             version: INSTALLED_VERSION,
             sites: vec!["east"; SERVERS],
+            self_healing: true,
         }
     }
 }
@@ -92,6 +95,7 @@ pub struct HealingGroup {
     pub registry: TestProcessRegistry,
     network: LinuxNamespaceNetwork,
     root: PathBuf,
+    self_healing: bool,
     powered_off: BTreeSet<usize>,
     /// Pairs of hosts (from, to) between which packets are dropped.
     cuts: BTreeSet<(usize, usize)>,
@@ -187,7 +191,7 @@ fn cluster_network(root: &Path, network: &LinuxNamespaceNetwork, options: &Heali
         command.arg(root.join(format!("{}.boot-id", HOSTS[host]))).arg(program);
         command
     };
-    let addresses = NODES.map(|node| SocketAddr::from((network::address(node), PORT)));
+    let addresses = COORDINATORS.map(|node| SocketAddr::from((network::address(node), PORT)));
     TestClusterNetwork::new(addresses, options.coordinator_settings.clone(), enter)
 }
 
@@ -232,6 +236,7 @@ impl HealingGroup {
             registry,
             network,
             root: root.to_owned(),
+            self_healing: options.self_healing,
             powered_off: BTreeSet::new(),
             cuts: BTreeSet::new(),
         })
@@ -251,12 +256,13 @@ use: postgresql@1
 primary: a1
 members:{members}
 hosts:{hosts}
-vars: {{ version: {version}, replicator: postgres, self_healing: true }}
+vars: {{ version: {version}, replicator: postgres, self_healing: {self_healing} }}
 components:
   writes: {{ probe: {{ process: {{ arguments_contain: "${{host.vars.local_server.data}}" }} }} }}
 automatic: {{ mode: on }}
 "#,
             version = options.version,
+            self_healing = options.self_healing,
         ))?;
         if !options.overrides.is_empty() {
             self.group_file.merge(&options.overrides)?;
@@ -424,7 +430,7 @@ automatic: {{ mode: on }}
                         FROM pg_stat_replication";
         let standbys = self.query(primary, standbys)?;
         for host in (0..self.servers.len()).filter(|&host| host != primary) {
-            let expected = format!("{} streaming quorum", HOSTS[host]);
+            let expected = format!("{} streaming {}", HOSTS[host], if self.self_healing { "quorum" } else { "" });
             ensure!(standbys.contains(&expected), "the standbys of {} are [{standbys}]", HOSTS[primary]);
             ensure!(self.query(host, "pg_is_in_recovery()")? == "true", "{} is a second primary", HOSTS[host]);
         }

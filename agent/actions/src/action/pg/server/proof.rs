@@ -32,8 +32,8 @@ impl NoDataLossProof {
     pub fn from_registered(registered: &Value, standby: &PromotionCandidate) -> Result<Self, Fault> {
         let reject = |reason: String| {
             let message = format!("cannot prove that this standby has all acknowledged commits: {reason}");
-            let remedy = "Bring the old primary back, at least as a standby, and retry. Or run a forced failover runbook \
-             and accept the data loss.";
+            let remedy = "Bring the old primary back, at least as a standby, and retry. Or use the runbook that needs no proof, \
+             \"force\" in postgresql@1, with --accept-data-loss.";
             Err(Fault::new(btn::PG_MAY_LACK_COMMITS, message, remedy))
         };
         let number = |key: &str| registered.get(key).and_then(Value::as_u64);

@@ -1,0 +1,185 @@
+//! What the leader has observed of a group's hosts, and the evidence about a plan that follows from it. No I/O, so the
+//! forecast can ask the same question about hosts that are not lost yet.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use baton_engine::{
+    apply::{automatic_start_blocker, start_blocker},
+    assign,
+    state::{Group, MemberUnavailability, ReplicatedState, Run},
+};
+use baton_model::{
+    action::Capability,
+    data_loss::GroupSamples,
+    database::has_stored_proof,
+    ids::{HostName, MemberName, RunbookName},
+    plan::{ExecutionPlan, PlanStep, RunbookKind, UnreachableHostPolicy},
+    replication::{MemberReplicationStatus, ReplicationRole, StandbyProblem},
+    view::TaskDryRunResult,
+};
+use baton_planner::drift::PrimaryRoleDrift;
+
+use super::{
+    decision::{RunAdmissionDecision, RunAdmissionEvidence, RunTrigger, decide},
+    permanent_slots, role_drift, unattended_promotion,
+};
+use crate::state::definitions;
+
+#[derive(Clone, Default)]
+pub struct GroupObservation {
+    pub drift: Option<PrimaryRoleDrift>,
+    pub replication: BTreeMap<MemberName, MemberReplicationStatus>,
+    /// Empty unless the group has a `replication` section.
+    pub samples: GroupSamples,
+    /// The hosts whose agents respond.
+    pub connected: BTreeSet<HostName>,
+}
+
+impl GroupObservation {
+    pub fn is_connected(&self, host: &HostName) -> bool {
+        self.connected.contains(host)
+    }
+
+    /// Returns what the leader would observe if the primary's server failed and the `lost` hosts became unreachable.
+    pub fn after_loss(&self, primary: &MemberName, lost: &BTreeSet<HostName>) -> Self {
+        let mut after = Self { connected: &self.connected - lost, ..self.clone() };
+        for (member, sampled) in &mut after.replication {
+            if !after.connected.contains(&sampled.host) {
+                sampled.status.role = ReplicationRole::Unknown;
+                sampled.status.reason = format!("{} is unreachable", sampled.host);
+                sampled.problem = (member != primary).then_some(StandbyProblem::NoAnswer);
+            } else if member == primary {
+                sampled.status.role = ReplicationRole::Down;
+            }
+            // The last sample of a server that no longer responds cannot contribute to a proof.
+            if matches!(sampled.problem, Some(StandbyProblem::NoAnswer | StandbyProblem::Down)) {
+                after.samples.values_mut().for_each(|hosts| drop(hosts.remove(&sampled.host)));
+            }
+        }
+        after
+    }
+
+    pub fn decide(
+        &self,
+        state: &ReplicatedState,
+        plan: &ExecutionPlan,
+        trigger: RunTrigger,
+        observations: &[TaskDryRunResult],
+    ) -> RunAdmissionDecision {
+        decide(plan, trigger, &self.evidence(state, plan, trigger, observations))
+    }
+
+    /// Returns an unreachable host of the target that the run needs after the role transfer.
+    pub fn unreachable_target_host<'p>(&self, plan: &'p ExecutionPlan) -> Option<&'p HostName> {
+        let required = plan.halting_after_transfer().filter(|step| step.unreachable == UnreachableHostPolicy::Fail);
+        let mut hosts = required.flat_map(PlanStep::tasks).map(|task| &task.host);
+        hosts.find(|host| plan.member_of(host) == plan.new && !self.is_connected(host))
+    }
+
+    pub(super) fn evidence<'a>(
+        &self,
+        state: &ReplicatedState,
+        plan: &ExecutionPlan,
+        trigger: RunTrigger,
+        observations: &'a [TaskDryRunResult],
+    ) -> RunAdmissionEvidence<'a> {
+        let Self { drift, replication, samples, .. } = self;
+        let group = state.groups.get(&plan.group);
+        let can_stop_old_primary = plan.steps().flat_map(PlanStep::tasks).any(|task| {
+            let is_on_old = || plan.member_of(&task.host).as_ref() == Some(&plan.old);
+            task.spec().has(Capability::StopsServer) && is_on_old() && self.is_connected(&task.host)
+        });
+        let missing_proof = group.and_then(|group| match group.definition.replication {
+            Some(_) => unattended_promotion::missing_proof(group, samples, |host| self.is_connected(host)),
+            None => self.missing_stored_proof(group, plan),
+        });
+        let is_target_paused = group.and_then(|group| {
+            let host = group.definition.replication.as_ref()?.hosts.get(plan.new.as_ref()?)?;
+            Some(unattended_promotion::latest_replicas(samples).get(host)?.is_paused)
+        });
+        let may_hold_writes =
+            |member: &&MemberName| may_hold_unreplicated_writes(state, plan, member, replication.get(*member));
+        let members = group.into_iter().flat_map(|group| &group.definition.members);
+        let unreachable_lease_holders = group.and_then(|group| {
+            let holders: Vec<_> =
+                assign::lease_holders(group).filter(|host| !self.is_connected(host)).cloned().collect();
+            assign::max_lease_validity(group).filter(|_| !holders.is_empty()).map(|validity| (holders, validity))
+        });
+        RunAdmissionEvidence {
+            state_refusal: match trigger {
+                RunTrigger::Automatic => automatic_start_blocker(state, plan),
+                RunTrigger::Operator | RunTrigger::Scheduled { .. } => start_blocker(state, plan),
+            },
+            drift_refusal: drift.as_ref().and_then(|drift| role_drift::drift_refusal(state, drift, plan)),
+            target_has_taken_over: drift
+                .as_ref()
+                .is_some_and(|drift| !drift.is_ambiguous() && Some(&drift.member) == plan.new.as_ref()),
+            continues_aborted_run: state
+                .unresolved_aborted_run(&plan.group)
+                .is_some_and(|run| run.plan.new == plan.new),
+            with_unreplicated_writes: members.filter(may_hold_writes).cloned().collect(),
+            missed_catch_up: None,
+            unreachable_target_host: self.unreachable_target_host(plan).cloned(),
+            unreachable_lease_holders,
+            can_stop_old_primary,
+            unattended_obstacle: group
+                .and_then(|group| unattended_promotion::obstacle(group, plan.new.as_ref()?, samples)),
+            lossy_runbook: group.filter(|_| missing_proof.is_some()).and_then(|group| find_lossy_runbook(group, plan)),
+            missing_proof,
+            is_target_paused,
+            is_primary_outdated: group.is_some_and(|group| group.replication.is_primary_outdated),
+            slots_refusal: group.and_then(|group| permanent_slots::refusal(group, plan, samples)),
+            observations,
+            replication: replication.clone(),
+        }
+    }
+
+    /// Without a `replication` section, the proof is the old primary's own log, or else the record of a run that turned
+    /// on synchronous replication.
+    fn missing_stored_proof(&self, group: &Group, plan: &ExecutionPlan) -> Option<String> {
+        let (old, new) = (&self.replication.get(&plan.old)?.host, &self.replication.get(plan.new.as_ref()?)?.host);
+        (plan.verifies_no_loss() && !self.is_connected(old) && !has_stored_proof(&group.facts, old, new)).then(|| {
+            format!("it may lack acknowledged commits, because {old} is unreachable and replication was asynchronous")
+        })
+    }
+}
+
+/// Returns another failover runbook of the group, whose promotion needs no proof.
+fn find_lossy_runbook(group: &Group, plan: &ExecutionPlan) -> Option<RunbookName> {
+    let needs_no_proof = |name: &&RunbookName| {
+        definitions::runbook_of(group, plan.group.as_str(), name).is_ok_and(|runbook| {
+            let loses_data = runbook.all_actions().any(|(_, action)| action.spec().needs_forced_run());
+            runbook.kind == RunbookKind::Forced && runbook.has_transfer() && loses_data
+        })
+    };
+    group.definition.runbooks.keys().find(needs_no_proof).cloned()
+}
+
+/// Whether a member may hold acknowledged writes that the primary lacks.
+fn may_hold_unreplicated_writes(
+    state: &ReplicatedState,
+    plan: &ExecutionPlan,
+    member: &MemberName,
+    replication: Option<&MemberReplicationStatus>,
+) -> bool {
+    // A run with `replica.*` steps may have had a proof although it was forced. Otherwise it has flagged the member.
+    let keeps_flags = state.groups.get(&plan.group).is_some_and(|group| group.definition.replication.is_some());
+    let is_covered_by_flag = |run: &Run| keeps_flags && !run.replication.is_default();
+    let is_lossy = |run: Option<&Run>| run.is_none_or(|run| run.plan.may_lose_writes() && !is_covered_by_flag(run));
+    let condition = state.groups.get(&plan.group).and_then(|group| group.standings.get(member));
+    let by_history = match condition {
+        Some(MemberUnavailability::Lost { .. }) => true,
+        Some(MemberUnavailability::Detached { by, .. }) => is_lossy(state.runs.get(by)),
+        // Baton records this member as a normal standby. But if its replication broke after a forced failover, it may
+        // have been ahead of the member that was promoted. It would then hold writes that the primary lacks.
+        None => {
+            let is_broken = replication
+                .is_some_and(|standby| matches!(standby.problem, Some(StandbyProblem::Broken | StandbyProblem::Stale)));
+            is_broken && state.promoting_run(&plan.group).is_some_and(|run| run.plan.may_lose_writes())
+        }
+    };
+    let is_flagged = state.groups.get(&plan.group).is_some_and(|group| {
+        group.replication.is_primary_outdated || group.replication.possibly_diverged.contains(member)
+    });
+    *member != plan.old && (by_history || is_flagged || replication.is_some_and(|standby| standby.has_own_writes))
+}

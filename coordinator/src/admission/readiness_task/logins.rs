@@ -1,0 +1,98 @@
+//! Repeats the replication logins of the dry runs between two readiness checks.
+//!
+//! A standby keeps its connection after a password has changed, so no sample shows that it could not connect again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use baton_model::{
+    action::Capability,
+    ids::{GroupName, HostName},
+    time::{Moment, TimeSpan},
+};
+use baton_platform::supervisor::spawn_child;
+use serde_json::Value;
+
+use super::RunbookReadinessChecker;
+use crate::{
+    admission::readiness::{self, HostCheckKey},
+    blocking,
+    state::definitions,
+};
+
+const LOGIN_INTERVAL: TimeSpan = TimeSpan::from_secs(10);
+
+type LoginQueries = BTreeMap<HostCheckKey, Value>;
+
+#[derive(Default)]
+pub(super) struct LoginChecks {
+    /// One login for each host. `None` until they are planned.
+    queries: Option<LoginQueries>,
+    failed: BTreeSet<HostName>,
+    next: Moment,
+    is_running: bool,
+}
+
+impl LoginChecks {
+    pub fn forget_queries(&mut self) {
+        self.queries = None;
+    }
+}
+
+impl RunbookReadinessChecker {
+    pub(super) fn start_login_checks(&self, now: Moment) {
+        for (name, schedule) in self.lock().groups.iter_mut().filter(|(_, schedule)| schedule.can_check()) {
+            let logins = &mut schedule.logins;
+            if logins.is_running || now < logins.next || logins.queries.as_ref().is_some_and(BTreeMap::is_empty) {
+                continue;
+            }
+            (logins.is_running, logins.next) = (true, now.plus(LOGIN_INTERVAL));
+            let (checker, name, queries) = (self.clone(), name.clone(), logins.queries.clone());
+            spawn_child(async move { checker.check_logins(&name, queries).await });
+        }
+    }
+
+    /// Starts a readiness check when a login begins or ceases to fail. Only that check changes the status.
+    async fn check_logins(&self, name: &GroupName, queries: Option<LoginQueries>) {
+        let tried = self.try_logins(name, queries).await;
+        let mut term_state = self.lock();
+        let Some(schedule) = term_state.groups.get_mut(name) else { return };
+        schedule.logins.is_running = false;
+        let Some((queries, failed)) = tried else { return };
+        let awaits_confirmation = !failed.is_empty() && !schedule.failed_once.is_empty();
+        if failed != schedule.logins.failed || awaits_confirmation {
+            schedule.recheck = Some(self.proposer.now());
+        }
+        (schedule.logins.queries, schedule.logins.failed) = (Some(queries), failed);
+    }
+
+    /// Returns the logins and the hosts on which they fail, or `None` if the group has changed meanwhile.
+    async fn try_logins(
+        &self,
+        name: &GroupName,
+        queries: Option<LoginQueries>,
+    ) -> Option<(LoginQueries, BTreeSet<HostName>)> {
+        let state = self.log.with(|replica| replica.group(name));
+        let group = state.groups.get(name)?;
+        let plan_logins = || {
+            let definition = definitions::group_of(group).ok()?;
+            let moves = group.definition.runbooks.keys().filter(|runbook| {
+                definitions::runbook_of(group, name.as_str(), runbook).is_ok_and(|own| {
+                    own.has_transfer() && own.all_actions().any(|(_, action)| action.spec().has(Capability::Follows))
+                })
+            });
+            let plans = moves.flat_map(|own| readiness::plan(&state, &definition, own, |_| None, self.proposer.now()));
+            let logins = plans.flat_map(|plan| plan.checks).filter(|check| readiness::logs_in(&check.task));
+            let by_host: BTreeMap<HostName, _> = logins.map(|check| (check.task.host.clone(), check)).collect();
+            Some(by_host.into_values().map(|check| (check.key(), check.task.params)).collect())
+        };
+        let queries = match queries {
+            Some(queries) => queries,
+            None => blocking::run_queued(plan_logins).await?,
+        };
+        let results = self.query_hosts(group, name, queries.clone()).await?;
+        let failed = results
+            .into_iter()
+            .filter(|(_, result)| result.as_ref().is_err_and(|fault| !fault.is_no_response() && !fault.is_busy()));
+        Some((queries, failed.map(|((host, ..), _)| host).collect()))
+    }
+}

@@ -1,0 +1,298 @@
+//! Forecasts what would happen if the primary's server, host or site were lost now. No I/O.
+//!
+//! It has no rules of its own about which run may start. It removes the lost hosts from what the leader has observed,
+//! and asks the planner and admission, as a real failover would.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    sync::Arc,
+};
+
+use baton_encoding::join_truncated;
+use baton_engine::state::{self, ReplicatedState};
+use baton_model::{
+    action::Capability,
+    forecast::{DataLoss, ForecastOutcome, LossForecast, LossScope, Recovery},
+    group::{FailoverPolicy, Group},
+    ids::{HostName, MemberName, RunbookName, SiteName},
+    outcome::Fault,
+    plan::{ExecutionPlan, RunbookKind, StepCondition, StepOperation},
+    runbook::{ADOPT, Runbook},
+    time::Moment,
+};
+
+use self::{downtime::Downtime, quorum::QuorumAfterLoss};
+use crate::{
+    admission::{GroupObservation, RunTrigger, automatic_plan, readiness::DryRunFindings},
+    state::definitions,
+};
+
+mod downtime;
+mod quorum;
+
+pub use quorum::VotingCoordinator;
+
+/// The runbook that restarts the primary's server.
+const START: &str = "start";
+/// The number of hosts that a forecast names.
+const NAMED_HOSTS_MAX: usize = 3;
+
+/// Everything that the forecast of one group depends on.
+pub struct ForecastInput<'a> {
+    pub state: &'a ReplicatedState,
+    pub group: &'a state::Group,
+    pub definition: &'a Group,
+    pub observed: &'a GroupObservation,
+    pub findings: &'a DryRunFindings,
+    pub coordinators: &'a [VotingCoordinator],
+    /// Why the primary's lease would not fence it, if it would not.
+    pub fencing_obstacle: Option<String>,
+    pub now: Moment,
+}
+
+/// The plans by runbook and target. They are the same for every loss.
+type PlanCache = RefCell<BTreeMap<(RunbookName, Option<MemberName>), Result<Rc<ExecutionPlan>, Fault>>>;
+
+/// Returns the forecast for each loss, or nothing while a run moves the role.
+pub fn forecast(input: &ForecastInput<'_>) -> Vec<LossForecast> {
+    let ForecastInput { state, group, definition, .. } = input;
+    if state.open_run(&definition.name).is_some_and(|run| run.plan.transfer_stage().is_some()) {
+        return Vec::new();
+    }
+    let hosts_where = |is_lost: &dyn Fn(&HostName) -> bool| -> BTreeSet<HostName> {
+        definition.all_hosts().filter(|host| is_lost(host)).cloned().collect()
+    };
+    let is_of_primary = |host: &HostName| definition.member_of(host) == Some(&group.primary);
+    let own_hosts = hosts_where(&is_of_primary);
+    let mut losses = vec![
+        (LossScope::Server, group.primary.to_string(), BTreeSet::new(), None),
+        (LossScope::Host, join_truncated(&own_hosts, NAMED_HOSTS_MAX), own_hosts, None),
+    ];
+    losses.extend(definition.site_of(&group.primary).map(|site| {
+        let hosts = hosts_where(&|host| is_of_primary(host) || site_of_host(definition, host) == Some(site));
+        (LossScope::Site, site.to_string(), hosts, Some(site))
+    }));
+    let plans = PlanCache::default();
+    let forecast_one = |(scope, name, hosts, site): (LossScope, String, BTreeSet<HostName>, Option<&SiteName>)| {
+        let quorum = QuorumAfterLoss::count(input.coordinators, definition, &hosts, site);
+        let observed = input.observed.after_loss(&group.primary, &hosts);
+        let is_host_lost = definition.all_hosts().any(|host| is_of_primary(host) && !observed.is_connected(host));
+        let loss = Loss { input, plans: &plans, observed, is_host_lost, quorum };
+        LossForecast::new(scope, name, loss.outcome())
+    };
+    losses.into_iter().map(forecast_one).collect()
+}
+
+fn site_of_host<'a>(definition: &'a Group, host: &HostName) -> Option<&'a SiteName> {
+    definition.hosts.get(host)?.site.as_ref().or_else(|| definition.site_of(definition.member_of(host)?))
+}
+
+/// A group just after one loss.
+struct Loss<'a> {
+    input: &'a ForecastInput<'a>,
+    plans: &'a PlanCache,
+    observed: GroupObservation,
+    is_host_lost: bool,
+    quorum: QuorumAfterLoss<'a>,
+}
+
+impl Loss<'_> {
+    fn outcome(&self) -> ForecastOutcome {
+        let outcome = match self.automatic() {
+            Ok(outcome) => outcome,
+            Err(reason) => self.manual(reason),
+        };
+        self.quorum.apply_to(outcome)
+    }
+
+    /// Returns why an operator is needed, if one is.
+    fn automatic(&self) -> Result<ForecastOutcome, String> {
+        let ForecastInput { group, definition, fencing_obstacle, now, .. } = self.input;
+        let policy = automatic_plan::active_policy(group, definition)
+            .map_err(|reason| format!("automatic failover is inactive: {reason}"));
+        let failover = policy.clone().and_then(|policy| match fencing_obstacle.clone().filter(|_| self.is_host_lost) {
+            Some(obstacle) => Err(obstacle),
+            None => self.failover(&policy.runbook, Some(policy)),
+        });
+        // Repairs continue while automatic failover is disarmed.
+        let rule = group.definition.automatic.as_ref().filter(|_| group.automatic.paused.is_none());
+        let has_restart = rule.is_some_and(|rule| rule.repairs.values().any(|own| own.runbook.as_str() == START));
+        let restart = self.restart().filter(|_| has_restart).map(|outcome| ForecastOutcome {
+            recovery: Recovery::Automatic,
+            command: None,
+            ..outcome
+        });
+        let is_cooling_down =
+            rule.is_some_and(|rule| group.automatic.remaining_cooldown(rule.cooldown, *now).is_some());
+        match (failover, restart) {
+            (Ok(_), Some(restart)) if is_cooling_down => Ok(restart),
+            (Ok(failover), _) => Ok(failover),
+            (Err(reason), Some(restart)) => Ok(ForecastOutcome { reason: Some(reason), ..restart }),
+            (Err(reason), None) => Err(reason),
+        }
+    }
+
+    /// Returns the operator's best choice. `reason` says why the recovery is not automatic.
+    fn manual(&self, reason: String) -> ForecastOutcome {
+        let names = self.input.group.definition.runbooks.keys().filter(|name| name.as_str() != ADOPT);
+        let is_failover = |name: &&RunbookName| {
+            self.runbook(name).is_some_and(|runbook| runbook.kind == RunbookKind::Forced && runbook.has_transfer())
+        };
+        let mut names: Vec<&RunbookName> = names.filter(is_failover).collect();
+        names.sort_by_key(|name| name.as_str() != "failover");
+        let (mut lossy, mut refusal) = (None, None);
+        for name in names {
+            match self.failover(name, None) {
+                Ok(outcome) if outcome.data_loss == Some(DataLoss::None) => {
+                    return ForecastOutcome { reason: Some(reason), ..outcome };
+                }
+                Ok(outcome) => lossy = lossy.or(Some(outcome)),
+                Err(reason) => refusal = refusal.or(Some(reason)),
+            }
+        }
+        match self.restart().or(lossy) {
+            Some(outcome) => ForecastOutcome { reason: refusal.or(Some(reason)), ..outcome },
+            None => ForecastOutcome::blocked(refusal.unwrap_or_else(|| "the group has no failover runbook".to_owned())),
+        }
+    }
+
+    fn runbook(&self, name: &RunbookName) -> Option<Arc<Runbook>> {
+        // Status has a warning for a stored runbook that does not parse.
+        definitions::runbook_of(self.input.group, self.input.definition.name.as_str(), name).ok()
+    }
+
+    fn restart(&self) -> Option<ForecastOutcome> {
+        let ForecastInput { state, group, definition, .. } = self.input;
+        let name = group.definition.runbooks.keys().find(|name| name.as_str() == START && !self.is_host_lost)?;
+        let starts_server = self.runbook(name)?.all_actions().any(|(_, own)| own.spec().has(Capability::StartsServer));
+        let can_start = state.blocking_run(&definition.name).is_none() && !group.replication.is_primary_outdated;
+        let Downtime { span, timed } = downtime::of_restart(group, name);
+        (starts_server && can_start).then(|| ForecastOutcome {
+            recovery: Recovery::Manual,
+            runbook: Some(name.clone()),
+            command: Some(format!("baton run {} {name}", definition.name)),
+            data_loss: Some(DataLoss::None),
+            downtime: Some(span),
+            timed,
+            ..ForecastOutcome::default()
+        })
+    }
+
+    /// Tries the targets in the order of an automatic failover. Returns why the best one is refused, if all are.
+    /// `policy` is `None` for a run that an operator starts.
+    fn failover(&self, runbook: &RunbookName, policy: Option<&FailoverPolicy>) -> Result<ForecastOutcome, String> {
+        let ForecastInput { group, definition, findings, .. } = self.input;
+        let preferred = policy.map_or(&[][..], |policy| &policy.to);
+        let (mut refusal, mut lossy) = (None, Vec::new());
+        for to in automatic_plan::ranked_targets(group, definition, preferred, &self.observed, findings) {
+            match self.try_target(runbook, to, policy) {
+                Ok((outcome, _)) if policy.is_some() || outcome.data_loss == Some(DataLoss::None) => {
+                    return Ok(outcome);
+                }
+                Ok(accepted) => lossy.push(accepted),
+                Err(reason) => refusal = refusal.or(Some(reason)),
+            }
+        }
+        let least_loss = lossy.into_iter().min_by_key(|(outcome, is_ready)| (!is_ready, outcome.lag));
+        least_loss.map(|(outcome, _)| outcome).ok_or_else(|| refusal.unwrap_or_default())
+    }
+
+    fn plan(&self, runbook: &RunbookName, to: Option<MemberName>) -> Result<Rc<ExecutionPlan>, String> {
+        let ForecastInput { state, group, definition, now, .. } = self.input;
+        let plan = || {
+            let mut request = automatic_plan::request(runbook, to.clone(), *now);
+            request.inputs = self.runbook(runbook).map(|own| own.tried_with.clone()).unwrap_or_default();
+            automatic_plan::plan_request(state, group, definition, &request).map(Rc::new)
+        };
+        let mut plans = self.plans.borrow_mut();
+        let planned = plans.entry((runbook.clone(), to.clone())).or_insert_with(plan);
+        planned.clone().map_err(|fault| describe(&fault))
+    }
+
+    /// Returns the outcome, and whether the target is ready.
+    fn try_target(
+        &self,
+        runbook: &RunbookName,
+        to: Option<MemberName>,
+        policy: Option<&FailoverPolicy>,
+    ) -> Result<(ForecastOutcome, bool), String> {
+        let ForecastInput { state, findings, fencing_obstacle, .. } = self.input;
+        let plan = self.plan(runbook, to)?;
+        let trigger = if policy.is_some() { RunTrigger::Automatic } else { RunTrigger::Operator };
+        let decision = self.observed.decide(state, &plan, trigger, &[]);
+        let target = plan.new.as_ref().ok_or_else(|| format!("runbook {runbook} has no target"))?;
+        let sampled = self.observed.replication.get(target);
+        let is_lost = |host: &HostName| !self.observed.is_connected(host);
+        if sampled.is_some_and(|own| is_lost(&own.host)) || self.observed.unreachable_target_host(&plan).is_some() {
+            return Err("no usable standby would be left".to_owned());
+        } else if let Some(fault) = decision.blockers.first().or_else(|| findings.halt_of(runbook, target)) {
+            return Err(describe(fault));
+        } else if policy.is_some() && plan.loses_data {
+            return Err(format!("runbook {runbook} can lose data, which only an operator may accept"));
+        } else if let Some(reason) = self.blocked_commits(target) {
+            return Err(reason);
+        }
+        let is_ready = decision.data_at_risk.is_empty();
+        let is_lossless = !plan.may_lose_writes();
+        let needs_acceptance = plan.loses_data || !is_ready;
+        let overrides_lease = fencing_obstacle.is_some() && self.is_host_lost;
+        let Downtime { span, timed } = downtime::of_failover(self, runbook, policy);
+        let outcome = ForecastOutcome {
+            recovery: if policy.is_some() { Recovery::Automatic } else { Recovery::Manual },
+            loses_quorum: false,
+            runbook: Some(runbook.clone()),
+            to: Some(target.clone()),
+            command: policy.is_none().then(|| command(&plan, target, needs_acceptance, overrides_lease)),
+            data_loss: Some(if is_lossless { DataLoss::None } else { DataLoss::Possible }),
+            lag: sampled.and_then(|own| own.status.lag).filter(|_| !is_lossless),
+            downtime: Some(span),
+            timed,
+            reason: None,
+            assumes: self.unmet_precheck(&plan),
+        };
+        Ok((outcome, is_ready))
+    }
+
+    /// Returns why the promoted target could not commit: too few standbys would be left to confirm.
+    fn blocked_commits(&self, target: &MemberName) -> Option<String> {
+        let group = self.input.group;
+        let rule = group.definition.replication.as_ref().filter(|_| !group.replication.is_disabled)?;
+        let can_confirm = |(member, host): &(&MemberName, &HostName)| {
+            let is_usable = rule.synchronous.is_candidate(member) && !group.standings.contains_key(*member);
+            *member != target && is_usable && self.observed.is_connected(host)
+        };
+        let (left, min) = (rule.hosts.iter().filter(can_confirm).count(), rule.synchronous.min);
+        (left < usize::from(min)).then(|| {
+            format!(
+                "{target} could not commit, because replication.synchronous.min is {min} and {left} standbys remain"
+            )
+        })
+    }
+
+    /// A runbook that requires the primary's hosts to be silent does not replace a server alone.
+    fn unmet_precheck(&self, plan: &ExecutionPlan) -> Option<String> {
+        let mut steps = plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_)));
+        let step =
+            steps.find(|step| !self.is_host_lost && matches!(step.work, StepOperation::ProveUnreachable { .. }))?;
+        Some(format!("step \"{}\" passes", step.name))
+    }
+}
+
+fn describe(fault: &Fault) -> String {
+    fault.message.trim_end_matches('.').to_owned()
+}
+
+fn command(plan: &ExecutionPlan, to: &MemberName, accepts_data_loss: bool, overrides_lease: bool) -> String {
+    let start = match plan.runbook.as_str() {
+        "failover" => format!("failover {}", plan.group),
+        runbook => format!("run {} {runbook}", plan.group),
+    };
+    let acceptance = if accepts_data_loss { " --accept-data-loss" } else { "" };
+    let lease = if overrides_lease { " --override lease=…" } else { "" };
+    format!("baton {start} --to {to}{acceptance}{lease}")
+}
+
+#[cfg(test)]
+mod tests;

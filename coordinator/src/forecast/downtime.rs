@@ -1,0 +1,74 @@
+//! Estimates the downtime of a recovery: the waits that the group file implies, and the steps as earlier runs took them.
+
+use baton_engine::{assign, state::Group};
+use baton_model::{
+    ended_run::{FinishedRunSummary, RunResult},
+    group::{AGENT_RECONNECT_TIME, FailoverPolicy, FencingMode},
+    ids::RunbookName,
+    plan::RunbookKind,
+    time::TimeSpan,
+};
+
+use super::Loss;
+
+/// The fastest of this many recent runs counts, because a run that waited for an operator says little.
+const RUNS_COMPARED: usize = 3;
+/// No run restores a service faster.
+const STEPS_MIN: TimeSpan = TimeSpan::from_secs(1);
+
+pub(super) struct Downtime {
+    pub span: TimeSpan,
+    /// Whether an earlier run has timed the steps.
+    pub timed: bool,
+}
+
+fn fastest(group: &Group, duration: impl Fn(&FinishedRunSummary) -> Option<TimeSpan>) -> Option<TimeSpan> {
+    let succeeded = group.ended.iter().rev().filter(|run| run.end == RunResult::Succeeded);
+    succeeded.filter_map(duration).take(RUNS_COMPARED).min()
+}
+
+/// The time from the start of a run of this runbook until the service was back.
+fn time_steps(group: &Group, runbook: &RunbookName) -> Option<TimeSpan> {
+    fastest(group, |run| {
+        let back = run.outage.and_then(|outage| outage.to).unwrap_or(run.ended);
+        (run.runbook == *runbook).then(|| back.since(run.started))
+    })
+}
+
+pub(super) fn of_restart(group: &Group, runbook: &RunbookName) -> Downtime {
+    // An earlier run may have found the server running, and says nothing about crash recovery.
+    Downtime { span: time_steps(group, runbook).unwrap_or(STEPS_MIN), timed: false }
+}
+
+/// `policy` is `None` for a failover that an operator starts.
+pub(super) fn of_failover(loss: &Loss<'_>, runbook: &RunbookName, policy: Option<&FailoverPolicy>) -> Downtime {
+    let group = loss.input.group;
+    let of_switchover = || {
+        fastest(group, |run| {
+            let outage = run.outage.filter(|_| run.kind == RunbookKind::Planned && run.is_successful_transfer())?;
+            Some(outage.to?.since(outage.from))
+        })
+    };
+    let steps = time_steps(group, runbook).or_else(of_switchover);
+    let has_quorum_fencing = group.replication.set.required_acks > 0
+        && group.definition.replication.as_ref().is_some_and(|rule| rule.fencing == FencingMode::Quorum);
+    let lease = assign::max_lease_validity(group).filter(|_| loss.is_host_lost && !has_quorum_fencing);
+    let start = policy.map_or(TimeSpan(0), |policy| time_until_start(loss, policy));
+    let span = TimeSpan(start.0 + steps.unwrap_or(STEPS_MIN).0).max(lease.unwrap_or_default());
+    Downtime { span, timed: steps.is_some() }
+}
+
+fn time_until_start(loss: &Loss<'_>, policy: &FailoverPolicy) -> TimeSpan {
+    let (group, now) = (loss.input.group, loss.input.now);
+    let cooldown = group.automatic.remaining_cooldown(policy.cooldown, now).unwrap_or_default();
+    let grace = match loss.quorum.loses_leader() {
+        true => policy.grace,
+        false => group.primary_since.plus(policy.grace).since(now),
+    };
+    let detection = match (loss.is_host_lost, policy.unreachable_after) {
+        (true, Some(silence)) => silence,
+        (true, None) => TimeSpan(grace.0 + policy.holds_for.max(AGENT_RECONNECT_TIME).0),
+        (false, _) => TimeSpan(grace.0 + policy.holds_for.0),
+    };
+    detection.max(cooldown)
+}

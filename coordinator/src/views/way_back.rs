@@ -1,0 +1,119 @@
+//! Finds the run that brings a detached or lost member back into replication.
+
+use std::collections::BTreeMap;
+
+use baton_engine::state::{Group, ReplicatedState};
+use baton_model::{
+    group,
+    ids::{GroupName, MemberName, RunbookName},
+    runbook::{Runbook, StepOperationDefinition},
+    view::GroupView,
+};
+use baton_planner::PlanRequest;
+
+use super::group::required_inputs;
+use crate::{
+    admission::{RunAdmissionChecker, RunTrigger, automatic_plan},
+    state::definitions,
+};
+
+pub(super) struct WayBack {
+    runbook: RunbookName,
+    to: Option<MemberName>,
+    inputs: BTreeMap<String, String>,
+    /// Whether the run also makes the member primary.
+    pub moves_role: bool,
+}
+
+impl WayBack {
+    /// Prefers a runbook that does not move the primary role.
+    pub fn find(name: &GroupName, group: &Group, member: &MemberName) -> Option<Self> {
+        let ways = group.definition.runbooks.keys().filter_map(|runbook| {
+            Self::through(runbook, &*definitions::runbook_of(group, name.as_str(), runbook).ok()?, member)
+        });
+        ways.min_by_key(|way| way.moves_role)
+    }
+
+    /// Returns `None` if the runbook cannot rejoin this member, or needs other inputs as well.
+    fn through(name: &RunbookName, runbook: &Runbook, member: &MemberName) -> Option<Self> {
+        runbook.all_steps().find_map(|step| {
+            let StepOperationDefinition::Rejoined { member: named } = &step.work else { return None };
+            let named = named.replace(' ', "");
+            let (to, input) = match named.strip_prefix("${").and_then(|named| named.strip_suffix('}')) {
+                None => (named == member.as_str()).then_some((None, None))?,
+                Some("new.name") => (Some(member.clone()), None),
+                Some(template) => {
+                    // `input.X.name` refers to an input whose type is `member`.
+                    let input = template.strip_prefix("input.")?;
+                    (None, Some(runbook.inputs.get_key_value(input.strip_suffix(".name").unwrap_or(input))?.0))
+                }
+            };
+            let inputs: BTreeMap<_, _> = input.map(|input| (input.clone(), member.to_string())).into_iter().collect();
+            let is_enough = required_inputs(runbook).all(|input| inputs.contains_key(input));
+            is_enough.then(|| Self { runbook: name.clone(), to, inputs, moves_role: runbook.has_transfer() })
+        })
+    }
+
+    /// A run that moves the role is only planned, so that pasting the command does not start it.
+    pub fn command(&self, group: &GroupName) -> String {
+        let verb = if self.moves_role { "plan" } else { "run" };
+        let to = self.to.as_ref().map(|to| format!(" --to {to}")).unwrap_or_default();
+        let inputs: String = self.inputs.iter().map(|(name, value)| format!(" -i {name}={value}")).collect();
+        format!("baton {verb} {group} {}{to}{inputs}", self.runbook)
+    }
+}
+
+/// Adds `--accept-data-loss` to each command that would be refused without it. The flag still asks for the group's name.
+pub fn add_required_acceptance(
+    view: &mut GroupView,
+    state: &ReplicatedState,
+    definition: &group::Group,
+    admission: RunAdmissionChecker<'_>,
+) {
+    let Some(group) = state.groups.get(&view.name) else { return };
+    for member in view.members.iter_mut().filter(|member| !member.way_back_moves) {
+        let Some(command) = &mut member.way_back else { continue };
+        let Some(WayBack { runbook, to, inputs, .. }) = WayBack::find(&view.name, group, &member.name) else {
+            continue;
+        };
+        let request = PlanRequest { inputs, ..automatic_plan::request(&runbook, to, view.now) };
+        let needs_acceptance = automatic_plan::plan_request(state, group, definition, &request).is_ok_and(|plan| {
+            plan.loses_data || !admission.check_cached(&plan, RunTrigger::Operator).data_at_risk.is_empty()
+        });
+        command.push_str(if needs_acceptance { " --accept-data-loss" } else { "" });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use baton_model::parse::parse_runbook;
+
+    use super::*;
+
+    fn command(text: &str) -> Option<String> {
+        let runbook =
+            parse_runbook("r.yaml", &format!("runbook: r\n{text}")).unwrap_or_else(|faults| panic!("{faults:#?}"));
+        let way = WayBack::through(&"r".parse().expect("a name"), &runbook, &"b".parse().expect("a name"))?;
+        Some(way.command(&"shop".parse().expect("a name")))
+    }
+
+    #[test]
+    fn rejoin_that_moves_role_is_only_planned() {
+        let rejoin = "steps:\n  - role.rejoined: { member: \"${new.name}\" }\n";
+        assert_eq!(command(rejoin).as_deref(), Some("baton run shop r --to b"));
+        assert_eq!(command(&format!("{rejoin}  - role.transfer: {{}}\n")).as_deref(), Some("baton plan shop r --to b"));
+    }
+
+    #[test]
+    fn rejoin_command_passes_member_as_only_required_input() {
+        let steps = "steps:\n  - role.rejoined: { member: \"${input.back}\" }\n";
+        for kind in ["string", "member"] {
+            let inputs = format!("inputs: {{ back: {{ type: {kind}, required: true }} }}\n");
+            assert_eq!(command(&format!("{inputs}{steps}")).as_deref(), Some("baton run shop r -i back=b"));
+        }
+        assert_eq!(
+            command(&format!("inputs: {{ back: {{ required: true }}, disk: {{ required: true }} }}\n{steps}")),
+            None
+        );
+    }
+}

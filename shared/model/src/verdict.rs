@@ -1,0 +1,166 @@
+//! The verdict on a group: whether clients can commit, why not, and what protects them from the next failure.
+//!
+//! Status, alerts, metrics and the console only display it. It never starts a run: failovers and repairs need the
+//! evidence of a majority of the coordinators.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    forecast::{DataLoss, LossScope, Recovery},
+    plan::RunbookKind,
+    replication::ReplicationRole,
+    view::{GroupReplicationView, GroupView},
+};
+
+pub(crate) mod probes;
+
+pub use probes::probes_show_service;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupVerdict {
+    pub service: ServiceState,
+    /// Why the service is not known to be up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    pub protection: Protection,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ServiceState {
+    Serving,
+    /// The database runs as the primary, and no probe covers the service.
+    PrimaryUp,
+    /// The primary responds, but cannot commit.
+    NoCommits,
+    Down,
+    SplitBrain,
+    /// Another member than the recorded primary is active.
+    RoleConflict,
+    /// The coordinators were recovered, and no operator has confirmed the primary.
+    Unconfirmed,
+    /// The group has neither probes nor replication samples.
+    NoProbes,
+    #[serde(other)]
+    Unknown,
+}
+
+impl ServiceState {
+    /// Whether clients can commit, if that is known.
+    pub fn accepts_commits(self) -> Option<bool> {
+        match self {
+            Self::Serving | Self::PrimaryUp => Some(true),
+            Self::NoCommits | Self::Down => Some(false),
+            Self::SplitBrain | Self::RoleConflict | Self::Unconfirmed | Self::NoProbes | Self::Unknown => None,
+        }
+    }
+
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Serving => "serving",
+            Self::PrimaryUp => "primary up",
+            Self::NoCommits => "no commits",
+            Self::Down => "down",
+            Self::SplitBrain => "split brain",
+            Self::RoleConflict => "role conflict",
+            Self::Unconfirmed => "unconfirmed",
+            Self::NoProbes => "no probes",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// The forecast for the loss of the primary's host, in one word.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Protection {
+    /// An automatic failover without data loss.
+    Automatic,
+    /// A manual failover without data loss.
+    Manual,
+    /// A failover that can lose commits.
+    Lossy,
+    None,
+    #[serde(other)]
+    Unknown,
+}
+
+impl Protection {
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Automatic => "automatic",
+            Self::Manual => "manual",
+            Self::Lossy => "lossy",
+            Self::None => "none",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+impl GroupVerdict {
+    pub fn of(group: &GroupView) -> Self {
+        let (service, cause) = judge_service(group);
+        Self { service, cause, protection: judge_protection(group) }
+    }
+}
+
+fn judge_service(group: &GroupView) -> (ServiceState, Option<String>) {
+    let name = &group.primary;
+    if let Some(conflict) = group.drift.as_ref().map(|drift| &drift.says).or(group.dual_active.first()) {
+        let is_split = group.drift.as_ref().is_some_and(|drift| drift.both) || probes::has_two_active(group);
+        return (if is_split { ServiceState::SplitBrain } else { ServiceState::RoleConflict }, Some(conflict.clone()));
+    }
+    if group.unsettled.is_some() {
+        return (ServiceState::Unconfirmed, Some(format!("no operator has confirmed that {name} is primary")));
+    }
+    let primary = group.members.iter().find(|member| member.primary);
+    let Some(primary) = primary.filter(|primary| primary.hosts.iter().any(|host| !host.reached_by.is_empty())) else {
+        return (ServiceState::Unknown, Some(format!("no coordinator can reach {name}")));
+    };
+    let sampled = primary.replication.as_ref().map(|sampled| &sampled.status);
+    let probed = probes::probes_show_service(group).into_iter().chain(probes::served_by_is_up(group)).min();
+    // The run may have stopped an application that has no probe.
+    let is_moving = group.open_run.as_ref().is_some_and(|run| run.changed && run.kind != RunbookKind::Maintenance);
+    match (probed, sampled.map(|status| status.role), find_commit_obstacle(group)) {
+        (Some(false), ..) => (ServiceState::Down, Some(probes::describe_outage(group))),
+        (_, Some(ReplicationRole::Down), _) => {
+            (ServiceState::Down, Some(format!("the server of {name} is not running")))
+        }
+        (_, _, Some(obstacle)) => (ServiceState::NoCommits, Some(obstacle)),
+        (_, Some(ReplicationRole::Standby), _) => {
+            (ServiceState::NoCommits, Some(format!("the server of {name} runs as a standby")))
+        }
+        (Some(true), ..) => (ServiceState::Serving, None),
+        (None, Some(ReplicationRole::Primary | ReplicationRole::Standalone), _) if !is_moving => {
+            (ServiceState::PrimaryUp, None)
+        }
+        (None, None, _) if group.components.is_empty() => (ServiceState::NoProbes, None),
+        (None, ..) => {
+            (ServiceState::Unknown, sampled.map(|status| status.reason.clone()).filter(|reason| !reason.is_empty()))
+        }
+    }
+}
+
+fn find_commit_obstacle(group: &GroupView) -> Option<String> {
+    let refusal = || group.members.iter().find_map(|member| member.replication.as_ref()?.cannot_commit.clone());
+    let waiting = missing_acknowledgement(group)
+        .map(|reason| format!("{reason}; restore the standby, or turn synchronous replication off"));
+    Some(format!("commits on {} are blocked: {}", group.primary, refusal().or(waiting)?))
+}
+
+/// Why commits wait for a synchronous standby, if they do.
+pub(crate) fn missing_acknowledgement(group: &GroupView) -> Option<&str> {
+    let sampled = group.members.iter().find_map(|member| member.replication.as_ref()?.blocked_commits.as_deref());
+    let is_below_minimum = group.replication.as_ref().is_some_and(GroupReplicationView::blocks_commits);
+    sampled.or(is_below_minimum.then_some("fewer standbys are available than replication.synchronous.min"))
+}
+
+fn judge_protection(group: &GroupView) -> Protection {
+    let Some(forecast) = group.forecast_for(LossScope::Host) else { return Protection::Unknown };
+    match (forecast.recovery, forecast.data_loss) {
+        (Recovery::None, _) | (_, None) => Protection::None,
+        (_, Some(DataLoss::Possible)) => Protection::Lossy,
+        (Recovery::Automatic, Some(DataLoss::None)) => Protection::Automatic,
+        (Recovery::Manual, Some(DataLoss::None)) => Protection::Manual,
+    }
+}

@@ -1,0 +1,158 @@
+//! Tests the forecast against the event, and the advice that status gives afterwards.
+
+use std::{fs, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::postgresql::NAME;
+use baton_test_kit::poll::poll_until;
+use serde_json::Value;
+
+use self::{
+    case::{Automation, Case, Degradation, Replication},
+    comparison::{Comparison, compare},
+};
+use super::fixture::{HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
+
+mod case;
+mod comparison;
+
+fn wait_for_alert(group: &HealingGroup, text: &str) -> Result<Value> {
+    poll_until(RECOVERY_TIMEOUT, "alert", || {
+        let alerts = group.status()?["matters"].clone();
+        let mut found = alerts.as_array().into_iter().flatten();
+        found
+            .find(|alert| alert["says"].to_string().contains(text))
+            .cloned()
+            .with_context(|| format!("{text} is not in {alerts}"))
+    })
+}
+
+fn healthy_case(sites: &[&'static str], replication: Replication, loss: &'static str) -> Case {
+    let (automation, degradation) = (Automation::On, Degradation::None);
+    Case { sites: sites.to_vec(), third_site: "north", replication, automation, degradation, loss }
+}
+
+#[test]
+fn advice_after_loss_of_asynchronous_primary_restores_service() {
+    let case = healthy_case(&["east"; 3], Replication::Asynchronous, "host");
+    with_group(&case.options(), |group| {
+        let forecast = group.status()?["forecast"][1].clone();
+        case.cause_loss(group)?;
+        let advice = wait_for_alert(group, "no coordinator can reach pg1")?["command"].clone();
+        ensure!(advice == format!("baton plan {NAME} force --to a2"), "the alert recommends {advice}");
+        ensure!(forecast["command"] == format!("baton run {NAME} force --to a2 --accept-data-loss"), "{forecast}");
+        let refusal = group.run("failover", &["--to", "a2"]).err().context("there is no proof")?.to_string();
+        ensure!(refusal.contains("Nothing was stopped") && refusal.contains("force --to a2"), "{refusal}");
+        group.run("force", &["--to", "a2", &format!("--accept-data-loss={NAME}")])?;
+        ensure!(group.clients.wait_for_commit(std::time::Instant::now(), RECOVERY_TIMEOUT)? == 1, "a2 does not commit");
+        ensure!(wait_for_alert(group, "a1 is detached")?["command"].is_null(), "an unreachable member cannot rejoin");
+        group.boot(0)?;
+        let rejoin = poll_until(RECOVERY_TIMEOUT, "advice to rejoin", || {
+            Ok(wait_for_alert(group, "a1 is detached")?["command"].as_str().context("no command")?.to_owned())
+        })?;
+        let rejoin = rejoin.replace("--accept-data-loss", &format!("--accept-data-loss={NAME}"));
+        group.command(&rejoin.split(' ').skip(1).chain(["--yes"]).collect::<Vec<_>>()).map(drop)
+    });
+}
+
+#[test]
+fn site_loss_without_proof_is_announced_and_explained() {
+    let replication = Replication::SelfHealing { count: 1, min: 0, fencing: "lease" };
+    let case = healthy_case(&["east", "west", "west", "east"], replication, "site");
+    with_group(&case.options(), |group| {
+        group.reconfigure("objective: { served_by: writes, lose_at_most: 0s }")?;
+        wait_for_alert(group, "would be missed if site east is lost")?;
+        let forecast = case.prepare(group)?;
+        case.cause_loss(group)?;
+        let blocked = wait_for_alert(group, "should have failed over and could not")?;
+        ensure!(blocked["says"].to_string().contains("may lack acknowledged commits"), "{blocked}");
+        ensure!(
+            blocked["command"]
+                == format!("baton plan {NAME} force --to {}", forecast["to"].as_str().unwrap_or_default()),
+            "{blocked}"
+        );
+        Ok(())
+    });
+}
+
+#[test]
+fn mistyped_replication_secret_raises_alert_until_corrected() {
+    with_group(&HealingOptions::default(), |group| {
+        let secret = group.cluster.directory().join(HOSTS[1]).join("secrets/replication");
+        let correct = fs::read_to_string(&secret)?;
+        group.sql(0, &format!("ALTER ROLE postgres PASSWORD '{correct}'"))?;
+        for (host, server) in group.servers.iter().enumerate() {
+            let rules = server.data().join("pg_hba.conf");
+            fs::write(&rules, format!("host replication all samenet scram-sha-256\n{}", fs::read_to_string(&rules)?))?;
+            group.sql(host, "SELECT pg_reload_conf()")?;
+        }
+        fs::write(&secret, "mistyped")?;
+        let alert = wait_for_alert(group, "BTN-0840")?;
+        ensure!(alert["says"].to_string().contains(HOSTS[1]), "{alert}");
+        let forecast = group.status()?["forecast"][1].clone();
+        ensure!(forecast["to"] == "a3", "the standby that can log in is not preferred: {forecast}");
+        fs::write(&secret, correct)?;
+        poll_until(RECOVERY_TIMEOUT, "end of the alert", || {
+            let alerts = group.status()?["matters"].clone();
+            ensure!(alerts.is_null(), "{alerts}");
+            Ok(())
+        })
+    });
+}
+
+mod long {
+    use std::{env, panic, sync::Mutex, thread};
+
+    use baton_system_tests::seed;
+    use rand::{SeedableRng as _, rngs::StdRng};
+
+    use super::*;
+
+    const DEFAULT_CASES: u64 = 6;
+    /// A case mostly waits for timeouts.
+    const PARALLEL_CASES: usize = 3;
+    /// Of this many forecasts, one may be needlessly pessimistic.
+    const CASES_PER_PESSIMISTIC: u64 = 20;
+
+    fn run_case(seed: u64) -> Option<Comparison> {
+        let case = Case::random(&mut StdRng::seed_from_u64(seed));
+        let mut comparison = None;
+        let run = || {
+            with_group(&case.options(), |group| {
+                let forecast = case.prepare(group).with_context(|| format!("BATON_SEED={seed} {case:?}"))?;
+                let title = format!("BATON_SEED={seed} {case:?}\n  forecast: {}", forecast["says"]);
+                let result = compare(&case, &forecast, group).context(title.clone())?;
+                match &result {
+                    Comparison::Matched { downtime } => {
+                        println!("{title}\n  as forecast; downtime {:.1?}", downtime.unwrap_or(Duration::ZERO));
+                    }
+                    Comparison::Pessimistic(event) => println!("{title}\n  PESSIMISTIC: {event}"),
+                }
+                comparison = Some(result);
+                Ok(())
+            });
+        };
+        // The panic has printed the failure. The other cases continue, so that one run shows every wrong forecast.
+        panic::catch_unwind(panic::AssertUnwindSafe(run)).ok().and(comparison)
+    }
+
+    /// `BATON_CASES` sets the number of cases. To repeat one, set it to 1 and `BATON_SEED` to the printed seed.
+    #[test]
+    fn forecast_matches_event_in_random_states() {
+        let cases = env::var("BATON_CASES").map_or(DEFAULT_CASES, |text| text.parse().expect("a number of cases"));
+        let first = seed::seed();
+        let seeds = Mutex::new((0..cases).map(|number| first.wrapping_add(number)));
+        let next_seed = || seeds.lock().expect("the lock is not poisoned").next();
+        let work = || std::iter::from_fn(next_seed).map(|seed| (seed, run_case(seed))).collect::<Vec<_>>();
+        let results: Vec<_> = thread::scope(|scope| {
+            let workers: Vec<_> = (0..PARALLEL_CASES).map(|_| scope.spawn(work)).collect();
+            workers.into_iter().flat_map(|worker| worker.join().expect("a worker does not panic")).collect()
+        });
+        let failed: Vec<u64> = results.iter().filter(|(_, result)| result.is_none()).map(|(seed, _)| *seed).collect();
+        let pessimistic =
+            results.iter().filter(|(_, result)| matches!(result, Some(Comparison::Pessimistic(_)))).count();
+        println!("{cases} cases: {} failed, {pessimistic} needlessly pessimistic", failed.len());
+        assert!(failed.is_empty(), "these seeds failed: {failed:?}");
+        assert!(pessimistic as u64 <= cases.div_ceil(CASES_PER_PESSIMISTIC), "too many forecasts were pessimistic");
+    }
+}
