@@ -26,18 +26,24 @@ use baton_proto::v1::{
 };
 use baton_wire::length::{REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, check_apply};
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, timeout_at};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, timeout, timeout_at},
+};
 use tonic::{Response, Status, Streaming, transport::Channel};
 
 use crate::{exit::CliExitStatus, failure::CliError, settings::CoordinatorConnectionSettings};
 
 mod retry;
+mod status;
 
 pub use retry::{CoordinatorRetryDecision, classify_status};
 
 /// Timeout for connecting to one coordinator before trying the next. Connections to a failed site hang instead of being
 /// refused.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for checking whether any coordinator accepts connections, after a request has timed out.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The delays between retries. They are short, because a Raft leader election takes less than a second.
 const BACKOFF: BackoffOptions =
     BackoffOptions { first: Duration::from_millis(50), max: Duration::from_secs(1), min: Duration::from_millis(20) };
@@ -215,7 +221,7 @@ impl CoordinatorClient {
     }
 
     pub async fn get<T: DeserializeOwned>(&mut self, kind: &str, name: &str) -> Result<T, CliError> {
-        let request = GetRequest { kind: kind.to_owned(), name: name.to_owned() };
+        let request = GetRequest { kind: kind.to_owned(), name: name.to_owned(), allow_stale: false };
         let reply = self.call(CoordinatorRequestKind::Read, |mut stub: OperatorGrpcClient| {
             let request = request.clone();
             async move { stub.get(request).await }
@@ -314,8 +320,9 @@ impl CoordinatorClient {
                 }
                 Ok(Err(status)) => status,
                 Err(_) => {
-                    errors.insert(address, "no response".to_owned());
-                    return Err(self.timeout_failure(effect == CoordinatorRequestKind::Write, answered, &errors));
+                    errors.remove(&address);
+                    let is_write = effect == CoordinatorRequestKind::Write;
+                    return Err(self.timeout_failure(is_write, answered, errors, [address]).await);
                 }
             };
             match classify_status(&status) {
@@ -342,11 +349,8 @@ impl CoordinatorClient {
             if errors.len() >= self.coordinators.len() {
                 let wait = backoff.next(&self.random);
                 if Instant::now() + wait >= deadline {
-                    return Err(self.timeout_failure(
-                        effect == CoordinatorRequestKind::Write && may_have_happened,
-                        answered,
-                        &errors,
-                    ));
+                    let is_unknown = effect == CoordinatorRequestKind::Write && may_have_happened;
+                    return Err(self.timeout_failure(is_unknown, answered, errors, []).await);
                 }
                 tokio::time::sleep(wait).await;
             }
@@ -377,12 +381,33 @@ impl CoordinatorClient {
             .max_encoding_message_size(REQUEST_BYTES_MAX)
     }
 
-    fn timeout_failure(
+    /// Whether a coordinator that has not failed yet accepts a connection. Others may have used up the timeout.
+    async fn can_reach_any_except(&self, failed: &BTreeMap<HostPort, String>) -> bool {
+        let mut probes = JoinSet::new();
+        for address in self.coordinators.iter().filter(|address| !failed.contains_key(*address)) {
+            let (connector, address) = (self.connector.clone(), address.clone());
+            probes.spawn(async move { timeout(PROBE_TIMEOUT, connector.fetch_peer_name(&address)).await });
+        }
+        while let Some(probe) = probes.join_next().await {
+            if matches!(probe, Ok(Ok(Ok(_)))) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// `asked` are coordinators that got a request. Those without an entry in `errors` have not responded.
+    async fn timeout_failure(
         &self,
         may_have_happened: bool,
         answered: bool,
-        errors: &BTreeMap<HostPort, String>,
+        mut errors: BTreeMap<HostPort, String>,
+        asked: impl IntoIterator<Item = HostPort>,
     ) -> CliError {
+        let is_reachable = !may_have_happened && !answered && self.can_reach_any_except(&errors).await;
+        for address in asked {
+            errors.entry(address).or_insert_with(|| "no response".to_owned());
+        }
         let details: Vec<String> = errors.iter().map(|(address, error)| format!("{address}: {error}")).collect();
         let (details, timeout) = (details.join("; "), self.timeout);
         let fault = if may_have_happened {
@@ -398,6 +423,12 @@ impl CoordinatorClient {
                 "Check that a majority of coordinators are running and can reach each other. If the majority is lost \
                  for good, see docs/how-to/disaster-recovery.md. In a new installation, \
                  start one of them once with --bootstrap.",
+            )
+        } else if is_reachable {
+            Fault::new(
+                btn::NO_LEADER,
+                format!("no leader responded within {timeout:?} ({details})."),
+                "Run \"baton status\", which also works without a quorum.",
             )
         } else {
             Fault::new(

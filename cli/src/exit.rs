@@ -16,7 +16,7 @@ pub enum CliExitStatus {
     NotFound,
     /// Refused, and nothing was changed.
     Refused,
-    /// No coordinator responded.
+    /// No leader responded.
     Unreachable,
     /// Ctrl-C stopped the watch; the run continues. 128 + SIGINT, as shells expect.
     Detached,
@@ -31,7 +31,7 @@ Exit codes:
     3  halted, or waiting for an operator
     4  group, runbook or run not found
     5  refused; nothing was changed
-    6  no coordinator can be reached
+    6  no leader responded; a status is stale
   130  Ctrl-C while watching; the run continues";
 
 impl CliExitStatus {

@@ -13,10 +13,12 @@ use baton_model::{
     diagnostic::ConfigDiagnostic,
     lint::{ConfigFileKind, check_files, detect_file_kind},
     parse::parse_group,
+    yaml::FILE_BYTES_MAX,
 };
 use baton_planner::expand::{
     ExpandedFiles, ExpansionFileSources, ProductHistory, expand_group, expand_runbook, locate_all,
 };
+use baton_platform::config::read_at_most;
 
 use crate::{exit::CliExitStatus, failure::CliError, products};
 
@@ -191,9 +193,22 @@ fn load_runbooks(groups: &ConfigFileContents) -> (ConfigFileContents, Vec<Config
     (files, missing)
 }
 
-/// Returns a file's text, or a diagnostic if its encoding is unsupported.
+/// Returns a file's text, or a diagnostic if it is too large or its encoding is unsupported.
 fn read(path: &Path) -> io::Result<Result<String, ConfigDiagnostic>> {
-    let bytes = std::fs::read(path)?;
+    // The limit applies to the decoded text. UTF-16 needs up to twice as many bytes, and a byte order mark.
+    let bytes = match read_at_most(path, 2 * FILE_BYTES_MAX + 2) {
+        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
+            return Ok(Err(ConfigDiagnostic {
+                file: path.display().to_string(),
+                line: 1,
+                column: 1,
+                code: btn::LIMIT_EXCEEDED,
+                message: "the file is too large".to_owned(),
+                remedy: format!("the limit is {FILE_BYTES_MAX} bytes"),
+            }));
+        }
+        bytes => bytes?,
+    };
     Ok(baton_encoding::decode(bytes).map_err(|encoding_error| ConfigDiagnostic {
         file: path.display().to_string(),
         line: encoding_error.line as u32,

@@ -4,6 +4,7 @@
 pub mod schedule;
 mod self_healing;
 pub mod cluster;
+pub mod stale;
 mod expected_down;
 pub mod group;
 pub mod group_details;

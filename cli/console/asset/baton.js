@@ -96,9 +96,12 @@
   const judge = () => {
     if (!body.dataset.live) return;
     const isOld = since() > OLD_MS;
-    root.classList.toggle("stale", isOld);
-    root.classList.toggle("fresh", !isOld);
     if (!isOld) settle();
+    // Without a quorum, updates still arrive, but hold a coordinator's last known state.
+    const banner = document.querySelector("[data-stale]");
+    if (banner) byId("last").textContent = banner.dataset.stale;
+    root.classList.toggle("stale", isOld || !!banner);
+    root.classList.toggle("fresh", !isOld && !banner);
   };
 
   const open = () => {

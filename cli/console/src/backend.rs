@@ -12,6 +12,7 @@ use baton_proto::v1::{ActRequest, PlanRequest, SitePlanRequest, SiteStartRequest
 
 #[async_trait]
 pub trait ConsoleBackend: Send + Sync + 'static {
+    /// Without a quorum, returns a coordinator's last known state, marked as stale. So does [`Self::group`].
     async fn status(&self) -> Result<SystemStatusView, Fault>;
 
     async fn group(&self, group: &GroupName) -> Result<GroupView, Fault>;

@@ -135,7 +135,7 @@ async fn index(State(wall): State<Arc<WallDisplayServer>>) -> Response {
         Ok(body) => Html(page::wall::render_document(&body, &wall.context)).into_response(),
         // The wall display is public, so it does not show the error details.
         Err(_) => {
-            (StatusCode::SERVICE_UNAVAILABLE, [(header::REFRESH, "5")], "No coordinator is reachable.").into_response()
+            (StatusCode::SERVICE_UNAVAILABLE, [(header::REFRESH, "5")], "The status is unavailable.").into_response()
         }
     }
 }

@@ -1,11 +1,8 @@
-//! `baton status`: shows active alerts and the primary of each group.
+//! `baton status`: shows active alerts and the primary of each group. Without a quorum, it shows a coordinator's last
+//! known state, and then fails.
 
 use baton_encoding::join_truncated;
-use baton_model::{
-    alert,
-    ids::GroupName,
-    view::{GroupView, SystemStatusView},
-};
+use baton_model::{alert, ids::GroupName, view::GroupView};
 use clap::Args;
 use serde::Serialize;
 
@@ -31,20 +28,24 @@ pub struct StatusArgs {
 impl StatusArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
-        match &self.group {
+        // Compute the alerts here, because older coordinators do not send them.
+        let stale = match &self.group {
             None => {
-                let SystemStatusView { cluster, groups, .. } = client.get("status", "").await?;
-                // Compute the alerts here, because older coordinators do not send them.
-                let view = SystemStatusView::new(cluster, groups);
+                let view = client.last_known_status().await?.with_alerts();
                 print_status(session, &view, &view.groups, || groups::status(&view, &session.style))?;
+                view.stale
             }
             Some(group) => {
-                let mut view: GroupView = client.get("group", group.as_str()).await?;
+                let mut view = client.last_known_group(group).await?;
                 view.matters = alert::group_alerts(&view);
                 print_status(session, &view, std::slice::from_ref(&view), || groups::group(&view, &session.style))?;
+                view.stale
             }
+        };
+        match stale {
+            None => Ok(CliExitStatus::Done),
+            Some(stale) => Err(CliError { exit: CliExitStatus::Unreachable, fault: stale.fault() }),
         }
-        Ok(CliExitStatus::Done)
     }
 }
 

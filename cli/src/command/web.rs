@@ -203,16 +203,16 @@ fn reported_or_local_time(now: Moment) -> Moment {
 impl ConsoleBackend for CoordinatorConsoleBackend {
     async fn status(&self) -> Result<SystemStatusView, Fault> {
         let mut client = self.client().with_max_timeout(READ_TIMEOUT);
-        let result = client.get::<SystemStatusView>("status", "").await;
-        let SystemStatusView { mut cluster, groups, .. } = self.finish_request(client, result)?;
-        cluster.now = reported_or_local_time(cluster.now);
+        let result = client.last_known_status().await;
+        let mut view = self.finish_request(client, result)?;
+        view.cluster.now = reported_or_local_time(view.cluster.now);
         // Compute the alerts here, because older coordinators do not send them.
-        Ok(SystemStatusView::new(cluster, groups))
+        Ok(view.with_alerts())
     }
 
     async fn group(&self, group: &GroupName) -> Result<GroupView, Fault> {
         let mut client = self.client().with_max_timeout(READ_TIMEOUT);
-        let result = client.get::<GroupView>("group", group.as_str()).await;
+        let result = client.last_known_group(group).await;
         let view = self.finish_request(client, result)?;
         Ok(GroupView { now: reported_or_local_time(view.now), ..view })
     }

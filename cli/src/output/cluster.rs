@@ -31,12 +31,16 @@ pub fn members(view: &ClusterView, style: &OutputStyle) -> String {
             None => (TextColor::Plain, "follower"),
         };
         // Only the current leader knows each member's log position.
-        let log = member.matched.map_or_else(|| "unknown".to_owned(), |index| index.to_string());
+        let log = match (member.disk_stalled_ms, member.matched) {
+            (Some(_), _) => (TextColor::Bad, "disk stalled".to_owned()),
+            (None, Some(index)) => (TextColor::Plain, index.to_string()),
+            (None, None) => (TextColor::Plain, "unknown".to_owned()),
+        };
         table.row([
             (TextColor::Bold, member.name.clone()),
             (TextColor::Plain, member.address.clone()),
             (paint, role.to_owned()),
-            (TextColor::Plain, log),
+            log,
             (
                 TextColor::Plain,
                 member.certificate_ends.map(|ends| time::format_date(ends, &style.zone)).unwrap_or_default(),

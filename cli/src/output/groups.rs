@@ -32,7 +32,9 @@ pub fn status(view: &SystemStatusView, style: &OutputStyle) -> String {
     }
     output.push_str(&cluster::headline(&view.cluster, style));
     if view.groups.is_empty() {
-        output.push_str("no groups yet; create one with \"baton apply GROUP-FILE\"\n");
+        if view.stale.is_none() {
+            output.push_str("no groups yet; create one with \"baton apply GROUP-FILE\"\n");
+        }
         return output;
     }
     output.push('\n');
@@ -49,6 +51,7 @@ pub fn status(view: &SystemStatusView, style: &OutputStyle) -> String {
             (TextColor::Bold, group.name.to_string()),
             match group.unsettled {
                 Some(_) => (TextColor::Bad, format!("{} (unconfirmed)", group.primary)),
+                None if group.stale.is_some() => (TextColor::Warn, format!("{} (last known)", group.primary)),
                 None => (TextColor::Good, group.primary.to_string()),
             },
             (TextColor::Plain, time::format_minute(group.primary_since, &style.zone)),
@@ -81,6 +84,7 @@ pub fn group(view: &GroupView, style: &OutputStyle) -> String {
     let since = time::format_datetime(view.primary_since, &style.zone);
     let (paint, claim) = match view.unsettled {
         Some(_) => (TextColor::Bad, "is the last recorded primary (unconfirmed),"),
+        None if view.stale.is_some() => (TextColor::Warn, "is the last known primary,"),
         None => (TextColor::Good, "is primary"),
     };
     let primary = StyledLine::new(0).with(paint, view.primary.as_str()).with(

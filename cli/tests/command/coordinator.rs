@@ -305,7 +305,7 @@ impl Operator for MockOperatorApi {
 
     async fn get(&self, request: Request<GetRequest>) -> GrpcResult<Document> {
         self.with(|script| {
-            let GetRequest { kind, name } = request.into_inner();
+            let GetRequest { kind, name, .. } = request.into_inner();
             script.queries.push(format!("{kind} {name}"));
             match kind.as_str() {
                 "status" => {

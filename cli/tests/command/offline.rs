@@ -64,6 +64,14 @@ fn check_command_reports_error_locations_in_referenced_runbooks() {
 }
 
 #[test]
+fn check_command_refuses_huge_file_without_reading_it() {
+    let directory = files(RUNBOOK);
+    std::fs::File::create(directory.path().join("pom.yaml")).unwrap().set_len(1 << 40).unwrap();
+    let refused = run(directory.path(), &["check", "pom.yaml"]).expect(2).stdout;
+    assert!(refused.starts_with("pom.yaml:1:1: ") && refused.contains("the file is too large"), "{refused}");
+}
+
+#[test]
 fn check_command_accepts_utf16_but_reports_invalid_utf8() {
     let directory = files(RUNBOOK);
     let utf16: Vec<u8> = std::iter::once(0xFEFF).chain(GROUP.encode_utf16()).flat_map(u16::to_le_bytes).collect();

@@ -88,6 +88,8 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         peers: impl PeerConnector,
     ) -> Result<Self, RaftLogError> {
         let config = Arc::new(options.raft_config()?);
+        // An inline commit would block the runtime for a write that only helps a stale status.
+        let saves_when_idle = !storage.inline_commit;
         let store = LogStore::open(storage)?;
         options.node_id = store.claim(&options.cluster, options.node_id, DiskOrClusterId::new::<R>())?;
         let machine = StateMachine::new(application, store.clone());
@@ -115,6 +117,16 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
             interval,
         )));
         drop(R::spawn(leadership::watch(raft.clone(), applied_term, sender)));
+        if saves_when_idle {
+            let (store, mut leadership) = (store.clone(), leadership.clone());
+            drop(R::spawn(async move {
+                tokio::select! {
+                    // The writer logs a failure, and the next append stops the node.
+                    _ = store.save_committed_when_idle::<R>() => {}
+                    () = async { while leadership.changed().await.is_ok() {} } => {}
+                }
+            }));
+        }
         let liveness = Arc::new(LeaderLiveness::default());
         let detector = DeadLeaderDetector {
             raft: raft.clone(),
@@ -329,6 +341,11 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
     /// The fsync latencies since this node started.
     pub fn sync_times(&self) -> FsyncLatencyStats {
         self.inner.store.sync_times()
+    }
+
+    /// How long the current write to the log file has taken so far, or zero if there is none.
+    pub fn write_pending_for(&self) -> Duration {
+        self.inner.store.write_pending_for()
     }
 
     /// Transfers leadership to `to`, which must be a reachable voter, or by default to the most up-to-date voter. Waits

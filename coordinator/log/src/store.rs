@@ -19,6 +19,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Duration;
 
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{AsyncRuntime, LogIdOptionExt};
@@ -71,6 +72,9 @@ const CACHE_BYTES: usize = 16 * 1024 * 1024;
 
 /// Capacity of the write queue. A full queue makes openraft wait, without blocking the async runtime.
 const QUEUE_JOBS: usize = 1024;
+
+/// The log counts as idle if no entry is committed for this long.
+const IDLE_TIME: Duration = Duration::from_millis(250);
 
 /// Handle to the redb log store. Clones share state.
 #[derive(Clone)]
@@ -190,6 +194,27 @@ impl LogStore {
 
     pub(crate) fn sync_times(&self) -> FsyncLatencyStats {
         self.shared.syncs.snapshot()
+    }
+
+    pub(crate) fn write_pending_for(&self) -> Duration {
+        self.shared.syncs.pending_for()
+    }
+
+    /// Stores the id of the last committed entry whenever no other write has done so for a while. A node that restarts
+    /// without a quorum can replay its log only up to the stored id. Returns when a write fails.
+    pub(crate) async fn save_committed_when_idle<R: AsyncRuntime>(&self) -> io::Result<()> {
+        let mut unsaved_before = None;
+        loop {
+            R::sleep(IDLE_TIME).await;
+            let unsaved = {
+                let cache = self.cache();
+                cache.committed.filter(|_| cache.committed_is_dirty)
+            };
+            if unsaved.is_some() && unsaved == unsaved_before {
+                self.write(LogStoreChange::Committed).await?;
+            }
+            unsaved_before = unsaved;
+        }
     }
 
     /// Queues a write and waits until it is durable.

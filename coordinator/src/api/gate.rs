@@ -12,6 +12,7 @@ use baton_proto::v1::{
     ActRequest, ApplyRequest, BackupRequest, ClusterRequest, GetRequest, ListRequest, PlanRequest, ReadTaskFileRequest,
     SitePlanRequest, SiteStartRequest, StartRequest, WatchRequest,
 };
+use baton_wire::fault::mark_stale;
 use tonic::{Request, Status};
 
 use super::{
@@ -68,6 +69,24 @@ pub(super) enum RequestScope<'a> {
     Command(&'a ActRequest),
 }
 
+/// Whether the state from which a request is answered has passed a read barrier.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum StateFreshness {
+    Current,
+    /// The last known state of a coordinator without a quorum.
+    Stale,
+}
+
+impl StateFreshness {
+    /// Tells the client if an error is based on stale state.
+    pub fn mark(self, error: Status) -> Status {
+        match self {
+            Self::Current => error,
+            Self::Stale => mark_stale(error),
+        }
+    }
+}
+
 pub(super) trait OperatorRequest {
     fn permission(&self) -> Result<(OperatorApiCall, RequestScope<'_>), Status>;
 }
@@ -89,7 +108,31 @@ impl OperatorGate {
         } else if !api.log.leadership().borrow().ready {
             return Ok((api, caller, request));
         }
-        let actor = &caller.actor;
+        self.check_access(&caller, call, scope)?;
+        Ok((api, caller, request))
+    }
+
+    /// Like [`Self::admit`], but a request for the status that allows stale state is also admitted without a quorum.
+    /// The last known access file then applies.
+    pub async fn admit_get(
+        &self,
+        request: Request<GetRequest>,
+    ) -> Result<(&OperatorApi, Caller, GetRequest, StateFreshness), Status> {
+        let (api, caller, request) = (&self.0, Caller::of(&request)?, request.into_inner());
+        let (call, scope) = request.permission()?;
+        caller.require_role_for(call)?;
+        let freshness = match DocumentQuery::parse(&request)? {
+            DocumentQuery::Status | DocumentQuery::Group(_) if request.allow_stale => {
+                api.read_barrier_or_stale().await?
+            }
+            _ => api.read_barrier().await.map(|()| StateFreshness::Current)?,
+        };
+        self.check_access(&caller, call, scope).map_err(|refusal| freshness.mark(refusal))?;
+        Ok((api, caller, request, freshness))
+    }
+
+    fn check_access(&self, caller: &Caller, call: OperatorApiCall, scope: RequestScope<'_>) -> Result<(), Status> {
+        let (api, actor) = (&self.0, &caller.actor);
         api.authorize(actor, call, AuthorizationTarget::default())?;
         match scope {
             RequestScope::Cluster | RequestScope::ClusterWithoutLeader | RequestScope::SeveralGroups => {}
@@ -106,7 +149,7 @@ impl OperatorGate {
                 api.authorize_act(actor, call, command)?;
             }
         }
-        Ok((api, caller, request))
+        Ok(())
     }
 }
 

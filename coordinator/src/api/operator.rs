@@ -1,7 +1,7 @@
 //! The state behind the operator API, and its handlers for `baton apply` and for commands. Requests reach it through
 //! `gate.rs`, authorized and after a read barrier.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use baton_engine::{
     apply::skips_all_hosts,
@@ -28,6 +28,7 @@ use crate::{
     api::{
         apply::{GroupDefinitionUpdate, check_lease_outlasts_election, rejected_before_write, try_definition},
         errors::{error_status, invalid_files, parse_name, status_of, status_of_read},
+        gate::StateFreshness,
         group_commands::{
             ANYWAY_GUARD, parse_auto_command, predates_recovery_warning, primary_mismatch_warning, similar_name_warning,
         },
@@ -50,6 +51,9 @@ use crate::{
     views,
 };
 
+/// How often a read that accepts stale state checks whether waiting for a quorum is still worthwhile.
+const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
 #[derive(Clone)]
 pub struct OperatorApi {
     pub log: RaftLog<StateReplica>,
@@ -71,6 +75,32 @@ impl OperatorApi {
     /// Linearizable read barrier: on return, this node's state reflects every entry committed before the call.
     pub(super) async fn read_barrier(&self) -> Result<(), Status> {
         self.log.read_index().await.map_err(|error| status_of_read(error, self.log.status().members.len()))
+    }
+
+    /// Like [`Self::read_barrier`], but settles for this node's last known state if it has lost the quorum.
+    pub(super) async fn read_barrier_or_stale(&self) -> Result<StateFreshness, Status> {
+        // An election takes about two election timeouts.
+        let election_time = self.election_max.to_std() * 3;
+        let is_stale = || {
+            let has_state = self.log.with(|replica| replica.state.index > 0);
+            has_state && self.log.quorum_confirmation_age().is_none_or(|age| age >= election_time)
+        };
+        let quorum_lost = async {
+            loop {
+                tokio::time::sleep(QUORUM_POLL_INTERVAL).await;
+                if is_stale() {
+                    break;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            confirmed = self.read_barrier() => match confirmed {
+                Err(_) if is_stale() => Ok(StateFreshness::Stale),
+                confirmed => confirmed.map(|()| StateFreshness::Current),
+            },
+            () = quorum_lost => Ok(StateFreshness::Stale),
+        }
     }
 
     /// Copies the group's state and calls `read` on the copy. The state lock is not held during the call, because

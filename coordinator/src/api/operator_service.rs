@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status};
 
 use super::{
     errors::parse_name,
-    gate::{Caller, OperatorGate},
+    gate::{Caller, OperatorGate, StateFreshness},
     operator::OperatorApi,
     queries::{ClusterVerb, DocumentQuery, ListQuery},
     streams::forward_file,
@@ -91,18 +91,18 @@ impl Operator for OperatorService {
     }
 
     async fn get(&self, request: Request<GetRequest>) -> GrpcResult<Document> {
-        let (api, Caller { actor, .. }, request) = self.0.admit(request).await?;
+        let (api, Caller { actor, .. }, request, freshness) = self.0.admit_get(request).await?;
         let json = match DocumentQuery::parse(&request)? {
             DocumentQuery::Run(run, task) => {
                 blocking::run_queued(|| document(&api.truncated_run_view(&actor, &run, task.as_ref())?)).await?
             }
-            DocumentQuery::Group(group) => {
-                api.recovery().check_hosts().await;
-                api.group(&group).await?
-            }
+            DocumentQuery::Group(group) => api.group(&group, freshness).await.map_err(|error| freshness.mark(error))?,
             DocumentQuery::Files(group) => api.group_files(&group).await?,
             DocumentQuery::SiteMove(id) => api.site_move(&actor, &id)?,
-            DocumentQuery::Status => api.status(&api.visible_groups(&actor)).await?,
+            DocumentQuery::Status => match freshness {
+                StateFreshness::Current => api.status(&api.visible_groups(&actor)).await?,
+                StateFreshness::Stale => api.stale_status(&api.visible_groups(&actor)).await?,
+            },
             DocumentQuery::Audit => api.audit(&request.name).await?,
             DocumentQuery::Notices => api.notices()?,
             DocumentQuery::Discovery(host) => document(&api.discover(&host).await)?,

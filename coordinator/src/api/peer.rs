@@ -50,6 +50,7 @@ impl Coordinators for PeerApi {
             hosts: hosts.iter().map(ToString::to_string).collect(),
             state_index,
             state_digest,
+            log_write_pending_ms: u64::try_from(self.local.log.write_pending_for().as_millis()).unwrap_or(u64::MAX),
             now_unix_ms: self.clock.now_unix_ms(),
             seen: (seen.iter())
                 .map(|(host, seen)| (host.to_string(), baton_wire::assignment::encode_component_reports(seen).into()))

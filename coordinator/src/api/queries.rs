@@ -24,7 +24,7 @@ pub(super) enum DocumentQuery {
 }
 
 impl DocumentQuery {
-    pub fn parse(GetRequest { kind, name }: &GetRequest) -> Result<Self, Status> {
+    pub fn parse(GetRequest { kind, name, .. }: &GetRequest) -> Result<Self, Status> {
         Ok(match kind.as_str() {
             "run" => parse_run_and_task(name).map(|(run, task)| Self::Run(run, task))?,
             "site-move" => Self::SiteMove(parse_name(name)?),

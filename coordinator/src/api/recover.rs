@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use baton_model::{author::ChangeActor, ids::GroupName, outcome::Fault, view::MembershipChangeView};
+use baton_model::{alert, author::ChangeActor, ids::GroupName, outcome::Fault, view::MembershipChangeView};
 use baton_proto::v1::ClusterRequest;
 use baton_wire::fault::to_status;
 use tonic::Status;
@@ -60,7 +60,13 @@ impl OperatorApi {
         let unknown = recovery.unknown_groups().into_iter().take(LISTED_MAX);
         let unknown = unknown
             .map(|group| format!("Hosts report a group {group} that the cluster does not have: apply its file."));
-        let plan = evidence.chain(unknown).chain(effects).collect();
+        let missed = recovery.recovered_on().await.map(|name| {
+            format!(
+                "The cluster was already recovered on {name}. Start {name} instead, unless it is permanently lost: \
+                 this command discards every change since that recovery."
+            )
+        });
+        let plan = evidence.chain(unknown).chain(effects).chain(missed).collect();
         if !request.dry_run {
             self.check_typed_name(&request.typed)?;
             let id = (!request.request_id.is_empty()).then_some(request.request_id);
@@ -109,14 +115,15 @@ impl OperatorApi {
             })?;
         }
         let mut hosts_ahead = recovery.check_hosts().await.into_iter();
-        match hosts_ahead.find(|(host, _)| definition.hosts.contains(host)) {
-            None => Ok(()),
-            Some((host, evidence)) => Err(error_status(
-                btn::HOST_SAW_NEWER_STATE,
-                format!("cannot confirm the primary of group {group}: host {host} {evidence}."),
-                "Run \"baton cluster recover --reason …\" first.",
-            )),
-        }
+        let Some((host, evidence)) = hosts_ahead.find(|(host, _)| definition.hosts.contains(host)) else {
+            return Ok(());
+        };
+        let (cause, remedy) = match recovery.recovered_on().await {
+            Some(name) => (alert::describe_missed_recovery(&name), ""),
+            None => (format!("host {host} {evidence}"), "Run \"baton cluster recover --reason …\" first."),
+        };
+        let message = format!("cannot confirm the primary of group {group}: {cause}.");
+        Err(error_status(btn::HOST_SAW_NEWER_STATE, message, remedy))
     }
 
     fn all_hosts_report(&self) -> bool {

@@ -15,7 +15,7 @@ use baton_model::{
     ids::{GroupName, HostName, RunId, StepId},
     quarter::CalendarQuarter,
     time::Moment,
-    view::{AuditExportPage, GroupView, QuarterlyReportView, RunView, SystemStatusView},
+    view::{AuditExportPage, GroupView, QuarterlyReportView, RunView, StaleStateView, SystemStatusView},
 };
 use baton_wire::{fault::to_status, length::RESPONSE_BYTES_MAX};
 use bytes::Bytes;
@@ -24,6 +24,7 @@ use tonic::Status;
 
 use super::{
     errors::{error_status, parse_name, run_not_found},
+    gate::StateFreshness,
     operator::OperatorApi,
     response_size,
 };
@@ -100,13 +101,27 @@ impl OperatorApi {
         Ok(view)
     }
 
-    pub(super) async fn group(&self, group: &GroupName) -> Result<Bytes, Status> {
+    pub(super) async fn group(&self, group: &GroupName, freshness: StateFreshness) -> Result<Bytes, Status> {
+        let recovered_on = match freshness {
+            StateFreshness::Current => {
+                self.recovery().check_hosts().await;
+                self.recovery().recovered_on().await
+            }
+            StateFreshness::Stale => None,
+        };
         // Look up the group first, so that an unknown group gets the error that lists the known groups.
         let stored = self.with_group(group, |stored| Ok(stored.clone()))?;
-        let (survey, ()) = tokio::join!(self.reachability.snapshot(), self.sampler.refresh_outdated(group));
+        let survey = match freshness {
+            StateFreshness::Current => {
+                tokio::join!(self.reachability.snapshot(), self.sampler.refresh_outdated(group)).0
+            }
+            StateFreshness::Stale => self.reachability.snapshot_without_quorum().await,
+        };
         let now = self.proposer.now();
-        blocking::run_queued(|| match self.group_view(group, &survey, now) {
+        let stale = (freshness == StateFreshness::Stale).then(|| views::stale::view(&self.log, &survey, now));
+        blocking::run_queued(|| match self.group_view(group, &survey, stale.as_ref(), now) {
             Some(mut view) => {
+                view.recovered_on = recovered_on;
                 view.matters = alert::group_alerts(&view);
                 views::group_details::add(&mut view, &stored);
                 document(&view)
@@ -118,6 +133,19 @@ impl OperatorApi {
 
     pub(super) async fn status(&self, visibility: &VisibleGroups) -> Result<Bytes, Status> {
         self.with_status(visibility, |status| document(&status)).await
+    }
+
+    /// The last known status, for a coordinator without a quorum. Changes nothing.
+    pub(super) async fn stale_status(&self, visibility: &VisibleGroups) -> Result<Bytes, Status> {
+        let (survey, now) = (self.reachability.snapshot_without_quorum().await, self.proposer.now());
+        blocking::run_queued(|| {
+            let stale = views::stale::view(&self.log, &survey, now);
+            let groups = self.group_views(visibility, &survey, Some(&stale), now);
+            let mut cluster = views::cluster::view(&self.log, &self.greetings, &survey, now);
+            views::stale::mark_cluster(&mut cluster);
+            document(&SystemStatusView { stale: Some(stale), cluster, groups, matters: Vec::new() }.with_alerts())
+        })
+        .await
     }
 
     /// Builds the system status, limited to the groups that the caller may see, and passes it to the `make` callback.
@@ -139,22 +167,40 @@ impl OperatorApi {
         visibility: &VisibleGroups,
     ) -> SystemStatusView {
         let now = self.proposer.now();
-        let visible = |replica: &StateReplica| {
-            replica.state.groups.keys().filter(|group| visibility.contains(group)).cloned().collect::<Vec<GroupName>>()
-        };
-        let names = self.log.with(visible);
-        let groups = names.iter().filter_map(|name| self.group_view(name, survey, now)).collect();
+        let mut groups = self.group_views(visibility, survey, None, now);
         let mut cluster = recovery.add_to(views::cluster::view(&self.log, &self.greetings, survey, now));
         cluster.mute = self.notifier.failing_channels();
+        groups.iter_mut().for_each(|group| group.recovered_on.clone_from(&cluster.recovered_on));
         SystemStatusView::new(cluster, groups)
     }
 
+    fn group_views(
+        &self,
+        visibility: &VisibleGroups,
+        survey: &ReachabilitySnapshot,
+        stale: Option<&StaleStateView>,
+        now: Moment,
+    ) -> Vec<GroupView> {
+        let visible = |replica: &StateReplica| {
+            replica.state.groups.keys().filter(|group| visibility.contains(group)).cloned().collect::<Vec<GroupName>>()
+        };
+        self.log.with(visible).iter().filter_map(|name| self.group_view(name, survey, stale, now)).collect()
+    }
+
     /// Builds the view of one group. The state lock is held only while that group is copied.
-    fn group_view(&self, name: &GroupName, survey: &ReachabilitySnapshot, now: Moment) -> Option<GroupView> {
+    fn group_view(
+        &self,
+        name: &GroupName,
+        survey: &ReachabilitySnapshot,
+        stale: Option<&StaleStateView>,
+        now: Moment,
+    ) -> Option<GroupView> {
         let state = self.log.with(|replica| replica.group(name));
         let group = state.groups.get(name)?;
         let mut view = views::group::view(&state, name, group, survey, &self.sessions, now);
-        view.warnings.extend(self.sampler.warnings(name, now));
+        if stale.is_none() {
+            view.warnings.extend(self.sampler.warnings(name, now));
+        }
         let access = self.access();
         view.warnings.extend(self.log.with(|replica| host_access::warning(&replica.state, access.as_deref(), name)));
         if let Ok(definition) = definitions::group_of(group) {
@@ -180,6 +226,9 @@ impl OperatorApi {
             member.lag_history_ms = self.sampler.lag_history(name, &member.name);
         }
         views::group::mark_runbooks_without_target(&mut view, group);
+        if let Some(stale) = stale {
+            views::stale::mark_group(&mut view, stale, survey);
+        }
         Some(view)
     }
 

@@ -56,11 +56,13 @@ pub struct ClusterRecovery {
 pub struct DisasterRecoveryStatus {
     hosts_ahead: BTreeMap<HostName, String>,
     restore_pending: Option<String>,
+    recovered_on: Option<String>,
 }
 
 impl DisasterRecoveryStatus {
     pub fn add_to(self, view: ClusterView) -> ClusterView {
-        ClusterView { hosts_ahead: self.hosts_ahead, restore_pending: self.restore_pending, ..view }
+        let Self { hosts_ahead, restore_pending, recovered_on } = self;
+        ClusterView { hosts_ahead, restore_pending, recovered_on, ..view }
     }
 }
 
@@ -127,7 +129,21 @@ impl ClusterRecovery {
             }),
             false => None,
         };
-        DisasterRecoveryStatus { hosts_ahead: self.check_hosts().await, restore_pending }
+        let (hosts_ahead, recovered_on) = (self.check_hosts().await, self.recovered_on().await);
+        DisasterRecoveryStatus { hosts_ahead, restore_pending, recovered_on }
+    }
+
+    /// If the hosts follow a later generation, returns its leader, which may still have the newer state. Returns `None`
+    /// if that coordinator responds as a member of this cluster, because it has then lost that state.
+    pub async fn recovered_on(&self) -> Option<String> {
+        let reports = self.sessions.high_water_marks();
+        let (_, newest) = reports.iter().max_by_key(|(_, marks)| (marks.generation, marks.term))?;
+        let is_later = newest.generation > self.log.with(|replica| replica.state.generation);
+        if !is_later || newest.leader.is_empty() || self.is_provisional() {
+            return None;
+        }
+        let responds = self.session_survey().await.known_safe.contains(&newest.leader);
+        (!responds).then(|| newest.leader.clone())
     }
 
     /// Returns the connected hosts that have seen newer state than this leader, each with the evidence. Also marks the

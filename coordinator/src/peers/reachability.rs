@@ -38,6 +38,10 @@ use crate::{
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout during a failover for a peer that did not respond to the last request.
 const UNRESPONSIVE_PEER_TIMEOUT: Duration = Duration::from_millis(100);
+/// Timeout for a peer's response while this coordinator has no quorum.
+const NO_QUORUM_PEER_TIMEOUT: Duration = Duration::from_millis(300);
+/// A coordinator's disk counts as stalled once a write to its Raft log has taken this long.
+const DISK_STALL_TIME: Duration = Duration::from_secs(5);
 /// The pause between requests to a peer while the leader waits for a majority to agree.
 const REPOLL_INTERVAL: Duration = Duration::from_millis(25);
 /// How often the peers' clocks are read.
@@ -79,6 +83,8 @@ pub struct ReachabilitySnapshot {
     pub certificates: BTreeMap<String, Moment>,
     /// Coordinators whose replicated state differs from this coordinator's state at the same Raft log index.
     pub diverged: BTreeSet<String>,
+    /// For each coordinator whose disk has stalled, how long its current write has taken.
+    pub stalled_disks: BTreeMap<String, Duration>,
     /// For each coordinator, the CAs that it reports as trusted. The first CA signed the coordinator's own certificate.
     pub trusted_cas: BTreeMap<String, Vec<String>>,
     /// For each coordinator with a large clock skew, how many milliseconds its clock is ahead of the majority's time.
@@ -208,7 +214,7 @@ impl ReachabilityPoller {
 
     /// Reads the peers' clocks once.
     pub async fn read_clocks(&self) {
-        self.poll_peers(UNRESPONSIVE_PEER_TIMEOUT, ReachedRequest { clock_only: true }).await;
+        self.poll_peers(UNRESPONSIVE_PEER_TIMEOUT, None, ReachedRequest { clock_only: true }).await;
     }
 
     /// Reads the peers' clocks until `stop`. Followers do this too, so that a new leader knows the time at once.
@@ -223,14 +229,23 @@ impl ReachabilityPoller {
         stop.run_until_cancelled(polling).await;
     }
 
-    /// Returns the responses of the reachable peers, and records their clocks.
-    async fn poll_peers(&self, short_timeout: Duration, request: ReachedRequest) -> Vec<(PeerClient, ReachedReply)> {
+    /// Returns the responses of the reachable peers, and records their clocks. `limit` caps the wait for every peer.
+    async fn poll_peers(
+        &self,
+        short_timeout: Duration,
+        limit: Option<Duration>,
+        request: ReachedRequest,
+    ) -> Vec<(PeerClient, ReachedReply)> {
         let (others, voters) = (self.peer_clients(), self.voters());
         let voting = others.iter().filter(|peer| peer.is_voter).map(|peer| peer.name.clone()).collect();
         self.peer_clocks().set_voters(voting, voters);
         let requests = others.into_iter().map(|peer| async move {
             let sent_ms = self.clock.monotonic_ms();
-            let reply = peer.call(short_timeout, query_reached_hosts(peer.clone(), request)).await?;
+            let reply = peer.call(short_timeout, query_reached_hosts(peer.clone(), request));
+            let reply = match limit {
+                Some(limit) => tokio::time::timeout(limit, reply).await.ok()??,
+                None => reply.await?,
+            };
             self.peer_clocks().record(&peer.name, Moment(reply.now_unix_ms), sent_ms, self.clock.monotonic_ms());
             Some((peer, reply))
         });
@@ -286,13 +301,18 @@ impl ReachabilityPoller {
 
     /// Asks every coordinator which hosts it can currently reach.
     pub async fn snapshot(&self) -> ReachabilitySnapshot {
-        self.snapshot_with_timeout(PEER_TIMEOUT).await
+        self.snapshot_with_timeout(PEER_TIMEOUT, None).await
+    }
+
+    /// Polls every coordinator, but waits only briefly, because most are expected not to respond.
+    pub async fn snapshot_without_quorum(&self) -> ReachabilitySnapshot {
+        self.snapshot_with_timeout(PEER_TIMEOUT, Some(NO_QUORUM_PEER_TIMEOUT)).await
     }
 
     /// Polls every coordinator, but waits only briefly for one that did not answer last time. During a failover, a lost
     /// coordinator would otherwise delay every poll by two seconds.
     pub async fn quick_snapshot(&self) -> ReachabilitySnapshot {
-        self.snapshot_with_timeout(UNRESPONSIVE_PEER_TIMEOUT).await
+        self.snapshot_with_timeout(UNRESPONSIVE_PEER_TIMEOUT, None).await
     }
 
     /// Polls the voters repeatedly, and returns as soon as their responses satisfy `is_conclusive`. A lost coordinator
@@ -347,8 +367,12 @@ impl ReachabilityPoller {
     }
 
     /// Polls every coordinator. `short_timeout` applies to peers that did not respond to the last request.
-    async fn snapshot_with_timeout(&self, short_timeout: Duration) -> ReachabilitySnapshot {
-        let replies = self.poll_peers(short_timeout, ReachedRequest::default()).await;
+    async fn snapshot_with_timeout(&self, short_timeout: Duration, limit: Option<Duration>) -> ReachabilitySnapshot {
+        let replies = self.poll_peers(short_timeout, limit, ReachedRequest::default()).await;
+        let writes =
+            replies.iter().map(|(peer, reply)| (peer.name.clone(), Duration::from_millis(reply.log_write_pending_ms)));
+        let writes = writes.chain([(self.local_name.clone(), self.log.write_pending_for())]);
+        let stalled_disks = writes.filter(|(_, pending)| *pending >= DISK_STALL_TIME).collect();
         let trusted = replies.iter().map(|(peer, reply)| (peer.name.clone(), reply.authorities.clone()));
         let own_trusted = self.tls().map(|tls| (self.local_name.clone(), tls.material().authorities().to_vec()));
         let trusted_cas = trusted.chain(own_trusted).filter(|(_, trusted)| !trusted.is_empty()).collect();
@@ -409,6 +433,7 @@ impl ReachabilityPoller {
             warmed_up,
             certificates,
             diverged,
+            stalled_disks,
             trusted_cas,
             clock_skews,
             revoked_hosts: self.revoked_hosts(),

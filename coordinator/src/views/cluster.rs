@@ -55,7 +55,10 @@ pub fn view(
                 address: member.node.address.clone(),
                 leader: status.leader_id == Some(*id),
                 spare: !member.voter,
-                matched: member.matched,
+                // The leader's own position counts entries that are not on its disk yet.
+                matched: member.matched.filter(|_| !snapshot.stalled_disks.contains_key(&member.node.name)),
+                disk_stalled_ms: (snapshot.stalled_disks.get(&member.node.name))
+                    .map(|stalled| u64::try_from(stalled.as_millis()).unwrap_or(u64::MAX)),
                 behind: behind(&member.node.name),
                 apart: quarantined.get(id).map(|reason| to_view(*reason)),
                 rolled_back: quarantined.get(id) == Some(&PeerQuarantineReason::RolledBack),
@@ -77,5 +80,6 @@ pub fn view(
         // Left empty here. `RecoveryStatus` later fills in the hosts that have seen a newer cluster state.
         hosts_ahead: Default::default(),
         restore_pending: None,
+        recovered_on: None,
     }
 }

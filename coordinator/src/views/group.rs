@@ -151,6 +151,8 @@ pub fn view(
         drift: None,
         unsettled: group.unsettled,
         disputed: group.disputed.clone(),
+        recovered_on: None,
+        stale: None,
         components,
         lease: health::lease(name, group, sessions),
         automatic,

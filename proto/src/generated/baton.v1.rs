@@ -2084,6 +2084,10 @@ pub struct GetRequest {
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
+    /// For `status` and `group`: a coordinator without a quorum returns its last known state instead of an error. The
+    /// document then has the field `stale`. An error that is based on that state has the metadata key `baton-stale`.
+    #[prost(bool, tag = "3")]
+    pub allow_stale: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRequest {
@@ -3258,6 +3262,9 @@ pub struct ReachedReply {
     pub state_index: u64,
     #[prost(string, tag = "9")]
     pub state_digest: ::prost::alloc::string::String,
+    /// How long the current write to its Raft log has taken so far. 0 if there is none, and from older versions.
+    #[prost(uint64, tag = "10")]
+    pub log_write_pending_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TryConnectionsRequest {

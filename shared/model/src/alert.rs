@@ -32,9 +32,11 @@ mod recovery;
 mod remedy;
 mod repair;
 mod replication;
+mod stale;
 
 pub use component::is_serving;
 pub use debounce::reminder_interval;
+pub use recovery::describe_missed_recovery;
 
 /// Maximum number of names listed in a message; the rest are counted.
 const NAMED_MAX: usize = 4;
@@ -76,13 +78,14 @@ pub struct Alert {
 
 /// The alerts of all groups and of the coordinators.
 pub fn all_alerts(view: &SystemStatusView) -> Vec<Alert> {
-    let mut found = coordinator_alerts(&view.cluster);
+    let mut found = coordinator_alerts(&view.cluster, view.stale.is_some());
     found.extend(view.groups.iter().flat_map(collect_group_alerts));
-    sort_alerts(found)
+    stale::with_quorum_alert(sort_alerts(found), view.stale.as_ref(), &view.groups)
 }
 
 pub fn group_alerts(group: &GroupView) -> Vec<Alert> {
-    sort_alerts(collect_group_alerts(group))
+    let found = sort_alerts(collect_group_alerts(group));
+    stale::with_quorum_alert(found, group.stale.as_ref(), std::slice::from_ref(group))
 }
 
 /// Returns the keys of alerts that must stay open for now, because no health check or replication status has yet
@@ -119,7 +122,7 @@ impl Alert {
     }
 }
 
-fn coordinator_alerts(cluster: &ClusterView) -> Vec<Alert> {
+fn coordinator_alerts(cluster: &ClusterView, is_stale: bool) -> Vec<Alert> {
     let alert = |key: &str, severity: AlertSeverity, message: String| Alert {
         key: format!("coordinators/{key}"),
         grade: severity,
@@ -128,12 +131,24 @@ fn coordinator_alerts(cluster: &ClusterView) -> Vec<Alert> {
         says: message,
         command: Some("baton cluster members".to_owned()),
     };
+    let certificates =
+        certificate::expiring_on_coordinators(cluster).into_iter().chain(certificate::untrusted(cluster));
+    let stalled = cluster.members.iter().filter_map(|member| {
+        let message = format!(
+            "the disk of coordinator {} has stalled: a write to its Raft log has been blocked for {}, so it does not \
+             count towards the quorum; repair the disk, or stop that coordinator",
+            member.name,
+            TimeSpan::from_secs(member.disk_stalled_ms? / 1000)
+        );
+        Some(alert(&format!("{}/disk", member.name), AlertSeverity::Warning, message))
+    });
+    // The alert for the lost quorum names the unreachable coordinators. These may be further causes.
+    if is_stale {
+        return certificates.chain(stalled).collect();
+    }
     if cluster.leader.is_none() {
-        return vec![alert(
-            "leader",
-            AlertSeverity::Critical,
-            "the coordinators have no leader: no switchover or failover is possible".to_owned(),
-        )];
+        let message = "the coordinators have no leader: no switchover or failover is possible".to_owned();
+        return vec![alert("leader", AlertSeverity::Critical, message).with_command(None)];
     }
     let unreachable = cluster.members.iter().filter(|member| member.silent).map(|member| {
         alert(
@@ -151,10 +166,9 @@ fn coordinator_alerts(cluster: &ClusterView) -> Vec<Alert> {
         let alert = alert(&member.name, AlertSeverity::Warning, message);
         Some(Alert { command: command.or(alert.command.clone()), ..alert })
     });
-    let certificates =
-        certificate::expiring_on_coordinators(cluster).into_iter().chain(certificate::untrusted(cluster));
     unreachable
         .chain(quarantined)
+        .chain(stalled)
         .chain(recovery::cluster_alerts(cluster))
         .chain(certificates)
         .chain(clock::skewed(cluster))
@@ -243,11 +257,9 @@ fn aborted_run(group: &GroupView) -> Option<Alert> {
 
 fn rollback(group: &GroupView) -> Option<Alert> {
     let RollbackRecord { run, runbook, at, cause } = group.rollback.as_ref()?;
-    let message = format!(
-        "{run} ({runbook}) failed and was rolled back: {}; run it again, or clear this alert with \"baton auto rearm {} --reason …\"",
-        cause.trim_end_matches('.'),
-        group.name
-    );
+    let advice = format!("; run it again, or clear this alert with \"baton auto rearm {} --reason …\"", group.name);
+    let advice = if group.stale.is_none() { advice.as_str() } else { "" };
+    let message = format!("{run} ({runbook}) failed and was rolled back: {}{advice}", cause.trim_end_matches('.'));
     Some(
         Alert::for_group(group, "rollback", AlertSeverity::Warning, message)
             .with_since(Some(*at))

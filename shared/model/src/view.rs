@@ -28,6 +28,7 @@ mod quarter;
 mod display;
 mod self_healing;
 mod site;
+mod stale;
 mod endpoint;
 mod run_summary;
 mod line;
@@ -58,6 +59,7 @@ pub use site::{
     GateKind, GateView, SiteMoveGroupView, SiteMovePhase, SiteMoveView, SitePlanGroupView, SitePlanView,
     site_blocked_error, site_move_kind,
 };
+pub use stale::StaleStateView;
 
 /// A plan together with the dry-run results from its hosts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -361,6 +363,9 @@ pub struct TaskProgressView {
 /// The output of `baton status`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SystemStatusView {
+    /// Set if this is the last known state of a coordinator without a quorum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stale: Option<StaleStateView>,
     pub cluster: ClusterView,
     pub groups: Vec<GroupView>,
     /// Alerts for all groups and coordinators, sorted by severity and then oldest first.
@@ -371,9 +376,12 @@ pub struct SystemStatusView {
 impl SystemStatusView {
     /// Builds the status view and computes its alerts.
     pub fn new(cluster: ClusterView, groups: Vec<GroupView>) -> Self {
-        let mut view = Self { cluster, groups, matters: Vec::new() };
-        view.matters = alert::all_alerts(&view);
-        view
+        Self { stale: None, cluster, groups, matters: Vec::new() }.with_alerts()
+    }
+
+    /// Replaces the alerts with those that follow from the other fields.
+    pub fn with_alerts(self) -> Self {
+        Self { matters: alert::all_alerts(&self), ..self }
     }
 }
 
@@ -413,6 +421,9 @@ pub struct ClusterView {
     /// no takeover is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_pending: Option<String>,
+    /// The unreachable coordinator that leads the hosts since a disaster recovery that these coordinators missed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovered_on: Option<String>,
     /// The ID of the latest certificate revocation for each identity. If an identity is listed here, its certificate is
     /// accepted only if it contains this ID. The identity's time in `revoked` is then ignored.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -446,6 +457,9 @@ pub struct CoordinatorView {
     /// Whether the coordinator's replicated state differs from the leader's at the same Raft log index.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub diverged: bool,
+    /// How long a write to the coordinator's Raft log has been blocked. Absent unless its disk has stalled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_stalled_ms: Option<u64>,
     /// When the coordinator's certificate expires, if reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_ends: Option<Moment>,

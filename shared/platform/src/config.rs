@@ -5,7 +5,11 @@
 //! The type itself must reject unknown keys: put `#[serde(deny_unknown_fields)]` on every configuration struct, and
 //! call [`tables_accepting_unknown_keys`] in its test to catch any that lack it.
 
-use std::path::{Path, PathBuf};
+use std::{
+    fs::File,
+    io::{self, Read as _},
+    path::{Path, PathBuf},
+};
 
 use baton_encoding::{REMEDY, TextDecodingError, decode, normalize_line_endings};
 use serde::de::DeserializeOwned;
@@ -13,6 +17,20 @@ use serde::de::DeserializeOwned;
 mod position;
 
 use position::{ConfigPosition, offset_of};
+
+/// The size limit of a TOML configuration file.
+const FILE_BYTES_MAX: usize = 4 << 20;
+
+/// Reads a file of at most `limit` bytes. A larger one fails with [`io::ErrorKind::FileTooLarge`], and is not read to
+/// its end.
+pub fn read_at_most(path: &Path, limit: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(limit as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > limit {
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("the file is larger than {limit} bytes")));
+    }
+    Ok(bytes)
+}
 
 /// An error reading or parsing a configuration file.
 #[derive(Debug, thiserror::Error)]
@@ -74,7 +92,8 @@ pub struct ConfigSource {
 impl ConfigSource {
     /// Reads a file in any encoding that [`decode`] supports.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        let bytes = std::fs::read(path).map_err(|source| ConfigError::Read { path: path.to_path_buf(), source })?;
+        let bytes = read_at_most(path, FILE_BYTES_MAX)
+            .map_err(|source| ConfigError::Read { path: path.to_path_buf(), source })?;
         let text = decode(bytes).map_err(|foreign| ConfigError::Encoding { path: path.to_path_buf(), foreign })?;
         Ok(Self::new(path, &text))
     }
@@ -328,6 +347,14 @@ mod tests {
         let error = read::<TestConfig>(Path::new("/nonexistent/baton.toml")).unwrap_err().to_string();
         let cause = std::fs::read("/nonexistent/baton.toml").unwrap_err();
         assert_eq!(error, format!("BTN-0320 cannot read /nonexistent/baton.toml: {cause}"));
+    }
+
+    #[test]
+    fn huge_file_is_refused_without_reading_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(1 << 40).unwrap();
+        let error = ConfigSource::read(file.path()).unwrap_err().to_string();
+        assert!(error.ends_with("the file is larger than 4194304 bytes"), "{error}");
     }
 
     #[test]

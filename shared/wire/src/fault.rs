@@ -14,6 +14,9 @@ pub const FAULT_KEY: &str = "baton-fault";
 /// leader is unknown.
 pub const LEADER_KEY: &str = "baton-leader";
 
+/// The metadata key that marks an error as based on the last known state of a coordinator without a quorum.
+const STALE_KEY: &str = "baton-stale";
+
 /// The maximum length of an error's text in gRPC metadata. Longer text is truncated, because HTTP/2 clients drop a call
 /// whose headers exceed 16 KiB in total.
 const TEXT_BYTES_MAX: usize = 4 * 1024;
@@ -64,6 +67,16 @@ pub fn not_leader(leader: Option<&str>) -> Status {
     let value = MetadataValue::try_from(leader).unwrap_or(MetadataValue::from_static(""));
     status.metadata_mut().insert(LEADER_KEY, value);
     status
+}
+
+/// Marks an error as based on stale state. A coordinator with a quorum may respond differently.
+pub fn mark_stale(mut status: Status) -> Status {
+    status.metadata_mut().insert(STALE_KEY, MetadataValue::from_static("true"));
+    status
+}
+
+pub fn is_stale(status: &Status) -> bool {
+    status.metadata().contains_key(STALE_KEY)
 }
 
 /// The target of a redirect to the leader.

@@ -121,7 +121,7 @@ impl BenchmarkOperatorClient {
     pub async fn wait(&mut self, run: &str, timeout: Duration) -> Result<()> {
         let begun = std::time::Instant::now();
         loop {
-            let get = GetRequest { kind: "run".to_owned(), name: run.to_owned() };
+            let get = GetRequest { kind: "run".to_owned(), name: run.to_owned(), allow_stale: false };
             let document = self.client.get(get).await.context("get the run")?.into_inner().json;
             let view: Value = serde_json::from_slice(&document)?;
             let phase = &view["phase"];

@@ -36,11 +36,16 @@ impl WebConsole {
         Ok(match route {
             LivePageRoute::Groups => {
                 let view = backend.status().await?;
-                let run = self.optional_run(page::overview::top_alert_run(&view)).await?;
+                let run =
+                    self.optional_run(page::overview::top_alert_run(&view).filter(|_| view.stale.is_none())).await?;
                 page::overview::render(&view, run.as_ref(), context)
             }
             LivePageRoute::Group(group) => {
-                let (view, runs) = (backend.group(group).await?, backend.runs(Some(group)).await?);
+                let view = backend.group(group).await?;
+                if view.stale.is_some() {
+                    return Ok(page::group::render(&view, &[], None, context));
+                }
+                let runs = backend.runs(Some(group)).await?;
                 let halted = view.open_run.as_ref().filter(|run| run.is_halted()).map(|run| &run.id);
                 page::group::render(&view, &runs, self.optional_run(halted).await?.as_ref(), context)
             }

@@ -109,6 +109,9 @@ impl WebConsole {
             Ok(view) => view,
             Err(fault) => return self.error_page(&fault, "", None),
         };
+        if let Some(stale) = &view.stale {
+            return self.error_page(&stale.fault(), "", None);
+        }
         let own = view.runbooks.iter().find(|known| known.name == *runbook).cloned();
         let known = own.or_else(|| builtin_runbook(runbook));
         let Some(known) = known else { return self.not_found_page() };

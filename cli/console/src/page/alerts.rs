@@ -32,6 +32,8 @@ impl AlertList<'_> {
         let (severity, run) = (Status::of_severity(alert.grade), run_of(alert, self.groups));
         let failure =
             self.run.filter(|view| run.is_some_and(|run| run.id == view.summary.id)).and_then(describe_failure);
+        // A run's page needs a quorum.
+        let run = run.filter(|_| self.groups.iter().all(|group| group.stale.is_none()));
         let link = match (run, alert.command.as_deref().and_then(plan_page_for_command), &alert.group) {
             (Some(run), ..) => Some((context.run_url(&run.id), "Open run".to_owned())),
             (_, Some((page, runbook)), _) => Some((context.url(page), format!("Plan {runbook}…"))),
@@ -88,11 +90,13 @@ pub fn title(alert: &Alert, groups: &[GroupView]) -> String {
         _ if alert.group.is_none() && scope == "notices" => "a notification channel is failing".to_owned(),
         _ if alert.group.is_none() => match kind {
             "leader" => "no coordinator leader: failover is unavailable".to_owned(),
+            "quorum" => "no quorum: failover is unavailable".to_owned(),
             "certificates" => "coordinator certificates expire soon".to_owned(),
             "authorities" => "coordinators trust different CAs".to_owned(),
             "clock" => format!("the clock of coordinator {subject} is wrong"),
             "restore" => "a restore has not taken effect".to_owned(),
             "outdated" => "the coordinators' state is outdated".to_owned(),
+            name if subject == "disk" => format!("the disk of coordinator {name} has stalled"),
             name if subject == "diverged" => format!("the state of coordinator {name} has diverged"),
             name => format!("coordinator {name} is not participating"),
         },

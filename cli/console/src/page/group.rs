@@ -44,7 +44,10 @@ pub fn render(
                 }
                 (tables::render_members(view, context))
             }
-            div #actions .stack { (actions::render_moves(view, context)) (actions::render_protection(view, context)) }
+            div #actions .stack {
+                @if view.stale.is_none() { (actions::render_moves(view, context)) }
+                (actions::render_protection(view, context))
+            }
         }
     };
     let details = html! {
@@ -52,17 +55,19 @@ pub fn render(
             div.stack {
                 (tables::render_hosts(view, context))
                 (tables::render_drift(view, context))
-                section.card {
-                    header {
-                        h2 { "Recent runs" }
-                        a.end href=(context.url(format_args!("runs?group={}", view.name))) {
-                            "All runs of " (view.name)
+                @if view.stale.is_none() {
+                    section.card {
+                        header {
+                            h2 { "Recent runs" }
+                            a.end href=(context.url(format_args!("runs?group={}", view.name))) {
+                                "All runs of " (view.name)
+                            }
                         }
+                        (runs::render_table(&Vec::from_iter(runs.iter().take(RUNS_MAX)), false, view.now, context))
                     }
-                    (runs::render_table(&Vec::from_iter(runs.iter().take(RUNS_MAX)), false, view.now, context))
                 }
             }
-            (actions::render_other_runbooks(view, context))
+            @if view.stale.is_none() { (actions::render_other_runbooks(view, context)) }
         }
         (tables::render_interventions(view, context))
         (widgets::history(&view.record, view.now, context))
@@ -92,10 +97,15 @@ fn render_head(view: &GroupView, context: &PageRenderContext) -> Markup {
         " since " (context.timestamp(view.primary_since, view.now)) " · Epoch " (view.epoch)
     };
     let actions = html! {
-        @if let Some(run) = &view.open_run {
+        @if view.stale.is_some() {
+            @if let Some(run) = &view.open_run { span { (run.id) " " (Status::of_run(run)) } }
+        } @else if let Some(run) = &view.open_run {
             a.button href=(context.run_url(&run.id)) { (run.id) (Status::of_run(run)) }
         }
         @else { a.button."if-narrow" href="#actions" { (Icon::Move) "Go to actions" } }
     };
-    widgets::page_head(&[(context.url(""), "Overview")], title, subtitle, actions)
+    html! {
+        (widgets::stale_banner(view.stale.as_ref(), context))
+        (widgets::page_head(&[(context.url(""), "Overview")], title, subtitle, actions))
+    }
 }

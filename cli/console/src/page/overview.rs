@@ -70,12 +70,17 @@ fn render_head(view: &SystemStatusView, context: &PageRenderContext) -> Markup {
     let moves: BTreeSet<_> =
         view.groups.iter().filter_map(|group| group.open_run.as_ref()?.site_move.as_ref()).collect();
     let actions = html! {
-        div.buttons {
-            @for id in moves { a.button.primary href=(context.url(id)) { (Icon::Running) "Watch " (id) } }
-            @if sites(&view.groups).len() > 1 { a.button href=(context.url("site")) { (Icon::Move) "Move site…" } }
+        @if view.stale.is_none() {
+            div.buttons {
+                @for id in moves { a.button.primary href=(context.url(id)) { (Icon::Running) "Watch " (id) } }
+                @if sites(&view.groups).len() > 1 { a.button href=(context.url("site")) { (Icon::Move) "Move site…" } }
+            }
         }
     };
-    widgets::page_head(&[], html! { h1 { "Overview" } }, subtitle, actions)
+    html! {
+        (widgets::stale_banner(view.stale.as_ref(), context))
+        (widgets::page_head(&[], html! { h1 { "Overview" } }, subtitle, actions))
+    }
 }
 
 fn coordinator_status(member: &CoordinatorView) -> Status {
@@ -83,6 +88,7 @@ fn coordinator_status(member: &CoordinatorView) -> Status {
         CoordinatorView { silent: true, .. } => Status::critical("Unreachable"),
         CoordinatorView { apart: Some(_), .. } => Status::critical("Quarantined"),
         CoordinatorView { diverged: true, .. } => Status::critical("Diverged"),
+        CoordinatorView { disk_stalled_ms: Some(_), .. } => Status::critical("Disk stalled"),
         CoordinatorView { leader: true, .. } => Status::ok("Leader"),
         CoordinatorView { spare: true, .. } => Status::ok("Non-voting"),
         _ => Status::ok("Follower"),
@@ -91,7 +97,9 @@ fn coordinator_status(member: &CoordinatorView) -> Status {
 
 fn render_quorum(cluster: &ClusterView) -> Markup {
     let voters = cluster.members.iter().filter(|member| !member.spare);
-    let reachable = voters.clone().filter(|member| !member.silent && member.apart.is_none()).count();
+    let is_up =
+        |member: &&CoordinatorView| !member.silent && member.apart.is_none() && member.disk_stalled_ms.is_none();
+    let reachable = voters.clone().filter(is_up).count();
     let voters = voters.count();
     let needed = voters / 2 + 1;
     let (status, outlook) = match reachable.checked_sub(needed).filter(|_| cluster.leader.is_some()) {

@@ -19,7 +19,9 @@ pub fn render(view: &SystemStatusView, context: &PageRenderContext) -> PageBody 
         ul.cards { @for (group, alert) in groups_by_severity(view) { (render_group_card(group, alert)) } }
         p.muted { (summarize_cluster(&view.cluster)) }
     };
-    let parts = vec![("alert", render_top_alert(view, context)), ("groups", groups)];
+    let alert =
+        html! { (super::widgets::stale_banner(view.stale.as_ref(), context)) (render_top_alert(view, context)) };
+    let parts = vec![("alert", alert), ("groups", groups)];
     PageBody::new(Tab::Overview, summarize_cluster(&view.cluster), view.cluster.now, parts)
 }
 

@@ -2,9 +2,8 @@
 
 use baton_model::{
     outcome::Fault,
-    time::Moment,
-    time::TimeSpan,
-    view::{ChangeHistoryEntry, TextLine},
+    time::{Moment, TimeSpan, display},
+    view::{ChangeHistoryEntry, StaleStateView, TextLine},
 };
 use btn::catalogue;
 use maud::{Markup, html};
@@ -31,6 +30,18 @@ pub fn page_head(crumbs: &[(String, &str)], title: Markup, subtitle: Markup, act
                 p { (subtitle) }
             }
             (actions)
+        }
+    }
+}
+
+/// The banner of a page that shows stale state. It also makes the browser script treat the page as not live.
+pub fn stale_banner(stale: Option<&StaleStateView>, context: &PageRenderContext) -> Markup {
+    html! {
+        @if let Some(stale) = stale {
+            @let time = display::format_time(stale.as_of, &context.zone);
+            p.card.body.notice.crit data-stale=(time) {
+                b { (Status::critical("Stale")) } " " (format::capitalize(&stale.describe())) ". No action is possible."
+            }
         }
     }
 }

@@ -5,7 +5,6 @@
 
 use std::io;
 use std::sync::{Arc, PoisonError};
-use std::time::Instant;
 
 use openraft::entry::RaftEntry;
 use redb::{ReadableTable, WriteTransaction};
@@ -40,6 +39,8 @@ pub(super) enum LogStoreChange {
     ReplacedIds(Vec<DiskOrClusterId>),
     /// Marks the log as rolled back: it lacks entries that this node had acknowledged.
     RolledBack,
+    /// Stores only the id of the last committed entry, which every job carries.
+    Committed,
     /// Closes the file.
     Close,
 }
@@ -105,9 +106,7 @@ impl LogWriter {
             }
         }
         if needs_commit || (close && self.committed.is_some()) {
-            let started = Instant::now();
-            self.write_batch(jobs).map_err(|e| e.to_string())?;
-            self.shared.syncs.record(started.elapsed());
+            self.shared.syncs.measure(|| self.write_batch(jobs)).map_err(|e| e.to_string())?;
             self.committed = None;
         }
         if close {
@@ -206,7 +205,7 @@ fn apply(
         LogStoreChange::RolledBack => {
             transaction.open_table(METADATA)?.insert(ROLLED_BACK, encode(&true).as_slice())?;
         }
-        LogStoreChange::Close => {}
+        LogStoreChange::Committed | LogStoreChange::Close => {}
     }
     Ok(())
 }

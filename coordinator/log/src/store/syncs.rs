@@ -1,8 +1,9 @@
-//! Histogram of log commit (fsync) latency. Every proposal waits for such a commit. The writer only updates atomic
-//! counters, so that measuring does not delay it.
+//! Histogram of log commit (fsync) latency. Every proposal waits for such a commit. Readers hold no lock for long, so
+//! that measuring does not delay the writer.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 /// The upper bounds of the fsync latency histogram's buckets. They range from a disk with a battery-backed cache to one
 /// slow enough to cause elections.
@@ -13,6 +14,8 @@ pub(super) struct FsyncHistogram {
     /// The last bucket counts commits slower than every bound.
     counts: [AtomicU64; BUCKET_BOUNDS_MS.len() + 1],
     total_us: AtomicU64,
+    /// When the commit in progress started.
+    pending: Mutex<Option<Instant>>,
 }
 
 /// Fsync latency statistics since this node started.
@@ -27,7 +30,22 @@ pub struct FsyncLatencyStats {
 }
 
 impl FsyncHistogram {
-    pub(super) fn record(&self, time: Duration) {
+    /// Runs a commit and records its duration.
+    pub(super) fn measure<T>(&self, commit: impl FnOnce() -> T) -> T {
+        let started = Instant::now();
+        *self.pending.lock().unwrap_or_else(PoisonError::into_inner) = Some(started);
+        let result = commit();
+        *self.pending.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        self.record(started.elapsed());
+        result
+    }
+
+    /// How long the commit in progress has taken so far, or zero.
+    pub(super) fn pending_for(&self) -> Duration {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner).map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    fn record(&self, time: Duration) {
         let slot = BUCKET_BOUNDS_MS
             .iter()
             .position(|bound| time <= Duration::from_millis(*bound))

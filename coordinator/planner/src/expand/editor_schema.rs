@@ -162,6 +162,7 @@ fn fields_schema(settings: &[&Value], prefix: &str) -> Value {
             "choice" => json!({ "enum": setting["choices"] }),
             "list" => json!({ "type": "array" }),
             "any" => json!({}),
+            super::settings::UPSTREAM => json!({ "type": "string" }),
             scalar => json!({ "type": scalar }),
         };
         if setting["description"].is_string() {

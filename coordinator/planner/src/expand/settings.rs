@@ -20,7 +20,9 @@ use super::{
 };
 
 const DECLARATION_KEYS: [&str; 8] = ["type", "required", "default", "choices", "description", "fields", "map_of", "on"];
-const TYPES: [&str; 6] = ["string", "integer", "boolean", "list", "choice", "any"];
+const TYPES: [&str; 7] = ["string", "integer", "boolean", "list", "choice", "any", UPSTREAM];
+/// The type of a host's setting that is empty or names another host with the same role, without forming a cycle.
+pub const UPSTREAM: &str = "upstream";
 /// A setting declared with `on: members` is set separately for each member. Any other value of `on` names a host role.
 const ON_MEMBERS: &str = "members";
 /// In the list of a product's settings, this stands for each key of a `map_of` setting.
@@ -59,7 +61,33 @@ pub fn resolve(group: &YamlNode, products: &[LoadedProduct], reads: &ReferencedV
         })?;
         tree::set(&mut resolved, section, owners);
     }
+    for setting in declared.iter().filter(|setting| type_of(&setting.node) == UPSTREAM) {
+        let hosts = setting.node.get("on").and_then(YamlNode::text).and_then(|role| roles.get(role));
+        let hosts = hosts.map_or(&[][..], Vec::as_slice);
+        let checked = hosts.iter().map(|host| check_upstream(&resolved, &setting.key, host, hosts));
+        resolver.errors.extend(checked.filter_map(Result::err).flatten());
+    }
     if resolver.errors.is_empty() { Ok(resolved) } else { Err(resolver.errors) }
+}
+
+/// Checks a host's setting of the type [`UPSTREAM`]. `hosts` are all hosts that have the setting.
+fn check_upstream(group: &YamlNode, setting: &str, host: &str, hosts: &[String]) -> ExpandResult<()> {
+    let upstream_of = |host: &str| {
+        let value = group.get("hosts")?.get(host)?.get("vars")?.get(setting)?;
+        Some((value.text().filter(|name| !name.is_empty())?, value.at))
+    };
+    let Some((upstream, at)) = upstream_of(host) else { return Ok(()) };
+    let subject = format!("the setting hosts.{host}.vars.{setting}");
+    if !hosts.iter().any(|known| known == upstream) {
+        let message = format!("{subject} names the unknown host {upstream:?}");
+        let others = hosts.iter().map(String::as_str).filter(|other| *other != host);
+        return Err(unknown_name(at, btn::UNKNOWN_NAME, message, upstream, others));
+    }
+    let chain = std::iter::successors(Some(upstream), |name| Some(upstream_of(name)?.0));
+    let chain: Vec<&str> = chain.take(hosts.len()).collect();
+    let Some(end) = chain.iter().position(|name| *name == host) else { return Ok(()) };
+    let message = format!("{subject} forms a cycle: {host} from {}", chain[..=end].join(" from "));
+    Err(error(at, btn::CONTRADICTION, message, "remove the setting from one of these hosts"))
 }
 
 /// Returns the hosts of each role, across all members and the shared roles.
@@ -272,7 +300,7 @@ impl SettingResolver {
 fn expected_type(value: &YamlNode, declaration: &YamlNode) -> Option<String> {
     let json = value.to_json();
     let (is_valid, expected) = match type_of(declaration) {
-        "string" => (json.is_string(), "a string".to_owned()),
+        "string" | UPSTREAM => (json.is_string(), "a string".to_owned()),
         "integer" => (json.is_i64(), "an integer".to_owned()),
         "boolean" => (json.is_boolean(), "true or false".to_owned()),
         "list" => (matches!(value.content, YamlContent::List(_)), "a list".to_owned()),

@@ -79,3 +79,22 @@ fn manual_only_product_refuses_repairs() {
         assert!(errors.contains("the product allows no automatic repairs"), "{errors}");
     }
 }
+
+#[test]
+fn replicate_from_must_name_another_server_without_a_cycle() {
+    let expand_cascade = |of_pg1: &str, of_pg2: &str| {
+        let site = SITE.replace("10.0.0.11 }", &format!("10.0.0.11, vars: {{ replicate_from: '{of_pg1}' }} }}"));
+        let site = site.replace("10.0.0.12 }", &format!("10.0.0.12, vars: {{ replicate_from: '{of_pg2}' }} }}"));
+        expand(&[("orders.yaml", &format!("{site}use: postgresql@1\nvars: {{ version: 15, self_healing: true }}\n"))])
+    };
+    expand_cascade("", "pg1").unwrap_or_else(|errors| panic!("{errors}"));
+    for (of_pg1, of_pg2, message) in [
+        ("pg2", "pg1", "forms a cycle: pg1 from pg2 from pg1"),
+        ("", "pg2", "forms a cycle: pg2 from pg2"),
+        ("", "pg9", "names the unknown host \"pg9\""),
+        ("", "app1", "names the unknown host \"app1\""),
+    ] {
+        let errors = expand_cascade(of_pg1, of_pg2).err().unwrap_or_else(|| panic!("accepted: {message}"));
+        assert!(errors.contains(message) && errors.contains("orders.yaml:7:"), "{errors}");
+    }
+}

@@ -99,7 +99,7 @@ async fn try_call(client: &mut TestOperatorClient, channel: &Channel, call: Oper
     let act = |verb: &str| ActRequest { verb: verb.to_owned(), run: "shop-9".to_owned(), ..ActRequest::default() };
     let of_group = |verb: &str| ActRequest { run: String::new(), group: "shop".to_owned(), ..act(verb) };
     let list = |kind: &str, group: &str| ListRequest { kind: kind.to_owned(), group: group.to_owned() };
-    let get = |kind: &str, name: &str| GetRequest { kind: kind.to_owned(), name: name.to_owned() };
+    let get = |kind: &str, name: &str| GetRequest { kind: kind.to_owned(), name: name.to_owned(), allow_stale: false };
     let apply = |files| ApplyRequest { files, dry_run: true, ..ApplyRequest::default() };
     let errors = match call {
         OperatorApiCall::Members => vec![client.list(list("members", "")).await.err()],

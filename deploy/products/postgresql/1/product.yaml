@@ -13,7 +13,7 @@ settings:
   patch: { type: list, default: [/usr/bin/apt-get, install, -y, --only-upgrade, "postgresql-${vars.version}"], description: the command that installs a minor version }
   self_healing: { type: boolean, default: false, description: "manage synchronous replication, and repair the group if automatic.mode is on" }
   permanent_slots: { type: list, default: [], description: "with self_healing, the replication slots that survive a move" }
-  replicate_from: { on: database, default: "", description: "with self_healing, the host that this cascading standby replicates from" }
+  replicate_from: { on: database, type: upstream, default: "", description: "with self_healing, the host that this cascading standby replicates from" }
   local_server: { on: database, type: any, default: "${vars.server}", description: "this host's server, if it differs from the others" }
 defaults:
   pg.*: { server: "${host.vars.local_server}" }

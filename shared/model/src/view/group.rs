@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ChangeHistoryEntry, ClientEndpointView, GroupReplicationView, RepairView, RunSummary};
+use super::{ChangeHistoryEntry, ClientEndpointView, GroupReplicationView, RepairView, RunSummary, StaleStateView};
 use crate::{
     alert::Alert,
     assignment::ComponentHealth,
@@ -85,6 +85,12 @@ pub struct GroupView {
     /// primary is treated as unconfirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disputed: Option<String>,
+    /// See [`super::ClusterView::recovered_on`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovered_on: Option<String>,
+    /// Set if this is the last known state of a coordinator without a quorum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stale: Option<StaleStateView>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub components: Vec<ComponentView>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

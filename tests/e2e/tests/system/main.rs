@@ -30,6 +30,8 @@ mod rolling;
 mod secrets;
 mod site_moves;
 mod stale_orders;
+mod stale_status;
+mod stalled_disk;
 mod unreachable;
 mod upgrades;
 mod windows;

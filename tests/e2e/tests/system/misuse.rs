@@ -65,7 +65,7 @@ async fn grpc_services_reject_certificates_of_the_wrong_kind() {
     // The operator gRPC services must reject agent and coordinator certificates.
     for identity in [&agent, &coordinator] {
         let mut client = operator(&world.cluster, identity);
-        let request = pb::GetRequest { kind: "status".to_owned(), name: String::new() };
+        let request = pb::GetRequest { kind: "status".to_owned(), ..pb::GetRequest::default() };
         let refused = client.get(request).await.expect_err("refused");
         assert_eq!(refused.code(), Code::PermissionDenied, "{refused:?}");
         let expected = format_error(&refused);

@@ -87,6 +87,32 @@ fn coordinators_reverted_to_old_snapshot_refuse_runs_until_recovery() {
 }
 
 #[test]
+fn coordinators_that_missed_a_recovery_advise_starting_the_survivor() {
+    let mut site = RecoveryTestCluster::start();
+    site.wait_for_replication();
+    site.kill(&["c1", "c2"]);
+    site.operator("baton cluster force-quorum c3 --gone c1,c2 --reason test");
+    site.operator("baton cluster confirm-primary shop a --reason test");
+    site.operator("baton run shop start");
+    site.kill(&["c3"]);
+    site.start_coordinators(&["c1", "c2"]);
+
+    site.wait_for_alert("shop/unsettled");
+    for command in ["baton -o json status", "baton -o json status shop"] {
+        let alerts = site.operator(command).document()["matters"].to_string();
+        assert!(alerts.contains("was recovered on c3") && !alerts.contains("cluster recover"), "{alerts}");
+    }
+    let refused = site.try_operator("baton cluster confirm-primary shop a --reason test");
+    refused.assert_refused("BTN-0203", &["start c3"]);
+    assert!(!refused.stderr.contains("cluster recover"), "{refused:?}");
+    eventually("the preview of a second recovery warns", || {
+        // The shell ignores the confirmation that the fixture appends.
+        let preview = site.try_operator("baton cluster recover --reason test #");
+        if preview.stderr.contains("already recovered on c3") { Ok(()) } else { Err(preview.stderr) }
+    });
+}
+
+#[test]
 fn confirm_primary_fails_when_agents_report_a_different_primary() {
     let mut site = RecoveryTestCluster::start();
     site.operator("baton cluster backup last.baton");

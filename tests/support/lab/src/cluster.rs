@@ -412,11 +412,18 @@ impl TestBatonCluster {
         self.command(arguments).output()
     }
 
-    /// Runs `baton` with `-o json` and returns the parsed output. Fails unless the exit code is 0.
+    /// Runs `baton` with `-o json` and returns the parsed output. Fails unless the exit code is 0. A stale status is
+    /// requested again, because an election can be slow on a busy machine.
     pub fn json(&self, arguments: &[&str]) -> Result<Value> {
         let mut all = arguments.to_vec();
         all.extend(["-o", "json"]);
-        let output = self.baton(&all)?;
+        let (started, mut output) = (std::time::Instant::now(), self.baton(&all)?);
+        let is_stale = |output: &Output| {
+            serde_json::from_slice::<Value>(&output.stdout).is_ok_and(|document| document["stale"].is_object())
+        };
+        while !output.status.success() && is_stale(&output) && started.elapsed() < Duration::from_secs(30) {
+            output = self.baton(&all)?;
+        }
         if !output.status.success() {
             bail!(
                 "baton {} failed with {}: {}",
