@@ -48,7 +48,7 @@ pub fn cluster_view() -> ClusterView {
         revoked: Default::default(),
         hosts_ahead: Default::default(),
         restore_pending: None,
-        recovered_on: None,
+        recovery_obstacle: None,
         revocation_ids: Default::default(),
     }
 }
@@ -129,7 +129,7 @@ guards: Vec::new(),
         drift: None,
         unsettled: None,
         disputed: None,
-        recovered_on: None,
+        recovery_obstacle: None,
         stale: None,
 served_by: None,
 endpoints: Vec::new(),

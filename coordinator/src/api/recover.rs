@@ -38,11 +38,8 @@ impl OperatorApi {
         self.wait_for_agents(|| !recovery.is_provisional() && self.all_hosts_report()).await;
         let hosts_ahead = recovery.check_hosts().await;
         let target = recovery.target();
-        let (groups, is_disputed) = self.log.with(|replica| {
-            let groups = &replica.state.groups;
-            (groups.len(), groups.values().any(|group| group.disputed.is_some()))
-        });
-        if hosts_ahead.is_empty() && !is_disputed && !recovery.is_provisional() {
+        let groups = self.log.with(|replica| replica.state.groups.len());
+        if hosts_ahead.is_empty() && !recovery.is_disputed() && !recovery.is_provisional() {
             let plan =
                 vec!["Nothing to recover: no connected host has seen newer state than the coordinators.".to_owned()];
             return Ok(MembershipChangeView { plan, done: true, waits: None, cluster: self.cluster_view().await });

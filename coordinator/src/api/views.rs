@@ -102,11 +102,8 @@ impl OperatorApi {
     }
 
     pub(super) async fn group(&self, group: &GroupName, freshness: StateFreshness) -> Result<Bytes, Status> {
-        let recovered_on = match freshness {
-            StateFreshness::Current => {
-                self.recovery().check_hosts().await;
-                self.recovery().recovered_on().await
-            }
+        let recovery_obstacle = match freshness {
+            StateFreshness::Current => self.recovery().status().await.obstacle,
             StateFreshness::Stale => None,
         };
         // Look up the group first, so that an unknown group gets the error that lists the known groups.
@@ -121,7 +118,7 @@ impl OperatorApi {
         let stale = (freshness == StateFreshness::Stale).then(|| views::stale::view(&self.log, &survey, now));
         blocking::run_queued(|| match self.group_view(group, &survey, stale.as_ref(), now) {
             Some(mut view) => {
-                view.recovered_on = recovered_on;
+                view.recovery_obstacle = recovery_obstacle;
                 view.matters = alert::group_alerts(&view);
                 views::group_details::add(&mut view, &stored);
                 document(&view)
@@ -170,7 +167,7 @@ impl OperatorApi {
         let mut groups = self.group_views(visibility, survey, None, now);
         let mut cluster = recovery.add_to(views::cluster::view(&self.log, &self.greetings, survey, now));
         cluster.mute = self.notifier.failing_channels();
-        groups.iter_mut().for_each(|group| group.recovered_on.clone_from(&cluster.recovered_on));
+        groups.iter_mut().for_each(|group| group.recovery_obstacle.clone_from(&cluster.recovery_obstacle));
         SystemStatusView::new(cluster, groups)
     }
 

@@ -18,7 +18,7 @@ use baton_model::{
     group::Group,
     ids::{GroupName, HostName, MemberName},
     outcome::Fault,
-    view::ClusterView,
+    view::{ClusterView, RecoveryObstacle},
 };
 
 use crate::{
@@ -56,13 +56,13 @@ pub struct ClusterRecovery {
 pub struct DisasterRecoveryStatus {
     hosts_ahead: BTreeMap<HostName, String>,
     restore_pending: Option<String>,
-    recovered_on: Option<String>,
+    pub obstacle: Option<RecoveryObstacle>,
 }
 
 impl DisasterRecoveryStatus {
     pub fn add_to(self, view: ClusterView) -> ClusterView {
-        let Self { hosts_ahead, restore_pending, recovered_on } = self;
-        ClusterView { hosts_ahead, restore_pending, recovered_on, ..view }
+        let Self { hosts_ahead, restore_pending, obstacle } = self;
+        ClusterView { hosts_ahead, restore_pending, recovery_obstacle: obstacle, ..view }
     }
 }
 
@@ -109,8 +109,7 @@ impl ClusterRecovery {
     /// Fails if another cluster was seen since the restore. In that case only `baton cluster recover` can complete the
     /// takeover.
     fn check_no_other_cluster_was_seen(&self) -> Result<(), Fault> {
-        let is_disputed = self.log.with(|replica| replica.state.groups.values().any(|group| group.disputed.is_some()));
-        if is_disputed {
+        if self.is_disputed() {
             Err(Fault::new(btn::CLUSTER_RECOVERY_REFUSED, format!("{OTHER_CLUSTER_SEEN}."), ""))
         } else {
             Ok(())
@@ -129,8 +128,34 @@ impl ClusterRecovery {
             }),
             false => None,
         };
-        let (hosts_ahead, recovered_on) = (self.check_hosts().await, self.recovered_on().await);
-        DisasterRecoveryStatus { hosts_ahead, restore_pending, recovered_on }
+        let hosts_ahead = self.check_hosts().await;
+        let needs_recovery = !hosts_ahead.is_empty() || restore_pending.is_some() || self.is_disputed();
+        let obstacle = if needs_recovery { self.find_obstacle().await } else { None };
+        DisasterRecoveryStatus { hosts_ahead, restore_pending, obstacle }
+    }
+
+    /// Whether any group's recorded state is known to be outdated.
+    pub fn is_disputed(&self) -> bool {
+        self.log.with(|replica| replica.state.groups.values().any(|group| group.disputed.is_some()))
+    }
+
+    /// Makes the checks of `baton cluster recover`.
+    async fn find_obstacle(&self) -> Option<RecoveryObstacle> {
+        // Each of these waits for unresponsive coordinators.
+        let (recovered_on, checked, survey) =
+            tokio::join!(self.recovered_on(), self.check_no_other_cluster(u32::MAX), self.session_survey());
+        if let Some(name) = recovered_on {
+            return Some(RecoveryObstacle::RecoveredOn(name));
+        }
+        // After a start, the command itself waits for the agents to connect.
+        if !self.sessions.is_warmed_up() {
+            return None;
+        }
+        if let Err(fault) = checked {
+            return Some(RecoveryObstacle::OtherCluster(fault.remedy));
+        }
+        let hosts: Vec<String> = survey.unreporting_hosts().into_iter().map(str::to_owned).collect();
+        (!hosts.is_empty()).then_some(RecoveryObstacle::UnreportingHosts(hosts))
     }
 
     /// If the hosts follow a later generation, returns its leader, which may still have the newer state. Returns `None`

@@ -80,6 +80,6 @@ pub fn view(
         // Left empty here. `RecoveryStatus` later fills in the hosts that have seen a newer cluster state.
         hosts_ahead: Default::default(),
         restore_pending: None,
-        recovered_on: None,
+        recovery_obstacle: None,
     }
 }

@@ -151,7 +151,7 @@ pub fn view(
         drift: None,
         unsettled: group.unsettled,
         disputed: group.disputed.clone(),
-        recovered_on: None,
+        recovery_obstacle: None,
         stale: None,
         components,
         lease: health::lease(name, group, sessions),

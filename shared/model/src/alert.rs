@@ -133,6 +133,10 @@ fn coordinator_alerts(cluster: &ClusterView, is_stale: bool) -> Vec<Alert> {
     };
     let certificates =
         certificate::expiring_on_coordinators(cluster).into_iter().chain(certificate::untrusted(cluster));
+    let voters = cluster.members.iter().filter(|member| !member.spare);
+    let writing =
+        voters.clone().filter(|member| !member.silent && member.apart.is_none() && member.disk_stalled_ms.is_none());
+    let severity = if writing.count() > voters.count() / 2 { AlertSeverity::Warning } else { AlertSeverity::Critical };
     let stalled = cluster.members.iter().filter_map(|member| {
         let message = format!(
             "the disk of coordinator {} has stalled: a write to its Raft log has been blocked for {}, so it does not \
@@ -140,7 +144,7 @@ fn coordinator_alerts(cluster: &ClusterView, is_stale: bool) -> Vec<Alert> {
             member.name,
             TimeSpan::from_secs(member.disk_stalled_ms? / 1000)
         );
-        Some(alert(&format!("{}/disk", member.name), AlertSeverity::Warning, message))
+        Some(alert(&format!("{}/disk", member.name), severity, message))
     });
     // The alert for the lost quorum names the unreachable coordinators. These may be further causes.
     if is_stale {
@@ -162,7 +166,7 @@ fn coordinator_alerts(cluster: &ClusterView, is_stale: bool) -> Vec<Alert> {
         let reason = if member.rolled_back { rolled_back } else { member.apart?.as_str() };
         let message = format!("coordinator {} is quarantined: it {reason}", member.name);
         let replace = format!("baton cluster replace {} --reason …", member.name);
-        let command = if member.apart == Some(QuarantineReason::Disk) { Some(replace) } else { None };
+        let command = (member.apart == Some(QuarantineReason::Disk) && !member.rolled_back).then_some(replace);
         let alert = alert(&member.name, AlertSeverity::Warning, message);
         Some(Alert { command: command.or(alert.command.clone()), ..alert })
     });

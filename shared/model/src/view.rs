@@ -421,9 +421,9 @@ pub struct ClusterView {
     /// no takeover is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_pending: Option<String>,
-    /// The unreachable coordinator that leads the hosts since a disaster recovery that these coordinators missed.
+    /// Set if the state is outdated, but a plain `baton cluster recover` would be wrong or refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recovered_on: Option<String>,
+    pub recovery_obstacle: Option<RecoveryObstacle>,
     /// The ID of the latest certificate revocation for each identity. If an identity is listed here, its certificate is
     /// accepted only if it contains this ID. The identity's time in `revoked` is then ignored.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -470,6 +470,18 @@ pub struct CoordinatorView {
     /// The coordinators that do not trust the CA of this coordinator's certificate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub untrusted_by: Vec<String>,
+}
+
+/// What stands in the way of `baton cluster recover`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RecoveryObstacle {
+    /// These coordinators missed a disaster recovery. Its leader has the newer state, and is not responding.
+    RecoveredOn(String),
+    /// Another cluster may be running. Holds the remedy.
+    OtherCluster(String),
+    /// These hosts cannot report which coordinators they reach.
+    UnreportingHosts(Vec<String>),
 }
 
 /// A coordinator that belongs to no cluster yet.

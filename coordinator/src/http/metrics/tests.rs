@@ -93,7 +93,7 @@ fn status(primary: ComponentHealth) -> SystemStatusView {
         revoked: Default::default(),
         hosts_ahead: Default::default(),
         restore_pending: None,
-        recovered_on: None,
+        recovery_obstacle: None,
         revocation_ids: Default::default(),
     };
     SystemStatusView::new(cluster, vec![view])

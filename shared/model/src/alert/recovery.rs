@@ -1,49 +1,65 @@
 //! Alerts about coordinator state that is outdated, has diverged, or was restored and is not confirmed yet.
 
-use super::{Alert, AlertSeverity};
-use crate::view::{ClusterView, GroupView};
-
-const RECOVER: &str = "baton cluster recover --reason …";
+use super::{Alert, AlertSeverity, format_names};
+use crate::view::{ClusterView, GroupView, RecoveryObstacle};
 
 /// Says what to do if these coordinators missed a disaster recovery on coordinator `name`, without a final period.
 pub fn describe_missed_recovery(name: &str) -> String {
     format!(
-        "the cluster was recovered on {name}, which is not responding, and these coordinators have the state from \
-         before: start {name}. Only if it is permanently lost, see docs/how-to/disaster-recovery.md"
+        "the cluster was recovered on {name}, which is not responding: start {name}. Only if it is permanently lost, \
+         see docs/how-to/disaster-recovery.md"
     )
 }
 
+/// Suggests `baton cluster recover`, or says what to do instead.
+fn advise_recovery(alert: Alert, obstacle: Option<&RecoveryObstacle>) -> Alert {
+    let (advice, command) = match obstacle {
+        None => return alert.with_command("baton cluster recover --reason …".to_owned()),
+        Some(RecoveryObstacle::RecoveredOn(name)) => (describe_missed_recovery(name), None),
+        Some(RecoveryObstacle::OtherCluster(remedy)) => {
+            (format!("another cluster may be running. {}", remedy.trim_end_matches('.')), None)
+        }
+        Some(RecoveryObstacle::UnreportingHosts(hosts)) => (
+            format!(
+                "first check that no other coordinator can be reached from {}",
+                format_names(hosts.iter().map(String::as_str).collect())
+            ),
+            Some(format!("baton cluster recover --unreachable-agents {} --reason …", hosts.len())),
+        ),
+    };
+    Alert { says: format!("{}; {advice}", alert.says), command, ..alert }
+}
+
 pub(super) fn cluster_alerts(cluster: &ClusterView) -> Vec<Alert> {
-    let alert = |key: String, message: String, command: String| Alert {
+    let alert = |key: &str, message: String| Alert {
         key: format!("coordinators/{key}"),
         grade: AlertSeverity::Critical,
         group: None,
         since: None,
         says: message,
-        command: Some(command),
+        command: None,
     };
-    let mut alerts = Vec::new();
+    let (mut alerts, obstacle) = (Vec::new(), cluster.recovery_obstacle.as_ref());
     if let Some(reason) = &cluster.restore_pending {
         let message = format!("the restore from backup has not taken effect: {reason}");
-        alerts.push(alert("restore".to_owned(), message, RECOVER.to_owned()));
+        alerts.push(advise_recovery(alert("restore", message), obstacle));
     }
-    if let Some(name) = &cluster.recovered_on {
-        alerts.push(alert("outdated".to_owned(), describe_missed_recovery(name), String::new()).with_command(None));
-    } else if let Some((host, evidence)) = cluster.hosts_ahead.iter().next() {
+    if let Some((host, evidence)) = cluster.hosts_ahead.iter().next() {
         let others = match cluster.hosts_ahead.len() - 1 {
             0 => String::new(),
             1 => " (1 more host is ahead)".to_owned(),
             more => format!(" ({more} more hosts are ahead)"),
         };
         let message = format!("the coordinators' state is older than their hosts': {host} {evidence}{others}");
-        alerts.push(alert("outdated".to_owned(), message, RECOVER.to_owned()));
+        alerts.push(advise_recovery(alert("outdated", message), obstacle));
     }
     for name in cluster.members.iter().filter(|member| member.diverged).map(|member| &member.name) {
         let message = format!(
             "the state of coordinator {name} differs from the leader's; start it with an empty data \
              directory, then replace it"
         );
-        alerts.push(alert(format!("{name}/diverged"), message, format!("baton cluster replace {name} --reason …")));
+        // The replacement is refused until the data directory is empty. Another alert then suggests the command.
+        alerts.push(alert(&format!("{name}/diverged"), message));
     }
     alerts
 }
@@ -52,18 +68,16 @@ pub(super) fn cluster_alerts(cluster: &ClusterView) -> Vec<Alert> {
 /// keep the roles that they were last given, and a primary that needs a lease stays stopped.
 pub(super) fn unconfirmed_primary(group: &GroupView) -> Option<Alert> {
     let since = group.unsettled?;
-    let (cause, command) = match (&group.recovered_on, &group.disputed) {
-        (Some(name), _) => (format!("the cluster was recovered on {name}: start {name}"), None),
-        (None, Some(evidence)) => (format!("the recorded state is outdated: {evidence}"), Some(RECOVER.to_owned())),
-        (None, None) => (
-            "the primary has not been confirmed since the coordinators were recovered".to_owned(),
-            Some(format!("baton cluster confirm-primary {} MEMBER --reason …", group.name)),
-        ),
+    let alert = |cause: &str| {
+        let message = format!("{cause}; no run can start and no lease is granted");
+        Alert::for_group(group, "unsettled", AlertSeverity::Critical, message).with_since(Some(since))
     };
-    let message = format!("{cause}; no run can start and no lease is granted");
-    Some(
-        Alert::for_group(group, "unsettled", AlertSeverity::Critical, message)
-            .with_since(Some(since))
-            .with_command(command),
-    )
+    Some(match &group.disputed {
+        Some(evidence) => advise_recovery(
+            alert(&format!("the recorded state is outdated: {evidence}")),
+            group.recovery_obstacle.as_ref(),
+        ),
+        None => alert("the primary has not been confirmed since the coordinators were recovered")
+            .with_command(format!("baton cluster confirm-primary {} MEMBER --reason …", group.name)),
+    })
 }

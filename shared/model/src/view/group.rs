@@ -85,9 +85,9 @@ pub struct GroupView {
     /// primary is treated as unconfirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disputed: Option<String>,
-    /// See [`super::ClusterView::recovered_on`].
+    /// See [`super::ClusterView::recovery_obstacle`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recovered_on: Option<String>,
+    pub recovery_obstacle: Option<super::RecoveryObstacle>,
     /// Set if this is the last known state of a coordinator without a quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stale: Option<StaleStateView>,

@@ -87,6 +87,25 @@ fn coordinators_reverted_to_old_snapshot_refuse_runs_until_recovery() {
 }
 
 #[test]
+fn suggested_recovery_is_accepted_while_a_host_is_down() {
+    let mut site = RecoveryTestCluster::start();
+    site.snapshot(&ALL);
+    site.start_coordinators(&ALL);
+    site.switch_over();
+    site.revert(&ALL);
+    site.world.cluster.kill_agent("db1");
+    site.start_coordinators(&ALL);
+
+    let suggested = "baton cluster recover --unreachable-agents 1 --reason …";
+    site.wait_for_status("both alerts allow for db1", |status| {
+        let alerts = status["matters"].as_array().into_iter().flatten();
+        alerts.filter(|alert| alert["command"] == suggested && alert["says"].to_string().contains("from db1")).count()
+            == 2
+    });
+    site.operator(suggested);
+}
+
+#[test]
 fn coordinators_that_missed_a_recovery_advise_starting_the_survivor() {
     let mut site = RecoveryTestCluster::start();
     site.wait_for_replication();
@@ -228,7 +247,7 @@ fn coordinator_with_diverged_raft_log_raises_alert() {
     let status = site.wait_for_status("a diverged coordinator", |status| {
         status["matters"].as_array().into_iter().flatten().any(|alert| alert["key"].to_string().contains("/diverged"))
     });
-    assert!(status["matters"].to_string().contains("baton cluster replace"), "{status}");
+    assert!(status["matters"].to_string().contains("start it with an empty data directory"), "{status}");
 }
 
 #[test]
