@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ChangeHistoryEntry, ClientEndpointView, GroupReplicationView, RepairView, RunSummary};
+use super::{ChangeHistoryEntry, ClientEndpointView, GroupReplicationView, RepairView, RunSummary, StaleStateView};
 use crate::{
     alert::Alert,
     assignment::ComponentHealth,
@@ -87,6 +87,12 @@ pub struct GroupView {
     /// primary is treated as unconfirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disputed: Option<String>,
+    /// See [`super::ClusterView::recovery_obstacle`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery_obstacle: Option<super::RecoveryObstacle>,
+    /// Set if this is the last known state of a coordinator without a quorum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stale: Option<StaleStateView>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub components: Vec<ComponentView>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
