@@ -109,13 +109,10 @@ impl Loss<'_> {
 
     /// Returns why an operator is needed, if one is.
     fn automatic(&self) -> Result<ForecastOutcome, String> {
-        let ForecastInput { group, definition, fencing_obstacle, now, .. } = self.input;
+        let ForecastInput { group, definition, now, .. } = self.input;
         let policy = automatic_plan::active_policy(group, definition)
             .map_err(|reason| format!("automatic failover is inactive: {reason}"));
-        let failover = policy.clone().and_then(|policy| match fencing_obstacle.clone().filter(|_| self.is_host_lost) {
-            Some(obstacle) => Err(obstacle),
-            None => self.failover(&policy.runbook, Some(policy)),
-        });
+        let failover = policy.and_then(|policy| self.failover(&policy.runbook, Some(policy)));
         // Repairs continue while automatic failover is disarmed.
         let rule = group.definition.automatic.as_ref().filter(|_| group.automatic.paused.is_none());
         let has_restart = rule.is_some_and(|rule| rule.repairs.values().any(|own| own.runbook.as_str() == START));
@@ -146,14 +143,14 @@ impl Loss<'_> {
         for name in names {
             match self.failover(name, None) {
                 Ok(outcome) if outcome.data_loss == Some(DataLoss::None) => {
-                    return ForecastOutcome { reason: Some(reason), ..outcome };
+                    return ForecastOutcome { reason: outcome.reason.or(Some(reason)), ..outcome };
                 }
                 Ok(outcome) => lossy = lossy.or(Some(outcome)),
                 Err(reason) => refusal = refusal.or(Some(reason)),
             }
         }
         match self.restart().or(lossy) {
-            Some(outcome) => ForecastOutcome { reason: refusal.or(Some(reason)), ..outcome },
+            Some(outcome) => ForecastOutcome { reason: refusal.or(outcome.reason).or(Some(reason)), ..outcome },
             None => ForecastOutcome::blocked(refusal.unwrap_or_else(|| "the group has no failover runbook".to_owned())),
         }
     }
@@ -218,7 +215,7 @@ impl Loss<'_> {
         to: Option<MemberName>,
         policy: Option<&FailoverPolicy>,
     ) -> Result<(ForecastOutcome, bool), String> {
-        let ForecastInput { state, findings, fencing_obstacle, .. } = self.input;
+        let ForecastInput { state, findings, .. } = self.input;
         let plan = self.plan(runbook, to)?;
         let trigger = if policy.is_some() { RunTrigger::Automatic } else { RunTrigger::Operator };
         let decision = self.observed.decide(state, &plan, trigger, &[]);
@@ -237,20 +234,24 @@ impl Loss<'_> {
         let is_ready = decision.data_at_risk.is_empty();
         let is_lossless = !plan.may_lose_writes();
         let needs_acceptance = plan.loses_data || !is_ready;
-        let overrides_lease = fencing_obstacle.is_some() && self.is_host_lost;
+        let (guards, reasons): (Vec<String>, Vec<String>) = self.required_overrides(&plan)?.into_iter().unzip();
+        let reason = reasons.into_iter().next();
+        if let Some(reason) = reason.clone().filter(|_| policy.is_some()) {
+            return Err(reason);
+        }
         let Downtime { span, timed } = downtime::of_failover(self, runbook, policy);
         let outcome = ForecastOutcome {
             recovery: if policy.is_some() { Recovery::Automatic } else { Recovery::Manual },
             loses_quorum: false,
             runbook: Some(runbook.clone()),
             to: Some(target.clone()),
-            command: policy.is_none().then(|| command(&plan, target, needs_acceptance, overrides_lease)),
+            command: policy.is_none().then(|| command(&plan, target, needs_acceptance, &guards)),
             data_loss: Some(if is_lossless { DataLoss::None } else { DataLoss::Possible }),
             lag: sampled.and_then(|own| own.status.lag).filter(|_| !is_lossless),
             downtime: Some(span),
             timed,
-            reason: None,
-            assumes: self.unmet_precheck(&plan),
+            reason,
+            assumes: None,
         };
         Ok((outcome, is_ready))
     }
@@ -271,12 +272,26 @@ impl Loss<'_> {
         })
     }
 
-    /// A runbook that requires the primary's hosts to be silent does not replace a server alone.
-    fn unmet_precheck(&self, plan: &ExecutionPlan) -> Option<String> {
-        let mut steps = plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_)));
-        let step =
-            steps.find(|step| !self.is_host_lost && matches!(step.work, StepOperation::ProveUnreachable { .. }))?;
-        Some(format!("step \"{}\" passes", step.name))
+    /// Returns the guards that an operator must override, and why. Fails if a check that would not pass has no guard.
+    fn required_overrides(&self, plan: &ExecutionPlan) -> Result<Vec<(String, String)>, String> {
+        let ForecastInput { group, definition, fencing_obstacle, .. } = self.input;
+        let failed_server = self.observed.replication.get(&group.primary).map(|sampled| &sampled.host);
+        let responds = |endpoint: &String| {
+            let address = endpoint.rsplit_once(':').map_or("", |(address, _port)| address);
+            let mut hosts = definition.hosts.iter().filter(|(_, host)| host.address == address);
+            hosts.any(|(name, _)| self.observed.is_connected(name) && Some(name) != failed_server)
+        };
+        let steps = plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_)));
+        let checks = steps.filter_map(|step| match &step.work {
+            StepOperation::ProveUnreachable { endpoints, guard, .. } if endpoints.iter().any(responds) => {
+                let reason = format!("step \"{}\" would fail while the other hosts respond", step.name);
+                Some(guard.clone().map(|guard| (guard, reason.clone())).ok_or(reason))
+            }
+            _ => None,
+        });
+        let lease =
+            fencing_obstacle.clone().filter(|_| self.is_host_lost).map(|reason| Ok(("lease".to_owned(), reason)));
+        checks.chain(lease).collect()
     }
 }
 
@@ -284,14 +299,14 @@ fn describe(fault: &Fault) -> String {
     fault.message.trim_end_matches('.').to_owned()
 }
 
-fn command(plan: &ExecutionPlan, to: &MemberName, accepts_data_loss: bool, overrides_lease: bool) -> String {
+fn command(plan: &ExecutionPlan, to: &MemberName, accepts_data_loss: bool, guards: &[String]) -> String {
     let start = match plan.runbook.as_str() {
         "failover" => format!("failover {}", plan.group),
         runbook => format!("run {} {runbook}", plan.group),
     };
     let acceptance = if accepts_data_loss { " --accept-data-loss" } else { "" };
-    let lease = if overrides_lease { " --override lease=…" } else { "" };
-    format!("baton {start} --to {to}{acceptance}{lease}")
+    let overrides: String = guards.iter().map(|guard| format!(" --override {guard}=…")).collect();
+    format!("baton {start} --to {to}{acceptance}{overrides}")
 }
 
 #[cfg(test)]
