@@ -187,7 +187,7 @@ fn cluster_network(root: &Path, network: &LinuxNamespaceNetwork, options: &Heali
         command.arg(root.join(format!("{}.boot-id", HOSTS[host]))).arg(program);
         command
     };
-    let addresses = NODES.map(|node| SocketAddr::from((network::address(node), PORT)));
+    let addresses = COORDINATORS.map(|node| SocketAddr::from((network::address(node), PORT)));
     TestClusterNetwork::new(addresses, options.coordinator_settings.clone(), enter)
 }
 
