@@ -1,7 +1,7 @@
 //! Formats durations, counts and names for the pages.
 
 pub use baton_encoding::{count, shell_quote};
-use baton_model::time::TimeSpan;
+use baton_model::{outage::round_downtime, time::TimeSpan};
 
 /// Formats as `20 ms`, `1.5 s`, `48 s` or `8 min 12 s`.
 pub fn duration(span: TimeSpan) -> String {
@@ -29,13 +29,7 @@ pub fn whole_seconds(span: TimeSpan) -> String {
 
 /// Probes run at intervals, so only an upper bound of a downtime is known. It is rounded up.
 pub fn downtime(span: TimeSpan) -> String {
-    let precision = match span.0 {
-        0..10_000 => 100,
-        10_000..3_600_000 => 1000,
-        3_600_000..86_400_000 => 60_000,
-        _ => 3_600_000,
-    };
-    format!("≤\u{a0}{}", duration(TimeSpan(span.0.next_multiple_of(precision))))
+    format!("≤\u{a0}{}", duration(round_downtime(span)))
 }
 
 pub fn age(span: TimeSpan) -> String {

@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 use baton_model::{
     history::{self, HistoryLineKind},
     ids::{HostName, MemberName},
-    outage::Outage,
-    plan::RunbookKind,
     time::{Moment, TimeSpan},
-    view::{GroupView, RunSummary, RunView, StepDisplayState, StepView},
+    view::{GroupView, RunView, StepDisplayState, StepView},
 };
 
 /// The role of a host that has left its group, or whose coordinators are too old to report it.
@@ -86,14 +84,4 @@ impl<'a> RunFacts<'a> {
 pub fn failed_step(run: &RunView) -> Option<&StepView> {
     let candidates = run.steps.iter().filter(|step| step.undo || step.stage == run.stage);
     candidates.rev().find(|step| matches!(step.state, StepDisplayState::Failed | StepDisplayState::Unknown))
-}
-
-/// Where a diagram starts the downtime. The measured bound can begin before a planned run has changed anything, by
-/// about its uncertainty. Drawing that margin would suggest an outage before the run.
-pub fn drawn_outage_start(run: &RunSummary, outage: Outage) -> Moment {
-    let first_step =
-        run.transfer.as_ref().and_then(|transfer| transfer.stop_began).filter(|_| run.kind == RunbookKind::Planned);
-    // `within` covers the interval of the probes, but not that of the heartbeats that report them.
-    let latest = outage.from.plus(outage.within).plus(outage.within);
-    first_step.filter(|began| (outage.from..=latest).contains(began)).unwrap_or(outage.from)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use baton_encoding::join_truncated;
 use baton_model::{
+    outage::round_downtime,
     time::TimeSpan,
     view::{SiteMoveGroupView, SiteMovePhase, SiteMoveView, SitePlanView, site_move_kind},
 };
@@ -25,7 +26,7 @@ fn paragraph(color: TextColor, text: &str, style: &OutputStyle) -> String {
 
 /// Downtime is measured by sampling, so only an upper bound is known.
 fn format_downtime(downtime: TimeSpan) -> String {
-    format!("at most {}", time::format_duration(downtime))
+    format!("at most {}", time::format_duration(round_downtime(downtime)))
 }
 
 pub fn render_plan(plan: &SitePlanView, style: &OutputStyle) -> String {
@@ -53,7 +54,8 @@ pub fn render_plan(plan: &SitePlanView, style: &OutputStyle) -> String {
 }
 
 fn render_order(plan: &SitePlanView, style: &OutputStyle) -> String {
-    let mut table = TextTable::new(&["ORDER", "GROUP", "RUNBOOK", "PRIMARY", "DOWN", "LAST DOWNTIME", "DATA LOSS"]);
+    let mut table = TextTable::new(&["ORDER", "GROUP", "RUNBOOK", "PRIMARY", "DOWN", "ESTIMATE", "DATA LOSS"]);
+    let downtimes = plan.estimate_downtimes();
     for group in &plan.groups {
         let own = &group.preview.plan;
         let down = match (group.depends_on.is_empty(), plan.forced) {
@@ -71,7 +73,12 @@ fn render_order(plan: &SitePlanView, style: &OutputStyle) -> String {
             (TextColor::Plain, own.runbook.to_string()),
             (TextColor::Plain, format!("{} {} {}", own.old, style.arrow(), own.new.as_ref().unwrap_or(&own.old))),
             (TextColor::Plain, down),
-            (TextColor::Dim, group.last_downtime.map_or_else(|| "not measured".to_owned(), format_downtime)),
+            (
+                TextColor::Dim,
+                downtimes
+                    .get(&group.group)
+                    .map_or_else(|| "not measured".to_owned(), |span| time::format_duration(*span)),
+            ),
             (loss.0, loss.1.to_owned()),
         ]);
     }

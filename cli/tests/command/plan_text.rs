@@ -74,7 +74,15 @@ fn site_plan_lists_each_risk_of_a_group_once() {
     let fault = preview.observations[0].fault.clone().unwrap();
     preview.fails_after_move = vec![format!("step 2.1 \"Edit fdb.properties\" on db2: {fault}")];
     let group = preview.plan.group.clone();
-    let group = SitePlanGroupView { group, order: 1, depends_on: [].into(), last_downtime: None, rto: None, preview };
+    let group = SitePlanGroupView {
+        group,
+        order: 1,
+        depends_on: [].into(),
+        last_downtime: None,
+        last_phases: None,
+        rto: None,
+        preview,
+    };
     let view = SitePlanView {
         from: "east".parse().unwrap(),
         to: "west".parse().unwrap(),

@@ -341,7 +341,7 @@ impl ReplicatedState {
     }
 
     /// Returns the group's runs, ordered by number.
-    pub(crate) fn runs_of(&self, group: &GroupName) -> impl DoubleEndedIterator<Item = &Run> {
+    pub fn runs_of(&self, group: &GroupName) -> impl DoubleEndedIterator<Item = &Run> {
         let of = |number| RunId { group: group.clone(), number };
         self.runs.range(of(0)..=of(u64::MAX)).map(|(_, run)| run)
     }

@@ -13,7 +13,7 @@ use baton_model::{
     outcome::Fault,
     plan::ExecutionPlan,
     time::TimeSpan,
-    view::{PlanView, SitePlanGroupView, SitePlanView, site_blocked_error},
+    view::{GroupPhases, PlanView, SitePlanGroupView, SitePlanView, site_blocked_error},
 };
 use baton_proto::v1::{ActRequest, SitePlanRequest, SiteStartRequest};
 use baton_wire::fault::{from_status, to_status};
@@ -64,8 +64,16 @@ impl OperatorApi {
             let order = depends_on.iter().filter_map(|name| orders.get(name)).max().unwrap_or(&0) + 1;
             orders.insert(name, order);
             let rto = site.located[name].definition.objective.as_ref().and_then(|objective| objective.back_within);
-            let last_downtime = self.last_downtime(&group.plan);
-            groups.push(SitePlanGroupView { group: name.clone(), order, depends_on, last_downtime, rto, preview });
+            let (last_downtime, last_phases) = (self.last_downtime(&group.plan), self.last_phases(&group.plan));
+            groups.push(SitePlanGroupView {
+                group: name.clone(),
+                order,
+                depends_on,
+                last_downtime,
+                last_phases,
+                rto,
+                preview,
+            });
         }
         groups.sort_by_key(|group| group.order);
         let mut warnings = site.warnings();
@@ -119,6 +127,16 @@ impl OperatorApi {
             let mut ended = replica.state.groups.get(&plan.group)?.ended.iter();
             let outage = ended.rfind(|run| run.runbook == plan.runbook && run.is_successful_transfer())?.outage?;
             Some(outage.to?.since(outage.from))
+        })
+    }
+
+    fn last_phases(&self, plan: &ExecutionPlan) -> Option<GroupPhases> {
+        let now = self.proposer.now();
+        self.log.with(|replica| {
+            let runs = replica.state.runs_of(&plan.group).rev().filter(|run| run.plan.runbook == plan.runbook);
+            let mut summaries = runs.map(|run| views::run::summary(run, now));
+            let last = summaries.find(|run| run.has_succeeded() && run.transfer.is_some())?;
+            Some(GroupPhases::of_run(&last, now))
         })
     }
 

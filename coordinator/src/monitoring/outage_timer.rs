@@ -6,13 +6,16 @@
 //!
 //! The result is an upper bound, for two reasons. It includes the interval between health checks, and an unreachable
 //! host counts as down from its last heartbeat.
+//!
+//! The run corrects the health checks at both ends. A planned run of a healthy primary is charged from its first change
+//! at the earliest. The new primary serves only once it is promoted, although a standby may pass the same check.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use baton_engine::{
     command::LogCommand,
     level::GatedClusterFeature,
-    state::{ReplicatedState, Run},
+    state::{ReplicatedState, Run, run::StepStatus},
 };
 use baton_log::RaftLog;
 use baton_model::{
@@ -20,6 +23,7 @@ use baton_model::{
     group::Group,
     ids::{ComponentName, Epoch, GroupName, HostName, MemberName},
     outage::Outage,
+    plan::{PlanStep, RunbookKind},
     time::{Moment, TimeSpan},
 };
 use baton_planner::assign::hosts_of_components;
@@ -64,6 +68,16 @@ struct PrimaryUptimeByEpoch(BTreeMap<Epoch, HealthyInterval>);
 struct HealthyInterval {
     first: Moment,
     last: Moment,
+    /// When the primary was first seen unhealthy after `last`.
+    failed: Option<Moment>,
+}
+
+impl HealthyInterval {
+    /// The earliest time at which the primary can have stopped serving. `planned_stop` is that of a planned run.
+    fn earliest_end(&self, planned_stop: Option<Moment>) -> Moment {
+        let stop = planned_stop.filter(|stop| self.failed.is_none_or(|failed| failed >= *stop));
+        stop.map_or(self.last, |stop| stop.max(self.last))
+    }
 }
 
 impl LeaderTask for OutageTimer {
@@ -106,6 +120,7 @@ impl OutageTimer {
         let primaries: Vec<(GroupName, MemberName, Epoch)> = self.log.with(|replica| {
             let measured = tracked.iter().filter(|(_, tracked)| tracked.component.is_some());
             let groups = measured.filter_map(|(name, _)| replica.state.groups.get_key_value(name));
+            let groups = groups.filter(|(name, _)| !replica.state.open_run(name).is_some_and(is_promoting));
             groups.map(|(name, group)| (name.clone(), group.primary.clone(), group.epoch)).collect()
         });
         let now = self.proposer.now();
@@ -133,6 +148,27 @@ impl OutageTimer {
             }
         })
     }
+}
+
+/// Whether the step changes a host in this run, or will.
+fn makes_changes(run: &Run, step: &PlanStep) -> bool {
+    let is_skipped = run.steps.get(&step.id).is_some_and(|state| matches!(state.verdict, StepStatus::Skipped { .. }));
+    !is_skipped && step.tasks().iter().any(|task| !task.spec().is_check())
+}
+
+/// When a planned run began its first change. It cannot have interrupted the service earlier.
+fn planned_stop(run: &Run) -> Option<Moment> {
+    let transfer = run.plan.transfer_stage().filter(|_| run.plan.kind == RunbookKind::Planned)?;
+    let steps = run.plan.stages[..transfer].iter().flat_map(|stage| &stage.steps);
+    steps.filter(|step| makes_changes(run, step)).filter_map(|step| run.steps.get(&step.id)?.began).min()
+}
+
+/// Whether the run has moved the role, but has not finished its next change, which promotes or starts the new primary.
+fn is_promoting(run: &Run) -> bool {
+    let Some(transfer) = run.plan.transfer_stage().filter(|_| run.transferred) else { return false };
+    let mut later = run.plan.stages.iter().enumerate().skip(transfer + 1);
+    let promotion = later.find(|(_, stage)| stage.steps.iter().any(|step| makes_changes(run, step)));
+    promotion.is_some_and(|(stage, _)| run.stage <= stage)
 }
 
 impl ComponentForMeasuringDowntime {
@@ -178,8 +214,10 @@ impl PrimaryUptimeByEpoch {
     fn record(&mut self, epoch: Epoch, healthy: Option<Moment>, now: Moment) {
         self.0.retain(|known, _| known.0 + 1 >= epoch.0);
         if let Some(healthy) = healthy {
-            let interval = self.0.entry(epoch).or_insert(HealthyInterval { first: now, last: healthy });
-            interval.last = interval.last.max(healthy);
+            let interval = self.0.entry(epoch).or_insert(HealthyInterval { first: now, last: healthy, failed: None });
+            (interval.last, interval.failed) = (interval.last.max(healthy), None);
+        } else if let Some(interval) = self.0.get_mut(&epoch) {
+            interval.failed.get_or_insert(now);
         }
     }
 
@@ -187,29 +225,27 @@ impl PrimaryUptimeByEpoch {
     /// skipped. If several runs moved the primary during one outage, the downtime counts for each of them.
     fn unrecorded_outages(&self, state: &ReplicatedState, group: &GroupName, within: TimeSpan) -> Vec<LogCommand> {
         let unserved: Vec<&Run> = state.runs_with_open_outage(group).collect();
+        // A primary that was never seen healthy continues the outage before it.
         let since = unserved.first().and_then(|run| run.outage).map(|outage| outage.from);
         let latest = state.promoting_run(group).filter(|run| run.outage.is_none());
         let updates = unserved.into_iter().chain(latest).filter_map(|run| {
-            let outage = self.outage(run.plan.epoch, run.outage.as_ref(), since, within)?;
+            let from = self.0.get(&run.plan.epoch).map(|interval| interval.earliest_end(planned_stop(run)));
+            let outage = self.outage(run.plan.epoch, run.outage.as_ref(), from.or(since), within)?;
             Some(LogCommand::RecordServing { run: run.id.clone(), outage })
         });
         updates.collect()
     }
 
     /// Returns the outage that began when the primary of `epoch` stopped serving. Returns `None` if its start is
-    /// unknown, or if there is nothing to add to `recorded`. `since` is the start of an earlier outage that is still
-    /// ongoing. It is used if that primary was never seen healthy.
+    /// unknown, or if there is nothing to add to `recorded`. `from` is its start, unless one is recorded.
     fn outage(
         &self,
         epoch: Epoch,
         recorded: Option<&Outage>,
-        since: Option<Moment>,
+        from: Option<Moment>,
         within: TimeSpan,
     ) -> Option<Outage> {
-        let from = match recorded {
-            Some(recorded) => recorded.from,
-            None => self.0.get(&epoch).map(|interval| interval.last).or(since)?,
-        };
+        let from = recorded.map(|recorded| recorded.from).or(from)?;
         let to = self.0.range(Epoch(epoch.0 + 1)..).next().map(|(_, interval)| interval.first.max(from));
         let is_update = recorded.is_none_or(|recorded| recorded.to.is_none() && to.is_some());
         is_update.then_some(Outage { from, to, within })
@@ -240,7 +276,7 @@ mod tests {
         intervals.record(Epoch(4), None, Moment(30));
         intervals.record(Epoch(5), None, Moment(40));
         let ongoing = Outage { from: Moment(10), to: None, within: WITHIN };
-        assert_eq!(intervals.outage(Epoch(4), None, None, WITHIN), Some(ongoing));
+        assert_eq!(intervals.outage(Epoch(4), None, Some(Moment(10)), WITHIN), Some(ongoing));
         assert_eq!(intervals.outage(Epoch(4), Some(&ongoing), None, WITHIN), None, "it is already recorded");
         intervals.record(Epoch(5), Some(Moment(55)), Moment(60));
         intervals.record(Epoch(5), Some(Moment(65)), Moment(70));
@@ -255,6 +291,15 @@ mod tests {
             late_starter.outage(Epoch(4), Some(&ongoing), None, WITHIN).and_then(|outage| outage.to),
             Some(Moment(70))
         );
+    }
+
+    #[test]
+    fn planned_run_is_charged_from_its_stop_unless_primary_failed_earlier() {
+        let mut intervals = PrimaryUptimeByEpoch::default();
+        intervals.record(Epoch(1), Some(Moment(10)), Moment(20));
+        intervals.record(Epoch(1), None, Moment(30));
+        let from = |stop: Option<u64>| intervals.0[&Epoch(1)].earliest_end(stop.map(Moment)).0;
+        assert_eq!([None, Some(5), Some(25), Some(35)].map(from), [10, 10, 25, 10]);
     }
 
     #[test]

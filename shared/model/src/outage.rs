@@ -31,6 +31,17 @@ impl Outage {
     }
 }
 
+/// Rounds a downtime up to the precision that is displayed, so that it stays an upper bound.
+pub fn round_downtime(span: TimeSpan) -> TimeSpan {
+    let precision = match span.0 {
+        0..10_000 => 100,
+        10_000..3_600_000 => 1000,
+        3_600_000..86_400_000 => 60_000,
+        _ => 3_600_000,
+    };
+    TimeSpan(span.0.next_multiple_of(precision))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

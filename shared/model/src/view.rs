@@ -28,6 +28,7 @@ mod quarter;
 mod display;
 mod self_healing;
 mod site;
+mod site_estimate;
 mod endpoint;
 mod run_summary;
 mod line;
@@ -58,6 +59,7 @@ pub use site::{
     GateKind, GateView, SiteMoveGroupView, SiteMovePhase, SiteMoveView, SitePlanGroupView, SitePlanView,
     site_blocked_error, site_move_kind,
 };
+pub use site_estimate::{GroupPhases, SiteMoveEstimate};
 
 /// A plan together with the dry-run results from its hosts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -118,8 +118,7 @@ impl WebConsole {
         let response = async {
             let selected = self.selected_group(&query).await?;
             let query = selected.iter().fold(query, without_foreign_inputs);
-            let (status, runs, planned) =
-                tokio::join!(self.backend.status(), self.backend.runs(None), self.plan_site(&query));
+            let (status, planned) = tokio::join!(self.backend.status(), self.plan_site(&query));
             let (plan, error) = match planned {
                 Ok(plan) => (plan, refused),
                 Err(fault) => (None, refused.or(Some(fault))),
@@ -128,7 +127,6 @@ impl WebConsole {
                 status: &status?,
                 query: &query,
                 plan: plan.as_ref(),
-                runs: &runs?,
                 selected: selected.as_ref(),
                 error: error.as_ref(),
             };

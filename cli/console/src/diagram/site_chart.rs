@@ -5,50 +5,13 @@ use std::collections::BTreeMap;
 use baton_model::{
     ids::GroupName,
     time::{Moment, TimeSpan},
-    view::{RunSummary, SitePlanGroupView, SitePlanView},
+    view::{GroupPhases, SiteMoveEstimate, SitePlanView},
 };
 use maud::{Markup, html};
 
-use super::{
-    axis::{Interval, TimeAxis},
-    diamond, percent,
-};
-use crate::run_facts::drawn_outage_start;
+use super::{axis::TimeAxis, diamond, percent};
 
 const HEIGHT: i32 = 64;
-/// The length of every phase in a chart that shows only the order.
-const UNIT: TimeSpan = TimeSpan::from_secs(1);
-
-#[derive(Debug, Clone, Copy, Default)]
-pub struct GroupPhases {
-    prechecks: Option<Interval>,
-    stop: Option<Interval>,
-    wait: Option<Interval>,
-    /// Begins with the role transfer.
-    start: Option<Interval>,
-    down: Option<Interval>,
-    is_still_down: bool,
-}
-
-impl GroupPhases {
-    pub fn of_run(run: &RunSummary, now: Moment) -> Self {
-        let (Some(transfer), end) = (&run.transfer, run.ended.unwrap_or(now)) else { return Self::default() };
-        // A run that waits for an operator does no work.
-        let worked_until = run.since.unwrap_or(end);
-        Self {
-            prechecks: Some((run.started.when, transfer.prechecks_ended.unwrap_or(worked_until))),
-            stop: transfer.stop_began.map(|began| (began, transfer.stop_ended.unwrap_or(worked_until))),
-            wait: transfer.stop_ended.map(|stopped| (stopped, transfer.at.unwrap_or(end))),
-            start: transfer.at.map(|at| (at, worked_until)),
-            down: transfer.outage.map(|outage| (drawn_outage_start(run, outage), outage.to.unwrap_or(end))),
-            is_still_down: transfer.outage.is_some_and(|outage| outage.to.is_none()),
-        }
-    }
-
-    pub fn downtime(&self) -> Option<TimeSpan> {
-        self.down.map(|(from, to)| to.since(from))
-    }
-}
 
 pub struct SiteChart<'a> {
     pub groups: BTreeMap<&'a GroupName, GroupPhases>,
@@ -65,61 +28,8 @@ impl<'a> SiteChart<'a> {
         Self { groups, duration: Some(end.since(axis.from)), axis }
     }
 
-    /// Applies the order of a site move to the phases of each group's last run. `runs` is sorted newest first.
-    pub fn estimate(plan: &'a SitePlanView, runs: &[RunSummary]) -> Self {
-        let succeeded = runs.iter().rev().filter(|run| run.has_succeeded() && run.transfer.is_some());
-        let last_runs: BTreeMap<_, _> = succeeded.map(|run| ((&run.group, &run.runbook), run)).collect();
-        let last = |group: &SitePlanGroupView| {
-            Some(GroupPhases::of_run(last_runs.get(&(&group.group, &group.preview.plan.runbook))?, Moment(0)))
-        };
-        // A failover's downtime began with the failure, and its waits depend on that failure.
-        let is_measured = !plan.forced && plan.groups.iter().all(|group| last(group).is_some());
-        let length = |group: &SitePlanGroupView, phase: fn(GroupPhases) -> Option<Interval>| match is_measured {
-            true => last(group).and_then(phase).map_or(TimeSpan(0), |(from, to)| to.since(from)),
-            false => UNIT,
-        };
-        let checked = |group: &SitePlanGroupView| Moment(length(group, |last| last.prechecks).0);
-
-        // In a switchover, a group stops after the groups that depend on it.
-        let mut stops: BTreeMap<&GroupName, Interval> = BTreeMap::new();
-        for group in plan.groups.iter().rev() {
-            let awaited = plan.groups.iter().filter(|_| !plan.forced).filter_map(|other| {
-                match other.depends_on.contains(&group.group) {
-                    true => stops.get(&other.group).map(|stop| stop.1),
-                    false => group.depends_on.contains(&other.group).then(|| checked(other)),
-                }
-            });
-            let began = awaited.fold(checked(group), Moment::max);
-            stops.insert(&group.group, (began, began.plus(length(group, |last| last.stop))));
-        }
-        let (mut groups, mut end) = (BTreeMap::<_, GroupPhases>::new(), Moment(0));
-        for group in &plan.groups {
-            let stop = stops[&group.group];
-            let moved =
-                group.depends_on.iter().filter_map(|name| Some(groups.get(name)?.start?.1)).fold(stop.1, Moment::max);
-            let start = (moved, moved.plus(length(group, |last| last.start)));
-            let down = match is_measured {
-                true => last(group).and_then(|last| {
-                    let (down, moved_then) = (last.down?, last.start?.0);
-                    let before = last.stop.map_or(moved_then, |stop| stop.1).since(down.0);
-                    Some((Moment(stop.1.0.saturating_sub(before.0)), moved.plus(down.1.since(moved_then))))
-                }),
-                false => Some((if plan.forced { Moment(0) } else { stop.0 }, start.1)),
-            };
-            let prechecks = Some((Moment(0), checked(group)));
-            groups.insert(
-                &group.group,
-                GroupPhases {
-                    prechecks,
-                    stop: Some(stop),
-                    wait: Some((stop.1, moved)),
-                    start: Some(start),
-                    down,
-                    is_still_down: false,
-                },
-            );
-            end = end.max(start.1);
-        }
+    pub fn estimate(plan: &'a SitePlanView) -> Self {
+        let SiteMoveEstimate { groups, end, is_measured } = plan.estimate();
         Self { duration: is_measured.then_some(TimeSpan(end.0)), ..Self::new(groups, end) }
     }
 

@@ -11,7 +11,7 @@ use maud::{Markup, html};
 use super::{CHARACTER_WIDTH, axis::TimeAxis, diamond, fit, percent, text, time_legend};
 use crate::{
     format,
-    run_facts::{RunFacts, drawn_outage_start, failed_step},
+    run_facts::{RunFacts, failed_step},
     status::Tone,
 };
 
@@ -58,7 +58,7 @@ pub fn render(facts: &RunFacts, links: Option<&TimelineLinks>, zone: &TimeZone) 
     moments.extend(
         run.outage
             .iter()
-            .flat_map(|outage| [drawn_outage_start(&run.summary, *outage), outage.to.unwrap_or(facts.end())])
+            .flat_map(|outage| [outage.from, outage.to.unwrap_or(facts.end())])
             .chain(deadline.filter(|at| *at > facts.end())),
     );
     let mut busy: Vec<_> = moments.into_iter().map(|moment| (moment, moment)).collect();
@@ -67,7 +67,6 @@ pub fn render(facts: &RunFacts, links: Option<&TimelineLinks>, zone: &TimeZone) 
         busy.extend([(*from, if step.tasks.is_empty() { *from } else { *to }), (*to, *to)]);
     }
     let timeline = Timeline { facts, links, zone, axis: TimeAxis::covering(busy, 12), bottom, deadline };
-    let margin = run.outage.map(|outage| drawn_outage_start(&run.summary, outage).since(outage.from));
     let rules = html! {
         @for y in lanes.iter().map(|(_, top)| *top).chain([CLIENTS_TOP, bottom]) {
             line.rule x1="0" y1=(y) x2="100%" y2=(y) {}
@@ -97,12 +96,6 @@ pub fn render(facts: &RunFacts, links: Option<&TimelineLinks>, zone: &TimeZone) 
                         (rules) (text("t-small", 14, 19, "Not started"))
                         @for (lane, top) in &lanes { (timeline.draw_not_started(lane, top + 9)) }
                     }
-                }
-            }
-            @if let Some(margin) = margin.filter(|margin| margin.0 > 0) {
-                footer {
-                    "The downtime is an upper bound from probes. It includes a margin of "
-                    (format::duration(margin)) " before the first step, which is not drawn."
                 }
             }
         }
@@ -147,11 +140,8 @@ impl Timeline<'_> {
     fn draw_clients(&self) -> Markup {
         let (run, end, y) = (self.facts.run, self.facts.end(), CLIENTS_TOP + 12);
         let Some(outage) = run.outage else { return text("t-small halo", 8, y + 15, "Downtime not measured") };
-        let down = (drawn_outage_start(&run.summary, outage), outage.to.unwrap_or(end));
-        let label = match down.0 > outage.from {
-            true => format!("Down {} + margin", format::duration(down.1.since(down.0))),
-            false => format!("Down {}", format::downtime(outage.max_duration(run.now))),
-        };
+        let down = (outage.from, outage.to.unwrap_or(end));
+        let label = format!("Down {}", format::downtime(outage.max_duration(run.now)));
         html! {
             (self.axis.rectangle("downtime", down, CLIENTS_TOP, self.bottom - CLIENTS_TOP))
             @for (from, to) in [(self.axis.from, outage.from), (down.1, end)] {

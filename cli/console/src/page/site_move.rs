@@ -5,17 +5,14 @@ use std::collections::BTreeSet;
 use baton_encoding::join_truncated;
 use baton_model::{
     ids::GroupName,
-    view::{AvailableRunCommandView, SiteMoveGroupView, SiteMoveView, site_move_kind},
+    view::{AvailableRunCommandView, GroupPhases, SiteMoveGroupView, SiteMoveView, site_move_kind},
 };
 use baton_platform::identity::OperatorRole;
 use maud::{Markup, html};
 
 use super::{PageBody, PageRenderContext, Tab, confirm::Confirmation, run_buttons::render_choice, widgets};
 use crate::{
-    diagram::{
-        site_chart::{GroupPhases, SiteChart},
-        time_legend,
-    },
+    diagram::{site_chart::SiteChart, time_legend},
     format,
     run_commands::RunControlCommand,
     status::{Icon, Status, Tone},

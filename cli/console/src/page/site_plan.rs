@@ -4,7 +4,7 @@ use baton_encoding::join_truncated;
 use baton_model::{
     ids::GroupName,
     outcome::Fault,
-    view::{GroupView, RunSummary, SitePlanGroupView, SitePlanView, SystemStatusView, site_move_kind},
+    view::{GroupView, SitePlanGroupView, SitePlanView, SystemStatusView, site_move_kind},
 };
 use maud::{Markup, html};
 
@@ -30,8 +30,6 @@ pub struct SitePlanPage<'a> {
     pub query: &'a PageQuery,
     /// The console caches it under the page's ID.
     pub plan: Option<&'a DisplayedSitePlan>,
-    /// The runs to estimate from, newest first.
-    pub runs: &'a [RunSummary],
     /// The group whose options and steps are open.
     pub selected: Option<&'a GroupView>,
     pub error: Option<&'a Fault>,
@@ -57,7 +55,7 @@ impl SitePlanPage<'_> {
             (widgets::page_head(&[(context.url(""), "Overview")], heading, subtitle, html! { @if view.is_some() { (sites) } }))
             @if let Some(fault) = self.error { (render_fault(fault, context)) }
             @if let Some(shown) = self.plan {
-                @let (view, chart) = (&shown.view, SiteChart::estimate(&shown.view, self.runs));
+                @let (view, chart) = (&shown.view, SiteChart::estimate(&shown.view));
                 (render_figures(view, &chart))
                 (self.render_order(view, &chart, context))
                 @for group in &view.groups { (plan::render_data_loss(&group.preview)) }
@@ -86,11 +84,12 @@ impl SitePlanPage<'_> {
                 td.right.details { a.muted href=(url) aria-label={ (label) " of " (group) } { (label) } }
             }
         };
+        let downtimes = view.estimate_downtimes();
         let rows = html! {
             @for SitePlanGroupView { group, order, depends_on, rto, preview, .. } in &view.groups {
                 @let new = preview.plan.new.as_ref().unwrap_or(&preview.plan.old);
                 @let target = self.group(group).and_then(|group| group.members.iter().find(|member| member.name == *new));
-                @let downtime = chart.duration.and(chart.groups[group].downtime());
+                @let downtime = downtimes.get(group).copied();
                 tr {
                     (site_move::render_group_cells(*order, group, depends_on, context))
                     td {
@@ -176,8 +175,8 @@ fn with_console_remedy(fault: &Fault) -> Fault {
 }
 
 fn render_figures(view: &SitePlanView, chart: &SiteChart) -> Markup {
-    let downtimes =
-        view.groups.iter().filter_map(|own| Some((chart.duration.and(chart.groups[&own.group].downtime())?, own)));
+    let estimates = view.estimate_downtimes();
+    let downtimes = view.groups.iter().filter_map(|own| Some((*estimates.get(&own.group)?, own)));
     let late = downtimes.clone().filter(|(downtime, own)| own.rto.is_some_and(|rto| *downtime > rto));
     let late = join_truncated(late.map(|(_, own)| &own.group), NAMES_MAX);
     let (measured, longest) = (downtimes.clone().count(), downtimes.max_by_key(|(downtime, _)| *downtime));

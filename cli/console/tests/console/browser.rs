@@ -39,8 +39,6 @@ pub struct MockConsoleBackendState {
     pub site_plan: SitePlanView,
     pub site_move: SiteMoveView,
     pub site_starts: Vec<SiteStartRequest>,
-    /// The runs that are listed after `run`.
-    pub earlier_runs: Vec<RunSummary>,
     pub messages: Vec<String>,
 }
 
@@ -64,7 +62,7 @@ impl ConsoleBackend for MockConsoleBackend {
 
     async fn runs(&self, _: Option<&GroupName>) -> Result<Vec<RunSummary>, Fault> {
         let state = self.0.lock().unwrap();
-        Ok([&state.run.summary].into_iter().chain(&state.earlier_runs).cloned().collect())
+        Ok(vec![state.run.summary.clone()])
     }
 
     async fn hosts(&self) -> Result<Vec<HostView>, Fault> {
@@ -188,7 +186,6 @@ impl TestBrowser {
             site_plan: site_moves::plan(),
             site_move: site_moves::progress(),
             site_starts: Vec::new(),
-            earlier_runs: Vec::new(),
             messages: Vec::new(),
         };
         let backend = Arc::new(MockConsoleBackend(Mutex::new(state)));

@@ -7,7 +7,7 @@ use baton_model::{
     outcome::Fault,
     plan::RunbookKind,
     time::TimeSpan,
-    view::{RoleTransferView, RunSummary, SiteMovePhase, SiteMoveView, SitePlanGroupView, SitePlanView},
+    view::{GroupPhases, RoleTransferView, RunSummary, SiteMovePhase, SiteMoveView, SitePlanGroupView, SitePlanView},
 };
 use baton_platform::identity::OperatorRole;
 
@@ -28,6 +28,7 @@ pub fn plan() -> SitePlanView {
             order: depends_on.len() + 1,
             depends_on: depends_on.iter().map(|name| name.parse().unwrap()).collect(),
             last_downtime: None,
+            last_phases: None,
             rto: Some(TimeSpan::from_secs(45)),
             preview,
         }
@@ -62,7 +63,7 @@ pub fn progress() -> SiteMoveView {
 }
 
 /// A run with 2 s of prechecks, 10 s to stop and 20 s to start.
-fn last_switchover(group: &str) -> RunSummary {
+fn last_switchover() -> GroupPhases {
     let transfer = RoleTransferView {
         from: "db2".parse().unwrap(),
         to: "db1".parse().unwrap(),
@@ -73,12 +74,9 @@ fn last_switchover(group: &str) -> RunSummary {
         at: Some(at(12)),
         outage: Some(Outage { from: at(2), to: Some(at(32)), within: TimeSpan(0) }),
     };
-    RunSummary {
-        group: group.parse().unwrap(),
-        ended: Some(at(32)),
-        transfer: Some(transfer),
-        ..documents::view("succeeded", vec![]).summary
-    }
+    let run =
+        RunSummary { ended: Some(at(32)), transfer: Some(transfer), ..documents::view("succeeded", vec![]).summary };
+    GroupPhases::of_run(&run, at(32))
 }
 
 #[tokio::test]
@@ -89,7 +87,9 @@ async fn estimated_downtime_includes_the_wait_for_dependencies() {
         &extract_text(&browser.get(&url).await.body),
         &["Phases, not to scale", "Estimated duration\nNot measured"],
     );
-    browser.backend.0.lock().unwrap().earlier_runs = vec![last_switchover("pom"), last_switchover("web")];
+    for group in &mut browser.backend.0.lock().unwrap().site_plan.groups {
+        group.last_phases = Some(last_switchover());
+    }
     let expected = ["Estimated duration\n1 min 2 s", "1 min for web", "Exceeds the RTO of web", "30 s RTO 45 s"];
     assert_contains(&extract_text(&browser.get(&url).await.body), &expected);
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use baton_encoding::{count, join_truncated};
 use serde::{Deserialize, Serialize};
 
-use super::{PlanView, RunSummary};
+use super::{GroupPhases, PlanView, RunSummary};
 use crate::{
     author::ChangeAuthor,
     ids::{GroupName, MemberName, RunId, RunbookName, SiteMoveId, SiteName},
@@ -97,6 +97,9 @@ pub struct SitePlanGroupView {
     /// The downtime of the group's last run of this runbook, if it was measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_downtime: Option<TimeSpan>,
+    /// The phases of that run, while it is stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_phases: Option<GroupPhases>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rto: Option<TimeSpan>,
     pub preview: PlanView,

@@ -14,6 +14,7 @@ use serde_json::Value;
 use tokio::{runtime::Runtime, task::JoinHandle};
 
 mod copied_runbooks;
+mod downtime;
 mod failover;
 mod pgbouncer;
 mod rollback;
