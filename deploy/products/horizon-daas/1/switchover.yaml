@@ -19,6 +19,21 @@ prechecks:
         on: "${both}"
         with: { title: "Check that ${item}.properties lists both appliances", expect: "${lists_primary} && output.contains('${new.appliance.address}')" }
       - { include: check_origin, with: { refuse: Check the replication state. A database can be switched over only from its origin } }
+      # LOCK SET waits for the write transactions of every database on the server, while the services are stopped.
+      - name: Check that the primary has no old write transaction
+        on: old.appliance
+        sql.query:
+          connection: fdb
+          # The session's process ID comes from pg_locks, because its column in pg_stat_activity differs between versions.
+          sql: >-
+            select 'pid ' || pid || ' in ' || datname || ' as ' || pg_get_userbyid((session).usesysid) as open_transaction, (session).xact_start::text as since
+            from (select pid, pg_stat_get_activity(pid) as session from pg_locks where locktype = 'transactionid' and granted and pid is not null) as writer
+            join pg_database on pg_database.oid = (session).datid where (session).xact_start < now() - interval '10 seconds'
+            union select 'prepared transaction ' || gid || ' in ' || database, prepared::text
+            from pg_prepared_xacts where prepared < now() - interval '10 seconds'
+          expect: size(rows) == 0
+        refuse: Wait for the transaction, or end it on ${old.appliance.name} with pg_terminate_backend(PID) or ROLLBACK PREPARED
+        guard: transactions
   # Also fails for a table or sequence outside the set, and for a column that the standby lacks.
   - { name: Check that the standby has caught up, on: old.appliance, slony.caught_up: { subscriber: "${new_server}" } }
 steps:

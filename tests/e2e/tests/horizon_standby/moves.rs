@@ -4,6 +4,7 @@
 use std::process::Command;
 
 use anyhow::ensure;
+use baton_lab::horizon::ApplianceDatabase;
 use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
@@ -38,11 +39,23 @@ async fn failed_switchover_leaves_service_running() {
         lab.sql(appliance, "drop table upgrade").await;
     }
 
-    // An open write transaction makes LOCK SET fail, after the services have stopped.
+    // An old write transaction is refused in advance, whichever database it is in.
     lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+    let mut endpoint = lab.installation.world.superuser(&lab.appliance("sp-a"), ApplianceDatabase::Fdb);
+    "postgres".clone_into(&mut endpoint.database);
+    let other = endpoint.connect().await.expect("a session");
+    let pid: i32 = other.query_one("select pg_backend_pid()", &[]).await.expect("its process").get(0);
+    // The precheck tolerates transactions of up to ten seconds.
+    other.batch_execute("begin; create table report (id int); select pg_sleep(10)").await.expect("a transaction");
+    let refusal = lab.assert_refused(&["switchover", PROVIDER]);
+    let refusal = refusal.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(refusal.contains(&format!("pid {pid} in postgres")), "{refusal}");
+    other.batch_execute("rollback").await.expect("ended");
+
+    // A transaction that passes the precheck makes LOCK SET fail, after the services have stopped.
     let writer = lab.connect("sp-a").await;
     writer.batch_execute("begin; insert into canary values ('open')").await.expect("a transaction");
-    let (_, output) = lab.attempt(&["switchover", PROVIDER]);
+    let (_, output) = lab.attempt(&["switchover", PROVIDER, "--override", "transactions=test"]);
     lab.wait_for_alert(PROVIDER, "rollback");
     assert!(lab.service_stops() > 0, "{output}");
     lab.assert_serves("sp-a").await;
