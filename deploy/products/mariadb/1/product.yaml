@@ -34,6 +34,26 @@ components:
         # Read-only, or down. Any other error, such as a refused password, proves nothing.
         stopped: output in ['1', 'ON'] || ${is_server_down}
     stop: { exec.run: "${make_read_only}" }
+  # A writable server that responds but cannot commit. The probe writes nothing, so it creates no GTID.
+  commits:
+    on: db
+    probe:
+      command:
+        argv:
+          - /usr/bin/mariadb
+          - -h
+          - ${host.address}
+          - -u
+          - baton
+          - -Ne
+          - >-
+            SET lock_wait_timeout = 2;
+            EXECUTE IMMEDIATE IF(@@read_only, 'DO 0', 'SELECT 1 FROM mysql.gtid_slave_pos WHERE FALSE FOR UPDATE');
+            SELECT CONCAT('session ', id, ' cannot commit: ', state) FROM information_schema.processlist
+            WHERE NOT @@read_only AND command IN ('Query', 'Execute') AND time >= 5
+            AND state RLIKE '^commit$|backup lock|semi-sync|writing to binlog|free space' LIMIT 1
+        environment: "${password_environment}"
+        stopped: output != '' || stderr.contains('Lock wait timeout')
 samples:
   replication:
     on: db

@@ -200,6 +200,31 @@ fn start_runbook_makes_restarted_primary_writable(db: &mut MariaDbPair) {
     assert!(db.insert_order(primary, "writable"));
 }
 
+#[test]
+fn mariadb_primary_that_cannot_commit_raises_alert() {
+    let db = MariaDbPair::start();
+    db.sql(0, "SET GLOBAL read_only = 1");
+    db.group.wait_for_alert("serving/writes");
+    db.sql(0, "SET GLOBAL read_only = 0");
+    db.group.wait_until_healthy();
+
+    // No client is waiting, so only the probe's own statement can detect the lock.
+    let session = db.lock(0, "FLUSH TABLES WITH READ LOCK");
+    db.group.wait_for_alert("serving/commits");
+    db.unlock(0, session);
+    db.group.wait_until_healthy();
+
+    // The commit waits for an acknowledgement that the replica never sends.
+    db.sql(0, "SET GLOBAL rpl_semi_sync_master_timeout = 3600000, GLOBAL rpl_semi_sync_master_enabled = 1");
+    std::thread::scope(|scope| {
+        let client = scope.spawn(|| db.insert_order(0, "hangs"));
+        let alert = scope.spawn(|| db.group.wait_for_alert("serving/commits")).join();
+        db.sql(0, "SET GLOBAL rpl_semi_sync_master_enabled = 0");
+        assert!(alert.is_ok() && client.join().expect("the client ends"));
+    });
+    db.group.wait_until_healthy();
+}
+
 mod long {
     use super::*;
 
