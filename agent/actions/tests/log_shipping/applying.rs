@@ -47,10 +47,7 @@ async fn log_backups_are_applied_in_lsn_order() {
 async fn missing_log_backup_fails_before_any_restore() {
     let fixture = with_copied_backups().await;
     fs::remove_file(fixture.path("own/zz.trn")).expect("removed");
-    let Ok(DryRunObservation::Differs { change }) = fixture.observe(&*fixture.apply()).await else {
-        panic!("expected the dry run to report that no backup can be applied")
-    };
-    assert!(change.starts_with("no log backup can be applied"), "{change}");
+    assert_eq!(fixture.observe(&*fixture.apply()).await.expect_err("the dry run fails").code, "BTN-0668");
     let before = fixture.statements(SECONDARY, "RESTORE LOG").len();
     let fault = fixture.assert_fails_with(&*fixture.apply(), "BTN-0668").await;
     for part in ["after mgc_20240101.trn (to LSN", "before mgc (copy).trn (from LSN", "nothing was restored"] {

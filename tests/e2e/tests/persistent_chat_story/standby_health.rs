@@ -30,7 +30,7 @@ const ACCEPT: &str = "--accept-data-loss=persistent-chat";
 
 /// A fault of the log shipping secondary.
 #[derive(Debug, Clone, Copy)]
-enum LogShippingSecondaryFault {
+pub enum LogShippingSecondaryFault {
     BackupJobDisabled,
     CopyJobDisabled,
     RestoreJobDisabled,
@@ -66,7 +66,7 @@ table_tests! {
 }
 
 impl LogShippingSecondaryFault {
-    async fn inject(self, chat: &PersistentChatLab) -> Result<()> {
+    pub async fn inject(self, chat: &PersistentChatLab) -> Result<()> {
         let disable = |job| format!("EXEC msdb.dbo.sp_update_job @job_name = N'{job}_ATL-SQL-1_mgc', @enabled = 0");
         match self {
             Self::BackupJobDisabled => modify_server(chat, ATLANTA, |server| server.msdb.jobs[0].enabled = false),
@@ -113,7 +113,7 @@ fn set_state(chat: &PersistentChatLab, site: PersistentChatSite, state: Database
 
 /// Waits until `baton status` shows the Dallas site's replication in the state `assessment`, such as `ready`. The
 /// reason shown must contain `reason`.
-fn wait_for_assessment(chat: &PersistentChatLab, assessment: &str, reason: &str) {
+pub fn wait_for_assessment(chat: &PersistentChatLab, assessment: &str, reason: &str) {
     let assessed = poll_until(TIMEOUT, &format!("assessment {assessment} ({reason})"), || {
         let status: Value = serde_json::from_slice(&chat.cluster.baton(&["status", GROUP, "-o", "json"])?.stdout)?;
         let group = if status["name"] == GROUP { &status } else { &status["groups"][0] };
@@ -134,7 +134,7 @@ fn assert_refused(chat: &PersistentChatLab, command: &[&str], flags: &[&str], ex
 }
 
 /// Writes at least `count` rows with IDs above `last` at a site. Returns the IDs of the acknowledged rows.
-async fn write_rows(
+pub async fn write_rows(
     chat: &PersistentChatLab,
     site: PersistentChatSite,
     last: i64,
@@ -145,7 +145,7 @@ async fn write_rows(
     Ok(writer.stop().await.acknowledged)
 }
 
-fn crash_atlanta(chat: &mut PersistentChatLab) -> Result<()> {
+pub fn crash_atlanta(chat: &mut PersistentChatLab) -> Result<()> {
     let [one, two] = ATLANTA.chat();
     chat.crash(&[ATLANTA.database(), one, two]).map(drop)
 }
@@ -225,6 +225,29 @@ async fn failover_to_unhealthy_secondary_requires_accepting_data_loss() -> Resul
     assert_refused(&chat, &FAILOVER, &[ACCEPT, "-i", "use_recovered_copy=true"], &["without use_recovered_copy"]);
     assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &[&FAILOVER[..], &[ACCEPT]].concat())?);
     assert!(shipped.is_subset(&chat.rows(DALLAS)?));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn plan_predicts_failure_for_gap_in_log_chain() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let chat = build(directory.path(), false).await;
+    chat.ship(ATLANTA, DALLAS)?;
+    LogShippingSecondaryFault::Gap.inject(&chat).await?;
+    let plan = chat.cluster.json(&["plan", GROUP, "failover"])?;
+    let mut observations = plan["observations"].as_array().into_iter().flatten();
+    assert!(observations.any(|observed| observed["fault"]["code"] == "BTN-0668"), "{}", plan["observations"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn secondary_is_not_ready_when_primary_ships_no_logs() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let chat = build(directory.path(), false).await;
+    chat.ship(ATLANTA, DALLAS)?;
+    wait_for_assessment(&chat, "ready", "");
+    modify_server(&chat, ATLANTA, |server| server.msdb.shipped_from.clear())?;
+    wait_for_assessment(&chat, "not_ready", "log shipping is not configured on the primary");
     Ok(())
 }
 

@@ -182,20 +182,14 @@ impl HostAction for ApplyLogBackupsAction {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut instance = SqlServerInstanceSession::open(&self.parameters.connection, context).await?;
         let snapshot = self.read_snapshot(&mut instance, context).await?;
-        let description = format!("{}{}", self.describe_plan(&snapshot), format_skipped(&snapshot.plan.skipped));
-        Ok(match (self.backups_to_apply(&snapshot, &instance.label()), &snapshot.plan.verdict) {
-            (_, LogBackupChainStatus::UpToDate) => DryRunObservation::InPlace {
-                note: format!(
-                    "{}: all log backups are applied, up to LSN {}{}",
-                    self.parameters.database,
-                    snapshot.restored.applied,
-                    format_skipped(&snapshot.plan.skipped)
-                ),
-            },
-            (Ok(_), _) => DryRunObservation::Differs { change: format!("apply {description}") },
-            (Err(fault), _) => {
-                DryRunObservation::Differs { change: format!("no log backup can be applied: {}", fault.message) }
+        let skipped = format_skipped(&snapshot.plan.skipped);
+        Ok(if self.backups_to_apply(&snapshot, &instance.label())?.is_empty() {
+            let (database, applied) = (&self.parameters.database, snapshot.restored.applied);
+            DryRunObservation::InPlace {
+                note: format!("{database}: all log backups are applied, up to LSN {applied}{skipped}"),
             }
+        } else {
+            DryRunObservation::Differs { change: format!("apply {}{skipped}", self.describe_plan(&snapshot)) }
         })
     }
 

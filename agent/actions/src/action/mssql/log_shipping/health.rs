@@ -96,6 +96,7 @@ async fn primary_status(
         "SELECT backup_job_id AS job_id FROM msdb.dbo.log_shipping_primary_databases WHERE primary_database = @P1";
     let mut status = ReplicationStatus { role: ReplicationRole::Primary, ..ReplicationStatus::default() };
     let Some(id) = instance.rows(ID, &[database.into()]).await?.first().and_then(|row| row.text("primary_id")) else {
+        status.not_replicated.push(format!("changes to {database} (log shipping is not configured on the primary)"));
         return Ok(status);
     };
     let jobs = job::read_jobs(instance, JOB, &[database.into()]).await?;
