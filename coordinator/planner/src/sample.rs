@@ -41,6 +41,7 @@ pub struct HostStatusQuery {
 pub struct ReplicationStatusQuery {
     pub database: SampledDatabase,
     pub max_lag: Option<TimeSpan>,
+    pub databases: Vec<String>,
     pub member: MemberName,
     /// Whether Baton records this member as the group's primary.
     pub of_primary: bool,
@@ -129,6 +130,7 @@ fn build_queries(
                 database.clone().zip(group.member_of(host)).map(|(database, member)| ReplicationStatusQuery {
                     database,
                     max_lag: sample.max_lag,
+                    databases: sample.databases.clone(),
                     member: member.clone(),
                     of_primary: *member == group_state.primary,
                 });
@@ -251,6 +253,7 @@ pub fn data_loss_hosts(group: &Group, old: &MemberName, new: Option<&MemberName>
     let samples = group.samples.iter().filter(|(_, sample)| is_relevant(sample));
     let hosts = |sample: &HostSampleDefinition| group.hosts_with_role(&sample.on).into_iter().cloned().collect();
     FailoverHosts {
+        databases: samples.clone().map(|(name, sample)| (name.clone(), sample.databases.clone())).collect(),
         sampled_hosts: samples.map(|(name, sample)| (name.clone(), hosts(sample))).collect(),
         old: hosts_of(old).flat_map(|hosts| hosts.0.clone()).collect(),
         target: new.into_iter().flat_map(hosts_of).flat_map(|hosts| hosts.0.clone()).collect(),

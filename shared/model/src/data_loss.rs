@@ -119,6 +119,8 @@ pub type GroupSamples = BTreeMap<SampleName, BTreeMap<HostName, HostSamples>>;
 pub struct FailoverHosts {
     /// For each status sample that the group defines, the hosts that it is collected from.
     pub sampled_hosts: BTreeMap<SampleName, Vec<HostName>>,
+    /// For each status sample, the databases that the group file expects to be replicated.
+    pub databases: BTreeMap<SampleName, Vec<String>>,
     /// The hosts of the current primary member.
     pub old: BTreeSet<HostName>,
     /// The hosts that would take over.

@@ -63,7 +63,7 @@ pub trait Database: Debug + Send + Sync {
 impl dyn Database {
     /// Returns the status in one host's result. See [`ServerSample`] for the parameters.
     pub fn status(&self, host: &HostName, data: &Value, primary: Option<&Value>) -> Option<ReplicationStatus> {
-        Some(self.read(&ServerSample { host, data, primary, peers: &[] })?.status)
+        Some(self.read(&ServerSample { host, data, primary, peers: &[], databases: &[] })?.status)
     }
 }
 
@@ -82,6 +82,8 @@ pub struct DatabaseRules {
     pub synchronous_blocks_commits: bool,
     /// [`Database::estimate_loss`] compares log positions. Otherwise the estimate is the standby's lag.
     pub estimates_loss: bool,
+    /// A result lists the replicated databases, so it can be compared with the sample's `databases`.
+    pub lists_databases: bool,
     /// The group file defines the query and its meaning, so a result that cannot be used is a fault to report.
     pub is_user_defined: bool,
     /// A CEL expression over a result that is true on the primary.
@@ -98,6 +100,8 @@ pub struct ServerSample<'a> {
     pub primary: Option<&'a Value>,
     /// The hosts of the group that the query runs on.
     pub peers: &'a [&'a HostName],
+    /// The databases that the group file expects to be replicated.
+    pub databases: &'a [String],
 }
 
 /// Everything that one result says about its server. The optional facts concern a primary, and hold the explanation.

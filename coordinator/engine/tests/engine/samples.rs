@@ -26,6 +26,7 @@ fn sample(fixture: &mut EngineFixture, sample: &str, host: &str, role: &str) -> 
 pub fn data_loss_estimate(fixture: &EngineFixture) -> DataLossEstimate {
     let parties = FailoverHosts {
         sampled_hosts: [(name("ag"), vec![name("h1")])].into(),
+        databases: [].into(),
         old: [name("h1")].into(),
         target: [name("h2")].into(),
     };

@@ -71,6 +71,7 @@ pub(super) fn assess_group<'a>(
             name: &query.sample,
             database: &*replication.database,
             max_lag: replication.max_lag,
+            databases: &replication.databases,
             stale_after: stale_after.min(now.since(times.last_run_end)),
             hosts: Vec::new(),
         });

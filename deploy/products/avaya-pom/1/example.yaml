@@ -17,6 +17,7 @@ hosts:
   pom3: { address: 10.0.0.23 }
 vars:
   ag: POM
+  # databases: [pom]
   listener: { host: pom-listener.example.org }
   login: pom
   # POM Manager lists these ten services. The names are examples: look up the real ones on each POM server

@@ -3,6 +3,7 @@ version: 1
 description: Avaya POM with an AlwaysOn availability group in one data centre
 settings:
   ag: { required: true, description: the availability group }
+  databases: { type: list, description: "POM's databases; no secondary is ready while the availability group lacks one" }
   replicas: { type: list, default: "${roles.database}", description: the connections of all replicas }
   listener:
     description: the listener that POM connects to
@@ -49,7 +50,7 @@ connections:
       - { when: vars.instance_name != null, instance_name: "${vars.instance_name}" }
 # The replication state, for "baton status", alerts and the check before a switchover.
 samples:
-  ag: { on: database, every: 10s, action: { mssql.ag.sample: {} } }
+  ag: { on: database, every: 10s, action: { mssql.ag.sample: {} }, databases: "${vars.databases}" }
 runbooks: { switchover: switchover.yaml, resume-data-movement: resume-data-movement.yaml, stop: stop.yaml, start: start.yaml }
 automatic:
   manual_only: 'Avaya: "POM supports manual failover of the database within the same Data Center. Automatic failover of the database is not supported."'

@@ -36,6 +36,7 @@ fn host_samples(replica: &str, role: &str, rows: Vec<Value>, seen: Moment) -> Ho
 fn failover_hosts() -> FailoverHosts {
     FailoverHosts {
         sampled_hosts: BTreeMap::from([(ag(), vec![host("db1"), host("db2")])]),
+        databases: BTreeMap::new(),
         old: BTreeSet::from([host("db1")]),
         target: BTreeSet::from([host("db2")]),
     }

@@ -34,6 +34,7 @@ impl Database for AvailabilityGroup {
         DatabaseRules {
             identifies_primary: true,
             estimates_loss: true,
+            lists_databases: true,
             primary_expression: Some("role == 'PRIMARY'"),
             replicating_expression: Some(SECONDARY_REPLICATING),
             ..DatabaseRules::default()
@@ -43,8 +44,11 @@ impl Database for AvailabilityGroup {
     fn read(&self, sample: &ServerSample<'_>) -> Option<ServerReport> {
         let parse = |data| AvailabilityReplicaState::parse(data).ok();
         let (replica, primary) = (parse(sample.data)?, sample.primary.and_then(parse));
+        let mut status = status(&replica, primary.as_ref());
+        let absent = sample.databases.iter().filter(|name| !replica.lists(name));
+        status.not_replicated.extend(absent.map(|name| format!("database {name}")));
         Some(ServerReport {
-            status: status(&replica, primary.as_ref()),
+            status,
             has_diverged: primary.is_some_and(|primary| has_diverged(&replica, &primary)),
             blocked_log_truncation: blocked_log_truncation(sample.data),
             ..ServerReport::default()

@@ -28,6 +28,8 @@ pub struct GroupReplicationSamples<'a> {
     pub name: &'a SampleName,
     pub database: &'a (dyn Database + 'static),
     pub max_lag: Option<TimeSpan>,
+    /// The databases that the group file expects to be replicated.
+    pub databases: &'a [String],
     /// Results older than this are ignored.
     pub stale_after: TimeSpan,
     pub hosts: Vec<HostReplicationSample<'a>>,
@@ -237,7 +239,8 @@ impl<'a> ReplicationAssessor<'a> {
     ) -> Option<ServerReport> {
         let peers: Vec<&HostName> = self.sample.hosts.iter().map(|peer| peer.host).collect();
         let primary = primary.map(|primary| &primary.sampled.data);
-        self.sample.database.read(&ServerSample { host: host.host, data: &sampled.data, primary, peers: &peers })
+        let GroupReplicationSamples { database, databases, .. } = self.sample;
+        database.read(&ServerSample { host: host.host, data: &sampled.data, primary, peers: &peers, databases })
     }
 
     fn member(&self, host: &HostReplicationSample<'_>, status: ReplicationStatus) -> MemberReplicationStatus {

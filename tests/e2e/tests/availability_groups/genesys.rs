@@ -57,7 +57,7 @@ pub fn operator(lab: &GenesysInstallation) -> GroupCliRunner<'_> {
     GroupCliRunner { cluster: &lab.cluster, group: NAME }
 }
 
-fn node2<'a>(lab: &'a GenesysInstallation, database: &'a str) -> SecondaryDatabaseFaultInjector<'a> {
+pub fn node2<'a>(lab: &'a GenesysInstallation, database: &'a str) -> SecondaryDatabaseFaultInjector<'a> {
     let (fleet, control) = (&lab.genesys.fleet, lab.genesys.instances.control());
     SecondaryDatabaseFaultInjector { fleet, control, machine: "node2", instance: "NODE2", primary: "NODE1", database }
 }
@@ -143,6 +143,26 @@ async fn forced_failover_reports_database_missing_from_availability_group() {
         Ok(())
     })
     .expect("status names the database");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn database_removed_from_availability_group_is_not_replicated() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let lab = install(directory.path()).await;
+    let operator = operator(&lab);
+    operator.wait_for_assessment("site2", "ready", "");
+    let mut session = lab.genesys.database(GenesysSite::One, "master").connect().await.expect("a session");
+    session.run("ALTER AVAILABILITY GROUP [Framework] REMOVE DATABASE [config]").await.expect("removed");
+    operator.wait_for_assessment("site2", "not_ready", "not replicated: database config");
+    operator.wait_for_alert("standby/site2");
+
+    lab.genesys.fleet.kill("node1", SERVICE).expect("killed");
+    let plan = lab.cluster.json(&["plan", NAME, "failover"]).expect("a plan");
+    let worst = &plan["bill"]["databases"][0];
+    assert!(
+        worst["name"] == "config" && worst["loss"].to_string().contains("not in the availability group"),
+        "{worst}"
+    );
 }
 
 mod long {

@@ -31,7 +31,7 @@ pub async fn install(directory: &Path) -> AvayaPomLab {
     pom
 }
 
-fn db2(pom: &AvayaPomLab) -> SecondaryDatabaseFaultInjector<'_> {
+pub fn db2(pom: &AvayaPomLab) -> SecondaryDatabaseFaultInjector<'_> {
     SecondaryDatabaseFaultInjector {
         fleet: &pom.fleet,
         control: pom.instances.control(),
@@ -47,6 +47,18 @@ pub async fn assert_serving(pom: &AvayaPomLab, primary: &str) {
     for (machine, _) in POM_SERVERS {
         pom.fleet.wait_until_healthy(machine, PORT, WAIT_TIMEOUT).await.expect("POM runs");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn listed_database_outside_availability_group_blocks_switchover() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let pom = install(directory.path()).await;
+    let operator = GroupCliRunner { cluster: &pom.cluster, group: GROUP };
+    pom.group_file.apply_overrides(&pom.cluster, "vars: { databases: [POM, reports] }").expect("applied");
+    operator.wait_for_assessment("db2", "not_ready", "not replicated: database reports");
+    operator.assert_refused(&SWITCHOVER, "database reports");
+    pom.group_file.apply_overrides(&pom.cluster, "vars: { databases: [POM] }").expect("applied");
+    operator.wait_for_assessment("db2", "ready", "");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

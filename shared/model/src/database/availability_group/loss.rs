@@ -55,15 +55,22 @@ impl FailoverSamples<'_> {
             let seen = format_duration(self.now.since(copy.sampled_at));
             estimate.cautions.push(format!("{} reported the PRIMARY role {seen} ago", copy.display_name()));
         }
-        let names: BTreeSet<&str> = primary
-            .iter()
-            .chain(&copies)
-            .flat_map(|reading| reading.state.joined())
-            .map(|row| row.name.as_str())
-            .collect();
+        let readings = || primary.iter().chain(&copies);
+        let expected = self.failover_hosts.databases.get(self.name).into_iter().flatten();
+        let absent: BTreeSet<&str> =
+            expected.map(String::as_str).filter(|name| readings().any(|reading| !reading.state.lists(name))).collect();
+        let joined = readings().flat_map(|reading| reading.state.joined()).map(|row| row.name.as_str());
+        let names: BTreeSet<&str> = joined.chain(absent.iter().copied()).collect();
         for name in names {
+            let of = |copy: Option<&SqlServerReplicaSample>| {
+                let mut database = self.database(name, primary.as_ref(), copy);
+                if absent.contains(name) {
+                    let why = "the database is not in the availability group, so none of it fails over".to_owned();
+                    database.loss = EstimatedLoss::Unknown { why };
+                }
+                database
+            };
             // With several target hosts, use the worst estimate.
-            let of = |copy: Option<&SqlServerReplicaSample>| self.database(name, primary.as_ref(), copy);
             let worst = copies.iter().map(|copy| of(Some(copy))).min_by_key(DatabaseLossEstimate::severity_key);
             estimate.databases.push(worst.unwrap_or_else(|| of(None)));
         }

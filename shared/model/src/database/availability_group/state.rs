@@ -63,6 +63,12 @@ impl AvailabilityReplicaState {
         self.local_copies().find(|row| row.name == name)
     }
 
+    /// Whether the database belongs to the availability group, joined or not. A group file may spell its name in
+    /// another case than SQL Server does.
+    pub(super) fn lists(&self, name: &str) -> bool {
+        self.rows.iter().any(|row| row.name.to_lowercase() == name.to_lowercase())
+    }
+
     pub(super) fn unjoined(&self) -> impl Iterator<Item = &DatabaseReplicaRow> {
         self.rows.iter().filter(|row| row.local && !row.joined)
     }

@@ -172,6 +172,7 @@ mod tests {
         let stored = results.into_iter().filter_map(|(name, stored)| Some((host(name), stored?))).collect();
         let failover_hosts = FailoverHosts {
             sampled_hosts: BTreeMap::from([(sample.clone(), vec![host("pg1"), host("pg2")])]),
+            databases: BTreeMap::new(),
             old: BTreeSet::from([host("pg1")]),
             target: BTreeSet::from([host("pg2")]),
         };

@@ -66,8 +66,14 @@ fn assess_with_limit(
     };
     let name = SampleName::new("replication").expect("a name");
     let stale_after = TimeSpan::from_secs(30);
-    let evidence =
-        GroupReplicationSamples { name: &name, database, max_lag, stale_after, hosts: vec![host(0), host(1)] };
+    let evidence = GroupReplicationSamples {
+        name: &name,
+        database,
+        max_lag,
+        databases: &[],
+        stale_after,
+        hosts: vec![host(0), host(1)],
+    };
     let now = Moment(rounds.last().expect("a round").0 * 1000);
     assess(&[evidence], &members[0], Moment(0), now).remove(&members[1]).expect("the standby")
 }
@@ -227,6 +233,7 @@ fn blocked_log_truncation_in_sample_reaches_primary_status() {
         name: &SampleName::new("replication").expect("a name"),
         database: &AvailabilityGroup,
         max_lag: None,
+        databases: &[],
         stale_after: TimeSpan::from_secs(30),
         hosts: vec![HostReplicationSample { member: &member, host: &host, results: Some(&history), failure: None }],
     };
