@@ -14,6 +14,7 @@ pub mod search;
 pub mod small_disk;
 pub mod fake_agent;
 pub mod fault_target;
+pub mod product_forecast;
 mod table;
 pub mod world;
 

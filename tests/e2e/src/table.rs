@@ -1,18 +1,13 @@
 //! Table-driven tests that generate one test per case.
 
-/// Declares a constant that lists the test cases, and a module with one async test per case. Each test calls the given
-/// check function with its case. They are long tests, because each builds a whole installation.
+/// Declares a module with one async test per case, and optionally a constant that lists the cases. Each test calls the
+/// given check function with its case. They are long tests, because each builds a whole installation.
 #[macro_export]
 macro_rules! table_tests {
     (
-        $(#[$doc:meta])*
-        const $table:ident: $case:ty;
         mod $module:ident => $check:ident;
         $($name:ident: $value:expr,)+
     ) => {
-        $(#[$doc])*
-        const $table: &[$case] = &[$($value),+];
-
         mod $module {
             mod long {
                 use super::super::*;
@@ -25,5 +20,16 @@ macro_rules! table_tests {
                 )+
             }
         }
+    };
+    (
+        $(#[$doc:meta])*
+        const $table:ident: $case:ty;
+        mod $module:ident => $check:ident;
+        $($name:ident: $value:expr,)+
+    ) => {
+        $(#[$doc])*
+        const $table: &[$case] = &[$($value),+];
+
+        $crate::table_tests! { mod $module => $check; $($name: $value,)+ }
     };
 }

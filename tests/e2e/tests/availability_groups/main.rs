@@ -1,6 +1,7 @@
 //! Avaya POM and Genesys Framework on the SQL Server simulator: unhealthy secondaries, rollback, and data loss.
 
 mod faults;
+mod forecast;
 mod genesys;
 mod operator;
 mod pom;

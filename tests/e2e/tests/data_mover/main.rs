@@ -2,6 +2,7 @@
 //! and a test of the split-brain checker.
 
 mod driver;
+mod forecast;
 mod split_brain_check;
 mod story;
 

@@ -1,0 +1,55 @@
+//! Tests the forecast of Data Mover against the event.
+
+use std::time::Duration;
+
+use baton_lab::{
+    data_mover::{
+        DataMoverSite::{Primary, Secondary},
+        installation::NAME,
+    },
+    story::{RunOutputVerbosity, ScenarioReporter, data_mover::configure_primary},
+};
+use baton_system_tests::{
+    product_forecast::{Loss, RecordedForecast, Recovery, Standby},
+    table_tests,
+};
+
+use crate::driver::{self, DataMoverGroupOptions};
+
+const JOB_TIMEOUT: Duration = Duration::from_secs(60);
+
+// The first field is the mode of automatic failover.
+table_tests! {
+    mod cases => check_forecast;
+    server: ("on", (Standby::Healthy, Loss::Server, Recovery::Automatic)),
+    host: ("on", (Standby::Healthy, Loss::Host, Recovery::Automatic)),
+    server_without_automatic_failover: ("off", (Standby::Healthy, Loss::Server, Recovery::Manual)),
+    server_with_paused_standby: ("on", (Standby::Paused, Loss::Server, Recovery::Manual)),
+    server_with_standby_down: ("on", (Standby::Down, Loss::Server, Recovery::None)),
+}
+
+async fn check_forecast((automatic, case @ (standby, loss, recovery)): (&'static str, (Standby, Loss, Recovery))) {
+    let (directory, mut reporter) = (driver::temp_dir(), ScenarioReporter::new("teradata-data-mover"));
+    let options = DataMoverGroupOptions { automatic, ..DataMoverGroupOptions::default() };
+    let mut lab = driver::build(directory.path(), &options).await;
+    configure_primary(&lab, &mut reporter, RunOutputVerbosity::Quiet).await.expect("configured");
+    lab.wait_for_standby("ready", "").expect("a ready standby");
+    match standby {
+        Standby::Healthy => {}
+        Standby::Paused => {
+            let disable = "alter subscription datamover_sub disable";
+            lab.data_mover.administrator(Secondary).run(disable, disable).await.expect("paused");
+        }
+        Standby::Down => drop(lab.data_mover.kill_repository(Secondary).expect("killed")),
+    }
+    let forecast = RecordedForecast::wait_for(&lab.cluster, NAME, case).expect("the expected forecast");
+    match loss {
+        Loss::Server => lab.data_mover.kill_repository(Primary).expect("killed"),
+        Loss::Host => lab.crash(Primary).expect("a power cut"),
+    };
+    forecast.check_event(&lab.cluster).expect("the forecast holds");
+    if recovery != Recovery::None {
+        let client = lab.start_client().expect("a client");
+        client.wait_for_accepted_jobs("dm2", 5, JOB_TIMEOUT).await.expect("dm2 serves");
+    }
+}
