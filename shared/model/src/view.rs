@@ -28,6 +28,7 @@ mod quarter;
 mod display;
 mod self_healing;
 mod site;
+mod site_estimate;
 mod stale;
 mod endpoint;
 mod run_summary;
@@ -59,6 +60,7 @@ pub use site::{
     GateKind, GateView, SiteMoveGroupView, SiteMovePhase, SiteMoveView, SitePlanGroupView, SitePlanView,
     site_blocked_error, site_move_kind,
 };
+pub use site_estimate::{GroupPhases, SiteMoveEstimate};
 pub use stale::StaleStateView;
 
 /// A plan together with the dry-run results from its hosts.
