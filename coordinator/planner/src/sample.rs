@@ -130,7 +130,7 @@ fn build_queries(
                 database.clone().zip(group.member_of(host)).map(|(database, member)| ReplicationStatusQuery {
                     database,
                     max_lag: sample.max_lag,
-                    databases: sample.databases.clone(),
+                    databases: expected_databases(group, sample),
                     member: member.clone(),
                     of_primary: *member == group_state.primary,
                 });
@@ -220,6 +220,17 @@ pub(crate) fn resolve(group: &Group, params: &Value, scope: &ExpressionScope) ->
     Ok(params)
 }
 
+/// Returns the databases in `vars.databases`, if this is the group's only sample that lists the replicated ones. Every
+/// release accepts a variable, so a product's expansion needs no newer coordinators for this.
+fn expected_databases(group: &Group, sample: &HostSampleDefinition) -> Vec<String> {
+    let lists =
+        |own: &&HostSampleDefinition| own.built_in_database().is_some_and(|database| database.rules().lists_databases);
+    let is_only = lists(&sample) && group.samples.values().filter(lists).count() == 1;
+    let listed = group.vars.get("databases").filter(|_| is_only).and_then(Value::as_array);
+    let names = listed.into_iter().flatten().filter_map(Value::as_str);
+    names.filter(|name| !name.contains("${")).map(str::to_owned).collect()
+}
+
 /// Returns the old and new primary hosts for the data-loss estimate of a plan.
 pub fn data_loss_hosts_for_plan(group: &Group, plan: &ExecutionPlan) -> FailoverHosts {
     let forced_hosts = plan.losing_hosts();
@@ -253,7 +264,7 @@ pub fn data_loss_hosts(group: &Group, old: &MemberName, new: Option<&MemberName>
     let samples = group.samples.iter().filter(|(_, sample)| is_relevant(sample));
     let hosts = |sample: &HostSampleDefinition| group.hosts_with_role(&sample.on).into_iter().cloned().collect();
     FailoverHosts {
-        databases: samples.clone().map(|(name, sample)| (name.clone(), sample.databases.clone())).collect(),
+        databases: samples.clone().map(|(name, sample)| (name.clone(), expected_databases(group, sample))).collect(),
         sampled_hosts: samples.map(|(name, sample)| (name.clone(), hosts(sample))).collect(),
         old: hosts_of(old).flat_map(|hosts| hosts.0.clone()).collect(),
         target: new.into_iter().flat_map(hosts_of).flat_map(|hosts| hosts.0.clone()).collect(),

@@ -99,10 +99,7 @@ fn actions_level(node: &YamlNode) -> FeatureLevel {
 fn syntax_level(root: &YamlNode) -> FeatureLevel {
     let has_output_check =
         |entry: &YamlEntry| (entry.key == "command" && entry.node.entry("stopped").is_some()) || reads_stderr(entry);
-    let samples = root.get("samples").map_or(&[][..], YamlNode::entries);
-    if samples.iter().any(|sample| sample.node.entry("databases").is_some()) {
-        FeatureLevel(8)
-    } else if requires_level_7(root) {
+    if requires_level_7(root) {
         GatedClusterFeature::AutomaticRollback.level()
     } else if contains_entry(root, &has_output_check)
         || has_readiness_keys(root)

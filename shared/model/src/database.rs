@@ -82,7 +82,7 @@ pub struct DatabaseRules {
     pub synchronous_blocks_commits: bool,
     /// [`Database::estimate_loss`] compares log positions. Otherwise the estimate is the standby's lag.
     pub estimates_loss: bool,
-    /// A result lists the replicated databases, so it can be compared with the sample's `databases`.
+    /// A result lists the replicated databases, so it can be compared with the group's `vars.databases`.
     pub lists_databases: bool,
     /// The group file defines the query and its meaning, so a result that cannot be used is a fault to report.
     pub is_user_defined: bool,

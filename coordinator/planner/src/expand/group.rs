@@ -123,12 +123,7 @@ fn expand_definition(file: &YamlNode, site: &YamlNode, scope: &FileScope) -> Exp
         let keys: Vec<&str> = node.entries().iter().map(|entry| entry.key.as_str()).collect();
         match section.key.as_str() {
             "components" | "samples" | "alike" => tree::map_values(&evaluate_conditions(&node, scope)?, |item| {
-                let literal = ["on", "every", "timeout", "exclusive", "databases"];
-                let mut item = resolve_keys(&item.node, &literal, &scope.variables)?;
-                // Older coordinators reject the key, even without a value.
-                if item.entry("databases").is_some_and(|entry| entry.node.is_null()) {
-                    item = tree::without(&item, &["databases"]);
-                }
+                let item = resolve_keys(&item.node, &["on", "every", "timeout", "exclusive"], &scope.variables)?;
                 tree::map_values(&item, |entry| match entry.key.as_str() {
                     "stop" | "action" => scope.defaults.apply(&entry.node),
                     _ => Ok(entry.node.clone()),

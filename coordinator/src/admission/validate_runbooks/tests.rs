@@ -161,13 +161,6 @@ fn choice_among_failover_targets_requires_level_7() {
 }
 
 #[test]
-fn expected_databases_of_sample_require_level_8() {
-    let mut definition = GroupDefinition::clone(&stored(UNFENCED, BROKEN).1.definition);
-    definition.source.text = "samples: { ag: { databases: [config] } }".to_owned();
-    assert_eq!(required_level(&definition), Some(FeatureLevel(8)));
-}
-
-#[test]
 fn virtual_ip_step_or_probe_requires_level_7() {
     let level = |group: &str, step: &str| {
         let runbook = format!("runbook: failover\nsteps:\n{step}  - role.transfer: {{}}\n");

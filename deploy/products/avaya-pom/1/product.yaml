@@ -50,7 +50,7 @@ connections:
       - { when: vars.instance_name != null, instance_name: "${vars.instance_name}" }
 # The replication state, for "baton status", alerts and the check before a switchover.
 samples:
-  ag: { on: database, every: 10s, action: { mssql.ag.sample: {} }, databases: "${vars.databases}" }
+  ag: { on: database, every: 10s, action: { mssql.ag.sample: {} } }
 runbooks: { switchover: switchover.yaml, resume-data-movement: resume-data-movement.yaml, stop: stop.yaml, start: start.yaml }
 automatic:
   manual_only: 'Avaya: "POM supports manual failover of the database within the same Data Center. Automatic failover of the database is not supported."'

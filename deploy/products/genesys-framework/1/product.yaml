@@ -107,7 +107,7 @@ components:
     stop: { service.stop: { name: "${vars.services['message-server']}" } }
 # For "baton status", alerts and the data-loss estimate of a failover.
 samples:
-  ag: { on: database, every: 10s, action: { mssql.ag.sample: {} }, databases: "${vars.databases}" }
+  ag: { on: database, every: 10s, action: { mssql.ag.sample: {} } }
 runbooks: { start: start.yaml, failover: failover.yaml, switchback: switchback.yaml, reseed: reseed.yaml, add-database: add-database.yaml }
 automatic: { manual_only: "the vendor's procedure requires an operator's decision and may lose data" }
 let:

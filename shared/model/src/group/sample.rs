@@ -60,9 +60,6 @@ pub struct HostSampleDefinition {
     /// The replication lag above which a standby is not ready. Default: the server's own threshold, or 30s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_lag: Option<TimeSpan>,
-    /// The databases that the availability group must contain. A standby is not ready while one is missing.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub databases: Vec<String>,
 }
 
 fn every() -> TimeSpan {
@@ -72,8 +69,8 @@ fn every() -> TimeSpan {
 impl HostSampleDefinition {
     /// Defines a sample that only collects the action's result, without any expressions that interpret it.
     pub fn new(on: HostRole, every: TimeSpan, action: BTreeMap<String, Value>) -> Self {
-        let (primary, healthy, connected, reason, lag, position, objects, max_lag, databases) = Default::default();
-        Self { on, every, action, primary, healthy, connected, reason, lag, position, objects, max_lag, databases }
+        let (primary, healthy, connected, reason, lag, position, objects, max_lag) = Default::default();
+        Self { on, every, action, primary, healthy, connected, reason, lag, position, objects, max_lag }
     }
 
     /// The action's name and unresolved parameters. Strings may use templates over `group`, `host` and `vars`.

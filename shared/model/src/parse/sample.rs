@@ -150,11 +150,6 @@ const STATUS_KEYS: [&str; 6] = ["healthy", "connected", "reason", "lag", "positi
 fn check_replication_keys(sample: &YamlNode, action: Option<&YamlEntry>, faults: &mut DiagnosticSink<'_>) {
     let name = action.and_then(|action| action.node.entries().first()).map_or("", |action| action.key.as_str());
     let is_built_in = ActionSpec::of(name).database.is_some();
-    let lists_databases = ActionSpec::of(name).database.is_some_and(|database| database.rules().lists_databases);
-    if let Some(entry) = sample.entry("databases").filter(|_| !lists_databases || sample.entry("healthy").is_some()) {
-        let message = format!("\"databases\" applies only to {} without \"healthy\"", AgSampleParams::SPEC.name);
-        faults.add(entry.at, btn::CONTRADICTION, message, "remove databases");
-    }
     let requirements = STATUS_KEYS[1..].iter().chain((!is_built_in).then_some(&"max_lag")).map(|key| (*key, "healthy"));
     let is_never_primary =
         sample.get("primary").and_then(YamlNode::text).is_some_and(|primary| primary.trim() == "false");
