@@ -133,12 +133,17 @@ fn run_on_runtime(arguments: AgentArgs) -> anyhow::Result<()> {
     // Single-threaded: the agent is mostly idle, and must keep a small footprint on a busy host.
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start the async runtime")?;
-    let result = runtime.block_on(run(arguments));
+    // The executor waits for the disk at every journal write, which must not delay heartbeats.
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    let executor = builder.worker_threads(1).thread_name("executor").enable_all().build();
+    let executor = executor.context("cannot start the executor's runtime")?;
+    let result = runtime.block_on(run(arguments, executor.handle()));
+    executor.shutdown_timeout(SHUTDOWN_TIMEOUT);
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
 }
 
-async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
+async fn run(arguments: AgentArgs, executor_runtime: &tokio::runtime::Handle) -> anyhow::Result<()> {
     match arguments.command {
         Some(AgentCommand::SelfTest(args)) => return run_self_test(&arguments.config, args).await,
         Some(AgentCommand::Join { line }) => {
@@ -338,7 +343,8 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
     // The agent must not act without its journal, so the process exits when the executor does.
     let executing = async {
         let _stops = stop.clone().drop_guard();
-        executor.run(stop.clone()).await.with_context(|| format!("cannot write the journal {}", path.display()))
+        let executed = executor_runtime.spawn(executor.run(stop.clone())).await.context("the executor has failed")?;
+        executed.with_context(|| format!("cannot write the journal {}", path.display()))
     };
     let supervising = async {
         let _stops = stop.clone().drop_guard();

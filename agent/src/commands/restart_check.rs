@@ -69,7 +69,10 @@ pub async fn maintain_status_file(host_state: SharedHostState, state: PathBuf, s
         let is_busy = *task_running.borrow_and_update();
         let now = (host_state.read(|state, _| leased_groups(&state.assigned().list)), is_busy);
         if last_written.as_ref() != Some(&now) {
-            if let Err(error) = RestartSafetyStatus::for_current_process(now.0.clone(), now.1).write(&state) {
+            let (status, directory) = (RestartSafetyStatus::for_current_process(now.0.clone(), now.1), state.clone());
+            // A stalled disk must not block the thread that sends heartbeats.
+            let written = tokio::task::spawn_blocking(move || status.write(&directory)).await;
+            if let Err(error) = written.map_err(io::Error::other).flatten() {
                 tracing::warn!(%error, "cannot write the restart status file; package upgrades will not restart this agent");
                 // Remove the status file, because a stale file could wrongly report that a restart is safe. If the
                 // removal fails too, journal writes will also fail and the agent will exit.
