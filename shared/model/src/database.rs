@@ -16,6 +16,7 @@ use crate::{
     data_loss::{DataLossEstimate, FailoverHosts, HostSamples},
     group::HostSampleDefinition,
     ids::{HostName, SampleName},
+    outcome::Fault,
     replication::{ReplicationPosition, ReplicationStatus},
     time::Moment,
 };
@@ -41,6 +42,11 @@ pub trait Database: Debug + Send + Sync {
 
     /// Parses one result. Returns `None` if it contains no status, as happens with an older agent.
     fn read(&self, sample: &ServerSample<'_>) -> Option<ServerReport>;
+
+    /// Returns why a primary cannot commit, if this failure of the status query shows that.
+    fn commit_obstacle_in(&self, _failure: &Fault) -> Option<String> {
+        None
+    }
 
     /// Adds what a failover would lose to `estimate`. Returns `false` if the results are of another database.
     fn estimate_loss(&self, _samples: &FailoverSamples<'_>, _estimate: &mut DataLossEstimate) -> bool {
@@ -108,6 +114,10 @@ pub struct ServerReport {
     pub has_diverged: bool,
     /// Commits are blocked by a missing synchronous standby.
     pub blocked_commits: Option<String>,
+    /// As primary, the server responds but cannot commit for another reason.
+    pub cannot_commit: Option<String>,
+    /// This standby could not serve after its promotion, however well it replicates.
+    pub cannot_take_over: Option<String>,
     /// The server could not serve as a standby after a switchover.
     pub cannot_follow: Option<String>,
     /// A standby keeps the server from truncating its transaction log.

@@ -16,5 +16,5 @@ pub use assessment::{
     assess,
 };
 pub use progress::ReplicationProgress;
-pub use replica::{CommitQuorum, REPLICA_KEY, ReplicaState, ReplicationPosition, StreamPosition};
+pub use replica::{CommitQuorum, PLACEHOLDER_STANDBY, REPLICA_KEY, ReplicaState, ReplicationPosition, StreamPosition};
 pub use status::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus, STATUS_KEY};

@@ -4,6 +4,7 @@
 //! down. A failed login is never taken as evidence of whether a server accepts writes. SQL sessions use the server's
 //! Unix socket, as the server's OS user and without a password. Polling starts at one-millisecond intervals.
 
+mod commit_monitor;
 mod discover;
 mod follow;
 mod heartbeat;
@@ -17,6 +18,7 @@ mod state;
 mod sync_slots;
 mod synchronous;
 
+pub use commit_monitor::CommitMonitor;
 pub use discover::discover_servers;
 pub use heartbeat::write_heartbeat;
 pub use start_stop::kill;

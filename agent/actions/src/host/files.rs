@@ -39,3 +39,8 @@ pub fn write_json(path: &Path, value: &impl Serialize) -> io::Result<()> {
     // The file's directory may have just been created, so sync its parent directory too.
     parent.parent().map_or(Ok(()), fsync_path)
 }
+
+/// Sets a directory's access time. This is the smallest write: it needs no space, and blocks on a frozen file system.
+pub fn touch_directory(path: &Path) -> io::Result<()> {
+    fs::File::open(path)?.set_times(fs::FileTimes::new().set_accessed(std::time::SystemTime::now()))
+}

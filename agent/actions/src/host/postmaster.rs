@@ -98,6 +98,9 @@ pub struct LocalPgServerStatus {
     pub control: PgControlData,
     /// All of the server's running processes.
     pub processes: Vec<ProcessInfo>,
+    /// Whether processes remain, and all of them have been killed. They can acknowledge no commit, but a write that
+    /// they began may still reach the WAL.
+    pub is_killed: bool,
     /// Whether `standby.signal` exists.
     pub has_standby_signal: bool,
     /// The pid and start time of the postmaster that was asked to promote, as read from [`PROMOTION_MARKER_FILE`].
@@ -234,6 +237,7 @@ impl LocalPgServerStatus {
         };
         let mode = match (self.mode(), self.processes.len()) {
             (PgServerMode::Down, _) => "not running".to_owned(),
+            (_, number) if self.is_killed => format!("killed, but {number} processes are stuck in disk I/O"),
             _ if self.is_single_user_mode() => "running in single-user mode".to_owned(),
             _ if self.is_promotion_requested() && !self.accepts_writes() => "promotion in progress".to_owned(),
             (_, number) if self.postmaster().is_none() => format!("{number} processes running without a postmaster"),
@@ -303,7 +307,8 @@ impl LocalPgServer {
         // List the processes after reading the files. A server that starts in between is then reported as running,
         // which is safer than reporting it as down.
         let processes = processes::find_by_working_directory(&self.data, &SERVER_PROGRAM_NAMES).await?;
-        Ok(LocalPgServerStatus { control, processes, has_standby_signal: is_marked, promoted, lock })
+        let is_killed = !processes.is_empty() && processes.iter().all(ProcessInfo::is_killed);
+        Ok(LocalPgServerStatus { control, processes, is_killed, has_standby_signal: is_marked, promoted, lock })
     }
 
     /// Reads only `pg_control`, which shows when a promotion is complete. Cheaper than a full snapshot, for polling.
@@ -329,6 +334,16 @@ impl LocalPgServer {
             false => remove_if_found(&path),
         };
         done.map_err(|error| self.file_access_fault(&error))
+    }
+
+    /// Like [`Self::set_standby_signal`], but gives up on a frozen disk. The file then appears after the thaw.
+    pub async fn mark_as_standby(&self, io_timeout: Duration) -> Result<(), Fault> {
+        let server = self.clone();
+        let write = move |call: &BlockingCallHandle| {
+            call.enter(&server.data.join(SIGNAL_FILE)).map_err(|error| server.file_access_fault(&error))?;
+            server.set_standby_signal(true)
+        };
+        blocking::run_blocking_call(io_timeout, write).await?
     }
 
     /// Writes a file owned by the server's OS user.

@@ -85,6 +85,11 @@ impl ProcessInfo {
         self.try_is_alive().unwrap_or(true)
     }
 
+    /// Whether the process has been killed. It may be stuck in I/O for any time, but never runs its own code again.
+    pub fn is_killed(&self) -> bool {
+        table::has_pending_kill(self.pid)
+    }
+
     fn try_is_alive(&self) -> io::Result<bool> {
         is_process_alive(self.pid, self.started_ticks)
     }

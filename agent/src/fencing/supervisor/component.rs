@@ -16,7 +16,7 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{ComponentSupervisorInput, health::ProbeFailureCounter, recorder::ComponentStopRecorder};
 use crate::{
-    action::HostAction,
+    action::{HostAction, pg::CommitMonitor},
     assignments::server_of,
     host_state::{ComponentStopReason, ComponentSupervisorAction, RequiredComponentStop},
     policy::Policy,
@@ -59,6 +59,8 @@ pub(super) struct ComponentSupervisor {
     random: RandomSource,
     probe: Result<HealthProbe, Fault>,
     health_counter: ProbeFailureCounter,
+    /// Runs while this host's PostgreSQL server is the primary.
+    commit_monitor: Option<CommitMonitor>,
     unverified_stop: Option<UnverifiedComponentStop>,
     /// When the pending stop became required. Cleared once the component is seen stopped.
     stop_required_since_ms: Option<u64>,
@@ -121,6 +123,7 @@ impl ComponentSupervisor {
             random,
             probe,
             health_counter: count,
+            commit_monitor: None,
             unverified_stop: None,
             stop_required_since_ms: None,
             probe_disagrees: false,
@@ -177,13 +180,19 @@ impl ComponentSupervisor {
         probe_result.unwrap_or_else(|| ProbeResult::Unhealthy(format!("no answer within {}", self.watched.timeout)))
     }
 
-    /// Probes the component on the primary's host. A read-only PostgreSQL server passes the ordinary probe, so this
-    /// also checks that the server is writable.
+    /// Probes the component on the primary's host. A PostgreSQL server passes the ordinary probe if it is read-only or
+    /// its commits hang, so this checks for both.
     async fn probe_as_primary(&mut self) -> ProbeResult {
         let probe_result = self.run_probe().await;
-        let is_server = self.watched.exclusive && server_of(&self.watched).is_some();
-        if !is_server || !matches!(probe_result, ProbeResult::Healthy(_)) {
-            return probe_result;
+        let is_running = self.watched.exclusive && matches!(probe_result, ProbeResult::Healthy(_));
+        let Some(server) = server_of(&self.watched).filter(|_| is_running) else { return probe_result };
+        // A simulated host has no disk.
+        if self.performer.host.simulator.is_none() {
+            let monitor =
+                self.commit_monitor.get_or_insert_with(|| CommitMonitor::start(server, self.performer.clone()));
+            if let Some(stall) = monitor.stall() {
+                return ProbeResult::Unhealthy(stall);
+            }
         }
         let Ok((_, host_action)) = self.prepare_stop_action().await else { return probe_result };
         match self.performer.observe(host_action.as_ref(), self.watched.timeout.to_std()).await {
@@ -237,6 +246,7 @@ impl ComponentSupervisor {
     ) -> Duration {
         (self.health_counter, self.preflight) =
             (ProbeFailureCounter::new(self.watched.checks), StopPreflightCache::default());
+        self.commit_monitor = None;
         let now_ms = self.host_state.now_ms();
         let since_ms = *self.stop_required_since_ms.get_or_insert(now_ms);
         let action = self.prepare_stop_action().await;

@@ -43,9 +43,10 @@ steps:
     timeout: 30s
     pg.ready: { proof: "${stopped}" }
     register: complete
+  # A server that could not be stopped, as on a frozen disk, would not start either.
   - include: start_old_as_standby
     with: { title: Try to start the old server as a standby (replication was synchronous) }
-    when: complete == null && was_synchronous
+    when: complete == null && was_synchronous && stopped != null
     timeout: 30s
   # WAL replay takes minutes on a large server. There is no other proof, so the timeout is long.
   - include: start_old_as_standby

@@ -8,7 +8,10 @@ use super::{CommitEvidence, Database, DatabaseRules, FailoverSamples, ServerRepo
 use crate::{
     data_loss::DataLossEstimate,
     ids::HostName,
-    replication::{ReplicationMode, ReplicationPosition, ReplicationRole, ReplicationState, ReplicationStatus},
+    outcome::Fault,
+    replication::{
+        PLACEHOLDER_STANDBY, ReplicationMode, ReplicationPosition, ReplicationRole, ReplicationState, ReplicationStatus,
+    },
     time::TimeSpan,
 };
 
@@ -45,10 +48,16 @@ impl Database for PostgreSql {
             has_diverged: primary
                 .is_some_and(|primary| server.system != primary.system || server.timeline > primary.timeline),
             blocked_commits: blocked_commits(&server),
+            cannot_commit: cannot_commit(&server, sample.peers),
+            cannot_take_over: server.cannot_take_over.clone(),
             cannot_follow: cannot_follow.then(|| "hot_standby is off. Set it to on and reload".to_owned()),
             blocked_log_truncation: None,
             shared_standby_names: shared_standby_names(&server, sample.peers),
         })
+    }
+
+    fn commit_obstacle_in(&self, failure: &Fault) -> Option<String> {
+        (failure.code == btn::PG_OUT_OF_RESOURCES).then(|| failure.message.trim_end_matches('.').to_owned())
     }
 
     fn estimate_loss(&self, samples: &FailoverSamples<'_>, estimate: &mut DataLossEstimate) -> bool {
@@ -88,7 +97,10 @@ fn status(host: &HostName, server: &PgServerState, primary: Option<&PgServerStat
                 Some(_) => format!("It was promoted to timeline {}, so it must be rejoined", server.timeline),
                 None => "Start it".to_owned(),
             };
-            let reason = format!("PostgreSQL is not running on {host}. {advice}");
+            let reason = match &server.cannot_commit {
+                Some(obstacle) => format!("PostgreSQL is not running on {host}, and {obstacle}"),
+                None => format!("PostgreSQL is not running on {host}. {advice}"),
+            };
             ReplicationStatus { role: ReplicationRole::Down, reason, ..ReplicationStatus::default() }
         }
     };
@@ -214,6 +226,29 @@ fn blocked_commits(primary: &PgServerState) -> Option<String> {
     })
 }
 
+/// Returns why this server, if it has the primary role, responds but cannot commit.
+fn cannot_commit(server: &PgServerState, peers: &[&HostName]) -> Option<String> {
+    match server.role.as_str() {
+        "primary" => server.cannot_commit.clone().or_else(|| unknown_synchronous_standby(server, peers)),
+        "standby" => Some("PostgreSQL is in recovery. Run the start runbook to promote it".to_owned()),
+        _ => None,
+    }
+}
+
+fn unknown_synchronous_standby(primary: &PgServerState, peers: &[&HostName]) -> Option<String> {
+    let is_known = |name: &str| {
+        ["*", PLACEHOLDER_STANDBY].contains(&name)
+            || peers.iter().any(|peer| peer.as_str().eq_ignore_ascii_case(name))
+            || primary.senders_of(name).next().is_some()
+    };
+    blocked_commits(primary)?;
+    let name = primary.synchronous_standbys().1.into_iter().find(|name| !is_known(name))?;
+    Some(format!(
+        "synchronous_standby_names waits for {name:?}, which is neither connected nor a host of the group. Correct the \
+         setting and reload"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -270,6 +305,19 @@ mod tests {
         assert_eq!(confirmed_after(json!({ "wal": 100 })), Some(90));
         assert_eq!(confirmed_after(json!({ "wal": 80 })), None);
         assert_eq!(confirmed_after(json!({ "wal": 100, "timeline": 3 })), None);
+    }
+
+    #[test]
+    fn primary_cannot_commit_in_recovery_or_with_unknown_standby() {
+        let peer = HostName::new("pg2").expect("a name");
+        let obstacle = |data: Value| cannot_commit(&PgServerState::parse(&data).expect("a sample"), &[&peer]);
+        let streaming = json!({ "standbys": [{ "name": "pg2", "state": "streaming", "sync": "sync" }] });
+        assert!(obstacle(primary("typo", json!({}))).is_some_and(|reason| reason.contains("\"typo\"")));
+        assert!(obstacle(primary("", json!({ "role": "standby" }))).is_some_and(|reason| reason.contains("recovery")));
+        assert_eq!(obstacle(primary("pg2, typo", streaming)), None);
+        for missing in ["PG2", "*", "ANY 1 (\"baton: no standby\")"] {
+            assert_eq!(obstacle(primary(missing, json!({}))), None, "{missing}");
+        }
     }
 
     #[test]

@@ -78,6 +78,7 @@ pub enum StandbyProblem {
     /// The standby is configured to replay changes with a delay.
     Delayed,
     Paused,
+    /// The standby cannot replicate, or could not serve after its promotion.
     Broken,
     /// The standby accepts writes.
     Writable,
@@ -124,6 +125,9 @@ pub struct MemberReplicationStatus {
     /// Set on the primary if its commits are blocked by a missing synchronous standby. Holds the explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_commits: Option<String>,
+    /// Set on the primary if it responds but cannot commit for another reason. Holds the explanation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cannot_commit: Option<String>,
     /// Set on the primary if it could not become a standby after a switchover. Holds the explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cannot_follow: Option<String>,
@@ -250,6 +254,7 @@ impl<'a> ReplicationAssessor<'a> {
             problem: None,
             has_own_writes: false,
             blocked_commits: None,
+            cannot_commit: None,
             cannot_follow: None,
             blocked_log_truncation: None,
             shared_standby_names: BTreeSet::new(),
@@ -259,11 +264,16 @@ impl<'a> ReplicationAssessor<'a> {
     fn primary(&self, host: &HostReplicationSample<'a>) -> MemberReplicationStatus {
         let mut report = match self.current_sample(host) {
             Ok(sampled) => self.read(host, sampled, None).unwrap_or_default(),
-            Err((_, reason)) => return self.member(host, ReplicationStatus { reason, ..ReplicationStatus::default() }),
+            Err((_, reason)) => ServerReport {
+                status: ReplicationStatus { reason, ..ReplicationStatus::default() },
+                cannot_commit: host.failure.and_then(|failure| self.sample.database.commit_obstacle_in(failure)),
+                ..ServerReport::default()
+            },
         };
         report.status.objects.clear();
         MemberReplicationStatus {
             blocked_commits: report.blocked_commits,
+            cannot_commit: report.cannot_commit,
             cannot_follow: report.cannot_follow,
             blocked_log_truncation: report.blocked_log_truncation,
             shared_standby_names: report.shared_standby_names,
@@ -280,14 +290,16 @@ impl<'a> ReplicationAssessor<'a> {
         let has_diverged = latest.as_ref().is_some_and(|report| report.has_diverged);
         let read = self.current_sample(host).and_then(|sampled| {
             let too_old = || (StandbyProblem::NotSampled, format!("the agent on {} reports no status", host.host));
-            Ok((sampled, latest.ok_or_else(too_old)?.status))
+            Ok((sampled, latest.ok_or_else(too_old)?))
         });
         let (mut status, problem) = match read {
             Err(problem) => (ReplicationStatus::default(), Some(problem)),
-            Ok((sampled, mut status)) => {
+            Ok((sampled, ServerReport { mut status, cannot_take_over, .. })) => {
                 status.lag = self.lag(sampled, &status, primary);
                 add_missing_objects(&mut status, primary);
-                let problem = self.problem(sampled, &status, primary);
+                let obstacle = cannot_take_over.map(|reason| (StandbyProblem::Broken, reason));
+                let problems = self.problem(sampled, &status, primary).into_iter().chain(obstacle);
+                let problem = problems.reduce(|worst, next| if next.0 > worst.0 { next } else { worst });
                 (status, problem)
             }
         };

@@ -9,6 +9,9 @@ use serde_json::Value;
 /// The key under which every `replica.*` action puts a [`ReplicaState`] into its result.
 pub const REPLICA_KEY: &str = "replica";
 
+/// Stands for the missing standbys in a primary's setting, so that its commits block.
+pub const PLACEHOLDER_STANDBY: &str = "baton: no standby";
+
 /// A position in a server's transaction log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

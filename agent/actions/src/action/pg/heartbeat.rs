@@ -43,6 +43,13 @@ pub async fn write_heartbeat(
     }
 }
 
+/// Commits a record, and returns its LSN. The commit waits for the local disk, because only flushed WAL is sent, but not
+/// for a synchronous standby.
+pub(super) async fn commit_heartbeat(session: &PgSession) -> Result<String, PgError> {
+    session.batch("SET synchronous_commit = local").await?;
+    Ok(session.row(WRITE_RECORD, &[]).await?.get(0))
+}
+
 /// Returns a standby that is not connected, if there is one.
 async fn write_and_wait<'a>(
     session: &PgSession,
@@ -57,9 +64,7 @@ async fn write_and_wait<'a>(
     if let Some(standby) = absent_from(&senders) {
         return Ok(Some(standby));
     }
-    // Only flushed WAL is sent, so the commit waits for the local disk, but not for a synchronous standby.
-    session.batch("SET synchronous_commit = local").await?;
-    let position: String = session.row(WRITE_RECORD, &[]).await?.get(0);
+    let position = commit_heartbeat(session).await?;
     loop {
         let rows = session.rows(READ_PROGRESS, &[&position, &pids]).await?;
         let mut senders: Vec<(String, bool)> = rows.iter().map(|row| (row.get(0), row.get(1))).collect();

@@ -14,22 +14,15 @@ use super::server::{
     conflict::{CONFLICT_THRESHOLD, RecoveryConflict, current_conflict, lasting_conflict},
     conninfo::{application_name, standby_name},
     find_and_inspect,
+    obstacles::find_promotion_obstacles,
     proof::{NoDataLossProof, PromotionCandidate},
     slots,
     state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
-    host::{
-        blocking::{self, BlockingCallHandle},
-        postgres::PgSession,
-        postmaster::PgServerMode,
-        resources::DiskSpace,
-    },
+    host::{postgres::PgSession, postmaster::PgServerMode},
 };
-
-/// Free disk space required for a promotion, which immediately writes a new WAL segment while clients resume writing.
-const MIN_FREE_DISK_SPACE: ByteSize = ByteSize(64 << 20);
 
 /// The reasons why a standby cannot be promoted, and whether waiting will resolve them.
 struct StandbyPromotionBlockers {
@@ -89,15 +82,7 @@ async fn check_takeover_blockers(
         Some(_) => read_standby_state(session).await?,
         None => read_confirmed_standby_state(session).await?,
     };
-    let row = session.row("SELECT current_setting('wal_level'), current_setting('max_wal_senders')::int4", &[]).await?;
-    let (level, senders): (String, i32) = (row.get(0), row.get(1));
-    let wal_dir = standby.server.data.join("pg_wal");
-    let disk = blocking::run_blocking_call(context.lookup_timeout(), move |call: &BlockingCallHandle| {
-        DiskSpace::of(&wal_dir, call)
-    })
-    .await?;
-    let free = disk.map_or(0, |disk| disk.free_bytes);
-    let mut reasons = Vec::new();
+    let mut reasons = find_promotion_obstacles(&standby.server, session, context).await?;
     if replication.is_paused {
         // The message advises resuming replay only if an operator paused it. If PostgreSQL paused replay itself,
         // resuming would shut the standby down or promote it.
@@ -109,16 +94,6 @@ async fn check_takeover_blockers(
     }
     if replication.delay_ms > 0 {
         reasons.push(format!("WAL replay is delayed by {} ms (recovery_min_apply_delay)", replication.delay_ms));
-    }
-    if level == "minimal" || senders == 0 {
-        reasons.push(format!("no standby could replicate from it: wal_level is {level}, max_wal_senders is {senders}"));
-    }
-    if free < MIN_FREE_DISK_SPACE.0 {
-        reasons.push(format!(
-            "its disk has {} free, but {} is required",
-            ByteSize(free).format_rounded(),
-            MIN_FREE_DISK_SPACE.format_rounded()
-        ));
     }
     let is_healthy = reasons.is_empty();
     let mut may_catch_up = ready.proof.is_some();

@@ -16,6 +16,7 @@ use crate::{
 pub mod archive;
 pub mod conflict;
 pub mod conninfo;
+pub mod obstacles;
 pub mod program;
 pub mod proof;
 pub mod recovery_limits;
@@ -78,9 +79,13 @@ pub async fn open_session(
             "Start the server, and set unix_socket_directories.",
         ));
     };
-    PgSession::open_local(&socket, context.limits())
-        .await
-        .map_err(|error| Fault::new(btn::PG_LOCAL_CONNECTION, error.to_string(), remedy))
+    PgSession::open_local(&socket, context.limits()).await.map_err(|error| match error.is_too_many_connections() {
+        true => {
+            let message = format!("all connection slots of {} are in use. {}", server.name, obstacles::SLOTS_REMEDY);
+            Fault::new(btn::PG_OUT_OF_RESOURCES, message, "")
+        }
+        false => Fault::new(btn::PG_LOCAL_CONNECTION, error.to_string(), remedy),
+    })
 }
 
 /// Builds the result data for a server whose WAL ends at the LSN `end`. A later promotion step uses this data to check

@@ -59,6 +59,10 @@ impl HostAction for PgStopParams {
         };
         let description = format!("{}: {}", server.name, status.describe());
         Ok(match status.mode() {
+            // This is enough for fencing. A step still waits for the exit, because later steps read the WAL.
+            PgServerMode::Writable if status.is_killed && context.task().is_none() => {
+                DryRunObservation::InPlace { note: description }
+            }
             PgServerMode::Writable => DryRunObservation::Differs { change: format!("stop {description}") },
             // The server is down, but would restart as a primary. A runbook step must still create `standby.signal` to
             // prevent that. If there is no task, the agent is fencing the host on its own. The file is then not
@@ -114,7 +118,7 @@ impl HostAction for PgStopParams {
         let kill_at = (!self.checkpoint && context.task().is_some()).then(|| started + context.time_left() / 3);
         loop {
             shut_down_cleanly(&server, status, kill_at, context).await?;
-            server.set_standby_signal(true)?;
+            server.mark_as_standby(context.lookup_timeout()).await?;
             let marked = processes::now_ticks();
             status = server.inspect(context.lookup_timeout()).await?;
             // Any server process that is running now must have started after `standby.signal` was written. If one
@@ -376,7 +380,7 @@ pub async fn kill(location: &PgServer, context: &ActionContext) -> Result<String
         return Ok(format!("nothing to kill for {}: {}", server.name, status.describe()));
     }
     kill_processes(&server, &status)?;
-    server.set_standby_signal(true)?;
+    server.mark_as_standby(context.lookup_timeout()).await?;
     Ok(format!("killed {} processes of {}", status.processes.len(), server.name))
 }
 
@@ -447,7 +451,10 @@ pub(super) async fn start(
         }
         status = server.inspect(context.lookup_timeout()).await?;
     }
-    server.set_standby_signal(role == PgRole::Standby)?;
+    match role {
+        PgRole::Standby => server.mark_as_standby(context.lookup_timeout()).await?,
+        PgRole::Primary => server.set_standby_signal(false)?,
+    }
     if status.mode() == PgServerMode::Down {
         server.release_unused_timelines()?;
     }

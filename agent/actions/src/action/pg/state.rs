@@ -10,7 +10,9 @@ use serde_json::{Value, json};
 use super::server::{
     conflict::lasting_conflict,
     conninfo::standby_name,
-    find_and_inspect, open_session,
+    find_and_inspect,
+    obstacles::{describe_full_disk, find_commit_obstacle, find_promotion_obstacles, with_disk_diagnosis},
+    open_session,
     recovery_limits::describe_low_limit,
     slots,
     state::{
@@ -57,6 +59,14 @@ pub(super) async fn collect_state(
     snapshot: &LocalPgServerStatus,
     context: &ActionContext,
 ) -> Result<(Value, String, String, ServerReplication), Fault> {
+    with_disk_diagnosis(server, context, Box::pin(query_state(server, snapshot, context))).await
+}
+
+async fn query_state(
+    server: &LocalPgServer,
+    snapshot: &LocalPgServerStatus,
+    context: &ActionContext,
+) -> Result<(Value, String, String, ServerReplication), Fault> {
     let mut data = json!({
         "role": snapshot.role(), "system": snapshot.control.system.to_string(),
         "version": server.version, "timeline": server.timeline(&snapshot.control), "wal": null, "replayed": null,
@@ -65,6 +75,9 @@ pub(super) async fn collect_state(
         "name": null, "delay_ms": 0, "replay_blocked_by": null, "synchronous_commit": null, "hot_standby": null,
     });
     if snapshot.mode() == PgServerMode::Down {
+        if let Some(full) = describe_full_disk(server, context).await? {
+            data["cannot_commit"] = json!(full);
+        }
         return Ok((data, format!("{}: {}", server.name, snapshot.describe()), String::new(), ServerReplication::Down));
     }
     let session = open_session(server, snapshot, context).await?;
@@ -91,6 +104,10 @@ pub(super) async fn collect_state(
         {
             data["low_setting"] = json!(limit);
         }
+        let obstacles = find_promotion_obstacles(server, &session, context).await?;
+        if !obstacles.is_empty() {
+            data["cannot_take_over"] = json!(obstacles.join("; "));
+        }
         data["replayed"] = json!(replication.replayed.0);
         data["streaming"] = json!(replication.upstream.is_some());
         data["upstream"] = json!(replication.upstream);
@@ -109,6 +126,9 @@ pub(super) async fn collect_state(
         let summary =
             format!("{} is primary at {end}; standbys: {}", server.name, descriptions.collect::<Vec<_>>().join(", "));
         data["role"] = json!("primary");
+        if let Some(obstacle) = find_commit_obstacle(server, &session, context).await? {
+            data["cannot_commit"] = json!(obstacle);
+        }
         data["standbys"] = standbys
             .iter()
             .map(|standby| {

@@ -37,6 +37,13 @@ impl PgError {
             _ => None,
         }
     }
+
+    /// Whether the server refused a login because it has no free connection slot.
+    pub fn is_too_many_connections(&self) -> bool {
+        let state = format!("({})", SqlState::TOO_MANY_CONNECTIONS.code());
+        matches!(self, PgError::Connect { reason, .. } if reason.contains(&state))
+    }
+
     /// Whether the server may have executed the statement despite the error.
     pub fn is_uncertain(&self) -> bool {
         matches!(self, PgError::Broken { .. } | PgError::TooSlow { .. } | PgError::Cancelled { .. })

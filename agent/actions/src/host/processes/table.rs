@@ -177,6 +177,18 @@ fn parse_effective_uid(status: &str) -> Option<u32> {
     numbers.split_ascii_whitespace().nth(1)?.parse().ok()
 }
 
+/// Whether the process has SIGKILL pending. False if it cannot be read.
+pub fn has_pending_kill(pid: i32) -> bool {
+    read_file(format!("/proc/{pid}/status")).is_ok_and(|status| lists_pending_kill(&String::from_utf8_lossy(&status)))
+}
+
+fn lists_pending_kill(status: &str) -> bool {
+    let masks = status.lines().filter_map(|line| line.strip_prefix("SigPnd:").or(line.strip_prefix("ShdPnd:")));
+    masks
+        .filter_map(|mask| u128::from_str_radix(mask.trim(), 16).ok())
+        .any(|mask| mask & (1 << (libc::SIGKILL - 1)) != 0)
+}
+
 /// Whether a process runs on the host itself instead of in a container. /proc lists both kinds.
 ///
 /// This compares the pid namespace of the process with that of the agent. If the namespace link in /proc is unreadable,

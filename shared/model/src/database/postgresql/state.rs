@@ -27,6 +27,10 @@ pub(super) struct PgServerState {
     pub synchronous: String,
     pub synchronous_commit: Option<String>,
     pub hot_standby: Option<bool>,
+    /// Why a primary cannot commit, or why a server that is down could not start.
+    pub cannot_commit: Option<String>,
+    /// Why a standby could not serve after its promotion.
+    pub cannot_take_over: Option<String>,
     #[serde(default)]
     pub standbys: Vec<WalSender>,
     #[serde(default)]

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use baton_model::{
     action::replica::ReplicaSetSynchronousParams,
     outcome::{DryRunObservation, Fault},
-    replication::{CommitQuorum, ReplicaState},
+    replication::{CommitQuorum, PLACEHOLDER_STANDBY, ReplicaState},
 };
 use serde_json::Value;
 use tokio::time::Instant;
@@ -27,8 +27,6 @@ use crate::{
 };
 
 const STANDBY_NAMES: &str = "synchronous_standby_names";
-/// Listed when commits must block. It is not a valid host name, so no standby uses it.
-const PLACEHOLDER: &str = "baton: no standby";
 pub(super) const RELOAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the standbys to flush the reported position. A failover cannot be proven until they have.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -78,7 +76,7 @@ fn format_standby_names(quorum: &CommitQuorum) -> String {
     if quorum.required_acks == 0 {
         return String::new();
     }
-    let placeholder = (quorum.standbys.len() < quorum.required_acks.into()).then_some(PLACEHOLDER);
+    let placeholder = (quorum.standbys.len() < quorum.required_acks.into()).then_some(PLACEHOLDER_STANDBY);
     let names = quorum.standbys.iter().map(String::as_str).chain(placeholder);
     let quoted: Vec<String> = names.map(|name| format!("\"{}\"", name.replace('"', "\"\""))).collect();
     format!("ANY {} ({})", quorum.required_acks, quoted.join(", "))
@@ -102,7 +100,7 @@ pub(super) fn parse_standby_names(text: &str) -> CommitQuorum {
         }
     }
     let required_acks = count.unwrap_or(u8::from(!words.is_empty()));
-    CommitQuorum { required_acks, standbys: words.into_iter().filter(|name| name != PLACEHOLDER).collect() }
+    CommitQuorum { required_acks, standbys: words.into_iter().filter(|name| name != PLACEHOLDER_STANDBY).collect() }
 }
 
 fn describe_quorum(quorum: &CommitQuorum) -> String {

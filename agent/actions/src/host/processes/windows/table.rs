@@ -303,3 +303,7 @@ pub fn working_directory(_: i32) -> io::Result<PathBuf> {
 pub fn has_working_directory(_: i32, _: &Path, _: PathAccessHook<'_>) -> bool {
     false
 }
+
+pub fn has_pending_kill(_: i32) -> bool {
+    false
+}
