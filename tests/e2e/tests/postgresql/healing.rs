@@ -1,17 +1,24 @@
 //! Tests of a self-healing group of three PostgreSQL servers. They need root.
 
 mod clients;
+mod commit_obstacles;
 mod detection;
 mod failsafe;
+mod faults;
 mod fixture;
+mod loop_disk;
 mod manual_changes;
 mod operations;
 mod rebuilds;
 mod recovery;
 mod slots;
+mod storage;
 mod stray_copies;
+mod unattended;
+mod witness;
 
 mod long {
     mod faults;
+    mod saturation;
     mod special_standbys;
 }

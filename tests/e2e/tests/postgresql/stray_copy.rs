@@ -27,6 +27,12 @@ impl StandbyCopy {
         self.standby.postgres("pg_ctl", &["-D", &data, "-l", &log.to_string_lossy(), "-o", options, "start"]).map(drop)
     }
 
+    /// Stops the copy and deletes it, so that another can be taken.
+    pub fn remove(self) -> Result<()> {
+        self.stop()?;
+        Ok(std::fs::remove_dir_all(self.data)?)
+    }
+
     pub fn stop(&self) -> Result<()> {
         self.standby.postgres("pg_ctl", &["-D", &self.data.to_string_lossy(), "stop"]).map(drop)
     }

@@ -100,10 +100,13 @@ impl WriteClients {
 
     /// Waits for the acknowledgement of a commit that was sent after `since`, and returns its host.
     pub fn wait_for_commit(&self, since: Instant, limit: Duration) -> Result<usize> {
-        poll_until(limit, "acknowledged commit", || {
-            let last = self.commits().last().copied().filter(|commit| commit.sent > since);
-            last.map(|commit| commit.host).ok_or_else(|| anyhow::anyhow!("no server acknowledges commits"))
-        })
+        poll_until(limit, "acknowledged commit", || self.writer_since(since))
+    }
+
+    /// Returns the host of the last acknowledged commit, if that was sent after `since`.
+    pub fn writer_since(&self, since: Instant) -> Result<usize> {
+        let last = self.commits().last().copied().filter(|commit| commit.sent > since);
+        last.map(|commit| commit.host).ok_or_else(|| anyhow::anyhow!("no server acknowledges commits"))
     }
 
     /// Returns the longest time without an acknowledgement between `since` and now.

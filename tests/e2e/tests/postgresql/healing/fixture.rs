@@ -30,7 +30,10 @@ use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use super::clients::{WriteClients, check_no_loss};
+use super::{
+    clients::{WriteClients, check_no_loss},
+    loop_disk::LoopDisk,
+};
 
 pub const HOSTS: [&str; 4] = ["pg1", "pg2", "pg3", "pg4"];
 pub const MEMBERS: [&str; 4] = ["a1", "a2", "a3", "a4"];
@@ -38,6 +41,9 @@ pub const MEMBERS: [&str; 4] = ["a1", "a2", "a3", "a4"];
 pub const SERVERS: usize = 3;
 /// How long the group may take to repair itself after the last fault has ended.
 pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+pub const REPLICATION_PASSWORD: &str = "replication-password";
+/// Overrides with which a crashed primary is replaced, even during the grace period after a run.
+pub const NO_RESTART: &str = "automatic: { repairs: { start: null } }";
 /// The network namespace of each host.
 const NODES: [&str; 4] = [COORDINATORS[0], COORDINATORS[1], COORDINATORS[2], network::HOSTS[0]];
 const INSTALL_ROOT: &str = "/usr/lib/postgresql";
@@ -48,6 +54,16 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 const UNUSED_MAC: &str = "02:00:00:00:00:01";
 /// Runs a program with the boot id in the file `$0`, so that an agent can tell a reboot from a restart.
 const WITH_BOOT_ID: &str = r#"mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@""#;
+
+/// Where the servers keep their files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DiskLayout {
+    /// In the test's directory.
+    Shared,
+    OnePerServer,
+    /// One disk per server, and a further one for the WAL of the first primary.
+    SeparateWal,
+}
 
 #[derive(Debug, Clone)]
 pub struct HealingOptions {
@@ -61,6 +77,11 @@ pub struct HealingOptions {
     pub version: u32,
     /// The site of each server.
     pub sites: Vec<&'static str>,
+    pub disks: DiskLayout,
+    /// Whether the hosts need [`REPLICATION_PASSWORD`] to replicate.
+    pub requires_password: bool,
+    /// If false, the group is a classic one with synchronous replication.
+    pub is_self_healing: bool,
 }
 
 impl Default for HealingOptions {
@@ -71,6 +92,9 @@ impl Default for HealingOptions {
             coordinator_settings: String::new(),
             version: INSTALLED_VERSION,
             sites: vec!["east"; SERVERS],
+            disks: DiskLayout::Shared,
+            requires_password: false,
+            is_self_healing: true,
         }
     }
 }
@@ -90,6 +114,10 @@ pub struct HealingGroup {
     pub servers: Vec<PostgresServer>,
     pub group_file: LabGroupFile,
     pub registry: TestProcessRegistry,
+    /// The disk of each server, and then any WAL disk. See [`DiskLayout`].
+    pub disks: Vec<LoopDisk>,
+    /// The `sync_state` of a healthy standby.
+    sync_state: &'static str,
     network: LinuxNamespaceNetwork,
     root: PathBuf,
     powered_off: BTreeSet<usize>,
@@ -137,6 +165,32 @@ fn mount_binaries(version: u32) -> Result<Option<BindMount>> {
     Ok(Some(BindMount::over(Path::new(INSTALL_ROOT), Path::new(&source))))
 }
 
+/// The duration in `BATON_MINUTES`.
+pub fn minutes_or(default: f64) -> Duration {
+    let minutes = env::var("BATON_MINUTES").map_or(default, |text| text.parse().expect("a number of minutes"));
+    Duration::from_secs_f64(minutes * 60.0)
+}
+
+fn mount_disks(root: &Path, options: &HealingOptions) -> Result<Vec<LoopDisk>> {
+    if options.disks == DiskLayout::Shared {
+        return Ok(Vec::new());
+    }
+    ensure!(small_disk::can_mount(), "cannot mount the servers' disks");
+    let mut disks = Vec::new();
+    for host in &HOSTS[..options.sites.len()] {
+        disks.push(LoopDisk::mount(&root.join(host))?);
+        // A server that cannot write its log stops responding, which is an easier fault to detect.
+        let log = root.join(format!("{host}.log"));
+        File::create(&log)?;
+        servers::chown_to_postgres(&log)?;
+        std::os::unix::fs::symlink(log, root.join(host).join("log"))?;
+    }
+    if options.disks == DiskLayout::SeparateWal {
+        disks.push(LoopDisk::mount(&root.join("wal"))?);
+    }
+    Ok(disks)
+}
+
 fn append(file: &Path, text: &str) -> Result<()> {
     Ok(File::options().append(true).open(file)?.write_all(text.as_bytes())?)
 }
@@ -150,6 +204,7 @@ async fn build_servers(
     root: &Path,
     network: &LinuxNamespaceNetwork,
     options: &HealingOptions,
+    disks: &[LoopDisk],
 ) -> Result<Vec<PostgresServer>> {
     let hosts = HOSTS.iter().take(options.sites.len());
     let endpoints = hosts.zip(1..).map(|(host, number)| (host.to_string(), format!("127.0.0.{number}"), 5432));
@@ -157,16 +212,29 @@ async fn build_servers(
     let setup = PostgresServerOptions { programs, endpoints: endpoints.collect(), fsync: true };
     let mut servers = servers::build(root, &setup).await?;
     servers[0].run("CREATE TABLE commits (id bigint PRIMARY KEY)").await?;
+    servers[0].run(&format!("ALTER ROLE postgres PASSWORD '{REPLICATION_PASSWORD}'")).await?;
     servers.iter().try_for_each(|server| server.run_init_script("stop"))?;
+    if let Some(wal_disk) = disks.get(servers.len()) {
+        wal_disk.adopt(&servers[0].data().join("pg_wal"))?;
+    }
+    let (method, login) = match options.requires_password {
+        true => ("md5", format!("user=postgres password={REPLICATION_PASSWORD}")),
+        false => ("trust", "user=postgres".to_owned()),
+    };
+    let access = format!(
+        "host all all samenet trust\nhost replication all {}/32 trust\nhost replication all samenet {method}\n",
+        network::address(OUTSIDE)
+    );
     for (server, node) in servers.iter_mut().zip(NODES) {
         server.address = network::address(node).to_string();
         let data = server.data();
         let settings =
             "listen_addresses = '*'\nwal_log_hints = on\nmax_connections = 100\nmax_slot_wal_keep_size = 1GB";
         append(&data.join("postgresql.conf"), &format!("{settings}\n{}\n", options.server_settings))?;
-        append(&data.join("pg_hba.conf"), "host all all samenet trust\nhost replication all samenet trust\n")?;
+        append(&data.join("pg_hba.conf"), &access)?;
         let edit = |file: PathBuf, from: &str, to: &str| fs::write(&file, fs::read_to_string(&file)?.replace(from, to));
         edit(data.join("postgresql.auto.conf"), "127.0.0.1", &network::address(NODES[0]).to_string())?;
+        edit(data.join("postgresql.auto.conf"), "user=postgres", &login)?;
         let enter = format!("nsenter --net={} runuser", network.file(node).display());
         edit(root.join("init.d").join(server.service()), "runuser", &enter)?;
         server.run_init_script("start")?;
@@ -187,7 +255,7 @@ fn cluster_network(root: &Path, network: &LinuxNamespaceNetwork, options: &Heali
         command.arg(root.join(format!("{}.boot-id", HOSTS[host]))).arg(program);
         command
     };
-    let addresses = NODES.map(|node| SocketAddr::from((network::address(node), PORT)));
+    let addresses = COORDINATORS.map(|node| SocketAddr::from((network::address(node), PORT)));
     TestClusterNetwork::new(addresses, options.coordinator_settings.clone(), enter)
 }
 
@@ -195,6 +263,7 @@ impl HealingGroup {
     /// Moves the calling thread into the clients' namespace, and starts all processes.
     fn start(root: &Path, options: &HealingOptions) -> Result<Self> {
         baton_platform::tls::install_crypto_provider();
+        let disks = mount_disks(root, options)?;
         let (registry, _) = TestProcessRegistry::create_with_cleanup(root)?;
         let network = LinuxNamespaceNetwork::create()?;
         network::enter(&File::open(network.file(OUTSIDE))?);
@@ -203,7 +272,7 @@ impl HealingGroup {
             registry.add_data(&root.join(name).join("data"))?;
             renew_boot_id(root, host)?;
         }
-        let servers = runtime.block_on(build_servers(root, &network, options))?;
+        let servers = runtime.block_on(build_servers(root, &network, options, &disks))?;
         let nodes = cluster_network(root, &network, options);
         let mut cluster = TestBatonCluster::start_on(nodes, &registry, &root.join("baton"), BatonBinaries::locate()?)?;
         for server in &servers {
@@ -215,7 +284,7 @@ impl HealingGroup {
                     server.service(),
                     options.version,
                 ),
-                secrets: BTreeMap::from([("replication".to_owned(), "unused".to_owned())]),
+                secrets: BTreeMap::from([("replication".to_owned(), REPLICATION_PASSWORD.to_owned())]),
                 init_scripts: Some(root.join("init.d")),
                 extra_tables: "[watchdog]\nmode = \"off\"\n".to_owned(),
                 ..TestAgentConfig::default()
@@ -230,6 +299,8 @@ impl HealingGroup {
             servers,
             group_file: LabGroupFile::new(root.join("files/group.yaml")),
             registry,
+            disks,
+            sync_state: if options.is_self_healing { "quorum" } else { "sync" },
             network,
             root: root.to_owned(),
             powered_off: BTreeSet::new(),
@@ -251,17 +322,21 @@ use: postgresql@1
 primary: a1
 members:{members}
 hosts:{hosts}
-vars: {{ version: {version}, replicator: postgres, self_healing: true }}
+vars: {{ version: {version}, replicator: postgres, self_healing: {self_healing} }}
 components:
   writes: {{ probe: {{ process: {{ arguments_contain: "${{host.vars.local_server.data}}" }} }} }}
 automatic: {{ mode: on }}
 "#,
             version = options.version,
+            self_healing = options.is_self_healing,
         ))?;
         if !options.overrides.is_empty() {
             self.group_file.merge(&options.overrides)?;
         }
         self.group_file.apply(&self.cluster, "test")?;
+        if !options.is_self_healing {
+            self.run("synchronous", &[])?;
+        }
         self.wait_until_healthy().map(drop)
     }
 
@@ -306,9 +381,10 @@ automatic: {{ mode: on }}
         (0..NODES.len()).filter(|&other| other != host).try_for_each(|other| self.cut(host, other))
     }
 
-    /// Ends all faults: restores the links, resumes frozen servers and boots the hosts.
+    /// Ends all faults: restores the links, resumes frozen disks and servers, and boots the hosts.
     pub fn end_faults(&mut self) -> Result<()> {
         self.cuts.clear();
+        self.disks.iter().try_for_each(LoopDisk::thaw)?;
         self.servers.iter().for_each(PostgresServer::thaw);
         for host in 0..NODES.len() {
             self.update_links(host)?;
@@ -373,11 +449,15 @@ automatic: {{ mode: on }}
 
     /// Returns the value of an SQL expression as text. NULL becomes an empty string.
     pub fn query(&self, host: usize, expression: &str) -> Result<String> {
+        self.query_within(QUERY_TIMEOUT, host, expression)
+    }
+
+    pub fn query_within(&self, limit: Duration, host: usize, expression: &str) -> Result<String> {
         let query = async {
             let client = self.servers[host].client().await?;
             Ok(client.query_one(&format!("SELECT coalesce(({expression})::text, '')"), &[]).await?.try_get(0)?)
         };
-        let limited = async { tokio::time::timeout(QUERY_TIMEOUT, query).await };
+        let limited = async { tokio::time::timeout(limit, query).await };
         self.runtime.block_on(limited).with_context(|| format!("{expression} hangs on {}", HOSTS[host]))?
     }
 
@@ -387,6 +467,15 @@ automatic: {{ mode: on }}
         let status = serde_json::from_slice(&output.stdout)
             .with_context(|| format!("baton status: {}", String::from_utf8_lossy(&output.stderr)))?;
         command::find_group(&status, NAME).cloned().with_context(|| format!("the group is missing from {status}"))
+    }
+
+    /// Waits until a field of the member's replication status contains this text.
+    pub fn wait_for_replication(&self, host: usize, field: &str, text: &str) -> Result<()> {
+        poll_until(RECOVERY_TIMEOUT, text, || {
+            let replication = &self.status()?["members"][host]["replication"];
+            ensure!(replication[field].as_str().is_some_and(|value| value.contains(text)), "{replication}");
+            Ok(())
+        })
     }
 
     /// Runs a runbook as an operator, and fails unless it succeeds.
@@ -418,17 +507,22 @@ automatic: {{ mode: on }}
         Ok(primary)
     }
 
-    fn check_health(&self) -> Result<usize> {
+    /// Checks, without asking Baton, that one server commits and all others are its synchronous standbys.
+    pub fn check_servers(&self) -> Result<usize> {
         let primary = self.clients.current_writer().context("no server acknowledges commits")?;
         let standbys = "SELECT string_agg(concat_ws(' ', application_name, state, sync_state), ', ') \
                         FROM pg_stat_replication";
         let standbys = self.query(primary, standbys)?;
         for host in (0..self.servers.len()).filter(|&host| host != primary) {
-            let expected = format!("{} streaming quorum", HOSTS[host]);
+            let expected = format!("{} streaming {}", HOSTS[host], self.sync_state);
             ensure!(standbys.contains(&expected), "the standbys of {} are [{standbys}]", HOSTS[primary]);
             ensure!(self.query(host, "pg_is_in_recovery()")? == "true", "{} is a second primary", HOSTS[host]);
         }
-        let status = self.status()?;
+        Ok(primary)
+    }
+
+    fn check_health(&self) -> Result<usize> {
+        let (primary, status) = (self.check_servers()?, self.status()?);
         ensure!(status["primary"] == MEMBERS[primary], "Baton's primary is {}", status["primary"]);
         ensure!(status["open_run"].is_null(), "run {} is open", status["open_run"]);
         let automatic = &status["automatic"];
@@ -463,6 +557,10 @@ automatic: {{ mode: on }}
 
 impl Drop for HealingGroup {
     fn drop(&mut self) {
+        // A process that waits for a frozen disk cannot be killed.
+        if let Err(error) = self.disks.iter().try_for_each(LoopDisk::thaw) {
+            eprintln!("a disk is still frozen: {error:#}");
+        }
         if let Err(error) = self.registry.sweep() {
             eprintln!("some lab processes may still be running: {error}");
         }

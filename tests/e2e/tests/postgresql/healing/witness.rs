@@ -1,0 +1,184 @@
+//! Judges a group from its servers and clients, and checks that Baton's alerts agree.
+
+use std::{
+    collections::BTreeMap,
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use serde_json::Value;
+
+use super::{
+    faults::InjectedFault,
+    fixture::{HOSTS, HealingGroup, RECOVERY_TIMEOUT},
+};
+
+/// How long clients may be unable to commit, or be unprotected, without an alert that names the cause.
+pub const ALERT_DEADLINE: Duration = Duration::from_secs(45);
+/// How long an alert may outlive its cause.
+const CLEAR_DEADLINE: Duration = Duration::from_secs(60);
+/// The text of the alert that stands for a status without a quorum.
+pub const NO_QUORUM: &str = "status has no quorum";
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A server that takes longer to answer protects nothing.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// A promotion needs room for a few WAL segments.
+const PROMOTION_FREE_BYTES: u64 = 48 << 20;
+
+#[derive(Debug, Clone)]
+pub struct ObservedAlert {
+    /// The key and the message.
+    pub text: String,
+    pub is_critical: bool,
+}
+
+pub fn read_alerts(group: &HealingGroup) -> Result<Vec<ObservedAlert>> {
+    let output = group.cluster.baton(&["status", "-o", "json"])?;
+    let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    if status["groups"].is_null() || !status["stale"].is_null() {
+        let text = format!("{NO_QUORUM}: {}", String::from_utf8_lossy(&output.stderr).trim());
+        return Ok(vec![ObservedAlert { text, is_critical: true }]);
+    }
+    let alert = |alert: &Value| {
+        let (key, message) = alert["key"].as_str().zip(alert["says"].as_str()).context("an alert has no text")?;
+        Ok(ObservedAlert { text: format!("{key}: {message}"), is_critical: alert["grade"] == "critical" })
+    };
+    status["matters"].as_array().into_iter().flatten().map(alert).collect()
+}
+
+/// Fails unless clients commit, and a synchronous standby could be promoted and serve them.
+fn check_service(group: &HealingGroup) -> Result<()> {
+    let primary = group.clients.current_writer().context("clients cannot commit")?;
+    let synchronous = "SELECT string_agg(application_name, ' ') FROM pg_stat_replication \
+                       WHERE state = 'streaming' AND sync_state IN ('sync', 'quorum')";
+    let synchronous = group.query_within(QUERY_TIMEOUT, primary, synchronous)?;
+    for (host, disk) in group.disks.iter().enumerate().filter(|(host, _)| synchronous.contains(HOSTS[*host])) {
+        let could_serve =
+            "NOT pg_is_wal_replay_paused() AND NOT current_setting('default_transaction_read_only')::bool";
+        if !disk.is_frozen()
+            && disk.free_bytes()? >= PROMOTION_FREE_BYTES
+            && group.query_within(QUERY_TIMEOUT, host, could_serve).is_ok_and(|answer| answer == "true")
+        {
+            return Ok(());
+        }
+    }
+    bail!("no synchronous standby of [{synchronous}] could take over")
+}
+
+struct Cause {
+    fault: InjectedFault,
+    started: Instant,
+    /// The time until an alert first named it.
+    alerted_after: Option<Duration>,
+}
+
+#[derive(Default)]
+struct FaultStatistics {
+    rounds: u32,
+    longest_to_alert: Option<Duration>,
+    longest_to_clear: Duration,
+}
+
+#[derive(Default)]
+pub struct Witness {
+    /// The faults since the group was last healthy.
+    causes: Vec<Cause>,
+    alerts: Vec<ObservedAlert>,
+    /// Since when the service has been down or unprotected without an alert that names a cause.
+    unreported_since: Option<Instant>,
+    statistics: BTreeMap<String, FaultStatistics>,
+}
+
+impl Witness {
+    pub fn record(&mut self, fault: InjectedFault) {
+        self.causes.push(Cause { fault, started: Instant::now(), alerted_after: None });
+    }
+
+    fn observe(&mut self, group: &HealingGroup) -> Result<()> {
+        let (observed, service) = (Instant::now(), check_service(group));
+        self.alerts = read_alerts(group)?;
+        let mut is_reported = false;
+        for cause in &mut self.causes {
+            if self.alerts.iter().any(|alert| cause.fault.is_named_by(alert, group)) {
+                cause.alerted_after.get_or_insert(cause.started.elapsed());
+                is_reported = true;
+            }
+        }
+        match service {
+            Err(harm) if !is_reported => {
+                let lasted = self.unreported_since.get_or_insert(observed).elapsed();
+                ensure!(
+                    lasted < ALERT_DEADLINE,
+                    "{harm:#}; for {lasted:.0?}, no alert named the cause: {:#?}",
+                    self.alerts
+                );
+            }
+            _ => self.unreported_since = None,
+        }
+        Ok(())
+    }
+
+    /// Observes the group until `check` succeeds.
+    pub fn watch_until<T>(
+        &mut self,
+        group: &HealingGroup,
+        limit: Duration,
+        description: &str,
+        mut check: impl FnMut(&Self) -> Result<T>,
+    ) -> Result<T> {
+        let started = Instant::now();
+        loop {
+            self.observe(group)?;
+            match check(self) {
+                Ok(value) => return Ok(value),
+                Err(error) if started.elapsed() > limit => {
+                    return Err(error.context(format!("timed out after {limit:?} waiting for: {description}")));
+                }
+                Err(_) => thread::sleep(POLL_INTERVAL),
+            }
+        }
+    }
+
+    /// Observes the group until this time.
+    pub fn watch(&mut self, group: &HealingGroup, until: Instant) -> Result<()> {
+        while Instant::now() < until {
+            self.observe(group)?;
+            thread::sleep(POLL_INTERVAL.min(until.saturating_duration_since(Instant::now())));
+        }
+        Ok(())
+    }
+
+    pub fn wait_for_alert(&mut self, group: &HealingGroup) -> Result<()> {
+        self.watch_until(group, ALERT_DEADLINE, "an alert that names the cause", |witness| {
+            let is_named = witness.causes.iter().all(|cause| cause.alerted_after.is_some());
+            ensure!(is_named, "the alerts are {:#?}", witness.alerts);
+            Ok(())
+        })
+    }
+
+    /// Call this once all faults have ended. Waits for the servers to recover, and then for all alerts to clear.
+    pub fn wait_for_recovery(&mut self, group: &HealingGroup) -> Result<()> {
+        self.watch_until(group, RECOVERY_TIMEOUT, "healthy servers", |_| group.check_servers())?;
+        let recovered = Instant::now();
+        self.watch_until(group, CLEAR_DEADLINE, "the end of all alerts", |witness| {
+            ensure!(witness.alerts.is_empty(), "these have outlived their cause: {:#?}", witness.alerts);
+            Ok(())
+        })?;
+        for cause in self.causes.drain(..) {
+            let statistics = self.statistics.entry(cause.fault.kind()).or_default();
+            statistics.rounds += 1;
+            statistics.longest_to_alert = statistics.longest_to_alert.max(cause.alerted_after);
+            statistics.longest_to_clear = statistics.longest_to_clear.max(recovered.elapsed());
+        }
+        Ok(())
+    }
+
+    pub fn print_summary(&self) {
+        println!("{:<40} {:>6} {:>17} {:>17}", "fault", "rounds", "longest to alert", "longest to clear");
+        for (kind, FaultStatistics { rounds, longest_to_alert, longest_to_clear }) in &self.statistics {
+            let to_alert = longest_to_alert.map_or_else(|| "healed first".to_owned(), |time| format!("{time:.1?}"));
+            println!("{kind:<40} {rounds:>6} {to_alert:>17} {longest_to_clear:>17.1?}");
+        }
+    }
+}
