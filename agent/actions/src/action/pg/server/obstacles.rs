@@ -128,7 +128,7 @@ pub async fn find_promotion_obstacles(
     Ok(obstacles)
 }
 
-/// Runs queries, and names the disk if they hang on a frozen one or fail on a full one. Even a login can do either.
+/// Runs queries, and names a frozen or full disk if they hang or fail. Even a login can do either.
 pub async fn with_disk_diagnosis<T>(
     server: &LocalPgServer,
     context: &ActionContext,
@@ -142,7 +142,11 @@ pub async fn with_disk_diagnosis<T>(
         biased;
         result = queries => match result {
             Ok(value) => return Ok(value),
-            Err(fault) => describe_full_disk(server, context).await?.ok_or(fault)?,
+            // Sessions that wait for a frozen disk soon take every connection slot.
+            Err(fault) => match describe_frozen_disk(server).await? {
+                Some(frozen) => frozen,
+                None => describe_full_disk(server, context).await?.ok_or(fault)?,
+            },
         },
         Ok(Some(frozen)) = frozen => frozen,
     };
