@@ -80,6 +80,7 @@ pub enum StandbyProblem {
     /// The standby is configured to replay changes with a delay.
     Delayed,
     Paused,
+    /// The standby cannot replicate, or could not serve after its promotion.
     Broken,
     /// The standby accepts writes.
     Writable,
@@ -266,11 +267,16 @@ impl<'a> ReplicationAssessor<'a> {
     fn primary(&self, host: &HostReplicationSample<'a>) -> MemberReplicationStatus {
         let mut report = match self.current_sample(host) {
             Ok(sampled) => self.read(host, sampled, None).unwrap_or_default(),
-            Err((_, reason)) => return self.member(host, ReplicationStatus { reason, ..ReplicationStatus::default() }),
+            Err((_, reason)) => ServerReport {
+                status: ReplicationStatus { reason, ..ReplicationStatus::default() },
+                cannot_commit: host.failure.and_then(|failure| self.sample.database.commit_obstacle_in(failure)),
+                ..ServerReport::default()
+            },
         };
         report.status.objects.clear();
         MemberReplicationStatus {
             blocked_commits: report.blocked_commits,
+            cannot_commit: report.cannot_commit,
             cannot_follow: report.cannot_follow,
             blocked_log_truncation: report.blocked_log_truncation,
             shared_standby_names: report.shared_standby_names,
@@ -287,14 +293,16 @@ impl<'a> ReplicationAssessor<'a> {
         let has_diverged = latest.as_ref().is_some_and(|report| report.has_diverged);
         let read = self.current_sample(host).and_then(|sampled| {
             let too_old = || (StandbyProblem::NotSampled, format!("the agent on {} reports no status", host.host));
-            Ok((sampled, latest.ok_or_else(too_old)?.status))
+            Ok((sampled, latest.ok_or_else(too_old)?))
         });
         let (mut status, problem) = match read {
             Err(problem) => (ReplicationStatus::default(), Some(problem)),
-            Ok((sampled, mut status)) => {
+            Ok((sampled, ServerReport { mut status, cannot_take_over, .. })) => {
                 status.lag = self.lag(sampled, &status, primary);
                 add_missing_objects(&mut status, primary);
-                let problem = self.problem(sampled, &status, primary);
+                let obstacle = cannot_take_over.map(|reason| (StandbyProblem::Broken, reason));
+                let problems = self.problem(sampled, &status, primary).into_iter().chain(obstacle);
+                let problem = problems.reduce(|worst, next| if next.0 > worst.0 { next } else { worst });
                 (status, problem)
             }
         };

@@ -36,7 +36,7 @@ fn healthy_case(sites: &[&'static str], replication: Replication, loss: &'static
 fn advice_after_loss_of_asynchronous_primary_restores_service() {
     let case = healthy_case(&["east"; 3], Replication::Asynchronous, "host");
     with_group(&case.options(), |group| {
-        let forecast = group.status()?["forecast"][1].clone();
+        let forecast = case.prepare(group)?;
         case.cause_loss(group)?;
         let advice = wait_for_alert(group, "no coordinator can reach pg1")?["command"].clone();
         ensure!(advice == format!("baton plan {NAME} force --to a2"), "the alert recommends {advice}");
@@ -77,15 +77,9 @@ fn site_loss_without_proof_is_announced_and_explained() {
 
 #[test]
 fn mistyped_replication_secret_raises_alert_until_corrected() {
-    with_group(&HealingOptions::default(), |group| {
+    with_group(&HealingOptions { requires_password: true, ..HealingOptions::default() }, |group| {
         let secret = group.cluster.directory().join(HOSTS[1]).join("secrets/replication");
         let correct = fs::read_to_string(&secret)?;
-        group.sql(0, &format!("ALTER ROLE postgres PASSWORD '{correct}'"))?;
-        for (host, server) in group.servers.iter().enumerate() {
-            let rules = server.data().join("pg_hba.conf");
-            fs::write(&rules, format!("host replication all samenet scram-sha-256\n{}", fs::read_to_string(&rules)?))?;
-            group.sql(host, "SELECT pg_reload_conf()")?;
-        }
         fs::write(&secret, "mistyped")?;
         let alert = wait_for_alert(group, "BTN-0840")?;
         ensure!(alert["says"].to_string().contains(HOSTS[1]), "{alert}");

@@ -100,9 +100,9 @@ impl Case {
     }
 
     pub fn options(&self) -> HealingOptions {
-        let self_healing = matches!(self.replication, Replication::SelfHealing { .. });
+        let is_self_healing = matches!(self.replication, Replication::SelfHealing { .. });
         let overrides = "automatic: { grace: 5s }".to_owned();
-        HealingOptions { sites: self.sites.clone(), self_healing, overrides, ..HealingOptions::default() }
+        HealingOptions { sites: self.sites.clone(), is_self_healing, overrides, ..HealingOptions::default() }
     }
 
     /// Brings a healthy group into this state, and returns the forecast for the loss once it has settled.
@@ -111,8 +111,8 @@ impl Case {
             self.place_third_coordinator(group)?;
         }
         match self.replication {
-            Replication::Asynchronous => {}
-            Replication::Synchronous => group.run("synchronous", &[])?,
+            Replication::Asynchronous => group.run("synchronous", &["-i", "on=false"])?,
+            Replication::Synchronous => {}
             Replication::SelfHealing { count, min, fencing } => {
                 let rule = format!("{{ fencing: {fencing}, synchronous: {{ count: {count}, min: {min} }} }}");
                 group.reconfigure(&format!("replication: {rule}"))?;
