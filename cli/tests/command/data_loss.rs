@@ -40,6 +40,7 @@ fn estimate_from(hosts: Vec<(&str, HostSamples)>) -> DataLossEstimate {
     let kept = hosts.into_iter().map(|(host, kept)| (name(host), kept)).collect();
     let samples: GroupSamples = [(ag.clone(), kept)].into();
     let parties = FailoverHosts {
+        databases: Default::default(),
         sampled_hosts: [(ag, vec![name("pomdb1"), name("pomdb2")])].into(),
         old: [name("pomdb1")].into(),
         target: [name("pomdb2")].into(),

@@ -3,7 +3,6 @@
 use std::{fs, time::Duration};
 
 use baton_agent_actions::action::ActionFailure;
-use baton_model::outcome::DryRunObservation;
 use baton_sqlserver::world::fault::StatementFaultKind;
 use serde_json::json;
 

@@ -204,6 +204,7 @@ fn sample(case: &[u8]) -> u64 {
     let hosts = hosts.map(|(host, stored)| (host.parse().expect("a host"), stored)).into();
     let samples: GroupSamples = [("ag".parse().expect("a name"), hosts)].into();
     let parties = FailoverHosts {
+        databases: Default::default(),
         sampled_hosts: [(
             "ag".parse().expect("a name"),
             ["h1", "h2"].map(|host| host.parse().expect("a host")).to_vec(),
