@@ -18,6 +18,7 @@ pub mod site;
 pub mod scheduled_runs;
 pub mod drills;
 pub mod tree;
+mod verdict;
 pub mod changes;
 
 pub mod alerts;

@@ -71,7 +71,7 @@ use crate::{
     },
     triggers::{
         automatic_failover::{AutomaticFailoverMonitor, HostLossMonitor},
-        repairs::RepairMonitor,
+        repairs::{NeededRepairs, RepairMonitor},
         scheduler::{RunScheduler, SchedulerTask},
     },
 };
@@ -209,7 +209,9 @@ async fn serve(
     leader_tasks.start(lease_renewal_task);
     leader_tasks.start(HostLossMonitor(automatic_failover.clone()));
     leader_tasks.start(automatic_failover);
+    let needed_repairs = NeededRepairs::default();
     leader_tasks.start(RepairMonitor {
+        needed: needed_repairs.clone(),
         log: log.clone(),
         proposer: proposer.clone(),
         reachability: reachability.clone(),
@@ -313,6 +315,7 @@ async fn serve(
         sampler,
         comparer: drift_checker,
         readiness,
+        needed_repairs,
         lease_renewal,
         greetings: announcements.clone(),
         election_max: TimeSpan(config.raft.election_max_ms),

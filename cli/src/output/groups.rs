@@ -6,7 +6,6 @@ use baton_encoding::truncate_list;
 use baton_model::{
     alert::Alert,
     ids::{GroupName, HostRole},
-    verdict::GroupVerdict,
     view::{ApplyResultView, GroupView, HostResources, HostView, MemberView, RunSummary, SystemStatusView},
 };
 
@@ -16,7 +15,7 @@ use super::{
     readiness, replication, run,
     style::{OutputStyle, TextColor},
     table::TextTable,
-    text, time, tree,
+    text, time, tree, verdict,
 };
 
 /// Maximum number of group names shown for a host in `baton hosts`. Any further groups appear only as a count.
@@ -43,12 +42,10 @@ pub fn status(view: &SystemStatusView, style: &OutputStyle) -> String {
     for alert in &view.matters {
         alerts_by_group.entry(alert.group.as_ref()).or_default().push(alert);
     }
-    let mut table =
-        TextTable::new(&["GROUP", "PRIMARY", "SINCE", "OTHERS", "REACHABLE", "RUN", "ALERTS", "SERVICE", "FAILOVER"]);
+    let mut table = TextTable::new(&["GROUP", "PRIMARY", "SINCE", "OTHERS", "REACHABLE", "RUN", "ALERTS"]);
     for group in &view.groups {
         let others = group.members.iter().filter(|member| !member.primary);
         let others: Vec<String> = others.map(|member| format!("{} {}", member.name, member.standing)).collect();
-        let verdict = GroupVerdict::of(group);
         let of_group = alerts_by_group.remove(&Some(&group.name)).unwrap_or_default();
         table.row([
             (TextColor::Bold, group.name.to_string()),
@@ -62,11 +59,10 @@ pub fn status(view: &SystemStatusView, style: &OutputStyle) -> String {
             reachable_hosts_cell(group),
             group.open_run.as_ref().map_or_else(|| (TextColor::Dim, "-".to_owned()), open_run),
             alerts::count(of_group.into_iter()),
-            (health::service_color(verdict.service), verdict.service.label().to_owned()),
-            (TextColor::Plain, verdict.protection.label().to_owned()),
         ]);
     }
     output.push_str(&table.draw(style));
+    output.push_str(&verdict::summary(&view.groups, style));
     output.push_str(&readiness::line(&view.groups, style));
     output
 }
@@ -100,6 +96,7 @@ pub fn group(view: &GroupView, style: &OutputStyle) -> String {
     lines.extend(primary.wrap(2, style));
     let mut output = draw_all(&lines, style);
     output.push_str(&alerts::render_for_group(&view.matters, style));
+    output.push_str(&verdict::lines(view, style));
     output.push_str(&health::lines(view, style));
     // A run that needs an operator is already listed among the alerts, but one at a gate only after some minutes.
     let active_run = view.open_run.as_ref().filter(|run| run.gate.is_some() || (!run.waiting && run.why.is_empty()));

@@ -3,9 +3,7 @@
 
 use baton_model::{
     assignment::ComponentHealth,
-    forecast::DataLoss,
     group::FencingMode,
-    verdict::{GroupVerdict, ServiceState},
     view::{AutoFailoverView, ComponentView, GroupView},
 };
 
@@ -16,30 +14,12 @@ use super::{
     text, time,
 };
 
-pub fn service_color(service: ServiceState) -> TextColor {
-    match service {
-        ServiceState::Serving | ServiceState::PrimaryUp => TextColor::Good,
-        ServiceState::NoProbes => TextColor::Dim,
-        ServiceState::Unknown | ServiceState::Unconfirmed => TextColor::Warn,
-        ServiceState::NoCommits | ServiceState::Down | ServiceState::SplitBrain | ServiceState::RoleConflict => {
-            TextColor::Bad
-        }
-    }
-}
-
-/// Summarizes the verdict, the forecast, the lease, the synchronous standby set, automatic failover and the repairs.
+/// Summarizes the lease, the synchronous standby set, automatic failover and the repairs in one line each.
 pub fn lines(view: &GroupView, style: &OutputStyle) -> String {
     let mut output = String::new();
     let mut line = |paint: TextColor, message: String| {
         output.push_str(&draw_all(&StyledLine::new(0).with(paint, message).wrap(2, style), style));
     };
-    let verdict = GroupVerdict::of(view);
-    let cause = verdict.cause.as_deref().map(|cause| format!(": {}", text::one_line(cause))).unwrap_or_default();
-    line(service_color(verdict.service), format!("service: {}{cause}", verdict.service.label()));
-    for forecast in &view.forecast {
-        let paint = if forecast.outcome.data_loss == Some(DataLoss::None) { TextColor::Plain } else { TextColor::Warn };
-        line(paint, text::one_line(&forecast.to_string()));
-    }
     if let Some(lease) = &view.lease {
         let holders: Vec<String> = lease
             .holders

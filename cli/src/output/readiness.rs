@@ -41,7 +41,7 @@ pub fn line(groups: &[GroupView], style: &OutputStyle) -> String {
             format!("{ready}; not ready: {}{more} (\"baton status GROUP\" says why)", named.join(", ")),
         ),
     };
-    format!("\n{}", draw_all(&StyledLine::new(0).with(paint, message).wrap(2, style), style))
+    draw_all(&StyledLine::new(0).with(paint, message).wrap(2, style), style)
 }
 
 /// Renders a table of the group's runbooks. Each row shows whether the runbook is ready to run, since when, and the

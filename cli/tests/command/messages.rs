@@ -113,6 +113,7 @@ fn shell_split(line: &str) -> Vec<String> {
         }
         let own = word.trim_end_matches(';');
         typed.push(match own {
+            _ if typed.last().is_some_and(|flag| flag == "--unreachable-agents") => "2".to_owned(),
             "GROUP" => "pom".to_owned(),
             "RUN" => "pom-17".to_owned(),
             "ROLE" => "operator".to_owned(),

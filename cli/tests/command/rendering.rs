@@ -433,6 +433,7 @@ fn suggested_command_is_never_wrapped() {
     let back = "baton run pom resume-data-movement --to db1";
     let mut group = group_view();
     (group.open_run, group.members[0].way_back) = (None, Some(back.into()));
+    group.members[0].hosts[0].reached_by = vec!["c1".into()];
     let output = |width: usize| groups::group(&with_alerts(group.clone()), &OutputStyle { width, ..style() });
     assert!(output(80).contains(&format!("\n   since 2026-11-21 03:00:30  {back}\n")), "{}", output(80));
     for narrow in [60, 40] {

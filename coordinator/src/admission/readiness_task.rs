@@ -151,12 +151,12 @@ impl RunbookReadinessSchedule {
         self.can_check() && (self.next <= now || self.recheck.is_some_and(|at| at <= now))
     }
 
-    /// Schedules an extra check if a runbook is not ready. A run that just finished may have fixed the cause, and the
-    /// alert should clear promptly.
-    fn recheck_if_not_ready(&mut self, now: Moment) {
-        let is_not_ready =
-            |known: &CachedRunbookReadiness| matches!(known.verdict.readiness, RunbookReadiness::NotReady { .. });
-        self.recheck = self.verdicts.values().any(is_not_ready).then(|| now.plus(RECHECK_DELAY));
+    /// Schedules an extra check if a runbook is not ready, here or in the `recorded` results of an earlier leader. A run
+    /// that just finished may have fixed the cause, and the alert should clear promptly.
+    fn recheck_if_not_ready(&mut self, recorded: &BTreeMap<RunbookName, LatestRunbookReadiness>, now: Moment) {
+        let mut results = self.verdicts.values().map(|known| &known.verdict).chain(recorded.values());
+        let is_not_ready = results.any(|result| matches!(result.readiness, RunbookReadiness::NotReady { .. }));
+        self.recheck = is_not_ready.then(|| now.plus(RECHECK_DELAY));
     }
 
     /// Schedules a readiness check shortly after a change to the group, but no sooner than the minimum interval allows.
@@ -277,7 +277,7 @@ impl RunbookReadinessChecker {
                         known.schedule_soon(now);
                     }
                     if !is_same {
-                        known.recheck_if_not_ready(now);
+                        known.recheck_if_not_ready(&group.readiness, now);
                         known.logins.forget_queries();
                         changed.push((name.clone(), group.clone()));
                     }

@@ -200,6 +200,7 @@ impl OperatorApi {
         if stale.is_none() {
             view.warnings.extend(self.sampler.warnings(name, now));
         }
+        self.needed_repairs.hide_past_failures(name, &mut view.repairs);
         let access = self.access();
         view.warnings.extend(self.log.with(|replica| host_access::warning(&replica.state, access.as_deref(), name)));
         if let Ok(definition) = definitions::group_of(group) {
@@ -401,6 +402,7 @@ pub(super) mod tests {
                 sampler.clone(),
                 comparer.clone(),
             ),
+            needed_repairs: Default::default(),
             sampler,
             comparer,
             lease_renewal: LeaseRenewalManager::new(log.clone(), sessions.clone(), clock).0,

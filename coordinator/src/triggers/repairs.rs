@@ -3,6 +3,9 @@
 //! The engine enforces priorities and rate limits when it applies the start, so they survive a change of leader.
 
 mod conditions;
+mod needed;
+
+pub use needed::NeededRepairs;
 
 use std::{
     cmp::Reverse,
@@ -61,6 +64,7 @@ pub struct RepairMonitor {
     pub reachability: ReachabilityPoller,
     pub sampler: HostStatusSampler,
     pub sessions: AgentSessionRegistry,
+    pub needed: NeededRepairs,
 }
 
 /// What this leader remembers about one group.
@@ -167,7 +171,9 @@ impl RepairMonitor {
         let mut holding = if is_busy || (is_stalled && !self.has_write_outage(name, &group)) {
             BTreeSet::new()
         } else {
-            self.evaluate(&group, &definition, policy, survey, open_repair.as_ref())
+            let holding = self.evaluate(&group, &definition, policy, survey, open_repair.as_ref());
+            self.needed.record(name, holding.iter().chain(&open_repair).cloned().collect());
+            holding
         };
         // A repair starts again only if its condition still holds for the whole delay after the run.
         holding.retain(|repair| Some(repair) != open_repair.as_ref());

@@ -9,7 +9,7 @@ use crate::{
     forecast::{DataLoss, LossScope, Recovery},
     plan::RunbookKind,
     replication::ReplicationRole,
-    view::{GroupReplicationView, GroupView},
+    view::{GroupReplicationView, GroupView, HostView},
 };
 
 pub(crate) mod probes;
@@ -90,7 +90,7 @@ impl Protection {
         match self {
             Self::Automatic => "automatic",
             Self::Manual => "manual",
-            Self::Lossy => "lossy",
+            Self::Lossy => "may lose commits",
             Self::None => "none",
             Self::Unknown => "unknown",
         }
@@ -139,6 +139,12 @@ fn judge_service(group: &GroupView) -> (ServiceState, Option<String>) {
             (ServiceState::Unknown, sampled.map(|status| status.reason.clone()).filter(|reason| !reason.is_empty()))
         }
     }
+}
+
+/// Whether the coordinators have lost all hosts of the primary, so that its last probes are outdated.
+pub fn is_primary_unreachable(group: &GroupView) -> bool {
+    let mut hosts = group.members.iter().filter(|member| member.primary).flat_map(|member| &member.hosts).peekable();
+    hosts.peek().is_some() && hosts.all(HostView::is_unreachable)
 }
 
 fn find_commit_obstacle(group: &GroupView) -> Option<String> {

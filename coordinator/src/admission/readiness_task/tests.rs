@@ -90,7 +90,7 @@ fn finished_run_triggers_readiness_recheck_only_if_runbook_was_not_ready() {
         };
         schedule.verdicts.insert(named("switchover"), known);
         schedule.schedule_soon(NOW);
-        schedule.recheck_if_not_ready(NOW);
+        schedule.recheck_if_not_ready(&BTreeMap::new(), NOW);
         assert_eq!((schedule.is_due(NOW.plus(RECHECK_DELAY)), schedule.next), (is_due, NOW.plus(MIN_CHECK_INTERVAL)));
     }
 }
@@ -145,4 +145,12 @@ fn new_leader_keeps_runbook_readiness_recorded_by_previous_leader() {
         LatestRunbookReadiness { since: NOW, readiness: not_ready("4 GiB are needed.") }
     );
     assert!(schedule.unrecorded_results(&recorded).is_empty(), "only a number has changed");
+}
+
+#[test]
+fn new_leader_soon_rechecks_runbook_that_is_not_ready() {
+    let recorded = [(named("switchover"), LatestRunbookReadiness { since: NOW, readiness: not_ready("a login.") })];
+    let mut schedule = RunbookReadinessSchedule { interval: Some(CHECK_INTERVAL), ..RunbookReadinessSchedule::new() };
+    schedule.recheck_if_not_ready(&recorded.into(), NOW);
+    assert!(schedule.is_due(NOW.plus(RECHECK_DELAY)));
 }

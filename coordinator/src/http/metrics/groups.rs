@@ -9,7 +9,7 @@ use baton_model::{
     forecast::{DataLoss, ForecastOutcome, Recovery},
     readiness::RunbookReadiness,
     replication::StandbyPromotionReadiness,
-    verdict::{GroupVerdict, ServiceState, probes_show_service},
+    verdict::{GroupVerdict, ServiceState, is_primary_unreachable, probes_show_service},
     view::{GroupView, SystemStatusView},
 };
 use baton_web::metrics::{MetricDefinition, MetricsWriter};
@@ -106,10 +106,7 @@ pub(super) fn write_metrics(page: &mut MetricsWriter, status: &SystemStatusView)
         );
     };
     put(&EPOCH, |group| Some(group.epoch.0 as f64));
-    // The last probe of an unreachable primary is outdated.
-    put(&SERVING, |group| {
-        probes_show_service(group).filter(|up| !up || service(group) != ServiceState::Unknown).map(f64::from)
-    });
+    put(&SERVING, |group| probes_show_service(group).filter(|up| !up || !is_primary_unreachable(group)).map(f64::from));
     put(&COMMITS, |group| service(group).accepts_commits().map(f64::from));
     put(&DUAL_ACTIVE, |group| Some(f64::from(service(group) == ServiceState::SplitBrain)));
     put(&DRIFTED, |group| Some(f64::from(group.drift.as_ref().is_some_and(|drift| !drift.both))));

@@ -9,6 +9,7 @@ use super::{
 use crate::{
     ids::HostName,
     runbook::CATCH_UP,
+    verdict::is_primary_unreachable,
     view::{GroupView, HostView},
 };
 
@@ -21,14 +22,12 @@ pub(super) fn expected_hosts(group: &GroupView) -> BTreeMap<&HostName, &HostView
 /// Returns an alert for hosts that no coordinator can reach. If all of the primary's hosts are unreachable, the alert
 /// is critical, because it is unknown whether the primary is serving.
 pub(super) fn unreachable_hosts(group: &GroupView) -> Option<Alert> {
-    let is_unreachable = |host: &HostView| host.reached_by.is_empty() && !host.not_reached_by.is_empty();
-    let unreachable: Vec<&HostView> = expected_hosts(group).into_values().filter(|host| is_unreachable(host)).collect();
+    let unreachable: Vec<&HostView> =
+        expected_hosts(group).into_values().filter(|host| host.is_unreachable()).collect();
     if unreachable.is_empty() {
         return None;
     }
     let since = unreachable.iter().filter_map(|host| host.away_since).min();
-    let of_primary: Vec<&HostView> =
-        group.members.iter().filter(|member| member.primary).flat_map(|member| &member.hosts).collect();
     let (revoked, silent): (Vec<&HostView>, Vec<&HostView>) = unreachable.iter().partition(|host| host.revoked);
     let names_of = |hosts: &[&HostView]| format_names(hosts.iter().map(|host| host.name.as_str()).collect());
     let replace = (!revoked.is_empty())
@@ -37,7 +36,7 @@ pub(super) fn unreachable_hosts(group: &GroupView) -> Option<Alert> {
         let parts: Vec<String> = parts.into_iter().flatten().collect();
         format!("no coordinator can reach {}: {}", names_of(&unreachable), parts.join("; "))
     };
-    let alert = if !of_primary.is_empty() && of_primary.iter().all(|host| is_unreachable(host)) {
+    let alert = if is_primary_unreachable(group) {
         let unknown = format!("it is unknown whether {} is serving", group.primary);
         Alert::for_group(group, "hosts", AlertSeverity::Critical, message([Some(unknown), replace]))
             .with_command(recovery_command(group))

@@ -491,3 +491,10 @@ pub struct HostView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room: Option<HostResources>,
 }
+
+impl HostView {
+    /// Whether every coordinator that has reported lacks a connection to the agent.
+    pub fn is_unreachable(&self) -> bool {
+        self.reached_by.is_empty() && !self.not_reached_by.is_empty()
+    }
+}

@@ -4,9 +4,10 @@
 //! data disk. So the monitor writes to both disks itself, and commits only when WAL is waiting to be flushed. Only a
 //! write that never returns counts: an error, a refused login or a lock cannot cause a failover.
 
-use std::{convert::Infallible, fs::File, io, path::Path, time::Duration};
+use std::{convert::Infallible, io, path::Path, time::Duration};
 
 use baton_model::{action::pg::PgServer, outcome::Fault};
+use baton_platform::atomic_file::fsync_path;
 use tokio::{sync::watch, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -96,7 +97,7 @@ impl CommitMonitorTask {
             return Ok(position);
         }
         for (disk, path) in &disks {
-            let sync = write_to(path, |path| File::open(path)?.sync_all());
+            let sync = write_to(path, fsync_path);
             self.wait_for(WriteKind::Durable, &format!("an fsync on the {disk} disk"), sync).await;
         }
         if previous.is_some_and(|earlier| earlier.inserted - earlier.flushed > SEGMENT_HEADER_BYTES) {

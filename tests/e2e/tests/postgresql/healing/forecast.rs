@@ -104,7 +104,7 @@ mod long {
 
     const DEFAULT_CASES: u64 = 6;
     /// A case mostly waits for timeouts.
-    const PARALLEL_CASES: usize = 3;
+    const PARALLEL_CASES: usize = 2;
     /// Of this many forecasts, one may be needlessly pessimistic.
     const CASES_PER_PESSIMISTIC: u64 = 20;
 
