@@ -11,14 +11,18 @@ use std::{
 };
 
 use baton_encoding::join_truncated;
-use baton_engine::state::{self, ReplicatedState};
+use baton_engine::{
+    command::AutomaticFailoverRule,
+    state::{self, ReplicatedState},
+};
 use baton_model::{
     action::Capability,
     forecast::{DataLoss, ForecastOutcome, LossForecast, LossScope, Recovery},
-    group::{FailoverPolicy, Group},
+    group::{AutomaticFailoverSetting, FailoverPolicy, Group},
     ids::{HostName, MemberName, RunbookName, SiteName},
     outcome::Fault,
     plan::{ExecutionPlan, RunbookKind, StepCondition, StepOperation},
+    replication::StandbyProblem,
     runbook::{ADOPT, Runbook},
     time::Moment,
 };
@@ -36,6 +40,7 @@ pub use quorum::VotingCoordinator;
 
 /// The runbook that restarts the primary's server.
 const START: &str = "start";
+const NO_STANDBY: &str = "no usable standby would be left";
 /// The number of hosts that a forecast names.
 const NAMED_HOSTS_MAX: usize = 3;
 
@@ -102,9 +107,27 @@ impl Loss<'_> {
     fn outcome(&self) -> ForecastOutcome {
         let outcome = match self.automatic() {
             Ok(outcome) => outcome,
-            Err(reason) => self.manual(reason),
+            // That needs no explanation in a group that is not meant to fail over automatically.
+            Err(reason) => self.manual(
+                Some(reason)
+                    .filter(|_| matches!(self.input.definition.automatic, Some(AutomaticFailoverSetting::Policy(_)))),
+            ),
         };
-        self.quorum.apply_to(outcome)
+        self.quorum.apply_to(self.with_unprotected_commits(outcome))
+    }
+
+    /// A proof covers only the commits that have waited for a standby, or at least for the primary's disk.
+    fn with_unprotected_commits(&self, outcome: ForecastOutcome) -> ForecastOutcome {
+        let primary = self.observed.replication.get(&self.input.group.primary);
+        let unprotected = primary.and_then(|sampled| sampled.unprotected_commits.as_ref());
+        match unprotected
+            .filter(|own| outcome.data_loss == Some(DataLoss::None) && (self.is_host_lost || own.lost_in_crash))
+        {
+            Some(own) => {
+                ForecastOutcome { data_loss: Some(DataLoss::Possible), reason: Some(own.reason.clone()), ..outcome }
+            }
+            None => outcome,
+        }
     }
 
     /// Returns why an operator is needed, if one is.
@@ -113,8 +136,7 @@ impl Loss<'_> {
         let policy = automatic_plan::active_policy(group, definition)
             .map_err(|reason| format!("automatic failover is inactive: {reason}"));
         let failover = policy.and_then(|policy| self.failover(&policy.runbook, Some(policy)));
-        // Repairs continue while automatic failover is disarmed.
-        let rule = group.definition.automatic.as_ref().filter(|_| group.automatic.paused.is_none());
+        let rule = self.repairs();
         let has_restart = rule.is_some_and(|rule| rule.repairs.values().any(|own| own.runbook.as_str() == START));
         let restart = self.restart().filter(|_| has_restart).map(|outcome| ForecastOutcome {
             recovery: Recovery::Automatic,
@@ -132,7 +154,7 @@ impl Loss<'_> {
     }
 
     /// Returns the operator's best choice. `reason` says why the recovery is not automatic.
-    fn manual(&self, reason: String) -> ForecastOutcome {
+    fn manual(&self, reason: Option<String>) -> ForecastOutcome {
         let names = self.input.group.definition.runbooks.keys().filter(|name| name.as_str() != ADOPT);
         let is_failover = |name: &&RunbookName| {
             self.runbook(name).is_some_and(|runbook| runbook.kind == RunbookKind::Forced && runbook.has_transfer())
@@ -143,14 +165,14 @@ impl Loss<'_> {
         for name in names {
             match self.failover(name, None) {
                 Ok(outcome) if outcome.data_loss == Some(DataLoss::None) => {
-                    return ForecastOutcome { reason: outcome.reason.or(Some(reason)), ..outcome };
+                    return ForecastOutcome { reason: outcome.reason.or(reason), ..outcome };
                 }
                 Ok(outcome) => lossy = lossy.or(Some(outcome)),
                 Err(reason) => refusal = refusal.or(Some(reason)),
             }
         }
         match self.restart().or(lossy) {
-            Some(outcome) => ForecastOutcome { reason: refusal.or(outcome.reason).or(Some(reason)), ..outcome },
+            Some(outcome) => ForecastOutcome { reason: refusal.or(outcome.reason).or(reason), ..outcome },
             None => ForecastOutcome::blocked(refusal.unwrap_or_else(|| "the group has no failover runbook".to_owned())),
         }
     }
@@ -223,14 +245,13 @@ impl Loss<'_> {
         let sampled = self.observed.replication.get(target);
         let is_lost = |host: &HostName| !self.observed.is_connected(host);
         if sampled.is_some_and(|own| is_lost(&own.host)) || self.observed.unreachable_target_host(&plan).is_some() {
-            return Err("no usable standby would be left".to_owned());
+            return Err(NO_STANDBY.to_owned());
         } else if let Some(fault) = decision.blockers.first().or_else(|| findings.halt_of(runbook, target)) {
             return Err(describe(fault));
         } else if policy.is_some() && plan.loses_data {
             return Err(format!("runbook {runbook} can lose data, which only an operator may accept"));
-        } else if let Some(reason) = self.blocked_commits(target) {
-            return Err(reason);
         }
+        let awaited_rejoin = self.check_enough_standbys(target)?;
         let is_ready = decision.data_at_risk.is_empty();
         let is_lossless = !plan.may_lose_writes();
         let needs_acceptance = plan.loses_data || !is_ready;
@@ -239,37 +260,58 @@ impl Loss<'_> {
         if let Some(reason) = reason.clone().filter(|_| policy.is_some()) {
             return Err(reason);
         }
+        let parsed = self.runbook(runbook);
+        let inputs: String =
+            parsed.iter().flat_map(|own| own.required_inputs()).map(|name| format!(" -i {name}=…")).collect();
         let Downtime { span, timed } = downtime::of_failover(self, runbook, policy);
         let outcome = ForecastOutcome {
             recovery: if policy.is_some() { Recovery::Automatic } else { Recovery::Manual },
             loses_quorum: false,
             runbook: Some(runbook.clone()),
             to: Some(target.clone()),
-            command: policy.is_none().then(|| command(&plan, target, needs_acceptance, &guards)),
+            command: policy.is_none().then(|| command(&plan, target, &inputs, needs_acceptance, &guards)),
             data_loss: Some(if is_lossless { DataLoss::None } else { DataLoss::Possible }),
-            lag: sampled.and_then(|own| own.status.lag).filter(|_| !is_lossless),
+            lag: sampled.and_then(|own| own.status.lag),
             downtime: Some(span),
-            timed,
-            reason,
+            timed: timed && awaited_rejoin.is_none(),
+            reason: reason.or(awaited_rejoin),
             assumes: None,
         };
         Ok((outcome, is_ready))
     }
 
-    /// Returns why the promoted target could not commit: too few standbys would be left to confirm.
-    fn blocked_commits(&self, target: &MemberName) -> Option<String> {
-        let group = self.input.group;
-        let rule = group.definition.replication.as_ref().filter(|_| !group.replication.is_disabled)?;
+    /// Fails if the promoted target could not commit, because too few standbys would be left to confirm. Returns a
+    /// remark if it could only after a repair has rejoined the old primary.
+    fn check_enough_standbys(&self, target: &MemberName) -> Result<Option<String>, String> {
+        let ForecastInput { group, definition, .. } = self.input;
+        let Some(rule) = group.definition.replication.as_ref().filter(|_| !group.replication.is_disabled) else {
+            return Ok(None);
+        };
         let can_confirm = |(member, host): &(&MemberName, &HostName)| {
             let is_usable = rule.synchronous.is_candidate(member) && !group.standings.contains_key(*member);
-            *member != target && is_usable && self.observed.is_connected(host)
+            let problem = self.observed.replication.get(*member).and_then(|sampled| sampled.problem);
+            let is_up = self.observed.is_connected(host) && problem != Some(StandbyProblem::Down);
+            *member != target && is_usable && is_up
         };
-        let (left, min) = (rule.hosts.iter().filter(can_confirm).count(), rule.synchronous.min);
-        (left < usize::from(min)).then(|| {
-            format!(
-                "{target} could not commit, because replication.synchronous.min is {min} and {left} standbys remain"
-            )
-        })
+        let left: Vec<&MemberName> = rule.hosts.iter().filter(can_confirm).map(|(member, _)| member).collect();
+        let (min, old) = (usize::from(rule.synchronous.min), &group.primary);
+        if left.iter().filter(|member| **member != old).count() >= min {
+            Ok(None)
+        } else if left.len() >= min && self.repairs().is_some() {
+            Ok(Some(format!("commits then wait until {old} has rejoined")))
+        } else {
+            Err(format!(
+                "after a failover, replication.synchronous.min would block commits until you run \"baton run {} \
+                 synchronous -i on=false\"",
+                definition.name
+            ))
+        }
+    }
+
+    /// The rule whose repairs would run. They continue while automatic failover is disarmed.
+    fn repairs(&self) -> Option<&AutomaticFailoverRule> {
+        let group = self.input.group;
+        group.definition.automatic.as_ref().filter(|rule| group.automatic.paused.is_none() && !rule.repairs.is_empty())
     }
 
     /// Returns the guards that an operator must override, and why. Fails if a check that would not pass has no guard.
@@ -296,17 +338,17 @@ impl Loss<'_> {
 }
 
 fn describe(fault: &Fault) -> String {
-    fault.message.trim_end_matches('.').to_owned()
+    if fault.code == btn::NO_ELIGIBLE_TARGET { NO_STANDBY } else { fault.message.trim_end_matches('.') }.to_owned()
 }
 
-fn command(plan: &ExecutionPlan, to: &MemberName, accepts_data_loss: bool, guards: &[String]) -> String {
+fn command(plan: &ExecutionPlan, to: &MemberName, inputs: &str, accepts_data_loss: bool, guards: &[String]) -> String {
     let start = match plan.runbook.as_str() {
         "failover" => format!("failover {}", plan.group),
         runbook => format!("run {} {runbook}", plan.group),
     };
     let acceptance = if accepts_data_loss { " --accept-data-loss" } else { "" };
     let overrides: String = guards.iter().map(|guard| format!(" --override {guard}=…")).collect();
-    format!("baton {start} --to {to}{acceptance}{overrides}")
+    format!("baton {start} --to {to}{inputs}{acceptance}{overrides}")
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ pub fn service(group: &GroupView) -> Status {
     let label = capitalize(service.label());
     match service {
         ServiceState::Serving | ServiceState::PrimaryUp => Status::ok(label),
+        ServiceState::Degraded => Status::warning(label),
         ServiceState::Unknown | ServiceState::Unconfirmed | ServiceState::NoProbes => Status::unknown(label),
         ServiceState::NoCommits | ServiceState::Down | ServiceState::SplitBrain | ServiceState::RoleConflict => {
             Status::critical(label)

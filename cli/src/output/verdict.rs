@@ -27,7 +27,7 @@ pub fn lines(view: &GroupView, style: &OutputStyle) -> String {
     let paint = match service {
         ServiceState::Serving | ServiceState::PrimaryUp => TextColor::Good,
         ServiceState::NoProbes => TextColor::Dim,
-        ServiceState::Unknown | ServiceState::Unconfirmed => TextColor::Warn,
+        ServiceState::Degraded | ServiceState::Unknown | ServiceState::Unconfirmed => TextColor::Warn,
         ServiceState::NoCommits | ServiceState::Down | ServiceState::SplitBrain | ServiceState::RoleConflict => {
             TextColor::Bad
         }

@@ -52,7 +52,7 @@ impl GroupObservation {
                 sampled.status.role = ReplicationRole::Down;
             }
             // The last sample of a server that no longer responds cannot contribute to a proof.
-            if matches!(sampled.problem, Some(StandbyProblem::NoAnswer | StandbyProblem::Down)) {
+            if member != primary && matches!(sampled.problem, Some(StandbyProblem::NoAnswer | StandbyProblem::Down)) {
                 after.samples.values_mut().for_each(|hosts| drop(hosts.remove(&sampled.host)));
             }
         }

@@ -333,10 +333,13 @@ fn may_write(task: &PlannedTask) -> bool {
 
 /// Whether the run would meet this error of a step too, by the prediction that `baton plan` shows.
 fn would_recur(plan: &ExecutionPlan, step: &PlanStep, task: &PlannedTask, fault: &Fault) -> bool {
-    // The service manager may fail to respond for a moment.
-    let is_transient =
-        task.spec().manages_service() && fault.code != btn::NO_SUCH_SERVICE && !fault.is_permanent_refusal();
-    !is_transient && error_would_persist(plan, step, task, fault)
+    // A forced runbook is tried while the primary still works, and the service manager may fail to respond for a moment.
+    let depends_on_moment = plan.kind == RunbookKind::Forced || task.spec().manages_service();
+    let is_lasting = fault.is_permanent_refusal()
+        || fault.is_unsupported()
+        || fault.is_unstartable_program()
+        || [btn::NO_SUCH_SERVICE, btn::REPLICATION_CONNECTION_FAILED].contains(&fault.code.as_str());
+    (is_lasting || !depends_on_moment) && error_would_persist(plan, step, task, fault)
 }
 
 /// Whether the task's dry run logs in to another server as a standby does.

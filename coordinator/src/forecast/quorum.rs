@@ -41,8 +41,8 @@ impl VotingCoordinator {
 pub(super) struct QuorumAfterLoss<'a> {
     all: &'a [VotingCoordinator],
     survivors: Vec<&'a str>,
-    /// The survivors that may be at the lost site, because their site is unknown.
-    unplaced: Vec<&'a str>,
+    /// The survivors that may be at the lost site after all: the group has no such site, or they have none.
+    unplaced: Vec<String>,
 }
 
 impl<'a> QuorumAfterLoss<'a> {
@@ -60,7 +60,13 @@ impl<'a> QuorumAfterLoss<'a> {
                 lost_site.zip(site).is_some_and(|(lost, own)| own.as_str().eq_ignore_ascii_case(lost.as_str()));
             if !is_at_lost_site && !host.is_some_and(|host| lost_hosts.contains(host)) {
                 quorum.survivors.push(&coordinator.name);
-                quorum.unplaced.extend((lost_site.is_some() && site.is_none()).then_some(coordinator.name.as_str()));
+                let is_known = site.is_some_and(|site| {
+                    definition.all_hosts().any(|host| site_of_host(definition, host) == Some(site))
+                });
+                let place = site.map_or_else(|| "no site".to_owned(), |site| format!("site {site}"));
+                quorum
+                    .unplaced
+                    .extend((lost_site.is_some() && !is_known).then(|| format!("{} ({place})", coordinator.name)));
             }
         }
         quorum
@@ -74,11 +80,10 @@ impl<'a> QuorumAfterLoss<'a> {
     pub fn apply_to(&self, outcome: ForecastOutcome) -> ForecastOutcome {
         let (left, voters) = (self.survivors.len(), self.all.len());
         if outcome.recovery == Recovery::None || left - self.unplaced.len() > voters / 2 {
-            return outcome;
+            return ForecastOutcome { loses_quorum: left <= voters / 2, ..outcome };
         }
         if left > voters / 2 {
-            let names = self.unplaced.join(", ");
-            let assumes = Some(format!("{names} would survive, as no \"site\" is set in coordinator.toml"));
+            let assumes = Some(format!("the quorum survives with {}", self.unplaced.join(", ")));
             return ForecastOutcome { assumes, ..outcome };
         }
         let Some(survivor) = self.survivors.first() else {

@@ -32,7 +32,7 @@ fn coordinators(places: [(&str, Option<&str>); 3]) -> Vec<VotingCoordinator> {
 }
 
 fn elsewhere() -> Vec<VotingCoordinator> {
-    coordinators([("10.0.9.1", Some("north")); 3])
+    coordinators([("10.0.9.1", Some("west")); 3])
 }
 
 fn forecast_lines(
@@ -94,11 +94,11 @@ fn forecast_counts_coordinators_on_lost_hosts_and_sites() {
         ([("10.0.0.1", None), ("db2.example.org", None), ("db3.example.org", None)], forced),
         ([("10.0.9.1", Some("east")), ("10.0.9.2", Some("East")), ("10.0.9.3", None)], forced),
         ([("10.0.9.1", Some("east")); 3], "no coordinator survives"),
-        ([("10.0.0.1", None), ("10.0.9.2", None), ("db3.example.org", None)], "assumes that c2 "),
+        ([("10.0.0.1", None), ("10.0.9.2", None), ("db3.example.org", None)], "survives with c2 (no site)"),
     ] {
         assert!(site_line(places).contains(expected), "{places:?}: {}", site_line(places));
     }
-    assert!(site_line([("10.0.0.1", None), ("10.0.9.2", Some("north")), ("db3", None)]).ends_with("at least 21s"));
+    assert!(site_line([("10.0.0.1", None), ("10.0.9.2", Some("eest")), ("db3", None)]).ends_with("c2 (site eest)"));
 }
 
 #[test]

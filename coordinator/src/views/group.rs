@@ -115,7 +115,7 @@ pub fn view(
         kind: runbook.kind,
         description: runbook.description.clone(),
         transfers: runbook.has_transfer(),
-        asks: required_inputs(runbook).map(ToString::to_string).collect(),
+        asks: runbook.required_inputs().map(ToString::to_string).collect(),
         practised: last_successful_transfer(name, group, runbook_name),
         // The runbook readiness checker fills this in later.
         ready: None,
@@ -261,12 +261,6 @@ fn restrictions(automatic: Option<&AutoFailoverView>, group: &Group) -> Vec<Stri
     let limited = automatic.and_then(|automatic| automatic.limited.as_ref()).filter(has_finished);
     let limited = limited.map(|limited| format!("{}, since {}", limited.describe(), limited.since.utc()));
     limited.into_iter().chain(conditions).collect()
-}
-
-/// The inputs that an operator must provide.
-pub(super) fn required_inputs(runbook: &Runbook) -> impl Iterator<Item = &str> {
-    let required = runbook.inputs.iter().filter(|(_, input)| input.required && input.default.is_none());
-    required.map(|(name, _)| name.as_str())
 }
 
 /// Builds the status message for a member that is detached (not replicating) or was declared lost, with the time and

@@ -60,6 +60,7 @@ fn without_sample(known: MemberReplicationStatus, is_primary: bool) -> MemberRep
         assessment: problem.map(|_| StandbyPromotionReadiness::Unknown),
         problem,
         blocked_commits: None,
+        cannot_commit: None,
         cannot_follow: None,
         blocked_log_truncation: None,
         shared_standby_names: Default::default(),

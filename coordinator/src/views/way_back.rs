@@ -11,7 +11,6 @@ use baton_model::{
 };
 use baton_planner::PlanRequest;
 
-use super::group::required_inputs;
 use crate::{
     admission::{RunAdmissionChecker, RunTrigger, automatic_plan},
     state::definitions,
@@ -49,7 +48,7 @@ impl WayBack {
                 }
             };
             let inputs: BTreeMap<_, _> = input.map(|input| (input.clone(), member.to_string())).into_iter().collect();
-            let is_enough = required_inputs(runbook).all(|input| inputs.contains_key(input));
+            let is_enough = runbook.required_inputs().all(|input| inputs.contains_key(input));
             is_enough.then(|| Self { runbook: name.clone(), to, inputs, moves_role: runbook.has_transfer() })
         })
     }

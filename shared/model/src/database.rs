@@ -10,6 +10,7 @@ use std::{
     ops::Deref,
 };
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
@@ -120,6 +121,7 @@ pub struct ServerReport {
     pub blocked_commits: Option<String>,
     /// As primary, the server responds but cannot commit for another reason.
     pub cannot_commit: Option<String>,
+    pub unprotected_commits: Option<UnprotectedCommits>,
     /// This standby could not serve after its promotion, however well it replicates.
     pub cannot_take_over: Option<String>,
     /// The server could not serve as a standby after a switchover.
@@ -128,6 +130,14 @@ pub struct ServerReport {
     pub blocked_log_truncation: Option<String>,
     /// The names of synchronous standbys and of peers under which several servers replicate.
     pub shared_standby_names: BTreeSet<String>,
+}
+
+/// A setting with which the primary acknowledges commits that no proof covers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnprotectedCommits {
+    pub reason: String,
+    /// Whether they are not on the primary's own disk either.
+    pub lost_in_crash: bool,
 }
 
 /// The stored results of one status query, on both sides of a failover.

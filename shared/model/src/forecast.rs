@@ -90,10 +90,10 @@ pub struct ForecastOutcome {
     pub command: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_loss: Option<DataLoss>,
-    /// The target's replication lag, if commits can be lost and the lag is known.
+    /// The target's replication lag, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<TimeSpan>,
-    /// The expected downtime. For a manual recovery it counts from the command.
+    /// The expected downtime. An operator's delay comes on top.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub downtime: Option<TimeSpan>,
     /// Whether an earlier run has timed the steps. Otherwise `downtime` is a lower bound.

@@ -97,6 +97,12 @@ impl Runbook {
         })
     }
 
+    /// The inputs that an operator must provide.
+    pub fn required_inputs(&self) -> impl Iterator<Item = &str> {
+        let required = self.inputs.iter().filter(|(_, input)| input.required && input.default.is_none());
+        required.map(|(name, _)| name.as_str())
+    }
+
     /// Whether the runbook has a `role.transfer` step and therefore needs a target member.
     pub fn has_transfer(&self) -> bool {
         self.all_steps().any(|step| matches!(step.work, StepOperationDefinition::Transfer { .. }))

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     forecast::{DataLoss, LossScope, Recovery},
     plan::RunbookKind,
-    replication::ReplicationRole,
+    replication::{ReplicationRole, StandbyProblem},
     view::{GroupReplicationView, GroupView, HostView},
 };
 
@@ -29,8 +29,10 @@ pub struct GroupVerdict {
 #[serde(rename_all = "snake_case")]
 pub enum ServiceState {
     Serving,
-    /// The database runs as the primary, and no probe covers the service.
+    /// The database runs as the primary, and no probe shows that clients are served.
     PrimaryUp,
+    /// The database is not known to be down, but a component that the primary needs has failed.
+    Degraded,
     /// The primary responds, but cannot commit.
     NoCommits,
     Down,
@@ -51,7 +53,12 @@ impl ServiceState {
         match self {
             Self::Serving | Self::PrimaryUp => Some(true),
             Self::NoCommits | Self::Down => Some(false),
-            Self::SplitBrain | Self::RoleConflict | Self::Unconfirmed | Self::NoProbes | Self::Unknown => None,
+            Self::Degraded
+            | Self::SplitBrain
+            | Self::RoleConflict
+            | Self::Unconfirmed
+            | Self::NoProbes
+            | Self::Unknown => None,
         }
     }
 
@@ -59,6 +66,7 @@ impl ServiceState {
         match self {
             Self::Serving => "serving",
             Self::PrimaryUp => "primary up",
+            Self::Degraded => "degraded",
             Self::NoCommits => "no commits",
             Self::Down => "down",
             Self::SplitBrain => "split brain",
@@ -121,23 +129,24 @@ fn judge_service(group: &GroupView) -> (ServiceState, Option<String>) {
     let probed = probes::probes_show_service(group).into_iter().chain(probes::served_by_is_up(group)).min();
     // The run may have stopped an application that has no probe.
     let is_moving = group.open_run.as_ref().is_some_and(|run| run.changed && run.kind != RunbookKind::Maintenance);
+    let problem = primary.replication.as_ref().and_then(|sampled| sampled.problem);
+    let reason = sampled.map(|status| status.reason.clone()).filter(|reason| !reason.is_empty());
     match (probed, sampled.map(|status| status.role), find_commit_obstacle(group)) {
         (Some(false), ..) => (ServiceState::Down, Some(probes::describe_outage(group))),
         (_, Some(ReplicationRole::Down), _) => {
             (ServiceState::Down, Some(format!("the server of {name} is not running")))
         }
         (_, _, Some(obstacle)) => (ServiceState::NoCommits, Some(obstacle)),
-        (_, Some(ReplicationRole::Standby), _) => {
-            (ServiceState::NoCommits, Some(format!("the server of {name} runs as a standby")))
-        }
+        // The probes may cover only the application.
+        _ if problem == Some(StandbyProblem::Down) => (ServiceState::Down, reason),
+        _ if problem.is_some() => (ServiceState::Unknown, reason),
+        _ if !is_moving && let Some(failed) = probes::describe_failed(group) => (ServiceState::Degraded, Some(failed)),
         (Some(true), ..) => (ServiceState::Serving, None),
         (None, Some(ReplicationRole::Primary | ReplicationRole::Standalone), _) if !is_moving => {
             (ServiceState::PrimaryUp, None)
         }
         (None, None, _) if group.components.is_empty() => (ServiceState::NoProbes, None),
-        (None, ..) => {
-            (ServiceState::Unknown, sampled.map(|status| status.reason.clone()).filter(|reason| !reason.is_empty()))
-        }
+        (None, ..) => (ServiceState::Unknown, reason),
     }
 }
 

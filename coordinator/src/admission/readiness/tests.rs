@@ -99,6 +99,14 @@ fn move_is_not_ready_if_its_plan_predicts_failure() {
 }
 
 #[test]
+fn failover_is_ready_although_its_steps_refuse_while_primary_works() {
+    let promote = "  - { on: new.database, sql.query: { connection: here, sql: SELECT 1 } }\n";
+    let planned = plan_runbook(&format!("kind: forced\n{TRANSFER_STEPS}{promote}"), None).expect("it can be checked");
+    let refusal = Err(Fault::new("BTN-0639", "db1 is still the primary.", ""));
+    assert_eq!((planned.checks.len(), readiness_for(&planned, &refusal)), (1, RunbookReadiness::Ready));
+}
+
+#[test]
 fn readiness_check_skips_prechecks_that_need_an_outage_or_operator() {
     let prechecks = "kind: forced\nprechecks:
   - { name: Nobody answers, coordinators.unreachable: { tcp: [\"10.0.0.1:1\"], from: 2 } }

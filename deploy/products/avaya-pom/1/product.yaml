@@ -48,6 +48,8 @@ connections:
     cases:
       - { when: vars.windows_authentication, authentication: windows, user: null, password: null }
       - { when: vars.instance_name != null, instance_name: "${vars.instance_name}" }
+components:
+  pom: { on: pom-primary, every: 30s, probe: { service: { name: "${vars.service}" } } }
 # The replication state, for "baton status", alerts and the check before a switchover.
 samples:
   ag: { on: database, every: 10s, action: { mssql.ag.sample: {} } }

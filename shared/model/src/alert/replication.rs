@@ -114,9 +114,10 @@ fn shared_standby_name(group: &GroupView) -> Option<Alert> {
 fn synchronous_off(group: &GroupView) -> Option<Alert> {
     let since = group.synchronous_off_since?;
     let message = format!(
-        "synchronous replication on {} may no longer match Baton's configuration: a failover without data \
+        "synchronous replication on {} may no longer match Baton's configuration{}: a failover without data \
          loss now requires the primary's host to be reachable",
-        group.primary
+        group.primary,
+        unprotected_commits(group).map(|reason| format!(" ({reason})")).unwrap_or_default()
     );
     let alert = Alert::for_group(group, "synchronous", AlertSeverity::Warning, message).with_since(Some(since));
     Some(alert.with_command(enable_synchronous_command(group)))
@@ -149,13 +150,17 @@ fn restarted_standby(group: &GroupView) -> Option<Alert> {
     Some(alert.with_command(enable_synchronous_command(group)))
 }
 
-/// Turning synchronous replication on needs a working primary and a standby that replicates.
+fn unprotected_commits(group: &GroupView) -> Option<&str> {
+    group.members.iter().find_map(|member| Some(&*member.replication.as_ref()?.unprotected_commits.as_ref()?.reason))
+}
+
+/// Turning synchronous replication on needs a primary whose commits would wait, and a standby that replicates.
 fn enable_synchronous_command(group: &GroupView) -> String {
     let replicates = |member: &&MemberView| {
         member.standing == "standby" && member.replication.as_ref().is_none_or(|standby| standby.problem.is_none())
     };
     let standby = group.members.iter().find(replicates);
-    match standby.is_some_and(|standby| can_run_on(group, &standby.hosts)) {
+    match unprotected_commits(group).is_none() && standby.is_some_and(|standby| can_run_on(group, &standby.hosts)) {
         true => synchronous_command(group, ""),
         false => status_command(group),
     }

@@ -56,7 +56,8 @@ pub(super) fn missed_objective(group: &GroupView) -> Option<Alert> {
     let is_covered = |forecast: &&LossForecast| forecast.loss != LossScope::Site || has_second_site;
     group.forecast.iter().filter(is_covered).find_map(|forecast| {
         let missed = forecast.outcome.missed_objective(objective)?;
-        let message = format!("the objective \"{missed}\" would be missed {forecast}");
+        let reason = forecast.outcome.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        let message = format!("the objective \"{missed}\" would be missed {}{reason}", forecast.condition());
         Some(Alert::for_group(group, "forecast", AlertSeverity::Warning, message).with_command(status_command(group)))
     })
 }

@@ -48,6 +48,7 @@ impl Database for AvailabilityGroup {
         let absent = sample.databases.iter().filter(|name| !replica.lists(name));
         status.not_replicated.extend(absent.map(|name| format!("database {name}")));
         Some(ServerReport {
+            cannot_commit: (status.role == ReplicationRole::Standby).then(|| "its replica is a secondary".to_owned()),
             status,
             has_diverged: primary.is_some_and(|primary| has_diverged(&replica, &primary)),
             blocked_log_truncation: blocked_log_truncation(sample.data),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::{CommitEvidence, Database, DatabaseRules, FailoverSamples, ServerReport, ServerSample};
+use super::{CommitEvidence, Database, DatabaseRules, FailoverSamples, ServerReport, ServerSample, UnprotectedCommits};
 use crate::{
     data_loss::DataLossEstimate,
     ids::HostName,
@@ -49,6 +49,7 @@ impl Database for PostgreSql {
                 .is_some_and(|primary| server.system != primary.system || server.timeline > primary.timeline),
             blocked_commits: blocked_commits(&server),
             cannot_commit: cannot_commit(&server, sample.peers),
+            unprotected_commits: unprotected_commits(&server),
             cannot_take_over: server.cannot_take_over.clone(),
             cannot_follow: cannot_follow.then(|| "hot_standby is off. Set it to on and reload".to_owned()),
             blocked_log_truncation: None,
@@ -218,12 +219,22 @@ fn divergence(standby: &PgServerState, primary: &PgServerState) -> Option<String
 fn blocked_commits(primary: &PgServerState) -> Option<String> {
     let confirms = |sender: &&WalSender| sender.state == "streaming" && matches!(&*sender.sync, "sync" | "quorum");
     let (required, connected) = (primary.synchronous_standbys().0, primary.standbys.iter().filter(confirms).count());
-    (primary.role == "primary" && connected < required).then(|| {
+    let missing = (primary.role == "primary" && connected < required).then(|| {
         let setting = &primary.synchronous;
         format!(
             "synchronous_standby_names is '{setting}', and {connected} of {required} required standbys are streaming"
         )
-    })
+    });
+    missing.or_else(|| primary.commits_stalled.then(|| "no synchronous standby has confirmed them for 10 s".to_owned()))
+}
+
+fn unprotected_commits(primary: &PgServerState) -> Option<UnprotectedCommits> {
+    let of_server = primary.synchronous_commit.as_deref().filter(|value| matches!(*value, "off" | "local"));
+    let of_server = of_server.map(|value| (value == "off", String::new()));
+    let overridden = primary.asynchronous_override.as_ref().map(|own| (own.is_off, format!(" for {}", own.scope)));
+    let (is_off, scope) = overridden.into_iter().chain(of_server).max_by_key(|(is_off, _)| *is_off)?;
+    let reason = format!("synchronous_commit is {}{scope}", if is_off { "off" } else { "local" });
+    Some(UnprotectedCommits { reason, lost_in_crash: is_off })
 }
 
 /// Returns why this server, if it has the primary role, responds but cannot commit.

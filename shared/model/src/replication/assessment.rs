@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus};
 use crate::{
     data_loss::{HostSamples, TimestampedHostSample, format_duration},
-    database::{Database, ServerReport, ServerSample},
+    database::{Database, ServerReport, ServerSample, UnprotectedCommits},
     ids::{HostName, MemberName, SampleName},
     outcome::Fault,
     time::{Moment, TimeSpan},
@@ -119,6 +119,7 @@ pub struct MemberReplicationStatus {
     /// Whether the standby is ready for promotion. `None` for the primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assessment: Option<StandbyPromotionReadiness>,
+    /// Set on the primary only if its sample fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<StandbyProblem>,
     /// Whether this member, although not the primary, accepts writes or has writes that the primary never had.
@@ -130,6 +131,9 @@ pub struct MemberReplicationStatus {
     /// Set on the primary if it responds but cannot commit for another reason. Holds the explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cannot_commit: Option<String>,
+    /// Set on the primary if a setting lets it acknowledge commits that a failover can lose.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unprotected_commits: Option<UnprotectedCommits>,
     /// Set on the primary if it could not become a standby after a switchover. Holds the explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cannot_follow: Option<String>,
@@ -258,6 +262,7 @@ impl<'a> ReplicationAssessor<'a> {
             has_own_writes: false,
             blocked_commits: None,
             cannot_commit: None,
+            unprotected_commits: None,
             cannot_follow: None,
             blocked_log_truncation: None,
             shared_standby_names: BTreeSet::new(),
@@ -265,7 +270,15 @@ impl<'a> ReplicationAssessor<'a> {
     }
 
     fn primary(&self, host: &HostReplicationSample<'a>) -> MemberReplicationStatus {
-        let mut report = match self.current_sample(host) {
+        let sampled = self.current_sample(host);
+        let is_refused =
+            |fault: &Fault| [btn::MSSQL_UNREACHABLE, btn::POSTGRES_CONNECTION_FAILED].contains(&fault.code.as_str());
+        let problem = match &sampled {
+            Err(_) if host.failure.is_some_and(is_refused) => Some(StandbyProblem::Down),
+            Err((StandbyProblem::NoAnswer, _)) => Some(StandbyProblem::NoAnswer),
+            Err(_) | Ok(_) => None,
+        };
+        let mut report = match sampled {
             Ok(sampled) => self.read(host, sampled, None).unwrap_or_default(),
             Err((_, reason)) => ServerReport {
                 status: ReplicationStatus { reason, ..ReplicationStatus::default() },
@@ -275,8 +288,10 @@ impl<'a> ReplicationAssessor<'a> {
         };
         report.status.objects.clear();
         MemberReplicationStatus {
+            problem,
             blocked_commits: report.blocked_commits,
             cannot_commit: report.cannot_commit,
+            unprotected_commits: report.unprotected_commits,
             cannot_follow: report.cannot_follow,
             blocked_log_truncation: report.blocked_log_truncation,
             shared_standby_names: report.shared_standby_names,

@@ -118,3 +118,9 @@ pub(super) fn describe_outage(group: &GroupView) -> String {
         None => format!("it is not running on {}", group.primary),
     }
 }
+
+/// Names a component that the primary needs and that has failed.
+pub(super) fn describe_failed(group: &GroupView) -> Option<String> {
+    let view = needed_components(group).find(|view| is_unexpectedly_down(view))?;
+    Some(format!("{} has failed on {}", view.component, view.host))
+}

@@ -16,8 +16,8 @@ use super::server::{
     recovery_limits::describe_low_limit,
     slots,
     state::{
-        StandbyReplicationState, WalSenderState, is_name_shared, read_config_error, read_confirmed_standby_state,
-        read_flush_lsn, read_wal_senders,
+        ASYNCHRONOUS_OVERRIDES_QUERY, StandbyReplicationState, WalSenderState, is_name_shared, read_config_error,
+        read_confirmed_standby_state, read_flush_lsn, read_wal_senders,
     },
 };
 use crate::{
@@ -36,6 +36,10 @@ const ROLE_QUERY: &str = "SELECT pg_is_in_recovery(), current_setting('synchrono
 const HOT_STANDBY_QUERY: &str = "SELECT CASE WHEN source = 'command line' THEN setting ELSE coalesce(
     (SELECT setting FROM pg_file_settings WHERE lower(name) = 'hot_standby' ORDER BY seqno DESC LIMIT 1), boot_val)
     END !~* '^(off?|f|fa|fal|fals|false|no?|0)$' FROM pg_settings WHERE name = 'hot_standby'";
+
+/// A standby that has stalled counts as streaming until `wal_sender_timeout`, so only the waiting commits show it.
+const STALLED_COMMITS_QUERY: &str = "SELECT EXISTS (SELECT FROM pg_stat_activity
+    WHERE wait_event = 'SyncRep' AND query_start < clock_timestamp() - interval '10 s')";
 
 const SLOTS_QUERY: &str = "SELECT slot_name::text, active, coalesce(wal_status, ''), coalesce(pg_wal_lsn_diff($1::text::pg_lsn, restart_lsn), 0)::int8,
     slot_type = 'logical',
@@ -128,6 +132,13 @@ async fn query_state(
         data["role"] = json!("primary");
         if let Some(obstacle) = find_commit_obstacle(server, &session, context).await? {
             data["cannot_commit"] = json!(obstacle);
+        }
+        if let Some(row) = session.rows(ASYNCHRONOUS_OVERRIDES_QUERY, &[]).await?.first() {
+            data["asynchronous_override"] =
+                json!({ "scope": row.get::<_, String>(0), "is_off": row.get::<_, bool>(1) });
+        }
+        if session.row(STALLED_COMMITS_QUERY, &[]).await?.get(0) {
+            data["commits_stalled"] = json!(true);
         }
         data["standbys"] = standbys
             .iter()

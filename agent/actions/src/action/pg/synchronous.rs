@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::server::{
     ConnectedServer, POLL_INTERVAL_MAX, find_and_inspect,
-    state::{WalSenderState, is_name_shared, read_flush_lsn, read_wal_senders},
+    state::{ASYNCHRONOUS_OVERRIDES_QUERY, WalSenderState, is_name_shared, read_flush_lsn, read_wal_senders},
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
@@ -71,12 +71,6 @@ fn asynchronous_commit_reason(synchronous_commit: &str) -> Option<String> {
     let is_asynchronous = matches!(synchronous_commit, "off" | "local");
     is_asynchronous.then(|| format!("synchronous_commit = {synchronous_commit}, so no commit waits for a standby"))
 }
-
-/// Finds roles and databases that override `synchronous_commit` to bypass synchronous replication.
-const ASYNCHRONOUS_OVERRIDES_QUERY: &str =
-    "SELECT coalesce(rolname::text, 'every role') || ' in ' || coalesce(datname::text, 'every database')
-    FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase
-    WHERE EXISTS (SELECT FROM unnest(setconfig) AS one WHERE one ~* '^synchronous_commit=(off|local|false|no|0)$')";
 
 /// Waits until all of these standbys are synchronous and have flushed all earlier WAL.
 async fn wait_until_synchronous(names: &[String], session: &PgSession, context: &ActionContext) -> Result<(), Fault> {

@@ -21,7 +21,11 @@ fn service_that_cannot_commit_always_has_one_critical_alert() {
     for (view, service, cause) in [
         (with_sample(json!({ "role": "down" }), json!([])), ServiceState::Down, "not running"),
         (with_sample(json!({ "role": "down" }), json!([component("db1", "a", "failed")])), ServiceState::Down, "db1"),
-        (with_sample(json!({ "role": "standby" }), up.clone()), ServiceState::NoCommits, "as a standby"),
+        (
+            with_sample(json!({ "role": "unknown", "problem": "down", "reason": "refused" }), up.clone()),
+            ServiceState::Down,
+            "refused",
+        ),
         (with_sample(json!({ "cannot_commit": "it is read-only" }), up.clone()), ServiceState::NoCommits, "read-only"),
         (with_sample(json!({ "blocked_commits": "db2 is gone" }), up), ServiceState::NoCommits, "db2 is gone"),
         (served, ServiceState::Down, "web is down on db1"),
@@ -30,6 +34,20 @@ fn service_that_cannot_commit_always_has_one_critical_alert() {
         critical.retain(|alert| alert.grade == AlertSeverity::Critical);
         assert_eq!((GroupVerdict::of(&view).service, critical.len()), (service, 1), "{cause}: {critical:?}");
         assert!(critical[0].says.contains(cause), "{critical:?}");
+    }
+}
+
+#[test]
+fn healthy_probe_does_not_outweigh_failed_sample_or_component() {
+    let (up, mut web) = (component("db1", "a", "healthy"), component("db1", "a", "failed"));
+    (web["component"], web["exclusive"]) = (json!("web"), json!(false));
+    for (sample, components, service) in [
+        (json!({ "role": "unknown", "problem": "no_answer" }), json!([up]), ServiceState::Unknown),
+        (json!({}), json!([up, web]), ServiceState::Degraded),
+        // A logical subscriber accepts writes.
+        (json!({ "role": "standby" }), json!([up]), ServiceState::Serving),
+    ] {
+        assert_eq!(GroupVerdict::of(&with_sample(sample, components)).service, service);
     }
 }
 

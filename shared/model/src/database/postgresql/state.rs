@@ -26,6 +26,10 @@ pub(super) struct PgServerState {
     #[serde(default)]
     pub synchronous: String,
     pub synchronous_commit: Option<String>,
+    pub asynchronous_override: Option<AsynchronousOverride>,
+    /// Whether a commit has waited for a synchronous standby for many seconds.
+    #[serde(default)]
+    pub commits_stalled: bool,
     pub hot_standby: Option<bool>,
     /// Why a primary cannot commit, or why a server that is down could not start.
     pub cannot_commit: Option<String>,
@@ -42,6 +46,13 @@ pub(super) struct PgServerState {
     pub replica: Option<ReplicaState>,
     pub taken_ms: Option<i64>,
     pub last_commit_ms: Option<i64>,
+}
+
+/// A role or database whose `synchronous_commit` is `off` or `local`.
+#[derive(Deserialize)]
+pub(super) struct AsynchronousOverride {
+    pub scope: String,
+    pub is_off: bool,
 }
 
 #[derive(Deserialize)]

@@ -94,6 +94,37 @@ fn mistyped_replication_secret_raises_alert_until_corrected() {
     });
 }
 
+#[test]
+fn forecast_covers_role_that_bypasses_synchronous_replication() {
+    with_group(&healthy_case(&["east"; 2], Replication::Synchronous, "host").options(), |group| {
+        group.sql(0, "CREATE ROLE importer")?;
+        for (value, expected) in [("local", ["none", "possible"]), ("off", ["possible"; 2]), ("on", ["none"; 2])] {
+            group.sql(0, &format!("ALTER ROLE importer SET synchronous_commit = {value}"))?;
+            poll_until(RECOVERY_TIMEOUT, "forecast for the role's setting", || {
+                let forecast = group.status()?["forecast"].clone();
+                ensure!(
+                    forecast[0]["data_loss"] == expected[0] && forecast[1]["data_loss"] == expected[1],
+                    "{forecast}"
+                );
+                Ok(())
+            })?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn stalled_synchronous_standby_raises_alert_about_commits() {
+    let case = healthy_case(&["east"; 2], Replication::Synchronous, "host");
+    // The primary lists a standby that has stalled as streaming until this timeout.
+    with_group(&HealingOptions { server_settings: "wal_sender_timeout = 0".to_owned(), ..case.options() }, |group| {
+        group.servers[0].pause_wal_senders();
+        let alert = wait_for_alert(group, "commits on a1 are blocked");
+        group.end_faults()?;
+        alert.map(drop)
+    });
+}
+
 mod long {
     use std::{env, panic, sync::Mutex, thread};
 

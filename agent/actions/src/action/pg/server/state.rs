@@ -11,6 +11,12 @@ use crate::{
     host::{postgres::PgSession, postmaster::Lsn},
 };
 
+/// Lists the roles and databases whose `synchronous_commit` bypasses synchronous replication, and whether it is `off`.
+pub const ASYNCHRONOUS_OVERRIDES_QUERY: &str =
+    "SELECT coalesce(rolname::text, 'every role') || ' in ' || coalesce(datname::text, 'every database'), one !~* '=local$'
+    FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase,
+    unnest(setconfig) AS one WHERE one ~* '^synchronous_commit=(off|local|false|no|0)$' ORDER BY 2 DESC, 1";
+
 /// Replication state as reported by a standby.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StandbyReplicationState {

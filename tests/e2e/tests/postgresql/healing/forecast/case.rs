@@ -8,7 +8,7 @@ use baton_test_kit::poll::poll_until;
 use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom as _};
 use serde_json::Value;
 
-use crate::healing::fixture::{HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT};
+use crate::healing::fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT};
 
 /// The site of the primary.
 const HOME: &str = "east";
@@ -130,6 +130,7 @@ impl Case {
             Automation::Paused => drop(group.command(&["auto", "pause", NAME])?),
             Automation::Observe => group.reconfigure("automatic: { mode: observe }")?,
         }
+        ensure!(group.status()?["primary"] == MEMBERS[0], "the group has failed over before the loss");
         self.degrade(group)?;
         self.wait_for_stable_forecast(group)
     }
