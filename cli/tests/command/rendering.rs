@@ -410,10 +410,10 @@ fn status_shows_each_runbooks_readiness_with_time_and_reason() {
     ];
     let status =
         |group: &GroupView| groups::status(&SystemStatusView::new(cluster_view(), vec![group.clone()]), &style());
-    assert!(status(&group).ends_with("\n\nready: 1 of 1 group\n"), "{}", status(&group));
+    assert!(status(&group).ends_with("\nready: 1 of 1 group\n"), "{}", status(&group));
     group.runbooks.push(runbook("switchover", ready(RunbookReadiness::NotReady { because }, &[])));
     assert!(
-        status(&group).ends_with("\n\nready: 0 of 1 group; not ready: pom (\"baton status GROUP\" says why)\n"),
+        status(&group).ends_with("\nready: 0 of 1 group; not ready: pom (\"baton status GROUP\" says why)\n"),
         "{}",
         status(&group)
     );
