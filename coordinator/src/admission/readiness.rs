@@ -241,7 +241,9 @@ impl RunbookReadinessPlan {
     pub fn findings(&self, results: &HostCheckResults) -> DryRunFindings {
         let mut findings = DryRunFindings::default();
         for (check, plan, step, fault) in self.failures(results).filter(|(.., fault)| !fault.is_no_response()) {
-            let Some(target) = plan.new.clone().filter(|_| plan.transfer_stage().is_some()) else { continue };
+            let Some(target) = plan.new.clone().filter(|_| plan.transfer_stage().is_some() && !self.is_optional) else {
+                continue;
+            };
             findings.failed_hosts.insert(check.task.host.clone());
             if step.on_failure != StepFailurePolicy::Continue {
                 findings.halts.entry((plan.runbook.clone(), target)).or_insert(fault);
