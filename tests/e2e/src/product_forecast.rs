@@ -116,10 +116,11 @@ impl RecordedForecast {
         Ok(())
     }
 
-    /// The arguments of the forecast's command, with a value for each `…`.
+    /// The arguments of the forecast's command, with a value for each `…`, and the group's name for its prompt.
     fn filled_command(&self) -> Result<Vec<String>> {
         let line = self.forecast["command"].as_str().and_then(|line| line.strip_prefix("baton "));
         let line = line.with_context(|| format!("no baton command in {}", self.forecast))?;
+        let line = line.replace("--accept-data-loss", &format!("--accept-data-loss={}", self.group));
         Ok(line.split_whitespace().map(|word| word.replace('…', "test").replace(['"', '\''], "")).collect())
     }
 }
