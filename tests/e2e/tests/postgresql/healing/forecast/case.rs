@@ -99,8 +99,12 @@ impl Case {
         }
     }
 
+    fn is_self_healing(&self) -> bool {
+        matches!(self.replication, Replication::SelfHealing { .. })
+    }
+
     pub fn options(&self) -> HealingOptions {
-        let is_self_healing = matches!(self.replication, Replication::SelfHealing { .. });
+        let is_self_healing = self.is_self_healing();
         let overrides = "automatic: { grace: 5s }".to_owned();
         HealingOptions { sites: self.sites.clone(), is_self_healing, overrides, ..HealingOptions::default() }
     }
@@ -172,6 +176,10 @@ impl Case {
             }
             if let Degradation::HostOff(host) | Degradation::AgentKilled(host) = self.degradation {
                 ensure!(hosts[host].as_array().is_some_and(Vec::is_empty), "{} still counts as reachable", HOSTS[host]);
+            }
+            if let Degradation::ServerKilled(host) | Degradation::ReplayPaused(host) = self.degradation {
+                let is_ready = status["members"][host]["replication"]["assessment"] == "ready";
+                ensure!(!is_ready || self.is_self_healing(), "no sample has shown the state of {} yet", HOSTS[host]);
             }
             ensure!(!forecast.is_null() && status["open_run"].is_null(), "there is no forecast: {status}");
             ensure!(last.1.elapsed().as_secs() >= quiet, "it has just changed: {forecast}");
