@@ -246,6 +246,9 @@ impl Loss<'_> {
         let is_lost = |host: &HostName| !self.observed.is_connected(host);
         if sampled.is_some_and(|own| is_lost(&own.host)) || self.observed.unreachable_target_host(&plan).is_some() {
             return Err(NO_STANDBY.to_owned());
+        } else if let Some(own) = sampled.filter(|own| own.problem == Some(StandbyProblem::NoAnswer)) {
+            // Admission leaves such a target to the operator and the prechecks. Its server may well be down.
+            return Err(format!("the state of {target} is unknown: {}", own.status.reason));
         } else if let Some(fault) = decision.blockers.first().or_else(|| findings.halt_of(runbook, target)) {
             return Err(describe(fault));
         } else if policy.is_some() && plan.loses_data {
@@ -290,7 +293,9 @@ impl Loss<'_> {
         let can_confirm = |(member, host): &(&MemberName, &HostName)| {
             let is_usable = rule.synchronous.is_candidate(member) && !group.standings.contains_key(*member);
             let problem = self.observed.replication.get(*member).and_then(|sampled| sampled.problem);
-            let is_up = self.observed.is_connected(host) && problem != Some(StandbyProblem::Down);
+            // A standby with any other problem, such as paused replay, may be unable to follow the new primary.
+            let can_follow = matches!(problem, None | Some(StandbyProblem::NotSampled | StandbyProblem::Lagging));
+            let is_up = self.observed.is_connected(host) && (can_follow || **member == group.primary);
             *member != target && is_usable && is_up
         };
         let left: Vec<&MemberName> = rule.hosts.iter().filter(can_confirm).map(|(member, _)| member).collect();
