@@ -254,7 +254,11 @@ impl Loss<'_> {
         } else if policy.is_some() && plan.loses_data {
             return Err(format!("runbook {runbook} can lose data, which only an operator may accept"));
         }
-        let awaited_rejoin = self.check_enough_standbys(target)?;
+        let awaited_rejoin = match self.check_enough_standbys(target) {
+            Ok(remark) => remark,
+            // The run would be accepted, so this is its outcome and no reason to try another.
+            Err(reason) => return Ok((ForecastOutcome::blocked(reason), true)),
+        };
         let is_ready = decision.data_at_risk.is_empty();
         let is_lossless = !plan.may_lose_writes();
         let needs_acceptance = plan.loses_data || !is_ready;

@@ -36,7 +36,9 @@ pub fn compare(case: &Case, forecast: &Value, group: &mut HealingGroup) -> Resul
     if forecast["loses_quorum"] == true {
         return compare_without_quorum(forecast, group);
     }
-    let advice = wait_for_advice(case, group)?;
+    // A failover that leaves commits blocked has ended the alert about the lost primary.
+    let has_moved = forecast["recovery"] == "none" && group.status()?["primary"] != MEMBERS[0];
+    let advice = if has_moved { String::new() } else { wait_for_advice(case, group)? };
     if forecast["recovery"] == "none" {
         let restores = |member: &&str| {
             group.run("force", &["--to", member, &format!("--accept-data-loss={NAME}"), "--detach"]).is_ok()
