@@ -88,6 +88,15 @@ impl RunAdmissionChecker<'_> {
         decide(plan, trigger, &evidence)
     }
 
+    /// Makes an operator's plan name the run that it supersedes, if there is one.
+    pub fn name_superseded_run(&self, plan: ExecutionPlan) -> ExecutionPlan {
+        self.log.with(|replica| {
+            let Some(group) = replica.state.groups.get(&plan.group) else { return plan };
+            let is_connected = |host: &_| silence::is_responsive(group, self.sessions, host);
+            baton_engine::supersession::for_operator(&replica.state, plan, is_connected)
+        })
+    }
+
     /// Refuses to end the pause of a switchover whose target was lost meanwhile, because it would stop a healthy primary.
     pub fn check_resume(&self, id: &RunId) -> Result<(), Fault> {
         let lost = self.log.with(|replica| {

@@ -14,6 +14,7 @@ use baton_encoding::join_truncated;
 use baton_engine::{
     command::AutomaticFailoverRule,
     state::{self, ReplicatedState},
+    supersession::PlannedDowntime,
 };
 use baton_model::{
     action::Capability,
@@ -135,6 +136,7 @@ impl Loss<'_> {
         let ForecastInput { group, definition, now, .. } = self.input;
         let policy = automatic_plan::active_policy(group, definition)
             .map_err(|reason| format!("automatic failover is inactive: {reason}"));
+        let policy = policy.and_then(|policy| self.check_unplanned().map(|()| policy));
         let failover = policy.and_then(|policy| self.failover(&policy.runbook, Some(policy)));
         let rule = self.repairs();
         let has_restart = rule.is_some_and(|rule| rule.repairs.values().any(|own| own.runbook.as_str() == START));
@@ -150,6 +152,17 @@ impl Loss<'_> {
             (Ok(failover), _) => Ok(failover),
             (Err(reason), Some(restart)) => Ok(ForecastOutcome { reason: Some(reason), ..restart }),
             (Err(reason), None) => Err(reason),
+        }
+    }
+
+    /// Fails if the loss would look like a part of the group's unfinished run.
+    fn check_unplanned(&self) -> Result<(), String> {
+        let ForecastInput { state, group, definition, .. } = self.input;
+        let PlannedDowntime { stopped, rebooting } = PlannedDowntime::of(state, &definition.name);
+        let mut hosts = if self.is_host_lost { rebooting } else { stopped }.into_iter();
+        match hosts.find(|host| definition.member_of(host) == Some(&group.primary)).zip(group.open_run.as_ref()) {
+            Some((host, run)) => Err(format!("{run} has changed {host}, so the outage would look planned")),
+            None => Ok(()),
         }
     }
 
@@ -320,7 +333,7 @@ impl Loss<'_> {
     /// The rule whose repairs would run. They continue while automatic failover is disarmed.
     fn repairs(&self) -> Option<&AutomaticFailoverRule> {
         let group = self.input.group;
-        group.definition.automatic.as_ref().filter(|rule| group.automatic.paused.is_none() && !rule.repairs.is_empty())
+        group.definition.automatic.as_ref().filter(|_| group.has_active_repairs())
     }
 
     /// Returns the guards that an operator must override, and why. Fails if a check that would not pass has no guard.

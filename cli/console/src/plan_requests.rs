@@ -188,6 +188,7 @@ mod tests {
             inputs: Default::default(),
             overrides: Default::default(),
             loses_data: false,
+            supersedes: None,
             scope: Default::default(),
             stages: Vec::new(),
         };

@@ -107,7 +107,7 @@ pub fn group_view() -> GroupView {
         open_run: Some(documents::halted().summary),
         unfinished: None,
         rollback: None,
-        skipped_hosts: Vec::new(),
+        skipped_hosts: Vec::new(), owed: None,
         synchronous_off_since: None,
         replication: None,
         repairs: Vec::new(),

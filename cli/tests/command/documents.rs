@@ -345,6 +345,7 @@ fn planned(id: &str, name: &str, work: StepOperation) -> PlanStep {
         on_failure: StepFailurePolicy::Halt,
         overwrite: None,
         depends_on_earlier_steps: false,
+        independent: None,
         unreachable: UnreachableHostPolicy::Fail,
         parallel: None,
         register: None,
@@ -443,6 +444,7 @@ pub fn plan(kind: RunbookKind) -> PlanView {
         inputs: [("copy_database".to_owned(), json!(false))].into(),
         overrides: [("window".to_owned(), "the manager said so".to_owned())].into(),
         loses_data: false,
+        supersedes: None,
         scope: Default::default(),
         stages,
     };

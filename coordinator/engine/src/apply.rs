@@ -38,6 +38,7 @@ mod lease_holders;
 mod notifications;
 mod open_window;
 mod override_guard;
+mod owed_steps;
 mod pause_automatic;
 mod raise_generation;
 mod raise_level;
@@ -61,7 +62,7 @@ pub use define_group::group_busy;
 pub use scheduled_runs::check_schedulable;
 pub use site_move::site_move_not_found;
 pub use skip_tasks::{skips_all_hosts, skips_approval, skips_confirmation};
-pub use start_run::{automatic_start_blocker, check_data_loss_accepted, start_blocker};
+pub use start_run::{automatic_start_blocker, blocking_run, check_data_loss_accepted, start_blocker};
 
 /// Returns whether `command` is a host's report that has no effect on the state. The leader keeps such reports out of
 /// the Raft log, so that one host cannot fill the log.
@@ -241,6 +242,9 @@ fn dispatch(
         }
         LogCommand::OverrideGuard { run, guard } => override_guard::override_guard(state, context, run, guard),
         LogCommand::RetryTasks { run, target } => retry_tasks::retry(state, context, run, target),
+        LogCommand::SkipTasks { run, target } if owed_steps::is_owed_by(state, run) => {
+            owed_steps::waive(state, context, run, target)
+        }
         LogCommand::SkipTasks { run, target } => skip_tasks::skip(state, context, run, target),
         LogCommand::ResumeRun { run } => resume_run::resume(state, context, run),
         LogCommand::AbortRun { run } => abort_run::abort(state, context, run),
@@ -303,6 +307,9 @@ fn close_run(state: &mut ReplicatedState, id: &RunId) {
         && group.open_run.as_ref() == Some(id)
     {
         group.open_run = None;
+        if state.level.has(GatedClusterFeature::Supersession) {
+            crate::assign::forget_other_candidates(group);
+        }
     }
     if state.level.has(GatedClusterFeature::SettledRuns) {
         settle_aborted_run(state, id);
@@ -313,6 +320,9 @@ fn close_run(state: &mut ReplicatedState, id: &RunId) {
     }
     if state.level.has(GatedClusterFeature::RunFollowUp) {
         follow_up::record(state, id);
+    }
+    if state.level.has(GatedClusterFeature::OwedSteps) {
+        owed_steps::record(state, id);
     }
     site_move::record_end(state, id);
     repair::record_end(state, id);

@@ -9,15 +9,14 @@ use baton_model::{
     time::TimeSpan,
 };
 
-use crate::state::{Group, ReplicatedState, RunPhase, run::StepStatus};
+use crate::{
+    level::GatedClusterFeature,
+    state::{Group, ReplicatedState, Run},
+};
 
 /// Whether the primary is being demoted: a role transfer is waiting for its lease to end.
 pub fn is_demoting(state: &ReplicatedState, name: &GroupName) -> bool {
-    state.open_run(name).is_some_and(|run| {
-        let awaits =
-            |step| run.steps.get(step).is_some_and(|step| matches!(step.verdict, StepStatus::AwaitsLease { .. }));
-        matches!(run.phase, RunPhase::Running | RunPhase::Halted { .. }) && run.current_steps().iter().any(awaits)
-    })
+    state.open_run(name).is_some_and(Run::awaits_lease)
 }
 
 /// Returns the role of a host that belongs to `member`. Pass `None` for a shared host, which belongs to no member.
@@ -44,6 +43,26 @@ pub fn lease_holders(group: &Group) -> impl Iterator<Item = &HostName> {
     // Leave out hosts that were removed from the group. They no longer report whether they hold its lease, so a change
     // of primary does not wait for them.
     current.union(earlier).filter(|host| group.definition.hosts.contains(*host))
+}
+
+/// Returns the hosts that can confirm the lease: its holders, and those that will hold it when the group's unfinished run
+/// has moved the role. A target that is lost right after the transfer could otherwise never be fenced.
+pub fn lease_candidates<'s>(
+    state: &'s ReplicatedState,
+    name: &GroupName,
+) -> impl Iterator<Item = &'s HostName> + use<'s> {
+    let group = state.groups.get(name);
+    let run = state.open_run(name).filter(|run| !run.transferred && state.level.has(GatedClusterFeature::Supersession));
+    let next =
+        group.zip(run).and_then(|(group, run)| group.definition.lease.as_ref()?.holders.get(run.plan.new.as_ref()?));
+    group.into_iter().flat_map(lease_holders).chain(next.into_iter().flatten())
+}
+
+/// Forgets the confirmations of hosts that do not hold the lease. The leader keeps them up to date only during a run.
+pub(crate) fn forget_other_candidates(group: &mut Group) {
+    let holders: BTreeSet<HostName> = lease_holders(group).cloned().collect();
+    group.holding.retain(|host| holders.contains(host));
+    group.doubted.retain(|host, _| holders.contains(host));
 }
 
 /// Returns the longest time for which a host's lease can remain valid after its last renewal, or `None` if the group

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::state::{
     ReplicatedState, Run, RunPhase, TaskState, TaskStatus,
-    run::{StepStatus, is_undo},
+    run::{ActionAfterTaskCancellation, StepStatus, is_undo},
 };
 use crate::{
     assign,
@@ -50,6 +50,17 @@ pub fn grace(task: &TaskState, level: FeatureLevel) -> TimeSpan {
     }
 }
 
+/// Whether the run stops waiting for the task's host once that is unreachable and fenced. It does in an undo, and while an
+/// abort or a skip cancels the task. A retry needs the host anyway.
+pub fn can_give_up(step: &StepId, task: &TaskState, level: FeatureLevel) -> bool {
+    level.has(GatedClusterFeature::UnreachableHostDecision)
+        && match &task.status {
+            TaskStatus::Due { .. } => is_undo(step),
+            TaskStatus::Fencing { intent, .. } => *intent != ActionAfterTaskCancellation::Retry,
+            TaskStatus::Pending | TaskStatus::Ended { .. } | TaskStatus::Skipped { .. } => false,
+        }
+}
+
 /// How long a role transfer waits for leases to end if its step has no timeout.
 pub const DEFAULT_LEASE_WAIT: TimeSpan = TimeSpan::from_secs(900);
 
@@ -63,6 +74,10 @@ pub struct LeaderPendingWork {
     /// Tasks whose host has neither reported nor acknowledged a new fencing token in time. The leader proposes
     /// `ExpireTask` for each.
     pub expired: Vec<TaskId>,
+    /// Tasks for which [`can_give_up`] holds. The leader proposes `SkipUnreachable` if the host is unreachable.
+    pub dispensable: Vec<TaskId>,
+    /// Fence requests that cancel the tasks of a superseded run. No run waits for their acknowledgement.
+    pub cancellations: Vec<PendingFenceRequest>,
     /// Stages (sets of steps that start together) whose maintenance windows are now open. The leader proposes
     /// `OpenWindow` once a majority of the coordinators' clocks agree.
     pub openings: Vec<StageAwaitingMaintenanceWindow>,
@@ -214,6 +229,14 @@ fn collect_run_work(
         }
         work.probes.extend(probes(run));
     }
+    if let Some(superseded) = run.plan.supersedes.as_ref().and_then(|id| state.runs.get(id)) {
+        let tasks = superseded.steps.values().flat_map(|step| &step.tasks).filter(|task| task.may_be_running());
+        work.cancellations.extend(tasks.map(|task| PendingFenceRequest {
+            run: superseded.id.clone(),
+            host: task.host.clone(),
+            index: superseded.mark,
+        }));
+    }
     let level = state.level;
     // Maps each host to the position of its fence request in `work.fences`.
     let mut fence_positions: BTreeMap<&HostName, usize> = BTreeMap::new();
@@ -226,6 +249,9 @@ fn collect_run_work(
                 continue;
             }
             wake(work, deadline);
+            if can_give_up(step, task, level) {
+                work.dispensable.push(run.task_id(step, task));
+            }
             match &task.status {
                 TaskStatus::Due { index, not_before, since } => {
                     if now < *not_before {

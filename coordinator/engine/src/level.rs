@@ -137,6 +137,12 @@ pub enum GatedClusterFeature {
     RevokedReplacements,
     /// An abort does not count an action that only records its findings as a change that needs an undo.
     RecordingNeedsNoUndo,
+    /// A failover supersedes the group's unfinished run, and the target of a move confirms its lease in advance.
+    Supersession,
+    /// An abort or a skip does not wait for an unreachable host, and an override that cannot help is refused.
+    UnreachableHostDecision,
+    /// The steps that a run has not completed after its role transfer are owed.
+    OwedSteps,
 }
 
 impl GatedClusterFeature {
@@ -183,7 +189,12 @@ impl GatedClusterFeature {
             | Self::WebhookHeaders
             | Self::RevocationIds
             | Self::UniqueNodeIds => FeatureLevel(7),
-            Self::StandbyIdentityChecks | Self::RevokedReplacements | Self::RecordingNeedsNoUndo => FeatureLevel(8),
+            Self::StandbyIdentityChecks
+            | Self::RevokedReplacements
+            | Self::RecordingNeedsNoUndo
+            | Self::Supersession
+            | Self::UnreachableHostDecision
+            | Self::OwedSteps => FeatureLevel(8),
         }
     }
 }
@@ -305,6 +316,22 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(7), "state.runs.*.gates"),
     (FeatureLevel(7), "state.site_moves"),
     (FeatureLevel(8), "command[command=revoke].replaced_until"),
+    (FeatureLevel(8), "command[command=start_run].plan.supersedes"),
+    (FeatureLevel(8), "command[command=start_repair].plan.supersedes"),
+    (FeatureLevel(8), "command[command=book_run].plan.supersedes"),
+    (FeatureLevel(8), "command[command=start_booked].plan.supersedes"),
+    (FeatureLevel(8), "command[command=start_site_move].start.runs.*.plan.supersedes"),
+    (FeatureLevel(8), "state.runs.*.plan.supersedes"),
+    (FeatureLevel(8), "state.groups.*.booking.shown.supersedes"),
+    (FeatureLevel(8), "command[command=start_run].plan.stages.*.steps.*.independent"),
+    (FeatureLevel(8), "command[command=start_repair].plan.stages.*.steps.*.independent"),
+    (FeatureLevel(8), "command[command=book_run].plan.stages.*.steps.*.independent"),
+    (FeatureLevel(8), "command[command=start_booked].plan.stages.*.steps.*.independent"),
+    (FeatureLevel(8), "command[command=start_site_move].start.runs.*.plan.stages.*.steps.*.independent"),
+    (FeatureLevel(8), "state.runs.*.plan.stages.*.steps.*.independent"),
+    (FeatureLevel(8), "state.groups.*.booking.shown.stages.*.steps.*.independent"),
+    (FeatureLevel(8), "state.runs.*.postponed"),
+    (FeatureLevel(8), "state.groups.*.owed"),
 ];
 
 /// Returns the feature level required to apply this proposal.

@@ -18,5 +18,6 @@ pub mod level;
 pub mod progress;
 pub mod connection_check;
 pub mod state;
+pub mod supersession;
 pub mod notifications;
 pub mod failure_detection;

@@ -37,25 +37,27 @@ mod messages;
 mod scope;
 mod undo;
 mod outdated_primary;
+mod postponement;
 mod proof;
 mod synchronous_set;
 mod unattended;
 
 pub(crate) use attempt::{fence, set_task_status};
 pub(crate) use effect::changes_host;
-pub use effect::may_have_changed;
+pub use effect::{changing_tasks, may_have_changed};
 pub(crate) use gate::apply_gate_decision;
 pub use gate::{GateDecision, decide_gate, pending_gate_decision};
 pub(crate) use outdated_primary::detect_outdated_primary;
 pub(crate) use results::previous_result;
+pub(crate) use rollback::begin as begin_rollback;
 pub(crate) use rollback::fence_open_tasks;
 pub(crate) use synchronous_set::{
     clear_disproved_divergence, record_replica_report, record_unproven_transfer, weaken_contradicted_set,
 };
-pub(crate) use unattended::abandon;
-pub use unattended::{can_expire_early, is_unattended};
-pub(crate) use undo::skip_undo;
+pub(crate) use unattended::{abandon, supersede};
+pub use unattended::{can_expire_early, can_leave_rest_to_repairs, can_roll_back_for_lost_target, is_unattended};
 pub use undo::{changes_without_undo, left_changes};
+pub(crate) use undo::{outstanding_undo, skip_undo};
 
 /// Advances the run as far as possible without external input.
 pub(crate) fn advance(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAuthor, index: u64) {
@@ -84,8 +86,15 @@ fn advance_stages(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAut
         }
         let plan = Arc::clone(&run.plan);
         let Some(stage) = plan.stages.get(run.stage) else {
+            if postponement::return_to_postponed(run) {
+                continue;
+            }
             return finish_run(run, author, RunPhase::Succeeded, state.level);
         };
+        if postponement::passes_over(run, stage) {
+            (run.stage, run.stage_begun) = (run.stage + 1, false);
+            continue;
+        }
         let steps = &stage.steps;
         if !run.stage_begun {
             if state.level.has(GatedClusterFeature::StepTextValues) {
@@ -108,6 +117,16 @@ fn advance_stages(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAut
         if let Some(reason) = halt_reason(run, steps, state.level) {
             if rollback::is_automatic(run, steps, state.level) && state.moved_dependency(run).is_none() {
                 rollback::begin(run, reason, author, index, state.level);
+                continue;
+            }
+            if let Some(sequence) = postponement::find_sequence(run, stage) {
+                // The step's other hosts finish first, with all their attempts.
+                steps.iter().for_each(|step| attempt::retry_failed(run, step, author, index, state.level));
+                let mut tasks = steps.iter().filter_map(|step| run.steps.get(&step.id)).flat_map(|step| &step.tasks);
+                if tasks.any(|task| task.status.is_open()) {
+                    return;
+                }
+                postponement::postpone(run, sequence, &reason, author);
                 continue;
             }
             let suffix = run.cancel_failback(state.level);

@@ -12,10 +12,11 @@ use baton_model::{
     data_loss::GroupSamples,
     digest::Digest,
     ended_run::{FinishedRunSummary, RunResultCounts},
+    group::RepairRateLimit,
     ids::{Epoch, GroupName, HostName, MemberName, RunId, RunbookName},
-    plan::SkippedHostTasks,
+    plan::{OwedSteps, SkippedHostTasks},
     readiness::LatestRunbookReadiness,
-    runbook::ADOPT,
+    runbook::{ADOPT, CATCH_UP},
     time::Moment,
     view::RollbackRecord,
 };
@@ -48,7 +49,7 @@ pub use gate::{Gate, GateCondition};
 pub use notifications::NotificationState;
 pub use repair::{RepairHistory, RepairRule, RepairTarget};
 pub use replication::{PromotionProof, ReplicationRule, ReplicationState, RunReplicationState, SynchronousSet};
-pub use run::{HistoryEvent, Run, RunPhase, StepState, TaskState, TaskStatus};
+pub use run::{HistoryEvent, PostponedSequences, Run, RunPhase, StepState, TaskState, TaskStatus};
 pub use scheduled_run::{DrillFailback, DrillRun, ScheduledRun};
 pub use site_move::{SiteMove, SiteMoveGroup};
 
@@ -236,6 +237,9 @@ pub struct Group {
     /// Steps that were skipped on unreachable hosts, by host. Since feature level 7.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub skipped: BTreeMap<HostName, SkippedHostTasks>,
+    /// The steps that are owed since the primary role last moved. Since feature level 8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owed: Option<Arc<OwedSteps>>,
     /// The synchronous standby set, if the group has a `replication` section. Since feature level 7.
     #[serde(default, skip_serializing_if = "ReplicationState::is_default")]
     pub replication: ReplicationState,
@@ -245,9 +249,18 @@ pub struct Group {
 }
 
 impl Group {
-    /// Returns the settings of a repair. A group has none unless its automatic mode is `on`.
-    pub fn repair_rule(&self, name: &RunbookName) -> Option<&RepairRule> {
-        self.definition.automatic.as_ref()?.repairs.get(name)
+    /// Returns the settings of a repair. A group has none unless its automatic mode is `on`. A group with any repair
+    /// also has the built-in `catch-up`.
+    pub fn repair_rule(&self, name: &RunbookName) -> Option<RepairRule> {
+        let repairs = &self.definition.automatic.as_ref()?.repairs;
+        let built_in = || RepairRule { runbook: name.clone(), priority: 0, rate_limit: RepairRateLimit::Unlimited };
+        repairs.get(name).cloned().or_else(|| (name.as_str() == CATCH_UP && !repairs.is_empty()).then(built_in))
+    }
+
+    /// Whether the coordinators start repairs in this group now.
+    pub fn has_active_repairs(&self) -> bool {
+        self.automatic.paused.is_none()
+            && self.definition.automatic.as_ref().is_some_and(|rule| !rule.repairs.is_empty())
     }
 
     /// Forgets the other repairs' attempts to rejoin `member` with the runbook of `run`, which has just rejoined it. A

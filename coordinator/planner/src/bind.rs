@@ -293,6 +293,7 @@ impl<'a> RunbookStepResolver<'a> {
             undo,
             overwrite,
             depends_on_earlier_steps: step.depends_on_earlier_steps,
+            independent: step.independent.clone(),
         })
     }
 

@@ -60,6 +60,7 @@ pub fn plan(
         inputs,
         overrides: request.overrides.clone(),
         loses_data: false,
+        supersedes: None,
         scope,
         stages,
     };

@@ -46,6 +46,7 @@ pub fn summarize(plan: &ExecutionPlan) -> String {
     };
     let (group, old) = (&plan.group, &plan.old);
     let epochs = format!("epoch {} to {}", plan.epoch, plan.epoch.0 + 1);
+    let others = others + &plan.supersedes.as_ref().map_or_else(String::new, |run| format!(" It supersedes {run}."));
     match only_records {
         true => format!(
             "{new} is already primary of {group} and replaces {old} in Baton's record ({epochs}). No orders \

@@ -75,7 +75,8 @@ pub fn plan_request(
     request: &PlanRequest,
 ) -> Result<ExecutionPlan, Fault> {
     let runbook = definitions::runbook_of(group, definition.name.as_str(), &request.runbook)?;
-    baton_planner::plan(definition, &runbook, &definitions::planning_state(state, group), request)
+    let plan = baton_planner::plan(definition, &runbook, &definitions::planning_state(state, group), request)?;
+    Ok(baton_engine::supersession::for_operator(state, plan, |_| true))
 }
 
 /// Builds the plan that the automatic failover policy would start now. `evidence` says what has failed and for how

@@ -99,7 +99,13 @@ fn actions_level(node: &YamlNode) -> FeatureLevel {
 fn syntax_level(root: &YamlNode) -> FeatureLevel {
     let has_output_check =
         |entry: &YamlEntry| (entry.key == "command" && entry.node.entry("stopped").is_some()) || reads_stderr(entry);
-    if requires_level_7(root) {
+    let is_independent = |step: &YamlNode| step.entry("independent").is_some();
+    let mut steps = ["prechecks", "steps"].into_iter().filter_map(|key| root.get(key)).flat_map(YamlNode::items);
+    if steps.any(|step| {
+        is_independent(step) || step.get("together").is_some_and(|own| own.items().iter().any(is_independent))
+    }) {
+        GatedClusterFeature::OwedSteps.level()
+    } else if requires_level_7(root) {
         GatedClusterFeature::AutomaticRollback.level()
     } else if contains_entry(root, &has_output_check)
         || has_readiness_keys(root)

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use baton_engine::{
-    apply::group_busy,
+    apply::{blocking_run, group_busy},
     command::{LogCommand, ProposalResult},
+    supersession,
 };
 use baton_model::{
     author::ChangeActor,
@@ -79,11 +80,19 @@ impl OperatorApi {
             let mut planning_state = definitions::planning_state(&state, group);
             planning_state.dependencies.extend(moving);
             if request.runbook.as_str() == CATCH_UP && !group.definition.runbooks.contains_key(&request.runbook) {
-                return baton_planner::catch_up::plan(&definition, &group.skipped, &planning_state, &request);
+                return baton_planner::catch_up::plan(
+                    &definition,
+                    group.owed.as_deref(),
+                    &group.skipped,
+                    &planning_state,
+                    &request,
+                );
             }
             let observed_roles = || self.observed_roles(&group_name);
             let (runbook, request) = role_drift::resolve_request(group, &definition, request, observed_roles)?;
-            baton_planner::plan(&definition, &runbook, &planning_state, &request)
+            let plan = baton_planner::plan(&definition, &runbook, &planning_state, &request)?;
+            // A scheduled run starts later, when no operator has seen what it would supersede.
+            Ok(if plan_request.at_unix_ms == 0 { self.admission().name_superseded_run(plan) } else { plan })
         })
     }
 
@@ -124,6 +133,10 @@ impl OperatorApi {
         all_warnings.extend(decision.warnings);
         all_warnings.extend(warnings(&plan, &observations));
         all_warnings.extend(self.role_drift_warning(&plan));
+        all_warnings.extend(self.log.with(|replica| {
+            let run = supersession::superseded_run(&replica.state, &plan)?;
+            Some(views::plan::describe_supersession(run, &plan, replica.state.level))
+        }));
         if observe && !may_query_hosts {
             all_warnings
                 .push("hosts were not queried for what would change: that requires the operator role".to_owned());
@@ -162,16 +175,19 @@ impl OperatorApi {
         if let Some(ProposalResult::Started { run }) = known {
             return Ok(StartReply { run: run.to_string(), ..StartReply::default() });
         }
+        self.require_adoption_level(&plan_request).await?;
+        self.refresh_roles_for_adoption(&plan_request).await;
+        let plan = blocking::run_now(|| self.make_plan(&plan_request));
+        // An open run is the first thing to know, even if the plan is invalid too.
         let busy = self.log.with(|replica| {
-            let group = GroupName::new(&*plan_request.group).ok()?;
-            replica.state.blocking_run(&group).map(|run| group_busy(&group, &run.id, replica.state.level))
+            let (state, group) = (&replica.state, GroupName::new(&*plan_request.group).ok()?);
+            let run = plan.as_ref().map_or_else(|_| state.blocking_run(&group), |plan| blocking_run(state, plan))?;
+            Some(group_busy(&group, &run.id, state.level))
         });
         if let Some(busy) = busy {
             return Err(to_status(&busy));
         }
-        self.require_adoption_level(&plan_request).await?;
-        self.refresh_roles_for_adoption(&plan_request).await;
-        let plan = blocking::run_now(|| self.make_plan(&plan_request))?;
+        let plan = plan?;
         let digest = plan.digest();
         if digest.0 != request.digest {
             let shown = serde_json::from_slice::<ExecutionPlan>(&request.shown).ok();

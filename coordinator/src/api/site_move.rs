@@ -214,7 +214,7 @@ impl OperatorApi {
 
     fn check_unchanged(&self, plan: &ExecutionPlan) -> Result<(), Fault> {
         let is_unchanged = self.log.with(|replica| {
-            replica.state.blocking_run(&plan.group).is_none()
+            baton_engine::apply::blocking_run(&replica.state, plan).is_none()
                 && replica.state.groups.get(&plan.group).is_some_and(|group| group.revision == plan.group_revision)
         });
         if is_unchanged { Ok(()) } else { Err(out_of_date("the group has changed since the preview")) }

@@ -108,6 +108,8 @@ struct DispatcherTermState {
     /// Set if some agent sessions may not have been told about this leader term yet.
     unannounced: bool,
     fences: FenceRequestTracker,
+    /// The fence requests that were sent for superseded runs.
+    cancelled: HashSet<PendingFenceRequest>,
     /// Tasks that the leader decided to skip, each with the evidence that its host is unreachable and cannot be running
     /// it.
     ///
@@ -279,6 +281,7 @@ impl AgentTaskDispatcher {
                 sent_orders: SentTaskOrders::default(),
                 unannounced: true,
                 fences: FenceRequestTracker::default(),
+                cancelled: HashSet::new(),
                 skipped: HashMap::new(),
                 proposed: HashSet::new(),
                 resolving_gates: HashSet::new(),
@@ -316,7 +319,8 @@ impl AgentTaskDispatcher {
         self.record_dispatch(unrecorded);
         self.retry_skips(skipped);
         self.send_fences(&raises);
-        let skip_due_in = self.skip_unreachable(disconnected).await;
+        self.send_cancellations(duties.cancellations);
+        let skip_due_in = self.skip_unreachable(disconnected, duties.dispensable).await;
         let until = wake.map_or(POLL_INTERVAL, |wake| Duration::from_millis(wake.since(now).as_millis().max(1)));
         // Poll more often while a lease has yet to expire, or while proposals about lease-holding hosts are in flight.
         // No event signals the end of either wait.
@@ -420,6 +424,25 @@ impl AgentTaskDispatcher {
                 v1::Raise { request, fence: Some(baton_wire::agent::fence(fence)), run: raise.run.to_string() };
             if self.sessions.send(&raise.host, session, to_agent::Message::Raise(message)) {
                 state.fences.record_sent(request, session, raise.clone());
+            }
+        }
+    }
+
+    /// Cancels the tasks of superseded runs. A host that has no session learns of their end from the next announcement.
+    fn send_cancellations(&mut self, requests: Vec<PendingFenceRequest>) {
+        let Some(state) = &mut self.term_state else { return };
+        state.cancelled.retain(|sent| requests.contains(sent));
+        for raise in requests {
+            let Some(session) =
+                acknowledged(&state.announced, &raise.host).filter(|_| !state.cancelled.contains(&raise))
+            else {
+                continue;
+            };
+            let fence = FencingToken { generation: state.term.generation, term: state.term.term, index: raise.index };
+            let (request, run) = (self.sessions.next_request(), raise.run.to_string());
+            let message = v1::Raise { request, fence: Some(baton_wire::agent::fence(fence)), run };
+            if self.sessions.send(&raise.host, session, to_agent::Message::Raise(message)) {
+                state.cancelled.insert(raise);
             }
         }
     }

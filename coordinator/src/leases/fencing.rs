@@ -137,7 +137,7 @@ impl FencingTracker {
             let is_leased = |group: &Group| group.definition.lease.is_some() || !group.replication.failsafe.is_empty();
             for (name, group) in replica.state.groups.iter().filter(|(_, group)| is_leased(group)) {
                 let awaited = leases.iter().find(|due| due.run.group == *name);
-                for host in assign::lease_holders(group) {
+                for host in assign::lease_candidates(&replica.state, name) {
                     let report = context
                         .sessions
                         .last_report(host, name)
@@ -384,7 +384,7 @@ pub fn is_holder_record(command: &LogCommand) -> bool {
 /// Whether the host has received the current group file, and that file gives it no primary-only (exclusive) components.
 /// Such a host has nothing to stop, so fencing only needs to wait for its earlier leases to expire.
 fn has_no_exclusive_components(group: &Group, host: &HostName, report: &LastGroupReport) -> bool {
-    let mut held = group.definition.lease.iter().filter_map(|rule| rule.holders.get(&group.primary));
+    let mut held = group.definition.lease.iter().flat_map(|rule| rule.holders.values());
     group.defined > 0 && report.lease_report.index >= group.defined && !held.any(|hosts| hosts.contains(host))
 }
 

@@ -18,13 +18,15 @@ use baton_engine::{
         is_reported, is_suspected, required_duration,
     },
     state::{self, RunPhase},
+    supersession::{self, PlannedDowntime},
 };
 use baton_log::RaftLog;
 use baton_model::{
     group::{AutomaticFailoverSetting, FailoverPolicy, FailoverPolicyMode, Group},
-    ids::{ComponentName, GroupName, HostName, RunId},
+    ids::{ComponentName, GroupName, HostName, MemberName, RunId},
     outcome::Fault,
     plan::ExecutionPlan,
+    replication::ReplicationRole,
     time::{Moment, TimeSpan},
     view::FailoverDecisionView,
 };
@@ -43,6 +45,7 @@ use crate::{
 };
 
 mod host_loss;
+mod planned_downtime;
 
 pub use host_loss::HostLossMonitor;
 
@@ -89,6 +92,8 @@ struct GroupFailureDetector {
     /// `None` if the group is not monitored.
     policy: Option<Arc<MonitoredFailoverPolicy>>,
     detector: FailureDetector,
+    /// What the latest run may have stopped, and until when that is no failure.
+    planned: Option<(PlannedDowntime, Moment)>,
     /// The decision already written to the Raft log for this failure. It says why the failover is blocked. If the
     /// policy is in observe mode, it says what a failover would have done.
     recorded_decision: Option<String>,
@@ -187,7 +192,9 @@ impl AutomaticFailoverMonitor {
         let mut term_state = self.lock();
         for (name, group, policy) in read {
             let grace = policy.as_ref().map_or(TimeSpan(0), |monitored| monitored.policy.grace);
-            let detector = match term_state.watched.remove(&name) {
+            let known = term_state.watched.remove(&name);
+            let planned = known.as_ref().and_then(|known| known.planned.clone());
+            let detector = match known {
                 // Keep the existing failure detector. The group was monitored before and still is, so the detector's
                 // observations remain valid.
                 Some(known) if known.policy.is_some() && policy.is_some() => known.detector,
@@ -197,6 +204,7 @@ impl AutomaticFailoverMonitor {
                 revision: group.revision,
                 policy,
                 detector,
+                planned,
                 recorded_decision: None,
                 retry_at: Moment(0),
                 rejections: 0,
@@ -222,6 +230,7 @@ impl AutomaticFailoverMonitor {
         let (mut due_in, mut suspected): (Option<TimeSpan>, bool) = (None, false);
         for (name, monitored) in watched {
             let query = monitored.detection_input(&name, &survey);
+            let reports = self.without_planned_downtime(&name, &reports);
             let verdict = detect_failure(&query, &reports).or_else(|| self.detect_unusable_primary(&monitored));
             let policy = &monitored.policy;
             let holds_for = if verdict.is_some() {
@@ -266,8 +275,12 @@ impl AutomaticFailoverMonitor {
     /// Describes a failure that no probe detects: the primary's server runs on an old copy of its data.
     fn detect_unusable_primary(&self, monitored: &MonitoredFailoverPolicy) -> Option<String> {
         let name = &monitored.group.name;
-        let is_outdated =
-            self.log.with(|replica| Some(replica.state.groups.get(name)?.replication.is_primary_outdated))?;
+        let is_outdated = self.log.with(|replica| {
+            Some(
+                replica.state.groups.get(name)?.replication.is_primary_outdated
+                    && !replica.state.suspends_automation(name),
+            )
+        })?;
         is_outdated.then(|| "the primary was restarted on an old copy of its data".to_owned())
     }
 
@@ -276,7 +289,7 @@ impl AutomaticFailoverMonitor {
     fn suspension_and_epoch(&self, name: &GroupName) -> Option<(bool, u64)> {
         self.log.with(|replica| {
             let group = replica.state.groups.get(name)?;
-            Some((is_failover_suspended(group) || replica.state.suspends_automation(name), group.epoch.0))
+            Some((is_failover_suspended(group) || replica.state.blocks_automatic_failover(name), group.epoch.0))
         })
     }
 
@@ -336,7 +349,8 @@ impl AutomaticFailoverMonitor {
             // will detect the primary's failure again.
             Err(None) => {}
             Err(Some(fault)) => {
-                match waits_for_target {
+                // The run that the plan was to supersede may have just ended.
+                match waits_for_target || fault.code == btn::GROUP_BUSY {
                     true => self.retry_soon(name),
                     false => self.back_off(name),
                 }
@@ -359,9 +373,20 @@ impl AutomaticFailoverMonitor {
         let group = state.groups.get(name).ok_or_else(|| (Some(group_not_found(name)), false))?;
         let (mut blocker, mut waits_for_target) = (None, false);
         let (observed, findings) = (self.admission().observe(name), self.readiness.findings(name));
-        for to in automatic_plan::ranked_targets(group, definition, &policy.to, &observed, &findings) {
+        let mut targets = automatic_plan::ranked_targets(group, definition, &policy.to, &observed, &findings);
+        // An operator has chosen the members of an interrupted move, and other groups may be waiting for one of them.
+        let chosen = self.log.with(|replica| {
+            let run = replica.state.moving_run(name)?;
+            if run.transferred { Some(run.plan.old.clone()) } else { run.plan.new.clone() }
+        });
+        let is_ready = |member: &MemberName| {
+            observed.replication.get(member).is_none_or(|own| own.status.role == ReplicationRole::Standby)
+        };
+        targets.sort_by_key(|target| !(*target == chosen && chosen.as_ref().is_some_and(is_ready)));
+        for to in targets {
             match blocking::run_now(|| automatic_plan::plan(&state, group, definition, policy, to, evidence, now)) {
                 Ok(plan) => {
+                    let plan = self.log.with(|replica| supersession::for_automatic_failover(&replica.state, plan));
                     let decision = self.admission().check_start(&plan, RunTrigger::Automatic).await;
                     if decision.blockers.is_empty() {
                         return Ok(plan);

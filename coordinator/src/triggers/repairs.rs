@@ -2,7 +2,9 @@
 //!
 //! The engine enforces priorities and rate limits when it applies the start, so they survive a change of leader.
 
+mod catch_up;
 mod conditions;
+mod stuck_runs;
 mod needed;
 
 pub use needed::NeededRepairs;
@@ -16,8 +18,8 @@ use std::{
 
 use baton_engine::{
     command::LogCommand,
-    progress,
-    state::{self, RepairTarget, ReplicatedState, TaskStatus},
+    level::GatedClusterFeature,
+    state::{self, RepairTarget},
 };
 use baton_log::RaftLog;
 use baton_model::{
@@ -27,8 +29,9 @@ use baton_model::{
     },
     ids::{GroupName, HostName},
     outcome::Fault,
-    plan::{ExecutionPlan, UnreachableHostPolicy},
+    plan::ExecutionPlan,
     replication::ReplicationRole,
+    runbook::CATCH_UP,
     view::FailoverDecisionView,
 };
 use baton_planner::PlanRequest;
@@ -41,7 +44,7 @@ use tokio::{
 use self::conditions::GroupObservations;
 use crate::{
     admission::{RunAdmissionChecker, RunTrigger},
-    agents::sessions::AgentSessionRegistry,
+    agents::{sessions::AgentSessionRegistry, silence},
     blocking,
     leader_task::{LeaderTask, LeaderTaskActivation},
     monitoring::sampler::HostStatusSampler,
@@ -163,15 +166,20 @@ impl RepairMonitor {
             &mut memory.unreachable,
             definition.all_hosts().filter(|host| survey.unreachable(host).is_some()).cloned(),
         );
-        let (is_busy, is_stalled, open_repair) = self.log.with(|replica| {
+        let (is_busy, is_stalled, open_repair, level) = self.log.with(|replica| {
             let state = &replica.state;
-            (state.suspends_automation(name), state.has_stalled_switchover(name), state.open_repair(name))
+            (state.suspends_automation(name), state.has_stalled_switchover(name), state.open_repair(name), state.level)
         });
+        let catch_up = catch_up::find(&group, |host| silence::is_responsive(&group, &self.sessions, host))
+            .filter(|_| level.has(GatedClusterFeature::OwedSteps) && !is_stalled);
+        let rule_of =
+            |repair: &RepairTarget| policy.repairs.get(&repair.name).or(catch_up.as_ref().map(|(_, rule)| rule));
         // While clients can commit, leave a halted switchover to the operator, who may want to retry it.
         let mut holding = if is_busy || (is_stalled && !self.has_write_outage(name, &group)) {
             BTreeSet::new()
         } else {
-            let holding = self.evaluate(&group, &definition, policy, survey, open_repair.as_ref());
+            let catch_up = catch_up.as_ref().map(|(repair, _)| repair);
+            let holding = self.evaluate(&group, &definition, policy, survey, open_repair.as_ref(), catch_up);
             self.needed.record(name, holding.iter().chain(&open_repair).cloned().collect());
             holding
         };
@@ -183,9 +191,10 @@ impl RepairMonitor {
             return;
         }
 
+        let now = self.proposer.now();
         let is_lost =
             |host: &HostName| memory.unreachable.get(host).is_some_and(|at| at.elapsed() >= LOST_HOST_TIMEOUT);
-        if let Some(command) = self.log.with(|replica| end_stuck_run(&replica.state, name, is_lost)) {
+        if let Some(command) = self.log.with(|replica| stuck_runs::end_wait(&replica.state, name, is_lost, now)) {
             let proposer = self.proposer.clone();
             memory.attempt = Some(spawn_attempt(async move {
                 if let Err(error) = proposer.propose(proposer.local_actor(), "", None, command).await {
@@ -196,11 +205,10 @@ impl RepairMonitor {
             return;
         }
 
-        let priority = |repair: &RepairTarget| policy.repairs.get(&repair.name).map(|rule| rule.priority);
-        let now = self.proposer.now();
+        let priority = |repair: &RepairTarget| rule_of(repair).map(|rule| rule.priority);
         let can_preempt = |repair| self.log.with(|replica| replica.state.can_repair_preempt(name, repair, now));
         let due = memory.holding.iter().filter(|(repair, since)| {
-            let rule = &policy.repairs[&repair.name];
+            let Some(rule) = rule_of(repair) else { return false };
             let history = group.repair_history(repair);
             since.elapsed() >= rule.holds_for.to_std()
                 && (open_repair.is_none() || can_preempt(*repair))
@@ -208,9 +216,10 @@ impl RepairMonitor {
                 && memory.refused.get(*repair).is_none_or(|retry| *retry <= Instant::now())
         });
         let Some((repair, _)) = due.min_by_key(|(repair, _)| Reverse(priority(repair))) else { return };
+        let Some(rule) = rule_of(repair).cloned() else { return };
         let (monitor, repair, is_recorded) = (self.clone(), repair.clone(), memory.refused.contains_key(repair));
         memory.attempt = Some(spawn_attempt(async move {
-            let refusal = monitor.start(&group, &definition, &repair).await.err()?;
+            let refusal = monitor.start(&group, &definition, &repair, &rule).await.err()?;
             if !is_recorded {
                 monitor.record_decision(&definition.name, refusal).await;
             }
@@ -233,6 +242,7 @@ impl RepairMonitor {
         policy: &FailoverPolicy,
         survey: &ReachabilitySnapshot,
         open_repair: Option<&RepairTarget>,
+        catch_up: Option<&RepairTarget>,
     ) -> BTreeSet<RepairTarget> {
         let observations = GroupObservations::new(
             group,
@@ -244,7 +254,8 @@ impl RepairMonitor {
             self.proposer.now(),
         )
         .ignoring_standby(open_repair.map(|repair| &repair.member));
-        let mut holding = BTreeSet::new();
+        // Owed steps send clients to the primary.
+        let mut holding = BTreeSet::from_iter(catch_up.filter(|_| observations.is_primary_up()).cloned());
         for member in definition.members.keys() {
             let scope = observations.scope(member);
             let holds = |rule: &RepairDefinition| {
@@ -257,14 +268,19 @@ impl RepairMonitor {
     }
 
     /// Starts the repair. The error describes why it was not started, for the group's list of decisions.
-    async fn start(&self, group: &state::Group, definition: &Group, repair: &RepairTarget) -> Result<(), String> {
+    async fn start(
+        &self,
+        group: &state::Group,
+        definition: &Group,
+        repair: &RepairTarget,
+        rule: &RepairDefinition,
+    ) -> Result<(), String> {
         let RepairTarget { name, member } = repair;
         let blocked = |fault: Fault| format!("{}: {fault}", FailoverDecisionView::refusal_prefix(name, member));
         let Some(policy) = active_policy(definition) else { return Ok(()) };
-        let plan =
-            blocking::run_now(|| self.plan(group, definition, &policy.repairs[name], repair)).map_err(blocked)?;
+        let plan = blocking::run_now(|| self.plan(group, definition, rule, repair)).map_err(blocked)?;
         if policy.mode != FailoverPolicyMode::On {
-            return Err(format!("would have started repair {name} of {member}: {}", policy.repairs[name].when));
+            return Err(format!("would have started repair {name} of {member}: {}", rule.when));
         }
         let admission = RunAdmissionChecker { log: &self.log, sampler: &self.sampler, sessions: &self.sessions };
         if let Some(fault) = admission.check_start(&plan, RunTrigger::Automatic).await.first_blocker() {
@@ -289,22 +305,27 @@ impl RepairMonitor {
         repair: &RepairTarget,
     ) -> Result<ExecutionPlan, Fault> {
         let name = rule.runbook.as_ref().unwrap_or(&repair.name);
-        let runbook = definitions::runbook_of(group, definition.name.as_str(), name)?;
-        let mut inputs = rule.inputs.clone();
-        if runbook.inputs.contains_key(REPAIR_MEMBER_INPUT) {
-            inputs.insert(REPAIR_MEMBER_INPUT.to_owned(), repair.member.to_string());
-        }
-        let request = PlanRequest {
+        let mut request = PlanRequest {
             runbook: name.clone(),
             to: None,
-            inputs,
+            inputs: rule.inputs.clone(),
             reason: format!("repair {} of {}: {}", repair.name, repair.member, rule.when),
             overrides: BTreeMap::new(),
             accepted_data_loss: false,
             now: self.proposer.now(),
         };
         let state = self.log.with(|replica| replica.group_with_dependencies(&definition.name));
-        baton_planner::plan(definition, &runbook, &definitions::planning_state(&state, group), &request)
+        let situation = definitions::planning_state(&state, group);
+        if name.as_str() == CATCH_UP && !group.definition.runbooks.contains_key(name) {
+            let none = BTreeMap::new();
+            let skipped = if request.inputs.is_empty() { &none } else { &group.skipped };
+            return baton_planner::catch_up::plan(definition, group.owed.as_deref(), skipped, &situation, &request);
+        }
+        let runbook = definitions::runbook_of(group, definition.name.as_str(), name)?;
+        if runbook.inputs.contains_key(REPAIR_MEMBER_INPUT) {
+            request.inputs.insert(REPAIR_MEMBER_INPUT.to_owned(), repair.member.to_string());
+        }
+        baton_planner::plan(definition, &runbook, &situation, &request)
     }
 
     async fn record_decision(&self, group: &GroupName, decision: String) {
@@ -314,26 +335,4 @@ impl RepairMonitor {
             tracing::debug!(%error, "failed to record the repair decision");
         }
     }
-}
-
-/// Returns the command that ends the group's unattended run, if it waits for a lost host. The task's timeout may be
-/// hours, during which no other repair and no failover could start. Of an operator's run, it ends only an optional task.
-fn end_stuck_run(
-    state: &ReplicatedState,
-    group: &GroupName,
-    is_lost: impl Fn(&HostName) -> bool,
-) -> Option<LogCommand> {
-    let run = state.open_run(group)?;
-    let mut tasks = run.steps.iter().flat_map(|(id, step)| step.tasks.iter().map(move |task| (id, task)));
-    if !progress::is_unattended(state, run) {
-        let (step, task) =
-            tasks.find(|(id, task)| is_lost(&task.host) && progress::can_expire_early(state, run, id, task))?;
-        return Some(LogCommand::ExpireTask { task: run.task_id(step, task) });
-    }
-    let (_, task) = tasks.find(|(id, task)| {
-        let is_skippable = run.source_step(id).is_some_and(|step| step.unreachable == UnreachableHostPolicy::Skip);
-        let is_open = matches!(task.status, TaskStatus::Due { .. } | TaskStatus::Fencing { .. });
-        is_open && (task.dispatched || !is_skippable) && is_lost(&task.host)
-    })?;
-    Some(LogCommand::CallOffRun { run: run.id.clone(), why: format!("{} is unreachable", task.host) })
 }

@@ -15,8 +15,8 @@ use baton_model::{
     runbook::Runbook,
     time::{Moment, TimeSpan},
     view::{
-        AutoFailoverView, FailoverDisarmedView, GroupView, HostView, LastPrimaryChangeView, MemberView, RunbookView,
-        SkippedHostView,
+        AutoFailoverView, FailoverDisarmedView, GroupView, HostView, LastPrimaryChangeView, MemberView, OwedStepsView,
+        RunbookView, SkippedHostView,
     },
 };
 
@@ -136,6 +136,7 @@ pub fn view(
         unfinished: state.unresolved_aborted_run(name).map(|run| run::summary(run, now)),
         rollback: group.rollback.clone(),
         skipped_hosts: skipped_hosts(group),
+        owed: owed_steps(group),
         // With a `replication` section, the synchronous standby set replaces the proof in the group's facts.
         synchronous_off_since: voided_proof_time(&group.facts)
             .filter(|since| *since >= group.primary_since && replication.is_none()),
@@ -193,12 +194,25 @@ pub fn mark_runbooks_without_target(view: &mut GroupView, group: &Group) {
     }
 }
 
+fn owed_steps(group: &Group) -> Option<OwedStepsView> {
+    let owed = group.owed.as_ref()?;
+    let steps = || owed.stages.iter().flat_map(|stage| &stage.steps);
+    Some(OwedStepsView {
+        run: owed.run.clone(),
+        since: owed.since,
+        cause: owed.cause.clone(),
+        steps: steps().map(|step| step.name.clone()).collect(),
+        is_retried: group.has_active_repairs(),
+    })
+}
+
 fn skipped_hosts(group: &Group) -> Vec<SkippedHostView> {
     let present = group.skipped.iter().filter(|(host, _)| group.definition.hosts.contains(*host));
     let view = |(host, work): (&HostName, &SkippedHostTasks)| SkippedHostView {
         host: host.clone(),
         run: work.run.clone(),
         since: work.since,
+        transferred: work.transferred,
         steps: work.tasks.iter().map(|task| task.name.clone()).collect(),
     };
     present.map(view).collect()

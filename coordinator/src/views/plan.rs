@@ -1,5 +1,6 @@
 //! Predictions about a plan before it starts: whether it would be rejected, have to wait, or certainly fail.
 
+use baton_engine::{level::FeatureLevel, state::Run, supersession::restoring_tasks};
 use baton_model::{
     outcome::{DryRunObservation, Fault},
     plan::{ExecutionPlan, PlanStep, StepCondition, StepOperation},
@@ -51,6 +52,18 @@ fn coordinator_count_warning(plan: &ExecutionPlan, step: &PlanStep, coordinators
             step.id, step.name
         )
     })
+}
+
+/// Says what becomes of the run that `plan` supersedes.
+pub fn describe_supersession(run: &Run, plan: &ExecutionPlan, level: FeatureLevel) -> String {
+    let restoring = restoring_tasks(run, plan, level);
+    let restoring: Vec<String> = restoring.iter().map(|own| format!("{} on {}", own.name, own.task.host)).collect();
+    let added = match restoring.is_empty() {
+        true => String::new(),
+        false => format!(", and this run gains steps for what it has left: {}", restoring.join("; ")),
+    };
+    let (id, runbook, phase) = (&run.id, &run.plan.runbook, run.phase.as_str());
+    format!("this run supersedes {id} ({runbook}, {phase}): that run ends without a rollback{added}")
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use crate::{
 };
 
 mod schedule;
+mod catch_up;
 mod certificate;
 mod channel;
 mod clock;
@@ -188,7 +189,8 @@ fn collect_group_alerts(group: &GroupView) -> Vec<Alert> {
     found.extend(service::missed_objective(group));
     found.extend(replication::alerts(group));
     found.extend(repair::alerts(group));
-    found.extend(host::skipped(group));
+    found.extend(catch_up::owed(group));
+    found.extend(catch_up::skipped(group));
     found.extend(automatic_failover_alerts(group));
     found.extend(host::unreachable_hosts(group));
     found.extend(certificate::expiring_on_hosts(group));
@@ -249,7 +251,7 @@ fn blocked_run(group: &GroupView) -> Option<Alert> {
 
 /// Returns an alert if the last run was aborted and left partial changes that are still unresolved.
 fn aborted_run(group: &GroupView) -> Option<Alert> {
-    let run = group.unfinished.as_ref().filter(|_| group.open_run.is_none())?;
+    let run = group.unfinished.as_ref().filter(|_| group.open_run.is_none() && group.owed.is_none())?;
     let message = format!(
         "{} ({}) was aborted before it finished; {}; clean up, then clear this alert",
         run.id, run.runbook, run.why

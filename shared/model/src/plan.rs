@@ -10,8 +10,9 @@ use serde_json::Value;
 use crate::{
     action::ActionSpec,
     digest::Digest,
-    ids::{Epoch, GroupName, HostName, MemberName, RunbookName, StepId},
+    ids::{Epoch, GroupName, HostName, MemberName, RunId, RunbookName, StepId},
     passwords,
+    runbook::ADOPT,
     time::TimeSpan,
 };
 
@@ -21,7 +22,7 @@ mod stdin;
 mod window;
 
 pub use data_loss::{OverwrittenData, OverwrittenDataOwner};
-pub use skipped::{SkippedHostTasks, SkippedTask};
+pub use skipped::{OwedSteps, SkippedHostTasks, SkippedTask};
 pub use stdin::PlannedCommandStdin;
 pub use window::{MaintenanceWindowOccurrence, OPENINGS_MAX, StepMaintenanceWindow};
 
@@ -62,6 +63,9 @@ pub struct ExecutionPlan {
     /// True if a step may lose writes that the old primary acknowledged. An operator must accept this to start the run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub loses_data: bool,
+    /// The group's unfinished run, which the start of this plan ends. Since feature level 8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub supersedes: Option<RunId>,
     /// The variables for expressions that are evaluated during the run: `group`, `old`, `new`, `vars`, `input`, `facts`
     /// and `hosts`.
     pub scope: BTreeMap<String, Value>,
@@ -121,6 +125,10 @@ impl ExecutionPlan {
             .take_while(|other| !matches!(other.work, StepOperation::Transfer { .. }))
             .any(|other| other.id == step.id)
     }
+    /// Whether the plan replaces a primary without its cooperation.
+    pub fn is_failover(&self) -> bool {
+        self.kind == RunbookKind::Forced && self.transfer_stage().is_some() && self.runbook.as_str() != ADOPT
+    }
     /// The index of the stage that transfers the role, if there is one.
     pub fn transfer_stage(&self) -> Option<usize> {
         self.stages
@@ -134,6 +142,18 @@ pub struct PlanStage {
     /// Whether this stage consists of prechecks, which are read-only and run before all other stages.
     pub precheck: bool,
     pub steps: Vec<PlanStep>,
+}
+
+impl PlanStage {
+    /// The independent sequence that all steps of the stage belong to. Prechecks and the role transfer belong to none,
+    /// because every later step relies on them.
+    pub fn sequence(&self) -> Option<&str> {
+        let name = self.steps.first()?.independent.as_deref()?;
+        let belongs = |step: &PlanStep| {
+            step.independent.as_deref() == Some(name) && !matches!(step.work, StepOperation::Transfer { .. })
+        };
+        (!self.precheck && self.steps.iter().all(belongs)).then_some(name)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -181,9 +201,37 @@ pub struct PlanStep {
     /// not support this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub depends_on_earlier_steps: bool,
+    /// The name of the step's independent sequence. Since feature level 8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub independent: Option<String>,
 }
 
 impl PlanStep {
+    /// Returns an unconditional step that performs one task once, and halts the run if that fails.
+    pub fn of_task(id: StepId, name: &str, task: PlannedTask, timeout: TimeSpan) -> Self {
+        Self {
+            id,
+            // A step's name is rendered as a template.
+            name: name.replace("${", "$${"),
+            work: StepOperation::Act { tasks: vec![task] },
+            condition: StepCondition::Always,
+            timeout,
+            retry: RetryPolicy { attempts: 1, delay: TimeSpan(0) },
+            on_failure: StepFailurePolicy::Halt,
+            unreachable: UnreachableHostPolicy::Fail,
+            parallel: None,
+            register: None,
+            keep: None,
+            item: None,
+            window: None,
+            refusal: None,
+            undo: Vec::new(),
+            overwrite: None,
+            depends_on_earlier_steps: false,
+            independent: None,
+        }
+    }
+
     /// The step's tasks, excluding undo tasks.
     pub fn tasks(&self) -> &[PlannedTask] {
         match &self.work {

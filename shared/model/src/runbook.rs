@@ -209,6 +209,8 @@ pub struct StepDefinition {
     pub saved_to: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub depends_on_earlier_steps: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub independent: Option<String>,
     /// The line number in the runbook file.
     pub line: u32,
 }

@@ -43,7 +43,7 @@ pub use files::{GroupFilesView, StoredFileView};
 pub use group::{
     AgentInterventionView, AutoFailoverView, ComponentView, ConfigDriftView, ExpectedDowntimeReason,
     FailoverDecisionView, FailoverDisarmedView, GroupView, HostResources, HostView, LastPrimaryChangeView, LeaseView,
-    MemberView, RollbackRecord, RunbookReadinessView, RunbookView, ScheduledRunView, SkippedHostView,
+    MemberView, OwedStepsView, RollbackRecord, RunbookReadinessView, RunbookView, ScheduledRunView, SkippedHostView,
     UnexpectedPrimaryView,
 };
 pub use line::{StatusGlyph, TextColor, TextLine};

@@ -42,7 +42,17 @@ pub const ORDERS: orders::DispatchModelBounds = orders::DispatchModelBounds {
     terms: 2,
     twin: false,
     runs: 1,
+    supersedes: false,
     budget: orders::DispatchModelEventLimits { faults: 0, cuts: 0, commands: 0, expiries: 0, skips: 0 },
+};
+
+/// A failover may supersede the first run.
+pub const SUPERSEDED: orders::DispatchModelBounds = orders::DispatchModelBounds {
+    runs: 2,
+    supersedes: true,
+    terms: 1,
+    actions: ActionEffectDetectability::Blind,
+    ..ORDERS
 };
 
 /// The default bounds of the lease model. They allow one leader change, and let the primary become unreachable. There
@@ -111,6 +121,15 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
                 ..ORDERS
             },
         ),
+        small("orders-superseded", SUPERSEDED),
+        full(
+            "orders-superseded-abort",
+            orders::DispatchModelBounds {
+                budget: orders::DispatchModelEventLimits { commands: 1, ..budget },
+                ..SUPERSEDED
+            },
+        ),
+        full("orders-superseded-election", orders::DispatchModelBounds { terms: 2, ..SUPERSEDED }),
         small("orders-twin", orders::DispatchModelBounds { twin: true, ..ORDERS }),
         small("orders-leaders", orders::DispatchModelBounds { terms: 3, ..ORDERS }),
         with_lease("lease-silence", LEASE, false),

@@ -1,7 +1,8 @@
 //! Models fencing, and the dispatch of runbook tasks from coordinators to agents.
 //!
 //! One leader commits log entries, while deposed leaders still believe that they lead. The agents on two hosts can
-//! crash. Messages are delayed, duplicated, reordered or lost. An operator aborts runs, and skips or retries tasks.
+//! crash. Messages are delayed, duplicated, reordered or lost. An operator aborts runs, skips or retries tasks, and
+//! supersedes a run with a failover.
 //!
 //! Raft is assumed correct: one coordinator commits per term, and a new leader has all committed entries. An
 //! uncommitted proposal may or may not survive an election. The modules [`record`], [`host`] and [`leader`] each say
@@ -260,6 +261,7 @@ impl TaskDispatchModel {
             DispatchModelLogEntry::Expire(_) => state.budget.expiries = state.budget.expiries.checked_sub(1)?,
             DispatchModelLogEntry::SkipUnreachable(_) => state.budget.skips = state.budget.skips.checked_sub(1)?,
             DispatchModelLogEntry::Start
+            | DispatchModelLogEntry::Supersede
             | DispatchModelLogEntry::Report(..)
             | DispatchModelLogEntry::Decline(_)
             | DispatchModelLogEntry::Dispatch(_)
@@ -281,7 +283,7 @@ impl Model for TaskDispatchModel {
     fn init_states(&self) -> Vec<DispatchModelState> {
         let nothing = self.sent_orders.intern(SentTaskOrders::new());
         assert_eq!(nothing, 0, "the first interned value has id 0");
-        let begun = DispatchModelCommittedState::initial(self.unreachable())
+        let begun = DispatchModelCommittedState::initial(self.unreachable(), self.extent.supersedes)
             .after(&DispatchModelLogEntry::Start)
             .expect("the first run starts");
         let hosts = [0, 1].map(|host| self.hosts.intern(DispatchModelHost::new(host_name(host), host == 0)));
@@ -376,6 +378,9 @@ impl Model for TaskDispatchModel {
             }),
             Property::always("no task acts after it is known to have finished", |_, state: &DispatchModelState| {
                 !state.violations.after_finish
+            }),
+            Property::always("no superseded task acts after the role has moved", |_, state: &DispatchModelState| {
+                !state.violations.after_supersession
             }),
             Property::always("a host obeys at most one leader per term", |model: &Self, state: &DispatchModelState| {
                 state.hosts.iter().all(|host| model.hosts.get(*host).obeys_one_leader_per_term())

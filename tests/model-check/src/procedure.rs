@@ -68,6 +68,7 @@ pub fn step(id: &str, work: StepOperation) -> PlanStep {
         on_failure: StepFailurePolicy::Halt,
         overwrite: None,
         depends_on_earlier_steps: false,
+        independent: None,
         unreachable: UnreachableHostPolicy::Fail,
         parallel: None,
         register: None,
@@ -102,6 +103,7 @@ pub fn plan(
         inputs: BTreeMap::new(),
         overrides: BTreeMap::new(),
         loses_data: false,
+        supersedes: None,
         scope: BTreeMap::new(),
         stages: steps(old, new).into_iter().map(|step| PlanStage { precheck: false, steps: vec![step] }).collect(),
     }

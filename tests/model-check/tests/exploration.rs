@@ -42,6 +42,18 @@ fn task_skipped_for_unreachable_host_never_executes_later() {
 }
 
 #[test]
+fn superseded_run_cannot_act_after_failover_has_moved_role() {
+    assert_holds("orders-superseded", &[NO_DEPOSED, NO_ABORT]);
+}
+
+#[test]
+fn not_waiting_for_earlier_run_lets_superseded_task_act() {
+    let switch = orders::DisabledDispatchSafeguard::EarlierRunNotAwaited;
+    let rules = ["no superseded task acts after the role has moved", SINGLE_SERVING_HOST];
+    assert_violates(ModelCheckBounds::Orders(orders::DispatchModelBounds { switch, ..extents::SUPERSEDED }), &rules);
+}
+
+#[test]
 fn host_obeys_only_one_leader_per_term() {
     assert_holds("orders-twin", &[NO_ABORT]);
 }

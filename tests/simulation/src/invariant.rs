@@ -14,6 +14,7 @@ pub mod one_primary;
 pub mod one_run;
 pub mod order;
 pub mod site_move;
+pub mod supersession;
 pub mod accurate_outcomes;
 
 /// The invariant names that a simulation result can report. A failure with any other name, such as a panic or a failure

@@ -212,6 +212,9 @@ impl SimulationPlan {
             let who = (*rng.pick(&OPERATORS)).to_owned();
             add(tick, PlannedEventKind::Press { who, press: random_command(&mut rng) });
         }
+        if !scenario.exclusive {
+            events.extend(scenarios::supersessions(seed, ticks));
+        }
         events.extend(scenario.events);
         events.sort_by_key(|event| event.tick);
         Self { seed, ticks: ticks.max(scenario.min_ticks), events, site: None }

@@ -50,7 +50,7 @@ connections:
   db: { kind: postgres, host: \"${host.address}\", database: ledger, user: baton }
 components:
   app: { on: app, probe: { service: { name: app } }, every: 2s, timeout: 2s }
-runbooks: { switchover: ledger-switchover.yaml, count: ledger-count.yaml, many: ledger-many.yaml }
+runbooks: { switchover: ledger-switchover.yaml, count: ledger-count.yaml, many: ledger-many.yaml, failover: ledger-failover.yaml }
 ";
 
 const LEDGER_SWITCHOVER: &str = "runbook: switchover
@@ -82,6 +82,19 @@ steps:
       connection: db
       statements: [{ sql: insert, params: [\"${input.token}-first\"] }]
       unless: { sql: \"is it there?\" }
+  - name: Start the application
+    on: new.app
+    timeout: 10s
+    service.start: { name: app }
+";
+
+/// It has no step before the role transfer, so only the engine can order it after the run that it supersedes.
+const LEDGER_FAILOVER: &str = "runbook: failover
+kind: forced
+inputs:
+  token: { type: string, required: true }
+steps:
+  - role.transfer: { detach_old: false }
   - name: Start the application
     on: new.app
     timeout: 10s
@@ -218,6 +231,7 @@ steps:
 ";
 
 const PAIR_TAKEOVER: &str = "runbook: takeover
+kind: forced
 steps:
   - role.transfer: { detach_old: false }
   - name: Start it
@@ -239,6 +253,7 @@ pub fn files() -> Vec<SourceFile> {
     [
         ("ledger.yaml", LEDGER),
         ("ledger-switchover.yaml", LEDGER_SWITCHOVER),
+        ("ledger-failover.yaml", LEDGER_FAILOVER),
         ("ledger-count.yaml", LEDGER_COUNT),
         ("ledger-many.yaml", LEDGER_MANY),
         ("lone.yaml", LONE),

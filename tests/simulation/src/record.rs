@@ -18,7 +18,7 @@ use baton_engine::{
 use baton_model::{ids::TaskId, outcome::TaskOutcome};
 
 use crate::{
-    invariant::{InvariantViolation, accurate_outcomes, agreement, one_primary, one_run},
+    invariant::{InvariantViolation, accurate_outcomes, agreement, one_primary, one_run, supersession},
     simulated_hosts::SimulatedHosts,
     trace::SimulationTrace,
 };
@@ -202,8 +202,8 @@ impl ApplyObserver for CommitObserver {
         history.last_committer = Some(self.name.clone());
         history.violations.extend(one_primary::check(&mut history.primaries, before, after));
         history.violations.extend(one_run::check(after));
-        let fenced = matches!(proposal.command, LogCommand::AcknowledgeFence { .. });
-        let ended = track_orders(&mut history.tasks, before, after, fenced, history.ground.tick());
+        let ended = track_orders(&mut history.tasks, before, after, &proposal.command, history.ground.tick());
+        supersession::close_orders(&mut history.tasks, before, after, history.ground.tick());
         for (task, outcome) in ended {
             let due = history.tasks.get(&task).map_or(0, |order| order.due);
             history.violations.extend(accurate_outcomes::check(&task, outcome, due, after, &history.ground));
@@ -271,15 +271,17 @@ fn summarize_command(command: &LogCommand) -> String {
 /// Updates the period in which each task may take effect, after one Raft log entry. Returns the tasks that finished,
 /// with their outcomes.
 ///
-/// `fenced` is true if the entry is a host's confirmation that it has stored a fencing token and runs no older task. A
-/// task with an unknown outcome might still be running, so only such an entry ends its period.
+/// A task with an unknown outcome might still be running. Its period ends only when its host confirms that it has stored
+/// a fencing token and runs no older task. The same holds for a task that an abort or a skip gives up on an unreachable host.
 fn track_orders(
     tasks: &mut OrdersByTask,
     before: &ReplicatedState,
     after: &ReplicatedState,
-    fenced: bool,
+    command: &LogCommand,
     tick: u64,
 ) -> Vec<(TaskId, TaskOutcome)> {
+    let fenced = matches!(command, LogCommand::AcknowledgeFence { .. });
+    let is_unreachable = matches!(command, LogCommand::SkipUnreachable { .. });
     let mut all = Vec::new();
     for (id, run) in &after.runs {
         let was = before.runs.get(id);
@@ -301,6 +303,8 @@ fn track_orders(
                 let Some(earlier) = earlier.filter(|earlier| earlier.attempt > 0) else { continue };
                 let reason = match (&earlier.status, &task.status) {
                     (TaskStatus::Fencing { .. }, TaskStatus::Fencing { .. }) => None,
+                    (TaskStatus::Fencing { .. }, _) if is_unreachable => None,
+                    (TaskStatus::Due { .. }, _) if is_unreachable && step.0.ends_with("/undo") => None,
                     (TaskStatus::Fencing { .. }, TaskStatus::Ended { outcome: TaskOutcome::Unknown }) if !fenced => {
                         None
                     }

@@ -47,6 +47,7 @@ pub struct AgentHandleToSimulatedHost {
 enum SimulatedActionKind {
     Change { work: HostOperation, observable: bool, repeatable: bool, blind: bool },
     Check { service: String, runs: bool },
+    Pause(Duration),
 }
 
 struct SimulatedAction {
@@ -71,6 +72,7 @@ fn action_kind(action: &Action) -> Result<SimulatedActionKind, Fault> {
         Action::ServiceStop(stop) => service(HostOperation::Stop(stop.name.clone())),
         Action::ServiceRunning(running) => SimulatedActionKind::Check { service: running.name.clone(), runs: true },
         Action::ServiceStopped(stopped) => SimulatedActionKind::Check { service: stopped.name.clone(), runs: false },
+        Action::WaitPause(pause) => SimulatedActionKind::Pause(pause.lasts.to_std()),
         Action::SqlExec(exec) => {
             let key = exec.statements.first().and_then(|statement| statement.params.first());
             let key = key.and_then(|key| key.as_str()).unwrap_or_default().to_owned();
@@ -174,6 +176,10 @@ impl HostAction for SimulatedAction {
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let AgentHandleToSimulatedHost { hosts, host, process: life } = &self.access;
         match &self.kind {
+            SimulatedActionKind::Pause(duration) => {
+                tokio::time::sleep(*duration).await;
+                Ok(ActionSuccess::new("paused".to_owned()))
+            }
             SimulatedActionKind::Check { service, runs } => loop {
                 if self.runs(service) == *runs {
                     return Ok(ActionSuccess::new(format!("{service} is in the expected state")));

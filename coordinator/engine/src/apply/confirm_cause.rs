@@ -63,6 +63,13 @@ pub(super) fn cancel(
             RunPhase::Running | RunPhase::Aborting if progress::is_unattended(state, run) => {
                 progress::abandon(state, run, context.author, truncate_text(reason));
             }
+            _ if progress::can_leave_rest_to_repairs(state, run) => {
+                progress::abandon(state, run, context.author, truncate_text(reason));
+            }
+            _ if progress::can_roll_back_for_lost_target(state, run) => {
+                progress::begin_rollback(run, truncate_text(reason), context.author, context.index, state.level);
+                progress::advance(state, run, context.author, context.index);
+            }
             _ => return Ok(ProposalResult::Already),
         }
         Ok(ProposalResult::Done)

@@ -96,6 +96,7 @@ pub(super) fn define(
                 skipped: BTreeMap::new(),
                 replication: Default::default(),
                 repairs: BTreeMap::new(),
+                owed: None,
             },
         );
         if let Some(group) = state.groups.get_mut(name) {

@@ -130,7 +130,14 @@ fn referenced_runs(state: &ReplicatedState, group: &GroupName) -> BTreeSet<RunId
         MemberUnavailability::Lost { .. } => None,
     };
     let limited = group.automatic.limited.iter().map(|limited| limited.by.clone());
-    group.standings.values().filter_map(by).chain(limited).chain(aborted_run).collect()
+    group
+        .standings
+        .values()
+        .filter_map(by)
+        .chain(limited)
+        .chain(aborted_run)
+        .chain(group.owed.iter().map(|owed| owed.run.clone()))
+        .collect()
 }
 
 /// Returns whether a finished run is worth keeping longer: it may have lost data, or it left files on hosts.

@@ -13,14 +13,19 @@ use baton_model::{
 
 use super::confirm_cause::truncate_text;
 use crate::{
-    progress::changes_host,
-    state::{Group, ReplicatedState, Run, RunPhase, TaskState, TaskStatus, run::StepStatus},
+    level::GatedClusterFeature,
+    progress::{changes_host, outstanding_undo},
+    state::{
+        Group, ReplicatedState, Run, RunPhase, TaskState, TaskStatus,
+        run::{StepStatus, is_undo},
+    },
 };
 
 pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
+    let has_owed_steps = state.level.has(GatedClusterFeature::OwedSteps);
     let Some((run, group)) = state.runs.get(id).zip(state.groups.get_mut(&id.group)) else { return };
     // A repair neither resolves an earlier rollback nor leaves work for an operator: its condition starts it again.
-    if run.repair.is_some() {
+    if run.repair.is_some() && !(has_owed_steps && run.plan.runbook.as_str() == CATCH_UP) {
         return;
     }
     let at = run.ended.unwrap_or_default();
@@ -31,7 +36,7 @@ pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
             at,
             cause: truncate_text(cause),
         });
-    } else if run.phase == RunPhase::Succeeded {
+    } else if run.phase == RunPhase::Succeeded && run.repair.is_none() {
         group.rollback = None;
     }
     // This automatic failover ended without moving the primary role, so it does not start the cooldown between
@@ -39,27 +44,28 @@ pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
     if !run.transferred && group.automatic.limited.as_ref().is_some_and(|limited| limited.by == *id) {
         group.automatic.fired = None;
     }
-    if run.transferred || run.phase == RunPhase::Succeeded {
+    let skipped = if run.transferred || run.phase == RunPhase::Succeeded {
         forget_superseded(group, run);
-        for (host, tasks) in skipped_tasks(run) {
-            let member = run.plan.member_of(&host);
-            // Do not record skipped steps for a member that must rejoin the group or was declared lost. The rejoin
-            // runbook repairs such a member anyway.
-            if member.as_ref().is_some_and(|member| group.standings.contains_key(member)) || is_repaired(group, &tasks)
-            {
-                continue;
-            }
-            let work = SkippedHostTasks {
-                run: id.clone(),
-                since: at,
-                transferred: run.transferred,
-                member,
-                tasks: Vec::new(),
-            };
-            let pending = &mut group.skipped.entry(host).or_insert(work).tasks;
-            pending.retain(|task| !tasks.contains(task));
-            pending.extend(tasks);
+        skipped_tasks(run)
+    } else if has_owed_steps {
+        skipped_undo(group, run)
+    } else {
+        return;
+    };
+    for (host, tasks) in skipped {
+        let member = run.plan.member_of(&host);
+        // Do not record skipped steps for a member that must rejoin the group or was declared lost. The rejoin runbook
+        // repairs such a member anyway.
+        if member.as_ref().is_some_and(|member| group.standings.contains_key(member))
+            || is_repaired(group, &tasks, has_owed_steps)
+        {
+            continue;
         }
+        let work =
+            SkippedHostTasks { run: id.clone(), since: at, transferred: run.transferred, member, tasks: Vec::new() };
+        let pending = &mut group.skipped.entry(host).or_insert(work).tasks;
+        pending.retain(|task| !tasks.contains(task));
+        pending.extend(tasks);
     }
 }
 
@@ -91,10 +97,7 @@ fn forget_superseded(group: &mut Group, run: &Run) {
 
 /// Returns the attempted tasks that modify their host, in plan order.
 fn mutating_tasks(run: &Run) -> impl Iterator<Item = (&PlanStep, &TaskState)> {
-    let tasks = run.plan.steps().flat_map(|step| {
-        run.steps.get(&step.id).into_iter().flat_map(|state| &state.tasks).map(move |task| (step, task))
-    });
-    tasks.filter(|(_, task)| task.attempt > 0 && changes_host(task))
+    run.planned_tasks().filter(|(_, task)| task.attempt > 0 && changes_host(task))
 }
 
 fn skipped_tasks(run: &Run) -> BTreeMap<HostName, Vec<SkippedTask>> {
@@ -104,20 +107,44 @@ fn skipped_tasks(run: &Run) -> BTreeMap<HostName, Vec<SkippedTask>> {
             && task.report.is_none()
             && matches!(task.status, TaskStatus::Skipped { .. });
         if was_unreachable || skipped.contains_key(&task.host) {
-            skipped.entry(task.host.clone()).or_default().push(SkippedTask {
-                name: run.name_of(step).to_owned(),
-                action: task.action.clone(),
-                params: task.params.clone(),
-                timeout: task.timeout,
-                may_fail: step.on_failure == StepFailurePolicy::Continue,
-                overwrites_data: step.overwrite.is_some(),
-            });
+            skipped.entry(task.host.clone()).or_default().push(to_skipped(run.name_of(step).to_owned(), step, task));
         }
     }
     skipped
 }
 
-/// Whether these steps only concern replication that the coordinators manage. Running them later would be wrong.
-fn is_repaired(group: &Group, tasks: &[SkippedTask]) -> bool {
-    group.definition.replication.is_some() && tasks.iter().any(|task| ActionSpec::of(&task.action).replica.is_some())
+/// Returns the undo tasks that an abort has given up on unreachable hosts.
+fn skipped_undo(group: &Group, run: &Run) -> BTreeMap<HostName, Vec<SkippedTask>> {
+    let tasks = run.steps.iter().filter(|(id, _)| is_undo(id)).flat_map(|(_, step)| &step.tasks);
+    // An operator usually skips an undo task after it has failed, so such a task has a report.
+    let is_given_up = |task: &&TaskState| matches!(task.status, TaskStatus::Skipped { .. }) && task.report.is_none();
+    let hosts: BTreeSet<&HostName> = tasks.filter(is_given_up).map(|task| &task.host).collect();
+    let mut skipped: BTreeMap<HostName, Vec<SkippedTask>> = BTreeMap::new();
+    for (step, task) in outstanding_undo(run, GatedClusterFeature::OwedSteps.level()) {
+        if hosts.contains(&task.host) && group.primary == run.plan.old {
+            let name = format!("Undo \"{}\"", run.name_of(step));
+            skipped
+                .entry(task.host.clone())
+                .or_default()
+                .push(SkippedTask { overwrites_data: false, ..to_skipped(name, step, &task) });
+        }
+    }
+    skipped
+}
+
+fn to_skipped(name: String, step: &PlanStep, task: &TaskState) -> SkippedTask {
+    SkippedTask {
+        name,
+        action: task.action.clone(),
+        params: task.params.clone(),
+        timeout: task.timeout,
+        may_fail: step.on_failure == StepFailurePolicy::Continue,
+        overwrites_data: step.overwrite.is_some(),
+    }
+}
+
+/// Whether these steps concern replication that the coordinators manage. Running them later would be wrong.
+fn is_repaired(group: &Group, tasks: &[SkippedTask], covers_server: bool) -> bool {
+    let is_managed = |spec: &ActionSpec| spec.replica.is_some() || (covers_server && spec.acts_on_local_server());
+    group.definition.replication.is_some() && tasks.iter().any(|task| is_managed(ActionSpec::of(&task.action)))
 }

@@ -27,8 +27,9 @@ pub(super) fn confirm_holder(
     epoch: Epoch,
     index: u64,
 ) -> ProposalResult {
+    let is_candidate = assign::lease_candidates(state, name).any(|holder| holder == host);
     let Some(group) = state.groups.get_mut(name) else { return ProposalResult::Already };
-    if group.epoch != epoch || !assign::lease_holders(group).any(|holder| holder == host) {
+    if group.epoch != epoch || !is_candidate {
         return ProposalResult::Already;
     }
     // Ignore the report if the agent's role assignment predates the current group file. The agent may never receive
@@ -47,11 +48,11 @@ pub(super) fn unconfirm_holder(
     epoch: Epoch,
     reason: &str,
 ) -> ProposalResult {
+    let is_candidate = assign::lease_candidates(state, name).any(|holder| holder == host);
     let Some(group) = state.groups.get_mut(name).filter(|group| group.epoch == epoch) else {
         return ProposalResult::Already;
     };
-    let is_holder = assign::lease_holders(group).any(|holder| holder == host);
-    if !is_holder || !group.holding.contains(host) && group.doubted.contains_key(host) {
+    if !is_candidate || !group.holding.contains(host) && group.doubted.contains_key(host) {
         return ProposalResult::Already;
     }
     group.holding.remove(host);

@@ -1,7 +1,12 @@
 //! Overrides a safety check of a run in progress. The override applies to that run only, requires a reason and is
 //! recorded.
 
-use baton_model::{group::DEPENDENCIES, ids::RunId, outcome::Fault, plan::StepOperation};
+use baton_model::{
+    group::DEPENDENCIES,
+    ids::RunId,
+    outcome::Fault,
+    plan::{PlanStep, StepOperation},
+};
 
 use crate::{
     assign,
@@ -43,6 +48,14 @@ pub(super) fn override_guard(
                 format!("See \"baton show {id}\"."),
             ));
         }
+        if let Some(reason) = explain_futility(state, run, guard) {
+            let message = format!("overriding {guard} cannot help {id}: {reason}.");
+            return Err(Fault::new(
+                btn::INVALID_OVERRIDE,
+                message,
+                format!("See what it waits for with \"baton show {id}\"."),
+            ));
+        }
         // The override opens only the gate that holds the run now. A later gate needs its own.
         if let Some(gate) = dependency_gate(run).filter(|_| guard == DEPENDENCIES) {
             run.gates.remove(gate);
@@ -67,14 +80,39 @@ fn overridable_guards(state: &ReplicatedState, run: &Run) -> Vec<String> {
             guards.push(guard.clone());
         }
     }
-    let moves = !run.transferred && run.plan.steps().any(|step| matches!(step.work, StepOperation::Transfer { .. }));
+    let moves = !run.transferred && run.plan.transfer_stage().is_some();
+    let needs_fencing =
+        moves || (run.phase.is_abort() && state.level.has(GatedClusterFeature::UnreachableHostDecision));
     let has_lease_holders =
         state.groups.get(&run.plan.group).is_some_and(|group| assign::lease_holders(group).next().is_some());
-    if state.level.has(GatedClusterFeature::LeaseOverridePerHost) && moves && has_lease_holders {
+    if state.level.has(GatedClusterFeature::LeaseOverridePerHost) && needs_fencing && has_lease_holders {
         guards.push("lease".to_owned());
     }
     guards.extend(dependency_gate(run).map(|_| DEPENDENCIES.to_owned()));
     guards
+}
+
+/// Returns why overriding a known safety check would change nothing.
+fn explain_futility(state: &ReplicatedState, run: &Run, guard: &str) -> Option<&'static str> {
+    let group =
+        state.groups.get(&run.id.group).filter(|_| state.level.has(GatedClusterFeature::UnreachableHostDecision))?;
+    let is_guarded = |step: &&PlanStep| match &step.work {
+        StepOperation::ProveUnreachable { guard: Some(own), .. } if own == guard => true,
+        _ => guard == "window" && step.window.is_some(),
+    };
+    let has_passed =
+        |step: &PlanStep| run.steps.get(&step.id).is_some_and(|own| own.is_finished() && own.is_successful());
+    let awaits_holder = || {
+        let mut open = run.steps.values().flat_map(|step| &step.tasks).filter(|task| task.status.is_open());
+        open.any(|task| assign::lease_holders(group).any(|holder| *holder == task.host))
+    };
+    match guard {
+        DEPENDENCIES => None,
+        "lease" => (run.phase.is_abort() && !awaits_holder())
+            .then_some("it is being aborted, and waits for no host that holds the lease"),
+        _ if run.phase.is_abort() => Some("it is being aborted, and undo steps have no such check"),
+        _ => run.plan.steps().filter(is_guarded).all(has_passed).then_some("it has passed every step with that check"),
+    }
 }
 
 fn dependency_gate(run: &Run) -> Option<usize> {

@@ -58,6 +58,7 @@ pub(super) fn set_automatic(
                 return Err(group_busy(name, open, level));
             }
             let rollback = group.rollback.take();
+            group.owed.take_if(|owed| Some(&owed.run) == aborted_run.as_ref());
             match group.automatic.limited.take() {
                 Some(limited) => {
                     let ChangeAuthor { who, when, why } = context.author;

@@ -5,13 +5,22 @@ use baton_model::{
     ids::RunId,
     outcome::Fault,
     plan::{ExecutionPlan, StepOperation},
+    runbook::CATCH_UP,
 };
 
-use super::{LogApplyContext, group_not_found, start_run::RunStartOptions, with_run};
+use super::{
+    LogApplyContext, group_not_found,
+    start_run::{RunStartOptions, automatic_blocking_run, blocking_run},
+    with_run,
+};
 use crate::{
+    level::GatedClusterFeature,
     progress,
     state::{RepairHistory, RepairTarget, ReplicatedState, RunPhase},
 };
+
+/// With this many failures in a row, the next attempt is delayed by ten seconds.
+const CATCH_UP_FAILURES_MAX: usize = 2;
 
 /// Whether the group's unfinished run must give way to this plan.
 pub(super) fn can_preempt(
@@ -22,8 +31,8 @@ pub(super) fn can_preempt(
 ) -> bool {
     match options.repair {
         Some(repair) => state.can_repair_preempt(&plan.group, repair, context.author.when),
-        None if options.cause.is_some() => !state.suspends_automation(&plan.group),
-        None => state.blocking_run(&plan.group).is_none(),
+        None if options.cause.is_some() => automatic_blocking_run(state, plan).is_none(),
+        None => blocking_run(state, plan).is_none(),
     }
 }
 
@@ -118,9 +127,16 @@ pub(super) fn record_start(
 pub(super) fn record_end(state: &mut ReplicatedState, id: &RunId) {
     let Some(run) = state.runs.get(id) else { return };
     let (has_succeeded, ended) = (run.phase == RunPhase::Succeeded, run.ended.unwrap_or(state.latest));
+    let is_catch_up = state.level.has(GatedClusterFeature::OwedSteps) && run.plan.runbook.as_str() == CATCH_UP;
     match run.repair.clone().and_then(|repair| history(state, id, &repair)) {
         Some(history) if has_succeeded => history.failures = 0,
-        Some(history) => history.record_failure(ended),
+        Some(history) => {
+            history.record_failure(ended);
+            // Clients may be waiting for owed steps, so the delay between attempts stays short.
+            if is_catch_up {
+                history.failures = history.failures.min(CATCH_UP_FAILURES_MAX);
+            }
+        }
         None => {}
     }
 }

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    ids::{GroupName, RunId, SiteMoveId},
+    ids::{GroupName, MemberName, RunId, SiteMoveId},
     outcome::Fault,
-    plan::RunbookKind,
+    plan::{ExecutionPlan, RunbookKind},
 };
 
 use super::{
@@ -21,6 +21,7 @@ use crate::{
         Gate, GateCondition, ReplicatedState, Run, RunPhase, SiteMove, SiteMoveGroup, TaskStatus,
         site_move::{ENDED_SITE_MOVES_MAX, SITE_MOVE_GROUPS_MAX},
     },
+    supersession,
 };
 
 pub(super) fn start(
@@ -44,12 +45,20 @@ pub(super) fn start(
         groups: list_groups(state, request)?,
         left_behind: request.left_behind.iter().map(|(name, reason)| (name.clone(), truncate_text(reason))).collect(),
     };
-    let gates: Vec<Vec<Gate>> = request.runs.iter().map(|run| build_gates(state, &site_move, run)).collect();
+    let prepare = |run: &SiteMoveRun| {
+        let plan = supersession::with_takeover_steps(state, &run.plan);
+        (build_gates(state, &site_move, &plan, &run.dependencies), plan)
+    };
+    let prepared: Vec<(Vec<Gate>, ExecutionPlan)> = request.runs.iter().map(prepare).collect();
     prune(state);
     state.site_moves.push(site_move);
-    for (SiteMoveRun { plan, digest, acceptance, .. }, gates) in request.runs.iter().zip(&gates) {
-        let options =
-            RunStartOptions { acceptance: acceptance.as_ref(), site_move: Some(&id), gates, ..Default::default() };
+    for (SiteMoveRun { digest, acceptance, .. }, (gates, plan)) in request.runs.iter().zip(prepared) {
+        let options = RunStartOptions {
+            acceptance: acceptance.as_ref(),
+            site_move: Some(&id),
+            gates: &gates,
+            ..Default::default()
+        };
         start_run::begin(state, context, plan, digest, &options)?;
     }
     Ok(ProposalResult::SiteMoveStarted { id })
@@ -101,7 +110,8 @@ fn list_groups(state: &ReplicatedState, request: &SiteMoveStart) -> Result<BTree
 fn add_waiting_runs(state: &ReplicatedState, groups: &mut BTreeMap<GroupName, SiteMoveGroup>) {
     for earlier in state.site_moves.iter().flat_map(SiteMove::in_order) {
         let name = &earlier.run.group;
-        if !state.runs.get(&earlier.run).is_some_and(Run::awaits_dependencies) {
+        let is_superseded = groups.get(name).is_some_and(|group| group.run != earlier.run);
+        if is_superseded || !state.runs.get(&earlier.run).is_some_and(Run::awaits_dependencies) {
             continue;
         }
         let mut depends_on = state.groups[name].definition.depends_on.clone();
@@ -113,8 +123,13 @@ fn add_waiting_runs(state: &ReplicatedState, groups: &mut BTreeMap<GroupName, Si
     }
 }
 
-fn build_gates(state: &ReplicatedState, site_move: &SiteMove, run: &SiteMoveRun) -> Vec<Gate> {
-    let (plan, mut gates) = (&run.plan, Vec::new());
+fn build_gates(
+    state: &ReplicatedState,
+    site_move: &SiteMove,
+    plan: &ExecutionPlan,
+    dependencies: &BTreeMap<GroupName, MemberName>,
+) -> Vec<Gate> {
+    let mut gates = Vec::new();
     // In a failover the old site is lost, so no group waits for another one to stop.
     if !site_move.forced {
         let run_of = |name: &GroupName| match site_move.groups.get(name) {
@@ -128,8 +143,8 @@ fn build_gates(state: &ReplicatedState, site_move: &SiteMove, run: &SiteMoveRun)
             gates.push(Gate::new(first_step, GateCondition::DependentsStopped { runs }));
         }
     }
-    if let Some(transfer) = plan.transfer_stage().filter(|_| !run.dependencies.is_empty()) {
-        gates.push(Gate::new(transfer, GateCondition::DependenciesMoved { primaries: run.dependencies.clone() }));
+    if let Some(transfer) = plan.transfer_stage().filter(|_| !dependencies.is_empty()) {
+        gates.push(Gate::new(transfer, GateCondition::DependenciesMoved { primaries: dependencies.clone() }));
     }
     gates
 }

@@ -1,14 +1,20 @@
-//! Skips a host that a majority of coordinators cannot reach, if the step has `unreachable: skip`.
+//! Skips a host that a majority of coordinators cannot reach: in a step with `unreachable: skip`, in an undo, and where an
+//! abort or a skip waits for the host to cancel a task.
 //!
-//! A task that may be running is not skipped: its outcome would never be seen, and later steps would run concurrently
-//! with it.
+//! Otherwise a task that may be running is not skipped: its outcome would never be seen, and later steps would run
+//! concurrently with it.
 
-use baton_model::{ids::TaskId, outcome::Fault, plan::UnreachableHostPolicy};
+use baton_model::{
+    ids::TaskId,
+    outcome::{Fault, TaskOutcome},
+    plan::UnreachableHostPolicy,
+};
 
 use crate::{
     command::ProposalResult,
+    due::can_give_up,
     progress,
-    state::{ReplicatedState, TaskStatus},
+    state::{ReplicatedState, TaskStatus, run::ActionAfterTaskCancellation},
 };
 
 use super::{LogApplyContext, with_run};
@@ -24,20 +30,26 @@ pub(super) fn skip(
         return Ok(ProposalResult::Already);
     }
     with_run(state, &id.run, |state, run| {
-        if run.source_step(&id.step).map(|step| step.unreachable) != Some(UnreachableHostPolicy::Skip) {
+        let is_skippable =
+            run.source_step(&id.step).is_some_and(|step| step.unreachable == UnreachableHostPolicy::Skip);
+        let Some(task) = run.task_mut(id).filter(|task| task.attempt == id.attempt) else {
             return Ok(ProposalResult::Already);
-        }
-        let Some(task) = run.task_mut(id) else { return Ok(ProposalResult::Already) };
-        if task.attempt != id.attempt || !matches!(task.status, TaskStatus::Due { .. }) {
-            return Ok(ProposalResult::Already);
-        }
-        // Do not skip a task that was already sent and may still be running. If its host never reports, the task
-        // expires with an unknown outcome.
-        if task.dispatched && !at_rest {
-            return Ok(ProposalResult::Already);
-        }
-        task.set(TaskStatus::Skipped { why: format!("unreachable: {evidence}") });
-        run.record_event(context.author, format!("{id} skipped: {} is unreachable ({evidence})", id.host));
+        };
+        let is_decided = can_give_up(&id.step, task, state.level);
+        let (status, verb) = match &task.status {
+            TaskStatus::Fencing { intent: ActionAfterTaskCancellation::Skip { why }, .. } if is_decided => {
+                (TaskStatus::Skipped { why: why.clone() }, "skipped")
+            }
+            TaskStatus::Fencing { .. } if is_decided => {
+                (TaskStatus::Ended { outcome: TaskOutcome::Unknown }, "unknown")
+            }
+            TaskStatus::Due { .. } if is_decided || (is_skippable && (!task.dispatched || at_rest)) => {
+                (TaskStatus::Skipped { why: format!("unreachable: {evidence}") }, "skipped")
+            }
+            _ => return Ok(ProposalResult::Already),
+        };
+        task.set(status);
+        run.record_event(context.author, format!("{id} {verb}: {} is unreachable ({evidence})", id.host));
         progress::advance(state, run, context.author, context.index);
         Ok(ProposalResult::Done)
     })

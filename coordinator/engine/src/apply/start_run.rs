@@ -23,6 +23,7 @@ use crate::{
         DrillRun, Gate, MemberUnavailability, ReplicatedState, Run, RunPhase, StepState, TaskState, TaskStatus,
         run::{GroupStateBeforeRun, is_undo},
     },
+    supersession,
 };
 
 use super::{
@@ -125,32 +126,42 @@ pub(super) fn start(
     options: &RunStartOptions<'_>,
 ) -> Result<ProposalResult, Fault> {
     check_start(state, context, plan, digest, options)?;
+    let plan = supersession::with_takeover_steps(state, plan);
     begin(state, context, plan, digest, options)
 }
 
-/// Starts a run that [`check_start`] has accepted.
+/// Starts a run that [`check_start`] has accepted. `plan` includes the steps that take over from a superseded run.
 pub(super) fn begin(
     state: &mut ReplicatedState,
     context: &LogApplyContext<'_>,
-    plan: &ExecutionPlan,
+    plan: ExecutionPlan,
     digest: &Digest,
     options: &RunStartOptions<'_>,
 ) -> Result<ProposalResult, Fault> {
+    let plan = &Arc::new(plan);
     let accepted_loss = options
         .acceptance
         .filter(|_| plan.loses_data || state.level.has(GatedClusterFeature::AcceptedLossOnAnyRun))
         .cloned();
+    let number = state.groups.get(&plan.group).ok_or_else(|| group_not_found(&plan.group))?.last_run + 1;
+    let id = RunId { group: plan.group.clone(), number };
+    let superseded = supersession::superseded_run(state, plan).map(|run| run.id.clone());
+    if let Some(superseded) = &superseded {
+        super::with_run(state, superseded, |state, run| {
+            progress::supersede(state, run, context.author, context.index, &id);
+            Ok(())
+        })?;
+    }
     super::repair::preempt(state, context, plan, options.repair)?;
     if let Some(repair) = options.repair {
         super::repair::record_start(state, context, plan, repair);
     }
     let group = state.groups.get_mut(&plan.group).ok_or_else(|| group_not_found(&plan.group))?;
-    group.last_run += 1;
-    let id = RunId { group: plan.group.clone(), number: group.last_run };
+    group.last_run = number;
     group.open_run = Some(id.clone());
     let mut run = Run {
         id: id.clone(),
-        plan: Arc::new(plan.clone()),
+        plan: Arc::clone(plan),
         digest: digest.clone(),
         phase: if options.cause.is_some() { RunPhase::Checking } else { RunPhase::Running },
         started: context.author.clone(),
@@ -172,11 +183,15 @@ pub(super) fn begin(
         replication: Default::default(),
         site_move: options.site_move.cloned(),
         gates: options.gates.to_vec(),
+        postponed: None,
         undo: None,
         mark: context.index,
         history: VecDeque::new(),
     };
     run.record_event(context.author, format!("started {} of {} ({})", plan.runbook, plan.group, digest.short()));
+    if let Some(superseded) = superseded {
+        run.record_event(context.author, format!("supersedes {superseded}"));
+    }
     if let Some(cause) = run.cause.clone() {
         run.record_event(
             context.author,
@@ -213,12 +228,27 @@ pub(super) fn begin(
 /// Returns the error that starting this plan now would produce for any operator: the primary is unconfirmed, another
 /// run is unfinished, or a member has not rejoined. Does not change the state.
 pub fn start_blocker(state: &ReplicatedState, plan: &ExecutionPlan) -> Option<Fault> {
-    find_blocker(state, plan, state.blocking_run(&plan.group))
+    find_blocker(state, plan, blocking_run(state, plan))
 }
 
 /// Like [`start_blocker`], for an automatic failover or a repair.
 pub fn automatic_start_blocker(state: &ReplicatedState, plan: &ExecutionPlan) -> Option<Fault> {
-    find_blocker(state, plan, state.open_run(&plan.group).filter(|_| state.suspends_automation(&plan.group)))
+    find_blocker(state, plan, automatic_blocking_run(state, plan))
+}
+
+/// Returns the unfinished run that keeps an operator from starting `plan`.
+pub fn blocking_run<'s>(state: &'s ReplicatedState, plan: &ExecutionPlan) -> Option<&'s Run> {
+    state
+        .blocking_run(&plan.group)
+        .filter(|run| supersession::superseded_run(state, plan).is_none() || !supersession::may_supersede(plan, run))
+}
+
+pub(super) fn automatic_blocking_run<'s>(state: &'s ReplicatedState, plan: &ExecutionPlan) -> Option<&'s Run> {
+    let is_blocked = match supersession::superseded_run(state, plan) {
+        Some(_) => state.blocks_automatic_failover(&plan.group),
+        None => state.suspends_automation(&plan.group),
+    };
+    state.open_run(&plan.group).filter(|_| is_blocked)
 }
 
 fn find_blocker(state: &ReplicatedState, plan: &ExecutionPlan, blocking_run: Option<&Run>) -> Option<Fault> {

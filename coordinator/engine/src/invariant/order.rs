@@ -1,12 +1,29 @@
 //! Invariant: no task of step n+1 is sent before every task of step n has a committed outcome. Also, the log index in a
 //! fencing token never exceeds the last applied log index.
 
+use baton_model::plan::PlanStage;
+
 use crate::state::{ReplicatedState, StepState, TaskStatus, run::ActionAfterTaskCancellation};
 
 pub(super) fn check(state: &ReplicatedState) -> Vec<String> {
     let mut violations = Vec::new();
     for run in state.runs.values() {
-        for (number, stage) in run.plan.stages.iter().enumerate() {
+        // After a failure, the order holds within each independent sequence, and among the other stages.
+        let is_passed_over = |stage: &PlanStage| {
+            run.postponed.as_ref().is_some_and(|postponed| {
+                stage.sequence().is_some_and(|name| postponed.names.contains(name))
+                    || (postponed.has_returned && stage.steps.iter().all(|step| run.steps[&step.id].is_finished()))
+            })
+        };
+        for name in run.postponed.iter().flat_map(|postponed| &postponed.names) {
+            let stages = run.plan.stages.iter().filter(|stage| stage.sequence() == Some(name));
+            let states = |stage: &'_ PlanStage| Vec::from_iter(stage.steps.iter().map(|step| &run.steps[&step.id]));
+            let mut later = stages.map(states).skip_while(|steps| steps.iter().all(|step| step.is_finished())).skip(1);
+            if later.any(|steps| steps.iter().any(|step| step.began.is_some())) {
+                violations.push(format!("{}: a step of {name} began before the previous one had finished", run.id));
+            }
+        }
+        for (number, stage) in run.plan.stages.iter().enumerate().filter(|(_, stage)| !is_passed_over(stage)) {
             for step in &stage.steps {
                 let Some(step_state) = run.steps.get(&step.id) else {
                     violations.push(format!("{}: step {} has no state", run.id, step.id));

@@ -39,8 +39,13 @@ pub(super) fn may_have_had_an_effect(step: &PlanStep, task: &TaskState, level: F
 
 /// Whether the role has moved or the run may have changed a host. For display only.
 pub fn may_have_changed(run: &Run) -> bool {
-    run.transferred
-        || run.plan.steps().any(|step| tasks_with_effect(run, step, FeatureLevel::SUPPORTED).next().is_some())
+    run.transferred || changing_tasks(run).next().is_some()
+}
+
+/// Returns the tasks that may have had a lasting effect on their hosts, in plan order.
+pub fn changing_tasks(run: &Run) -> impl Iterator<Item = (&PlanStep, &TaskState)> {
+    let level = GatedClusterFeature::RecordingNeedsNoUndo.level();
+    run.plan.steps().flat_map(move |step| tasks_with_effect(run, step, level).map(move |task| (step, task)))
 }
 
 /// Returns the tasks that may have changed a host and cannot be undone, because their step has no undo action for that

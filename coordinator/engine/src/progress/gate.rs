@@ -9,7 +9,10 @@ use baton_model::{
 };
 
 use super::{changes_without_undo, left_changes, rollback};
-use crate::state::{GateCondition, ReplicatedState, Run, RunPhase, run::StepStatus};
+use crate::{
+    level::GatedClusterFeature,
+    state::{GateCondition, Group, ReplicatedState, Run, RunPhase, run::StepStatus},
+};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GateDecision {
@@ -133,7 +136,10 @@ fn check_dependencies(state: &ReplicatedState, run: &Run, primaries: &BTreeMap<G
         return GateDecision::Open;
     };
     match rolled_back_dependency(state, run, primaries) {
-        Some(id) => {
+        Some(Run { id, transferred: true, .. }) => {
+            GateDecision::RollBack(format!("the dependency {} has moved back since {id}", id.group))
+        }
+        Some(Run { id, .. }) => {
             GateDecision::RollBack(format!("{id} was rolled back, so the dependency {} did not move", id.group))
         }
         None => GateDecision::Blocked(problem),
@@ -149,17 +155,19 @@ fn find_problem(state: &ReplicatedState, run: &Run, name: &GroupName, planned: &
         return Some(format!("the primary of {name} is {}, but this run was planned for {planned}", group.primary));
     }
     let promotion = state.promoting_run(name).filter(|promotion| promotion.ended >= Some(run.started.when))?;
-    (promotion.phase != RunPhase::Succeeded)
+    let is_completed = state.level.has(GatedClusterFeature::OwedSteps) && promotion.settled && group.owed.is_none();
+    (promotion.phase != RunPhase::Succeeded && !is_completed)
         .then(|| format!("{} was aborted after the role had moved, so {name} may be down", promotion.id))
 }
 
-/// Returns a dependency's run if a switchover has rolled back all dependencies, and this run can be undone completely.
+/// Returns a dependency's run if a switchover has rolled back all dependencies, or they have moved back, and this run
+/// can be undone completely.
 /// An operator's abort does not count, because the operator may be about to move the dependency in another way.
 fn rolled_back_dependency<'s>(
     state: &'s ReplicatedState,
     run: &Run,
     primaries: &BTreeMap<GroupName, MemberName>,
-) -> Option<&'s RunId> {
+) -> Option<&'s Run> {
     let site_move = state.site_move_of(run).filter(|site_move| !site_move.forced)?;
     let mut first = None;
     for (name, planned) in primaries {
@@ -168,12 +176,20 @@ fn rolled_back_dependency<'s>(
             return None;
         }
         if let Some(group) = moving {
-            state
-                .runs
-                .get(&group.run)
-                .filter(|other| other.rollback_cause.is_some() && !left_changes(other, state.level))?;
-            first.get_or_insert(&group.run);
+            let is_back = |other: &&Run| match other.transferred {
+                true => state.level.has(GatedClusterFeature::Supersession),
+                false => other.rollback_cause.is_some() && is_restored(state, other),
+            };
+            first.get_or_insert(state.runs.get(&group.run).filter(is_back)?);
         }
     }
     first.filter(|_| changes_without_undo(run, state.level).is_none())
+}
+
+/// Whether a rollback has returned the group to a working state. In a group that repairs itself, what remains on a lost
+/// target does not count.
+fn is_restored(state: &ReplicatedState, run: &Run) -> bool {
+    let repairs_itself = state.level.has(GatedClusterFeature::UnreachableHostDecision)
+        && state.groups.get(&run.id.group).is_some_and(Group::has_active_repairs);
+    repairs_itself || !left_changes(run, state.level)
 }

@@ -39,6 +39,7 @@ pub(super) fn transfer(
     let Some(new) = run.plan.new.clone() else {
         return StepStatus::Failed { why: "the plan names no target for the role".to_owned() };
     };
+    let level = state.level;
     let Some(group) = state.groups.get_mut(&run.plan.group) else {
         return StepStatus::Failed { why: format!("group {} is gone", run.plan.group) };
     };
@@ -88,14 +89,18 @@ pub(super) fn transfer(
     group.revision += 1;
     group.standings.remove(&new);
     group.lease_before = None;
-    group.holding.clear();
+    if level.has(GatedClusterFeature::Supersession) {
+        crate::assign::forget_other_candidates(group);
+    } else {
+        group.holding.clear();
+    }
     group.doubted.clear();
     if detach_old {
         group
             .standings
             .insert(old.clone(), MemberUnavailability::Detached { by: run.id.clone(), since: author.when, because });
     }
-    super::synchronous_set::record_transfer(group, run, proof, author.when);
+    super::synchronous_set::record_transfer(group, run, proof, author.when, level);
     let note = format!("{new} is primary of {} in epoch {}, after {old}", run.plan.group, group.epoch);
     run.transferred = true;
     // Discard the saved member statuses, because an abort no longer restores them once the role has moved.

@@ -33,7 +33,7 @@ pub(super) fn is_automatic(run: &Run, steps: &[PlanStep], level: FeatureLevel) -
     !tasks.any(is_unknown) && blockers(run, level).into_iter().all(|blocker| rolls_back(blocker.step))
 }
 
-pub(super) fn begin(run: &mut Run, cause: String, author: &ChangeAuthor, index: u64, level: FeatureLevel) {
+pub(crate) fn begin(run: &mut Run, cause: String, author: &ChangeAuthor, index: u64, level: FeatureLevel) {
     let suffix = run.cancel_failback(level);
     run.record_event(author, format!("rolling back: {cause}{suffix}"));
     fence_open_tasks(run, author.when, index);
@@ -47,18 +47,10 @@ pub(super) fn begin(run: &mut Run, cause: String, author: &ChangeAuthor, index: 
 pub(crate) fn fence_open_tasks(run: &mut Run, now: Moment, index: u64) {
     // Fence all hosts of a step in one call, because there may be thousands.
     let open = |state: &StepState| -> BTreeSet<HostName> {
-        state.tasks.iter().filter(|task| may_run(&task.status)).map(|task| task.host.clone()).collect()
+        state.tasks.iter().filter(|task| task.status.may_be_running()).map(|task| task.host.clone()).collect()
     };
     let open: Vec<_> = run.steps.iter().map(|(step, state)| (step.clone(), open(state))).collect();
     for (step, hosts) in open {
         fence(run, &step, &hosts, &ActionAfterTaskCancellation::Abort, now, index);
-    }
-}
-
-fn may_run(status: &TaskStatus) -> bool {
-    match status {
-        TaskStatus::Due { .. } | TaskStatus::Fencing { .. } => true,
-        TaskStatus::Ended { outcome } => *outcome == TaskOutcome::Unknown,
-        TaskStatus::Pending | TaskStatus::Skipped { .. } => false,
     }
 }

@@ -17,7 +17,10 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use super::{outdated_primary, proof};
-use crate::state::{Group, PromotionProof, ReplicatedState, ReplicationRule, Run, SynchronousSet};
+use crate::{
+    level::{FeatureLevel, GatedClusterFeature},
+    state::{Group, PromotionProof, ReplicatedState, ReplicationRule, Run, SynchronousSet, TaskState},
+};
 
 /// Sets the parameters that the engine decides in the tasks of a step that is about to start.
 pub(super) fn prepare_step(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep) -> Result<(), String> {
@@ -130,6 +133,18 @@ pub(crate) fn record_replica_report(
         group.replication.set = SynchronousSet { baseline: reported.position.clone(), ..next };
         group.replication.since = now;
     }
+    // No commit is acknowledged between the role transfer and the promotion. A standby that reports meanwhile cannot
+    // have lost one, so its incarnation is trusted from now on.
+    let promotes = |task: &TaskState| matches!(task.spec().replica, Some(Promote | ForcePromote));
+    let awaits_promotion = run.transferred
+        && run.planned_tasks().filter(|(_, task)| promotes(task)).map(|(_, task)| task.attempt).max() == Some(0);
+    if state.level.has(GatedClusterFeature::Supersession)
+        && awaits_promotion
+        && !reported.is_primary
+        && let Some(incarnation @ None) = group.replication.set.standbys.get_mut(&id.host)
+    {
+        incarnation.clone_from(&reported.incarnation);
+    }
     let timeline = reported.position.as_ref().filter(|_| reported.is_primary).map(ReplicationPosition::timeline);
     group.replication.last_timeline = group.replication.last_timeline.max(timeline);
     run.replication.replicas.insert(id.host.clone(), reported);
@@ -142,7 +157,13 @@ pub(super) fn registered_proof(state: &ReplicatedState, run: &Run, step: &PlanSt
 }
 
 /// Replaces the set after the role has moved to `group.primary`. The promotion then applies it.
-pub(super) fn record_transfer(group: &mut Group, run: &Run, proof: Option<PromotionProof>, now: Moment) {
+pub(super) fn record_transfer(
+    group: &mut Group,
+    run: &Run,
+    proof: Option<PromotionProof>,
+    now: Moment,
+    level: FeatureLevel,
+) {
     let Some(rule) = group.definition.replication.as_ref() else { return };
     let Some(proof) = proof else { return record_unproven_transfer(group, now) };
     let (replication, mut standbys) = (&mut group.replication, BTreeMap::new());
@@ -151,7 +172,13 @@ pub(super) fn record_transfer(group: &mut Group, run: &Run, proof: Option<Promot
         // The old primary has shut down and stays a standby, so no server can be ahead of the new primary.
         proof if proof.fenced_by.is_empty() && !group.standings.contains_key(&run.plan.old) => {
             standbys = replication.set.standbys.clone();
-            standbys.extend(rule.hosts.get(&run.plan.old).map(|old| (old.clone(), None)));
+            // A stopped server in the set would keep a failover from proving anything, so list it only if it is needed.
+            let target = rule.hosts.get(&group.primary).and_then(|host| run.replication.replicas.get(host));
+            let follows = |host: &&HostName| target.is_some_and(|target| target.downstreams.contains(host.as_str()));
+            let has_quorum = standbys.keys().filter(follows).count() >= usize::from(replication.set.required_acks);
+            if !has_quorum || !level.has(GatedClusterFeature::Supersession) {
+                standbys.extend(rule.hosts.get(&run.plan.old).map(|old| (old.clone(), None)));
+            }
         }
         // A standby that may have diverged could confirm commits that it does not have, so list only the others.
         proof => {

@@ -1,15 +1,22 @@
-//! Ends runs that must not wait for an operator: repairs, and automatic failovers of a group that repairs itself.
+//! Ends runs, or their waits, without an operator: in a group that repairs itself, and for a run that supersedes them.
 
 use baton_model::{
     action::Capability,
     author::ChangeAuthor,
-    ids::StepId,
+    ids::{RunId, StepId},
     outcome::TaskOutcome,
-    plan::{PlanStep, StepFailurePolicy, UnreachableHostPolicy},
+    plan::{RunbookKind, StepFailurePolicy, UnreachableHostPolicy},
 };
 
-use super::finish_run;
-use crate::state::{ReplicatedState, Run, RunPhase, TaskState, TaskStatus};
+use super::{
+    finish_run,
+    postponement::has_returned,
+    undo::{describe_leftovers, skip_undo},
+};
+use crate::{
+    level::GatedClusterFeature,
+    state::{Group, ReplicatedState, Run, RunPhase, TaskState, TaskStatus},
+};
 
 /// Whether the run ends instead of halting. Repairs then take the group from wherever the run has left it.
 pub fn is_unattended(state: &ReplicatedState, run: &Run) -> bool {
@@ -20,28 +27,72 @@ pub fn is_unattended(state: &ReplicatedState, run: &Run) -> bool {
     run.repair.is_some() || (run.cause.is_some() && repairs_itself)
 }
 
-/// Whether a switchover may stop waiting for a task on a lost host. Commits may be blocked until a later step removes
-/// that host from the synchronous standbys. These actions only concern a standby, which a repair rejoins later.
+/// Whether an operator's run may end because it has halted at a postponed step, which the `catch-up` repair will retry.
+pub fn can_leave_rest_to_repairs(state: &ReplicatedState, run: &Run) -> bool {
+    let has_repairs = state.groups.get(&run.id.group).is_some_and(Group::has_active_repairs);
+    has_repairs && run.transferred && has_returned(run) && matches!(run.phase, RunPhase::Halted { .. })
+}
+
+/// Whether a run may stop waiting for a task on a lost host, and continue.
+///
+/// After a switchover's role transfer, commits may be blocked until a later step removes that host from the synchronous
+/// standbys. Its optional tasks only concern a standby, which a repair rejoins later. A task of an independent sequence
+/// is owed afterwards.
 pub fn can_expire_early(state: &ReplicatedState, run: &Run, step: &StepId, task: &TaskState) -> bool {
-    let is_optional = |step: &PlanStep| {
-        step.unreachable == UnreachableHostPolicy::Skip && step.on_failure == StepFailurePolicy::Continue
-    };
+    let Some(step) = run.source_step(step).filter(|_| task.status.is_open()) else { return false };
+    let is_skippable = step.unreachable == UnreachableHostPolicy::Skip;
+    if step.independent.is_some() && run.phase == RunPhase::Running && !has_returned(run) {
+        return task.dispatched || !is_skippable;
+    }
+    let starts_standby =
+        state.level.has(GatedClusterFeature::Supersession) && task.spec().has(Capability::StartsServer);
     state.groups.get(&run.id.group).is_some_and(|group| group.definition.replication.is_some())
         && run.transferred
         && !is_unattended(state, run)
-        && run.source_step(step).is_some_and(is_optional)
+        && is_skippable
+        && step.on_failure == StepFailurePolicy::Continue
         && task.dispatched
-        && matches!(task.status, TaskStatus::Due { .. } | TaskStatus::Fencing { .. })
-        && task.spec().has(Capability::ConcernsStandby)
+        && (task.spec().has(Capability::ConcernsStandby) || starts_standby)
+}
+
+/// Whether a switchover rolls back when the database host of its target is lost. The primary may be stopped already, or
+/// its commits may depend on that host. With a `replication` section, nothing is promoted before the role transfer, so
+/// the rollback is safe.
+pub fn can_roll_back_for_lost_target(state: &ReplicatedState, run: &Run) -> bool {
+    let is_managed = |group: &Group| group.definition.replication.is_some() && group.has_active_repairs();
+    state.level.has(GatedClusterFeature::UnreachableHostDecision)
+        && state.groups.get(&run.id.group).is_some_and(is_managed)
+        && run.plan.kind == RunbookKind::Planned
+        && run.plan.transfer_stage().is_some()
+        && !run.transferred
+        && matches!(run.phase, RunPhase::Running | RunPhase::Halted { .. })
+        && state.moved_dependency(run).is_none()
+}
+
+/// Ends the run at once, for a run that takes over from it. Its final message lists what it leaves behind.
+pub(crate) fn supersede(state: &ReplicatedState, run: &mut Run, author: &ChangeAuthor, index: u64, by: &RunId) {
+    end_open_tasks(run);
+    // Hosts reject the run's tasks once they know this fencing token.
+    run.mark = index;
+    if run.undo.is_none() {
+        skip_undo(run, state.level);
+    }
+    run.undo = Some(Vec::new());
+    let left = describe_leftovers(run, state.level).filter(|_| !run.transferred);
+    let note = [Some(format!("superseded by {by}")), left].into_iter().flatten().collect::<Vec<_>>().join("; ");
+    run.record_event(author, note.clone());
+    finish_run(run, author, RunPhase::Aborted { note }, state.level);
+}
+
+fn end_open_tasks(run: &mut Run) {
+    for task in run.steps.values_mut().flat_map(|step| &mut step.tasks).filter(|task| task.status.is_open()) {
+        task.set(TaskStatus::Ended { outcome: TaskOutcome::Unknown });
+    }
 }
 
 /// Ends the run at once. Its unfinished tasks get an unknown outcome, and nothing is undone.
 pub(crate) fn abandon(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAuthor, note: String) {
-    for task in run.steps.values_mut().flat_map(|step| &mut step.tasks) {
-        if matches!(task.status, TaskStatus::Due { .. } | TaskStatus::Fencing { .. }) {
-            task.set(TaskStatus::Ended { outcome: TaskOutcome::Unknown });
-        }
-    }
+    end_open_tasks(run);
     // The group may still have no working primary, so it must be able to fail over again after the cooldown.
     if let Some(group) = state.groups.get_mut(&run.id.group) {
         group.automatic.limited.take_if(|lockout| lockout.by == run.id);

@@ -1,7 +1,7 @@
 //! Rolls back a run whose primary role has not moved: cancels running tasks, runs the undo actions in reverse order,
 //! then finishes the run.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
 use baton_encoding::join_truncated;
 use baton_model::{
@@ -78,41 +78,52 @@ fn outcome(state: &ReplicatedState, run: &Run, level: FeatureLevel) -> RunPhase 
     if run.transferred {
         return RunPhase::Aborted { note: describe_abort_after_transfer(state, run, level) };
     }
-    let mut undone = 0;
-    let mut not_undone = Vec::new();
-    for (id, state) in run.steps.iter().filter(|(id, _)| is_undo(id)) {
-        for task in &state.tasks {
-            match has_succeeded(task) {
-                true => undone += 1,
-                false => not_undone.push(format!("{id} on {}", task.host)),
-            }
-        }
+    let undone = undo_tasks(run).filter(|(_, task)| has_succeeded(task)).count();
+    match (describe_leftovers(run, level), undone) {
+        (None, 0) => RunPhase::Aborted { note: "nothing had to be undone".to_owned() },
+        (None, _) => RunPhase::RolledBack,
+        (Some(left), _) => RunPhase::Aborted { note: format!("undone: {undone}; {left}") },
     }
-    // List the changes made by steps that have no undo action. Below feature level 4, such changes were not reported.
-    let remaining = if level.has(GatedClusterFeature::PreciseUndo) { changes_without_undo(run, level) } else { None };
-    if not_undone.is_empty() && remaining.is_none() {
-        return match undone {
-            0 => RunPhase::Aborted { note: "nothing had to be undone".to_owned() },
-            _ => RunPhase::RolledBack,
-        };
+}
+
+fn undo_tasks(run: &Run) -> impl Iterator<Item = (&StepId, &TaskState)> {
+    run.steps
+        .iter()
+        .filter(|(id, _)| is_undo(id))
+        .flat_map(|(id, state)| state.tasks.iter().map(move |task| (id, task)))
+}
+
+/// Lists the changes that the run has not undone. `None` if there are none.
+pub(super) fn describe_leftovers(run: &Run, level: FeatureLevel) -> Option<String> {
+    let not_undone = undo_tasks(run).filter(|(_, task)| !has_succeeded(task));
+    let not_undone: Vec<String> = not_undone.map(|(id, task)| format!("{id} on {}", task.host)).collect();
+    let not_undone =
+        (!not_undone.is_empty()).then(|| format!("not undone: {}", join_truncated(not_undone, LISTED_ITEMS_MAX)));
+    // Below feature level 4, the changes of steps that have no undo action were not reported.
+    let remaining = changes_without_undo(run, level).filter(|_| level.has(GatedClusterFeature::PreciseUndo));
+    let remaining = remaining
+        .map(|remaining| text!(level, no_undo_action, "still in effect (no undo action): {remaining}", remaining));
+    [not_undone, remaining].into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))
+}
+
+/// Returns the undo tasks that an abort would still have to perform, in that order, each with the step that it undoes.
+/// Unlike an abort, this does not stop at the role transfer.
+pub(crate) fn outstanding_undo(run: &Run, level: FeatureLevel) -> Vec<(&PlanStep, TaskState)> {
+    let rounds = run.plan.steps().flat_map(|step| undo_steps(run, step, level).into_iter().map(move |own| (step, own)));
+    let mut outstanding = Vec::new();
+    for (step, (id, tasks)) in rounds.collect::<Vec<_>>().into_iter().rev() {
+        let known = run.steps.get(&id).map_or(&[][..], |state| &state.tasks);
+        let is_done = |task: &TaskState| known.iter().any(|own| own.host == task.host && has_succeeded(own));
+        outstanding.extend(tasks.into_iter().filter(|task| !is_done(task)).map(|task| (step, task)));
     }
-    let mut parts = vec![format!("undone: {undone}")];
-    if !not_undone.is_empty() {
-        parts.push(format!("not undone: {}", join_truncated(not_undone, LISTED_ITEMS_MAX)));
-    }
-    parts.extend(
-        remaining
-            .map(|remaining| text!(level, no_undo_action, "still in effect (no undo action): {remaining}", remaining)),
-    );
-    RunPhase::Aborted { note: parts.join("; ") }
+    outstanding
 }
 
 /// Whether the run was aborted before the role transfer and left changes on hosts.
 pub fn left_changes(run: &Run, level: FeatureLevel) -> bool {
-    let mut undo = run.steps.iter().filter(|(id, _)| is_undo(id)).flat_map(|(_, state)| &state.tasks);
     matches!(run.phase, RunPhase::Aborted { .. })
         && !run.transferred
-        && (undo.any(|task| !has_succeeded(task)) || changes_without_undo(run, level).is_some())
+        && (undo_tasks(run).any(|(_, task)| !has_succeeded(task)) || changes_without_undo(run, level).is_some())
 }
 
 fn has_succeeded(task: &TaskState) -> bool {
@@ -143,7 +154,10 @@ pub fn changes_without_undo(run: &Run, level: FeatureLevel) -> Option<String> {
             [host] => host.to_string(),
             hosts => format!("{} hosts", hosts.len()),
         };
-        format!("step {} \"{}\" on {on}", step.id, run.name_of(step))
+        let mut tasks = run.steps.get(&step.id).into_iter().flat_map(|state| &state.tasks);
+        let is_uncertain = level.has(GatedClusterFeature::UnreachableHostDecision)
+            && tasks.all(|task| task.report.as_ref().is_none_or(|report| report.outcome == TaskOutcome::Unknown));
+        format!("step {} \"{}\" on {on}{}", step.id, run.name_of(step), if is_uncertain { ", if it ran" } else { "" })
     });
     (!steps.is_empty()).then(|| join_truncated(parts, LISTED_ITEMS_MAX))
 }
@@ -180,6 +194,12 @@ fn describe_abort_after_transfer(state: &ReplicatedState, run: &Run, level: Feat
             join_truncated(open, LISTED_ITEMS_MAX)
         );
     }
+    if level.has(GatedClusterFeature::OwedSteps) {
+        return format!(
+            "the role has moved: {new} is primary. Steps not completed: {}",
+            join_truncated(open, LISTED_ITEMS_MAX)
+        );
+    }
     text!(
         level,
         steps_left_after_transfer,
@@ -196,35 +216,37 @@ fn list_undo(run: &mut Run, level: FeatureLevel) -> Vec<StepId> {
     if run.transferred {
         return Vec::new();
     }
-    let mut listed = Vec::new();
-    let plan = Arc::clone(&run.plan);
-    for step in plan.stages.iter().take(run.stage + 1).flat_map(|stage| &stage.steps) {
-        let touched = affected_hosts(run, step, level);
-        for (number, mut chunk) in undo_rounds(step, &touched).into_iter().enumerate().rev() {
-            let id = undo_id(&step.id, number);
-            resolve(run, step, &mut chunk);
-            let tasks = chunk
-                .into_iter()
-                .map(|task| TaskState {
-                    timeout: match level.has(GatedClusterFeature::PreciseUndo) {
-                        true => step.timeout.max(undo_timeout::timeout_for(&task.action, &task.params)),
-                        false => step.timeout,
-                    },
-                    params: task.params,
-                    host: task.host,
-                    action: task.action,
-                    attempt: 0,
-                    spent: 0,
-                    dispatched: false,
-                    status: TaskStatus::Pending,
-                    report: None,
-                })
-                .collect();
-            run.steps.insert(id.clone(), StepState::new(tasks));
-            listed.push(id);
-        }
-    }
-    listed
+    // A run that has returned to postponed steps has performed later stages too.
+    let reached = if run.postponed.is_some() { run.plan.stages.len() } else { run.stage + 1 };
+    let steps = run.plan.stages.iter().take(reached).flat_map(|stage| &stage.steps);
+    let listed: Vec<(StepId, Vec<TaskState>)> = steps.flat_map(|step| undo_steps(run, step, level)).collect();
+    let ids = listed.iter().map(|(id, _)| id.clone()).collect();
+    run.steps.extend(listed.into_iter().map(|(id, tasks)| (id, StepState::new(tasks))));
+    ids
+}
+
+/// Returns the undo steps of one step. The last is undone first.
+fn undo_steps(run: &Run, step: &PlanStep, level: FeatureLevel) -> Vec<(StepId, Vec<TaskState>)> {
+    let to_state = |task: PlannedTask| TaskState {
+        timeout: match level.has(GatedClusterFeature::PreciseUndo) {
+            true => step.timeout.max(undo_timeout::timeout_for(&task.action, &task.params)),
+            false => step.timeout,
+        },
+        params: task.params,
+        host: task.host,
+        action: task.action,
+        attempt: 0,
+        spent: 0,
+        dispatched: false,
+        status: TaskStatus::Pending,
+        report: None,
+    };
+    let rounds = undo_rounds(step, &affected_hosts(run, step, level)).into_iter().enumerate().rev();
+    let to_step = |(number, mut tasks): (usize, Vec<PlannedTask>)| {
+        resolve(run, step, &mut tasks);
+        (undo_id(&step.id, number), tasks.into_iter().map(to_state).collect())
+    };
+    rounds.map(to_step).collect()
 }
 
 /// Renders undo parameters, which may use the step's result. An expression that cannot be evaluated is left as written,
@@ -263,6 +285,5 @@ fn affected_hosts(run: &Run, step: &PlanStep, level: FeatureLevel) -> BTreeSet<H
 
 /// Whether every change that the run may have made on hosts was undone.
 fn is_fully_undone(run: &Run, level: FeatureLevel) -> bool {
-    let mut undone = run.steps.iter().filter(|(id, _)| is_undo(id)).flat_map(|(_, state)| &state.tasks);
-    undone.all(has_succeeded) && without_undo(run, level).next().is_none()
+    undo_tasks(run).all(|(_, task)| has_succeeded(task)) && without_undo(run, level).next().is_none()
 }

@@ -8,7 +8,7 @@ use baton_model::{
     time::{Moment, TimeSpan},
 };
 
-use super::{Group, MemberUnavailability, RepairTarget, ReplicatedState, TaskState, TaskStatus};
+use super::{Group, MemberUnavailability, RepairTarget, ReplicatedState, Run, RunPhase, TaskState, TaskStatus};
 use crate::level::GatedClusterFeature;
 
 /// A repair that takes longer than this is probably copying data, which can take hours.
@@ -38,23 +38,43 @@ impl ReplicatedState {
         self.open_run(group).is_some() && self.open_repair(group).is_none() && !self.has_stalled_switchover(group)
     }
 
+    /// Whether the group's unfinished run keeps an automatic failover from starting, even if the primary has failed.
+    ///
+    /// Before its role transfer, that is so for a failover, and for a run that only waits for the old
+    /// primary's lease: both replace the primary anyway.
+    pub fn blocks_automatic_failover(&self, name: &GroupName) -> bool {
+        let Some(run) = self.open_run(name).filter(|_| self.suspends_automation(name)) else { return false };
+        let rule = self.groups.get(name).and_then(|group| group.definition.automatic.as_ref());
+        let is_automatic_runbook = || rule.is_some_and(|rule| rule.runbook == run.plan.runbook);
+        let only_awaits_lease = run.awaits_lease() && run.phase == RunPhase::Running;
+        let can_supersede = match run.transferred {
+            true => self.can_replace_new_primary(run),
+            false => !(run.plan.is_failover() || is_automatic_runbook() || only_awaits_lease),
+        };
+        !(can_supersede && self.level.has(GatedClusterFeature::Supersession))
+    }
+
     /// Whether a switchover has halted so late that a failover or a repair can take over from it. The new primary may
     /// have failed since, and the outage must not last until an operator aborts the run.
-    ///
-    /// That is safe only if every promotion needs a proof that no commit is lost: in a group with a `replication`
-    /// section, or after a promotion that checks its own proof.
     pub fn has_stalled_switchover(&self, name: &GroupName) -> bool {
-        let Some((run, group)) = self.open_run(name).zip(self.groups.get(name)) else { return false };
+        self.open_run(name).is_some_and(|run| {
+            self.level.has(GatedClusterFeature::RunFollowUp)
+                && run.plan.kind == RunbookKind::Planned
+                && run.transferred
+                && run.phase.is_halted()
+                && self.can_replace_new_primary(run)
+        })
+    }
+
+    /// Replacing the target of an unfinished run without an operator is safe only if every promotion needs a proof that
+    /// no commit is lost: in a group with a `replication` section, or after a promotion that checks its own proof.
+    fn can_replace_new_primary(&self, run: &Run) -> bool {
         let is_promotion = |task: &TaskState| {
             [Capability::PromotesWithProof, Capability::UsesLocalServer].iter().all(|own| task.spec().has(*own))
                 && matches!(task.status, TaskStatus::Ended { outcome } if outcome.is_success())
         };
-        let has_promoted = || run.steps.values().flat_map(|step| &step.tasks).any(is_promotion);
-        self.level.has(GatedClusterFeature::RunFollowUp)
-            && run.plan.kind == RunbookKind::Planned
-            && run.transferred
-            && run.phase.is_halted()
-            && (group.definition.replication.is_some() || has_promoted())
+        self.groups.get(&run.id.group).is_some_and(|group| group.definition.replication.is_some())
+            || run.steps.values().flat_map(|step| &step.tasks).any(is_promotion)
     }
 
     /// Whether `repair` may end the group's unfinished run.

@@ -1,7 +1,7 @@
 //! The state of a run: one execution of a plan, with the status of each task.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
@@ -36,7 +36,8 @@ pub struct Run {
     pub phase: RunPhase,
     pub started: ChangeAuthor,
     pub ended: Option<Moment>,
-    /// Index of the current stage. Earlier stages have finished and later ones have not started.
+    /// Index of the current stage. Unless `postponed` is set, earlier stages have finished and later ones have not
+    /// started.
     pub stage: usize,
     /// Whether the steps of the current stage have been started.
     pub stage_begun: bool,
@@ -83,12 +84,23 @@ pub struct Run {
     /// The gates that have not opened yet. Since feature level 7.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gates: Vec<super::Gate>,
+    /// Set once a step of an independent sequence has failed. Since feature level 8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub postponed: Option<PostponedSequences>,
     /// The undo steps that remain; the last in the list runs next. Set during an abort, once all hosts have confirmed
     /// that their tasks have stopped.
     pub undo: Option<Vec<StepId>>,
     /// The run's fencing token: the Raft log index of the last entry that issued or cancelled any of its tasks.
     pub mark: u64,
     pub history: VecDeque<HistoryEvent>,
+}
+
+/// The independent sequences in which a step has failed. The run first performs all other stages, and then returns to
+/// the stages of these sequences.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct PostponedSequences {
+    pub names: BTreeSet<String>,
+    pub has_returned: bool,
 }
 
 /// The original values of the parts of a group's state that a run changed, saved so that an abort can restore them.
@@ -271,6 +283,14 @@ impl TaskStatus {
     pub fn is_finished(&self) -> bool {
         matches!(self, TaskStatus::Ended { .. } | TaskStatus::Skipped { .. })
     }
+    /// Whether the run is waiting for the task's host.
+    pub fn is_open(&self) -> bool {
+        matches!(self, TaskStatus::Due { .. } | TaskStatus::Fencing { .. })
+    }
+    /// Whether the host may be performing the task.
+    pub fn may_be_running(&self) -> bool {
+        self.is_open() || *self == TaskStatus::Ended { outcome: TaskOutcome::Unknown }
+    }
     pub fn is_successful(&self) -> bool {
         match self {
             TaskStatus::Ended { outcome } => outcome.is_success(),
@@ -306,6 +326,13 @@ impl TaskStatus {
 impl TaskState {
     pub fn spec(&self) -> &'static ActionSpec {
         ActionSpec::of(&self.action)
+    }
+
+    /// Whether the host may still be performing the task, even if the run no longer waits for it.
+    pub fn may_be_running(&self) -> bool {
+        let is_unreported = self.report.as_ref().is_none_or(|report| report.outcome == TaskOutcome::Unknown);
+        self.status.may_be_running()
+            || (self.attempt > 0 && matches!(self.status, TaskStatus::Skipped { .. }) && is_unreported)
     }
 
     /// Changes the status. Panics if the transition is illegal.
@@ -355,6 +382,20 @@ impl Run {
     pub fn task(&self, id: &TaskId) -> Option<&TaskState> {
         let tasks = &self.steps.get(&id.step)?.tasks;
         tasks.get(position_of(tasks, &id.host)?)
+    }
+
+    /// Returns the tasks of the plan's steps, in plan order.
+    pub fn planned_tasks(&self) -> impl Iterator<Item = (&PlanStep, &TaskState)> {
+        self.plan.steps().flat_map(|step| {
+            self.steps.get(&step.id).into_iter().flat_map(|state| &state.tasks).map(move |task| (step, task))
+        })
+    }
+
+    /// Whether the run's role transfer is waiting for leases to end.
+    pub fn awaits_lease(&self) -> bool {
+        let awaits =
+            |step| self.steps.get(step).is_some_and(|step| matches!(step.verdict, StepStatus::AwaitsLease { .. }));
+        matches!(self.phase, RunPhase::Running | RunPhase::Halted { .. }) && self.current_steps().iter().any(awaits)
     }
 
     pub fn task_mut(&mut self, id: &TaskId) -> Option<&mut TaskState> {

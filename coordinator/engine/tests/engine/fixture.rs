@@ -84,6 +84,7 @@ pub fn step_with(id: &str, work: StepOperation) -> PlanStep {
         on_failure: StepFailurePolicy::Halt,
         overwrite: None,
         depends_on_earlier_steps: false,
+        independent: None,
         unreachable: UnreachableHostPolicy::Fail,
         parallel: None,
         register: None,
@@ -178,6 +179,7 @@ impl EngineFixture {
             inputs: BTreeMap::new(),
             overrides: BTreeMap::new(),
             loses_data: false,
+            supersedes: None,
             scope: BTreeMap::from([("hosts".to_owned(), json!(hosts))]),
             stages: stages.into_iter().map(|steps| PlanStage { precheck: false, steps }).collect(),
         }

@@ -33,4 +33,7 @@ mod vocabulary;
 mod windows;
 mod pause;
 mod site_moves;
+mod supersession;
+mod owed_steps;
+mod unreachable_decision;
 mod fixture;

@@ -114,6 +114,7 @@ fn data_loss_plan(fixture: &EngineFixture) -> ExecutionPlan {
     ExecutionPlan {
         kind: RunbookKind::Forced,
         loses_data: true,
+        supersedes: None,
         ..fixture.plan(vec![vec![step], vec![transfer("2", true)]])
     }
 }

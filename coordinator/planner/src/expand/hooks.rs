@@ -81,7 +81,10 @@ impl HookSteps {
                         registered.define(text, name.at, tree::string(name.at, format!("${{{prefix}{text}}}")))?;
                     }
                 }
-                hook.step = renamed;
+                hook.step = match point {
+                    HookPoint::AfterPromote => map_step(&renamed, &|step| Ok(make_independent(step, owner)))?,
+                    HookPoint::Precheck | HookPoint::BeforeStop | HookPoint::Fence => renamed,
+                };
             }
             let all = self.0.entry(point).or_default();
             let place = if point == HookPoint::AfterPromote { all.len() } else { 0 };
@@ -154,6 +157,16 @@ impl HookSteps {
         let null = tree::string(step.at, "${null}");
         substitute_step(step, &NamedValues::replacing(missing.map(|name| (name, null.clone()))))
     }
+}
+
+/// The `after_promote` steps of one file form an independent sequence, unless the file chooses its own.
+fn make_independent(step: &YamlNode, owner: &str) -> YamlNode {
+    let mut step = step.clone();
+    if step.entry("independent").is_none() {
+        let name = tree::string(step.at, owner);
+        tree::set(&mut step, "independent", name);
+    }
+    step
 }
 
 /// Returns the prefix for the result names of one file's hook steps. It prevents clashes with result names from other

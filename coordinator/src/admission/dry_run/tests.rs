@@ -29,6 +29,7 @@ fn plan(hosts: &[&str], unreachable: UnreachableHostPolicy) -> ExecutionPlan {
         on_failure: StepFailurePolicy::Halt,
         overwrite: None,
         depends_on_earlier_steps: false,
+        independent: None,
         unreachable,
         parallel: None,
         register: None,
@@ -52,6 +53,7 @@ fn plan(hosts: &[&str], unreachable: UnreachableHostPolicy) -> ExecutionPlan {
         inputs: BTreeMap::new(),
         overrides: BTreeMap::new(),
         loses_data: false,
+        supersedes: None,
         scope: BTreeMap::new(),
         stages: vec![PlanStage { precheck: true, steps: vec![step] }],
     }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_encoding::join_truncated;
-use baton_engine::{apply::start_blocker, state::site_move::SITE_MOVE_GROUPS_MAX};
+use baton_engine::{apply::start_blocker, level::GatedClusterFeature, state::site_move::SITE_MOVE_GROUPS_MAX};
 use baton_model::{
     author::ChangeActor,
     ids::{GroupName, MemberName, SiteName},
@@ -96,6 +96,10 @@ impl OperatorApi {
                 return (site.forced && is_failing_over)
                     .then(|| format!("{} is already failing over to {new}", run.id));
             };
+            // The run of a switchover may need the site that is lost.
+            if site.forced && !run.plan.is_failover() && replica.state.level.has(GatedClusterFeature::Supersession) {
+                return None;
+            }
             // A dependency that has reached the site on another member will not move to the planned one.
             let has_other_primary = |(name, planned): (&GroupName, &MemberName)| {
                 site.located.get(name).is_some_and(|group| group.site() == Some(&site.to) && group.primary != *planned)
@@ -159,14 +163,15 @@ impl OperatorApi {
             let run = replica.state.moving_run(name)?;
             Some((run.id.clone(), run.plan.new.clone().filter(|_| !run.phase.is_abort())))
         });
-        let target = match moving {
+        let planned = site.find(name).and_then(|group| group.plan.new.clone());
+        let target = match moving.filter(|_| planned.is_none()) {
             Some((_, target)) if site.forced => target,
             // The group would be stopped, and then wait for a run that may be halted.
             Some((run, _)) => {
                 let message = format!("it depends on {name}, whose run {run} has not finished.");
                 return Err(cannot_move(message, format!("Watch it with \"baton watch {run}\".")));
             }
-            None => site.find(name).and_then(|group| group.plan.new.clone()),
+            None => planned,
         };
         Ok((located, target.unwrap_or_else(|| located.primary.clone())))
     }

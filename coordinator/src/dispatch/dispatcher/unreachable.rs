@@ -19,36 +19,73 @@ use crate::{
 /// Interval between checks while a task waits for a silent standby, and the time allowed for a majority to agree.
 const SILENT_STANDBY_INTERVAL: Duration = Duration::from_millis(50);
 
+/// A task that may be skipped if its host is unreachable.
+struct UnreachableHostWait {
+    task: TaskId,
+    /// `None` for a task of an abort or a skip, which does not wait until the task has certainly stopped.
+    order: Option<PendingTaskOrder>,
+    /// If set, missed heartbeats decide instead of the session.
+    silence_timeout: Option<Duration>,
+}
+
 impl AgentTaskDispatcher {
-    /// Skips the tasks on unreachable hosts, if the runbook step allows that. A host counts as unreachable once a
-    /// majority of coordinators has failed to reach it for long enough.
+    /// Skips the tasks on unreachable hosts: the `absent` ones, whose step allows that, and the `dispensable` ones of
+    /// aborts and skips. A host counts as unreachable once a majority of coordinators has failed to reach it for long
+    /// enough.
     ///
     /// Returns the delay until the next check, or `None` if waiting alone would make no task skippable.
-    pub(super) async fn skip_unreachable(&mut self, absent: Vec<PendingTaskOrder>) -> Option<Duration> {
-        let state = self.term_state.as_ref()?;
+    pub(super) async fn skip_unreachable(
+        &mut self,
+        absent: Vec<PendingTaskOrder>,
+        dispensable: Vec<TaskId>,
+    ) -> Option<Duration> {
+        let state = self.term_state.as_mut()?;
+        let mut waits = Vec::new();
+        for task in &dispensable {
+            let silence_timeout = host_timeout(&self.log, task);
+            if silence_timeout.is_some() || self.sessions.session_of(&task.host).is_none() {
+                waits.push(UnreachableHostWait { task: task.clone(), order: None, silence_timeout });
+            }
+            if self.sessions.session_of(&task.host).is_none() {
+                state.disconnected_since.entry(task.host.clone()).or_insert_with(Instant::now);
+            }
+        }
+        waits.extend(absent.into_iter().filter(|order| !dispensable.contains(&order.task)).map(|order| {
+            let silence_timeout = standby_timeout(&self.log, &order);
+            UnreachableHostWait { task: order.task.clone(), order: Some(order), silence_timeout }
+        }));
         let context = FencingContext {
             log: &self.log,
             sessions: &self.sessions,
             lease_renewal: &self.lease_renewal,
             term: state.term.term,
         };
-        let (mut skippable, mut next): (Vec<PendingTaskOrder>, Option<Duration>) = (Vec::new(), None);
-        for order in absent.into_iter().filter(|order| !state.proposed.contains(&order.task)) {
-            let host = &order.task.host;
-            // Measure how long the host has been disconnected, not how long this step has waited. A host that has
-            // already been unreachable for long enough is skipped at once.
-            let disconnected_for =
-                disconnected_duration(self.sessions.disconnected_for(host), state.disconnected_since.get(host));
-            let remaining = match standby_timeout(&self.log, &order) {
+        let (mut skippable, mut next): (Vec<(UnreachableHostWait, Duration)>, Option<Duration>) = (Vec::new(), None);
+        for wait in waits.into_iter().filter(|wait| !state.proposed.contains(&wait.task)) {
+            let host = &wait.task.host;
+            // Measure how long the host has been absent, not how long this step has waited. A host that has already been
+            // unreachable for long enough is skipped at once.
+            let (absent_for, timeout) = match wait.silence_timeout {
                 Some(timeout) => {
                     // No event signals that heartbeats have resumed, or that another coordinator has missed them.
                     next = Some(next.map_or(SILENT_STANDBY_INTERVAL, |next| next.min(SILENT_STANDBY_INTERVAL)));
-                    timeout.saturating_sub(self.sessions.silent_for(host))
+                    (self.sessions.silent_for(host), timeout)
                 }
-                None => self.unreachable_after.to_std().saturating_sub(disconnected_for),
+                None => {
+                    let since = state.disconnected_since.get(host);
+                    (
+                        disconnected_duration(self.sessions.disconnected_for(host), since),
+                        self.unreachable_after.to_std(),
+                    )
+                }
             };
-            match state.fencing.skip_delay(&context, &order, remaining) {
-                Some(delay) if delay.is_zero() => skippable.push(order),
+            let remaining = timeout.saturating_sub(absent_for);
+            let delay = match &wait.order {
+                Some(order) => state.fencing.skip_delay(&context, order, remaining),
+                None => state.fencing.fencing_delay(&context, &wait.task, remaining),
+            };
+            match delay {
+                Some(delay) if delay.is_zero() => skippable.push((wait, absent_for)),
                 Some(delay) => next = Some(next.map_or(delay, |next| next.min(delay))),
                 None => {}
             }
@@ -56,43 +93,33 @@ impl AgentTaskDispatcher {
         if skippable.is_empty() {
             return next;
         }
-        let survey = if skippable.iter().all(|order| standby_timeout(&self.log, order).is_some()) {
+        let survey = if skippable.iter().all(|(wait, _)| wait.silence_timeout.is_some()) {
             let is_conclusive = |survey: &ReachabilitySnapshot| {
-                skippable.iter().all(|order| survey.unreachable(&order.task.host).is_some())
+                skippable.iter().all(|(wait, _)| survey.unreachable(&wait.task.host).is_some())
             };
             self.reachability.poll_until(SILENT_STANDBY_INTERVAL, is_conclusive).await
         } else {
             self.reachability.quick_snapshot().await
         };
-        for order in skippable {
-            let Some(disconnected_coordinators) = survey.unreachable(&order.task.host) else { continue };
+        for (UnreachableHostWait { task, order, silence_timeout }, absent_for) in skippable {
+            let Some(disconnected_coordinators) = survey.unreachable(&task.host) else { continue };
             let state = self.term_state.as_mut()?;
-            state.proposed.insert(order.task.clone());
-            let disconnected_for = disconnected_duration(
-                self.sessions.disconnected_for(&order.task.host),
-                state.disconnected_since.get(&order.task.host),
-            );
-            let (missing, absent) = match standby_timeout(&self.log, &order) {
-                Some(_) => ("heartbeat from", self.sessions.silent_for(&order.task.host)),
-                None => ("session with", disconnected_for),
-            };
-            let absent = TimeSpan(absent.as_millis() as u64);
+            state.proposed.insert(task.clone());
+            let missing = if silence_timeout.is_some() { "heartbeat from" } else { "session with" };
             let evidence = format!(
-                "the leader has had no {missing} the host for {absent}, and {} of {} coordinators ({}) \
-                 cannot reach it now",
+                "the leader has had no {missing} the host for {}, and {} of {} coordinators ({}) cannot reach it now",
+                TimeSpan(absent_for.as_millis() as u64),
                 disconnected_coordinators.len(),
                 survey.coordinators,
                 disconnected_coordinators.join(", "),
             );
-            let at_rest = order.dispatched;
+            // From now on, the task must not be sent, even if its host reconnects before the skip is committed.
+            let at_rest = order.is_none_or(|order| order.dispatched);
             if at_rest {
-                state.skipped.insert(order.task.clone(), evidence.clone());
+                state.skipped.insert(task.clone(), evidence.clone());
             }
-            let command = LogCommand::SkipUnreachable { task: order.task.clone(), evidence, at_rest };
-            self.propose_detached(
-                command,
-                Some((vec![CompletedDispatcherProposal::Task(order.task)], self.done_tx.clone())),
-            );
+            let command = LogCommand::SkipUnreachable { task: task.clone(), evidence, at_rest };
+            self.propose_detached(command, Some((vec![CompletedDispatcherProposal::Task(task)], self.done_tx.clone())));
         }
         next
     }
@@ -120,8 +147,13 @@ pub(super) fn standby_timeout(log: &RaftLog<StateReplica>, order: &PendingTaskOr
     if order.unreachable != UnreachableHostPolicy::Skip || order.dispatched {
         return None;
     }
+    host_timeout(log, &order.task)
+}
+
+/// Returns the group's `automatic.unreachable_after`, if the task's host is a standby.
+fn host_timeout(log: &RaftLog<StateReplica>, task: &TaskId) -> Option<Duration> {
     log.with(|replica| {
-        let (group, host) = (replica.state.groups.get(&order.task.run.group)?, &order.task.host);
+        let (group, host) = (replica.state.groups.get(&task.run.group)?, &task.host);
         let is_primary = group.definition.replication.as_ref()?.hosts.get(&group.primary) == Some(host);
         silence::timeout(group, host).filter(|_| !is_primary)
     })

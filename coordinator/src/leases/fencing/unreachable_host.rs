@@ -1,4 +1,5 @@
-//! Decides whether an unreachable host counts as fenced. Role transfers and skippable steps use the same decision.
+//! Decides whether an unreachable host counts as fenced. Role transfers, skippable steps, aborts and skips use the
+//! same decision.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use baton_engine::{
 };
 use baton_model::{
     group::{Lease, with_clock_drift},
-    ids::{GroupName, HostName},
+    ids::{GroupName, HostName, TaskId},
     time::TimeSpan,
 };
 
@@ -31,14 +32,14 @@ pub enum UnreachableHostRisk {
 
 impl FencingTracker {
     /// Assesses whether the host of a pending task could still be serving as primary while it is unreachable.
-    pub fn unreachable_risk(&self, context: &FencingContext<'_>, order: &PendingTaskOrder) -> UnreachableHostRisk {
-        let (group, host) = (&order.task.run.group, &order.task.host);
+    pub fn unreachable_risk(&self, context: &FencingContext<'_>, task: &TaskId) -> UnreachableHostRisk {
+        let (group, host) = (&task.run.group, &task.host);
         let awaited = context.log.with(|replica| {
             let state = &replica.state;
             let holds =
                 state.groups.get(group).is_some_and(|group| assign::lease_holders(group).any(|holder| holder == host));
             // The run does not wait for the lease if an operator has overridden the lease check.
-            let overridden = state.runs.get(&order.task.run).is_some_and(|run| run.overridden("lease").is_some());
+            let overridden = state.runs.get(&task.run).is_some_and(|run| run.overridden("lease").is_some());
             holds && !overridden
         });
         if !awaited {
@@ -60,12 +61,16 @@ impl FencingTracker {
         if order.dispatched && !has_task_stopped(context, order) {
             return None;
         }
-        match self.unreachable_risk(context, order) {
+        self.fencing_delay(context, &order.task, missing)
+    }
+
+    /// Returns the delay until the task's unreachable host counts as fenced, or `None` if waiting alone is not enough.
+    pub fn fencing_delay(&self, context: &FencingContext<'_>, task: &TaskId, missing: Duration) -> Option<Duration> {
+        match self.unreachable_risk(context, task) {
             // A task on the old primary's host may be skipped only once that host's lease is guaranteed to have
             // expired.
             UnreachableHostRisk::MayServe => {
-                let (group, host) = (&order.task.run.group, &order.task.host);
-                context.lease_renewal.expired_for(context.term, group, host).err().map(TimeSpan::to_std)
+                context.lease_renewal.expired_for(context.term, &task.run.group, &task.host).err().map(TimeSpan::to_std)
             }
             UnreachableHostRisk::Expired(_) => Some(Duration::ZERO),
             UnreachableHostRisk::NoLease => Some(missing),

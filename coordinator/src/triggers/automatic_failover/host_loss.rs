@@ -7,9 +7,12 @@
 
 use std::time::Duration;
 
-use baton_engine::failure_detection::{StandbyLogins, detect_host_loss};
+use baton_engine::{
+    failure_detection::{StandbyLogins, detect_host_loss},
+    progress::changing_tasks,
+};
 use baton_model::{
-    action::{ActionParams as _, ActionSpec, ReplicaOperation, replica::ReplicaCheckUpstreamParams},
+    action::{ActionParams as _, ActionSpec, Capability, ReplicaOperation, replica::ReplicaCheckUpstreamParams},
     ids::{GroupName, HostName},
     time::TimeSpan,
 };
@@ -122,7 +125,9 @@ impl AutomaticFailoverMonitor {
         }
         tokio::time::sleep(unreachable_after.saturating_sub(self.sessions.silent_for(host))).await;
         let verdict = |survey: &ReachabilitySnapshot| {
-            detect_host_loss(&monitored.detection_input(group, survey), &survey.reports(), host, &logins)
+            let reports = survey.reports();
+            let reports = self.without_planned_downtime(group, &reports);
+            detect_host_loss(&monitored.detection_input(group, survey), &reports, host, &logins)
         };
         // The other coordinators may have received their last heartbeat up to one period later.
         let survey = self.reachability.poll_until(*unreachable_after / 2, |survey| verdict(survey).is_some()).await;
@@ -143,9 +148,13 @@ impl AutomaticFailoverMonitor {
         let standbys: Vec<HostName> = self.log.with(|replica| {
             let Some(group) = replica.state.groups.get(name) else { return Vec::new() };
             let hosts = group.definition.replication.iter().flat_map(|rule| &rule.hosts);
+            // A switchover may already have pointed standbys to its target.
+            let moving = replica.state.moving_run(name).filter(|run| !run.transferred);
+            let tasks = || moving.into_iter().flat_map(changing_tasks).map(|(_, task)| task);
             let standbys = hosts.filter(|(member, host)| {
                 let is_standby = **member != group.primary && !group.standings.contains_key(*member);
                 is_standby
+                    && !tasks().any(|task| task.host == **host && task.spec().has(Capability::Follows))
                     && is_direct_standby(group, host, &samples)
                     && silence::is_responsive(group, &self.sessions, host)
             });

@@ -146,7 +146,7 @@ impl<'a> GroupObservations<'a> {
         detect_failure(&input, &self.reports).is_some()
     }
 
-    fn is_primary_up(&self) -> bool {
+    pub fn is_primary_up(&self) -> bool {
         let primary = &self.group.primary;
         let is_sampled_up = self.replication.get(primary).is_none_or(|own| own.status.role == ReplicationRole::Primary);
         let has_its_data = !self.group.replication.is_primary_outdated;

@@ -203,10 +203,16 @@ cases:
           - { name: Stop the old primary after it has sent all WAL, on: old.database, timeout: 2m, replica.stop: {}, undo: "${start_as_primary}" }
           - { name: Check that the new primary has received all WAL, on: new.database, timeout: 10s, replica.catch_up: {} }
           - role.transfer: {}
+          # If the new primary is lost next, a failover can count on the old one only if it has reported before the promotion.
+          - { include: restart_old_primary, when: needs_standbys, unreachable: skip, on_failure: continue }
           # The first commit needs a synchronous standby, so the standbys follow during the promotion.
           - together:
               - { name: Promote the new primary, on: new.database, replica.promote: {} }
               - { include: repoint_servers, when: needs_standbys, on_failure: continue }
+      restart_old_primary:
+        steps:
+          - { name: Start the old primary as a standby, on: old.database, timeout: 30s, pg.start: { role: standby } }
+          - { name: Read the state of the old primary, on: old.database, timeout: 5s, replica.status: {} }
       read_servers:
         steps:
           - { name: Read the state of the servers, on: [old.database, others.database], unreachable: skip, on_failure: continue, timeout: 5s, replica.status: {} }

@@ -204,7 +204,13 @@ params! {
         pub read_log: bool,
     }
     "pg.stop", Mutating, level: 5, timeout: 60,
-        [UsesLocalServer, StopsServer, StopsComponent, LinuxOnly];
+        [UsesLocalServer, StopsServer, StopsComponent, LinuxOnly],
+        standby_start: start_as_standby;
+}
+
+pub(super) fn start_as_standby(stop: &serde_json::Value) -> Option<(&'static str, serde_json::Value)> {
+    let params = serde_json::json!({ "server": stop.get("server")?, "role": PgRole::Standby });
+    Some((<PgStartParams as super::ActionParams>::SPEC.name, params))
 }
 
 params! {

@@ -79,7 +79,8 @@ params! {
         pub checkpoint: bool,
     }
     "replica.stop", Mutating, level: 7, timeout: 60, [StopsServer, LinuxOnly],
-        replica: Some(ReplicaOperation::Stop);
+        replica: Some(ReplicaOperation::Stop),
+        standby_start: super::pg::start_as_standby;
 }
 
 params! {

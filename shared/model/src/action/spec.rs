@@ -43,6 +43,8 @@ pub struct ActionSpec {
     pub planned_alternative: Option<&'static str>,
     /// The action to use instead in a group with a `replication` section, which this one would bypass.
     pub managed_alternative: Option<&'static str>,
+    /// For an action that stops a server with these parameters, the action that starts it again as a standby.
+    pub standby_start: fn(&Value) -> Option<(&'static str, Value)>,
 }
 
 /// What an action does to its host.
@@ -150,6 +152,7 @@ impl ActionSpec {
         run_time_parameter: None,
         planned_alternative: None,
         managed_alternative: None,
+        standby_start: |_| None,
     };
 
     /// Returns the spec of the action with this name. An unknown name counts as mutating, and has no capabilities.
@@ -167,6 +170,11 @@ impl ActionSpec {
 
     pub fn manages_service(&self) -> bool {
         self.has_any(&[Capability::StartsService, Capability::StopsService, Capability::ReloadsService])
+    }
+
+    /// Whether the action works on the database server of its own host.
+    pub fn acts_on_local_server(&self) -> bool {
+        self.replica.is_some() || self.has(Capability::UsesLocalServer)
     }
 
     pub fn is_read_only(&self) -> bool {

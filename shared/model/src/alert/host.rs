@@ -1,14 +1,10 @@
-//! Alerts about unreachable hosts, and about hosts that a run skipped because they were unreachable.
+//! Alerts about unreachable hosts.
 
 use std::collections::BTreeMap;
 
-use super::{
-    Alert, AlertSeverity, format_names,
-    remedy::{can_run_on, recovery_command},
-};
+use super::{Alert, AlertSeverity, format_names, remedy::recovery_command};
 use crate::{
     ids::HostName,
-    runbook::CATCH_UP,
     verdict::is_primary_unreachable,
     view::{GroupView, HostView},
 };
@@ -47,21 +43,4 @@ pub(super) fn unreachable_hosts(group: &GroupView) -> Option<Alert> {
             .with_command("baton hosts".to_owned())
     };
     Some(alert.with_since(since))
-}
-
-/// Returns an alert for hosts that a run skipped, and that therefore still have their old configuration.
-pub(super) fn skipped(group: &GroupView) -> Option<Alert> {
-    let first = group.skipped_hosts.first()?;
-    let hosts = format_names(group.skipped_hosts.iter().map(|skipped| skipped.host.as_str()).collect());
-    let steps = format_names(first.steps.iter().map(String::as_str).collect());
-    let message =
-        format!("{} skipped steps on {hosts} while unreachable; not done on {}: {steps}", first.run, first.host);
-    let skipped =
-        group.hosts().into_values().filter(|host| group.skipped_hosts.iter().any(|own| own.host == host.name));
-    let command = can_run_on(group, skipped).then(|| format!("baton run {} {CATCH_UP}", group.name));
-    Some(
-        Alert::for_group(group, "skipped", AlertSeverity::Warning, message)
-            .with_since(Some(first.since))
-            .with_command(command),
-    )
 }

@@ -37,7 +37,11 @@ pub(super) fn failover_plan_command(group: &GroupView, to: Option<&MemberName>) 
         (RunbookKind::Planned | RunbookKind::Maintenance, _) => 3,
     };
     let runbook = group.runbooks.iter().filter(|runbook| runbook.transfers).min_by_key(rank);
-    match runbook.filter(|_| group.open_run.is_none() && (standby_count(group) > 0 || to.is_some())) {
+    // A failover supersedes any run except another one.
+    let can_start = |runbook: &&RunbookView| {
+        group.open_run.as_ref().is_none_or(|run| runbook.kind == RunbookKind::Forced && run.kind != runbook.kind)
+    };
+    match runbook.filter(can_start).filter(|_| standby_count(group) > 0 || to.is_some()) {
         Some(runbook) => plan_command(group, runbook, to),
         None => status_command(group),
     }

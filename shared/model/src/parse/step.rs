@@ -139,6 +139,7 @@ pub(super) fn read(
         overwrites_data,
         saved_to,
         depends_on_earlier_steps: options.depends_on_earlier_steps,
+        independent: options.independent,
         line: node.at.line,
     })
 }

@@ -1,15 +1,30 @@
-//! Steps that a run skipped on an unreachable host. They are stored until the host is back and the built-in `catch-up`
-//! runbook executes them.
+//! Steps that a finished run did not complete. They are stored until the built-in `catch-up` runbook executes them.
+
+use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::PlanStage;
 use crate::{
     ids::{MemberName, RunId},
     time::{Moment, TimeSpan},
 };
 
+/// The steps that failed, or were not reached, after the primary role had moved.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct OwedSteps {
+    pub run: RunId,
+    pub since: Moment,
+    /// Why the latest attempt ended.
+    pub cause: String,
+    /// The variables of the run's plan, and the results of its steps.
+    pub scope: BTreeMap<String, Value>,
+    pub stages: Vec<PlanStage>,
+}
+
+/// The tasks that a run skipped on one unreachable host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SkippedHostTasks {
     pub run: RunId,

@@ -125,6 +125,10 @@ pub(crate) struct StepOptions {
     /// in the dry run.
     #[serde(default)]
     pub(crate) depends_on_earlier_steps: bool,
+    /// A name for a sequence of steps that no other step relies on. If one of them fails, the run postpones the rest of
+    /// the sequence, performs all other steps, and only then halts.
+    #[serde(default)]
+    pub(crate) independent: Option<String>,
 }
 
 /// When a precheck is expected to pass.

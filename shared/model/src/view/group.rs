@@ -51,6 +51,8 @@ pub struct GroupView {
     pub rollback: Option<RollbackRecord>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped_hosts: Vec<SkippedHostView>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owed: Option<OwedStepsView>,
     /// The time at which monitoring found that synchronous replication was off, although a run had turned it on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub synchronous_off_since: Option<Moment>,
@@ -234,6 +236,19 @@ pub struct RollbackRecord {
     pub cause: String,
 }
 
+/// The steps that failed, or were not reached, after the primary role had moved.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwedStepsView {
+    pub run: RunId,
+    pub since: Moment,
+    /// Why the latest attempt ended.
+    pub cause: String,
+    /// The names of the steps.
+    pub steps: Vec<String>,
+    /// Whether a repair retries the steps.
+    pub is_retried: bool,
+}
+
 /// A host on which a run skipped steps because it was unreachable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SkippedHostView {
@@ -242,6 +257,9 @@ pub struct SkippedHostView {
     pub since: Moment,
     /// The names of the steps that were skipped on the host.
     pub steps: Vec<String>,
+    /// Whether that run moved the primary role.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub transferred: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,6 +6,7 @@ mod detection;
 mod failsafe;
 mod faults;
 mod fixture;
+mod interrupted_moves;
 mod loop_disk;
 mod forecast;
 mod manual_changes;

@@ -13,6 +13,7 @@ mod handover;
 mod host_access;
 mod identities;
 mod skipped_hosts;
+mod supersession;
 mod leases;
 mod detached_members;
 mod loss;

@@ -21,6 +21,8 @@ pub enum DisabledDispatchSafeguard {
     /// The leader sends a task without first recording the dispatch in the Raft log, although the task can be skipped
     /// if its host is unreachable.
     OrderedUnrecorded,
+    /// The agent starts a task while a task of an earlier run is still running.
+    EarlierRunNotAwaited,
 }
 
 /// Whether the agent can observe that an action has already taken effect.
@@ -44,6 +46,8 @@ pub struct DispatchModelBounds {
     /// both. Only one of them commits log entries.
     pub twin: bool,
     pub runs: u64,
+    /// Whether the runs after the first are failovers, which may supersede the open run at any point.
+    pub supersedes: bool,
     pub budget: DispatchModelEventLimits,
 }
 

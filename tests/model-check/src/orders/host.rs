@@ -324,8 +324,13 @@ impl DispatchModelHost {
 }
 
 /// Whether this task leaves the service running.
-fn starts_service(task: &TaskId) -> bool {
-    task.step.0 != "stop"
+/// Whether the service runs after the task, or `None` if the task leaves it alone.
+fn starts_service(task: &TaskId) -> Option<bool> {
+    match task.step.0.as_str() {
+        "stop" => Some(false),
+        "start" | "stop/undo" => Some(true),
+        _ => None,
+    }
 }
 
 pub fn leader_term(leader_id: LeaderIdentity) -> LeaderTerm {

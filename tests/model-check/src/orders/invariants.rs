@@ -15,6 +15,8 @@ pub struct FencingViolations {
     pub below_a_fence: bool,
     /// Whether an action started or took effect for a task attempt that was already known to be finished or superseded.
     pub after_finish: bool,
+    /// Whether a task of a superseded run started or took effect after the failover had moved the role.
+    pub after_supersession: bool,
 }
 
 impl FencingViolations {
@@ -27,5 +29,6 @@ impl FencingViolations {
         let fenced = record.fenced.get(&(task.run.clone(), task.host.clone()));
         self.below_a_fence |= fenced.is_some_and(|fenced| index < *fenced);
         self.after_finish |= record.is_known_finished(task);
+        self.after_supersession |= record.is_overtaken(task);
     }
 }

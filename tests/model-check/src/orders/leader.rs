@@ -76,7 +76,7 @@ pub fn orders(
         sent.insert(order.task.clone(), order.index);
         send(CoordinatorMessage::Execute(order.task, order.index));
     }
-    for raise in duties.fences.into_iter().filter(|raise| raise.host == host) {
+    for raise in duties.fences.into_iter().chain(duties.cancellations).filter(|raise| raise.host == host) {
         send(CoordinatorMessage::Raise(raise.run, raise.index));
     }
     (messages, sent)

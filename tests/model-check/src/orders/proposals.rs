@@ -29,6 +29,9 @@ impl TaskDispatchModel {
             }
             return entries;
         };
+        if self.extent.supersedes && run.id.number < self.extent.runs {
+            entries.push(DispatchModelLogEntry::Supersede);
+        }
         if model_state.budget.commands > 0 {
             entries.extend([
                 DispatchModelLogEntry::Abort(run.id.clone()),
@@ -43,9 +46,10 @@ impl TaskDispatchModel {
             .filter(|(_, task)| matches!(task.status, TaskStatus::Due { .. }))
             .map(|(step, task)| run.task_id(step, task))
             .collect();
-        if self.unreachable() == UnreachableHostPolicy::Skip {
-            entries.extend(due.iter().cloned().map(DispatchModelLogEntry::Dispatch));
-        }
+        let is_skippable = |task: &&TaskId| {
+            run.source_step(&task.step).is_some_and(|step| step.unreachable == UnreachableHostPolicy::Skip)
+        };
+        entries.extend(due.iter().filter(is_skippable).cloned().map(DispatchModelLogEntry::Dispatch));
         // Allow any task to be skipped because of an unreachable host, even if the host is in fact reachable. The
         // leader's knowledge of which hosts are reachable can be stale.
         if model_state.budget.skips > 0 {

@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use baton_engine::{
     apply::{LogPosition, apply},
     command::{LogCommand, Proposal, ProposalResult, TaskSelector},
-    state::{AuditTrailHead, ReplicatedState, TaskState, TaskStatus},
+    level::FeatureLevel,
+    state::{AuditTrailHead, ReplicatedState, Run, TaskState, TaskStatus},
+    supersession,
 };
 use baton_model::{
     author::{ChangeActor, ChangeAuthor},
@@ -29,6 +31,8 @@ const LATER: Moment = Moment(2_000_000_000);
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DispatchModelLogEntry {
     Start,
+    /// Starts a failover that supersedes the open run.
+    Supersede,
     Report(TaskId, TaskOutcome),
     Decline(TaskId),
     Fenced {
@@ -58,17 +62,25 @@ pub struct DispatchModelCommittedState {
     pub fenced: BTreeMap<(RunId, HostName), u64>,
     /// What every runbook step does when its host is unreachable.
     unreachable: UnreachableHostPolicy,
+    /// Whether a failover may supersede a run.
+    supersedes: bool,
 }
 
 impl DispatchModelCommittedState {
     /// The initial state: the group is defined, `h1` is primary, and no run is open.
-    pub fn initial(unreachable: UnreachableHostPolicy) -> Self {
+    pub fn initial(unreachable: UnreachableHostPolicy, supersedes: bool) -> Self {
         let (authorities, fenced) = (BTreeSet::new(), BTreeMap::new());
         let mut record =
-            Self { state: ReplicatedState::default(), authorized_orders: authorities, fenced, unreachable };
+            Self { state: ReplicatedState::default(), authorized_orders: authorities, fenced, unreachable, supersedes };
         let definition = procedure::definition(None);
         let answer = record.apply(LogCommand::DefineGroup { group: group_name(), definition, as_before: None }, NOW);
         assert_eq!(answer, ProposalResult::Defined { revision: 1 });
+        if supersedes {
+            assert_eq!(
+                record.apply(LogCommand::RaiseLevel { level: FeatureLevel::SUPPORTED }, NOW),
+                ProposalResult::Done
+            );
+        }
         record
     }
 
@@ -107,8 +119,10 @@ impl DispatchModelCommittedState {
 
     fn command(&self, entry: &DispatchModelLogEntry) -> LogCommand {
         match entry.clone() {
-            DispatchModelLogEntry::Start => {
-                let plan = self.plan();
+            DispatchModelLogEntry::Start | DispatchModelLogEntry::Supersede => {
+                let kind =
+                    if *entry == DispatchModelLogEntry::Start { RunbookKind::Planned } else { RunbookKind::Forced };
+                let plan = supersession::for_operator(&self.state, self.plan(kind), |_| true);
                 LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None }
             }
             DispatchModelLogEntry::Report(task, outcome) => {
@@ -135,14 +149,19 @@ impl DispatchModelCommittedState {
     }
 
     /// A switchover plan: stop the old primary, transfer the role, start the new primary.
-    fn plan(&self) -> ExecutionPlan {
-        procedure::plan(&self.state, RunbookKind::Planned, |old, new| {
+    ///
+    /// If a failover may supersede it, it first prepares the new primary. The failover lacks that step, so only the
+    /// engine can make it wait for that task.
+    fn plan(&self, kind: RunbookKind) -> ExecutionPlan {
+        procedure::plan(&self.state, kind, |old, new| {
             let mut stop = step("stop", act(old, "service.stop"));
             stop.undo = vec![task(old, "service.start")];
             let moves = step("move", StepOperation::Transfer { detach_old: false, because: None });
             let mut start = step("start", act(new, "service.start"));
             (stop.unreachable, start.unreachable) = (self.unreachable, self.unreachable);
-            vec![stop, moves, start]
+            let prepare =
+                (self.supersedes && kind == RunbookKind::Planned).then(|| step("prepare", act(new, "exec.run")));
+            prepare.into_iter().chain([stop, moves, start]).collect()
         })
     }
 
@@ -162,6 +181,14 @@ impl DispatchModelCommittedState {
                 TaskStatus::Skipped { .. } => !in_doubt,
                 TaskStatus::Pending | TaskStatus::Due { .. } | TaskStatus::Fencing { .. } => false,
             }
+    }
+
+    /// Whether a failover has superseded the task's run, and has moved the role without skipping a task.
+    pub fn is_overtaken(&self, id: &TaskId) -> bool {
+        let was_skipped =
+            |run: &Run| run.planned_tasks().any(|(_, task)| matches!(task.status, TaskStatus::Skipped { .. }));
+        let has_moved = |run: &Run| run.plan.supersedes.as_ref() == Some(&id.run) && run.transferred;
+        self.state.runs.values().any(|run| has_moved(run) && !was_skipped(run))
     }
 
     /// Whether the task that stops the old primary was skipped without confirmation that it had stopped. In that case

@@ -59,6 +59,28 @@ pub(super) fn generate(seed: u64, ticks: u64) -> FaultScenario {
     FaultScenario { events: builder.events, exclusive, min_ticks: 0 }
 }
 
+/// In some simulations, starts runs that a failover supersedes shortly afterwards, sometimes during their abort.
+pub(super) fn supersessions(seed: u64, ticks: u64) -> Vec<PlannedSimulationEvent> {
+    let mut builder =
+        ScenarioBuilder { begin: 0, events: Vec::new(), rng: NamedRandomStream::of(seed, &["supersession"]) };
+    for _ in 0..*builder.rng.pick(&[0, 0, 2, 5]) {
+        let (group, runbook, failover) = *builder.rng.pick(&[
+            ("ledger", "switchover", "failover"),
+            ("ledger", "count", "failover"),
+            ("ledger", "many", "failover"),
+            ("pair", "switchover", "takeover"),
+        ]);
+        let start = |runbook: &str| OperatorCommand::Start { group: group.to_owned(), runbook: runbook.to_owned() };
+        let (begin, delay) = (builder.rng.up_to(ticks), builder.rng.between(10, 150));
+        builder.operator_command(0, begin, start(runbook));
+        if builder.rng.one_in(3) {
+            builder.operator_command(0, begin + delay / 2, OperatorCommand::Abort { group: group.to_owned() });
+        }
+        builder.operator_command(1, begin + delay, start(failover));
+    }
+    builder.events
+}
+
 struct ScenarioBuilder {
     begin: u64,
     events: Vec<PlannedSimulationEvent>,

@@ -61,7 +61,7 @@ impl DispatchModelHost {
     fn observe(&self, task: &TaskId, rules: ModelHostSettings) -> DryRunObservation {
         match rules.actions {
             ActionEffectDetectability::Blind => DryRunObservation::CannotTell { why: String::new() },
-            ActionEffectDetectability::Observed if self.serves == starts_service(task) => {
+            ActionEffectDetectability::Observed if Some(self.serves) == starts_service(task) => {
                 DryRunObservation::InPlace { note: String::new() }
             }
             ActionEffectDetectability::Observed => DryRunObservation::Differs { change: String::new() },
@@ -73,7 +73,7 @@ impl DispatchModelHost {
             return;
         }
         outputs.push(ModelHostOutput::Acted(task.clone(), self.order(task).fence.index));
-        self.serves = starts_service(task);
+        self.serves = starts_service(task).unwrap_or(self.serves);
         *self.effects.entry(task.clone()).or_default() += 1;
         self.active.insert(task.clone(), ActiveTaskState::Acted);
     }
@@ -156,7 +156,8 @@ impl DispatchModelHost {
             let waits = superseded && self.grace_period
                 || self.waits_for_earlier(&task)
                 || decide::waits_for_superseded(&ledger, &task, self.order(&task).fence)
-                || decide::open_task_of_earlier_run(&ledger, &task).is_some();
+                || (rules.switch != DisabledDispatchSafeguard::EarlierRunNotAwaited
+                    && decide::open_task_of_earlier_run(&ledger, &task).is_some());
             if !waits {
                 self.active.insert(task, ActiveTaskState::Running { interrupted, superseded, cancelled: superseded });
             }

@@ -1,0 +1,108 @@
+//! The rule by which a failover supersedes the group's unfinished run.
+//!
+//! The plan names that run, and its start ends the run at once: nothing is undone, and no host is waited for. The new run
+//! first cancels the tasks that may still be running, and also starts what the superseded run left stopped.
+
+use std::collections::BTreeSet;
+
+use baton_model::{
+    action::Capability,
+    ids::{GroupName, HostName},
+    plan::{ExecutionPlan, RunbookKind},
+};
+
+use crate::{
+    level::GatedClusterFeature,
+    progress::changing_tasks,
+    state::{ReplicatedState, Run, RunPhase},
+};
+
+mod takeover;
+
+pub(crate) use takeover::with_takeover_steps;
+pub use takeover::{RestoringTask, restoring_tasks};
+
+/// Returns the run that starting `plan` would supersede. A repair is simply preempted.
+pub fn superseded_run<'s>(state: &'s ReplicatedState, plan: &ExecutionPlan) -> Option<&'s Run> {
+    open_run(state, plan).filter(|run| plan.supersedes.as_ref() == Some(&run.id))
+}
+
+fn open_run<'s>(state: &'s ReplicatedState, plan: &ExecutionPlan) -> Option<&'s Run> {
+    let is_enabled = state.level.has(GatedClusterFeature::Supersession) && plan.transfer_stage().is_some();
+    state.blocking_run(&plan.group).filter(|_| is_enabled)
+}
+
+/// Whether an operator's plan may supersede `run`. A failover may. So may any other role transfer, if `run` is part of
+/// a site move and its dependencies will not move as planned.
+pub(crate) fn may_supersede(plan: &ExecutionPlan, run: &Run) -> bool {
+    plan.is_failover() || run.is_blocked_at_gate()
+}
+
+/// Makes an operator's plan name the run that it supersedes, if there is one.
+///
+/// A failover that can still finish is left alone, because two operators may react to the same failure.
+pub fn for_operator(
+    state: &ReplicatedState,
+    plan: ExecutionPlan,
+    is_connected: impl Fn(&HostName) -> bool,
+) -> ExecutionPlan {
+    let can_finish = |run: &Run| {
+        let needs_lost_target = run.planned_tasks().any(|(_, task)| {
+            !task.status.is_finished() && run.plan.member_of(&task.host) == run.plan.new && !is_connected(&task.host)
+        });
+        let is_active = matches!(run.phase, RunPhase::Checking | RunPhase::Running) && !run.is_blocked_at_gate();
+        (run.plan.is_failover() || run.cause.is_some()) && is_active && !needs_lost_target
+    };
+    name_run(open_run(state, &plan).filter(|run| may_supersede(&plan, run) && !can_finish(run)), plan)
+}
+
+/// Like [`for_operator`], for an automatic failover, whose runbook may be of any kind.
+pub fn for_automatic_failover(state: &ReplicatedState, plan: ExecutionPlan) -> ExecutionPlan {
+    name_run(open_run(state, &plan).filter(|_| !state.blocks_automatic_failover(&plan.group)), plan)
+}
+
+fn name_run(run: Option<&Run>, mut plan: ExecutionPlan) -> ExecutionPlan {
+    if let Some(run) = run {
+        plan.supersedes = Some(run.id.clone());
+        takeover::start_stopped_target(run, &mut plan);
+    }
+    plan
+}
+
+/// The outages that an unfinished run may have caused on purpose. They start no automatic failover.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PlannedDowntime {
+    /// The hosts on which components may be stopped.
+    pub stopped: BTreeSet<HostName>,
+    /// The hosts that may be rebooting.
+    pub rebooting: BTreeSet<HostName>,
+}
+
+impl PlannedDowntime {
+    pub fn of(state: &ReplicatedState, name: &GroupName) -> Self {
+        let open = state.open_run(name).filter(|_| state.suspends_automation(name));
+        let Some((run, group)) = open.zip(state.groups.get(name)) else { return Self::default() };
+        // A step can reach a database through a connection from any host.
+        let affects_all = run.transferred
+            || run.awaits_lease()
+            || changing_tasks(run).any(|(_, task)| task.spec().has(Capability::ConnectsToDatabase));
+        let stopped = match affects_all {
+            true => group.definition.hosts.clone(),
+            false => changing_tasks(run).map(|(_, task)| task.host.clone()).collect(),
+        };
+        // A run that moves the role has no reason to keep the old primary, whatever made its host go away.
+        let keeps_primary = run.plan.kind == RunbookKind::Maintenance;
+        Self { stopped, rebooting: if keeps_primary { possibly_rebooting(run) } else { BTreeSet::new() } }
+    }
+}
+
+/// Returns the hosts that the run may have shut down: it has run a program or stopped something there, and is still
+/// making progress.
+pub fn possibly_rebooting(run: &Run) -> BTreeSet<HostName> {
+    let prepares = [Capability::RunsProgram, Capability::StopsServer, Capability::StopsService];
+    let tasks = changing_tasks(run).map(|(_, task)| task).filter(|_| run.phase == RunPhase::Running);
+    tasks
+        .filter(|task| task.status.is_finished() && task.spec().has_any(&prepares))
+        .map(|task| task.host.clone())
+        .collect()
+}

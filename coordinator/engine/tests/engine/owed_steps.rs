@@ -1,0 +1,123 @@
+//! Tests that a failed sequence holds up no other step, and that unfinished steps are owed after the role transfer.
+
+use baton_engine::command::{AutomaticFailoverAction, LogCommand};
+use baton_model::{
+    ids::RunId,
+    outcome::TaskOutcome::{Changed, Failed},
+    plan::{ExecutionPlan, PlanStep},
+};
+
+use crate::{
+    fixture::*,
+    repairs::{coordinator, repair_command, started, with_repairs},
+};
+
+fn of(sequence: &str, id: &str, hosts: &[&str]) -> Vec<PlanStep> {
+    vec![PlanStep { independent: Some(sequence.to_owned()), ..action_step(id, hosts) }]
+}
+
+/// Moves the role, fails in the first of two `dns` steps, and completes the other steps.
+fn move_with_failed_dns(has_repairs: bool) -> (EngineFixture, RunId) {
+    let mut fixture = EngineFixture::at_level(8);
+    if has_repairs {
+        let definition = with_repairs(definition(&["db1", "db2"]));
+        fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+    }
+    let run = fixture.start(vec![
+        vec![transfer("1", false)],
+        of("dns", "2", &["h2", "h3"]),
+        of("dns", "3", &["h2"]),
+        of("pool", "4", &["h3"]),
+        vec![action_step("5", &["h1"])],
+    ]);
+    fixture.report(&run, "2@h2#1", Failed);
+    assert_eq!(fixture.orders(), "2@h3#1");
+    for task in ["2@h3#1", "4@h3#1", "5@h1#1"] {
+        assert_eq!(fixture.orders(), task);
+        fixture.report(&run, task, Changed);
+    }
+    assert_eq!(fixture.phase(&run), "halted");
+    let ended = fixture.propose(LogCommand::CallOffRun { run: run.clone(), why: "left to catch-up".to_owned() });
+    assert_eq!(code(&ended), if has_repairs { "done" } else { "already" });
+    (fixture, run)
+}
+
+fn owed(fixture: &EngineFixture) -> String {
+    let stages = fixture.state.groups[&group()].owed.iter().flat_map(|owed| &owed.stages);
+    let steps = stages.flat_map(|stage| &stage.steps);
+    let tasks = steps.flat_map(|step| step.tasks().iter().map(|task| format!("{}@{}", step.id, task.host)));
+    tasks.collect::<Vec<_>>().join(" ")
+}
+
+fn start_catch_up(fixture: &mut EngineFixture) -> RunId {
+    let stages = fixture.state.groups[&group()].owed.as_ref().expect("steps are owed").stages.clone();
+    let plan = ExecutionPlan { runbook: name("catch-up"), new: None, stages, ..fixture.plan(Vec::new()) };
+    started(fixture.propose_as(coordinator(), "", None, repair_command(plan, "catch-up", "db2")))
+}
+
+#[test]
+fn run_halts_at_failed_sequence_after_all_other_steps() {
+    let (mut fixture, run) = move_with_failed_dns(false);
+    assert!(fixture.halt_reason(&run).starts_with("step 2 "), "{}", fixture.halt_reason(&run));
+    fixture.retry(&run, None, None);
+    for task in ["2@h2#2", "3@h2#1"] {
+        assert_eq!(fixture.orders(), task);
+        fixture.report(&run, task, Changed);
+    }
+    assert_eq!((fixture.phase(&run), owed(&fixture).as_str()), ("succeeded", ""));
+}
+
+#[test]
+fn repair_retries_owed_steps_every_ten_seconds_until_they_succeed() {
+    let (mut fixture, run) = move_with_failed_dns(true);
+    assert_eq!((fixture.phase(&run), owed(&fixture).as_str()), ("aborted", "2@h2 3@h2"));
+    for _ in 0..5 {
+        let repair = start_catch_up(&mut fixture);
+        fixture.report(&repair, "2@h2#1", Failed);
+        assert_eq!(owed(&fixture), "2@h2 3@h2");
+        fixture.advance_clock(10);
+    }
+    for (reports, left) in [(&[("2@h2#1", Changed), ("3@h2#1", Failed)][..], "3@h2"), (&[("3@h2#1", Changed)], "")] {
+        let repair = start_catch_up(&mut fixture);
+        reports.iter().for_each(|(task, outcome)| drop(fixture.report(&repair, task, *outcome)));
+        assert_eq!(owed(&fixture), left);
+        fixture.advance_clock(10);
+    }
+}
+
+#[test]
+fn abort_after_transfer_leaves_unreached_steps_owed() {
+    let mut fixture = EngineFixture::at_level(8);
+    let run = fixture.start(vec![
+        vec![transfer("1", false)],
+        vec![action_step("2", &["h2"])],
+        vec![action_step("3", &["h3"])],
+    ]);
+    fixture.report(&run, "2@h2#1", Failed);
+    fixture.abort(&run);
+    assert_eq!(owed(&fixture), "2@h2 3@h3");
+}
+
+#[test]
+fn skip_waives_owed_steps_but_routine_rearm_does_not() {
+    let (mut fixture, run) = move_with_failed_dns(true);
+    fixture.propose(LogCommand::SetAutomatic { group: group(), word: AutomaticFailoverAction::Rearm });
+    assert_eq!(code(&fixture.skip(&run, Some("4"), None)), "BTN-0119");
+    assert_eq!(owed(&fixture), "2@h2 3@h2");
+    fixture.skip(&run, Some("2"), None);
+    assert_eq!(owed(&fixture), "3@h2");
+    fixture.skip(&run, None, None);
+    assert_eq!(owed(&fixture), "");
+}
+
+#[test]
+fn owed_steps_end_with_next_transfer_or_run_that_repeats_them() {
+    let unrelated = vec![vec![action_step("2", &["h2"])]];
+    let repeated = vec![of("dns", "2", &["h2"]), of("dns", "3", &["h2"])];
+    for (stages, left) in [(unrelated, "2@h2 3@h2"), (repeated, ""), (vec![vec![transfer("1", false)]], "")] {
+        let (mut fixture, _) = move_with_failed_dns(true);
+        fixture.start(stages);
+        assert!(fixture.run_to_completion());
+        assert_eq!(owed(&fixture), left);
+    }
+}

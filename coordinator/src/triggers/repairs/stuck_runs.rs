@@ -1,0 +1,61 @@
+//! Ends the waits of an unfinished run that would keep a group from repairing itself.
+
+use baton_engine::{
+    command::LogCommand,
+    progress,
+    state::{ReplicatedState, Run, RunPhase},
+    supersession::possibly_rebooting,
+};
+use baton_model::{
+    action::Capability,
+    ids::{GroupName, HostName},
+    plan::UnreachableHostPolicy,
+    runbook::CATCH_UP,
+    time::{Moment, TimeSpan},
+};
+
+/// How long a run stays halted at a postponed step, so that the command that watches it reports the halt.
+const HALT_DURATION: TimeSpan = TimeSpan::from_secs(5);
+
+/// Returns the command that ends a wait of the group's unfinished run. The task's timeout may be hours, during which no
+/// other repair could start.
+///
+/// An optional task on a lost host expires, an unattended run that needs one ends, and a switchover whose target is
+/// lost rolls back. A run that has only postponed steps left hands them to the `catch-up` repair.
+pub(super) fn end_wait(
+    state: &ReplicatedState,
+    group: &GroupName,
+    is_lost: impl Fn(&HostName) -> bool,
+    now: Moment,
+) -> Option<LogCommand> {
+    let run = state.open_run(group)?;
+    if let RunPhase::Halted { why } = &run.phase
+        && progress::can_leave_rest_to_repairs(state, run)
+        && run.history.back().is_some_and(|event| now.since(event.author.when) >= HALT_DURATION)
+    {
+        return Some(LogCommand::CallOffRun { run: run.id.clone(), why: format!("left to {CATCH_UP}: {why}") });
+    }
+    let call_off =
+        |host: &HostName| LogCommand::CallOffRun { run: run.id.clone(), why: format!("{host} is unreachable") };
+    if let Some(target) = abandonable_target(state, run).filter(|host| is_lost(host)) {
+        return Some(call_off(target));
+    }
+    let tasks = run.steps.iter().flat_map(|(id, step)| step.tasks.iter().map(move |task| (id, task)));
+    let mut stuck = tasks.filter(|(_, task)| task.status.is_open() && is_lost(&task.host));
+    if let Some((step, task)) = stuck.clone().find(|(id, task)| progress::can_expire_early(state, run, id, task)) {
+        return Some(LogCommand::ExpireTask { task: run.task_id(step, task) });
+    }
+    let is_skippable = |id| run.source_step(id).is_some_and(|step| step.unreachable == UnreachableHostPolicy::Skip);
+    let (_, task) = stuck.find(|(id, task)| task.dispatched || !is_skippable(id))?;
+    progress::is_unattended(state, run).then(|| call_off(&task.host))
+}
+
+/// Returns the database host of a switchover's target, if its loss rolls the run back. A runbook may reboot its target,
+/// but only before it stops the primary.
+fn abandonable_target<'s>(state: &'s ReplicatedState, run: &Run) -> Option<&'s HostName> {
+    let hosts = &state.groups.get(&run.id.group)?.definition.replication.as_ref()?.hosts;
+    let target = hosts.get(run.plan.new.as_ref()?).filter(|_| progress::can_roll_back_for_lost_target(state, run))?;
+    let has_stopped_primary = progress::changing_tasks(run)
+        .any(|(_, task)| task.spec().has(Capability::StopsServer) && hosts.get(&run.plan.old) == Some(&task.host));
+    (has_stopped_primary || !possibly_rebooting(run).contains(target)).then_some(target)
+}

@@ -1,0 +1,280 @@
+//! Cuts the power of the old primary's host, or of the target's, at each step of a switchover and of a site move.
+//!
+//! `BATON_STEPS` selects some steps by their position, as in `0,4`.
+
+use std::{
+    env, fs,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::postgresql::NAME;
+use baton_test_kit::poll::poll_until;
+use serde_json::Value;
+
+use super::fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, with_group};
+
+/// The product's lease, plus 15 seconds.
+const OUTAGE_MAX: Duration = Duration::from_secs(20);
+const OLD: usize = 0;
+const TARGET: usize = 1;
+/// The precheck holds the run until the test has set its pause. The other steps give the hooks a turn.
+const HOOKS: &str = "hooks:
+  precheck: [{ confirm: Continue }]
+  before_stop: [{ name: Drain, on: old.database, wait.pause: { lasts: 10ms } }]
+  after_promote: [{ name: Announce, on: new.database, wait.pause: { lasts: 10ms } }]";
+const APPLICATION: &str = "group: web
+depends_on: [DATABASE]
+primary: e
+members: { e: { site: east, hosts: { app: pg1 } }, w: { site: west, hosts: { app: pg2 } } }
+hosts: { pg1: { address: OLD }, pg2: { address: TARGET } }
+runbooks: { switchover: switchover.yaml, failover: failover.yaml }
+";
+const APPLICATION_STEPS: &str = "steps:
+  - { name: Stop, on: old.app, unreachable: POLICY, wait.pause: { lasts: 10ms } }
+  - role.transfer: {}
+  - { name: Start, on: new.app, wait.pause: { lasts: 10ms } }
+";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    SelfHealing,
+    /// Baton manages synchronous replication, but starts no failover and no repair.
+    Manual,
+    /// Without `self_healing`.
+    Classic,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Scenario {
+    mode: Mode,
+    servers: usize,
+    is_site_move: bool,
+}
+
+impl Scenario {
+    fn options(self) -> HealingOptions {
+        let mode = if self.mode == Mode::SelfHealing { "on" } else { "observe" };
+        HealingOptions {
+            overrides: format!("{HOOKS}\nautomatic: {{ mode: {mode} }}"),
+            sites: ["east", "west", "west"][..self.servers].to_vec(),
+            is_self_healing: self.mode != Mode::Classic,
+            ..HealingOptions::default()
+        }
+    }
+
+    /// Starts the move, and returns each run with each of its steps that is not skipped from the start.
+    fn start_move(self, group: &HealingGroup) -> Result<Vec<(String, Value)>> {
+        if self.mode == Mode::Manual {
+            group.run("synchronous", &[])?;
+        }
+        let mut names = vec![NAME];
+        if self.is_site_move {
+            apply_application(group)?;
+            names.push("web");
+            group.command(&[
+                "switchover",
+                "--from",
+                "east",
+                "--to",
+                "west",
+                "--member",
+                &format!("{NAME}=a2"),
+                "--yes",
+                "--detach",
+            ])?;
+        } else {
+            group.run("switchover", &["--to", "a2", "--detach"])?;
+        }
+        let mut steps = Vec::new();
+        for name in names {
+            let run =
+                read(group, &["status", name])?["groups"][0]["open_run"]["id"].as_str().context("no run")?.to_owned();
+            let shown = read(group, &["show", &run])?;
+            let mut own: Vec<&Value> = shown["steps"].as_array().context("no steps")?.iter().collect();
+            own.retain(|step| step["precheck"] != true && step["state"] != "skipped");
+            own.dedup_by_key(|step| step["stage"].clone());
+            steps.extend(own.into_iter().map(|step| (run.clone(), step.clone())));
+        }
+        Ok(steps)
+    }
+
+    /// Returns the one command that an operator types, if writes do not return without it.
+    fn remedy(self, group: &HealingGroup, lost: usize) -> Result<Option<String>> {
+        let status = poll_until(RECOVERY_TIMEOUT, "loss of the host", || {
+            let status = group.status()?;
+            ensure!(
+                status["members"][lost]["hosts"][0]["reached_by"].as_array().is_some_and(Vec::is_empty),
+                "{status}"
+            );
+            Ok(status)
+        })?;
+        let survivor = if self.servers > 2 { MEMBERS[2] } else { MEMBERS[OLD] };
+        Ok(match (status["primary"] == MEMBERS[lost], lost) {
+            (true, OLD) if self.is_site_move => {
+                Some(format!("failover --from east --to west --member {NAME}=a2 --yes --detach"))
+            }
+            (true, OLD) => Some(format!("failover {NAME} --to a2 --yes --detach")),
+            (true, _) if self.mode == Mode::Classic => {
+                Some(format!("run {NAME} force --to {survivor} --accept-data-loss={NAME} --yes --detach"))
+            }
+            (true, _) => Some(format!("failover {NAME} --to {survivor} --yes --detach")),
+            (false, OLD) => None,
+            (false, _) => status["open_run"]["id"].as_str().map(|run| format!("abort {run}")),
+        })
+    }
+
+    /// Returns false if the move has no step at this position.
+    fn interrupt(self, group: &mut HealingGroup, position: usize, lost: usize) -> Result<bool> {
+        let steps = self.start_move(group)?;
+        let Some((run, step)) = steps.get(position) else { return Ok(false) };
+        let held = &steps[0].0;
+        poll_until(RECOVERY_TIMEOUT, "request for confirmation", || {
+            ensure!(group.status()?["open_run"]["waiting"] == true);
+            Ok(())
+        })?;
+        group.command(&["pause", run, "--before", step["id"].as_str().context("no id")?])?;
+        group.command(&["confirm", held])?;
+        poll_until(RECOVERY_TIMEOUT, "pause", || {
+            let shown = read(group, &["show", run])?;
+            ensure!(shown["gate"]["kind"] == "pause", "{}", shown["gate"]);
+            Ok(())
+        })?;
+        let cut = Instant::now();
+        group.power_off(lost)?;
+        // The pause only positions the fault. Its end is refused if Baton has noticed the loss by then.
+        if let Err(refusal) = group.command(&["resume", run]) {
+            println!("  not resumed: {}", refusal.to_string().trim());
+        }
+        let remedy = if self.mode == Mode::SelfHealing { None } else { self.remedy(group, lost)? };
+        if let Some(command) = &remedy {
+            group.command(&command.split(' ').collect::<Vec<_>>())?;
+        }
+        let writer = wait_for_lasting_commit(group, lost)?;
+        let outage = group.clients.longest_outage(cut);
+        println!(
+            "{self:?}: {} lost at {} of {run}: outage {outage:.1?}, then {} after {remedy:?}",
+            HOSTS[lost], step["name"], HOSTS[writer]
+        );
+        ensure!(self.mode != Mode::SelfHealing || outage <= OUTAGE_MAX, "writes returned after {outage:?}");
+        // A classic promotion turns synchronous replication off until the last step, which is why `force` is needed.
+        if !remedy.is_some_and(|command| command.contains("force")) {
+            group.check_commits(writer)?;
+        }
+        Ok(true)
+    }
+
+    fn interrupt_at(self, position: usize, lost: usize) -> bool {
+        let mut has_step = false;
+        with_group(&self.options(), |group| {
+            let result = self.interrupt(group, position, lost);
+            has_step = result.with_context(|| format!("{self:?}, {} lost at position {position}", HOSTS[lost]))?;
+            Ok(())
+        });
+        has_step
+    }
+
+    fn interrupt_at_each_step(self) {
+        let selected: Option<Vec<usize>> = env::var("BATON_STEPS")
+            .ok()
+            .map(|list| list.split(',').map(|own| own.parse().expect("a position")).collect());
+        for position in selected.unwrap_or_else(|| (0..100).collect()) {
+            if !(self.interrupt_at(position, OLD) && self.interrupt_at(position, TARGET)) {
+                return;
+            }
+        }
+    }
+}
+
+fn read(group: &HealingGroup, arguments: &[&str]) -> Result<Value> {
+    let output = group.cluster.baton(&[arguments, &["-o", "json"]].concat())?;
+    serde_json::from_slice(&output.stdout).with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+fn apply_application(group: &HealingGroup) -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let file = APPLICATION
+        .replace("DATABASE", NAME)
+        .replace("OLD", &group.servers[OLD].address)
+        .replace("TARGET", &group.servers[TARGET].address);
+    let steps = |policy| APPLICATION_STEPS.replace("POLICY", policy);
+    fs::write(directory.path().join("web.yaml"), file)?;
+    fs::write(directory.path().join("switchover.yaml"), format!("runbook: switchover\n{}", steps("fail")))?;
+    fs::write(directory.path().join("failover.yaml"), format!("runbook: failover\nkind: forced\n{}", steps("skip")))?;
+    group.command(&["apply", directory.path().join("web.yaml").to_str().context("not UTF-8")?]).map(drop)
+}
+
+/// Waits for a commit that is sent when no run is about to stop the primary, and returns its host.
+fn wait_for_lasting_commit(group: &HealingGroup, lost: usize) -> Result<usize> {
+    poll_until(RECOVERY_TIMEOUT, "end of the move", || {
+        let status = group.status()?;
+        let (run, primary) = (&status["open_run"], &status["primary"]);
+        let is_moving = !run.is_null() && run["kind"] != "maintenance" && *primary == MEMBERS[OLD];
+        ensure!(*primary != MEMBERS[lost] && !is_moving, "{primary} is primary during {run}");
+        Ok(())
+    })?;
+    group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)
+}
+
+const SELF_HEALING: Scenario = Scenario { mode: Mode::SelfHealing, servers: 3, is_site_move: false };
+
+#[test]
+fn self_healing_group_survives_loss_of_old_primary_during_switchover() {
+    SELF_HEALING.interrupt_at(1, OLD);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn self_healing_switchover_survives_power_loss_at_each_step() {
+        SELF_HEALING.interrupt_at_each_step();
+    }
+
+    #[test]
+    fn self_healing_pair_survives_power_loss_at_each_step() {
+        Scenario { servers: 2, ..SELF_HEALING }.interrupt_at_each_step();
+    }
+
+    #[test]
+    fn self_healing_site_move_survives_power_loss_at_each_step() {
+        Scenario { is_site_move: true, ..SELF_HEALING }.interrupt_at_each_step();
+    }
+
+    #[test]
+    fn manual_site_move_needs_one_command_at_each_step() {
+        Scenario { mode: Mode::Manual, is_site_move: true, ..SELF_HEALING }.interrupt_at_each_step();
+    }
+
+    #[test]
+    fn classic_switchover_needs_one_command_at_each_step() {
+        Scenario { mode: Mode::Classic, ..SELF_HEALING }.interrupt_at_each_step();
+    }
+
+    #[test]
+    fn classic_pair_returns_to_stopped_primary_after_loss_of_target() {
+        Scenario { mode: Mode::Classic, servers: 2, is_site_move: false }.interrupt_at(4, TARGET);
+    }
+
+    #[test]
+    fn planned_stop_causes_no_failover_but_later_loss_of_host_does() {
+        with_group(
+            &HealingOptions::with_overrides("hooks: { fence: [{ only: planned, confirm: Continue }] }"),
+            |group| {
+                group.run("switchover", &["--to", "a2", "--detach"])?;
+                poll_until(RECOVERY_TIMEOUT, "request for confirmation", || {
+                    ensure!(group.status()?["open_run"]["waiting"] == true);
+                    Ok(())
+                })?;
+                ensure!(group.servers[OLD].postmaster().is_none(), "the primary is running");
+                // Leave time for a failover that must not start: the grace period is ten seconds.
+                std::thread::sleep(Duration::from_secs(15));
+                ensure!(group.status()?["open_run"]["runbook"] == "switchover");
+                group.power_off(OLD)?;
+                ensure!(wait_for_lasting_commit(group, OLD)? == TARGET);
+                group.boot(OLD)?;
+                group.wait_until_healthy().map(drop)
+            },
+        );
+    }
+}
