@@ -12,6 +12,7 @@ mod manual_changes;
 mod operations;
 mod rebuilds;
 mod recovery;
+mod routing;
 mod slots;
 mod storage;
 mod stray_copies;
@@ -20,6 +21,7 @@ mod witness;
 
 mod long {
     mod faults;
+    mod routing;
     mod saturation;
     mod special_standbys;
 }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicI64, Ordering},
@@ -9,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use baton_lab::postgresql::PostgresServer;
 use baton_test_kit::poll::poll_until;
 use tokio::{
@@ -29,22 +30,27 @@ const LATE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct AcknowledgedCommit {
     pub id: i64,
     pub host: usize,
+    /// False if the client connected through a route.
+    pub is_direct: bool,
     pub timeline: u32,
     pub sent: Instant,
     pub acknowledged: Instant,
 }
 
-/// The clients run until their runtime is dropped.
+/// The clients run until their runtime is dropped. Commits through a route count in the checks for lost commits and
+/// split brain, but not for the current writer or for outages.
 #[derive(Clone, Default)]
 pub struct WriteClients {
     next_id: Arc<AtomicI64>,
+    /// Identify the server behind a route.
+    data_directories: Arc<[PathBuf]>,
     /// In the order of acknowledgement.
     commits: Arc<Mutex<Vec<AcknowledgedCommit>>>,
 }
 
 impl WriteClients {
     pub fn start(runtime: &Runtime, servers: &[PostgresServer]) -> Self {
-        let clients = Self::default();
+        let clients = Self { data_directories: servers.iter().map(PostgresServer::data).collect(), ..Self::default() };
         for (host, server) in servers.iter().enumerate() {
             runtime.spawn(clients.clone().write_forever(host, server.clone()));
         }
@@ -61,7 +67,9 @@ impl WriteClients {
         loop {
             if let Ok(Ok(client)) = timeout(RESPONSE_TIMEOUT, connect()).await {
                 while !client.is_closed() {
-                    let commit = timeout(LATE_RESPONSE_TIMEOUT, self.clone().commit(host, client.clone()));
+                    let (clients, client) = (self.clone(), client.clone());
+                    let commit =
+                        timeout(LATE_RESPONSE_TIMEOUT, async move { clients.commit(&client, Some(host)).await });
                     if timeout(RESPONSE_TIMEOUT, tokio::spawn(commit)).await.is_err() {
                         break;
                     }
@@ -72,17 +80,28 @@ impl WriteClients {
         }
     }
 
-    async fn commit(self, host: usize, client: Arc<Client>) {
+    /// Commits a row, and records the acknowledgement. `direct_host` is `None` for a connection through a route.
+    pub async fn commit(&self, client: &Client, direct_host: Option<usize>) -> Result<()> {
         let (id, sent) = (self.next_id.fetch_add(1, Ordering::Relaxed), Instant::now());
-        let sql = format!("INSERT INTO commits VALUES ({id}) RETURNING left(pg_walfile_name(pg_current_wal_lsn()), 8)");
+        let sql = format!(
+            "INSERT INTO commits VALUES ({id}) \
+             RETURNING left(pg_walfile_name(pg_current_wal_lsn()), 8), current_setting('data_directory')"
+        );
         // A simple query returns only after the commit, whereas a row can arrive before it.
-        let Ok(messages) = client.simple_query(&sql).await else { return };
-        let timeline = messages.iter().find_map(|message| match message {
-            SimpleQueryMessage::Row(row) => u32::from_str_radix(row.get(0)?, 16).ok(),
+        let messages = client.simple_query(&sql).await?;
+        let row = messages.iter().find_map(|message| match message {
+            SimpleQueryMessage::Row(row) => Some((u32::from_str_radix(row.get(0)?, 16).ok()?, Path::new(row.get(1)?))),
             _ => None,
         });
-        let timeline = timeline.expect("the insert returns the timeline");
-        self.commits().push(AcknowledgedCommit { id, host, timeline, sent, acknowledged: Instant::now() });
+        let (timeline, data) = row.expect("the insert returns the timeline and the data directory");
+        let host = direct_host.or_else(|| self.data_directories.iter().position(|known| known == data));
+        let (host, is_direct) = (host.expect("a server of the group"), direct_host.is_some());
+        self.commits().push(AcknowledgedCommit { id, host, is_direct, timeline, sent, acknowledged: Instant::now() });
+        Ok(())
+    }
+
+    fn last_direct_commit(&self) -> Option<AcknowledgedCommit> {
+        self.commits().iter().rfind(|commit| commit.is_direct).copied()
     }
 
     fn commits(&self) -> MutexGuard<'_, Vec<AcknowledgedCommit>> {
@@ -95,7 +114,7 @@ impl WriteClients {
 
     /// Returns the host that has just acknowledged a commit, if any.
     pub fn current_writer(&self) -> Option<usize> {
-        self.commits().last().filter(|commit| commit.sent.elapsed() < RESPONSE_TIMEOUT).map(|commit| commit.host)
+        self.last_direct_commit().filter(|commit| commit.sent.elapsed() < RESPONSE_TIMEOUT).map(|commit| commit.host)
     }
 
     /// Waits for the acknowledgement of a commit that was sent after `since`, and returns its host.
@@ -105,17 +124,13 @@ impl WriteClients {
 
     /// Returns the host of the last acknowledged commit, if that was sent after `since`.
     pub fn writer_since(&self, since: Instant) -> Result<usize> {
-        let last = self.commits().last().copied().filter(|commit| commit.sent > since);
-        last.map(|commit| commit.host).ok_or_else(|| anyhow::anyhow!("no server acknowledges commits"))
+        let last = self.last_direct_commit().filter(|commit| commit.sent > since);
+        last.map(|commit| commit.host).context("no server acknowledges commits")
     }
 
     /// Returns the longest time without an acknowledgement between `since` and now.
     pub fn longest_outage(&self, since: Instant) -> Duration {
-        let commits = self.commits();
-        let recent = &commits[commits.partition_point(|commit| commit.acknowledged < since)..];
-        let times = recent.iter().map(|commit| commit.acknowledged);
-        let times: Vec<Instant> = [since].into_iter().chain(times).chain([Instant::now()]).collect();
-        times.windows(2).map(|pair| pair[1].saturating_duration_since(pair[0])).max().unwrap_or_default()
+        longest_gap(since, self.commits().iter().filter(|commit| commit.is_direct).map(|commit| commit.acknowledged))
     }
 
     /// Checks that two servers never acknowledged commits at the same time. Each timeline must have one server, and
@@ -133,6 +148,13 @@ impl WriteClients {
     }
 }
 
+/// Returns the longest time between `since` and now that contains none of the ascending `times`.
+pub fn longest_gap(since: Instant, times: impl Iterator<Item = Instant>) -> Duration {
+    let times: Vec<Instant> =
+        [since].into_iter().chain(times.filter(|time| *time >= since)).chain([Instant::now()]).collect();
+    times.windows(2).map(|pair| pair[1].saturating_duration_since(pair[0])).max().unwrap_or_default()
+}
+
 /// Checks that every acknowledged commit is among the `stored` ids.
 pub fn check_no_loss(acknowledged: &[AcknowledgedCommit], stored: &BTreeSet<i64>) -> Result<()> {
     let lost: Vec<_> = acknowledged.iter().filter(|commit| !stored.contains(&commit.id)).collect();
@@ -147,7 +169,7 @@ fn clients_with(commits: &[(usize, u32, u64, u64)]) -> WriteClients {
     let (clients, start) = (WriteClients::default(), Instant::now());
     let at = |ms| start + Duration::from_millis(ms);
     clients.commits().extend(commits.iter().zip(0..).map(|(&(host, timeline, sent, acknowledged), id)| {
-        AcknowledgedCommit { id, host, timeline, sent: at(sent), acknowledged: at(acknowledged) }
+        AcknowledgedCommit { id, host, is_direct: true, timeline, sent: at(sent), acknowledged: at(acknowledged) }
     }));
     clients
 }

@@ -8,6 +8,7 @@ use tokio_postgres::NoTls;
 
 use super::{
     fixture::{HOSTS, HealingGroup, MEMBERS, REPLICATION_PASSWORD, SERVERS},
+    routing::Route,
     witness::{NO_QUORUM, ObservedAlert},
 };
 use crate::stray_copy::StandbyCopy;
@@ -31,13 +32,27 @@ pub enum Fault {
     ExhaustedConnections,
     WrongSecret,
     StrayCopy,
+    RemovedVirtualIp,
+    StoppedDns,
+    RestartedDns,
+    /// The record points to a standby.
+    EditedDnsRecord,
+    DeletedDnsRecord,
+    StoppedPgBouncer,
+    RestartedPgBouncer,
+    /// One entry points to a standby, and the file is reloaded.
+    EditedPgBouncerEntry,
+    /// The primary loses power while BIND is stopped.
+    FailoverWithoutDns,
+    /// The primary loses power while PgBouncer is stopped.
+    FailoverWithoutPgBouncer,
 }
 
 impl Fault {
     /// The faults that [`HealingGroup::end_faults`] ends, and that can hit a server in any state.
     pub const CRASHES: [Self; 5] =
         [Self::PowerLoss, Self::KilledServer, Self::FrozenServer, Self::Isolation, Self::CutLink];
-    pub const OTHERS: [Self; 8] = [
+    pub const OTHERS: [Self; 18] = [
         Self::FrozenDisk,
         Self::FullDisk,
         Self::ReadOnly,
@@ -46,13 +61,47 @@ impl Fault {
         Self::ExhaustedConnections,
         Self::WrongSecret,
         Self::StrayCopy,
+        Self::RemovedVirtualIp,
+        Self::StoppedDns,
+        Self::RestartedDns,
+        Self::EditedDnsRecord,
+        Self::DeletedDnsRecord,
+        Self::StoppedPgBouncer,
+        Self::RestartedPgBouncer,
+        Self::EditedPgBouncerEntry,
+        Self::FailoverWithoutDns,
+        Self::FailoverWithoutPgBouncer,
     ];
+
+    /// The route that the fault breaks.
+    pub fn route(self) -> Option<Route> {
+        match self {
+            Self::RemovedVirtualIp => Some(Route::VirtualIp),
+            Self::RestartedDns | Self::EditedDnsRecord | Self::DeletedDnsRecord => Some(Route::Dns),
+            Self::RestartedPgBouncer | Self::EditedPgBouncerEntry => Some(Route::PgBouncer),
+            _ => self.stopped_route(),
+        }
+    }
+
+    /// The route whose program stays stopped until [`HealingGroup::end_faults`].
+    pub fn stopped_route(self) -> Option<Route> {
+        match self {
+            Self::StoppedDns | Self::FailoverWithoutDns => Some(Route::Dns),
+            Self::StoppedPgBouncer | Self::FailoverWithoutPgBouncer => Some(Route::PgBouncer),
+            _ => None,
+        }
+    }
+
+    /// Whether the fault harms a server or its host, and not only a route.
+    pub fn hits_server(self) -> bool {
+        self.route().is_none() || matches!(self, Self::FailoverWithoutDns | Self::FailoverWithoutPgBouncer)
+    }
 
     pub fn applies_to(self, is_primary: bool) -> bool {
         match self {
             Self::UnknownSynchronousStandby | Self::ExhaustedConnections => is_primary,
             Self::PausedReplay | Self::StrayCopy => !is_primary,
-            _ => true,
+            _ => is_primary || self.route().is_none(),
         }
     }
 }
@@ -67,7 +116,8 @@ pub struct InjectedFault {
 
 impl fmt::Display for InjectedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.kind(), HOSTS[self.host])
+        let role = if self.fault.route().is_some() { " with primary" } else { "" };
+        write!(f, "{}{role} {}", self.kind(), HOSTS[self.host])
     }
 }
 
@@ -77,14 +127,22 @@ pub type FaultUndo = Box<dyn FnOnce(&HealingGroup) -> Result<()>>;
 impl InjectedFault {
     /// The fault and the role of its host.
     pub fn kind(self) -> String {
-        format!("{:?} of {}", self.fault, if self.is_primary { "primary" } else { "standby" })
+        match self.fault.route() {
+            Some(_) => format!("{:?}", self.fault),
+            None => format!("{:?} of {}", self.fault, if self.is_primary { "primary" } else { "standby" }),
+        }
     }
 
     /// Whether writes must resume while the fault lasts. Any other fault needs an operator, and so an alert.
     pub fn is_healed(self) -> bool {
         Fault::CRASHES.contains(&self.fault)
+            || self.fault.route().is_some()
             || self.fault == Fault::UnknownSynchronousStandby
             || (self.fault == Fault::FrozenDisk && self.is_primary)
+    }
+
+    pub fn may_cause_failover(self) -> bool {
+        (self.is_healed() && self.fault.hits_server()) || self.fault == Fault::FullDisk
     }
 
     pub fn is_named_by(self, alert: &ObservedAlert, group: &HealingGroup) -> bool {
@@ -94,7 +152,11 @@ impl InjectedFault {
         // Status must be as severe as the effect on clients.
         let is_outage = |cause: &str| says(cause) && (alert.is_critical || !self.is_primary);
         match self.fault {
-            Fault::PowerLoss | Fault::Isolation | Fault::CutLink => names_host || says(NO_QUORUM),
+            Fault::PowerLoss
+            | Fault::Isolation
+            | Fault::CutLink
+            | Fault::FailoverWithoutDns
+            | Fault::FailoverWithoutPgBouncer => names_host || says(NO_QUORUM),
             Fault::KilledServer | Fault::FrozenServer => names_host,
             Fault::FrozenDisk => names_host && is_outage("disk"),
             // PostgreSQL may crash on a full disk before Baton's next sample.
@@ -105,11 +167,19 @@ impl InjectedFault {
             Fault::ExhaustedConnections => is_outage("connection slots"),
             Fault::WrongSecret => names_host && says("BTN-0840"),
             Fault::StrayCopy => names_host && says("shared-standby-name"),
+            Fault::RemovedVirtualIp
+            | Fault::StoppedDns
+            | Fault::RestartedDns
+            | Fault::EditedDnsRecord
+            | Fault::DeletedDnsRecord
+            | Fault::StoppedPgBouncer
+            | Fault::RestartedPgBouncer
+            | Fault::EditedPgBouncerEntry => self.fault.route().is_some_and(|route| alert.explains(route)),
         }
     }
 
     pub fn start(self, group: &mut HealingGroup) -> Result<Option<FaultUndo>> {
-        let host = self.host;
+        let (host, next_host) = (self.host, (self.host + 1) % SERVERS);
         let undo: FaultUndo = match self.fault {
             Fault::PowerLoss => return group.power_off(host).map(|()| None),
             Fault::KilledServer => return group.servers[host].power_off().map(|()| None),
@@ -118,11 +188,38 @@ impl InjectedFault {
                 return Ok(None);
             }
             Fault::Isolation => return group.isolate(host).map(|()| None),
-            Fault::CutLink => return group.cut(host, (host + 1) % SERVERS).map(|()| None),
+            Fault::CutLink => return group.cut(host, next_host).map(|()| None),
             Fault::FrozenDisk => return group.disks[host].freeze().map(|()| None),
             Fault::UnknownSynchronousStandby => {
                 group.sql(host, "ALTER SYSTEM SET synchronous_standby_names = 'typo'")?;
                 return group.sql(host, "SELECT pg_reload_conf()").map(|()| None);
+            }
+            Fault::RemovedVirtualIp => return group.remove_virtual_ip(host).map(|()| None),
+            Fault::EditedDnsRecord => {
+                let standby = group.servers[next_host].address.clone();
+                return group.routing_host()?.set_record(Some(&standby)).map(|()| None);
+            }
+            Fault::DeletedDnsRecord => return group.routing_host()?.set_record(None).map(|()| None),
+            Fault::EditedPgBouncerEntry => {
+                return group.routing_host()?.pgbouncer.point_to([next_host, host]).map(|()| None);
+            }
+            Fault::StoppedDns => return group.routing_host()?.bind.stop().map(|()| None),
+            Fault::StoppedPgBouncer => return group.routing_host()?.pgbouncer.stop().map(|()| None),
+            Fault::RestartedDns => {
+                group.routing_host()?.bind.stop()?;
+                return group.end_faults().map(|()| None);
+            }
+            Fault::RestartedPgBouncer => {
+                group.routing_host()?.pgbouncer.stop()?;
+                return group.end_faults().map(|()| None);
+            }
+            Fault::FailoverWithoutDns => {
+                group.routing_host()?.bind.stop()?;
+                return group.power_off(host).map(|()| None);
+            }
+            Fault::FailoverWithoutPgBouncer => {
+                group.routing_host()?.pgbouncer.stop()?;
+                return group.power_off(host).map(|()| None);
             }
             Fault::FullDisk => {
                 group.disks[host].fill(0)?;

@@ -7,11 +7,12 @@ mod commands;
 mod disks;
 mod health;
 mod hosts;
+mod installation;
 mod options;
 mod servers;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     env,
     fs::{self, File},
     os::unix::fs::PermissionsExt as _,
@@ -20,9 +21,9 @@ use std::{
     time::Duration,
 };
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use baton_lab::{
-    cluster::{BatonBinaries, TestAgentConfig, TestBatonCluster},
+    cluster::{BatonBinaries, TestBatonCluster},
     group_file::LabGroupFile,
     namespaces::network::{self, COORDINATORS, LinuxNamespaceNetwork, OUTSIDE},
     postgresql::{NAME, PostgresServer},
@@ -31,13 +32,20 @@ use baton_lab::{
 };
 use tokio::runtime::Runtime;
 
-pub use self::options::{DiskLayout, HealingOptions};
 use self::{
     disks::{mount_binaries, mount_disks},
     hosts::{cluster_network, renew_boot_id},
     servers::build_servers,
 };
-use super::{clients::WriteClients, loop_disk::LoopDisk};
+pub use self::{
+    hosts::in_namespace,
+    options::{DiskLayout, HealingOptions},
+};
+use super::{
+    clients::WriteClients,
+    loop_disk::LoopDisk,
+    routing::{ROUTING_HOST, RouteClients, RoutingHost},
+};
 
 pub const HOSTS: [&str; 4] = ["pg1", "pg2", "pg3", "pg4"];
 pub const MEMBERS: [&str; 4] = ["a1", "a2", "a3", "a4"];
@@ -57,8 +65,11 @@ const NICENESS: i32 = -10;
 pub struct HealingGroup {
     // The fields are declared in drop order.
     pub clients: WriteClients,
+    pub route_clients: RouteClients,
     pub runtime: Runtime,
     pub cluster: TestBatonCluster,
+    /// Exists if the group has routes.
+    pub routing_host: Option<RoutingHost>,
     pub servers: Vec<PostgresServer>,
     pub group_file: LabGroupFile,
     pub registry: TestProcessRegistry,
@@ -91,7 +102,7 @@ pub fn with_group(options: &HealingOptions, test: impl FnOnce(&mut HealingGroup)
         }
         let _binaries = mount_binaries(options.version)?;
         let mut group = HealingGroup::start(&directory.path().canonicalize()?, options)?;
-        let result = group.apply_first(options).and_then(|()| test(&mut group));
+        let result = group.install(options).and_then(|()| test(&mut group));
         result.and_then(|()| group.clients.check_single_writer()).inspect_err(|_| group.print_diagnostics())
     };
     // The test gets its own thread, because it changes namespaces.
@@ -111,7 +122,7 @@ pub fn minutes_or(default: f64) -> Duration {
 }
 
 impl HealingGroup {
-    /// Moves the calling thread into the clients' namespace, and starts all processes.
+    /// Moves the calling thread into the clients' namespace, and starts all processes but the agents.
     fn start(root: &Path, options: &HealingOptions) -> Result<Self> {
         baton_platform::tls::install_crypto_provider();
         let disks = mount_disks(root, options)?;
@@ -119,32 +130,18 @@ impl HealingGroup {
         let network = LinuxNamespaceNetwork::create()?;
         network::enter(&File::open(network.file(OUTSIDE))?);
         let runtime = Runtime::new()?;
-        for (host, name) in HOSTS.iter().enumerate() {
-            registry.add_data(&root.join(name).join("data"))?;
-            renew_boot_id(root, host)?;
-        }
+        HOSTS.iter().try_for_each(|host| registry.add_data(&root.join(host).join("data")))?;
+        HOSTS.iter().chain([&ROUTING_HOST]).try_for_each(|host| renew_boot_id(root, host))?;
         let servers = runtime.block_on(build_servers(root, &network, options, &disks))?;
         let nodes = cluster_network(root, &network, options);
-        let mut cluster = TestBatonCluster::start_on(nodes, &registry, &root.join("baton"), BatonBinaries::locate()?)?;
-        for server in &servers {
-            let agent = TestAgentConfig {
-                policy: format!(
-                    "postgres = [{:?}]\nservices = [{:?}]\nsecrets = [\"replication\"]\n\
-                     programs = [\"{INSTALL_ROOT}/{}/bin/pg_isready\"]\n",
-                    server.data(),
-                    server.service(),
-                    options.version,
-                ),
-                secrets: BTreeMap::from([("replication".to_owned(), REPLICATION_PASSWORD.to_owned())]),
-                init_scripts: Some(root.join("init.d")),
-                extra_tables: "[watchdog]\nmode = \"off\"\n".to_owned(),
-                ..TestAgentConfig::default()
-            };
-            cluster.add_agent(&registry, &server.name, &agent)?;
-        }
-        cluster.wait_for_agents(&HOSTS[..servers.len()], RECOVERY_TIMEOUT)?;
+        let cluster = TestBatonCluster::start_on(nodes, &registry, &root.join("baton"), BatonBinaries::locate()?)?;
+        let routing_host =
+            (!options.routes.is_empty()).then(|| RoutingHost::start(root, &registry, &network, &servers));
+        let clients = WriteClients::start(&runtime, &servers);
         Ok(Self {
-            clients: WriteClients::start(&runtime, &servers),
+            route_clients: RouteClients::start(&runtime, &options.routes, &clients),
+            clients,
+            routing_host: routing_host.transpose()?,
             runtime,
             cluster,
             servers,
@@ -159,36 +156,8 @@ impl HealingGroup {
         })
     }
 
-    fn apply_first(&self, options: &HealingOptions) -> Result<()> {
-        let (mut members, mut hosts) = (String::new(), String::new());
-        for ((server, member), site) in self.servers.iter().zip(MEMBERS).zip(&options.sites) {
-            let PostgresServer { name, address, .. } = server;
-            members += &format!("\n  {member}: {{ site: {site}, hosts: {{ database: {name} }} }}");
-            hosts += &format!("\n  {name}: {{ address: {address}, vars: {{ local_server: {} }} }}", server.location());
-        }
-        // The hosts share one process table, so the probe must tell the servers apart.
-        self.group_file.write(&format!(
-            r#"group: {NAME}
-use: postgresql@1
-primary: a1
-members:{members}
-hosts:{hosts}
-vars: {{ version: {version}, replicator: postgres, self_healing: {self_healing} }}
-components:
-  writes: {{ probe: {{ process: {{ arguments_contain: "${{host.vars.local_server.data}}" }} }} }}
-automatic: {{ mode: on }}
-"#,
-            version = options.version,
-            self_healing = options.is_self_healing,
-        ))?;
-        if !options.overrides.is_empty() {
-            self.group_file.merge(&options.overrides)?;
-        }
-        self.group_file.apply(&self.cluster, "test")?;
-        if !options.is_self_healing {
-            self.run("synchronous", &[])?;
-        }
-        self.wait_until_healthy().map(drop)
+    pub fn routing_host(&mut self) -> Result<&mut RoutingHost> {
+        self.routing_host.as_mut().context("the group has no routes")
     }
 
     fn print_diagnostics(&self) {
@@ -199,10 +168,13 @@ automatic: {{ mode: on }}
             }
         }
         self.servers.iter().for_each(|server| eprintln!("{}", server.log_tail()));
-        for name in NODES.iter().chain(&HOSTS) {
-            let log = fs::read_to_string(self.cluster.directory().join(name).join("log")).unwrap_or_default();
+        let logs = NODES.iter().chain(&HOSTS).chain([&ROUTING_HOST]);
+        let logs = logs.map(|name| self.cluster.directory().join(name).join("log"));
+        for file in logs.chain(self.routing_host.iter().map(|host| host.pgbouncer.log())) {
+            // Not every group has every host.
+            let Ok(log) = fs::read_to_string(&file) else { continue };
             let lines: Vec<&str> = log.lines().collect();
-            eprintln!("--- {name}\n{}", lines[lines.len().saturating_sub(10)..].join("\n"));
+            eprintln!("--- {}\n{}", file.display(), lines[lines.len().saturating_sub(10)..].join("\n"));
         }
     }
 }

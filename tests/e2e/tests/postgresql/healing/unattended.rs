@@ -1,7 +1,8 @@
 //! Injects random faults into a group that no operator attends, while a [`Witness`] watches.
 //!
 //! `BATON_SEED` sets the order of the faults. `BATON_FAULTS` selects some, as in `FrozenDisk,StrayCopy`.
-//! `BATON_FENCING` selects `lease` or `quorum`; by default each gets half of the time.
+//! `BATON_FENCING` selects `lease` or `quorum`; by default each gets half of the time. Clients connect directly and
+//! through every [`Route`], except that Baton refuses a virtual IP with quorum fencing.
 
 use std::{
     env,
@@ -20,6 +21,7 @@ use rand::{
 use super::{
     faults::{APPLICATION_ROLE, Fault, InjectedFault},
     fixture::{DiskLayout, HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, SERVERS, with_group},
+    routing::Route,
     witness::Witness,
 };
 
@@ -108,7 +110,11 @@ fn run_round(
     witness.record(fault);
     let held_until = Instant::now() + first.duration;
     let writer = match fault.is_healed() {
-        true => wait_for_commit(group, witness)?,
+        true => {
+            let writer = wait_for_commit(group, witness)?;
+            witness.wait_for_routes(group, fault.fault.stopped_route())?;
+            writer
+        }
         false => witness.wait_for_alert(group).map(|()| primary)?,
     };
     witness.watch(group, held_until)?;
@@ -121,10 +127,11 @@ fn run_round(
     let ended = Instant::now();
     witness.wait_for_recovery(group)?;
     let new_primary = group.wait_until_healthy()?;
-    let may_fail_over = fault.is_healed() || fault.fault == Fault::FullDisk;
-    ensure!(may_fail_over || new_primary == primary, "the fault caused a failover");
+    ensure!(fault.may_cause_failover() || new_primary == primary, "the fault caused a failover");
+    let outage = |route| format!(", {route} {:.1?}", group.route_clients.longest_outage(route, started));
+    let route_outages: String = group.route_clients.routes().into_iter().map(outage).collect();
     println!(
-        "  write outage {:.2?}; healthy and without alerts {:.1?} after the fault ended, with primary {}",
+        "  write outage {:.2?}{route_outages}; healthy and without alerts {:.1?} after the fault ended, with primary {}",
         group.clients.longest_outage(started),
         ended.elapsed(),
         HOSTS[new_primary]
@@ -142,7 +149,14 @@ pub fn run_for(duration: Duration) {
     for mode in &modes {
         println!("fencing: {mode}");
         let detection = if mode == "quorum" { "unreachable_after: 750ms, " } else { "" };
+        let routes = if mode == "quorum" { vec![Route::Dns, Route::PgBouncer] } else { Route::ALL.to_vec() };
+        let is_possible = |fault: Fault| fault.route().is_none_or(|route| routes.contains(&route));
+        if !faults.iter().copied().any(is_possible) {
+            println!("none of the selected faults is possible");
+            continue;
+        }
         let options = HealingOptions {
+            routes: routes.clone(),
             overrides: format!("{{ replication: {{ fencing: {mode} }}, automatic: {{ {detection}{RAISED_LIMITS} }} }}"),
             disks: DiskLayout::OnePerServer,
             requires_password: true,
@@ -153,7 +167,7 @@ pub fn run_for(duration: Duration) {
             group.sql(0, &format!("CREATE ROLE {APPLICATION_ROLE} LOGIN"))?;
             witness.wait_for_recovery(group).context("before the first fault")?;
             while Instant::now() < deadline {
-                let round = rounds.next().context("no fault is selected")?;
+                let round = rounds.find(|(first, _)| is_possible(first.fault)).context("no fault is selected")?;
                 run_round(group, &mut witness, round).with_context(|| format!("{round:?} with BATON_SEED={seed}"))?;
             }
             println!("{} commits were acknowledged, and none was lost", group.clients.acknowledgements().len());

@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::{
     faults::InjectedFault,
     fixture::{HOSTS, HealingGroup, RECOVERY_TIMEOUT},
+    routing::Route,
 };
 
 /// How long clients may be unable to commit, or be unprotected, without an alert that names the cause.
@@ -23,6 +24,8 @@ pub const NO_QUORUM: &str = "status has no quorum";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A server that takes longer to answer protects nothing.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// A route works if a client that started this recently has committed through it.
+const ROUTE_SILENCE_MAX: Duration = Duration::from_secs(3);
 /// A promotion needs room for a few WAL segments.
 const PROMOTION_FREE_BYTES: u64 = 48 << 20;
 
@@ -31,6 +34,18 @@ pub struct ObservedAlert {
     /// The key and the message.
     pub text: String,
     pub is_critical: bool,
+}
+
+impl ObservedAlert {
+    /// Whether the alert reports steps that a move has left undone.
+    pub fn reports_owed_steps(&self) -> bool {
+        self.is_critical && self.text.contains("catch-up")
+    }
+
+    /// Whether the alert tells an operator why this route is broken. An alert about a server does not.
+    pub fn explains(&self, route: Route) -> bool {
+        self.text.contains(&route.to_string()) || self.reports_owed_steps()
+    }
 }
 
 pub fn read_alerts(group: &HealingGroup) -> Result<Vec<ObservedAlert>> {
@@ -85,8 +100,8 @@ pub struct Witness {
     /// The faults since the group was last healthy.
     causes: Vec<Cause>,
     alerts: Vec<ObservedAlert>,
-    /// Since when the service has been down or unprotected without an alert that names a cause.
-    unreported_since: Option<Instant>,
+    /// Since when a route, or the service itself (`None`), has been harmed without an alert that names a cause.
+    unreported_since: BTreeMap<Option<Route>, Instant>,
     statistics: BTreeMap<String, FaultStatistics>,
 }
 
@@ -97,24 +112,42 @@ impl Witness {
 
     fn observe(&mut self, group: &HealingGroup) -> Result<()> {
         let (observed, service) = (Instant::now(), check_service(group));
+        let has_writer = group.clients.current_writer().is_some();
+        let check_route = |route| (route, group.route_clients.check(route, Instant::now() - ROUTE_SILENCE_MAX));
+        let routes: Vec<_> = group.route_clients.routes().into_iter().map(check_route).collect();
         self.alerts = read_alerts(group)?;
         let mut is_reported = false;
         for cause in &mut self.causes {
             if self.alerts.iter().any(|alert| cause.fault.is_named_by(alert, group)) {
                 cause.alerted_after.get_or_insert(cause.started.elapsed());
-                is_reported = true;
+                is_reported |= cause.fault.fault.hits_server();
             }
         }
-        match service {
+        self.judge(None, service, is_reported, observed)?;
+        // No route works without a primary, and a status without a quorum has no alerts to show.
+        let explains_all =
+            (is_reported && !has_writer) || self.alerts.iter().any(|alert| alert.text.starts_with(NO_QUORUM));
+        for (route, state) in routes {
+            let is_reported = explains_all || self.alerts.iter().any(|alert| alert.explains(route));
+            self.judge(Some(route), state, is_reported, observed)?;
+        }
+        group.routing_host.iter().try_for_each(|host| host.pgbouncer.check_file())
+    }
+
+    /// Fails if harm to a route, or to the service itself, has been unreported for too long.
+    fn judge(&mut self, route: Option<Route>, state: Result<()>, is_reported: bool, observed: Instant) -> Result<()> {
+        match state {
             Err(harm) if !is_reported => {
-                let lasted = self.unreported_since.get_or_insert(observed).elapsed();
+                let lasted = self.unreported_since.entry(route).or_insert(observed).elapsed();
                 ensure!(
                     lasted < ALERT_DEADLINE,
                     "{harm:#}; for {lasted:.0?}, no alert named the cause: {:#?}",
                     self.alerts
                 );
             }
-            _ => self.unreported_since = None,
+            _ => {
+                self.unreported_since.remove(&route);
+            }
         }
         Ok(())
     }
@@ -157,9 +190,25 @@ impl Witness {
         })
     }
 
-    /// Call this once all faults have ended. Waits for the servers to recover, and then for all alerts to clear.
+    /// Waits for a new commit through each route. For a route whose program is `stopped`, waits for an alert instead.
+    pub fn wait_for_routes(&mut self, group: &HealingGroup, stopped: Option<Route>) -> Result<()> {
+        let since = Instant::now();
+        self.watch_until(group, RECOVERY_TIMEOUT, "working routes", |witness| {
+            let mut running = group.route_clients.routes().into_iter().filter(|route| Some(*route) != stopped);
+            running.try_for_each(|route| group.route_clients.check(route, since))?;
+            if let Some(route) = stopped {
+                let alerts = &witness.alerts;
+                ensure!(alerts.iter().any(|alert| alert.explains(route)), "no alert names {route}: {alerts:#?}");
+            }
+            Ok(())
+        })
+    }
+
+    /// Call this once all faults have ended. Waits for the servers and routes to recover, and then for all alerts to
+    /// clear.
     pub fn wait_for_recovery(&mut self, group: &HealingGroup) -> Result<()> {
         self.watch_until(group, RECOVERY_TIMEOUT, "healthy servers", |_| group.check_servers())?;
+        self.wait_for_routes(group, None)?;
         let recovered = Instant::now();
         self.watch_until(group, CLEAR_DEADLINE, "the end of all alerts", |witness| {
             ensure!(witness.alerts.is_empty(), "these have outlived their cause: {:#?}", witness.alerts);

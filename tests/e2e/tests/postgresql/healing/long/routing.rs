@@ -1,0 +1,76 @@
+//! A move finishes while BIND or PgBouncer is down, and their clients follow once they are back.
+
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, ensure};
+use baton_test_kit::poll::poll_until;
+
+use crate::healing::{
+    fixture::{HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group},
+    routing::Route,
+    witness::{ALERT_DEADLINE, Witness, read_alerts},
+};
+
+fn with_all_routes(overrides: &str) -> HealingOptions {
+    HealingOptions { routes: Route::ALL.to_vec(), ..HealingOptions::with_overrides(overrides) }
+}
+
+/// Waits until clients commit through the other routes, and a critical alert reports the steps that are owed.
+fn wait_for_move_without(group: &HealingGroup, stopped: Route) -> Result<()> {
+    let since = Instant::now();
+    for route in Route::ALL.into_iter().filter(|route| *route != stopped) {
+        poll_until(RECOVERY_TIMEOUT, "commit after the move", || group.route_clients.check(route, since))?;
+    }
+    poll_until(ALERT_DEADLINE, "critical alert about the owed steps", || {
+        let alerts = read_alerts(group)?;
+        ensure!(alerts.iter().any(|alert| alert.reports_owed_steps()), "the alerts are {alerts:#?}");
+        Ok(())
+    })
+}
+
+/// Starts the stopped program. All routes must then work, and all alerts must clear.
+fn recover(group: &mut HealingGroup, primary: usize) -> Result<()> {
+    group.end_faults()?;
+    Witness::default().wait_for_recovery(group)?;
+    ensure!(group.wait_until_healthy()? == primary, "the primary has moved again");
+    Ok(())
+}
+
+#[test]
+fn failover_without_dns_server_resumes_pgbouncer_and_catches_up() {
+    with_group(&with_all_routes(""), |group| {
+        group.routing_host()?.bind.stop()?;
+        group.power_off(0)?;
+        let primary = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
+        wait_for_move_without(group, Route::Dns)?;
+
+        // The owed steps must not block the rejoin, and the rejoin must not clear their alert.
+        group.boot(0)?;
+        poll_until(RECOVERY_TIMEOUT, "rejoin of the old primary", || group.check_servers())?;
+        wait_for_move_without(group, Route::Dns)?;
+        recover(group, primary)
+    });
+}
+
+#[test]
+fn switchover_with_stopped_pgbouncer_makes_old_primary_a_standby() {
+    // The confirmation lets the prechecks pass first. Without these repairs, only the run can start the old primary.
+    let overrides =
+        "{ hooks: { before_stop: [{ confirm: Continue }] }, automatic: { repairs: { rejoin: null, repoint: null } } }";
+    with_group(&with_all_routes(overrides), |group| {
+        group.run("switchover", &["--to", "a2", "--detach"])?;
+        let run = poll_until(RECOVERY_TIMEOUT, "request for confirmation", || {
+            let run = &group.status()?["open_run"];
+            ensure!(run["waiting"] == true, "{run}");
+            Ok(run["id"].as_str().context("no run")?.to_owned())
+        })?;
+        group.routing_host()?.pgbouncer.stop()?;
+        group.command(&["confirm", &run])?;
+        poll_until(RECOVERY_TIMEOUT, "a2 as primary with two standbys", || {
+            ensure!(group.check_servers()? == 1, "a2 is not the primary");
+            Ok(())
+        })?;
+        wait_for_move_without(group, Route::PgBouncer)?;
+        recover(group, 1)
+    });
+}
