@@ -55,8 +55,8 @@ fn failover_without_dns_server_resumes_pgbouncer_and_catches_up() {
 #[test]
 fn switchover_with_stopped_pgbouncer_makes_old_primary_a_standby() {
     // The confirmation lets the prechecks pass first. Without these repairs, only the run can start the old primary.
-    let overrides =
-        "{ hooks: { before_stop: [{ confirm: Continue }] }, automatic: { repairs: { rejoin: null, repoint: null } } }";
+    let overrides = "hooks: { before_stop: [{ confirm: Continue, only: planned }] }\n\
+                     automatic: { repairs: { rejoin: null, repoint: null } }";
     with_group(&with_all_routes(overrides), |group| {
         group.run("switchover", &["--to", "a2", "--detach"])?;
         let run = poll_until(RECOVERY_TIMEOUT, "request for confirmation", || {
