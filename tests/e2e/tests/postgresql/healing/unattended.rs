@@ -139,7 +139,7 @@ fn run_round(
     Ok(())
 }
 
-/// Starts no further round after this time.
+/// Runs at least one round in each fencing mode, and starts no further round after this time.
 pub fn run_for(duration: Duration) {
     let modes = env::var("BATON_FENCING").map_or_else(|_| vec!["lease".into(), "quorum".into()], |mode| vec![mode]);
     let (seed, faults, mut witness) = (seed::seed(), selected_faults(), Witness::default());
@@ -166,9 +166,12 @@ pub fn run_for(duration: Duration) {
         with_group(&options, |group| {
             group.sql(0, &format!("CREATE ROLE {APPLICATION_ROLE} LOGIN"))?;
             witness.wait_for_recovery(group).context("before the first fault")?;
-            while Instant::now() < deadline {
+            loop {
                 let round = rounds.find(|(first, _)| is_possible(first.fault)).context("no fault is selected")?;
                 run_round(group, &mut witness, round).with_context(|| format!("{round:?} with BATON_SEED={seed}"))?;
+                if Instant::now() >= deadline {
+                    break;
+                }
             }
             println!("{} commits were acknowledged, and none was lost", group.clients.acknowledgements().len());
             Ok(())
