@@ -6,12 +6,17 @@ use std::{fs, path::Path};
 use baton_engine::level::FeatureLevel;
 use baton_model::action::{ActionSpec, Capability, SPECS};
 
-const READ_BY_ENGINE: [Capability; 6] = [
+const READ_BY_ENGINE: [Capability; 11] = [
     Capability::ConcernsStandby,
+    Capability::ConnectsToDatabase,
     Capability::Follows,
     Capability::PromotesWithProof,
     Capability::RunsOnce,
     Capability::RunsProgram,
+    Capability::StartsServer,
+    Capability::StartsService,
+    Capability::StopsServer,
+    Capability::StopsService,
     Capability::UsesLocalServer,
 ];
 

@@ -35,7 +35,7 @@ fn interrupted_switchover() -> (TestInstallation, String) {
 }
 
 fn alerts(world: &TestInstallation) -> String {
-    world.baton(&["status", "shop", "-o", "json"]).document()["groups"][0]["matters"].to_string()
+    world.baton(&["status", "-o", "json"]).document()["matters"].to_string()
 }
 
 #[test]

@@ -4,11 +4,15 @@
 
 use std::{
     env, fs,
+    net::TcpListener,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::postgresql::NAME;
+use baton_lab::{
+    namespaces::network::{self, OUTSIDE},
+    postgresql::NAME,
+};
 use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
@@ -18,9 +22,10 @@ use super::fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIME
 const OUTAGE_MAX: Duration = Duration::from_secs(20);
 const OLD: usize = 0;
 const TARGET: usize = 1;
-/// The precheck holds the run until the test has set its pause. The other steps give the hooks a turn.
+const RELEASE_PORT: u16 = 7000;
+/// The precheck holds the run until the test has set its pause and listens. The other steps give the hooks a turn.
 const HOOKS: &str = "hooks:
-  precheck: [{ confirm: Continue }]
+  precheck: [{ only: planned, on: old.database, wait.tcp: { host: TEST, port: PORT, every: 50ms } }]
   before_stop: [{ name: Drain, on: old.database, wait.pause: { lasts: 10ms } }]
   after_promote: [{ name: Announce, on: new.database, wait.pause: { lasts: 10ms } }]";
 const APPLICATION: &str = "group: web
@@ -55,8 +60,10 @@ struct Scenario {
 impl Scenario {
     fn options(self) -> HealingOptions {
         let mode = if self.mode == Mode::SelfHealing { "on" } else { "observe" };
+        let hooks =
+            HOOKS.replace("TEST", &network::address(OUTSIDE).to_string()).replace("PORT", &RELEASE_PORT.to_string());
         HealingOptions {
-            overrides: format!("{HOOKS}\nautomatic: {{ mode: {mode} }}"),
+            overrides: format!("{hooks}\nautomatic: {{ mode: {mode} }}"),
             sites: ["east", "west", "west"][..self.servers].to_vec(),
             is_self_healing: self.mode != Mode::Classic,
             ..HealingOptions::default()
@@ -88,8 +95,7 @@ impl Scenario {
         }
         let mut steps = Vec::new();
         for name in names {
-            let run =
-                read(group, &["status", name])?["groups"][0]["open_run"]["id"].as_str().context("no run")?.to_owned();
+            let run = read(group, &["status", name])?["open_run"]["id"].as_str().context("no run")?.to_owned();
             let shown = read(group, &["show", &run])?;
             let mut own: Vec<&Value> = shown["steps"].as_array().context("no steps")?.iter().collect();
             own.retain(|step| step["precheck"] != true && step["state"] != "skipped");
@@ -128,13 +134,8 @@ impl Scenario {
     fn interrupt(self, group: &mut HealingGroup, position: usize, lost: usize) -> Result<bool> {
         let steps = self.start_move(group)?;
         let Some((run, step)) = steps.get(position) else { return Ok(false) };
-        let held = &steps[0].0;
-        poll_until(RECOVERY_TIMEOUT, "request for confirmation", || {
-            ensure!(group.status()?["open_run"]["waiting"] == true);
-            Ok(())
-        })?;
         group.command(&["pause", run, "--before", step["id"].as_str().context("no id")?])?;
-        group.command(&["confirm", held])?;
+        let _release = TcpListener::bind((network::address(OUTSIDE), RELEASE_PORT))?;
         poll_until(RECOVERY_TIMEOUT, "pause", || {
             let shown = read(group, &["show", run])?;
             ensure!(shown["gate"]["kind"] == "pause", "{}", shown["gate"]);
