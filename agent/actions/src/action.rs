@@ -17,6 +17,7 @@ pub mod http;
 pub mod mssql;
 pub mod poll;
 pub mod pg;
+pub mod pgbouncer;
 pub mod process;
 mod registry;
 pub mod resources;

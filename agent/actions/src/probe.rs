@@ -4,13 +4,13 @@
 //! to react. A check that could not be performed never counts as "not running".
 
 use baton_model::{
-    action::{Action, sql::SqlQueryParams, wait},
+    action::{Action, pgbouncer::PgBouncerRouteParams, sql::SqlQueryParams, wait},
     group::ComponentProbe,
     outcome::Fault,
 };
 
 use crate::{
-    action::{ActionContext, bind},
+    action::{ActionContext, HostAction, bind, pgbouncer},
     host::resources::is_out_of_files,
     policy::policy_requirements,
 };
@@ -19,6 +19,7 @@ mod process;
 mod command;
 mod query;
 mod network;
+mod route;
 mod service_state;
 mod virtual_ip;
 
@@ -26,6 +27,7 @@ use command::CommandProbeRunner;
 use network::NetworkProbe;
 use process::ProcessProbe;
 use service_state::ServiceStateProbe;
+use virtual_ip::VirtualIpMonitor;
 
 /// Maximum length of a probe result's text, which quotes the component's output.
 pub const RESULT_CHARS_MAX: usize = 300;
@@ -75,6 +77,7 @@ impl ProbeResult {
 pub struct HealthProbe {
     spec: ComponentProbe,
     kind: HealthProbeKind,
+    is_repairable: bool,
 }
 
 enum HealthProbeKind {
@@ -83,13 +86,15 @@ enum HealthProbeKind {
     Program(CommandProbeRunner),
     Endpoint(NetworkProbe),
     Query(SqlQueryParams),
-    VirtualIp(std::net::IpAddr),
+    VirtualIp(VirtualIpMonitor),
+    DnsRecord(Box<dyn HostAction>),
+    PgBouncer(Box<PgBouncerRouteParams>),
 }
 
 impl HealthProbe {
     /// Fails on invalid parameters, with the same error as the equivalent action.
     pub fn new(probe: &ComponentProbe) -> Result<Self, Fault> {
-        bind(&Self::action(probe))?;
+        let action = bind(&Self::action(probe))?;
         let kind = match probe {
             ComponentProbe::Service(service) => HealthProbeKind::Service(Box::new(ServiceStateProbe::new(service))),
             ComponentProbe::Process(selector) => HealthProbeKind::Process(ProcessProbe::new(selector)?),
@@ -102,11 +107,11 @@ impl HealthProbe {
             ComponentProbe::Command(command) => HealthProbeKind::Program(CommandProbeRunner::new(command)?),
             // Disable the query's own `wait` loop, because the probe itself is run repeatedly.
             ComponentProbe::Sql(query) => HealthProbeKind::Query(SqlQueryParams { wait: false, ..query.clone() }),
-            ComponentProbe::VirtualIp(probe) => {
-                HealthProbeKind::VirtualIp(crate::action::virtual_ip::parse_address(&probe.address)?.ip)
-            }
+            ComponentProbe::VirtualIp(probe) => HealthProbeKind::VirtualIp(VirtualIpMonitor::new(&probe.address)?),
+            ComponentProbe::DnsRecord(_) => HealthProbeKind::DnsRecord(action),
+            ComponentProbe::Pgbouncer(route) => HealthProbeKind::PgBouncer(route.clone()),
         };
-        Ok(Self { spec: probe.clone(), kind })
+        Ok(Self { spec: probe.clone(), kind, is_repairable: false })
     }
 
     /// Returns an action that accesses the same resources as this probe, for checking against the agent's policy.
@@ -122,9 +127,12 @@ impl HealthProbe {
         if let Some(simulator) = &context.host().simulator {
             return simulator.answer(&self.spec).await;
         }
+        self.is_repairable = false;
         // The policy may have changed since the last check.
         let policy = context.policy();
-        let allowed = match policy.applies_to_probes() {
+        // Old policies cannot depend on the probes of routes, so these are always subject to the policy.
+        let is_route = matches!(self.kind, HealthProbeKind::DnsRecord(_) | HealthProbeKind::PgBouncer(_));
+        let allowed = match policy.applies_to_probes() || is_route {
             true => {
                 policy
                     .check_with_timeout(policy_requirements(&Self::action(&self.spec)), context.lookup_timeout())
@@ -139,7 +147,13 @@ impl HealthProbe {
             (Ok(()), HealthProbeKind::Program(program)) => program.check(context).await,
             (Ok(()), HealthProbeKind::Endpoint(endpoint)) => endpoint.check(context).await,
             (Ok(()), HealthProbeKind::Query(query)) => query::check(query, context).await,
-            (Ok(()), HealthProbeKind::VirtualIp(ip)) => virtual_ip::check(*ip, context).await,
+            (Ok(()), HealthProbeKind::VirtualIp(address)) => address.check(context).await,
+            (Ok(()), HealthProbeKind::DnsRecord(record)) => {
+                route::judge(record.observe(context).await, &mut self.is_repairable)
+            }
+            (Ok(()), HealthProbeKind::PgBouncer(params)) => {
+                route::judge(pgbouncer::probe(params, context).await, &mut self.is_repairable)
+            }
         };
         let result = match result {
             ProbeResult::Unhealthy(text) if is_out_of_files(&text) => ProbeResult::Unknown(text),
@@ -149,6 +163,21 @@ impl HealthProbe {
             let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
             context.redact(&line).chars().take(RESULT_CHARS_MAX).collect()
         })
+    }
+
+    /// Whether the last check found a difference that the probe's action would remove.
+    pub fn is_repairable(&self) -> bool {
+        self.is_repairable
+    }
+
+    /// Announces a virtual IP again if that is due. Call it only while this host is entitled to the address.
+    pub async fn announce(&mut self, context: &ActionContext) -> Result<(), Fault> {
+        match &mut self.kind {
+            HealthProbeKind::VirtualIp(address) if context.host().simulator.is_none() => {
+                address.announce(context).await
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Whether the last check found the component down, even though a matching process runs in a container. The
@@ -166,6 +195,8 @@ impl HealthProbe {
             HealthProbeKind::Program(_)
             | HealthProbeKind::Endpoint(_)
             | HealthProbeKind::Query(_)
+            | HealthProbeKind::DnsRecord(_)
+            | HealthProbeKind::PgBouncer(_)
             | HealthProbeKind::VirtualIp(_) => std::future::pending().await,
         }
     }

@@ -194,6 +194,14 @@ impl HostState {
         Err(Fault::new(btn::WINDOWS_LEASE_REFUSED, message, remedy))
     }
 
+    /// Records whether a repair could put the component's failure right.
+    pub fn record_repairable(&mut self, key: &ComponentKey, is_repairable: bool) {
+        if let Some(record) = self.components.get_mut(key).filter(|record| record.report.repairable != is_repairable) {
+            self.version += 1;
+            (record.report.repairable, record.version) = (is_repairable, self.version);
+        }
+    }
+
     /// Records the result of the preflight check of whether the agent can stop a component.
     pub fn record_stop_preflight(&mut self, key: &ComponentKey, unable: Option<String>) {
         if let Some(record) = self.components.get_mut(key) {
@@ -219,6 +227,7 @@ impl HostState {
                     since: now,
                     at: now,
                     what: "not probed yet".to_owned(),
+                    repairable: false,
                 });
                 // If the role assignment has changed, forget that the component was seen stopped. It must be seen
                 // stopped again under the new assignment.

@@ -210,6 +210,11 @@ impl SharedHostState {
         }
     }
 
+    /// Call this before [`Self::record_health`], which wakes the sessions if the probe's description has changed too.
+    pub fn record_repairable(&self, key: &ComponentKey, is_repairable: bool) {
+        self.lock().state.record_repairable(key, is_repairable);
+    }
+
     pub fn may_begin(&self, group: &GroupName, received_ms: Option<u64>) -> Result<(), Fault> {
         self.with_state(|state, now_ms| state.may_begin(group, received_ms, now_ms))
     }

@@ -55,6 +55,7 @@ mod http;
 mod agent_process;
 mod logical;
 mod pg;
+mod pgbouncer;
 mod replica;
 mod snapshot;
 mod programs;
@@ -78,6 +79,7 @@ fn tested_action_names() -> Vec<&'static str> {
         http::ROWS,
         logical::ROWS,
         pg::ROWS,
+        pgbouncer::ROWS,
         programs::ROWS,
         replica::ROWS,
         services::ROWS,

@@ -11,6 +11,7 @@ use baton_model::{
     parse::parse_group,
     view::{AppliedGroupChange, ApplyResultView, GroupFilesView},
 };
+use baton_planner::expand::NEWEST_LEVEL;
 use baton_proto::v1::{ApplyRequest, SourceFile};
 use clap::Args;
 use serde::Serialize;
@@ -18,7 +19,7 @@ use serde_json::Value;
 
 use super::{
     CliSession, check,
-    files::{fetch_stored_files, lay_out},
+    files::{fetch_expansion_level, fetch_stored_files, lay_out},
 };
 use crate::{
     client::CoordinatorClient,
@@ -76,8 +77,20 @@ type SentGroupFiles<'a> = BTreeMap<GroupName, SentGroupFile<'a>>;
 
 impl ApplyArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
-        let (loaded, warnings) = check::load_with_warnings(session, &self.files, "nothing was applied")?;
+        let load = |level| check::load_with_warnings(session, &self.files, level, "nothing was applied");
+        // Errors in the files are reported even without a cluster.
+        let (mut loaded, mut warnings) = load(NEWEST_LEVEL)?;
         let mut client = session.client()?;
+        let level = if loaded.has_expansions() { fetch_expansion_level(&mut client).await? } else { NEWEST_LEVEL };
+        if level < NEWEST_LEVEL {
+            let newest = std::mem::take(&mut loaded.files);
+            (loaded, warnings) = load(level)?;
+            if loaded.files != newest && session.format == OutputFormat::Table {
+                session.print_message(format!(
+                    "The cluster is at feature level {level}. Apply again after upgrading the coordinators and agents."
+                ))?;
+            }
+        }
         let request = ApplyRequest {
             request_id: client.request_id(),
             files: loaded.files.iter().cloned().map(|(path, text)| SourceFile { path, text }).collect(),

@@ -7,7 +7,11 @@ use baton_model::{
     lint::{check_fencing, check_stop_verification, check_values, check_warnings, to_diagnostic},
     parse::parse_group,
 };
-use baton_planner::{assign::stop_issues, expand::unused_variable_warnings, validate::validate_files};
+use baton_planner::{
+    assign::stop_issues,
+    expand::{NEWEST_LEVEL, unused_variable_warnings},
+    validate::validate_files,
+};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -95,16 +99,17 @@ pub fn load_valid_files(
     paths: &[PathBuf],
     consequence: &str,
 ) -> Result<files::LoadedConfigFiles, CliError> {
-    load_with_warnings(session, paths, consequence).map(|(loaded, _)| loaded)
+    load_with_warnings(session, paths, NEWEST_LEVEL, consequence).map(|(loaded, _)| loaded)
 }
 
 /// Like [`load_valid_files`], but also returns the warnings, to be passed to [`complete_warnings`].
 pub fn load_with_warnings(
     session: &CliSession,
     paths: &[PathBuf],
+    level: u32,
     consequence: &str,
 ) -> Result<(files::LoadedConfigFiles, Vec<ConfigDiagnostic>), CliError> {
-    let mut loaded = files::load_files(paths)?;
+    let mut loaded = files::load_files_for(paths, level)?;
     let (mut errors, mut warnings) = plan_runbooks(&loaded);
     // Reject generated (expanded) files here, so that errors point to the lines that the user wrote. Plain files are
     // left to the coordinators, which tolerate an error that the stored group already has.

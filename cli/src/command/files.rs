@@ -8,10 +8,10 @@ use std::{
 use baton_model::{
     ids::GroupName,
     lint::{normalize_path, resolve_runbook_path},
-    view::GroupFilesView,
+    view::{ClusterView, GroupFilesView},
     yaml,
 };
-use baton_planner::expand::{ExpansionFileSources, expand_group, extract_original};
+use baton_planner::expand::{ExpansionFileSources, NEWEST_LEVEL, expand_group, extract_original};
 use baton_platform::private_files;
 use clap::Args;
 use serde_json::json;
@@ -38,11 +38,15 @@ pub struct GroupFilesArgs {
 
 impl GroupFilesArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
-        let stored = fetch_stored_files(&mut session.client()?, &self.group).await?.ok_or_else(|| {
+        let mut client = session.client()?;
+        let stored = fetch_stored_files(&mut client, &self.group).await?.ok_or_else(|| {
             let message = format!("cannot read the files of {}: the coordinators run an older version.", self.group);
             CliError::new(CliExitStatus::Refused, btn::FILES_UNSUPPORTED, message, "Upgrade the coordinators.")
         })?;
-        let (files, warnings) = if self.original { recover_original(&stored) } else { (lay_out(&stored)?, Vec::new()) };
+        let (files, warnings) = match self.original {
+            true => recover_original(&stored, fetch_expansion_level(&mut client).await?),
+            false => (lay_out(&stored)?, Vec::new()),
+        };
         if let Some(directory) = &self.to {
             let files = files.iter().map(|(path, text)| (path.as_str(), text.as_str()));
             write_new_files_with(private_files::options(), session, directory, files)?;
@@ -70,6 +74,21 @@ pub async fn fetch_stored_files(
         Err(failure) if failure.fault.code == btn::UNKNOWN_REQUEST => Ok(None),
         result => result.map(Some),
     }
+}
+
+/// Returns the feature level for which to expand files, so that the coordinators can read them.
+pub async fn fetch_expansion_level(client: &mut CoordinatorClient) -> Result<u32, CliError> {
+    let cluster: ClusterView = match client.list("members", "").await {
+        Ok(cluster) => cluster,
+        // The caller may not see the cluster. Coordinators that are too old then refuse the files.
+        Err(error) if error.exit == CliExitStatus::Refused => return Ok(NEWEST_LEVEL),
+        Err(error) => return Err(error),
+    };
+    Ok(match cluster.level {
+        // A new cluster leaves the first level within moments, or as soon as a file needs it.
+        Some(1) if cluster.members.iter().all(|member| member.behind.is_none()) => NEWEST_LEVEL,
+        level => level.unwrap_or(1).min(NEWEST_LEVEL),
+    })
 }
 
 /// The group file keeps its name, because the comments in expanded runbooks contain it.
@@ -100,12 +119,13 @@ pub fn lay_out(stored: &GroupFilesView) -> Result<ConfigFileContents, CliError> 
 }
 
 /// Returns the group file as the user wrote it, and a warning if it alone does not expand to the stored files.
-fn recover_original(stored: &GroupFilesView) -> (ConfigFileContents, Vec<String>) {
+fn recover_original(stored: &GroupFilesView, level: u32) -> (ConfigFileContents, Vec<String>) {
     let name = group_file_name(stored);
     let Some(original) = extract_original(&stored.group_file.text) else {
         return (vec![(name, stored.group_file.text.clone())], Vec::new());
     };
-    let sources = ExpansionFileSources { read_file: &|_| Err("it is not stored".to_owned()), built_in: BUILT_IN };
+    let sources =
+        ExpansionFileSources { read_file: &|_| Err("it is not stored".to_owned()), built_in: BUILT_IN, level };
     let stored_texts: BTreeSet<&String> =
         stored.runbooks.values().chain([&stored.group_file]).map(|file| &file.text).collect();
     let is_complete = matches!(

@@ -9,7 +9,7 @@ use baton_model::{
     lint::check_files,
     yaml,
 };
-use baton_planner::expand::{ExpansionFileSources, expand_group};
+use baton_planner::expand::{ExpansionFileSources, NEWEST_LEVEL, expand_group};
 use clap::Args;
 use serde_json::Value;
 
@@ -189,7 +189,11 @@ fn compute_policies(name: &str, text: &str) -> Result<BTreeMap<String, String>, 
         CliError::new(CliExitStatus::Usage, btn::INVALID_FILES, message, "Correct the setting with --set NAME=VALUE.")
     };
     let read_file = |path: &str| Err(format!("{path} is not part of a built-in product"));
-    let expanded = expand_group(name, text, ExpansionFileSources { read_file: &read_file, built_in: BUILT_IN });
+    let expanded = expand_group(
+        name,
+        text,
+        ExpansionFileSources { read_file: &read_file, built_in: BUILT_IN, level: NEWEST_LEVEL },
+    );
     let files = expanded.map_err(invalid)?.map_or_else(|| vec![(name.to_owned(), text.to_owned())], |all| all.files);
     let errors = check_files(&files);
     if errors.is_empty() { format_policies(&files) } else { Err(invalid(errors)) }

@@ -1,7 +1,7 @@
 //! Recognizes a group that has its own, edited copies of a built-in product's runbooks.
 
 use baton_model::{digest::Digest, yaml};
-use baton_planner::expand::{BuiltInProduct, ExpansionFileSources, expand_group};
+use baton_planner::expand::{BuiltInProduct, ExpansionFileSources, NEWEST_LEVEL, expand_group};
 
 use super::{BUILT_IN, latest_version, unsafe_copies::check_copy, warnings::UpgradeWarning};
 
@@ -33,7 +33,11 @@ pub fn check_edits(product: &str, runbooks: &[(&str, &str)]) -> Option<UpgradeWa
 
 /// Returns the [`content_digest`] of each file that the packages generate from the product's examples.
 fn expand_examples(product: &BuiltInProduct) -> impl Iterator<Item = Digest> {
-    let sources = ExpansionFileSources { read_file: &|_| Err("it is not built in".to_owned()), built_in: BUILT_IN };
+    let sources = ExpansionFileSources {
+        read_file: &|_| Err("it is not built in".to_owned()),
+        built_in: BUILT_IN,
+        level: NEWEST_LEVEL,
+    };
     let examples = product.files.iter().filter(|(name, _)| name.starts_with("example"));
     let expansions = examples
         .filter_map(move |(name, text)| expand_group(name, text, sources).expect("tests validate the examples"));

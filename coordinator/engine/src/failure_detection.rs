@@ -296,6 +296,7 @@ mod tests {
                 _ => ComponentHealth::Unknown,
             };
             report.observations.entry(name(host)).or_default().push(ComponentProbeResult {
+                repairable: false,
                 group: name("dm"),
                 component: name(component),
                 health,

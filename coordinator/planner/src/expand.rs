@@ -43,7 +43,12 @@ pub struct ExpansionFileSources<'a> {
     /// Returns the text of the file at a path, or the reason why it cannot be read.
     pub read_file: &'a dyn Fn(&str) -> Result<String, String>,
     pub built_in: &'a [BuiltInProduct],
+    /// The feature level of the cluster that must read the result. A `when` can read it as `feature_level`.
+    pub level: u32,
 }
+
+/// The feature level to expand for if there is no cluster to ask.
+pub const NEWEST_LEVEL: u32 = 8;
 
 /// Expands a group file and all of its runbooks. Returns `None` if the group file needs no expansion. Also returns
 /// `None` if it is not valid YAML, because validation reports that later.

@@ -99,7 +99,9 @@ fn actions_level(node: &YamlNode) -> FeatureLevel {
 fn syntax_level(root: &YamlNode) -> FeatureLevel {
     let has_output_check =
         |entry: &YamlEntry| (entry.key == "command" && entry.node.entry("stopped").is_some()) || reads_stderr(entry);
-    if requires_level_7(root) {
+    if contains_entry(root, &is_route_syntax) {
+        ROUTES_LEVEL
+    } else if requires_level_7(root) {
         GatedClusterFeature::AutomaticRollback.level()
     } else if contains_entry(root, &has_output_check)
         || has_readiness_keys(root)
@@ -110,6 +112,18 @@ fn syntax_level(root: &YamlNode) -> FeatureLevel {
         GatedClusterFeature::HostCheckActions.level()
     } else {
         FeatureLevel::FIRST
+    }
+}
+
+/// The level of components that are routes, and of their probes and repairs.
+const ROUTES_LEVEL: FeatureLevel = FeatureLevel(8);
+
+fn is_route_syntax(entry: &YamlEntry) -> bool {
+    match entry.key.as_str() {
+        "components" => entry.node.entries().iter().any(|component| component.node.entry("route").is_some()),
+        "probe" => ["dns_record", "pgbouncer"].iter().any(|kind| entry.node.entry(kind).is_some()),
+        "when" => entry.node.text().is_some_and(|condition| condition.contains("repairable_components")),
+        _ => false,
     }
 }
 

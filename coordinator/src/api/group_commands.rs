@@ -332,6 +332,8 @@ mod tests {
             member: Some(member.parse().expect("a name")),
             exclusive: true,
             virtual_ip: false,
+            route: None,
+            repairable: false,
             detection_time: None,
             health: Some(health),
             since: None,

@@ -372,7 +372,7 @@ mod tests {
             sessions.record_observations(
                 &host,
                 id,
-                vec![ComponentProbeResult { group: group_name, component, health, since, at, what }],
+                vec![ComponentProbeResult { group: group_name, component, health, since, at, what, repairable: false }],
             );
             serving.last_healthy_time(&group.name, member, &sessions, now)
         };

@@ -23,6 +23,12 @@ pub fn mark(components: &mut [ComponentView], definition: &Group, group: &state:
     if !components.iter().any(is_down) {
         return;
     }
+    for view in components.iter_mut().filter(|view| is_down(view)) {
+        let is_on_standby = view.member.as_ref().is_some_and(|member| *member != group.primary);
+        if is_on_standby && definition.components.get(&view.component).is_some_and(|own| own.is_judged_on_primary()) {
+            view.expected_down = Some(ExpectedDowntimeReason::Configured);
+        }
+    }
     let has_conditions = definition.components.values().any(|component| component.alert_when.is_some());
     let run = run.filter(|run| is_progressing(run));
     if run.is_none() && !has_conditions {
@@ -31,7 +37,7 @@ pub fn mark(components: &mut [ComponentView], definition: &Group, group: &state:
     let situation = definitions::situation_of(group);
     let without_alert: BTreeSet<_> = components_without_alert(definition, &situation);
     let assigned = run.map(|_| assignments(definition, &situation, |_| HostRole::Shared)).unwrap_or_default();
-    for view in components.iter_mut().filter(|view| is_down(view)) {
+    for view in components.iter_mut().filter(|view| is_down(view) && view.expected_down.is_none()) {
         let mut watched = assigned.get(&view.host).into_iter().flat_map(|assignment| &assignment.components);
         let watched = watched.find(|watched| watched.component == view.component);
         if without_alert.contains(&view.component) {

@@ -276,6 +276,7 @@ mod tests {
             let observed: Vec<ComponentProbeResult> = observed
                 .iter()
                 .map(|(component, health, what)| ComponentProbeResult {
+                    repairable: false,
                     group: name("shop"),
                     component: name(component),
                     health: *health,

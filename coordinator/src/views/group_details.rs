@@ -50,7 +50,9 @@ fn endpoints(group: &Group) -> Vec<ClientEndpointView> {
         (ClientEndpointKind::Listener, "listener", "host"),
     ];
     let named = settings.into_iter().filter_map(|(kind, setting, field)| {
-        Some(endpoint(kind, resolve_address(group, group.vars.get(setting)?.get(field)?)?))
+        let address = resolve_address(group, group.vars.get(setting)?.get(field)?)?;
+        let component = group.components.iter().find(|(name, own)| name.as_str() == setting && own.route.is_some());
+        Some(ClientEndpointView { component: component.map(|(name, _)| name.clone()), ..endpoint(kind, address) })
     });
     let virtual_ips = group.components.iter().filter_map(|(name, component)| {
         let address = resolve_address(group, component.probe.get("virtual_ip")?.get("address")?).unwrap_or_default();

@@ -111,6 +111,9 @@ actions! { $
     HostRoom(host::HostResourcesParams),
     NetVirtualIp(virtual_ip::VirtualIpParams),
     DnsRecord(dns::DnsRecordParams),
+    PgBouncerCheck(pgbouncer::PgBouncerCheckParams),
+    PgBouncerPause(pgbouncer::PgBouncerPauseParams),
+    PgBouncerRoute(pgbouncer::PgBouncerRouteParams),
     FileProperties(file::FilePropertiesParams),
     FileEdit(file::edit::FileEditParams),
     FileLine(file::FileLineParams),
@@ -196,6 +199,7 @@ pub mod host;
 pub mod http;
 pub mod mssql;
 pub mod pg;
+pub mod pgbouncer;
 pub mod process;
 pub mod replica;
 pub mod service;

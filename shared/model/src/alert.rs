@@ -182,7 +182,7 @@ fn collect_group_alerts(group: &GroupView) -> Vec<Alert> {
     found.extend(aborted_run(group));
     found.extend(rollback(group));
     let of_components = component::health_alerts(group);
-    let is_outage_reported = of_components.iter().any(|alert| alert.grade == AlertSeverity::Critical);
+    let is_outage_reported = component::reports_outage(group, &of_components);
     found.extend(of_components);
     found.extend(service::no_commits(group, is_outage_reported));
     found.extend(service::missed_objective(group));

@@ -124,6 +124,9 @@ pub struct AssignedComponent {
 /// A command probe's `stopped` expression is written as a sibling field of the probe instead of inside it, because
 /// older agents reject unknown keys inside a probe. Older agents ignore the sibling field and use only the command's
 /// exit code.
+///
+/// A kind of probe that released agents do not know would make them reject all of their assignments, and lose their
+/// leases. They get an error in its place, and so report the component's state as unknown.
 mod asked {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -134,6 +137,8 @@ mod asked {
         probe: Result<ComponentProbe, Fault>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         stopped: Option<String>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        route_probe: Option<ComponentProbe>,
     }
 
     pub fn serialize<S: Serializer>(probe: &Result<ComponentProbe, Fault>, serializer: S) -> Result<S::Ok, S::Error> {
@@ -142,15 +147,21 @@ mod asked {
             Ok(ComponentProbe::Command(command)) => command.stopped.take(),
             _ => None,
         };
-        SerializedProbe { probe, stopped }.serialize(serializer)
+        let mut route_probe = None;
+        if matches!(probe, Ok(ComponentProbe::DnsRecord(_) | ComponentProbe::Pgbouncer(_))) {
+            let message = "this agent is too old for the probe, and for the steps that restore the route.";
+            let too_old = Fault::new(btn::ORDER_NOT_UNDERSTOOD, message, "Upgrade baton-agent on this host.");
+            route_probe = std::mem::replace(&mut probe, Err(too_old)).ok();
+        }
+        SerializedProbe { probe, stopped, route_probe }.serialize(serializer)
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Result<ComponentProbe, Fault>, D::Error> {
-        let SerializedProbe { mut probe, stopped } = SerializedProbe::deserialize(deserializer)?;
+        let SerializedProbe { mut probe, stopped, route_probe } = SerializedProbe::deserialize(deserializer)?;
         if let Ok(ComponentProbe::Command(command)) = &mut probe {
             command.stopped = stopped;
         }
-        Ok(probe)
+        Ok(route_probe.map_or(probe, Ok))
     }
 }
 
@@ -173,6 +184,10 @@ pub struct ComponentProbeResult {
     pub at: Moment,
     /// The probe's own description, e.g. `active (running)` or `connection refused`.
     pub what: String,
+    /// Whether the probe has found a difference that its action would remove, as opposed to a server that is down or a
+    /// value that belongs to another owner. Older agents do not send this.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub repairable: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -268,6 +283,20 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn older_agents_get_an_error_instead_of_a_route_probe() {
+        let key = json!({ "name": "baton", "secret": "" });
+        let record = json!({ "server": "ns", "zone": "test", "name": "db.test", "values": [], "expected_values": [], "key": key });
+        let written = json!({
+            "component": "dns", "probe": { "Ok": { "dns_record": record } },
+            "every": "5s", "timeout": "5s", "checks": 3, "exclusive": false,
+        });
+        let watched: AssignedComponent = serde_json::from_value(written).expect("it is read");
+        let sent = serde_json::to_value(&watched).expect("it is written");
+        assert!(sent["probe"]["Err"].to_string().contains("too old"), "{sent}");
+        assert_eq!(serde_json::from_value::<AssignedComponent>(sent).expect("it is read"), watched);
+    }
 
     #[test]
     fn stopped_expression_is_serialized_outside_probe_for_older_agents() {

@@ -197,6 +197,7 @@ impl Group {
     pub fn served_by(&self) -> Option<&ComponentName> {
         let of_members = self.components.iter().filter(|(_, component)| !self.roles.contains_key(&component.on));
         let default = of_members
+            .filter(|(_, component)| component.route.is_none() || component.exclusive)
             .min_by_key(|(_, component)| {
                 (component.probe.get("virtual_ip").is_some(), component.alert_when.is_some(), !component.exclusive)
             })

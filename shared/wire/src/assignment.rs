@@ -221,6 +221,7 @@ mod tests {
         let granted = LeaseRenewalMessage { group: group(), epoch: Epoch(3), index: 17, lasts: TimeSpan(5_000) };
         assert_eq!(parse_renewal(renewal(&granted)), Ok(granted));
         let report = ComponentProbeResult {
+            repairable: false,
             group: group(),
             component: component.clone(),
             health: ComponentHealth::Intruding,

@@ -35,7 +35,7 @@ pub use restore::{FileBackupAction, FileRestoreAction};
 use baton_model::action::file as params;
 use diff::DiffRedactions;
 use replace_file::{FileOwner, FileWriteResult, NewFileAttributes};
-use worker::{FileOperationWorker, run_file_operation};
+pub(crate) use worker::{FileOperationWorker, run_file_operation};
 
 /// Maximum number of attempts when another process modifies the file concurrently.
 const EDIT_ATTEMPTS_MAX: usize = 5;

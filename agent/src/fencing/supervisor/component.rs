@@ -185,6 +185,12 @@ impl ComponentSupervisor {
     async fn probe_as_primary(&mut self) -> ProbeResult {
         let probe_result = self.run_probe().await;
         let is_running = self.watched.exclusive && matches!(probe_result, ProbeResult::Healthy(_));
+        if is_running
+            && let Ok(probe) = &mut self.probe
+            && let Err(fault) = probe.announce(&self.performer.context(self.watched.timeout.to_std())).await
+        {
+            tracing::warn!(component = %self.watched.component, "{fault}");
+        }
         let Some(server) = server_of(&self.watched).filter(|_| is_running) else { return probe_result };
         // A simulated host has no disk.
         if self.performer.host.simulator.is_none() {
@@ -234,6 +240,8 @@ impl ComponentSupervisor {
             // so repeat the preflight check of whether the component can be stopped.
             self.preflight = StopPreflightCache::default();
         }
+        self.host_state
+            .record_repairable(&self.recorder.key, self.probe.as_ref().is_ok_and(HealthProbe::is_repairable));
         self.report_health(health, probe_result.text(), None);
         self.probe_interval()
     }

@@ -88,6 +88,8 @@ fn alert_unrelated_to_a_run_links_to_plan_or_group_page() {
         member: Some("db2".parse().unwrap()),
         exclusive: true,
         virtual_ip: false,
+        route: None,
+        repairable: false,
         detection_time: None,
         health: Some(ComponentHealth::Failed),
         since: Some(documents::at(50)),

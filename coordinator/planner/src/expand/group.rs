@@ -70,7 +70,8 @@ pub fn expand(
     expansion.record_settings(SettingIndex::new(site, &products));
     let site = if products.is_empty() { site.clone() } else { settings::resolve(site, &products, &reads)? };
     let vars = site.get("vars").map_or_else(|| json!({}), |vars| settings::unescape(&vars.to_json()));
-    let outer = FileScope::with_variables(ExpressionScope::from([("vars".to_owned(), vars)]));
+    let variables = [("vars".to_owned(), vars), ("feature_level".to_owned(), json!(inputs.level))];
+    let outer = FileScope::with_variables(ExpressionScope::from(variables));
 
     let (mut hooks, mut parts) = (HookSteps::default(), Vec::new());
     let mut of_products = Vec::new();
@@ -139,8 +140,8 @@ fn expand_definition(file: &YamlNode, site: &YamlNode, scope: &FileScope) -> Exp
     })
 }
 
-/// Evaluates each entry's `when` condition to true or false. A condition can read only `vars`. If it is false, the
-/// entry's other keys are dropped, because they may read settings that are not set.
+/// Evaluates each entry's `when` condition to true or false. A condition can read only `vars` and `feature_level`. If
+/// it is false, the entry's other keys are dropped, because they may read settings that are not set.
 fn evaluate_conditions(section: &YamlNode, scope: &FileScope) -> ExpandResult<YamlNode> {
     tree::map_values(section, |entry| {
         let Some(when) = entry.node.get("when") else { return Ok(entry.node.clone()) };
@@ -218,8 +219,16 @@ fn merge_definitions(
 ) -> ExpandResult<YamlNode> {
     let (of_products, site) = (&parts[..products.len()], &parts[products.len()].definition);
     let mut merged = tree::map(site.at, Vec::new());
+    let mut optional_repairs = Vec::new();
     for part in of_products {
-        for entry in part.definition.entries() {
+        // An add-on has no failover policy of its own. Its repairs join those of a group that has some.
+        let only_repairs = part
+            .definition
+            .entry("automatic")
+            .filter(|automatic| matches!(automatic.node.entries(), [only] if only.key == "repairs"));
+        optional_repairs.extend(only_repairs.map(|automatic| tree::map(automatic.at, vec![automatic.clone()])));
+        let definition = tree::without(&part.definition, if only_repairs.is_some() { &["automatic"] } else { &[] });
+        for entry in definition.entries() {
             let Some(existing) = merged.get(&entry.key) else { continue };
             let duplicate = match NAMED_SECTIONS.contains(&entry.key.as_str()) {
                 true => entry.node.entries().iter().find(|inner| existing.entry(&inner.key).is_some()),
@@ -234,7 +243,12 @@ fn merge_definitions(
                 ));
             }
         }
-        merged = merge(&merged, &part.definition)?;
+        merged = merge(&merged, &definition)?;
+    }
+    let has_repairs =
+        |file: &YamlNode| file.get("automatic").and_then(|own| own.get("repairs")).is_some_and(tree::is_map);
+    if has_repairs(&merged) || has_repairs(site) {
+        merged = optional_repairs.iter().try_fold(merged, |merged, repairs| merge(&merged, repairs))?;
     }
     let manual_only = |group: &YamlNode| Some(group.get("automatic")?.get("manual_only")?.text()?.to_owned());
     let forbidden = manual_only(&merged);
@@ -284,9 +298,15 @@ fn merge(under: &YamlNode, over: &YamlNode) -> ExpandResult<YamlNode> {
                 return Err(unknown_name(entry.at, btn::UNKNOWN_NAME, message, &entry.key, known));
             }
             Some(_) if entry.node.is_null() => {}
+            Some(existing) if is_other_probe(existing, entry) => tree::set(&mut merged, &entry.key, entry.node.clone()),
             Some(existing) => tree::set(&mut merged, &entry.key, merge(existing, &entry.node)?),
             None => merged = tree::map(merged.at, [merged.entries(), std::slice::from_ref(entry)].concat()),
         }
     }
     Ok(merged)
+}
+
+/// Whether `entry` is a probe of another kind than `existing`. A component has only one, so they cannot be merged.
+fn is_other_probe(existing: &YamlNode, entry: &YamlEntry) -> bool {
+    entry.key == "probe" && matches!((existing.entries(), entry.node.entries()), ([old], [new]) if old.key != new.key)
 }

@@ -7,7 +7,7 @@ use baton_model::{
     parse::{parse_group, parse_runbook},
     runbook::Runbook,
 };
-use baton_planner::expand::{ExpansionFileSources, expand_group};
+use baton_planner::expand::{ExpansionFileSources, NEWEST_LEVEL, expand_group};
 use baton_test_kit::repository;
 
 /// The short group file that a product comes with. It uses the product's directory instead of the built-in product.
@@ -43,7 +43,7 @@ impl ProductExample {
     /// Returns the expanded group, and its runbook with this name.
     pub fn expand(&self, runbook: &str) -> (Group, Runbook) {
         let read_file = |path: &str| fs::read_to_string(path).map_err(|error| error.to_string());
-        let sources = ExpansionFileSources { read_file: &read_file, built_in: &[] };
+        let sources = ExpansionFileSources { read_file: &read_file, built_in: &[], level: NEWEST_LEVEL };
         let expansion = expand_group(&self.path, &self.text, sources).unwrap_or_else(|faults| panic!("{faults:#?}"));
         let files = expansion.expect("the example uses a product").files;
         let group = parse_group(&files[0].0, &files[0].1).unwrap_or_else(|faults| panic!("{faults:#?}"));

@@ -27,9 +27,9 @@ fn outline(steps: &Value) -> Vec<String> {
 #[test]
 fn user_hooks_run_before_pgbouncer_pauses_and_after_it_resumes() {
     let runbook = postgresql_runbook("[postgresql@1, pgbouncer@1]", "switchover");
-    assert_eq!(outline(&runbook["prechecks"]), ["Check that", "H precheck"]);
-    let expected = "H stop|Pause PgBouncer|Stop the|Check that|H fence|transfer|Promote the|Point PgBouncer|Reload and|H start|H planned|Point the";
-    assert_eq!(outline(&runbook["steps"])[..12].join("|"), expected);
+    assert_eq!(outline(&runbook["prechecks"]), ["Check that", "H precheck", "Check that"]);
+    let expected = "H stop|Pause PgBouncer|Stop the|Check that|H fence|transfer|Promote the|Point PgBouncer|H start|H planned|Point the";
+    assert_eq!(outline(&runbook["steps"])[..11].join("|"), expected);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use baton_model::{diagnostic::ConfigDiagnostic, lint::check_files};
 use baton_planner::{
-    expand::{BuiltInProduct, ExpandedFiles, ExpansionFileSources, expand_group, locate_all},
+    expand::{BuiltInProduct, ExpandedFiles, ExpansionFileSources, NEWEST_LEVEL, expand_group, locate_all},
     validate::validate_files,
 };
 use baton_test_kit::{products, repository};
@@ -14,6 +14,7 @@ mod language;
 mod manual;
 mod properties;
 mod repetition;
+mod routes;
 mod self_healing;
 mod settings;
 mod virtual_ip;
@@ -33,6 +34,10 @@ fn shipped_products() -> &'static [BuiltInProduct] {
 
 /// Expands the first file as a group file, and validates the result as `baton check` does. Errors are one per line.
 fn expand(files: &[(&str, &str)]) -> Result<ExpandedFiles, String> {
+    expand_for(files, NEWEST_LEVEL)
+}
+
+fn expand_for(files: &[(&str, &str)], level: u32) -> Result<ExpandedFiles, String> {
     let read_file = |path: &str| {
         files
             .iter()
@@ -41,7 +46,7 @@ fn expand(files: &[(&str, &str)]) -> Result<ExpandedFiles, String> {
             .ok_or("no such file".to_owned())
     };
     let format = |errors: Vec<ConfigDiagnostic>| errors.iter().map(|error| format!("{error}\n")).collect::<String>();
-    let inputs = ExpansionFileSources { read_file: &read_file, built_in: shipped_products() };
+    let inputs = ExpansionFileSources { read_file: &read_file, built_in: shipped_products(), level };
     let expansion = expand_group(files[0].0, files[0].1, inputs).map_err(format)?.expect("the file needs expansion");
     let mut errors = check_files(&expansion.files);
     if errors.is_empty() {

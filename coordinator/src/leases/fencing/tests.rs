@@ -159,6 +159,7 @@ impl FencingTestLeader {
         let session = self.sessions.session_of(&host).expect("the host is connected");
         let (health, what, moment) = (ComponentHealth::Intruding, "it runs".to_owned(), Moment(0));
         let observation = ComponentProbeResult {
+            repairable: false,
             group: name("g"),
             component: name("engine"),
             health,

@@ -7,6 +7,7 @@ use baton_engine::{
     state::{self, MemberUnavailability},
 };
 use baton_model::{
+    assignment::ComponentHealth,
     data_loss::GroupSamples,
     expression::ExpressionScope,
     group::RepairRateLimit,
@@ -113,6 +114,7 @@ impl<'a> GroupObservations<'a> {
             "primary_is_up": (!group.replication.is_primary_outdated).then(|| self.is_primary_up()),
             "limited": group.automatic.limited.is_some(),
             "standbys": standbys,
+            "repairable_components": self.repairable_components(),
         });
         let synchronous = json!({ "needs_update": self.set_needs_update() });
         [("member", member), ("group", of_group), ("synchronous", synchronous)]
@@ -144,6 +146,30 @@ impl<'a> GroupObservations<'a> {
         let coordinators = self.survey.coordinators;
         let input = FailureDetectionInput { group: &self.definition.name, condition, hosts: &hosts, coordinators };
         detect_failure(&input, &self.reports).is_some()
+    }
+
+    /// The components that have failed on some host in a way that a run can put right. A stopped server is not among
+    /// them, so its repair uses up neither the rate limit nor the backoff.
+    fn repairable_components(&self) -> Vec<&ComponentName> {
+        let is_repairable = |name: &ComponentName, host: &HostName| {
+            let connected = self.reports.iter().filter(|report| report.connected.contains(host));
+            let observed = connected.filter_map(|report| report.observations.get(host)).flatten();
+            let own = observed.filter(|seen| seen.group == self.definition.name && seen.component == *name);
+            own.filter(|seen| seen.repairable && seen.health == ComponentHealth::Failed).count()
+                > self.survey.coordinators / 2
+        };
+        let routes = self.definition.components.iter().filter(|(_, component)| component.route.is_some());
+        let repairable = routes.filter(|(name, component)| {
+            let counts = |host: &&HostName| {
+                !component.is_judged_on_primary() || self.definition.member_of(host) == Some(&self.group.primary)
+            };
+            self.definition
+                .hosts_with_role(&component.on)
+                .into_iter()
+                .filter(counts)
+                .any(|host| is_repairable(name, host))
+        });
+        repairable.map(|(name, _)| name).collect()
     }
 
     fn is_primary_up(&self) -> bool {

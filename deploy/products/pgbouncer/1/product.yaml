@@ -1,5 +1,5 @@
-# PgBouncer does not look for the primary, so each move rewrites its entry, unless that names a virtual IP. It runs on the
-# hosts of the role "pgbouncer".
+# PgBouncer does not look for the primary, so each move changes the host of its entries. It runs on the hosts
+# of the role "pgbouncer".
 product: pgbouncer
 version: 1
 description: Pause PgBouncer during a move, and point it to the new primary
@@ -7,43 +7,108 @@ requires: [postgresql]
 settings:
   pgbouncer:
     fields:
-      database: { default: "${group.name}", description: "the entry under [databases], which is rewritten with only host and port" }
-      rewrite: { type: boolean, default: true, description: "false if the entry names a virtual IP; list virtual-ip before pgbouncer" }
+      database: { default: "${group.name}", description: "the entry under [databases] that must point to the primary" }
+      rewrite: { type: boolean, default: true, description: "false if the entry names an address that follows the primary" }
       config: { default: /etc/pgbouncer/pgbouncer.ini, description: the file that contains the entry }
       port: { type: integer, default: 6432, description: the port of the admin console }
       socket_dir: { default: /var/run/postgresql, description: the directory of PgBouncer's socket }
       user: { default: postgres, description: "the user that PgBouncer runs as, who needs no password for the admin console" }
       psql: { default: "${vars.bin_dir}/psql", description: psql on the PgBouncer hosts }
-defaults:
-  exec.run:
-    argv: ["${vars.pgbouncer.psql}", -Xw, -h, "${vars.pgbouncer.socket_dir}", -p, "${string(vars.pgbouncer.port)}", -U, pgbouncer]
+let:
+  virtual_ips: ${[]}
+  dns_names: ${[]}
+  pooler:
+    psql: "${vars.pgbouncer.psql}"
     user: "${vars.pgbouncer.user}"
-    repeatable: true
+    socket_dir: "${vars.pgbouncer.socket_dir}"
+    port: "${vars.pgbouncer.port}"
+    config: "${vars.pgbouncer.config}"
+    database: "${vars.pgbouncer.database}"
+    servers: "${group.members.map(member, group.members[member].database.address)}"
+    server_port: "${vars.port}"
+    aliases: "${virtual_ips + dns_names}"
+components:
+  pgbouncer:
+    on: pgbouncer
+    every: 2s
+    checks: 2
+    route: restore-pgbouncer
+    probe: { pgbouncer: { pooler: "${pooler}", primary: "${group.members[group.primary].database.address}" } }
+runbooks: { restore-pgbouncer: restore.yaml }
+automatic:
+  repairs:
+    # Below the database's repairs. It waits longer than the probe needs to see that the last repair has worked.
+    restore-pgbouncer:
+      priority: 5
+      for: 3s
+      rate_limit: 10/1m
+      when: member.is_primary && group.primary_is_up && 'pgbouncer' in group.repairable_components
 hooks:
-  before_stop:
-    # PAUSE waits for open transactions. Those that outlast the timeout are ended when the primary stops.
-    - name: Pause PgBouncer
+  precheck:
+    - name: Check that PgBouncer's entries can be moved
+      only: planned
       on: pgbouncer
       unreachable: skip
-      on_failure: continue
-      timeout: 5s
-      exec.run: { argv: [-c, PAUSE] }
-      undo:
-        exec.run:
-          argv: [-c, RESUME]
-          expect: exit_code == 0 || stderr.matches('not paused|No such file|Connection refused')
+      pgbouncer.check: { pooler: "${pooler}", from: "${old.database.address}", primary: "${new.database.address}" }
+      refuse: Correct PgBouncer's file or the settings under vars.pgbouncer, or upgrade an older agent
+  # PAUSE waits for open transactions. Those that outlast the wait are ended when the primary stops.
+  before_stop:
+    - { include: pause_pgbouncer, only: planned, timeout: 8s, with: { wait: 5s } }
+    - { include: pause_pgbouncer, only: forced, timeout: 3s, with: { wait: 1s } }
   after_promote:
     - name: Point PgBouncer at the new primary
-      when: vars.pgbouncer.rewrite
       on: pgbouncer
       unreachable: skip
-      file.line:
-        path: "${vars.pgbouncer.config}"
-        matching: "^${vars.pgbouncer.database} *="
-        line: "${vars.pgbouncer.database} = host=${new.database.address} port=${vars.port}"
-    - name: Reload and resume PgBouncer
-      on: pgbouncer
-      unreachable: skip
+      pgbouncer.route: { pooler: "${pooler}", from: "${old.database.address}", primary: "${new.database.address}" }
+blocks:
+  pause_pgbouncer:
+    params: [wait]
+    steps:
+      - name: Pause PgBouncer
+        on: pgbouncer
+        unreachable: skip
+        on_failure: continue
+        pgbouncer.pause: { pooler: "${pooler}", primary: "${old.database.address}", wait: "${wait}" }
+        undo: { pgbouncer.pause: { pooler: "${pooler}", primary: "${old.database.address}", resume: true } }
+cases:
+  - { when: "!vars.pgbouncer.rewrite", let: { pooler: { config: null } } }
+  - { when: has(vars.virtual_ip), let: { virtual_ips: "${[vars.virtual_ip]}" } }
+  - { when: has(vars.dns) && has(vars.dns.name), let: { dns_names: "${[vars.dns.name]}" } }
+  # Older coordinators know neither the actions nor the probe. These steps overwrite the whole entry.
+  - when: feature_level < 8
+    components: null
+    runbooks: null
+    automatic: null
+    defaults:
       exec.run:
-        argv: [-v, ON_ERROR_STOP=1, -c, RELOAD, -c, RESUME]
-        expect: exit_code == 0 || stderr.contains('not paused')
+        argv: ["${vars.pgbouncer.psql}", -Xw, -h, "${vars.pgbouncer.socket_dir}", -p, "${string(vars.pgbouncer.port)}", -U, pgbouncer]
+        user: "${vars.pgbouncer.user}"
+        repeatable: true
+    hooks:
+      precheck: null
+      before_stop:
+        - name: Pause PgBouncer
+          on: pgbouncer
+          unreachable: skip
+          on_failure: continue
+          timeout: 5s
+          exec.run: { argv: [-c, PAUSE] }
+          undo:
+            exec.run:
+              argv: [-c, RESUME]
+              expect: exit_code == 0 || stderr.matches('not paused|No such file|Connection refused')
+      after_promote:
+        - name: Point PgBouncer at the new primary
+          when: vars.pgbouncer.rewrite
+          on: pgbouncer
+          unreachable: skip
+          file.line:
+            path: "${vars.pgbouncer.config}"
+            matching: "^${vars.pgbouncer.database} *="
+            line: "${vars.pgbouncer.database} = host=${new.database.address} port=${vars.port}"
+        - name: Reload and resume PgBouncer
+          on: pgbouncer
+          unreachable: skip
+          exec.run:
+            argv: [-v, ON_ERROR_STOP=1, -c, RELOAD, -c, RESUME]
+            expect: exit_code == 0 || stderr.contains('not paused')

@@ -9,12 +9,22 @@ defaults:
   net.virtual_ip: { address: "${vars.virtual_ip}", interface: "${vars.virtual_ip_interface}" }
 components:
   # The agent removes the address from a standby, and from a primary whose lease has expired.
-  # A missing address raises an alert. It is not a reason to fail over, because no host has it after the first apply.
+  # The primary's agent announces it periodically. A missing address is no reason to fail over.
   virtual-ip:
     on: "${vars.virtual_ip_role}"
     exclusive: true
     every: 1s
     probe: { virtual_ip: { address: "${vars.virtual_ip}" } }
+    route: restore-virtual-ip
+runbooks: { restore-virtual-ip: restore.yaml }
+automatic:
+  repairs:
+    # Below the database's repairs. It waits longer than the probe needs to see that the last repair has worked.
+    restore-virtual-ip:
+      priority: 5
+      for: 2s
+      rate_limit: 10/1m
+      when: member.is_primary && group.primary_is_up && 'virtual-ip' in member.failed_components
 hooks:
   # The server has stopped by now, so its clients have seen their connections close.
   # A failover must not wait for a step on the failed host. There, the agent removes the address when the role moves.
@@ -31,3 +41,5 @@ hooks:
       on: "new.${vars.virtual_ip_role}"
       retry: { attempts: 5, delay: 1s }
       net.virtual_ip: {}
+cases:
+  - { when: feature_level < 8, components: { virtual-ip: { route: null } }, runbooks: null, automatic: null }

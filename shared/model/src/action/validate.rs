@@ -40,6 +40,8 @@ impl ComponentProbe {
             ComponentProbe::Process(selector) => check_process_selector("the probe", selector),
             ComponentProbe::Tcp(_) => None,
             ComponentProbe::VirtualIp(probe) => CidrAddress::parse_virtual(&probe.address).err(),
+            ComponentProbe::DnsRecord(record) => record.find_invalid_params(),
+            ComponentProbe::Pgbouncer(route) => route.find_invalid_address(),
             ComponentProbe::Http(probe) => check_http_probe(probe),
             ComponentProbe::Command(command) => check_program("the probe", &command.argv)
                 .or_else(|| invalid_expression("stopped", command.stopped.as_deref()?)),

@@ -104,8 +104,14 @@ fn failed(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
             let cause = fencing.map(|fencing| format!("; its agent reported{}", output_suffix(&fencing.what)));
             let message = format!("service is down: {detail}{}", cause.unwrap_or_default());
             let start = start_command(group).filter(|_| fencing.is_some() || lacks_only_virtual_ip(group));
+            let start = restore_command(group, &down).filter(|_| lacks_only_virtual_ip(group)).or(start);
             Alert::for_group(group, &key, AlertSeverity::Critical, message)
                 .with_command(start.unwrap_or_else(|| recovery_command(group)))
+        }
+        false if component.route.is_some() && !component.exclusive => {
+            let message = format!("clients may not reach the primary: {detail}");
+            Alert::for_group(group, &key, AlertSeverity::Critical, message)
+                .with_command(restore_command(group, &down).unwrap_or_else(|| status_command(group)))
         }
         false => Alert::for_group(group, &key, AlertSeverity::Warning, detail).with_command(status_command(group)),
     };
@@ -119,9 +125,28 @@ fn find_fencing<'a>(group: &'a GroupView, down: &ComponentView) -> Option<&'a Ag
     (is_cause && !latest.failed && is_of_primary(group, down)).then_some(latest)
 }
 
+/// Whether the primary itself is healthy. Another route may have failed too.
 fn lacks_only_virtual_ip(group: &GroupView) -> bool {
     let is_down = |view: &&ComponentView| is_of_primary(group, view) && view.health != Some(ComponentHealth::Healthy);
-    group.components.iter().filter(is_down).all(|view| view.virtual_ip)
+    group.components.iter().filter(is_down).all(|view| view.virtual_ip || view.route.is_some())
+}
+
+/// The command that restores a route. If that cannot work, its plan says what an operator must do first.
+fn restore_command(group: &GroupView, down: &[&ComponentView]) -> Option<String> {
+    let name = down.first()?.route.as_ref()?;
+    let runbook = group.runbooks.iter().find(|runbook| runbook.name == *name)?;
+    Some(match down.iter().any(|view| view.repairable || view.virtual_ip) {
+        true => format!("baton run {} {name}", group.name),
+        false => plan_command(group, runbook, None),
+    })
+}
+
+/// Whether one of these alerts says that the service is down. A failed route does not, and must not hide an outage.
+pub(super) fn reports_outage(group: &GroupView, alerts: &[Alert]) -> bool {
+    let routes = || group.components.iter().filter(|view| view.route.is_some() && !view.exclusive);
+    let is_of_route =
+        |alert: &Alert| routes().any(|view| alert.key == format!("{}/serving/{}", group.name, view.component));
+    alerts.iter().any(|alert| alert.grade == AlertSeverity::Critical && !is_of_route(alert))
 }
 
 /// The command that previews the `start` runbook, which ends an outage without a failover.
@@ -137,9 +162,11 @@ fn unknown_state(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
     let is_trigger = |view: &ComponentView| {
         is_of_primary(group, view) && automatic.is_some_and(|automatic| automatic.watches.contains(&view.component))
     };
-    // Working probes reach a result within the detection time, so a failover trigger need not wait for longer.
+    // Working probes reach a result within the detection time, so a trigger or a route need not wait for longer.
     let delay = |view: &ComponentView| match view.detection_time {
-        Some(time) if is_trigger(view) => time.clamp(UNKNOWN_TRIGGER_DELAY_MIN, UNKNOWN_ALERT_DELAY),
+        Some(time) if is_trigger(view) || view.route.is_some() => {
+            time.clamp(UNKNOWN_TRIGGER_DELAY_MIN, UNKNOWN_ALERT_DELAY)
+        }
         _ => UNKNOWN_ALERT_DELAY,
     };
     let lasts = |view: &ComponentView| view.since.is_some_and(|since| group.now.since(since) >= delay(view));

@@ -13,14 +13,16 @@ use crate::{
     },
     action::{
         coerce_scalars,
+        dns::DnsRecordParams,
         exec::CommandSpec,
+        pgbouncer::PgBouncerRouteParams,
         process::ProcessSelector,
         service::ServiceManagerSpec,
         sql::SqlQueryParams,
         virtual_ip::VirtualIpProbe,
         wait::{HttpProbe, TcpProbe},
     },
-    ids::HostRole,
+    ids::{HostRole, RunbookName},
     schema,
     text::TextWithSecrets,
     time::TimeSpan,
@@ -63,6 +65,10 @@ pub struct MonitoredComponent {
     /// be down and raises no alert. It can read `group` and `vars`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alert_when: Option<String>,
+    /// Clients reach the primary through this component, so its failure is critical. The value is the runbook that
+    /// restores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub route: Option<RunbookName>,
 }
 
 fn default_interval() -> TimeSpan {
@@ -94,6 +100,11 @@ impl MonitoredComponent {
     /// The longest time from a failure until the component counts as failed.
     pub fn detection_time(&self) -> TimeSpan {
         TimeSpan(self.max_probe_interval().0.saturating_add(self.timeout.0).saturating_mul(self.checks.into()))
+    }
+
+    /// Whether all hosts probe the same thing, so that only the result from the primary's hosts counts.
+    pub fn is_judged_on_primary(&self) -> bool {
+        self.probe.get("dns_record").is_some()
     }
 
     /// Returns the component's stop action if it has this capability.
@@ -143,6 +154,10 @@ pub enum ComponentProbe {
     Sql(SqlQueryParams),
     /// Healthy while the host has the IP address.
     VirtualIp(VirtualIpProbe),
+    /// Healthy while the DNS record has these values.
+    DnsRecord(Box<DnsRecordParams>),
+    /// Healthy while PgBouncer runs and sends clients to the primary.
+    Pgbouncer(Box<PgBouncerRouteParams>),
 }
 
 impl ComponentProbe {

@@ -25,7 +25,7 @@ pub const REPAIR_VARIABLES: [(&str, &[&str]); 3] = [
             "slots_need_sync",
         ],
     ),
-    ("group", &["name", "primary", "primary_is_up", "limited", "standbys"]),
+    ("group", &["name", "primary", "primary_is_up", "limited", "standbys", "repairable_components"]),
     ("synchronous", &["needs_update"]),
 ];
 

@@ -40,6 +40,13 @@ fn policy_of(group: &Group) -> Option<&FailoverPolicy> {
 
 pub(super) fn check_group(group: &Group) -> Vec<GroupConfigIssue> {
     let mut issues = group.replication.as_ref().map_or_else(Vec::new, |section| check_replication(group, section));
+    for (name, component) in &group.components {
+        if let Some(runbook) = component.route.as_ref().filter(|runbook| !group.runbooks.contains_key(*runbook)) {
+            let message = format!("component {name} needs the runbook {runbook}, which the group does not have");
+            let remedy = suggest(runbook.as_str(), group.runbooks.keys().map(|name| name.as_str()));
+            issues.push(issue(btn::UNKNOWN_NAME, &["components", name.as_str(), "route"], message, remedy));
+        }
+    }
     let Some(policy) = policy_of(group) else { return issues };
     if let Some(timeout) = policy.unreachable_after {
         let path = ["automatic", "unreachable_after"];

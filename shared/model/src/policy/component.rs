@@ -63,6 +63,8 @@ pub fn probe_action(probe: &ComponentProbe) -> Action {
             repeatable: true,
         }),
         ComponentProbe::Sql(query) => Action::SqlQuery(query.clone()),
+        ComponentProbe::DnsRecord(record) => Action::DnsRecord((**record).clone()),
+        ComponentProbe::Pgbouncer(route) => Action::PgBouncerRoute((**route).clone()),
         ComponentProbe::VirtualIp(probe) => {
             Action::NetVirtualIp(VirtualIpParams { address: probe.address.clone(), interface: None, absent: false })
         }

@@ -196,6 +196,12 @@ pub struct ComponentView {
     /// Whether the component is a virtual IP.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub virtual_ip: bool,
+    /// Set if clients reach the primary through the component: the runbook that restores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub route: Option<RunbookName>,
+    /// Whether that runbook can put the reported failure right.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub repairable: bool,
     /// The longest time that the probes need to detect a failure. Older coordinators do not send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detection_time: Option<TimeSpan>,

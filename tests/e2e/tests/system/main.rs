@@ -27,6 +27,7 @@ mod recovery;
 mod repairs;
 mod revocation;
 mod rolling;
+mod routes;
 mod secrets;
 mod site_moves;
 mod stale_orders;
@@ -34,6 +35,7 @@ mod stale_status;
 mod stalled_disk;
 mod unreachable;
 mod upgrades;
+mod virtual_ip_add_on;
 mod windows;
 mod run_commands;
 

@@ -143,7 +143,9 @@ async fn probe_targets_this_host(probe: &ComponentProbe) -> bool {
         ComponentProbe::Service(_)
         | ComponentProbe::Process(_)
         | ComponentProbe::Command(_)
+        | ComponentProbe::Pgbouncer(_)
         | ComponentProbe::VirtualIp(_) => return true,
+        ComponentProbe::DnsRecord(_) => return false,
         ComponentProbe::Tcp(port) => (port.host.clone(), port.port),
         ComponentProbe::Http(page) => match ParsedHttpUrl::parse(&page.url) {
             Ok(target) => (target.host, target.port),

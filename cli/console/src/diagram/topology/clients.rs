@@ -120,6 +120,7 @@ fn endpoint_node(endpoint: &ClientEndpointView, group: &GroupView) -> ClientNode
     let probes = group.components.iter().filter(|view| Some(&view.component) == endpoint.component.as_ref());
     let holders = probes
         .clone()
+        .filter(|_| endpoint.kind == ClientEndpointKind::VirtualIp)
         .filter(|view| matches!(view.health, Some(ComponentHealth::Healthy | ComponentHealth::Intruding)));
     let status = match holders.clone().any(|view| view.member.as_ref().is_some_and(|own| *own != group.primary)) {
         true => Some(Status::critical("Assigned to a standby")),

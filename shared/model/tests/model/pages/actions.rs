@@ -14,7 +14,7 @@ use serde_json::Value;
 
 /// The prefix, page title and module of each family. A type that several families use is described on the first page
 /// that needs it.
-const FAMILIES: [(&str, &str, &str); 14] = [
+const FAMILIES: [(&str, &str, &str); 15] = [
     ("exec", "Commands and PowerShell", "exec"),
     ("service", "Services", "service"),
     ("process", "Processes", "process"),
@@ -22,6 +22,7 @@ const FAMILIES: [(&str, &str, &str); 14] = [
     ("host", "Host resources", "host"),
     ("net", "Virtual IP addresses", "virtual_ip"),
     ("dns", "DNS records", "dns"),
+    ("pgbouncer", "PgBouncer", "pgbouncer"),
     ("http", "HTTP requests", "http"),
     ("wait", "Waiting", "wait"),
     ("sql", "SQL statements", "sql"),

@@ -1,7 +1,9 @@
 //! Runs the manual's PgBouncer recipe, with a short group file. Only its paths, addresses and ports are changed.
+//! Further tests use other entries, and disturb PgBouncer.
 
 use std::{
     fs,
+    path::PathBuf,
     process::Command,
     sync::{
         Arc,
@@ -18,6 +20,7 @@ use tokio_postgres::{Config, NoTls};
 use super::{PostgresTestCluster, TIMEOUT, with_cluster};
 
 const MANUAL: &str = "docs/products/postgresql-clients.md";
+const MANUAL_ENTRY: &str = "orders = host=10.0.0.11 port=5432";
 
 /// The code blocks of the manual's section on PgBouncer.
 fn recipe(manual: &str) -> Vec<&str> {
@@ -27,13 +30,26 @@ fn recipe(manual: &str) -> Vec<&str> {
     blocks.map(|block| block.split_once('\n').map_or(block, |(_language, code)| code)).collect()
 }
 
+fn home(cluster: &PostgresTestCluster) -> Result<PathBuf> {
+    Ok(cluster.directory.path().canonicalize()?.join("pgbouncer"))
+}
+
+fn start_pgbouncer(cluster: &PostgresTestCluster) -> Result<TestChildProcess> {
+    let (home, mut command) = (home(cluster)?, Command::new("/usr/sbin/pgbouncer"));
+    command.args(["-u", "postgres"]).arg(home.join("pgbouncer.ini"));
+    TestChildProcess::start(&cluster.lab.world.registry, "pgbouncer", None, command, &home.join("log"))
+}
+
 /// Starts PgBouncer and its agent. Adds the PgBouncer product to the group. Returns the PgBouncer process and the client
-/// connection settings.
-fn install(cluster: &mut PostgresTestCluster) -> Result<(TestChildProcess, Config)> {
-    let home = cluster.directory.path().canonicalize()?.join("pgbouncer");
+/// connection settings. `entries` replaces the manual's entry, and `more` is added to the group file.
+fn install(cluster: &mut PostgresTestCluster, entries: &str, more: &str) -> Result<(TestChildProcess, Config)> {
+    let home = home(cluster)?;
     let (primary, directory) = (cluster.server(0).clone(), home.display().to_string());
     let localize = |text: &&str| {
-        let text = text.replace("/etc/pgbouncer", &directory).replace("/var/run/postgresql", &directory);
+        let text = text
+            .replace(MANUAL_ENTRY, entries)
+            .replace("/etc/pgbouncer", &directory)
+            .replace("/var/run/postgresql", &directory);
         let text = text.replace("10.0.0.11", &primary.address).replace("10.0.0.12", &cluster.server(1).address);
         text.replace("port=5432", &format!("port={}", primary.port))
     };
@@ -47,10 +63,7 @@ fn install(cluster: &mut PostgresTestCluster) -> Result<(TestChildProcess, Confi
     fs::write(&file, settings + &own)?;
     fs::write(&users, "\"postgres\" \"test\"\n")?;
     cluster.sql(0, "CREATE DATABASE orders")?;
-    let mut command = Command::new("/usr/sbin/pgbouncer");
-    command.args(["-u", "postgres"]).arg(&file);
-    let registry = &cluster.lab.world.registry;
-    let daemon = TestChildProcess::start(registry, "pgbouncer", None, command, &home.join("log"))?;
+    let (daemon, registry) = (start_pgbouncer(cluster)?, &cluster.lab.world.registry);
 
     cluster.lab.cluster.add_agent(registry, "pool1", &TestAgentConfig { policy, ..TestAgentConfig::default() })?;
     cluster.lab.cluster.wait_for_agents(&["pool1"], TIMEOUT)?;
@@ -70,7 +83,7 @@ members: {{ a1: {{ site: east, hosts: {{ database: pg1 }} }}, a2: {{ site: west,
 components: {{ writes: {{ probe: {{ process: {{ arguments_contain: \"${{host.vars.local_server.data}}\" }} }} }} }}
 samples: {{ replication: {{ every: 1s, max_lag: 3s }} }}
 lease: {{ lasts: 10s, stop_within: 100ms }}
-",
+{more}",
         hosts.collect::<String>(),
         primary.port
     );
@@ -93,7 +106,7 @@ async fn execute(config: &Config, sql: &str) -> Result<()> {
 fn pgbouncer_recipe_sends_writes_only_to_the_primary() {
     const INSERT: &str = "INSERT INTO pooled DEFAULT VALUES";
     with_cluster(1, |cluster| {
-        let (_pgbouncer, config) = install(cluster)?;
+        let (_pgbouncer, config) = install(cluster, MANUAL_ENTRY, "")?;
         let create = "CREATE TABLE IF NOT EXISTS pooled (id serial)";
         poll_until(TIMEOUT, "connection through PgBouncer", || cluster.runtime.block_on(execute(&config, create)))?;
 
@@ -123,4 +136,116 @@ fn pgbouncer_recipe_sends_writes_only_to_the_primary() {
         ensure!(cluster.query(0, "pg_is_in_recovery()")? == "false");
         Ok(())
     });
+}
+
+fn admin(cluster: &PostgresTestCluster, statement: &str) -> Result<()> {
+    let mut command = Command::new("runuser");
+    command.args(["-u", "postgres", "--", "psql", "-Xw", "-p", "6432", "-U", "pgbouncer", "-c", statement, "-h"]);
+    let output = command.arg(home(cluster)?).current_dir("/").output()?;
+    ensure!(output.status.success(), "{statement}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
+
+/// Waits until a client can write through this entry.
+fn wait_for_write(cluster: &PostgresTestCluster, config: &Config, entry: &str) -> Result<()> {
+    let config = config.clone().dbname(entry).clone();
+    poll_until(TIMEOUT, &format!("write through {entry}"), || {
+        let write = async { tokio::time::timeout(TIMEOUT, execute(&config, "SELECT txid_current()")).await };
+        cluster.runtime.block_on(write)?
+    })
+}
+
+/// Switches over, and checks that only the primary's address has changed in the file, and that these entries work.
+fn check_switchover(entries: &str, names: &[&str]) {
+    with_cluster(1, |cluster| {
+        let (pgbouncer, config) = install(cluster, entries, "")?;
+        let file = home(cluster)?.join("pgbouncer.ini");
+        let [old, new] = [0, 1].map(|server| format!("host={} ", cluster.server(server).address));
+        let expected = fs::read_to_string(&file)?.replace(&old, &new);
+        cluster.wait_until_ready(1)?;
+        cluster.run("switchover", &[])?.expect(0, &[])?;
+        let found = fs::read_to_string(&file)?;
+        ensure!(found == expected, "expected:\n{expected}\nfound:\n{found}");
+        names.iter().try_for_each(|name| wait_for_write(cluster, &config, name))?;
+        drop(pgbouncer);
+        let _restarted = start_pgbouncer(cluster)?;
+        wait_for_write(cluster, &config, names[0])
+    });
+}
+
+#[test]
+fn switchover_changes_only_the_host_of_every_entry() {
+    let entries = "orders = host=10.0.0.11 port=5432 dbname=postgres pool_size=40
+reports = host=10.0.0.11 port=5432 dbname=orders";
+    check_switchover(entries, &["orders", "reports"]);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn switchover_moves_the_wildcard_entry() {
+        check_switchover("* = host=10.0.0.11 port=5432", &["orders", "postgres"]);
+    }
+
+    #[test]
+    fn switchover_is_refused_without_an_entry() {
+        with_cluster(1, |cluster| {
+            let _installed = install(cluster, "other = host=127.0.0.1 port=1", "")?;
+            cluster.wait_until_ready(1)?;
+            let output = cluster.run("switchover", &[])?;
+            ensure!(output.code != Some(0) && output.text.contains("has no entry orders"), "{output:?}");
+            cluster.insert(0)
+        });
+    }
+
+    #[test]
+    fn switchover_does_not_pause_an_unrelated_database() {
+        with_cluster(1, |cluster| {
+            let entries = format!("{MANUAL_ENTRY}\nother = host=127.0.0.1 port=1");
+            let (_pgbouncer, config) = install(cluster, &entries, "")?;
+            wait_for_write(cluster, &config, "orders")?;
+            cluster.wait_until_ready(1)?;
+            cluster.run("switchover", &[])?.expect(0, &[])?;
+            let log = fs::read_to_string(home(cluster)?.join("log"))?;
+            ensure!(log.contains("PAUSE 'orders' command") && !log.contains("PAUSE command"), "{log}");
+            ensure!(!log.contains("PAUSE 'other'"), "{log}");
+            Ok(())
+        });
+    }
+
+    #[test]
+    fn switchover_finishes_while_pgbouncer_is_stopped() {
+        with_cluster(1, |cluster| {
+            let (pgbouncer, config) = install(cluster, MANUAL_ENTRY, "")?;
+            drop(pgbouncer);
+            cluster.wait_until_ready(1)?;
+            cluster.run("switchover", &[])?.expect(0, &[])?;
+            cluster.wait_for_alert("serving/pgbouncer", true)?;
+            let _restarted = start_pgbouncer(cluster)?;
+            wait_for_write(cluster, &config, "orders")?;
+            cluster.wait_for_alert("serving/pgbouncer", false)
+        });
+    }
+
+    #[test]
+    fn repair_restores_pgbouncer_after_a_pause_or_an_edit() {
+        with_cluster(1, |cluster| {
+            let repairs = "automatic: { mode: on, for: 1h, repairs: { start: { when: 'false' } } }\n";
+            let (_pgbouncer, config) = install(cluster, MANUAL_ENTRY, repairs)?;
+            let file = home(cluster)?.join("pgbouncer.ini");
+            let original = fs::read_to_string(&file)?;
+            let edited = original.replace(&cluster.server(0).address, &cluster.server(1).address);
+            for (text, statement) in [(&original, "PAUSE"), (&original, "PAUSE orders"), (&edited, "RELOAD")] {
+                wait_for_write(cluster, &config, "orders")?;
+                cluster.wait_for_alert("serving/pgbouncer", false)?;
+                fs::write(&file, text)?;
+                admin(cluster, statement)?;
+                cluster.wait_for_alert("serving/pgbouncer", true)?;
+            }
+            wait_for_write(cluster, &config, "orders")?;
+            ensure!(fs::read_to_string(&file)? == original, "the repair changed more than the host");
+            cluster.wait_for_alert("serving/pgbouncer", false)
+        });
+    }
 }

@@ -1,0 +1,94 @@
+//! The `pgbouncer.*` actions. This file has the check before a move, and the pause during it.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use baton_model::{
+    action::pgbouncer::{PgBouncerCheckParams, PgBouncerPauseParams},
+    outcome::{DryRunObservation, Fault},
+    time::TimeSpan,
+};
+use futures::future::try_join_all;
+use serde_json::Value;
+
+use super::{ActionContext, ActionFailure, ActionSuccess, HostAction, file::run_file_operation};
+
+mod console;
+mod ini;
+mod route;
+mod survey;
+
+use console::AdminConsole;
+pub(crate) use route::probe;
+use survey::PoolerSurvey;
+
+const DEFAULT_WAIT: Duration = Duration::from_secs(5);
+
+/// The names of the affected databases that are paused, or of those that are not.
+fn paused_names(survey: &PoolerSurvey<'_>, is_paused: bool) -> Vec<String> {
+    let databases = survey.affected().into_iter().filter(|database| database.is_paused == is_paused);
+    databases.map(|database| database.name.clone()).collect()
+}
+
+async fn check(params: &PgBouncerCheckParams, context: &ActionContext) -> Result<String, Fault> {
+    let leaving = PoolerSurvey::take(&params.pooler, &params.from, &params.primary, context).await?;
+    leaving.find_unusable_entry().map_or(Ok(()), Err)?;
+    let entries = leaving.entries_to_move();
+    let files: Vec<String> = entries.iter().map(|entry| entry.file.clone()).collect();
+    run_file_operation(context, move |worker| {
+        files.iter().try_for_each(|file| worker.check_writable(&worker.allowed_path(file)?))
+    })
+    .await?;
+    let names: Vec<&str> = entries.iter().map(|entry| entry.name.as_str()).collect();
+    Ok(if names.is_empty() { "no entry needs to change".to_owned() } else { format!("can move {}", names.join(", ")) })
+}
+
+#[async_trait]
+impl HostAction for PgBouncerCheckParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        Ok(DryRunObservation::InPlace { note: check(self, context).await? })
+    }
+
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        Ok(ActionSuccess::new(check(self, context).await?))
+    }
+}
+
+/// The databases that are not yet in the state that the step asks for.
+async fn pending_names(params: &PgBouncerPauseParams, context: &ActionContext) -> Result<Vec<String>, Fault> {
+    let survey = PoolerSurvey::take(&params.pooler, &params.primary, &params.primary, context).await?;
+    Ok(paused_names(&survey, params.resume))
+}
+
+#[async_trait]
+impl HostAction for PgBouncerPauseParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let (names, verb) = (pending_names(self, context).await?, if self.resume { "resume" } else { "pause" });
+        Ok(match names.is_empty() {
+            true => DryRunObservation::InPlace { note: format!("no database to {verb}") },
+            false => DryRunObservation::Differs { change: format!("{verb} {}", names.join(", ")) },
+        })
+    }
+
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        let (console, names) = (AdminConsole { pooler: &self.pooler, context }, pending_names(self, context).await?);
+        let listed = names.join(", ");
+        if self.resume {
+            console.resume(false, &names).await?;
+            return Ok(ActionSuccess::changed(format!("resumed {listed}"), Value::Null));
+        }
+        // All at once, because each PAUSE waits for the transactions of its database.
+        let pauses: Vec<_> = names.iter().map(|name| console.pause(name)).collect();
+        let wait = self.wait.map_or(DEFAULT_WAIT, TimeSpan::to_std);
+        let summary = match tokio::time::timeout(wait, try_join_all(pauses)).await {
+            Ok(result) => result.map(|_| format!("paused {listed}"))?,
+            Err(_) => format!("paused {listed}; some transactions are still open after {wait:?}"),
+        };
+        Ok(ActionSuccess::changed(summary, Value::Null))
+    }
+
+    /// The primary is about to stop, and further observations would only keep clients waiting.
+    fn verifies_effect(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,298 @@
+//! Tests the `pgbouncer.*` actions against a real PgBouncer. In the files, `OLD`, `NEW` and `THIRD` stand for the
+//! addresses of the group's servers, and `PORT` for their port.
+
+use std::{
+    fs::{self, Permissions},
+    net::TcpListener,
+    os::unix::fs::PermissionsExt as _,
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    sync::Arc,
+    time::Duration,
+};
+
+use arc_swap::ArcSwap;
+use async_trait::async_trait;
+use baton_agent::{action::bind, host::HostServiceEnvironment, policy::Policy, runner::ActionRunner};
+use baton_model::{
+    action::Action,
+    outcome::{TaskOutcome, TaskReport},
+    time::TimeSpan,
+};
+use baton_test_kit::poll::until;
+use serde_json::{Value, json};
+
+use super::{
+    action::test_support::is_root,
+    agent::CrashableAgent,
+    agent_process::StaticSecretProvider,
+    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
+    cycle::run_cycle,
+};
+
+rows! {
+    check_fails_without_an_entry("pgbouncer.check");
+    pause_is_idempotent_and_survives_agent_crash("pgbouncer.pause");
+    route_is_idempotent_and_survives_agent_crash("pgbouncer.route");
+}
+
+const PSQL: &str = "/usr/lib/postgresql/15/bin/psql";
+const OLD: &str = "127.0.0.1";
+const NEW: &str = "127.0.0.2";
+const THIRD: &str = "127.0.0.3";
+const ENTRY: &str = "orders = host=OLD port=PORT\n";
+
+/// A PgBouncer that listens only on a socket in its directory. It is killed on drop.
+struct TestPooler {
+    directory: tempfile::TempDir,
+    process: Option<Child>,
+    /// Stand-ins for the servers `OLD` and `NEW`.
+    servers: [TcpListener; 2],
+}
+
+impl TestPooler {
+    async fn start(databases: &str) -> Option<Self> {
+        if !is_root() {
+            return None;
+        }
+        let directory = tempfile::tempdir().expect("a directory");
+        fs::set_permissions(directory.path(), Permissions::from_mode(0o777)).expect("opened to PgBouncer's user");
+        let new = TcpListener::bind((NEW, 0)).expect("a port");
+        let old = TcpListener::bind((OLD, new.local_addr().expect("bound").port())).expect("the same port");
+        let mut pooler = Self { directory, process: None, servers: [old, new] };
+        pooler.write(databases);
+        pooler.restart().await;
+        Some(pooler)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn port(&self) -> u16 {
+        self.servers[0].local_addr().expect("bound").port()
+    }
+
+    fn localize(&self, text: &str) -> String {
+        let text = text.replace("OLD", OLD).replace("NEW", NEW).replace("THIRD", THIRD);
+        text.replace("PORT", &self.port().to_string()).replace("HOME", &self.directory.path().display().to_string())
+    }
+
+    fn file_with(&self, databases: &str) -> String {
+        self.localize(&format!("[databases]\n{databases}[pgbouncer]\nunix_socket_dir = HOME\nauth_type = any\n"))
+    }
+
+    fn write(&self, databases: &str) {
+        fs::write(self.path("pgbouncer.ini"), self.file_with(databases)).expect("written");
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).expect("read")
+    }
+
+    fn stop(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            process.kill().expect("killed");
+            process.wait().expect("reaped");
+        }
+    }
+
+    async fn restart(&mut self) {
+        self.stop();
+        let mut command = Command::new("/usr/sbin/pgbouncer");
+        command.args(["-u", "postgres"]).arg(self.path("pgbouncer.ini")).stderr(Stdio::null());
+        self.process = Some(command.spawn().expect("pgbouncer is installed"));
+        until("PgBouncer has loaded its file", || self.admin("SHOW VERSION").contains("PgBouncer")).await;
+    }
+
+    /// Returns the output and the error of a command on the admin console.
+    fn admin(&self, statement: &str) -> String {
+        let mut command = Command::new("runuser");
+        command.args(["-u", "postgres", "--", PSQL, "-XwAt", "-p", "6432", "-U", "pgbouncer", "-c", statement, "-h"]);
+        let output = command.arg(self.directory.path()).current_dir("/").output().expect("psql runs");
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    }
+
+    /// Lists the running databases as `NAME@HOST`, with `!` after those that are paused.
+    fn loaded(&self) -> String {
+        let describe = |line: &str| {
+            let fields: Vec<&str> = line.split('|').collect();
+            format!("{}@{}{}", fields[0], fields[1], if fields[fields.len() - 2] == "1" { "!" } else { "" })
+        };
+        let listed = self.admin("SHOW DATABASES");
+        listed.lines().filter(|line| !line.starts_with("pgbouncer|")).map(describe).collect::<Vec<_>>().join(" ")
+    }
+
+    fn params(&self, mut own: Value) -> Value {
+        own["pooler"] = json!({
+            "psql": PSQL, "user": "postgres", "socket_dir": self.directory.path(), "port": 6432,
+            "config": self.path("pgbouncer.ini"), "database": "orders", "servers": [OLD, NEW, THIRD],
+            "server_port": self.port(), "aliases": ["127.0.0.10/8"],
+        });
+        own
+    }
+
+    async fn perform(&self, agent: &CrashableAgent, action: &str, own: Value) -> TaskReport {
+        agent.next_run();
+        agent.perform("1", action, &self.params(own)).await
+    }
+
+    async fn move_entries(&self, agent: &CrashableAgent, from: &str, to: &str) {
+        let report = self.perform(agent, "pgbouncer.route", json!({ "from": from, "primary": to })).await;
+        assert!(report.outcome.is_success(), "{report:?}");
+    }
+}
+
+impl Drop for TestPooler {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+#[async_trait]
+impl SystemUnderTest for TestPooler {
+    async fn snapshot(&self, _kept: &Path) -> String {
+        self.read("pgbouncer.ini") + &self.loaded()
+    }
+
+    async fn undo(&self) {
+        self.write(ENTRY);
+    }
+
+    async fn inject_failure(&self) {
+        self.write("");
+    }
+}
+
+async fn check_fails_without_an_entry(action: &'static str) {
+    let Some(pooler) = TestPooler::start(ENTRY).await else { return };
+    let params = pooler.params(json!({ "from": OLD, "primary": NEW }));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, TimeSpan::from_secs(30), &pooler)).await;
+}
+
+async fn pause_is_idempotent_and_survives_agent_crash(action: &'static str) {
+    let Some(pooler) = TestPooler::start(ENTRY).await else { return };
+    let undo = ActionUndoMethod::Action(action, pooler.params(json!({ "primary": OLD, "resume": true })));
+    let params = pooler.params(json!({ "primary": OLD, "wait": "30s" }));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, undo, &pooler)).await;
+}
+
+async fn route_is_idempotent_and_survives_agent_crash(action: &'static str) {
+    let Some(pooler) = TestPooler::start(ENTRY).await else { return };
+    let undo = ActionUndoMethod::Action(action, pooler.params(json!({ "from": NEW, "primary": OLD })));
+    let params = pooler.params(json!({ "from": OLD, "primary": NEW }));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, undo, &pooler)).await;
+}
+
+#[tokio::test]
+async fn only_the_host_changes_and_the_file_still_loads() {
+    let Some(mut pooler) = TestPooler::start("").await else { return };
+    // `MOVES` is an address that must change. The value is what it is before.
+    for (databases, before) in [
+        ("orders = host=MOVES port=PORT dbname=postgres pool_size=40\n", "OLD"),
+        ("* = host=MOVES port=PORT\n", "OLD"),
+        ("shop=port=PORT host=MOVES\nreports = host=MOVES port=PORT\n", "OLD"),
+        ("; orders = host=OLD\r\n\t orders  =  host = 'MOVES'  port='PORT' \r\n# café\r\n", "OLD"),
+        ("orders = connect_query='SELECT ''host=OLD ''' host=MOVES port=PORT\n", "OLD"),
+        ("orders = host=MOVES port=PORT\nother = host=OLD port=1\nboth = host=OLD,NEW port=PORT\n", "OLD"),
+        ("orders = host=MOVES port=PORT\nread = host=THIRD port=PORT\n* = host=127.0.0.9\n", "OLD"),
+        ("orders = host=OLD port=1\norders = host=MOVES port=PORT\n", "THIRD"),
+        ("orders = host=MOVES port=PORT\n", "localhost"),
+        ("orders = host=127.0.0.10 port=PORT\n", ""),
+    ] {
+        pooler.write(&databases.replace("MOVES", before));
+        pooler.restart().await;
+        pooler.move_entries(&CrashableAgent::new(), OLD, NEW).await;
+        assert_eq!(pooler.read("pgbouncer.ini"), pooler.file_with(&databases.replace("MOVES", "NEW")));
+        let reloaded = pooler.loaded();
+        pooler.restart().await;
+        assert_eq!(pooler.loaded(), reloaded, "{databases}");
+    }
+}
+
+#[tokio::test]
+async fn unusable_entry_is_refused_and_left_alone() {
+    let Some(pooler) = TestPooler::start(ENTRY).await else { return };
+    for (databases, reason) in [
+        ("other = host=127.0.0.9\n", "has no entry orders"),
+        ("orders = host=OLD,NEW port=PORT\n", "names several hosts"),
+        ("orders = host=127.0.0.9 port=PORT\n", "points to no server of the group"),
+        ("orders = dbname=orders\n", "points to no server of the group"),
+        ("orders = host=OLD port=PORT ; the primary\n", "line 2 is not a valid entry"),
+        ("orders = host='OLD port=PORT\n", "line 2 is not a valid entry"),
+        ("%include HOME/missing.ini\n", "missing.ini does not exist"),
+    ] {
+        pooler.write(databases);
+        for action in ["pgbouncer.check", "pgbouncer.route"] {
+            let report = pooler.perform(&CrashableAgent::new(), action, json!({ "from": OLD, "primary": NEW })).await;
+            assert!(report.fault.as_ref().is_some_and(|fault| fault.message.contains(reason)), "{report:?}");
+        }
+        assert_eq!(pooler.read("pgbouncer.ini"), pooler.file_with(databases));
+    }
+}
+
+#[tokio::test]
+async fn included_file_needs_the_policy_only_if_it_has_an_entry() {
+    let Some(mut pooler) = TestPooler::start(ENTRY).await else { return };
+    pooler.write(&format!("{ENTRY}%include HOME/more.ini\n"));
+    let policy = format!("users = ['postgres']\nprograms = ['{PSQL}']\npaths = ['HOME/pgbouncer.ini']\n");
+    let policy = Policy::parse(Path::new("policy.toml"), &pooler.localize(&policy)).expect("a policy");
+    let runner = ActionRunner {
+        policy: Arc::new(ArcSwap::from_pointee(policy)),
+        secrets: Arc::new(StaticSecretProvider),
+        host: HostServiceEnvironment::default(),
+        bind: Arc::new(bind),
+    };
+    let check = Action::parse("pgbouncer.check", &pooler.params(json!({ "from": OLD, "primary": NEW })));
+    for (included, is_refused) in [("other = host=127.0.0.9\n", false), ("more = host=OLD port=PORT\n", true)] {
+        fs::write(pooler.path("more.ini"), pooler.localize(included)).expect("written");
+        pooler.restart().await;
+        let observed = runner.dry_run(check.as_ref().expect("valid"), Duration::from_secs(60)).await;
+        assert_eq!(
+            observed.as_ref().is_err_and(|fault| fault.message.contains("more.ini")),
+            is_refused,
+            "{observed:?}"
+        );
+    }
+    pooler.move_entries(&CrashableAgent::new(), OLD, NEW).await;
+    assert_eq!(pooler.loaded(), pooler.localize("more@NEW orders@NEW"));
+}
+
+#[tokio::test]
+async fn entry_for_a_standby_stays_with_its_server() {
+    let Some(pooler) = TestPooler::start(&format!("{ENTRY}read = host=NEW port=PORT\n")).await else { return };
+    let agent = CrashableAgent::new();
+    pooler.move_entries(&agent, OLD, NEW).await;
+    pooler.move_entries(&agent, NEW, OLD).await;
+    assert_eq!(pooler.loaded(), pooler.localize("orders@OLD read@NEW"));
+}
+
+#[tokio::test]
+async fn only_databases_of_the_primary_are_paused_and_resumed() {
+    let databases = "* = host=OLD port=PORT\nother = host=127.0.0.9\nread = host=THIRD port=PORT\n";
+    let Some(pooler) = TestPooler::start(databases).await else { return };
+    // PgBouncer creates a database from `*` when a command or a client names it.
+    for statement in ["PAUSE \"my-shop\"", "RESUME \"my-shop\"", "PAUSE read"] {
+        pooler.admin(statement);
+    }
+    let agent = CrashableAgent::new();
+    let report = pooler.perform(&agent, "pgbouncer.pause", json!({ "primary": OLD })).await;
+    assert_eq!(pooler.loaded(), pooler.localize("my-shop@OLD! other@127.0.0.9 read@THIRD!"), "{report:?}");
+    pooler.move_entries(&agent, OLD, NEW).await;
+    assert_eq!(pooler.loaded(), pooler.localize("my-shop@NEW other@127.0.0.9 read@THIRD!"));
+}
+
+#[tokio::test]
+async fn route_fails_if_the_entry_is_not_loaded_or_the_primary_does_not_answer() {
+    let Some(pooler) = TestPooler::start(ENTRY).await else { return };
+    let agent = CrashableAgent::new();
+    let mut params = pooler.params(json!({ "primary": NEW }));
+    fs::copy(pooler.path("pgbouncer.ini"), pooler.path("unused.ini")).expect("copied");
+    params["pooler"]["config"] = json!(pooler.path("unused.ini"));
+    let unloaded = agent.perform("1", "pgbouncer.route", &params).await;
+    let unanswered = pooler.perform(&agent, "pgbouncer.route", json!({ "primary": THIRD })).await;
+    for (report, reason) in [(unloaded, "still sends orders"), (unanswered, "cannot connect")] {
+        assert_eq!(report.outcome, TaskOutcome::Failed, "{report:?}");
+        assert!(report.fault.as_ref().is_some_and(|fault| fault.message.contains(reason)), "{report:?}");
+    }
+}
