@@ -31,6 +31,7 @@ use super::{
 };
 
 rows! {
+    side by side in long;
     check_fails_without_an_entry("pgbouncer.check");
     pause_is_idempotent_and_survives_agent_crash("pgbouncer.pause");
     route_is_idempotent_and_survives_agent_crash("pgbouncer.route");
@@ -268,13 +269,19 @@ async fn entry_for_a_standby_stays_with_its_server() {
 }
 
 #[tokio::test]
+async fn entries_that_missed_a_move_follow_the_next() {
+    let Some(pooler) = TestPooler::start(&format!("{ENTRY}reports = host=OLD port=PORT\n")).await else { return };
+    let agent = CrashableAgent::new();
+    pooler.perform(&agent, "pgbouncer.pause", json!({ "primary": OLD })).await;
+    pooler.move_entries(&agent, THIRD, NEW).await;
+    assert_eq!(pooler.loaded(), pooler.localize("orders@NEW reports@NEW"));
+}
+
+#[tokio::test]
 async fn only_databases_of_the_primary_are_paused_and_resumed() {
-    let databases = "* = host=OLD port=PORT\nother = host=127.0.0.9\nread = host=THIRD port=PORT\n";
+    let databases = "my-shop = host=OLD port=PORT\nother = host=127.0.0.9\nread = host=THIRD port=PORT\n";
     let Some(pooler) = TestPooler::start(databases).await else { return };
-    // PgBouncer creates a database from `*` when a command or a client names it.
-    for statement in ["PAUSE \"my-shop\"", "RESUME \"my-shop\"", "PAUSE read"] {
-        pooler.admin(statement);
-    }
+    pooler.admin("PAUSE read");
     let agent = CrashableAgent::new();
     let report = pooler.perform(&agent, "pgbouncer.pause", json!({ "primary": OLD })).await;
     assert_eq!(pooler.loaded(), pooler.localize("my-shop@OLD! other@127.0.0.9 read@THIRD!"), "{report:?}");

@@ -12,8 +12,9 @@ const RELEASED_RUNBOOKS: &str = include_str!("released_runbooks.txt");
 /// Returns a note if `product` is built in, and one of the runbooks, given by name and text, differs from all that Baton
 /// ships for it. Comments and layout are ignored. Known unsafe copies have their own warning.
 pub fn check_edits(product: &str, runbooks: &[(&str, &str)]) -> Option<UpgradeWarning> {
-    let is_runbook = |(name, _): &(&str, &str)| *name != "product.yaml" && !name.starts_with("example");
-    let built_in = latest_version(product).filter(|built_in| built_in.files.iter().any(is_runbook))?;
+    // The packages have no copies of an add-on's runbooks.
+    let lists_runbooks = |(name, text): &(&str, &str)| *name == "product.yaml" && text.contains("\nrunbooks:");
+    let built_in = latest_version(product).filter(|built_in| built_in.files.iter().any(lists_runbooks))?;
     let released = RELEASED_RUNBOOKS.lines().filter_map(|line| line.split_once(' '));
     let released = released.filter(|(_, path)| path.split('/').next() == Some(product));
     let shipped: Vec<_> =

@@ -161,7 +161,10 @@ mod tests {
     use crate::series;
 
     /// The runbooks without cells, and why.
-    const EXEMPT: [(&str, &str); 4] = [
+    const EXEMPT: [(&str, &str); 7] = [
+        ("dns@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
+        ("pgbouncer@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
+        ("virtual-ip@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
         ("postgresql@1/adjust-synchronous", "a repair with the same steps as healing-synchronous"),
         ("postgresql@1/copy-slots", "a repair with the first steps of slots"),
         ("postgresql@1/detach", "a repair that sends no task to a host, so no kill has a step to interrupt"),

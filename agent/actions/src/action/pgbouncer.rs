@@ -15,6 +15,7 @@ use super::{ActionContext, ActionFailure, ActionSuccess, HostAction, file::run_f
 
 mod console;
 mod ini;
+mod memory;
 mod route;
 mod survey;
 
@@ -23,12 +24,6 @@ pub(crate) use route::probe;
 use survey::PoolerSurvey;
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(5);
-
-/// The names of the affected databases that are paused, or of those that are not.
-fn paused_names(survey: &PoolerSurvey<'_>, is_paused: bool) -> Vec<String> {
-    let databases = survey.affected().into_iter().filter(|database| database.is_paused == is_paused);
-    databases.map(|database| database.name.clone()).collect()
-}
 
 async fn check(params: &PgBouncerCheckParams, context: &ActionContext) -> Result<String, Fault> {
     let leaving = PoolerSurvey::take(&params.pooler, &params.from, &params.primary, context).await?;
@@ -54,16 +49,20 @@ impl HostAction for PgBouncerCheckParams {
     }
 }
 
-/// The databases that are not yet in the state that the step asks for.
-async fn pending_names(params: &PgBouncerPauseParams, context: &ActionContext) -> Result<Vec<String>, Fault> {
+/// Also returns the databases that are not yet in the state that the step asks for.
+async fn survey_pause<'a>(
+    params: &'a PgBouncerPauseParams,
+    context: &ActionContext,
+) -> Result<(PoolerSurvey<'a>, Vec<String>), Fault> {
     let survey = PoolerSurvey::take(&params.pooler, &params.primary, &params.primary, context).await?;
-    Ok(paused_names(&survey, params.resume))
+    let names = if params.resume { survey.names_to_resume() } else { survey.names_to_pause() };
+    Ok((survey, names))
 }
 
 #[async_trait]
 impl HostAction for PgBouncerPauseParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let (names, verb) = (pending_names(self, context).await?, if self.resume { "resume" } else { "pause" });
+        let (names, verb) = (survey_pause(self, context).await?.1, if self.resume { "resume" } else { "pause" });
         Ok(match names.is_empty() {
             true => DryRunObservation::InPlace { note: format!("no database to {verb}") },
             false => DryRunObservation::Differs { change: format!("{verb} {}", names.join(", ")) },
@@ -71,12 +70,13 @@ impl HostAction for PgBouncerPauseParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let (console, names) = (AdminConsole { pooler: &self.pooler, context }, pending_names(self, context).await?);
-        let listed = names.join(", ");
+        let (mut survey, names) = survey_pause(self, context).await?;
+        let (console, listed) = (AdminConsole { pooler: &self.pooler, context }, names.join(", "));
         if self.resume {
-            console.resume(false, &names).await?;
+            survey.resume(false, context).await?;
             return Ok(ActionSuccess::changed(format!("resumed {listed}"), Value::Null));
         }
+        survey.remember(&names, context).await?;
         // All at once, because each PAUSE waits for the transactions of its database.
         let pauses: Vec<_> = names.iter().map(|name| console.pause(name)).collect();
         let wait = self.wait.map_or(DEFAULT_WAIT, TimeSpan::to_std);

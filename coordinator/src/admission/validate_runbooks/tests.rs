@@ -175,6 +175,25 @@ fn virtual_ip_step_or_probe_requires_level_7() {
 }
 
 #[test]
+fn routes_require_level_8() {
+    let mut definition =
+        GroupDefinition::clone(&stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n").1.definition);
+    for group in [
+        "components: { ip: { route: restore } }",
+        "components: { name: { probe: { dns_record: {} } } }",
+        "automatic: { repairs: { name: { when: size(group.repairable_components) > 0 } } }",
+    ] {
+        definition.source.text = group.to_owned();
+        assert_eq!(required_level(&definition), Some(FeatureLevel(8)), "{group}");
+    }
+}
+
+#[test]
+fn offline_commands_expand_for_the_supported_level() {
+    assert_eq!(FeatureLevel(baton_planner::expand::NEWEST_LEVEL), FeatureLevel::SUPPORTED);
+}
+
+#[test]
 fn runbook_readiness_settings_require_upgraded_coordinators() {
     let requires_level_5 = |group: &str, head: &str| {
         let runbook = format!("runbook: failover\n{head}steps:\n  - role.transfer: {{}}\n");

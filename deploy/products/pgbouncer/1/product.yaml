@@ -27,22 +27,6 @@ let:
     servers: "${group.members.map(member, group.members[member].database.address)}"
     server_port: "${vars.port}"
     aliases: "${virtual_ips + dns_names}"
-components:
-  pgbouncer:
-    on: pgbouncer
-    every: 2s
-    checks: 2
-    route: restore-pgbouncer
-    probe: { pgbouncer: { pooler: "${pooler}", primary: "${group.members[group.primary].database.address}" } }
-runbooks: { restore-pgbouncer: restore.yaml }
-automatic:
-  repairs:
-    # Below the database's repairs. It waits longer than the probe needs to see that the last repair has worked.
-    restore-pgbouncer:
-      priority: 5
-      for: 3s
-      rate_limit: 10/1m
-      when: member.is_primary && group.primary_is_up && 'pgbouncer' in group.repairable_components
 hooks:
   precheck:
     - name: Check that PgBouncer's entries can be moved
@@ -74,11 +58,25 @@ cases:
   - { when: "!vars.pgbouncer.rewrite", let: { pooler: { config: null } } }
   - { when: has(vars.virtual_ip), let: { virtual_ips: "${[vars.virtual_ip]}" } }
   - { when: has(vars.dns) && has(vars.dns.name), let: { dns_names: "${[vars.dns.name]}" } }
+  - when: feature_level >= 8
+    components:
+      pgbouncer:
+        on: pgbouncer
+        every: 2s
+        checks: 2
+        route: restore-pgbouncer
+        probe: { pgbouncer: { pooler: "${pooler}", primary: "${group.members[group.primary].database.address}" } }
+    runbooks: { restore-pgbouncer: restore.yaml }
+    automatic:
+      repairs:
+        # Below the database's repairs. It waits longer than the probe needs to see that the last repair has worked.
+        restore-pgbouncer:
+          priority: 5
+          for: 3s
+          rate_limit: 10/1m
+          when: member.is_primary && group.primary_is_up && 'pgbouncer' in group.repairable_components
   # Older coordinators know neither the actions nor the probe. These steps overwrite the whole entry.
   - when: feature_level < 8
-    components: null
-    runbooks: null
-    automatic: null
     defaults:
       exec.run:
         argv: ["${vars.pgbouncer.psql}", -Xw, -h, "${vars.pgbouncer.socket_dir}", -p, "${string(vars.pgbouncer.port)}", -U, pgbouncer]

@@ -15,16 +15,6 @@ components:
     exclusive: true
     every: 1s
     probe: { virtual_ip: { address: "${vars.virtual_ip}" } }
-    route: restore-virtual-ip
-runbooks: { restore-virtual-ip: restore.yaml }
-automatic:
-  repairs:
-    # Below the database's repairs. It waits longer than the probe needs to see that the last repair has worked.
-    restore-virtual-ip:
-      priority: 5
-      for: 2s
-      rate_limit: 10/1m
-      when: member.is_primary && group.primary_is_up && 'virtual-ip' in member.failed_components
 hooks:
   # The server has stopped by now, so its clients have seen their connections close.
   # A failover must not wait for a step on the failed host. There, the agent removes the address when the role moves.
@@ -42,4 +32,14 @@ hooks:
       retry: { attempts: 5, delay: 1s }
       net.virtual_ip: {}
 cases:
-  - { when: feature_level < 8, components: { virtual-ip: { route: null } }, runbooks: null, automatic: null }
+  - when: feature_level >= 8
+    components: { virtual-ip: { route: restore-virtual-ip } }
+    runbooks: { restore-virtual-ip: restore.yaml }
+    automatic:
+      repairs:
+        # Below the database's repairs. It waits longer than the probe needs to see that the last repair has worked.
+        restore-virtual-ip:
+          priority: 5
+          for: 2s
+          rate_limit: 10/1m
+          when: member.is_primary && group.primary_is_up && 'virtual-ip' in member.failed_components

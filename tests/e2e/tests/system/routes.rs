@@ -6,7 +6,7 @@ use serde_json::Value;
 const SWITCHOVER: &str = "runbook: switchover\nsteps:\n  - role.transfer: { detach_old: false }\n";
 /// The end of a group file. Its own component never counts as failed for long enough, and its own repair never starts.
 pub const AUTOMATIC: &str = "runbooks: { switchover: switchover.yaml, idle: idle.yaml }
-components: { idle: { on: database, every: 1h, probe: { tcp: { host: 127.0.0.1, port: 1 } } } }
+components: { idle: { on: database, every: 5m, probe: { tcp: { host: 127.0.0.1, port: 1 } } } }
 automatic:
   { mode: on, any: [idle], for: 1h, runbook: switchover, two_primaries: accepted, repairs: { idle: { when: 'false' } } }
 ";

@@ -85,8 +85,12 @@ impl AdminConsole<'_> {
             return Ok(());
         }
         let output = self.psql(&commands.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-        // Another group that shares this PgBouncer may have been faster.
-        if has_error(&output, "not paused") { Ok(()) } else { self.stdout_of("RESUME", &output).map(drop) }
+        // Another group that shares this PgBouncer may have been faster, or the database may have expired.
+        if has_error(&output, "not paused") || has_error(&output, "no such database") {
+            Ok(())
+        } else {
+            self.stdout_of("RESUME", &output).map(drop)
+        }
     }
 
     pub fn not_running(self) -> Fault {

@@ -13,7 +13,6 @@ use serde_json::Value;
 use super::{
     console::AdminConsole,
     ini::{DatabaseEntry, replace_hosts},
-    paused_names,
     survey::PoolerSurvey,
 };
 use crate::action::{
@@ -54,7 +53,7 @@ async fn find_differences(
     let mut changes: Vec<String> = survey.entries_to_move().into_iter().map(describe).collect();
     changes.extend(survey.find_unloaded());
     changes.extend(is_paused.then(|| "PgBouncer is paused".to_owned()));
-    changes.extend(paused_names(survey, true).iter().map(|name| format!("the database {name} is paused")));
+    changes.extend(survey.names_to_resume().iter().map(|name| format!("the database {name} is paused")));
     Ok(RouteDifferences { changes, is_paused })
 }
 
@@ -151,10 +150,13 @@ fn plan_edits(survey: &PoolerSurvey<'_>, primary: &str) -> Vec<HostReplacement> 
 
 async fn edit_and_reload(
     params: &PgBouncerRouteParams,
-    survey: &PoolerSurvey<'_>,
+    survey: &mut PoolerSurvey<'_>,
     context: &ActionContext,
 ) -> Result<(), ActionFailure> {
-    survey.pin_standby_entries(context).await?;
+    // A repair may find the main entry at the primary, and the others not yet there.
+    if params.from.as_ref().is_some_and(|from| *from != params.primary) {
+        survey.remember(&[], context).await?;
+    }
     for edit in plan_edits(survey, &params.primary) {
         FileEditAction(edit).act(context).await?;
     }
@@ -177,11 +179,11 @@ impl HostAction for PgBouncerRouteParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let survey = take_survey(self, context).await?;
+        let mut survey = take_survey(self, context).await?;
         let RouteDifferences { changes, is_paused } = find_differences(self, &survey, context).await?;
-        let reloaded = edit_and_reload(self, &survey, context).await;
+        let reloaded = edit_and_reload(self, &mut survey, context).await;
         // Even after a failed edit: an error is better for clients than waiting for ever.
-        AdminConsole { pooler: &self.pooler, context }.resume(is_paused, &paused_names(&survey, true)).await?;
+        survey.resume(is_paused, context).await?;
         reloaded?;
         match self.observe(context).await? {
             DryRunObservation::InPlace { note } if changes.is_empty() => {

@@ -6,27 +6,21 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
-    path::PathBuf,
     time::Duration,
 };
 
-use baton_model::{action::pgbouncer::Pooler, digest::Digest, outcome::Fault};
+use baton_model::{action::pgbouncer::Pooler, outcome::Fault};
 use futures::future::join_all;
 
 use super::{
     console::{AdminConsole, LoadedDatabase},
     ini::{DatabaseEntry, PoolerConfig},
+    memory::PoolerMemory,
 };
-use crate::{
-    action::{ActionContext, file::run_file_operation},
-    host::{blocking, files},
-};
+use crate::action::{ActionContext, file::run_file_operation};
 
 const WILDCARD: &str = "*";
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The host of each pinned entry, by name.
-type PinnedEntries = BTreeMap<String, String>;
 
 pub struct PoolerSurvey<'a> {
     pooler: &'a Pooler,
@@ -40,7 +34,7 @@ pub struct PoolerSurvey<'a> {
     /// Why the files cannot be used. PgBouncer can still be paused and resumed.
     pub config_fault: Option<Fault>,
     addresses: BTreeMap<String, BTreeSet<IpAddr>>,
-    pinned: PinnedEntries,
+    memory: PoolerMemory,
     /// The names of the main entries.
     main: BTreeSet<String>,
 }
@@ -56,9 +50,9 @@ impl<'a> PoolerSurvey<'a> {
         let hosts = in_files.chain(loaded.iter().flatten().map(|database| (&database.host, database.port)));
         let hosts = hosts.filter(|(_, port)| *port == pooler.server_port).map(|(host, _)| host);
         let addresses = resolve(pooler, hosts.collect()).await;
-        let pinned = read_pinned(pooler, context).await?;
+        let memory = PoolerMemory::load(pooler, context).await?;
         let mut survey =
-            Self { pooler, to, from, config, loaded, config_fault, addresses, pinned, main: BTreeSet::new() };
+            Self { pooler, to, from, config, loaded, config_fault, addresses, memory, main: BTreeSet::new() };
         survey.main = survey.find_main_entries();
         Ok(survey)
     }
@@ -105,7 +99,14 @@ impl<'a> PoolerSurvey<'a> {
     }
 
     fn is_pinned(&self, entry: &DatabaseEntry) -> bool {
-        self.pinned.get(&entry.name) == Some(&entry.host)
+        self.memory.pinned.get(&entry.name) == Some(&entry.host)
+    }
+
+    /// Whether the entry has missed a move together with the main entry, as when that move did not finish.
+    fn is_left_behind(&self, entry: &DatabaseEntry) -> bool {
+        let mut main = self.config.entries.iter().filter(|own| self.main.contains(&own.name));
+        self.memory.followers.get(&entry.name) == Some(&entry.host)
+            && main.any(|own| self.is_server(&entry.host, entry.port, &own.host))
     }
 
     /// The entries that must be pointed at the primary, the main ones first.
@@ -114,7 +115,9 @@ impl<'a> PoolerSurvey<'a> {
             let DatabaseEntry { name, host, port, .. } = entry;
             let follows = match self.main.contains(name) {
                 true => self.is_member(host, *port),
-                false => self.is_server(host, *port, self.from) && !self.is_pinned(entry),
+                false => {
+                    !self.is_pinned(entry) && (self.is_server(host, *port, self.from) || self.is_left_behind(entry))
+                }
             };
             follows && !self.reaches_primary(host, *port)
         };
@@ -194,25 +197,42 @@ impl<'a> PoolerSurvey<'a> {
         unusable(format!("the entry {name} {problem}: host={host} port={port} in {file}"), &remedy)
     }
 
-    /// Records the entries that point to a standby. Only before a move's first edit, because afterwards the entries that
-    /// have followed look the same.
-    pub async fn pin_standby_entries(&self, context: &ActionContext) -> Result<(), Fault> {
-        let entries = || self.config.entries.iter();
-        let is_at_start = |entry: &DatabaseEntry| self.is_server(&entry.host, entry.port, self.from);
-        let is_first_edit =
-            self.from != self.to && entries().any(|own| self.main.contains(&own.name) && is_at_start(own));
-        let Some(path) = pinned_path(self.pooler, context).filter(|_| is_first_edit) else { return Ok(()) };
-        let is_pinned = |entry: &&DatabaseEntry| {
-            !self.main.contains(&entry.name)
-                && (self.is_pinned(entry) || (self.is_member(&entry.host, entry.port) && !is_at_start(entry)))
-        };
-        let pinned: PinnedEntries =
-            entries().filter(is_pinned).map(|entry| (entry.name.clone(), entry.host.clone())).collect();
-        if pinned == self.pinned {
-            return Ok(());
+    /// Records which entries point to the primary and which to a standby, and the databases about to be paused. The
+    /// entries are judged only until a move's first edit, because afterwards those that have followed look pinned.
+    pub async fn remember(&mut self, pausing: &[String], context: &ActionContext) -> Result<(), Fault> {
+        let mut memory = self.memory.clone();
+        memory.paused.extend(pausing.iter().cloned());
+        let entries = self.config.entries.iter();
+        let (main, others): (Vec<_>, Vec<_>) = entries.partition(|entry| self.main.contains(&entry.name));
+        let is_at_start = |entry: &&DatabaseEntry| self.is_server(&entry.host, entry.port, self.from);
+        if main.iter().any(is_at_start) {
+            let of_group = others.into_iter().filter(|entry| self.is_member(&entry.host, entry.port));
+            let (followers, pinned) = of_group.partition(|entry| is_at_start(entry) && !self.is_pinned(entry));
+            let hosts = |entries: Vec<&DatabaseEntry>| {
+                entries.into_iter().map(|entry| (entry.name.clone(), entry.host.clone())).collect()
+            };
+            (memory.followers, memory.pinned) = (hosts(followers), hosts(pinned));
         }
-        let written = blocking::run_blocking_io(context.lookup_timeout(), move |_| files::write_json(&path, &pinned));
-        written.await.map_err(|error| pinned_fault("save", &error))
+        self.memory.update(memory, self.pooler, context).await
+    }
+
+    /// Resumes the affected databases, and all of PgBouncer if `is_paused`.
+    pub async fn resume(&mut self, is_paused: bool, context: &ActionContext) -> Result<(), Fault> {
+        if self.loaded.is_some() {
+            AdminConsole { pooler: self.pooler, context }.resume(is_paused, &self.names_to_resume()).await?;
+        }
+        let memory = PoolerMemory { paused: BTreeSet::new(), ..self.memory.clone() };
+        self.memory.update(memory, self.pooler, context).await
+    }
+
+    pub fn names_to_pause(&self) -> Vec<String> {
+        self.affected().into_iter().filter(|own| !own.is_paused).map(|own| own.name.clone()).collect()
+    }
+
+    pub fn names_to_resume(&self) -> Vec<String> {
+        let Some(loaded) = &self.loaded else { return Vec::new() };
+        let unlisted = self.memory.paused.iter().filter(|name| loaded.iter().all(|own| own.name != **name));
+        self.affected().into_iter().filter(|own| own.is_paused).map(|own| &own.name).chain(unlisted).cloned().collect()
     }
 }
 
@@ -251,20 +271,4 @@ async fn read_config(pooler: &Pooler, context: &ActionContext) -> Result<PoolerC
         })
     })
     .await
-}
-
-/// Returns `None` in a probe or a dry run.
-fn pinned_path(pooler: &Pooler, context: &ActionContext) -> Option<PathBuf> {
-    Some(context.group_directory()?.join(format!("pgbouncer-{}.json", Digest::of(pooler.config.as_ref()?).short())))
-}
-
-async fn read_pinned(pooler: &Pooler, context: &ActionContext) -> Result<PinnedEntries, Fault> {
-    let Some(path) = pinned_path(pooler, context) else { return Ok(PinnedEntries::new()) };
-    let read = blocking::run_blocking_io(context.lookup_timeout(), move |_| files::read_json(&path));
-    Ok(read.await.map_err(|error| pinned_fault("read", &error))?.unwrap_or_default())
-}
-
-fn pinned_fault(verb: &str, error: &std::io::Error) -> Fault {
-    let message = format!("cannot {verb} the list of PgBouncer's entries for standbys: {error}");
-    Fault::new(btn::ORIGINAL_FILE_IO, message, "Check the disk of the agent's state directory, then retry the step.")
 }

@@ -37,7 +37,7 @@ fn home(cluster: &PostgresTestCluster) -> Result<PathBuf> {
 fn start_pgbouncer(cluster: &PostgresTestCluster) -> Result<TestChildProcess> {
     let (home, mut command) = (home(cluster)?, Command::new("/usr/sbin/pgbouncer"));
     command.args(["-u", "postgres"]).arg(home.join("pgbouncer.ini"));
-    TestChildProcess::start(&cluster.lab.world.registry, "pgbouncer", None, command, &home.join("log"))
+    Ok(TestChildProcess::start(&cluster.lab.world.registry, "pgbouncer", None, command, &home.join("log"))?)
 }
 
 /// Starts PgBouncer and its agent. Adds the PgBouncer product to the group. Returns the PgBouncer process and the client
@@ -162,6 +162,8 @@ fn check_switchover(entries: &str, names: &[&str]) {
         let file = home(cluster)?.join("pgbouncer.ini");
         let [old, new] = [0, 1].map(|server| format!("host={} ", cluster.server(server).address));
         let expected = fs::read_to_string(&file)?.replace(&old, &new);
+        // PgBouncer hides a database of the entry `*` that is paused after its last client has left.
+        names.iter().try_for_each(|name| wait_for_write(cluster, &config, name))?;
         cluster.wait_until_ready(1)?;
         cluster.run("switchover", &[])?.expect(0, &[])?;
         let found = fs::read_to_string(&file)?;
