@@ -65,6 +65,7 @@ impl AdminConsole<'_> {
     /// Whether all of PgBouncer is paused, which `SHOW DATABASES` does not show. `SHOW STATE` does, but only from
     /// version 1.19. This command is always refused, and the reason tells.
     pub async fn is_paused(self) -> Result<bool, Fault> {
+        self.context.output().line("Checking whether all of PgBouncer is paused. The next error is expected.");
         Ok(has_error(&self.psql(&[&format!("PAUSE {ADMIN_DATABASE}")]).await?, "already suspended/paused"))
     }
 

@@ -231,8 +231,10 @@ impl<'a> PoolerSurvey<'a> {
 
     pub fn names_to_resume(&self) -> Vec<String> {
         let Some(loaded) = &self.loaded else { return Vec::new() };
-        let unlisted = self.memory.paused.iter().filter(|name| loaded.iter().all(|own| own.name != **name));
-        self.affected().into_iter().filter(|own| own.is_paused).map(|own| &own.name).chain(unlisted).cloned().collect()
+        let is_running = |name: &String| loaded.iter().any(|own| own.name == *name && !own.is_paused);
+        let affected = self.affected().into_iter().map(|own| &own.name);
+        let names: BTreeSet<&String> = affected.chain(&self.memory.paused).collect();
+        names.into_iter().filter(|name| !is_running(name)).cloned().collect()
     }
 }
 
