@@ -1,7 +1,7 @@
 //! Recognizes a group that has its own, edited copies of a built-in product's runbooks.
 
 use baton_model::{digest::Digest, yaml};
-use baton_planner::expand::{BuiltInProduct, ExpansionFileSources, expand_group};
+use baton_planner::expand::{BuiltInProduct, ExpansionFileSources, NEWEST_LEVEL, expand_group};
 
 use super::{BUILT_IN, latest_version, unsafe_copies::check_copy, warnings::UpgradeWarning};
 
@@ -12,8 +12,9 @@ const RELEASED_RUNBOOKS: &str = include_str!("released_runbooks.txt");
 /// Returns a note if `product` is built in, and one of the runbooks, given by name and text, differs from all that Baton
 /// ships for it. Comments and layout are ignored. Known unsafe copies have their own warning.
 pub fn check_edits(product: &str, runbooks: &[(&str, &str)]) -> Option<UpgradeWarning> {
-    let is_runbook = |(name, _): &(&str, &str)| *name != "product.yaml" && !name.starts_with("example");
-    let built_in = latest_version(product).filter(|built_in| built_in.files.iter().any(is_runbook))?;
+    // The packages have no copies of an add-on's runbooks.
+    let lists_runbooks = |(name, text): &(&str, &str)| *name == "product.yaml" && text.contains("\nrunbooks:");
+    let built_in = latest_version(product).filter(|built_in| built_in.files.iter().any(lists_runbooks))?;
     let released = RELEASED_RUNBOOKS.lines().filter_map(|line| line.split_once(' '));
     let released = released.filter(|(_, path)| path.split('/').next() == Some(product));
     let shipped: Vec<_> =
@@ -33,7 +34,11 @@ pub fn check_edits(product: &str, runbooks: &[(&str, &str)]) -> Option<UpgradeWa
 
 /// Returns the [`content_digest`] of each file that the packages generate from the product's examples.
 fn expand_examples(product: &BuiltInProduct) -> impl Iterator<Item = Digest> {
-    let sources = ExpansionFileSources { read_file: &|_| Err("it is not built in".to_owned()), built_in: BUILT_IN };
+    let sources = ExpansionFileSources {
+        read_file: &|_| Err("it is not built in".to_owned()),
+        built_in: BUILT_IN,
+        level: NEWEST_LEVEL,
+    };
     let examples = product.files.iter().filter(|(name, _)| name.starts_with("example"));
     let expansions = examples
         .filter_map(move |(name, text)| expand_group(name, text, sources).expect("tests validate the examples"));

@@ -105,6 +105,8 @@ fn syntax_level(root: &YamlNode) -> FeatureLevel {
         is_independent(step) || step.get("together").is_some_and(|own| own.items().iter().any(is_independent))
     }) {
         GatedClusterFeature::OwedSteps.level()
+    } else if contains_entry(root, &is_route_syntax) {
+        ROUTES_LEVEL
     } else if requires_level_7(root) {
         GatedClusterFeature::AutomaticRollback.level()
     } else if contains_entry(root, &has_output_check)
@@ -116,6 +118,18 @@ fn syntax_level(root: &YamlNode) -> FeatureLevel {
         GatedClusterFeature::HostCheckActions.level()
     } else {
         FeatureLevel::FIRST
+    }
+}
+
+/// The level of components that are routes, and of their probes and repairs.
+const ROUTES_LEVEL: FeatureLevel = FeatureLevel(8);
+
+fn is_route_syntax(entry: &YamlEntry) -> bool {
+    match entry.key.as_str() {
+        "components" => entry.node.entries().iter().any(|component| component.node.entry("route").is_some()),
+        "probe" => ["dns_record", "pgbouncer"].iter().any(|kind| entry.node.entry(kind).is_some()),
+        "when" => entry.node.text().is_some_and(|condition| condition.contains("repairable_components")),
+        _ => false,
     }
 }
 
