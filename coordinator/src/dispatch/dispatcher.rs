@@ -475,8 +475,9 @@ impl AgentTaskDispatcher {
         let Some(state) = &mut self.term_state else { return unsent };
         for order in orders {
             let host = order.task.host.clone();
-            // A task that was sent can no longer be skipped, so hold it back from a standby that has missed heartbeats.
-            let is_suspected = unreachable::standby_timeout(&self.log, &order)
+            // A task that was sent can no longer be skipped, so hold it back from a host that has missed heartbeats.
+            let is_suspected = unreachable::silence_timeout(&self.log, &order.task)
+                .filter(|_| order.awaits_record())
                 .is_some_and(|timeout| self.sessions.silent_for(&host) >= silence::suspect_after(timeout));
             if is_suspected || self.sessions.session_of(&host).is_none() {
                 if order.unreachable == UnreachableHostPolicy::Skip {

@@ -121,7 +121,14 @@ pub(crate) fn record_replica_report(
     let Some(group) = state.groups.get_mut(&run.id.group) else { return };
     let Some(rule) = group.definition.replication.as_ref() else { return };
     let Some(operation) = run.task(id).and_then(|task| task.spec().replica) else { return };
-    let Some(reported) = ReplicaState::from_result(data) else { return };
+    let Some(mut reported) = ReplicaState::from_result(data) else { return };
+    // A catch-up does not look at the server's own standbys, and the role transfer needs them.
+    if let Some(earlier) = run.replication.replicas.get(&id.host).filter(|own| own.incarnation == reported.incarnation)
+        && operation == CatchUp
+        && state.level.has(GatedClusterFeature::Supersession)
+    {
+        reported.downstreams.clone_from(&earlier.downstreams);
+    }
     let applies_setting = matches!(operation, SetSynchronous | Promote | ForcePromote);
     let is_in_effect = |next: &mut SynchronousSet| {
         applies_setting && reported.position.is_some() && reported.quorum == Some(next.quorum())

@@ -5,7 +5,7 @@ use baton_model::{
     author::ChangeAuthor,
     ids::{RunId, StepId},
     outcome::TaskOutcome,
-    plan::{RunbookKind, StepFailurePolicy, UnreachableHostPolicy},
+    plan::{PlanStep, RunbookKind, StepFailurePolicy, UnreachableHostPolicy},
 };
 
 use super::{
@@ -36,8 +36,8 @@ pub fn can_leave_rest_to_repairs(state: &ReplicatedState, run: &Run) -> bool {
 /// Whether a run may stop waiting for a task on a lost host, and continue.
 ///
 /// After a switchover's role transfer, commits may be blocked until a later step removes that host from the synchronous
-/// standbys. Its optional tasks only concern a standby, which a repair rejoins later. A task of an independent sequence
-/// is owed afterwards.
+/// standbys. Its optional tasks only concern a standby, which a repair rejoins later. Those of an automatic failover
+/// on the old primary are made pointless by its loss. A task of an independent sequence is owed afterwards.
 pub fn can_expire_early(state: &ReplicatedState, run: &Run, step: &StepId, task: &TaskState) -> bool {
     let Some(step) = run.source_step(step).filter(|_| task.status.is_open()) else { return false };
     let is_skippable = step.unreachable == UnreachableHostPolicy::Skip;
@@ -46,13 +46,24 @@ pub fn can_expire_early(state: &ReplicatedState, run: &Run, step: &StepId, task:
     }
     let starts_standby =
         state.level.has(GatedClusterFeature::Supersession) && task.spec().has(Capability::StartsServer);
+    let is_dispensable = match (run.transferred, is_unattended(state, run)) {
+        (true, false) => task.spec().has(Capability::ConcernsStandby) || starts_standby,
+        (false, true) => {
+            state.level.has(GatedClusterFeature::UnreachableHostDecision)
+                && run.plan.member_of(&task.host).as_ref() == Some(&run.plan.old)
+                && run.plan.transfer_stage().is_some()
+        }
+        (true, true) | (false, false) => false,
+    };
+    is_optional(state, run, step) && task.dispatched && is_dispensable
+}
+
+/// Whether no later step relies on this one, or on the fencing of a host that it skips. With a `replication` section,
+/// nothing is promoted before the role transfer, which does its own fencing.
+pub fn is_optional(state: &ReplicatedState, run: &Run, step: &PlanStep) -> bool {
     state.groups.get(&run.id.group).is_some_and(|group| group.definition.replication.is_some())
-        && run.transferred
-        && !is_unattended(state, run)
-        && is_skippable
+        && step.unreachable == UnreachableHostPolicy::Skip
         && step.on_failure == StepFailurePolicy::Continue
-        && task.dispatched
-        && (task.spec().has(Capability::ConcernsStandby) || starts_standby)
 }
 
 /// Whether a switchover rolls back when the database host of its target is lost. The primary may be stopped already, or

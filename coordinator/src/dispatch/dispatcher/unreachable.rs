@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use baton_engine::{command::LogCommand, due::PendingTaskOrder};
 use baton_log::RaftLog;
-use baton_model::{ids::TaskId, plan::UnreachableHostPolicy, time::TimeSpan};
+use baton_model::{ids::TaskId, time::TimeSpan};
 use tokio::time::Instant;
 
 use super::{AgentTaskDispatcher, CompletedDispatcherProposal};
@@ -42,7 +42,7 @@ impl AgentTaskDispatcher {
         let state = self.term_state.as_mut()?;
         let mut waits = Vec::new();
         for task in &dispensable {
-            let silence_timeout = host_timeout(&self.log, task);
+            let silence_timeout = silence_timeout(&self.log, task);
             if silence_timeout.is_some() || self.sessions.session_of(&task.host).is_none() {
                 waits.push(UnreachableHostWait { task: task.clone(), order: None, silence_timeout });
             }
@@ -51,7 +51,7 @@ impl AgentTaskDispatcher {
             }
         }
         waits.extend(absent.into_iter().filter(|order| !dispensable.contains(&order.task)).map(|order| {
-            let silence_timeout = standby_timeout(&self.log, &order);
+            let silence_timeout = silence_timeout(&self.log, &order.task).filter(|_| !order.dispatched);
             UnreachableHostWait { task: order.task.clone(), order: Some(order), silence_timeout }
         }));
         let context = FencingContext {
@@ -141,22 +141,9 @@ impl AgentTaskDispatcher {
     }
 }
 
-/// Returns the group's `automatic.unreachable_after` if it decides when the task is skipped: the step allows skipping,
-/// the task has not been sent, and its host is a standby.
-pub(super) fn standby_timeout(log: &RaftLog<StateReplica>, order: &PendingTaskOrder) -> Option<Duration> {
-    if order.unreachable != UnreachableHostPolicy::Skip || order.dispatched {
-        return None;
-    }
-    host_timeout(log, &order.task)
-}
-
-/// Returns the group's `automatic.unreachable_after`, if the task's host is a standby.
-fn host_timeout(log: &RaftLog<StateReplica>, task: &TaskId) -> Option<Duration> {
-    log.with(|replica| {
-        let (group, host) = (replica.state.groups.get(&task.run.group)?, &task.host);
-        let is_primary = group.definition.replication.as_ref()?.hosts.get(&group.primary) == Some(host);
-        silence::timeout(group, host).filter(|_| !is_primary)
-    })
+/// Returns the group's `automatic.unreachable_after`, if it applies to the task's host.
+pub(super) fn silence_timeout(log: &RaftLog<StateReplica>, task: &TaskId) -> Option<Duration> {
+    log.with(|replica| silence::timeout(replica.state.groups.get(&task.run.group)?, &task.host))
 }
 
 /// Returns how long a host has had no session with this coordinator. For a host that never connected, counts from

@@ -7,6 +7,7 @@ use baton_engine::{
     assign,
     due::PendingTaskOrder,
     level::{FeatureLevel, GatedClusterFeature},
+    progress::is_optional,
     state::Group,
 };
 use baton_model::{
@@ -21,8 +22,8 @@ use crate::agents::sessions::LastGroupReport;
 /// Whether an unreachable host could still be serving as its group's primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnreachableHostRisk {
-    /// The run does not have to wait for a lease on this host: the host holds none, or an operator has overridden the
-    /// lease check.
+    /// The run does not have to wait for a lease on this host: the host holds none, an operator has overridden the lease
+    /// check, or no later step relies on the task.
     NoLease,
     /// The host's lease may still be valid, or a component may still be running there.
     MayServe,
@@ -38,9 +39,11 @@ impl FencingTracker {
             let state = &replica.state;
             let holds =
                 state.groups.get(group).is_some_and(|group| assign::lease_holders(group).any(|holder| holder == host));
-            // The run does not wait for the lease if an operator has overridden the lease check.
-            let overridden = state.runs.get(&task.run).is_some_and(|run| run.overridden("lease").is_some());
-            holds && !overridden
+            let is_excused = state.runs.get(&task.run).is_some_and(|run| {
+                let is_optional = run.planned_step(&task.step).is_some_and(|step| is_optional(state, run, step));
+                run.overridden("lease").is_some() || is_optional
+            });
+            holds && !is_excused
         });
         if !awaited {
             return UnreachableHostRisk::NoLease;
