@@ -22,6 +22,8 @@ pub enum ErrorCodeClass {
     /// A query failed because of its own settings, such as its CA file, login or parameters, and not because of a
     /// server problem. Queries that were cancelled, or rejected for having side effects, also belong here.
     InvalidQuery,
+    /// A database server did not accept a connection.
+    DatabaseUnreachable,
     /// A run cannot start, and the cause already has its own alert.
     AlertedSeparately,
 }
@@ -57,6 +59,7 @@ impl ErrorCodeClass {
                 number,
                 Some(420..=423 | 477..=478 | 602..=603 | 612..=615 | 620..=622 | 711 | 715 | 717 | 722 | 724..=725)
             ),
+            Self::DatabaseUnreachable => matches!(code, MSSQL_UNREACHABLE | POSTGRES_CONNECTION_FAILED),
             Self::AlertedSeparately => matches!(
                 code,
                 MEMBER_DETACHED

@@ -149,8 +149,13 @@ impl PgSession {
     ) -> Result<Self, PgError> {
         let tls = trust.map(|trust| MakeRustlsConnect::new(trust.config.clone()));
         let label = target.to_string();
-        let failed =
-            |reason: String| PgError::Connect { target: label.clone(), reason, insecure: false, refused: false };
+        let failed = |reason: String| PgError::Connect {
+            target: label.clone(),
+            reason,
+            insecure: false,
+            refused: false,
+            state: None,
+        };
         let mut config = Config::new();
         config.host(&target.host).port(target.port).dbname(&target.database).user(&target.user);
         config.application_name("baton").connect_timeout(target.connect_timeout);
@@ -183,6 +188,7 @@ impl PgSession {
                     reason: reason(&error),
                     insecure: tls.is_some() && is_tls_failure(&error),
                     refused: is_connection_refused(&error),
+                    state: error.code().cloned(),
                 },
             })
         };

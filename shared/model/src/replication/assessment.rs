@@ -271,8 +271,7 @@ impl<'a> ReplicationAssessor<'a> {
 
     fn primary(&self, host: &HostReplicationSample<'a>) -> MemberReplicationStatus {
         let sampled = self.current_sample(host);
-        let is_refused =
-            |fault: &Fault| [btn::MSSQL_UNREACHABLE, btn::POSTGRES_CONNECTION_FAILED].contains(&fault.code.as_str());
+        let is_refused = |fault: &Fault| btn::ErrorCodeClass::DatabaseUnreachable.contains(&fault.code);
         let problem = match &sampled {
             Err(_) if host.failure.is_some_and(is_refused) => Some(StandbyProblem::Down),
             Err((StandbyProblem::NoAnswer, _)) => Some(StandbyProblem::NoAnswer),

@@ -8,9 +8,9 @@ use tokio_postgres::error::{DbError, SqlState};
 #[derive(Debug, thiserror::Error)]
 pub enum PgError {
     /// The connection failed. `insecure` means that TLS negotiation failed, and `refused` that nothing is listening on
-    /// the TCP port.
+    /// the TCP port. `state` is set if the server rejected the login.
     #[error("cannot connect to {target}: {reason}")]
-    Connect { target: String, reason: String, insecure: bool, refused: bool },
+    Connect { target: String, reason: String, insecure: bool, refused: bool, state: Option<SqlState> },
     #[error("cannot load the CA file {path}: {reason}")]
     Authority { path: String, reason: String },
     #[error("{target}: the server's certificate is not trusted: {reason}")]
@@ -40,8 +40,7 @@ impl PgError {
 
     /// Whether the server refused a login because it has no free connection slot.
     pub fn is_too_many_connections(&self) -> bool {
-        let state = format!("({})", SqlState::TOO_MANY_CONNECTIONS.code());
-        matches!(self, PgError::Connect { reason, .. } if reason.contains(&state))
+        matches!(self, PgError::Connect { state: Some(state), .. } if *state == SqlState::TOO_MANY_CONNECTIONS)
     }
 
     /// Whether the server may have executed the statement despite the error.

@@ -52,8 +52,13 @@ impl PgSession {
         limits: &DeadlineAndCancellation,
     ) -> Result<Self, PgError> {
         let label = format!("{database} at {} as {}", login.socket.display(), login.user);
-        let failed =
-            |reason: String| PgError::Connect { target: label.clone(), reason, insecure: false, refused: false };
+        let failed = |reason: String| PgError::Connect {
+            target: label.clone(),
+            reason,
+            insecure: false,
+            refused: false,
+            state: None,
+        };
         let deadline = limits.deadline.min(Instant::now() + SOCKET_CONNECT_TIMEOUT);
         let (socket, uid) = (login.socket.clone(), login.uid);
         let entered = blocking::run_on_new_thread(SOCKET_CONNECT_TIMEOUT, move |call: &BlockingCallHandle| {
@@ -78,7 +83,13 @@ impl PgSession {
             connected = timeout_at(deadline, connecting) => connected,
         };
         let connected = connected.map_err(|_| failed("no response; the server may be frozen".to_owned()))?;
-        let (client, (connection, version)) = connected.map_err(|error| failed(reason(&error)))?;
+        let (client, (connection, version)) = connected.map_err(|error| PgError::Connect {
+            target: label.clone(),
+            reason: reason(&error),
+            insecure: false,
+            refused: false,
+            state: error.code().cloned(),
+        })?;
         Ok(Self {
             client,
             label,

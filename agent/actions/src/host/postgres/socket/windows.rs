@@ -27,7 +27,7 @@ impl PgSession {
     pub async fn open_local(login: &PgSocketLogin, _: &DeadlineAndCancellation) -> Result<Self, PgError> {
         let target = format!("{} as {}", login.socket.display(), login.user);
         let reason = "Unix socket connections are not supported on Windows".to_owned();
-        Err(PgError::Connect { target, reason, insecure: false, refused: false })
+        Err(PgError::Connect { target, reason, insecure: false, refused: false, state: None })
     }
 }
 
