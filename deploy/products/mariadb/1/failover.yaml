@@ -16,6 +16,7 @@ prechecks:
       expect: ${no_output}
     refuse: Find the session that holds the lock with SHOW PROCESSLIST on ${new.name}, and end it with KILL
 steps:
+  - { include: save_options, on: new.db, on_failure: continue }
   - name: Make the old primary read-only, unless it is down
     on: old.db
     unreachable: skip

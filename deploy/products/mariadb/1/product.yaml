@@ -91,11 +91,40 @@ samples:
     max_lag: 10s
 runbooks: { switchover: switchover.yaml, failover: failover.yaml, rejoin: rejoin.yaml, start: start.yaml }
 blocks:
+  # A promotion and a rejoin erase the replica's configuration, and an old primary has none. So the options are kept as a fact,
+  # in the syntax of CHANGE MASTER. A server without a configuration leaves the earlier ones.
+  save_options:
+    steps:
+      # SQL cannot select from SHOW SLAVE STATUS. The HTML form has no double quotes, so the next step can safely quote it.
+      - { name: Read the replica's configuration, exec.check: { argv: [--html, -e, SHOW SLAVE STATUS] }, register: configuration }
+      - name: Save the replica's TLS and connection options
+        exec.check:
+          argv: [--binary-mode, --raw, -N]
+          stdin: |
+            SET sql_mode = 'NO_BACKSLASH_ESCAPES', group_concat_max_len = 8192;
+            SET @html = "${configuration != null ? configuration.output : ''}";
+            SET @earlier = "${has(facts.replica_options) ? facts.replica_options.output : ''}";
+            SELECT IF(@html = '', @earlier, CONCAT(GROUP_CONCAT(', MASTER_', name, '=', IF(is_text, QUOTE(value), REPLACE(REPLACE(value, 'Yes', 1), 'No', 0))
+                ORDER BY name SEPARATOR ''), ', MASTER_HEARTBEAT_PERIOD=',
+              (SELECT variable_value FROM information_schema.global_status WHERE variable_name = 'slave_heartbeat_period')))
+            FROM (SELECT name, is_text, SUBSTRING_INDEX(SUBSTRING_INDEX(@html, '</TD>',
+                    (LENGTH(head) - LENGTH(REPLACE(head, '</TH>', ''))) DIV 5 + 1), '<TD>', -1) AS value
+                  FROM (SELECT name, is_text, SUBSTRING_INDEX(@html, CONCAT('<TH>', title, '<'), 1) AS head
+                        FROM (SELECT 'CONNECT_RETRY' AS name, 'Connect_Retry' AS title, FALSE AS is_text
+                              UNION VALUES ('DELAY', 'SQL_Delay', FALSE), ('SSL', 'Master_SSL_Allowed', FALSE),
+                                ('SSL_VERIFY_SERVER_CERT', 'Master_SSL_Verify_Server_Cert', FALSE),
+                                ('SSL_CA', 'Master_SSL_CA_File', TRUE), ('SSL_CAPATH', 'Master_SSL_CA_Path', TRUE),
+                                ('SSL_CERT', 'Master_SSL_Cert', TRUE), ('SSL_KEY', 'Master_SSL_Key', TRUE),
+                                ('SSL_CIPHER', 'Master_SSL_Cipher', TRUE), ('SSL_CRL', 'Master_SSL_Crl', TRUE),
+                                ('SSL_CRLPATH', 'Master_SSL_Crlpath', TRUE)) AS wanted) AS located) AS cells;
+        register: options
+        keep: replica_options
   promote:
     steps:
       - role.transfer: {}
       - { name: Promote the replica, on: new.db, exec.run: { argv: [-e, STOP SLAVE; RESET SLAVE ALL; SET GLOBAL read_only = 0] } }
       - hook: after_promote
+  # If an option is repeated, the last value counts.
   replicate_from:
     params: [title, primary]
     optional: { extra_options: "" }
@@ -105,5 +134,5 @@ blocks:
           stdin: |
             STOP SLAVE;
             CHANGE MASTER TO MASTER_HOST='${primary.db.address}', MASTER_USER='baton', MASTER_PASSWORD='${db_password}',
-              MASTER_CONNECT_RETRY=2, MASTER_USE_GTID=slave_pos${extra_options};
+              MASTER_CONNECT_RETRY=2, MASTER_USE_GTID=slave_pos${options.output}${extra_options};
             START SLAVE;

@@ -18,6 +18,7 @@ steps:
         --routines, --events, --single-transaction, --max-allowed-packet=1G, --master-data=1, --gtid, "--result-file=${vars.dump}"]
       environment: "${password_environment}"
       repeatable: true
+  - { include: save_options, on: input.member.db }
   - { name: Make the member read-only, on: input.member.db, exec.run: "${make_read_only}" }
   # Each run writes a new file. A second run would otherwise replace the only copy with what the first one has restored.
   - name: Choose a file name
@@ -50,7 +51,7 @@ steps:
         DO EXECUTE IMMEDIATE CONCAT('DROP DATABASE `', REPLACE(db.name, '`', '``'), '`'); END FOR//
         DELIMITER ;
         SOURCE ${vars.dump}
-  - { include: replicate_from, on: input.member.db, with: { title: Start replication, primary: "${old}" } }
+  - { include: replicate_from, on: input.member.db, with: { title: Start replication, primary: "${old}", extra_options: ", MASTER_DELAY=0" } }
   - name: Wait until the member has caught up
     on: input.member.db
     timeout: 1h
@@ -67,5 +68,9 @@ steps:
         CONNECT information_schema ${old.db.address};
         ${column_checksum_query}
       expect: size(lines) == 2 && lines[0] == lines[1]
+  - include: replicate_from
+    on: input.member.db
+    when: options.output.matches('MASTER_DELAY=[1-9]')
+    with: { title: Restore the replication delay, primary: "${old}" }
   - role.rejoined: { member: "${input.member}" }
   - automatic.rearm: {}

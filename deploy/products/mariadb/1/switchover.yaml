@@ -9,6 +9,7 @@ prechecks:
       expect: "output.contains('Slave_IO_Running: Yes') && output.contains('Slave_SQL_Running: Yes')"
     refuse: Check SHOW SLAVE STATUS on ${new.name}, or run "baton run ${group.name} rejoin -i member=${new.name}"
 steps:
+  - { include: save_options, on: new.db }
   # This waits for running writes and table locks, and blocks new writes meanwhile.
   - name: Make the old primary read-only
     on: old.db

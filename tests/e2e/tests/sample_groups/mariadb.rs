@@ -1,6 +1,8 @@
 //! Tests the MariaDB sample group. It must not promote an unhealthy replica unless the operator accepts data loss, and
 //! must never destroy the only copy of a write.
 
+use std::process::Command;
+
 use baton_system_tests::eventually;
 use rustix::process::Signal;
 
@@ -157,6 +159,58 @@ fn mariadb_rejoin_preserves_unreplicated_writes_when_retried() {
     db.group.wait_until_healthy();
 }
 
+#[test]
+fn mariadb_replica_keeps_tls_and_other_options_in_every_runbook() {
+    let mut db = MariaDbPair::start();
+    let [certificate, key] = ["server's.pem", "server.key"].map(|name| db.group.world.path(name).display().to_string());
+    let mut openssl = Command::new("openssl");
+    openssl.args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=shopdb", "-addext"]);
+    openssl.arg(format!("subjectAltName=IP:{},IP:{}", db.servers[0].address, db.servers[1].address));
+    let created = openssl.args(["-out", &certificate, "-keyout", &key]).output().expect("openssl is installed");
+    assert!(created.status.success(), "{created:?}");
+    for member in [0, 1] {
+        db.servers[member].options = vec![format!("--ssl-cert={certificate}"), format!("--ssl-key={key}")];
+        db.servers[member].kill();
+        db.restart(member);
+    }
+    db.sql(0, "SET GLOBAL read_only = 0");
+    let assert_options = |db: &MariaDbPair, retry: &str| {
+        let replica = 1 - db.group.primary();
+        let note = format!("to {replica} with {retry}");
+        assert!(db.insert_order(1 - replica, &note));
+        db.wait_for_result(replica, &format!("SELECT COUNT(*) > 0 FROM shop.orders WHERE note = '{note}'"), "1");
+        let status = db.sql(replica, "SHOW SLAVE STATUS");
+        let fields: Vec<&str> = status.split('\t').collect();
+        // The output is trimmed, but a connected replica's first column is not empty.
+        let [connect_retry, tls, ca, verify, delay] = [4, 26, 27, 33, 47].map(|column| fields[column]);
+        assert_eq!([connect_retry, tls, ca, verify, delay], [retry, "Yes", &certificate, "Yes", "1"]);
+        assert!(db.sql(replica, "SHOW STATUS LIKE 'Slave_heartbeat_period'").ends_with("7.000"));
+        db.group.wait_until_healthy();
+    };
+    db.sql(
+        1,
+        &format!(
+            "STOP SLAVE; CHANGE MASTER TO MASTER_SSL = 1, MASTER_SSL_CA = \"{certificate}\", MASTER_CONNECT_RETRY = 3,
+             MASTER_SSL_VERIFY_SERVER_CERT = 1, MASTER_HEARTBEAT_PERIOD = 7, MASTER_DELAY = 1; START SLAVE"
+        ),
+    );
+    assert_options(&db, "3");
+
+    assert_exit(&db.group.switchover(), 0);
+    assert_options(&db, "3");
+
+    // Every CHANGE MASTER resets the heartbeat period.
+    db.sql(0, "STOP SLAVE; CHANGE MASTER TO MASTER_CONNECT_RETRY = 4, MASTER_HEARTBEAT_PERIOD = 7; START SLAVE");
+    assert_exit(&db.group.rejoin(0), 0);
+    assert_options(&db, "4");
+
+    // The old primary restarts without any replication configuration.
+    db.sql(0, "STOP SLAVE; CHANGE MASTER TO MASTER_CONNECT_RETRY = 5, MASTER_HEARTBEAT_PERIOD = 7; START SLAVE");
+    db.servers[1].kill();
+    force_failover_and_rejoin(&mut db, 1);
+    assert_options(&db, "5");
+}
+
 fn failed_switchover_rolls_back(db: &MariaDbPair) {
     let (primary, _) = roles(db);
     // Make the switchover wait for a GTID that the replica never reaches. That step then fails after the primary has
@@ -239,6 +293,8 @@ mod long {
             assert_moves_are_refused(&db, primary, assessment, reason);
             assert_no_automatic_failover(&mut db, primary);
             force_failover_and_rejoin(&mut db, primary);
+            // The rejoined server has inherited the promoted replica's delay.
+            db.sql(primary, "STOP SLAVE; CHANGE MASTER TO MASTER_DELAY = 0; START SLAVE");
             db.group.wait_until_healthy();
             db.sql(replica, "SET GLOBAL replicate_ignore_table = ''");
         }

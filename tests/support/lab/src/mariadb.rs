@@ -37,6 +37,8 @@ pub struct MariaDbServer {
     id: usize,
     home: PathBuf,
     process: Option<TestChildProcess>,
+    /// Further options of `mariadbd`, from its next start.
+    pub options: Vec<String>,
 }
 
 /// Starts a primary with the table `shop.orders`, and its replica. `password` is that of Baton's user.
@@ -74,7 +76,8 @@ impl MariaDbServer {
         address: String,
         password: &str,
     ) -> Result<Self> {
-        let mut server = Self { address, id, home: directory.join(format!("mariadb{id}")), process: None };
+        let mut server =
+            Self { address, id, home: directory.join(format!("mariadb{id}")), process: None, options: Vec::new() };
         fs::create_dir_all(server.home.join("tmpdir")).with_context(|| format!("create {}", server.home.display()))?;
         let mut install = server.server_command("mariadb-install-db");
         run(install.args(["--auth-root-authentication-method=normal", "--skip-test-db"]))?;
@@ -108,7 +111,7 @@ impl MariaDbServer {
         let log = self.home.join("log");
         if !self.is_running() {
             let mut command = self.server_command("/usr/sbin/mariadbd");
-            command.args(REQUIRED_OPTIONS).arg(self.path_option("socket"));
+            command.args(REQUIRED_OPTIONS).args(&self.options).arg(self.path_option("socket"));
             command.arg(format!("--server-id={}", self.id)).arg(format!("--bind-address={}", self.address));
             self.process =
                 Some(TestChildProcess::start(registry, &format!("mariadb{}", self.id), None, command, &log)?);
