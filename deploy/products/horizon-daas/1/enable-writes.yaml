@@ -42,6 +42,7 @@ prechecks:
     with: { title: "Check that the secondary's ${item}.properties lists the primary's address", refuse: null, guard: null }
     on: new.appliance
     on_failure: continue
+  - { include: read_jdbc_urls, on: new.appliance, on_failure: continue }
   - { name: Check that the primary's databases are readable, on: new.appliance, when: input.copy_database, slony.origin: { server: "${old_server}" } }
   # Otherwise a full disk would be detected only after the drop, during the outage.
   - name: Read the size of the secondary's databases

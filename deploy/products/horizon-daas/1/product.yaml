@@ -6,7 +6,7 @@ settings:
   provider_group: { default: "${vars.kind == 'tenant' && size(depends_on) == 1 ? depends_on[0] : ''}", description: "the provider's group, one of a tenant's depends_on" }
   provider_hosts: { type: list, default: "${vars.kind == 'tenant' ? roles.provider : []}", description: the service provider appliances of a tenant }
   databases: { type: list, default: "${vars.kind == 'tenant' ? ['fdb', 'edb', 'avdb'] : ['fdb']}", description: the replicated databases }
-  av_database: { default: "${vars.kind == 'tenant' ? 'avdb' : 'fdb'}", description: the database in the diagnose service's db.jdbc.url }
+  av_database: { default: "${vars.kind == 'tenant' ? 'avdb' : 'fdb'}", description: "the database in the diagnose service's db.jdbc.url, where jdbc_options applies" }
   cluster: { default: slony, description: the Slony cluster name }
   port: { type: integer, default: 5432, description: the PostgreSQL port }
   slony_user: { default: slony, description: the database superuser that Slony logs in with }
@@ -27,7 +27,7 @@ settings:
     fields: { fdb: { default: conf/fdb.properties }, edb: { default: edb.properties }, avdb: { default: avdb.properties } }
   hosts_key: { default: db.hosts, description: the key that lists the servers in the properties files }
   diagnose: { default: /usr/local/xmpms/diagnose/config/application.properties, description: the diagnose service's properties file }
-  jdbc_options: { default: ssl=true, description: the query string of the JDBC URLs }
+  jdbc_options: { default: ssl=true, description: "the query string of a JDBC URL that is missing, or has a password or a backslash; other URLs keep their own" }
   av_setup: { default: /usr/local/desktone/scripts/av-setup, description: "the vendor's script, or av-setup-once to resume a failover after a crash" }
   av_setup_done: { description: the file in which av_setup records that it has run; the vendor's script records nothing }
   dumps: { default: /var/lib, description: "a directory on the disk of the agent's state, where copy_database writes its dumps" }
@@ -59,6 +59,11 @@ let:
   properties_file: "${release_directory}/${vars.properties[item]}"
   diagnose_file: "${host.vars.root}${vars.diagnose}"
   lists_primary: "output.contains('${old.appliance.address}')"
+  addresses: "${group.members.map(name, group.members[name].appliance.address)}"
+  addresses_with_port: "${group.members.map(name, group.members[name].appliance.address + ':' + string(vars.port))}"
+  lists_ports: "${with_port != null && with_port.exit_code == 0}"
+  port_suffix: "${lists_ports ? ':' + string(vars.port) : ''}"
+  url_path_pattern: '[\s=:]+jdbc:postgresql://(?!.*(password|\\))[^/]*/\K.*'
   page: "${vars.pages[item]}"
   has_page: "${item in vars.pages}"
   # In "promote", the vendor's A is the failed appliance, the group's other member. B is the one that is primary now.
@@ -160,25 +165,55 @@ blocks:
       - name: "${title}"
         file.properties: { path: "${path}", remove_from_list: { "*": ["${failed.address}", "${failed.address}:${vars.port}"] } }
         undo: { file.restore: { path: "${path}" } }
+  read_port_use:
+    steps:
+      - name: Read whether fdb.properties lists the addresses with a port
+        on: old.appliance
+        exec.check:
+          argv: [/bin/grep, -cE, "^[[:space:]]*${vars.hosts_key}[[:space:]=:].*${old.appliance.address}:${vars.port}", "${release_directory}/${vars.properties.fdb}"]
+          expect: exit_code <= 1
+        register: with_port
+  # Moves the other appliances to the end of the list. Entries that are not appliances of the group stay.
   reorder_addresses:
-    params: [first, second]
+    params: [first]
     optional: { undo: { file.restore: { path: "${properties_file}" } } }
     steps:
-      - name: Reorder the addresses in ${item}.properties
-        for: "${vars.databases}"
-        file.properties: { path: "${properties_file}", set: "${ {vars.hosts_key: first.address + ',' + second.address} }" }
-        undo: "${undo}"
+      - together:
+          - name: Remove the standby's address from ${item}.properties
+            for: "${vars.databases}"
+            file.properties:
+              path: "${properties_file}"
+              remove_from_list: "${ {vars.hosts_key: (addresses + addresses_with_port).filter(entry, entry != first.address + port_suffix)} }"
+            undo: "${undo}"
+      - together:
+          - name: List both addresses in ${item}.properties, the primary's first
+            for: "${vars.databases}"
+            file.properties:
+              path: "${properties_file}"
+              add_to_list: "${ {vars.hosts_key: [first.address + port_suffix] + (lists_ports ? addresses_with_port : addresses)} }"
+            undo: "${undo}"
+  # Reads what follows the server in each URL. A password must not leave the host, and an escape would be escaped again.
+  read_jdbc_urls:
+    steps:
+      - name: Read the database and options of db.jdbc.url
+        when: "'diagnose' in vars.services"
+        exec.check: { argv: [/bin/grep, -oiP, '^\s*db\.jdbc\.url${url_path_pattern}', "${diagnose_file}"], expect: exit_code <= 1 }
+        register: av_url
+      - name: Read the database and options of db.fdb.jdbc.url
+        when: "'diagnose' in vars.services"
+        exec.check: { argv: [/bin/grep, -oiP, '^\s*db\.fdb\.jdbc\.url${url_path_pattern}', "${diagnose_file}"], expect: exit_code <= 1 }
+        register: fdb_url
   point_diagnose:
     params: [title, to]
-    optional: { undo: { file.restore: { path: "${diagnose_file}" } } }
+    optional: { undo: { file.restore: { path: "${diagnose_file}" } }, av: "${av_url}", fdb: "${fdb_url}" }
     steps:
       - name: "${title}"
         when: "'diagnose' in vars.services"
         file.properties:
           path: "${diagnose_file}"
           set:
-            db.jdbc.url: "jdbc:postgresql://${to.address}:${vars.port}/${vars.av_database}?${vars.jdbc_options}"
-            db.fdb.jdbc.url: "jdbc:postgresql://${to.address}:${vars.port}/fdb?${vars.jdbc_options}"
+            db.jdbc.url: "jdbc:postgresql://${to.address}:${vars.port}/${av != null && av.output.matches('^.+$') ? av.output : vars.av_database + '?' + vars.jdbc_options}"
+            db.fdb.jdbc.url: "jdbc:postgresql://${to.address}:${vars.port}/${fdb != null && fdb.output.matches('^.+$') ? fdb.output : 'fdb?' + vars.jdbc_options}"
         undo: "${undo}"
 
   # Slony

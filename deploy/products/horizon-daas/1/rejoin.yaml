@@ -17,6 +17,8 @@ require:
 prechecks:
   - { include: check_origin, with: { refuse: 'Run "baton run ${group.name} promote" first, which makes the primary an origin' } }
   - { include: check_properties, with: { title: "Check that ${item}.properties on both appliances lists the primary" }, on: "${both}" }
+  - include: read_port_use
+  - { include: read_jdbc_urls, on: input.member.appliance }
 steps:
   # The appliance may have started all its services at boot. None of them may write.
   - { include: stop_services, with: { where: the rejoining appliance, undo: null }, on: input.member.appliance }
@@ -57,7 +59,7 @@ steps:
     timeout: 30m
   - { name: Verify replication with a test row, on: old.appliance, slony.verify: { subscriber: "${rejoining_server}" } }
 
-  - { include: reorder_addresses, with: { first: "${old.appliance}", second: "${rejoining}", undo: null }, on: "${both}" }
+  - { include: reorder_addresses, with: { first: "${old.appliance}", undo: null }, on: "${both}" }
   - include: point_diagnose
     with: { title: Point the rejoining appliance's diagnose service to the primary's databases, to: "${old.appliance}", undo: null }
     on: input.member.appliance

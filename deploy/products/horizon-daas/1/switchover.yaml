@@ -18,6 +18,7 @@ prechecks:
       - include: check_properties
         on: "${both}"
         with: { title: "Check that ${item}.properties lists both appliances", expect: "${lists_primary} && output.contains('${new.appliance.address}')" }
+      - include: read_port_use
       - { include: check_origin, with: { refuse: Check the replication state. A database can be switched over only from its origin } }
       # LOCK SET waits for the write transactions of every database on the server, while the services are stopped.
       - name: Check that the primary has no old write transaction
@@ -36,13 +37,18 @@ prechecks:
         guard: transactions
   # Also fails for a table or sequence outside the set, and for a column that the standby lacks.
   - { name: Check that the standby has caught up, on: old.appliance, slony.caught_up: { subscriber: "${new_server}" } }
+  - { include: read_jdbc_urls, on: "${both}" }
 steps:
   - { include: stop_services, with: { where: both appliances }, on: "${both}" }
-  # A missing file fails here, while the run can still be rolled back. The files are written in parallel to shorten the outage.
-  - on: "${both}"
-    together:
-      - { include: reorder_addresses, with: { first: "${new.appliance}", second: "${old.appliance}" } }
-      - { include: point_diagnose, with: { title: Point the diagnose services to the new primary's databases, to: "${new.appliance}" } }
+  # A missing file fails here, while the run can still be rolled back.
+  - { include: reorder_addresses, with: { first: "${new.appliance}" }, on: "${both}" }
+  - include: point_diagnose
+    on: "${both}"
+    with:
+      title: Point the diagnose services to the new primary's databases
+      to: "${new.appliance}"
+      av: "${av_url == null ? null : av_url[host.name]}"
+      fdb: "${fdb_url == null ? null : fdb_url[host.name]}"
   # Checks both slons, then runs LOCK SET, SYNC and MOVE SET, or UNLOCK SET if it stops before the move. Runs on the old
   # primary, so that an abort can still unlock the databases if the new primary is lost.
   - name: Move the origin of every database
