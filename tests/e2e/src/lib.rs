@@ -16,6 +16,7 @@ pub mod fake_agent;
 pub mod fault_target;
 pub mod product_forecast;
 mod table;
+pub mod verdict;
 pub mod world;
 
 pub use world::{CommandOutput, TestInstallation, WAIT_TIMEOUT, eventually};

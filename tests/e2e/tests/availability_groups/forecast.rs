@@ -8,6 +8,7 @@ use baton_lab::{
 use baton_system_tests::{
     product_forecast::{Loss, RecordedForecast, Recovery, Standby},
     table_tests,
+    verdict::{wait_for_service, wait_until_healthy},
 };
 
 use crate::{
@@ -43,11 +44,15 @@ async fn check_genesys_forecast(case @ (standby, loss, recovery): (Standby, Loss
     let directory = tempfile::tempdir().expect("a directory");
     let mut lab = genesys::install(directory.path()).await;
     genesys::operator(&lab).wait_for_assessment("site2", "ready", "");
+    wait_until_healthy(&lab.cluster, NAME);
     degrade(&genesys::node2(&lab, "logs1"), standby);
     let forecast = RecordedForecast::wait_for(&lab.cluster, NAME, case).expect("the expected forecast");
     let site = GenesysSite::One;
     match loss {
-        Loss::Server => assert!(lab.genesys.fleet.kill(&site.node(), SERVICE).expect("killed")),
+        Loss::Server => {
+            assert!(lab.genesys.fleet.kill(&site.node(), SERVICE).expect("killed"));
+            wait_for_service(&lab.cluster, NAME, "down", "node1");
+        }
         Loss::Host => {
             for machine in [site.node(), site.conf(), site.backup()] {
                 lab.cluster.kill_agent(&machine);

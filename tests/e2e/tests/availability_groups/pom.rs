@@ -6,10 +6,13 @@ use anyhow::ensure;
 use baton_lab::{
     cluster::BatonBinaries,
     horizon,
-    pom::{AVAILABILITY_GROUP, AvayaPomLab, AvayaPomLabOptions, DATABASE, GROUP, POM_SERVERS, PORT},
+    pom::{
+        AVAILABILITY_GROUP, AvayaPomLab, AvayaPomLabOptions, DATABASE, GROUP, POM_SERVERS, PORT, SERVICE as POM_SERVICE,
+    },
     sqlserver::{SERVICE, SqlServerEndpoint, world::SimulationTimings, writer},
     story::pom::effects,
 };
+use baton_system_tests::verdict::{wait_for_service, wait_until_healthy};
 use baton_test_kit::poll::poll_until;
 
 use crate::{
@@ -47,6 +50,16 @@ pub async fn assert_serving(pom: &AvayaPomLab, primary: &str) {
     for (machine, _) in POM_SERVERS {
         pom.fleet.wait_until_healthy(machine, PORT, WAIT_TIMEOUT).await.expect("POM runs");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopped_pom_degrades_a_healthy_group() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let pom = install(directory.path()).await;
+    pom.group_file.apply_overrides(&pom.cluster, "components: { pom: { every: 1s } }").expect("a faster probe");
+    wait_until_healthy(&pom.cluster, GROUP);
+    pom.fleet.service("pom1", POM_SERVICE, "stop").await.expect("stopped");
+    wait_for_service(&pom.cluster, GROUP, "degraded", "pom1");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -12,6 +12,7 @@ use baton_lab::{
 use baton_system_tests::{
     product_forecast::{Loss, RecordedForecast, Recovery, Standby},
     table_tests,
+    verdict::wait_until_healthy,
 };
 
 use crate::driver::{self, DataMoverGroupOptions};
@@ -34,6 +35,7 @@ async fn check_forecast((automatic, case @ (standby, loss, recovery)): (&'static
     let mut lab = driver::build(directory.path(), &options).await;
     configure_primary(&lab, &mut reporter, RunOutputVerbosity::Quiet).await.expect("configured");
     lab.wait_for_standby("ready", "").expect("a ready standby");
+    wait_until_healthy(&lab.cluster, NAME);
     match standby {
         Standby::Healthy => {}
         Standby::Paused => {

@@ -1,10 +1,11 @@
 //! Regression tests for switchovers, failovers and rejoins that lost data, left the service down or raised false
 //! alerts.
 
-use std::process::Command;
+use std::{fs, process::Command};
 
 use anyhow::ensure;
-use baton_lab::horizon::ApplianceDatabase;
+use baton_lab::horizon::{ApplianceDatabase, appliance::ApplianceService};
+use baton_system_tests::verdict::wait_for_service;
 use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
@@ -78,6 +79,32 @@ async fn switchover_prechecks_pass_on_healthy_pair_under_write_load() {
     lab.wait_for_no_alerts(PROVIDER);
     for (_, writer) in writers {
         writer.stop().await.expect("stopped");
+    }
+    let primary = lab.appliance("sp-a");
+    lab.installation.world.service(&primary, ApplianceService::DtService, "stop").await.expect("stopped");
+    wait_for_service(&lab.installation.cluster, PROVIDER, "degraded", "dtService");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn switchover_changes_only_the_addresses_in_properties_files() {
+    let lab = HorizonTestEnvironment::build(false).await;
+    let [a, b] = ["sp-a", "sp-b"].map(|name| lab.appliance(name).server().ip().to_string());
+    let (a_first, b_first) = (format!("db.hosts={a},{b}"), format!("db.hosts={b},127.0.0.9,{a}"));
+    let mut expected = Vec::new();
+    for name in ["sp-a", "sp-b"] {
+        let appliance = lab.appliance(name);
+        let (diagnose, fdb) = (appliance.application_properties(), appliance.properties(ApplianceDatabase::Fdb));
+        let urls = fs::read_to_string(&diagnose).expect("a file").replace("ssl=true", &format!("ssl=true&tag={name}"));
+        fs::write(&diagnose, &urls).expect("written");
+        expected.push((diagnose, urls.replace(&format!("//{a}:"), &format!("//{b}:"))));
+        let hosts = fs::read_to_string(&fdb).expect("a file");
+        fs::write(&fdb, hosts.replace(&a_first, &format!("{a_first},127.0.0.9"))).expect("written");
+        expected.push((fdb, hosts.replace(&a_first, &b_first)));
+    }
+    lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+    lab.run(&["switchover", PROVIDER]);
+    for (path, text) in expected {
+        assert_eq!(fs::read_to_string(path).expect("a file"), text);
     }
 }
 
