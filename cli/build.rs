@@ -1,4 +1,4 @@
-//! Lists the YAML files in `deploy/products/NAME/VERSION`, which `src/products.rs` compiles in.
+//! Lists the YAML files in `deploy/products/NAME/VERSION`, and their revisions. `src/products.rs` compiles them in.
 
 use std::{
     env,
@@ -19,10 +19,13 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
     }
     products.sort();
+    let revisions = fs::read_to_string(format!("{PRODUCTS}/revisions.txt"))?;
     let mut code = String::new();
     for (name, version) in products {
         let directory = format!("{PRODUCTS}/{name}/{version}");
-        code += &format!("BuiltInProduct {{ id: \"{name}@{version}\", files: &[\n");
+        let id = format!("{name}@{version}");
+        let revision = revisions.lines().find_map(|line| line.strip_prefix(&format!("{id} "))?.split(' ').next());
+        code += &format!("BuiltInProduct {{ id: {id:?}, revision: {}, files: &[\n", revision.unwrap_or("0"));
         for file in list(&directory, |path| path.extension().is_some_and(|extension| extension == "yaml"))? {
             let path = format!("/{directory}/{file}");
             code += &format!("({file:?}, include_str!(concat!(env!(\"CARGO_MANIFEST_DIR\"), {path:?}))),\n");

@@ -48,6 +48,11 @@ impl LoadedConfigFiles {
         self.expansions.iter().find(is_of_path).map_or(&[], |expansion| &expansion.products)
     }
 
+    /// The warnings that arose during expansion. Their positions are already in the files that the user wrote.
+    pub fn expansion_warnings(&self) -> Vec<ConfigDiagnostic> {
+        self.expansions.iter().flat_map(|expansion| expansion.warnings.clone()).collect()
+    }
+
     /// Maps diagnostics in generated (expanded) files back to the source lines that the user wrote. An error in a
     /// shared piece, such as a hook or block, is then reported once, even if many runbooks include it.
     pub fn locate(&self, diagnostics: Vec<ConfigDiagnostic>) -> Vec<ConfigDiagnostic> {

@@ -3,6 +3,7 @@
 use baton_planner::expand::BuiltInProduct;
 
 mod edited_copies;
+mod older_expansions;
 mod unsafe_copies;
 mod unsafe_versions;
 pub mod warnings;

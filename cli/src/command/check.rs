@@ -85,7 +85,7 @@ fn lint_files(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
 
 /// Maps warnings about expanded files to the lines that the user wrote, and adds those about unsafe versions and copies.
 pub fn complete_warnings(loaded: &files::LoadedConfigFiles, warnings: Vec<ConfigDiagnostic>) -> Vec<ConfigDiagnostic> {
-    sort_and_limit([loaded.locate(warnings), check_local_files(loaded)].concat())
+    sort_and_limit([loaded.locate(warnings), loaded.expansion_warnings(), check_local_files(loaded)].concat())
 }
 
 /// Loads the files and fails if they are invalid. `consequence` is appended to the error message, and says what did not

@@ -11,7 +11,7 @@ use crate::{
     exit::CliExitStatus,
     failure::CliError,
     output::groups,
-    products::warnings::{StoredGroupWarning, UpgradeWarning, check_stored_groups},
+    products::warnings::{StoredGroupWarning, check_stored_groups},
     values::OutputFormat,
 };
 
@@ -57,7 +57,7 @@ struct StatusOutput<'a, T> {
     upgrade_warnings: Vec<StoredGroupWarning>,
 }
 
-/// Prints the status, and warns about unsafe versions and copies. These warnings are not alerts: they depend on the
+/// Prints the status, and warns about outdated products and copies. These warnings are not alerts: they depend on the
 /// version of this CLI, and the coordinators send no notifications about them.
 fn print_status<T: Serialize>(
     session: &CliSession,
@@ -68,10 +68,9 @@ fn print_status<T: Serialize>(
     let output = StatusOutput { view, upgrade_warnings: check_stored_groups(groups) };
     session.print_result(&output, render)?;
     if session.format == OutputFormat::Table {
-        for StoredGroupWarning { groups, warning: UpgradeWarning { code, message, remedy } } in &output.upgrade_warnings
-        {
+        for StoredGroupWarning { groups, warning } in &output.upgrade_warnings {
             let groups = join_truncated(groups, NAMED_GROUPS_MAX);
-            session.print_message(format!("warning: {groups}: {code} {message}; {remedy}"))?;
+            session.print_message(format!("warning: {groups}: {warning}"))?;
         }
     }
     Ok(())

@@ -34,7 +34,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{CliSession, task_output};
 use crate::{
-    client::CoordinatorClient, exit::CliExitStatus, failure::CliError, output::text, terminal::StdOutputStream,
+    client::CoordinatorClient, exit::CliExitStatus, failure::CliError, output::text, products::warnings,
+    terminal::StdOutputStream,
 };
 
 /// Timeout for fetching a page's data from a coordinator. The browser marks a page as stale after five seconds, so the
@@ -206,6 +207,7 @@ impl ConsoleBackend for CoordinatorConsoleBackend {
         let result = client.last_known_status().await;
         let mut view = self.finish_request(client, result)?;
         view.cluster.now = reported_or_local_time(view.cluster.now);
+        warnings::add_to_groups(&mut view.groups);
         // Compute the alerts here, because older coordinators do not send them.
         Ok(view.with_alerts())
     }
@@ -213,7 +215,8 @@ impl ConsoleBackend for CoordinatorConsoleBackend {
     async fn group(&self, group: &GroupName) -> Result<GroupView, Fault> {
         let mut client = self.client().with_max_timeout(READ_TIMEOUT);
         let result = client.last_known_group(group).await;
-        let view = self.finish_request(client, result)?;
+        let mut view = self.finish_request(client, result)?;
+        warnings::add_to_groups(std::slice::from_mut(&mut view));
         Ok(GroupView { now: reported_or_local_time(view.now), ..view })
     }
 

@@ -33,7 +33,8 @@ mod tests {
 
     const MANIFEST: &str = "product: db\nversion: 3\nchangelog:\n  \
         2: { summary: Fence before promoting., earlier_versions_unsafe: true }\n  3: { summary: Reword the steps }\n";
-    const PRODUCTS: &[BuiltInProduct] = &[BuiltInProduct { id: "db@3", files: &[("product.yaml", MANIFEST)] }];
+    const PRODUCTS: &[BuiltInProduct] =
+        &[BuiltInProduct { id: "db@3", revision: 0, files: &[("product.yaml", MANIFEST)] }];
 
     #[test]
     fn only_versions_before_a_safety_fix_are_unsafe() {

@@ -1,6 +1,6 @@
 //! Collects the warnings about outdated products and copied runbooks, for local files and for stored groups.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
 use baton_model::{
     diagnostic::{ConfigDiagnostic, sort_and_limit},
@@ -12,7 +12,10 @@ use baton_model::{
 };
 use serde::Serialize;
 
-use super::{BUILT_IN, edited_copies::check_edits, unsafe_copies::check_copy, unsafe_versions::check_versions};
+use super::{
+    BUILT_IN, edited_copies::check_edits, older_expansions::check_expansion, unsafe_copies::check_copy,
+    unsafe_versions::check_versions,
+};
 use crate::files::LoadedConfigFiles;
 
 /// A reason to upgrade a group's runbooks.
@@ -30,6 +33,12 @@ impl UpgradeWarning {
     }
 }
 
+impl fmt::Display for UpgradeWarning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}; {}", self.code, self.message, self.remedy)
+    }
+}
+
 /// A warning, and the stored groups to which it applies.
 #[derive(Debug, Serialize)]
 pub struct StoredGroupWarning {
@@ -38,8 +47,8 @@ pub struct StoredGroupWarning {
     pub warning: UpgradeWarning,
 }
 
-/// Warns about unsafe versions and unsafe copies in stored groups. Older coordinators do not report the digests by which
-/// copies are recognized.
+/// Warns about unsafe versions, unsafe copies and older expansions in stored groups. Older coordinators do not report
+/// what the last two are recognized by.
 pub fn check_stored_groups(groups: &[GroupView]) -> Vec<StoredGroupWarning> {
     let mut by_product: BTreeMap<&str, Vec<UpgradeWarning>> = BTreeMap::new();
     let mut by_warning: BTreeMap<UpgradeWarning, Vec<GroupName>> = BTreeMap::new();
@@ -48,11 +57,21 @@ pub fn check_stored_groups(groups: &[GroupView]) -> Vec<StoredGroupWarning> {
         let versions = by_product.entry(product).or_insert_with(|| check_versions(product, BUILT_IN)).clone();
         let copies =
             group.runbook_digests.iter().filter_map(|(name, digest)| check_copy(&format!("runbook {name}"), digest));
-        for warning in versions.into_iter().chain(copies) {
+        let expansion = group.expansion.as_ref().and_then(|stamp| check_expansion(stamp, BUILT_IN));
+        for warning in versions.into_iter().chain(copies).chain(expansion) {
             by_warning.entry(warning).or_default().push(group.name.clone());
         }
     }
     by_warning.into_iter().map(|(warning, groups)| StoredGroupWarning { groups, warning }).collect()
+}
+
+/// Adds each warning to the `warnings` of its groups, where the console shows it.
+pub fn add_to_groups(groups: &mut [GroupView]) {
+    for StoredGroupWarning { groups: affected, warning } in check_stored_groups(groups) {
+        for group in groups.iter_mut().filter(|group| affected.contains(&group.name)) {
+            group.warnings.push(warning.to_string());
+        }
+    }
 }
 
 /// Warns about unsafe versions and unsafe copies in local files. The positions are in the files that the user wrote.

@@ -112,6 +112,7 @@ pub fn group_view() -> GroupView {
         replication: None,
         repairs: Vec::new(),
         runbook_digests: Default::default(),
+        expansion: None,
         runbooks: vec![RunbookView {
             name: "switchover".parse().unwrap(),
             kind: RunbookKind::Planned,

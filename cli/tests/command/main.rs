@@ -16,6 +16,7 @@ mod offline;
 mod explain;
 mod error_reference;
 mod products;
+mod product_revisions;
 mod init;
 mod cluster_init;
 mod upgrades;

@@ -69,10 +69,10 @@ fn expanding_an_already_expanded_group_file_changes_nothing() {
 /// new revision at its next `baton apply`.
 #[test]
 fn expanded_postgresql_group_matches_snapshot() {
-    insta::assert_snapshot!(
-        "expanded_postgresql",
-        run(directory_with(ORDERS).path(), &["expand", "orders.yaml"]).expect(0).stdout
-    );
+    let expanded = run(directory_with(ORDERS).path(), &["expand", "orders.yaml"]).expect(0).stdout;
+    // The revision has its own test, and changes only in the build after that test has regenerated it.
+    let lines = expanded.split_inclusive('\n').filter(|line| !line.starts_with("# Product revision: "));
+    insta::assert_snapshot!("expanded_postgresql", lines.collect::<String>());
 }
 
 #[test]

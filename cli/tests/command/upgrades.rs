@@ -48,6 +48,15 @@ fn renamed_export_of_unsafe_version_gets_a_warning() {
 }
 
 #[test]
+fn unknown_host_in_replicate_from_passes_check_with_a_warning() {
+    let directory = tempfile::tempdir().unwrap();
+    let text = ORDERS.replace("10.0.0.12 }", "10.0.0.12, vars: { replicate_from: pg9 } }");
+    fs::write(directory.path().join("orders.yaml"), text).unwrap();
+    let warned = run(directory.path(), &["check", "orders.yaml"]).expect(0).stderr;
+    assert!(warned.starts_with("warning: orders.yaml:") && warned.contains("unknown host \"pg9\""), "{warned}");
+}
+
+#[test]
 fn invalid_changelog_is_reported_at_its_line() {
     let directory = tempfile::tempdir().unwrap();
     fs::create_dir(directory.path().join("ours")).unwrap();

@@ -22,6 +22,7 @@ mod product;
 mod runbook;
 mod settings;
 mod source;
+mod stamp;
 mod steps;
 mod substitute;
 mod tree;
@@ -31,6 +32,7 @@ pub use changelog::{ChangelogEntry, ProductHistory, ProductLabel, ProductVersion
 pub use editor_schema::{group_editor_schema, runbook_editor_schema};
 pub use output::{ExpandedFiles, extract_original, locate_all};
 pub use product::{BuiltInProduct, describe_product};
+pub use stamp::read_stamp;
 pub use variables::unused_variable_warnings;
 
 use hooks::HookSteps;

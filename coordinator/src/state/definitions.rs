@@ -19,6 +19,7 @@ use baton_model::{
     outcome::Fault,
     parse::parse_group,
     runbook::Runbook,
+    view::ExpansionStamp,
 };
 use baton_planner::{DependencyPrimaries, GroupPlanningState};
 use serde_json::{Map, Value, json};
@@ -196,6 +197,11 @@ pub fn group_of(group: &state::Group) -> Result<Arc<Group>, Fault> {
 /// The digest of each stored runbook's text. Cached, because every status request includes them.
 pub fn runbook_digests(group: &state::Group) -> BTreeMap<RunbookName, Digest> {
     parsed::of(&group.definition).runbook_digests().clone()
+}
+
+/// What the stored group file was expanded with. Cached, because every status request includes it.
+pub fn expansion(group: &state::Group) -> Option<ExpansionStamp> {
+    parsed::of(&group.definition).expansion().cloned()
 }
 
 /// Returns the group for display, and an error for each of its files that this version cannot parse. An unparsable file

@@ -143,6 +143,7 @@ pub fn view(
         repairs,
         runbooks: runbooks.collect(),
         runbook_digests: definitions::runbook_digests(group),
+        expansion: definitions::expansion(group),
         limits: restrictions(automatic.as_ref(), group),
         warnings,
         dual_active: health::dual_active(&components, &group.primary),

@@ -41,7 +41,7 @@ pub use display::{UNKNOWN_OUTCOME_ADVICE, describe_options, format_unquoted};
 pub use endpoint::{ClientEndpointKind, ClientEndpointView};
 pub use files::{GroupFilesView, StoredFileView};
 pub use group::{
-    AgentInterventionView, AutoFailoverView, ComponentView, ConfigDriftView, ExpectedDowntimeReason,
+    AgentInterventionView, AutoFailoverView, ComponentView, ConfigDriftView, ExpansionStamp, ExpectedDowntimeReason,
     FailoverDecisionView, FailoverDisarmedView, GroupView, HostResources, HostView, LastPrimaryChangeView, LeaseView,
     MemberView, RollbackRecord, RunbookReadinessView, RunbookView, ScheduledRunView, SkippedHostView,
     UnexpectedPrimaryView,

@@ -16,6 +16,7 @@ use super::{
     product::{LoadedProduct, PRODUCT_KEYS, SourceDirectory, load_products},
     runbook, settings,
     source::{ExpandResult, SourceFiles, error, unknown_name},
+    stamp::format_stamp,
     steps::FileScope,
     substitute::{NamedValues, condition_source, evaluate, resolve_keys},
     tree,
@@ -69,6 +70,7 @@ pub fn expand(
     expansion.products = products.iter().map(|product| product.history.clone()).collect();
     expansion.record_settings(SettingIndex::new(site, &products));
     let site = if products.is_empty() { site.clone() } else { settings::resolve(site, &products, &reads)? };
+    expansion.warnings = sources.diagnostics(settings::upstream_warnings(&site, &products)?);
     let vars = site.get("vars").map_or_else(|| json!({}), |vars| settings::unescape(&vars.to_json()));
     let outer = FileScope::with_variables(ExpressionScope::from([("vars".to_owned(), vars)]));
 
@@ -101,7 +103,7 @@ pub fn expand(
     if let Some(at) = group.get("runbooks").map(|listed| listed.at) {
         tree::set(&mut group, "runbooks", tree::map(at, paths));
     }
-    expansion.add_file(&path, &format_header(text), &group, sources)?;
+    expansion.add_file(&path, &(format_header(text) + &format_stamp(&products)), &group, sources)?;
     for (path, root) in runbooks {
         expansion.add_file(&path, "", &root, sources)?;
     }

@@ -30,6 +30,8 @@ pub struct ExpandedFiles {
     pub files: Vec<(String, String)>,
     /// The products that the group file uses.
     pub products: Vec<ProductHistory>,
+    /// Warnings about the settings, at their positions in the user's files.
+    pub warnings: Vec<ConfigDiagnostic>,
     /// For each expanded file, maps the position of every key and value to its position in the source file.
     origins: Vec<BTreeMap<SourcePosition, SourcePosition>>,
     settings: SettingIndex,
@@ -42,6 +44,7 @@ impl ExpandedFiles {
         Self {
             files: Vec::new(),
             products: Vec::new(),
+            warnings: Vec::new(),
             origins: Vec::new(),
             settings: SettingIndex::default(),
             start,

@@ -35,6 +35,8 @@ const SITE_KEYS: [&str; 7] = ["group", "use", "primary", "members", "roles", "ho
 pub struct BuiltInProduct {
     /// The name and version, as in `postgresql@1`.
     pub id: &'static str,
+    /// Counts the changes within this version. See `deploy/products/revisions.txt`.
+    pub revision: u32,
     /// The name and text of each file.
     pub files: &'static [(&'static str, &'static str)],
 }
@@ -92,13 +94,8 @@ pub fn load_products(
     sources: &mut SourceFiles,
     inputs: ExpansionFileSources<'_>,
 ) -> ExpandResult<Vec<LoadedProduct>> {
-    let Some(used) = group.get("use") else { return Ok(Vec::new()) };
-    let references = match &used.content {
-        YamlContent::List(items) if !items.is_empty() => items.as_slice(),
-        _ => std::slice::from_ref(used),
-    };
     let mut products: Vec<LoadedProduct> = Vec::new();
-    for reference in references {
+    for reference in product_references(group) {
         let product = load_product(path, reference, sources, inputs)?;
         if products.iter().any(|other| other.name == product.name) {
             let message = format!("product {} is used twice", product.name);
@@ -117,6 +114,19 @@ pub fn load_products(
     Ok(products)
 }
 
+/// Returns the items under the `use` key of a group file.
+pub fn product_references(group: &YamlNode) -> &[YamlNode] {
+    group.get("use").map_or(&[], |used| match &used.content {
+        YamlContent::List(items) if !items.is_empty() => items.as_slice(),
+        _ => std::slice::from_ref(used),
+    })
+}
+
+/// Whether an item under `use` names the user's own directory instead of a built-in product.
+pub fn is_directory(reference: &str) -> bool {
+    reference.starts_with("./") || reference.starts_with("../")
+}
+
 fn load_product(
     group_path: &str,
     reference: &YamlNode,
@@ -124,7 +134,7 @@ fn load_product(
     inputs: ExpansionFileSources<'_>,
 ) -> ExpandResult<LoadedProduct> {
     let written = tree::text_of(reference, "a product under \"use\"")?;
-    let directory = if written.starts_with("./") || written.starts_with("../") {
+    let directory = if is_directory(written) {
         SourceDirectory::Beside(resolve_runbook_path(group_path, &format!("{written}/{MANIFEST}")))
     } else {
         let product = find_built_in(written, reference.at, inputs.built_in)?;

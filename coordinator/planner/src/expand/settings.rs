@@ -61,13 +61,20 @@ pub fn resolve(group: &YamlNode, products: &[LoadedProduct], reads: &ReferencedV
         })?;
         tree::set(&mut resolved, section, owners);
     }
-    for setting in declared.iter().filter(|setting| type_of(&setting.node) == UPSTREAM) {
+    if resolver.errors.is_empty() { Ok(resolved) } else { Err(resolver.errors) }
+}
+
+/// Finds unknown hosts and cycles in the settings of the type [`UPSTREAM`]. They are not errors, because release
+/// cb1120f4 accepted them, and only the steps that read such a setting fail.
+pub fn upstream_warnings(resolved: &YamlNode, products: &[LoadedProduct]) -> ExpandResult<Vec<ExpansionError>> {
+    let (roles, mut warnings) = (hosts_by_role(resolved), Vec::new());
+    for setting in collect_declarations(products)?.into_iter().filter(|setting| type_of(&setting.node) == UPSTREAM) {
         let hosts = setting.node.get("on").and_then(YamlNode::text).and_then(|role| roles.get(role));
         let hosts = hosts.map_or(&[][..], Vec::as_slice);
-        let checked = hosts.iter().map(|host| check_upstream(&resolved, &setting.key, host, hosts));
-        resolver.errors.extend(checked.filter_map(Result::err).flatten());
+        let checked = hosts.iter().map(|host| check_upstream(resolved, &setting.key, host, hosts));
+        warnings.extend(checked.filter_map(Result::err).flatten());
     }
-    if resolver.errors.is_empty() { Ok(resolved) } else { Err(resolver.errors) }
+    Ok(warnings)
 }
 
 /// Checks a host's setting of the type [`UPSTREAM`]. `hosts` are all hosts that have the setting.

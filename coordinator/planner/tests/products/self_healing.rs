@@ -81,20 +81,21 @@ fn manual_only_product_refuses_repairs() {
 }
 
 #[test]
-fn replicate_from_must_name_another_server_without_a_cycle() {
+fn unknown_host_or_cycle_in_replicate_from_is_a_warning() {
     let expand_cascade = |of_pg1: &str, of_pg2: &str| {
         let site = SITE.replace("10.0.0.11 }", &format!("10.0.0.11, vars: {{ replicate_from: '{of_pg1}' }} }}"));
         let site = site.replace("10.0.0.12 }", &format!("10.0.0.12, vars: {{ replicate_from: '{of_pg2}' }} }}"));
         expand(&[("orders.yaml", &format!("{site}use: postgresql@1\nvars: {{ version: 15, self_healing: true }}\n"))])
+            .unwrap_or_else(|errors| panic!("{errors}"))
     };
-    expand_cascade("", "pg1").unwrap_or_else(|errors| panic!("{errors}"));
+    assert_eq!(expand_cascade("", "pg1").warnings, []);
     for (of_pg1, of_pg2, message) in [
         ("pg2", "pg1", "forms a cycle: pg1 from pg2 from pg1"),
         ("", "pg2", "forms a cycle: pg2 from pg2"),
         ("", "pg9", "names the unknown host \"pg9\""),
         ("", "app1", "names the unknown host \"app1\""),
     ] {
-        let errors = expand_cascade(of_pg1, of_pg2).err().unwrap_or_else(|| panic!("accepted: {message}"));
-        assert!(errors.contains(message) && errors.contains("orders.yaml:7:"), "{errors}");
+        let warnings: String = expand_cascade(of_pg1, of_pg2).warnings.iter().map(ToString::to_string).collect();
+        assert!(warnings.contains(message) && warnings.contains("orders.yaml:7:"), "{warnings}");
     }
 }

@@ -16,7 +16,9 @@ use baton_model::{
     outcome::Fault,
     parse::{parse_group, parse_runbook},
     runbook::Runbook,
+    view::ExpansionStamp,
 };
+use baton_planner::expand::read_stamp;
 
 use super::no_longer_valid;
 
@@ -32,6 +34,7 @@ pub(super) struct ParsedDefinition {
     group: OnceLock<Result<Arc<Group>, Fault>>,
     runbooks: BTreeMap<RunbookName, OnceLock<Result<Arc<Runbook>, Fault>>>,
     runbook_digests: OnceLock<BTreeMap<RunbookName, Digest>>,
+    expansion: OnceLock<Option<ExpansionStamp>>,
 }
 
 pub(super) fn of(definition: &Arc<GroupDefinition>) -> Arc<ParsedDefinition> {
@@ -53,6 +56,7 @@ impl ParsedDefinitionCache {
             group: OnceLock::new(),
             runbooks,
             runbook_digests: OnceLock::new(),
+            expansion: OnceLock::new(),
         });
         cache.insert(address, parsed.clone());
         parsed
@@ -64,6 +68,10 @@ impl ParsedDefinition {
         let runbooks = self.definition.runbooks.iter();
         self.runbook_digests
             .get_or_init(|| runbooks.map(|(name, source)| (name.clone(), Digest::of_text(&source.text))).collect())
+    }
+
+    pub fn expansion(&self) -> Option<&ExpansionStamp> {
+        self.expansion.get_or_init(|| read_stamp(&self.definition.source.text)).as_ref()
     }
 
     pub fn group(&self) -> Result<Arc<Group>, Fault> {

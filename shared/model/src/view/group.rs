@@ -64,6 +64,9 @@ pub struct GroupView {
     /// The [`Digest::of_text`] of each stored runbook, by which the CLI recognizes copies that are known to be unsafe.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub runbook_digests: BTreeMap<RunbookName, Digest>,
+    /// Absent if the group uses no built-in product, or if the coordinator is too old to report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expansion: Option<ExpansionStamp>,
     /// Conditions that restrict a switchover or failover, such as an old primary that has not rejoined or a failover
     /// that no operator has reviewed. Empty for a healthy group.
     pub limits: Vec<String>,
@@ -141,6 +144,13 @@ pub struct GroupView {
     /// [`GroupVerdict::of`] this view, for scripts. Older coordinators do not send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verdict: Option<GroupVerdict>,
+}
+
+/// What a group file was expanded with. The CLI compares it with what it would use now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpansionStamp {
+    /// The revision of each built-in product, by `NAME@VERSION`. A fix within a version raises it.
+    pub product_revisions: BTreeMap<String, u32>,
 }
 
 impl GroupView {

@@ -89,6 +89,36 @@ fn copied_runbooks_are_replaced_by_product_after_readable_diff() {
 }
 
 #[test]
+fn older_expansion_gets_a_warning_until_it_is_applied_again() {
+    let world = TestInstallation::start(&[]);
+    let short = repository::read("deploy/products/mariadb/1/example.yaml").replace("10.0.0.", "127.0.0.");
+    world.write("shopdb.yaml", &short);
+    // Release cb1120f4 recorded no revision.
+    baton(&world, &["expand", "shopdb.yaml", "--to", "older"]);
+    let expanded = world.read("older/shopdb.yaml");
+    let lines = expanded.split_inclusive('\n').filter(|line| !line.starts_with("# Product revision"));
+    world.write("older/shopdb.yaml", &lines.collect::<String>());
+    baton(&world, &["apply", "older/shopdb.yaml"]);
+    for arguments in [&["status"][..], &["status", "shopdb"]] {
+        let warned = baton(&world, arguments).stderr;
+        assert!(warned.starts_with("warning: shopdb: BTN-0024 ") && warned.contains("baton apply"), "{warned}");
+    }
+    let status = world.json(&["status", "shopdb"]);
+    assert!(status["product"] == "mariadb@1" && status["upgrade_warnings"][0]["code"] == "BTN-0024", "{status}");
+    assert!(!status["matters"].to_string().contains("BTN-0024"), "{status}");
+
+    baton(&world, &["apply", "shopdb.yaml"]);
+    assert_eq!(baton(&world, &["status"]).stderr, "");
+    assert_unchanged(&world, "shopdb.yaml");
+
+    // An export has the same label, but applying it again cannot bring fixes.
+    baton(&world, &["product", "export", "mariadb@1", "--to", "ours"]);
+    world.write("shopdb.yaml", &short.replace("mariadb@1", "./ours"));
+    baton(&world, &["apply", "shopdb.yaml"]);
+    assert_eq!(baton(&world, &["status"]).stderr, "");
+}
+
+#[test]
 fn dry_run_of_new_version_shows_changelog_steps_and_scheduled_run() {
     let world = TestInstallation::start(&["db1"]);
     create_directory(&world, "ours");
