@@ -51,7 +51,7 @@ async fn check_genesys_forecast(case @ (standby, loss, recovery): (Standby, Loss
     match loss {
         Loss::Server => {
             assert!(lab.genesys.fleet.kill(&site.node(), SERVICE).expect("killed"));
-            wait_for_service(&lab.cluster, NAME, "down", "node1");
+            wait_for_service(&lab.cluster, NAME, "down", "NODE1");
         }
         Loss::Host => {
             for machine in [site.node(), site.conf(), site.backup()] {
