@@ -130,6 +130,10 @@ fn judge_service(group: &GroupView) -> (ServiceState, Option<String>) {
     // The run may have stopped an application that has no probe.
     let is_moving = group.open_run.as_ref().is_some_and(|run| run.changed && run.kind != RunbookKind::Maintenance);
     let problem = primary.replication.as_ref().and_then(|sampled| sampled.problem);
+    // Until its next sample, nothing is known about a database whose host has no probe.
+    let is_unobserved = primary.replication.as_ref().is_some_and(|own| {
+        own.status.role == ReplicationRole::Unknown && group.components.iter().all(|probed| probed.host != own.host)
+    });
     let reason = sampled.map(|status| status.reason.clone()).filter(|reason| !reason.is_empty());
     match (probed, sampled.map(|status| status.role), find_commit_obstacle(group)) {
         (Some(false), ..) => (ServiceState::Down, Some(probes::describe_outage(group))),
@@ -139,7 +143,7 @@ fn judge_service(group: &GroupView) -> (ServiceState, Option<String>) {
         (_, _, Some(obstacle)) => (ServiceState::NoCommits, Some(obstacle)),
         // The probes may cover only the application.
         _ if problem == Some(StandbyProblem::Down) => (ServiceState::Down, reason),
-        _ if problem.is_some() => (ServiceState::Unknown, reason),
+        _ if problem.is_some() || is_unobserved => (ServiceState::Unknown, reason),
         _ if !is_moving && let Some(failed) = probes::describe_failed(group) => (ServiceState::Degraded, Some(failed)),
         (Some(true), ..) => (ServiceState::Serving, None),
         (None, Some(ReplicationRole::Primary | ReplicationRole::Standalone), _) if !is_moving => {

@@ -104,7 +104,7 @@ pub fn expand(
     if let Some(at) = group.get("runbooks").map(|listed| listed.at) {
         tree::set(&mut group, "runbooks", tree::map(at, paths));
     }
-    expansion.add_file(&path, &(format_header(text) + &format_stamp(&products)), &group, sources)?;
+    expansion.add_file(&path, &(format_header(text) + &format_stamp(&products, inputs.level)), &group, sources)?;
     for (path, root) in runbooks {
         expansion.add_file(&path, "", &root, sources)?;
     }
