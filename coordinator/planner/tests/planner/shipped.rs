@@ -141,10 +141,10 @@ fn horizon_switchover_edits_files_in_parallel() {
     for group in ["provider", "tenant"] {
         let plan = plan_shipped("switchover", &appliances(group), &[]).expect("a plan");
         let steps = plan.stages.iter().filter(|stage| !stage.precheck).map(|stage| stage.steps.len());
-        let files = if group == "tenant" { 4 } else { 2 };
+        let files = if group == "tenant" { 3 } else { 1 };
         // Each expected number is the count of parallel steps in one stage. The stages are, in order: service stops,
         // file edits, Slony origin move, change of primary, service starts, HTTP checks and final verification.
-        assert_eq!(steps.collect::<Vec<_>>(), [1, 1, 1, files, 1, 1, 1, 1, 1, 3, 1], "{group}");
+        assert_eq!(steps.collect::<Vec<_>>(), [1, 1, 1, files, files, 1, 1, 1, 1, 1, 1, 3, 1], "{group}");
     }
 }
 

@@ -68,7 +68,9 @@ fn start_runbook_runs_hook_for_new_primary_on_current_primary() {
         steps.as_array().expect("steps").iter().filter(|step| step["name"].to_string().starts_with("\"H ")).collect();
     assert_eq!(
         hooks,
-        [&json!({ "name": "H start", "on": "old.database", "service.start": { "name": "${old.name}" } })]
+        [
+            &json!({ "name": "H start", "on": "old.database", "independent": "site", "service.start": { "name": "${old.name}" } })
+        ]
     );
 }
 

@@ -493,7 +493,7 @@ async fn switchover_waits_if_required_host_disconnects_during_run() {
     next.disconnect("db2");
     assert_eq!(next.tick(&fixture, Some(&transfer)).await, "");
     next.receive_full_report("db2", quiet.clone());
-    assert_eq!(next.tick(&fixture, Some(&transfer)).await, "db1 has ended");
+    assert_eq!(next.tick(&fixture, Some(&transfer)).await, "db2 holds, db1 has ended");
     // Simulate a run that has already halted once for the lost host and that an operator has retried. The transfer does
     // not wait again.
     let mut next = fixture.leader();

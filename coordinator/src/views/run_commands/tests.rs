@@ -140,7 +140,7 @@ fn abort_description_lists_steps_without_undo() {
     fixture.finish_task("1", "db1", TaskOutcome::Changed);
     assert_eq!(description(&fixture), "roll back the changes and end the run");
     fixture.finish_task("1", "db2", TaskOutcome::Changed);
-    let stays = "step 2 \"service.start db\" on db2";
+    let stays = "step 2 \"service.start db\" on db2, if it ran";
     assert!(
         description(&fixture).ends_with(&format!("these have no undo and remain in effect: {stays}")),
         "{}",

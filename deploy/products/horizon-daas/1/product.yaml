@@ -65,6 +65,7 @@ let:
   port_suffix: "${lists_ports ? ':' + string(vars.port) : ''}"
   url_path_pattern: '[\s=:]+jdbc:postgresql://(?!.*(password|\\))[^/]*/\K.*'
   page: "${vars.pages[item]}"
+  has_diagnose: "${'diagnose' in vars.services}"
   has_page: "${item in vars.pages}"
   # In "promote", the vendor's A is the failed appliance, the group's other member. B is the one that is primary now.
   appliance_a: "${group.others[0].appliance}"
@@ -196,11 +197,11 @@ blocks:
   read_jdbc_urls:
     steps:
       - name: Read the database and options of db.jdbc.url
-        when: "'diagnose' in vars.services"
+        when: has_diagnose
         exec.check: { argv: [/bin/grep, -oiP, '^\s*db\.jdbc\.url${url_path_pattern}', "${diagnose_file}"], expect: exit_code <= 1 }
         register: av_url
       - name: Read the database and options of db.fdb.jdbc.url
-        when: "'diagnose' in vars.services"
+        when: has_diagnose
         exec.check: { argv: [/bin/grep, -oiP, '^\s*db\.fdb\.jdbc\.url${url_path_pattern}', "${diagnose_file}"], expect: exit_code <= 1 }
         register: fdb_url
   point_diagnose:
@@ -208,7 +209,7 @@ blocks:
     optional: { undo: { file.restore: { path: "${diagnose_file}" } }, av: "${av_url}", fdb: "${fdb_url}" }
     steps:
       - name: "${title}"
-        when: "'diagnose' in vars.services"
+        when: has_diagnose
         file.properties:
           path: "${diagnose_file}"
           set:

@@ -306,9 +306,8 @@ fn run_waiting_for_maintenance_window_is_critical_only_during_outage() {
         alert_summary(&group(json!({ "open_run": waits, "components": components }))).0
     };
     assert_eq!(lines("healthy"), ["! shop/run baton show shop-7"]);
-    // The outage alert suggests only `baton status`. The separate alert about the run already suggests `baton show`,
-    // which explains how to continue.
-    assert_eq!(lines("failed"), ["!! shop/serving/db baton status shop", "! shop/run baton show shop-7"]);
+    // A failover would supersede the run.
+    assert_eq!(lines("failed"), ["!! shop/serving/db baton plan shop takeover", "! shop/run baton show shop-7"]);
 }
 
 #[test]
