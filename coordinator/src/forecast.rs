@@ -158,10 +158,10 @@ impl Loss<'_> {
     /// Fails if the loss would look like a part of the group's unfinished run.
     fn check_unplanned(&self) -> Result<(), String> {
         let ForecastInput { state, group, definition, .. } = self.input;
-        let PlannedDowntime { stopped, rebooting } = PlannedDowntime::of(state, &definition.name);
+        let PlannedDowntime { stopped, rebooting } = PlannedDowntime::of(state, &definition.name, self.input.now);
         let mut hosts = if self.is_host_lost { rebooting } else { stopped }.into_iter();
         match hosts.find(|host| definition.member_of(host) == Some(&group.primary)).zip(group.open_run.as_ref()) {
-            Some((host, run)) => Err(format!("{run} has changed {host}, so the outage would look planned")),
+            Some((host, run)) => Err(format!("{run} may have changed {host}, so the outage would look planned")),
             None => Ok(()),
         }
     }

@@ -17,6 +17,7 @@ use crate::{
     assign,
     level::{FeatureLevel, GatedClusterFeature},
     progress,
+    supersession::is_takeover_step,
 };
 
 /// How long the coordinator waits for a report after the task's own timeout, which the agent enforces.
@@ -50,12 +51,12 @@ pub fn grace(task: &TaskState, level: FeatureLevel) -> TimeSpan {
     }
 }
 
-/// Whether the run stops waiting for the task's host once that is unreachable and fenced. It does in an undo, and while an
-/// abort or a skip cancels the task. A retry needs the host anyway.
+/// Whether the run stops waiting for the task's host once that is unreachable and fenced. It does in an undo, in a
+/// takeover from a superseded run, and while an abort or a skip cancels the task. A retry needs the host anyway.
 pub fn can_give_up(step: &StepId, task: &TaskState, level: FeatureLevel) -> bool {
     level.has(GatedClusterFeature::UnreachableHostDecision)
         && match &task.status {
-            TaskStatus::Due { .. } => is_undo(step),
+            TaskStatus::Due { .. } => is_undo(step) || is_takeover_step(step),
             TaskStatus::Fencing { intent, .. } => *intent != ActionAfterTaskCancellation::Retry,
             TaskStatus::Pending | TaskStatus::Ended { .. } | TaskStatus::Skipped { .. } => false,
         }

@@ -17,6 +17,7 @@ pub mod invariant;
 pub mod level;
 pub mod progress;
 pub mod connection_check;
+mod service_starts;
 pub mod state;
 pub mod supersession;
 pub mod notifications;

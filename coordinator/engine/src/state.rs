@@ -14,7 +14,7 @@ use baton_model::{
     ended_run::{FinishedRunSummary, RunResultCounts},
     group::RepairRateLimit,
     ids::{Epoch, GroupName, HostName, MemberName, RunId, RunbookName},
-    plan::{OwedSteps, SkippedHostTasks},
+    plan::{OwedSteps, PlanStep, SkippedHostTasks, StepOperation},
     readiness::LatestRunbookReadiness,
     runbook::{ADOPT, CATCH_UP},
     time::Moment,
@@ -261,6 +261,27 @@ impl Group {
     pub fn has_active_repairs(&self) -> bool {
         self.automatic.paused.is_none()
             && self.definition.automatic.as_ref().is_some_and(|rule| !rule.repairs.is_empty())
+    }
+
+    /// Returns the owed steps that a repair may perform. A step that needs an operator holds back the rest of its
+    /// independent sequence, or all later steps if it belongs to none.
+    pub fn retriable_steps(&self) -> Option<OwedSteps> {
+        let needs_operator = |step: &PlanStep| {
+            matches!(step.work, StepOperation::Confirm { .. } | StepOperation::Approval { .. })
+                || step.overwrite.is_some()
+                || step.tasks().iter().any(|task| task.spec().needs_forced_run())
+        };
+        let owed = self.owed.as_deref()?;
+        let (mut stages, mut held) = (Vec::new(), BTreeSet::new());
+        for stage in &owed.stages {
+            if stage.steps.iter().any(needs_operator) {
+                held.insert(stage.sequence());
+            }
+            if !held.contains(&None) && !held.contains(&stage.sequence()) {
+                stages.push(stage.clone());
+            }
+        }
+        (!stages.is_empty()).then(|| OwedSteps { stages, ..owed.clone() })
     }
 
     /// Forgets the other repairs' attempts to rejoin `member` with the runbook of `run`, which has just rejoined it. A

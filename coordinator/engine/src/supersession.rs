@@ -8,19 +8,23 @@ use std::collections::BTreeSet;
 use baton_model::{
     action::Capability,
     ids::{GroupName, HostName},
-    plan::{ExecutionPlan, RunbookKind},
+    plan::{ExecutionPlan, PlanStep, RunbookKind},
+    time::{Moment, TimeSpan},
 };
 
 use crate::{
     level::GatedClusterFeature,
     progress::changing_tasks,
-    state::{ReplicatedState, Run, RunPhase},
+    state::{ReplicatedState, Run, RunPhase, TaskState},
 };
 
 mod takeover;
 
-pub(crate) use takeover::with_takeover_steps;
 pub use takeover::{RestoringTask, restoring_tasks};
+pub(crate) use takeover::{inherited_starts, is_takeover_step, with_takeover_steps};
+
+/// How long after a step its host may be rebooting.
+const REBOOT_DURATION: TimeSpan = TimeSpan::from_secs(900);
 
 /// Returns the run that starting `plan` would supersede. A repair is simply preempted.
 pub fn superseded_run<'s>(state: &'s ReplicatedState, plan: &ExecutionPlan) -> Option<&'s Run> {
@@ -79,30 +83,36 @@ pub struct PlannedDowntime {
 }
 
 impl PlannedDowntime {
-    pub fn of(state: &ReplicatedState, name: &GroupName) -> Self {
+    pub fn of(state: &ReplicatedState, name: &GroupName, now: Moment) -> Self {
         let open = state.open_run(name).filter(|_| state.suspends_automation(name));
         let Some((run, group)) = open.zip(state.groups.get(name)) else { return Self::default() };
-        // A step can reach a database through a connection from any host.
-        let affects_all = run.transferred
-            || run.awaits_lease()
-            || changing_tasks(run).any(|(_, task)| task.spec().has(Capability::ConnectsToDatabase));
+        let keeps_primary = run.plan.kind == RunbookKind::Maintenance;
+        // A step can reach a database through a connection from any host. A program on a host of no member, such as ssh
+        // or Ansible, may do the same.
+        let acts_remotely = |task: &TaskState| {
+            let is_program = keeps_primary && task.status.is_open() && task.spec().has(Capability::RunsProgram);
+            task.spec().has(Capability::ConnectsToDatabase) || (is_program && run.plan.member_of(&task.host).is_none())
+        };
+        let affects_all =
+            run.transferred || run.awaits_lease() || changing_tasks(run).any(|(_, task)| acts_remotely(task));
         let stopped = match affects_all {
             true => group.definition.hosts.clone(),
             false => changing_tasks(run).map(|(_, task)| task.host.clone()).collect(),
         };
         // A run that moves the role has no reason to keep the old primary, whatever made its host go away.
-        let keeps_primary = run.plan.kind == RunbookKind::Maintenance;
-        Self { stopped, rebooting: if keeps_primary { possibly_rebooting(run) } else { BTreeSet::new() } }
+        let rebooting = possible_reboots(run, now).filter(|_| keeps_primary).map(|task| task.host.clone()).collect();
+        Self { stopped, rebooting }
     }
 }
 
-/// Returns the hosts that the run may have shut down: it has run a program or stopped something there, and is still
-/// making progress.
-pub fn possibly_rebooting(run: &Run) -> BTreeSet<HostName> {
+/// Returns the tasks that may have shut their host down: they run a program or stop something, their step has not ended
+/// long ago, and the run is still making progress.
+pub fn possible_reboots(run: &Run, now: Moment) -> impl Iterator<Item = &TaskState> {
     let prepares = [Capability::RunsProgram, Capability::StopsServer, Capability::StopsService];
-    let tasks = changing_tasks(run).map(|(_, task)| task).filter(|_| run.phase == RunPhase::Running);
-    tasks
-        .filter(|task| task.status.is_finished() && task.spec().has_any(&prepares))
-        .map(|task| task.host.clone())
-        .collect()
+    let is_recent = move |step: &PlanStep| {
+        run.steps.get(&step.id).and_then(|state| state.ended).is_none_or(|ended| now.since(ended) < REBOOT_DURATION)
+    };
+    changing_tasks(run)
+        .filter(move |(step, task)| run.phase == RunPhase::Running && task.spec().has_any(&prepares) && is_recent(step))
+        .map(|(_, task)| task)
 }

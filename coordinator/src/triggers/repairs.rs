@@ -319,7 +319,13 @@ impl RepairMonitor {
         if name.as_str() == CATCH_UP && !group.definition.runbooks.contains_key(name) {
             let none = BTreeMap::new();
             let skipped = if request.inputs.is_empty() { &none } else { &group.skipped };
-            return baton_planner::catch_up::plan(definition, group.owed.as_deref(), skipped, &situation, &request);
+            return baton_planner::catch_up::plan(
+                definition,
+                group.retriable_steps().as_ref(),
+                skipped,
+                &situation,
+                &request,
+            );
         }
         let runbook = definitions::runbook_of(group, definition.name.as_str(), name)?;
         if runbook.inputs.contains_key(REPAIR_MEMBER_INPUT) {

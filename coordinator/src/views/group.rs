@@ -203,7 +203,7 @@ fn owed_steps(group: &Group) -> Option<OwedStepsView> {
         since: owed.since,
         cause: owed.cause.clone(),
         steps: steps().map(|step| step.name.clone()).collect(),
-        is_retried: group.has_active_repairs(),
+        is_retried: group.has_active_repairs() && group.retriable_steps().as_ref() == Some(owed),
     })
 }
 

@@ -15,6 +15,7 @@ use super::confirm_cause::truncate_text;
 use crate::{
     level::GatedClusterFeature,
     progress::{changes_host, outstanding_undo},
+    service_starts::ServiceStart,
     state::{
         Group, ReplicatedState, Run, RunPhase, TaskState, TaskStatus,
         run::{StepStatus, is_undo},
@@ -45,7 +46,7 @@ pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
         group.automatic.fired = None;
     }
     let skipped = if run.transferred || run.phase == RunPhase::Succeeded {
-        forget_superseded(group, run);
+        forget_superseded(group, run, has_owed_steps);
         skipped_tasks(run)
     } else if has_owed_steps {
         skipped_undo(group, run)
@@ -63,18 +64,16 @@ pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
         }
         let work =
             SkippedHostTasks { run: id.clone(), since: at, transferred: run.transferred, member, tasks: Vec::new() };
-        let pending = &mut group.skipped.entry(host).or_insert(work).tasks;
-        pending.retain(|task| !tasks.contains(task));
-        pending.extend(tasks);
+        let pending = group.skipped.entry(host).or_insert(work);
+        pending.transferred |= run.transferred;
+        pending.tasks.retain(|task| !tasks.contains(task));
+        pending.tasks.extend(tasks);
     }
 }
 
 /// Removes entries from the group's list of skipped steps, if `run` has made them unnecessary or wrong. The list holds
 /// steps that were skipped on unreachable hosts, so that they can be run later.
-fn forget_superseded(group: &mut Group, run: &Run) {
-    if run.transferred {
-        return group.skipped.clear();
-    }
+fn forget_superseded(group: &mut Group, run: &Run, keeps_starts: bool) {
     let is_catch_up = run.plan.runbook.as_str() == CATCH_UP;
     let is_done = |task: &&TaskState| is_catch_up || !matches!(task.status, TaskStatus::Skipped { .. });
     let changed: BTreeSet<&HostName> =
@@ -90,8 +89,13 @@ fn forget_superseded(group: &mut Group, run: &Run) {
     // Keep a step that was skipped during a change of primary, even if this run has changed the same host. An unrelated
     // maintenance run does not do that step's work; the `catch-up` runbook does.
     group.skipped.retain(|host, work| {
-        let is_redone = changed.contains(host) && (is_catch_up || !work.transferred);
-        !is_redone && !work.member.clone().is_some_and(rejoined)
+        if run.transferred || (changed.contains(host) && (is_catch_up || !work.transferred)) {
+            let start = |task: &SkippedTask| {
+                ServiceStart::new(host, &task.action, &task.params).is_some_and(|start| start.outlasts(&run.plan))
+            };
+            work.tasks.retain(|task| keeps_starts && start(task));
+        }
+        !work.tasks.is_empty() && !work.member.clone().is_some_and(rejoined)
     });
 }
 

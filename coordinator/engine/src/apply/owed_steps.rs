@@ -1,25 +1,31 @@
 //! Keeps the steps that a run has not completed after its role transfer. They are owed until the `catch-up` runbook or
-//! another run performs them, the role moves again, or an operator waives them.
+//! another run performs them, the role moves again, or an operator waives them. The starts of services on shared hosts
+//! outlast a move.
 
 use std::sync::Arc;
 
 use baton_model::{
-    ids::RunId,
+    ids::{RunId, StepId},
     outcome::Fault,
-    plan::{OwedSteps, PlanStage, PlanStep, StepCondition, StepFailurePolicy, StepOperation},
+    plan::{OwedSteps, PlanStage, PlanStep, PlannedTask, StepCondition, StepFailurePolicy, StepOperation},
     runbook::CATCH_UP,
 };
 
 use super::{LogApplyContext, confirm_cause::truncate_text, define_group::group_busy, group_not_found, record_history};
 use crate::{
     command::{ProposalResult, TaskSelector},
+    service_starts::ServiceStart,
     state::{Group, ReplicatedState, Run, RunPhase},
+    supersession::inherited_starts,
 };
 
 /// Updates the group's owed steps after the run has finished.
 pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
     let Some((run, group)) = state.runs.get(id).zip(state.groups.get_mut(&id.group)) else { return };
-    let before = group.owed.take().filter(|_| !run.transferred).map(Arc::unwrap_or_clone);
+    let (before, outdated) = match group.owed.take().map(Arc::unwrap_or_clone) {
+        owed if run.transferred => (None, owed),
+        owed => (owed, None),
+    };
     let origin = before.as_ref().map(|owed| owed.run.clone());
     let owed = match before {
         Some(owed) if run.plan.runbook.as_str() == CATCH_UP => Some(after_catch_up(owed, run)),
@@ -28,10 +34,40 @@ pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
             before.filter(|owed| !owed.stages.is_empty()).or_else(|| left_by(group, run))
         }
     };
+    let owed = with_starts(owed, run, outdated.as_ref());
     group.owed = owed.filter(|owed| !owed.stages.is_empty()).map(Arc::new);
     if group.owed.is_none() {
         settle(state, origin.as_ref());
     }
+}
+
+/// Adds the starts of services that would otherwise be forgotten: those among the steps that `run` has `outdated` by
+/// moving the role, or those that it has taken over if it has ended earlier.
+fn with_starts(mut owed: Option<OwedSteps>, run: &Run, outdated: Option<&OwedSteps>) -> Option<OwedSteps> {
+    let earlier = outdated.iter().flat_map(|owed| &owed.stages).flat_map(|stage| &stage.steps);
+    let earlier = earlier.filter(|step| step.condition == StepCondition::Always);
+    let inherited = inherited_starts(run).filter(|_| !run.transferred).map(|(step, _)| step);
+    let starts = earlier.chain(inherited).flat_map(|step| step.tasks().iter().map(move |task| (step, task)));
+    let is_due = |task: &PlannedTask| {
+        let outlasts = |start: ServiceStart<'_>| !run.transferred || start.outlasts(&run.plan);
+        run.plan.member_of(&task.host).is_none() && ServiceStart::of(task).is_some_and(outlasts)
+    };
+    for ((step, task), number) in starts.filter(|(_, task)| is_due(task)).zip(1..) {
+        let owed = owed.get_or_insert_with(|| OwedSteps {
+            run: run.id.clone(),
+            since: outdated.map(|owed| owed.since).or(run.ended).unwrap_or_default(),
+            cause: "an earlier run left them".to_owned(),
+            scope: run.plan.scope.clone(),
+            stages: Vec::new(),
+        });
+        if !owed.stages.iter().flat_map(|stage| &stage.steps).any(|own| own.tasks().contains(task)) {
+            let id = StepId(format!("c{}.{number}", run.id.number));
+            let own = PlanStep::of_task(id.clone(), "", task.clone(), step.timeout);
+            let own = PlanStep { name: step.name.clone(), independent: Some(id.0), ..own };
+            owed.stages.push(PlanStage { precheck: false, steps: vec![own] });
+        }
+    }
+    owed
 }
 
 /// Returns the steps that `run` owes. Without a role transfer, those are only the sequences that it has postponed.
@@ -80,7 +116,7 @@ fn describe_cause(run: &Run, note: &str) -> String {
 
 fn after_catch_up(mut owed: OwedSteps, run: &Run) -> OwedSteps {
     // A catch-up for a single host has none of the owed steps.
-    if !owed.stages.iter().all(|stage| run.plan.stages.iter().any(|own| own.steps[0].id == stage.steps[0].id)) {
+    if !owed.stages.iter().any(|stage| run.plan.stages.iter().any(|own| own.steps[0].id == stage.steps[0].id)) {
         return owed;
     }
     owed.stages = unfinished_part(owed.stages.iter(), run);

@@ -15,7 +15,12 @@ pub(super) fn passes_over(run: &Run, stage: &PlanStage) -> bool {
 
 /// Returns the sequence to postpone if the current stage fails, or `None` if the run must halt.
 pub(super) fn find_sequence<'p>(run: &Run, stage: &'p PlanStage) -> Option<&'p str> {
-    stage.sequence().filter(|_| !has_returned(run))
+    stage.sequence().filter(|_| can_postpone(run))
+}
+
+/// A role transfer relies on all steps before it.
+pub(super) fn can_postpone(run: &Run) -> bool {
+    !has_returned(run) && (run.transferred || run.plan.transfer_stage().is_none())
 }
 
 pub(super) fn postpone(run: &mut Run, sequence: &str, failure: &str, author: &ChangeAuthor) {

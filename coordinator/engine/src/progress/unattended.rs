@@ -10,7 +10,7 @@ use baton_model::{
 
 use super::{
     finish_run,
-    postponement::has_returned,
+    postponement::{can_postpone, has_returned},
     undo::{describe_leftovers, skip_undo},
 };
 use crate::{
@@ -41,7 +41,7 @@ pub fn can_leave_rest_to_repairs(state: &ReplicatedState, run: &Run) -> bool {
 pub fn can_expire_early(state: &ReplicatedState, run: &Run, step: &StepId, task: &TaskState) -> bool {
     let Some(step) = run.source_step(step).filter(|_| task.status.is_open()) else { return false };
     let is_skippable = step.unreachable == UnreachableHostPolicy::Skip;
-    if step.independent.is_some() && run.phase == RunPhase::Running && !has_returned(run) {
+    if step.independent.is_some() && run.phase == RunPhase::Running && can_postpone(run) {
         return task.dispatched || !is_skippable;
     }
     let starts_standby =

@@ -48,7 +48,7 @@ impl ReplicatedState {
         let is_automatic_runbook = || rule.is_some_and(|rule| rule.runbook == run.plan.runbook);
         let only_awaits_lease = run.awaits_lease() && run.phase == RunPhase::Running;
         let can_supersede = match run.transferred {
-            true => self.can_replace_new_primary(run),
+            true => self.can_replace_new_primary(run) || has_finished_with_members(run),
             false => !(run.plan.is_failover() || is_automatic_runbook() || only_awaits_lease),
         };
         !(can_supersede && self.level.has(GatedClusterFeature::Supersession))
@@ -91,6 +91,13 @@ impl ReplicatedState {
         let is_peer = priority(repair) == priority(&open) && repair.member != open.member;
         priority(repair) > priority(&open) || (is_peer && is_slow && group.is_first_chance_of_standby(repair))
     }
+}
+
+/// Whether the run has left all members and databases as it would at its end.
+fn has_finished_with_members(run: &Run) -> bool {
+    let mut unfinished = run.planned_tasks().filter(|(_, task)| !task.status.is_successful());
+    !unfinished
+        .any(|(_, task)| run.plan.member_of(&task.host).is_some() || task.spec().has(Capability::ConnectsToDatabase))
 }
 
 impl Group {

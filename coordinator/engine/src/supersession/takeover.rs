@@ -17,11 +17,18 @@ use crate::{
     assign,
     level::FeatureLevel,
     progress::{changing_tasks, outstanding_undo},
+    service_starts::ServiceStart,
     state::{ReplicatedState, Run, TaskState},
 };
 
+/// The id of the step that [`start_stopped_target`] adds.
+const TARGET_START: &str = "s1";
+
 /// How long a host gets to end the superseded run's tasks.
 const CANCEL_TIMEOUT: TimeSpan = TimeSpan::from_secs(10);
+
+/// How long an undo action of the superseded run may delay the failover.
+const UNDO_TIMEOUT_MAX: TimeSpan = TimeSpan::from_secs(30);
 
 /// A task that starts what the superseded run has stopped, or reverts another of its changes.
 pub struct RestoringTask {
@@ -31,7 +38,8 @@ pub struct RestoringTask {
 }
 
 /// Returns what `plan` must restore after `run`. That excludes the hosts of former primaries, the databases, and
-/// whatever the plan stops or starts itself.
+/// whatever the plan does itself. Once `run` has moved the role, its undo actions would point at the wrong primary, so
+/// only its services are started.
 pub fn restoring_tasks(run: &Run, plan: &ExecutionPlan, level: FeatureLevel) -> Vec<RestoringTask> {
     let enabled = || plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_)));
     let is_planned = |task: &PlannedTask| enabled().any(|step| step.tasks().contains(task));
@@ -39,9 +47,13 @@ pub fn restoring_tasks(run: &Run, plan: &ExecutionPlan, level: FeatureLevel) -> 
         |step: &PlanStep, host: &HostName| step.tasks().iter().any(|task| task.host == *host && is_planned(task));
     let is_restorable = |task: &PlannedTask| {
         let member = plan.member_of(&task.host);
-        let is_replaced = member.is_some_and(|member| member == plan.old || member == run.plan.old);
+        let is_replaced = member != plan.new && member.is_some_and(|own| own == plan.old || own == run.plan.old);
         let is_database = task.spec().acts_on_local_server() || task.spec().has(Capability::ConnectsToDatabase);
-        !is_replaced && !is_database && !is_planned(task)
+        let is_due = match ServiceStart::of(task) {
+            Some(start) => !start.is_decided_by(plan),
+            None => !run.transferred && !is_planned(task),
+        };
+        !is_replaced && !is_database && is_due
     };
     let restoring = |name: String, task: &TaskState| RestoringTask {
         name,
@@ -55,23 +67,29 @@ pub fn restoring_tasks(run: &Run, plan: &ExecutionPlan, level: FeatureLevel) -> 
     };
     let undo = outstanding_undo(run, level).into_iter().filter(|(step, task)| !is_repeated(step, &task.host));
     let undo = undo.map(|(step, task)| restoring(format!("Undo \"{}\" of {}", run.name_of(step), run.id), &task));
-    let starts = outstanding_starts(run).filter(|(stop, _, task)| !is_repeated(stop, &task.host));
-    let starts =
-        starts.map(|(_, step, task)| restoring(format!("Finish \"{}\" of {}", run.name_of(step), run.id), task));
-    undo.chain(starts).filter(|own| is_restorable(&own.task)).collect()
+    let starts = outstanding_starts(run)
+        .map(|(step, task)| restoring(format!("Finish \"{}\" of {}", run.name_of(step), run.id), task));
+    let inherited = inherited_starts(run).map(|(step, task)| restoring(run.name_of(step).to_owned(), task));
+    undo.chain(starts).chain(inherited).filter(|own| is_restorable(&own.task)).collect()
 }
 
-/// Returns each step that has stopped a service and has no undo, with the step and task that were to start it again.
-fn outstanding_starts(run: &Run) -> impl Iterator<Item = (&PlanStep, &PlanStep, &TaskState)> {
+/// Returns the starts of services that `run` has taken over from an earlier run, and has not performed.
+pub(crate) fn inherited_starts(run: &Run) -> impl Iterator<Item = (&PlanStep, &TaskState)> {
+    run.planned_tasks().filter(|(step, task)| {
+        is_takeover_step(&step.id) && task.spec().has(Capability::StartsService) && !task.status.is_successful()
+    })
+}
+
+/// Returns the tasks that were to start the services that steps without an undo have stopped.
+fn outstanding_starts(run: &Run) -> impl Iterator<Item = (&PlanStep, &TaskState)> {
     let stops =
         changing_tasks(run).filter(|(step, task)| step.undo.is_empty() && task.spec().has(Capability::StopsService));
-    stops.filter_map(|(stop, stopped)| {
-        let (step, task) = run.planned_tasks().find(|(step, task)| {
+    stops.filter_map(|(_, stopped)| {
+        run.planned_tasks().find(|(step, task)| {
             let is_same = task.host == stopped.host && task.params.get("name") == stopped.params.get("name");
             let is_known = step.condition == StepCondition::Always && step.tasks().iter().all(|task| !task.deferred);
             is_same && is_known && task.spec().has(Capability::StartsService) && !task.status.is_successful()
-        })?;
-        Some((stop, step, task))
+        })
     })
 }
 
@@ -92,7 +110,8 @@ pub(super) fn start_stopped_target(run: &Run, plan: &mut ExecutionPlan) {
         }
     }
     let (name, timeout) = (format!("Start the server that {} stopped", run.id), ActionSpec::of(&start.action).timeout);
-    plan.stages.insert(first_step(plan), stage(PlanStep::of_task(step_id(1), &name, start, timeout)));
+    plan.stages
+        .insert(first_step(plan), stage(PlanStep::of_task(StepId(TARGET_START.to_owned()), &name, start, timeout)));
 }
 
 /// Returns the plan that the run executes. These steps are added at the start and not earlier, because the superseded run
@@ -100,21 +119,34 @@ pub(super) fn start_stopped_target(run: &Run, plan: &mut ExecutionPlan) {
 pub(crate) fn with_takeover_steps(state: &ReplicatedState, plan: &ExecutionPlan) -> ExecutionPlan {
     let mut plan = plan.clone();
     let Some(run) = super::superseded_run(state, &plan) else { return plan };
-    let restoring = restoring_tasks(run, &plan, state.level);
-    // The plan's own step must have the last word if it may change the same thing. Otherwise clients need not wait.
-    let may_conflict =
-        |task: &PlannedTask| restoring.iter().any(|own| own.task.host == task.host && own.task.action == task.action);
-    let conflict = plan.stages.iter().position(|stage| stage.steps.iter().flat_map(PlanStep::tasks).any(may_conflict));
-    let place = conflict.unwrap_or(plan.stages.len()).max(first_step(&plan));
-    let steps = restoring.into_iter().zip(2..).map(|(RestoringTask { name, task, timeout }, number)| PlanStep {
-        unreachable: UnreachableHostPolicy::Skip,
-        independent: Some(format!("{} on {}", run.id, task.host)),
-        ..PlanStep::of_task(step_id(number), &name, task, timeout)
-    });
-    plan.stages.splice(place..place, steps.map(stage));
+    let mut first_steps = Vec::from_iter(cancel_step(state, run));
+    for (RestoringTask { name, task, timeout }, number) in restoring_tasks(run, &plan, state.level).into_iter().zip(2..)
+    {
+        let step = PlanStep {
+            unreachable: UnreachableHostPolicy::Skip,
+            ..PlanStep::of_task(step_id(number), &name, task.clone(), timeout)
+        };
+        if ServiceStart::of(&task).is_some() {
+            let step = PlanStep { independent: Some(format!("{} on {}", run.id, task.host)), ..step };
+            plan.stages.insert(place_of_start(&plan, &task.host), stage(step));
+        } else {
+            // An undo action assumes that the role has not moved, so it runs first and is never retried.
+            let timeout = timeout.min(UNDO_TIMEOUT_MAX);
+            first_steps.push(PlanStep { on_failure: StepFailurePolicy::Continue, timeout, ..step });
+        }
+    }
     let first = first_step(&plan);
-    plan.stages.splice(first..first, cancel_step(state, run).map(stage));
+    plan.stages.splice(first..first, first_steps.into_iter().map(stage));
     plan
+}
+
+/// Services start last, so that clients need not wait for them. But the plan's steps on another host than the target's
+/// may expect them to be running.
+fn place_of_start(plan: &ExecutionPlan, host: &HostName) -> usize {
+    let acts_there = |step: &PlanStep| !is_takeover_step(&step.id) && step.tasks().iter().any(|own| own.host == *host);
+    let mut later = plan.stages.iter().enumerate().skip(plan.transfer_stage().map_or(0, |transfer| transfer + 1));
+    let first = later.find(|(_, stage)| plan.member_of(host) != plan.new && stage.steps.iter().any(acts_there));
+    first.map_or(plan.stages.len(), |(number, _)| number)
 }
 
 /// An agent ends the tasks of an earlier run before it starts one of a later run, so an empty task waits for that. The
@@ -152,4 +184,9 @@ fn stage(step: PlanStep) -> PlanStage {
 /// The ids of added steps cannot clash with those of a runbook, which start with a digit or with `p`.
 fn step_id(number: usize) -> StepId {
     StepId(format!("s{number}"))
+}
+
+/// Whether [`with_takeover_steps`] has added this step.
+pub(crate) fn is_takeover_step(id: &StepId) -> bool {
+    id.0.starts_with('s') && id.0 != TARGET_START
 }

@@ -4,7 +4,7 @@ use baton_engine::command::{AutomaticFailoverAction, LogCommand};
 use baton_model::{
     ids::RunId,
     outcome::TaskOutcome::{Changed, Failed},
-    plan::{ExecutionPlan, PlanStep},
+    plan::{ExecutionPlan, PlanStep, StepOperation},
 };
 
 use crate::{
@@ -42,7 +42,7 @@ fn move_with_failed_dns(has_repairs: bool) -> (EngineFixture, RunId) {
     (fixture, run)
 }
 
-fn owed(fixture: &EngineFixture) -> String {
+pub fn owed(fixture: &EngineFixture) -> String {
     let stages = fixture.state.groups[&group()].owed.iter().flat_map(|owed| &owed.stages);
     let steps = stages.flat_map(|stage| &stage.steps);
     let tasks = steps.flat_map(|step| step.tasks().iter().map(|task| format!("{}@{}", step.id, task.host)));
@@ -120,4 +120,34 @@ fn owed_steps_end_with_next_transfer_or_run_that_repeats_them() {
         assert!(fixture.run_to_completion());
         assert_eq!(owed(&fixture), left);
     }
+}
+
+#[test]
+fn failed_sequence_halts_run_before_role_transfer() {
+    let mut fixture = EngineFixture::at_level(8);
+    let run = fixture.start(vec![of("stop", "1", &["h1"]), vec![transfer("2", false)]]);
+    fixture.report(&run, "1@h1#1", Failed);
+    assert_eq!((fixture.phase(&run), fixture.primary().0.as_str()), ("halted", "db1"));
+}
+
+#[test]
+fn repair_performs_owed_steps_that_no_confirmation_guards() {
+    let mut fixture = EngineFixture::at_level(8);
+    let confirm = |id, sequence: Option<&str>| {
+        let step = step_with(id, StepOperation::Confirm { text: String::new() });
+        vec![PlanStep { independent: sequence.map(str::to_owned), ..step }]
+    };
+    let run = fixture.start(vec![
+        vec![transfer("1", false)],
+        vec![action_step("2", &["h2"])],
+        confirm("3", Some("hook")),
+        of("hook", "4", &["h2"]),
+        of("dns", "5", &["h2"]),
+        confirm("6", None),
+        of("pool", "7", &["h2"]),
+    ]);
+    fixture.report(&run, "2@h2#1", Failed);
+    fixture.abort(&run);
+    let retriable = fixture.state.groups[&group()].retriable_steps().expect("steps");
+    assert_eq!(Vec::from_iter(retriable.stages.iter().map(|stage| stage.steps[0].id.0.as_str())), ["2", "5"]);
 }

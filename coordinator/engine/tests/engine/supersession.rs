@@ -2,7 +2,7 @@
 
 use baton_engine::{
     command::{GroupDefinition, GroupLeaseSettings, LogCommand, ProposalResult},
-    state::ReplicatedState,
+    state::{ReplicatedState, RunPhase},
     supersession::{self, PlannedDowntime},
 };
 use baton_model::{
@@ -14,7 +14,7 @@ use baton_model::{
 };
 use serde_json::json;
 
-use crate::{fixture::*, repairs::started};
+use crate::{fixture::*, owed_steps::owed, repairs::started};
 
 /// `h1` belongs to the primary, `h2` to the standby, and `h3` is shared.
 fn plan(fixture: &EngineFixture, kind: RunbookKind, steps: Vec<PlanStep>) -> ExecutionPlan {
@@ -139,24 +139,160 @@ fn failover_starts_service_that_maintenance_run_was_to_start_later() {
     assert_eq!(describe_steps(&fixture, &failover), "exec.run@h2 service.start@h3");
 }
 
+fn step_ids(fixture: &EngineFixture, run: &RunId) -> String {
+    Vec::from_iter(fixture.run(run).plan.steps().map(|step| step.id.to_string())).join(" ")
+}
+
 #[test]
-fn undo_is_omitted_or_precedes_failover_step_that_changes_same_thing() {
+fn start_is_omitted_or_precedes_failover_steps_on_its_host() {
     let repeats_stop = vec![action_step("1", &["h3"]), transfer("2", true)];
-    let starts_other =
-        vec![transfer("1", true), acting("other", "h3", "service.start"), acting("promote", "h2", "exec.run")];
-    for (steps, expected) in [(repeats_stop, "1 2"), (starts_other, "1 s2 other promote")] {
+    let reloads =
+        vec![transfer("1", true), acting("promote", "h2", "exec.run"), acting("reload", "h3", "service.reload")];
+    for (steps, expected) in [(repeats_stop, "1 2"), (reloads, "1 promote s2 reload")] {
         let mut fixture = EngineFixture::at_level(8);
         let first = switchover(&mut fixture);
         fixture.report(&first, "1@h3#1", Changed);
         fixture.report(&first, "2@h1#1", Failed);
         let failover = started(try_run(&mut fixture, RunbookKind::Forced, steps));
-        let ids: Vec<String> = fixture.run(&failover).plan.steps().map(|step| step.id.to_string()).collect();
-        assert_eq!(ids.join(" "), expected);
+        assert_eq!(step_ids(&fixture, &failover), expected);
     }
 }
 
+/// A step whose undo action may name the old primary.
+fn draining(id: &str, host: &str) -> PlanStep {
+    let step = acting(id, host, "exec.run");
+    PlanStep { undo: acting("undo", host, "exec.run").tasks().to_vec(), ..step }
+}
+
+#[test]
+fn undo_precedes_role_transfer_and_is_not_retried() {
+    let mut fixture = EngineFixture::at_level(8);
+    let first = started(try_run(&mut fixture, RunbookKind::Planned, vec![draining("1", "h3"), transfer("2", false)]));
+    fixture.report(&first, "1@h3#1", Failed);
+    let failover = started(try_failover(&mut fixture));
+    assert_eq!(step_ids(&fixture, &failover), "s2 1 promote");
+    fixture.report(&failover, "s2@h3#1", Failed);
+    assert!(fixture.run_to_completion());
+    assert_eq!((fixture.phase(&failover), owed(&fixture).as_str()), ("succeeded", ""));
+}
+
+#[test]
+fn failover_back_starts_services_of_its_target_but_undoes_nothing_else() {
+    let mut fixture = EngineFixture::at_level(8);
+    let steps = vec![draining("1", "h3"), undoable("2", &["h1"]), transfer("3", false), action_step("4", &["h2"])];
+    let first = started(try_run(&mut fixture, RunbookKind::Planned, steps));
+    for (task, outcome) in [("1@h3#1", Changed), ("2@h1#1", Changed), ("4@h2#1", Failed)] {
+        fixture.report(&first, task, outcome);
+    }
+    let steps = vec![transfer("1", true), acting("promote", "h1", "exec.run")];
+    let failover = started(try_run(&mut fixture, RunbookKind::Forced, steps));
+    assert_eq!(describe_steps(&fixture, &failover), "exec.run@h1 service.start@h1");
+}
+
+/// Starts a failover that has taken over the start of a service on h3, and halts before its role transfer.
+fn halted_failover(fixture: &mut EngineFixture) -> RunId {
+    let first = switchover(fixture);
+    fixture.report(&first, "1@h3#1", Changed);
+    fixture.report(&first, "2@h1#1", Failed);
+    let run =
+        started(try_run(fixture, RunbookKind::Forced, vec![acting("1", "h2", "exec.check"), transfer("2", true)]));
+    fixture.report(&run, "1@h2#1", Failed);
+    run
+}
+
+#[test]
+fn second_failover_inherits_starts_of_first() {
+    let mut fixture = EngineFixture::at_level(8);
+    halted_failover(&mut fixture);
+    let second = started(try_failover(&mut fixture));
+    assert_eq!(describe_steps(&fixture, &second), "exec.run@h2 service.start@h3");
+    assert!(fixture.run_to_completion());
+    assert_eq!(owed(&fixture), "");
+}
+
+#[test]
+fn aborted_failover_owes_inherited_starts_also_after_next_move() {
+    let mut fixture = EngineFixture::at_level(8);
+    let run = halted_failover(&mut fixture);
+    fixture.abort(&run);
+    assert_eq!(owed(&fixture), "c2.1@h3");
+    started(try_failover(&mut fixture));
+    assert!(fixture.run_to_completion());
+    assert_eq!(owed(&fixture), "c3.1@h3");
+}
+
+fn give_up(fixture: &mut EngineFixture, run: &RunId, task: &str) {
+    let task = fixture.task(run, task);
+    assert!(fixture.due().dispensable.contains(&task), "the leader waits for {task}");
+    fixture.propose(LogCommand::SkipUnreachable { task, evidence: "no session".to_owned(), at_rest: true });
+}
+
+#[test]
+fn skipped_start_outlasts_unrelated_run_and_move() {
+    let mut fixture = EngineFixture::at_level(8);
+    let first = switchover(&mut fixture);
+    fixture.report(&first, "1@h3#1", Failed);
+    fixture.abort(&first);
+    give_up(&mut fixture, &first, "1/undo@h3#1");
+    let runs = [
+        (RunbookKind::Maintenance, acting("1", "h3", "exec.run"), 1),
+        (RunbookKind::Forced, transfer("1", true), 1),
+        (RunbookKind::Maintenance, acting("1", "h3", "service.start"), 0),
+    ];
+    for (kind, step, left) in runs {
+        started(try_run(&mut fixture, kind, vec![step]));
+        assert!(fixture.run_to_completion());
+        assert_eq!(fixture.state.groups[&group()].skipped.len(), left);
+    }
+}
+
+#[test]
+fn failover_does_not_wait_for_cancellation_on_unreachable_host() {
+    let mut fixture = EngineFixture::at_level(8);
+    switchover(&mut fixture);
+    let failover = started(try_failover(&mut fixture));
+    give_up(&mut fixture, &failover, "s0@h3#1");
+    assert_eq!(fixture.primary().0, "db2");
+}
+
+#[test]
+fn rollback_halts_if_unreachable_target_may_still_write() {
+    let mut fixture = EngineFixture::at_level(8);
+    let start = PlanStep { undo: action_step("2", &["h2"]).tasks().to_vec(), ..acting("2", "h2", "service.start") };
+    let steps = vec![undoable("1", &["h1"]), start, transfer("3", false)];
+    let run = started(try_run(&mut fixture, RunbookKind::Planned, steps));
+    fixture.report(&run, "1@h1#1", Changed);
+    fixture.report(&run, "2@h2#1", Failed);
+    fixture.abort(&run);
+    give_up(&mut fixture, &run, "2/undo@h2#1");
+    assert!(matches!(fixture.run(&run).phase, RunPhase::AbortHalted { .. }), "{}", fixture.orders());
+    fixture.skip(&run, None, None);
+    assert_eq!(fixture.orders(), "1/undo@h1#1");
+}
+
+#[test]
+fn former_primary_can_be_declared_lost_during_halted_failover() {
+    let mut fixture = EngineFixture::at_level(8);
+    let run = started(try_failover(&mut fixture));
+    let lost = || LogCommand::DeclareLost { group: group(), member: name("db1") };
+    assert_eq!(code(&fixture.propose(lost())), "BTN-0101");
+    fixture.report(&run, "promote@h2#1", Failed);
+    assert_eq!(code(&fixture.propose(lost())), "done");
+}
+
+#[test]
+fn unfinished_steps_on_shared_hosts_do_not_block_automatic_failover() {
+    let mut fixture = EngineFixture::at_level(8);
+    let steps = vec![transfer("1", false), action_step("2", &["h1"]), action_step("3", &["h3"])];
+    let run = started(try_run(&mut fixture, RunbookKind::Planned, steps));
+    assert!(fixture.state.blocks_automatic_failover(&group()));
+    fixture.report(&run, "2@h1#1", Changed);
+    fixture.report(&run, "3@h3#1", Failed);
+    assert!(!fixture.state.blocks_automatic_failover(&group()));
+}
+
 fn planned_downtime(state: &ReplicatedState) -> String {
-    let PlannedDowntime { stopped, rebooting } = PlannedDowntime::of(state, &group());
+    let PlannedDowntime { stopped, rebooting } = PlannedDowntime::of(state, &group(), state.latest);
     let list =
         |hosts: std::collections::BTreeSet<HostName>| Vec::from_iter(hosts.iter().map(HostName::as_str)).join(" ");
     format!("{} / {}", list(stopped), list(rebooting))
@@ -179,11 +315,23 @@ fn maintenance_run_may_reboot_host_until_it_halts() {
     let mut fixture = EngineFixture::at_level(8);
     let steps = vec![acting("1", "h1", "exec.run"), acting("2", "h1", "exec.check")];
     let run = started(try_run(&mut fixture, RunbookKind::Maintenance, steps));
-    assert_eq!(planned_downtime(&fixture.state), "h1 / ");
+    assert_eq!(planned_downtime(&fixture.state), "h1 / h1");
     fixture.report(&run, "1@h1#1", Changed);
     assert_eq!(planned_downtime(&fixture.state), "h1 / h1");
     fixture.report(&run, "2@h1#1", Failed);
     assert_eq!(planned_downtime(&fixture.state), "h1 / ");
+}
+
+#[test]
+fn program_on_shared_host_may_stop_primary_while_it_runs() {
+    let mut fixture = EngineFixture::at_level(8);
+    let steps = vec![acting("1", "h3", "exec.run"), acting("2", "h3", "exec.check")];
+    let run = started(try_run(&mut fixture, RunbookKind::Maintenance, steps));
+    assert_eq!(planned_downtime(&fixture.state), "h1 h2 h3 / h3");
+    fixture.report(&run, "1@h3#1", Changed);
+    assert_eq!(planned_downtime(&fixture.state), "h3 / h3");
+    let later = PlannedDowntime::of(&fixture.state, &group(), fixture.state.latest.plus(TimeSpan::from_secs(900)));
+    assert!(later.rebooting.is_empty(), "no reboot takes that long");
 }
 
 #[test]

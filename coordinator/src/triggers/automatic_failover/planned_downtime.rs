@@ -15,7 +15,8 @@ impl AutomaticFailoverMonitor {
         name: &GroupName,
         reports: &'r [CoordinatorHealthReport],
     ) -> Cow<'r, [CoordinatorHealthReport]> {
-        let (current, now) = (self.log.with(|replica| PlannedDowntime::of(&replica.state, name)), self.now());
+        let now = self.now();
+        let current = self.log.with(|replica| PlannedDowntime::of(&replica.state, name, now));
         let mut term_state = self.lock();
         let Some(watched) = term_state.watched.get_mut(name) else { return Cow::Borrowed(reports) };
         if let Some(monitored) = watched.policy.as_ref().filter(|_| current != PlannedDowntime::default()) {

@@ -15,7 +15,8 @@ pub(super) fn find(
 ) -> Option<(RepairTarget, RepairDefinition)> {
     let repair = RepairTarget { name: CATCH_UP.parse().ok()?, member: group.primary.clone() };
     let hosts = group.skipped.keys().filter(|host| group.definition.hosts.contains(*host) && is_connected(host));
-    let candidates: Vec<Option<&HostName>> = group.owed.iter().map(|_| None).chain(hosts.map(Some)).collect();
+    let candidates: Vec<Option<&HostName>> =
+        group.retriable_steps().iter().map(|_| None).chain(hosts.map(Some)).collect();
     let host = candidates.get(usize::try_from(group.last_run).ok()?.checked_rem(candidates.len())?)?;
     // A runbook of the group with that name replaces the built-in one, and would not clear the steps.
     let rule = group.repair_rule(&repair.name).filter(|_| !group.definition.runbooks.contains_key(&repair.name))?;

@@ -4,7 +4,7 @@ use baton_engine::{
     command::LogCommand,
     progress,
     state::{ReplicatedState, Run, RunPhase},
-    supersession::possibly_rebooting,
+    supersession::possible_reboots,
 };
 use baton_model::{
     action::Capability,
@@ -37,7 +37,7 @@ pub(super) fn end_wait(
     }
     let call_off =
         |host: &HostName| LogCommand::CallOffRun { run: run.id.clone(), why: format!("{host} is unreachable") };
-    if let Some(target) = abandonable_target(state, run).filter(|host| is_lost(host)) {
+    if let Some(target) = abandonable_target(state, run, now).filter(|host| is_lost(host)) {
         return Some(call_off(target));
     }
     let tasks = run.steps.iter().flat_map(|(id, step)| step.tasks.iter().map(move |task| (id, task)));
@@ -52,10 +52,11 @@ pub(super) fn end_wait(
 
 /// Returns the database host of a switchover's target, if its loss rolls the run back. A runbook may reboot its target,
 /// but only before it stops the primary.
-fn abandonable_target<'s>(state: &'s ReplicatedState, run: &Run) -> Option<&'s HostName> {
+fn abandonable_target<'s>(state: &'s ReplicatedState, run: &Run, now: Moment) -> Option<&'s HostName> {
     let hosts = &state.groups.get(&run.id.group)?.definition.replication.as_ref()?.hosts;
     let target = hosts.get(run.plan.new.as_ref()?).filter(|_| progress::can_roll_back_for_lost_target(state, run))?;
     let has_stopped_primary = progress::changing_tasks(run)
         .any(|(_, task)| task.spec().has(Capability::StopsServer) && hosts.get(&run.plan.old) == Some(&task.host));
-    (has_stopped_primary || !possibly_rebooting(run).contains(target)).then_some(target)
+    let may_reboot = possible_reboots(run, now).any(|task| task.host == *target && task.status.is_finished());
+    (has_stopped_primary || !may_reboot).then_some(target)
 }
