@@ -59,11 +59,11 @@ struct Scenario {
 
 impl Scenario {
     fn options(self) -> HealingOptions {
-        let mode = if self.mode == Mode::SelfHealing { "on" } else { "observe" };
         let hooks =
             HOOKS.replace("TEST", &network::address(OUTSIDE).to_string()).replace("PORT", &RELEASE_PORT.to_string());
         HealingOptions {
-            overrides: format!("{hooks}\nautomatic: {{ mode: {mode} }}"),
+            overrides: hooks,
+            is_automatic: self.mode == Mode::SelfHealing,
             sites: ["east", "west", "west"][..self.servers].to_vec(),
             is_self_healing: self.mode != Mode::Classic,
             ..HealingOptions::default()
@@ -72,9 +72,6 @@ impl Scenario {
 
     /// Starts the move, and returns each run with each of its steps that is not skipped from the start.
     fn start_move(self, group: &HealingGroup) -> Result<Vec<(String, Value)>> {
-        if self.mode == Mode::Manual {
-            group.run("synchronous", &[])?;
-        }
         let mut names = vec![NAME];
         if self.is_site_move {
             apply_application(group)?;
