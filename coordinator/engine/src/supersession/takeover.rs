@@ -65,7 +65,12 @@ pub fn restoring_tasks(run: &Run, plan: &ExecutionPlan, level: FeatureLevel) -> 
             deferred: false,
         },
     };
-    let undo = outstanding_undo(run, level).into_iter().filter(|(step, task)| !is_repeated(step, &task.host));
+    // After its role transfer, the run may have meant a service to stay stopped, unless the role returns.
+    let is_wanted = |undo: &TaskState| {
+        !run.transferred || plan.new.as_ref() == Some(&run.plan.old) || unfinished_start(run, undo).is_some()
+    };
+    let undo = outstanding_undo(run, level).into_iter();
+    let undo = undo.filter(|(step, task)| !is_repeated(step, &task.host) && is_wanted(task));
     let undo = undo.map(|(step, task)| restoring(format!("Undo \"{}\" of {}", run.name_of(step), run.id), &task));
     let starts = outstanding_starts(run)
         .map(|(step, task)| restoring(format!("Finish \"{}\" of {}", run.name_of(step), run.id), task));
@@ -84,12 +89,16 @@ pub(crate) fn inherited_starts(run: &Run) -> impl Iterator<Item = (&PlanStep, &T
 fn outstanding_starts(run: &Run) -> impl Iterator<Item = (&PlanStep, &TaskState)> {
     let stops =
         changing_tasks(run).filter(|(step, task)| step.undo.is_empty() && task.spec().has(Capability::StopsService));
-    stops.filter_map(|(_, stopped)| {
-        run.planned_tasks().find(|(step, task)| {
-            let is_same = task.host == stopped.host && task.params.get("name") == stopped.params.get("name");
-            let is_known = step.condition == StepCondition::Always && step.tasks().iter().all(|task| !task.deferred);
-            is_same && is_known && task.spec().has(Capability::StartsService) && !task.status.is_successful()
-        })
+    let is_known =
+        |step: &PlanStep| step.condition == StepCondition::Always && step.tasks().iter().all(|task| !task.deferred);
+    stops.filter_map(|(_, stop)| unfinished_start(run, stop)).filter(move |(step, _)| is_known(step))
+}
+
+/// Returns the run's unfinished start of the service that `other` acts on.
+fn unfinished_start<'r>(run: &'r Run, other: &TaskState) -> Option<(&'r PlanStep, &'r TaskState)> {
+    run.planned_tasks().find(|(_, task)| {
+        let is_same = task.host == other.host && task.params.get("name") == other.params.get("name");
+        is_same && task.spec().has(Capability::StartsService) && !task.status.is_successful()
     })
 }
 
