@@ -148,7 +148,8 @@ impl TaskExecutor {
             pruned: BTreeMap::new(),
             recovered: false,
         };
-        (executor, ExecutorHandle::new(sender))
+        let handle = ExecutorHandle::new(sender, executor.directories.clone());
+        (executor, handle)
     }
 
     /// Runs the event loop until the token is cancelled or the journal cannot be written. Unfinished tasks remain in

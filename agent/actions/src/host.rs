@@ -70,6 +70,8 @@ pub struct HostServiceEnvironment {
     ///
     /// This field is set during fencing and when checking whether a unit may start. It is empty for runbook tasks.
     pub other_groups_units: Vec<String>,
+    /// For a health probe, which belongs to no run: the directory that its group's runs share.
+    pub group_directory: Option<PathBuf>,
 }
 
 /// Replaces the real machine on a simulated host. It answers health probes and kills services.
@@ -108,6 +110,7 @@ impl Default for HostServiceEnvironment {
             permits: None,
             stray_process_detector: None,
             other_groups_units: Vec::new(),
+            group_directory: None,
         }
     }
 }

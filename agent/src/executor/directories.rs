@@ -40,7 +40,7 @@ impl RunDirectories {
     pub fn new(state_directory: PathBuf) -> Self {
         Self { root: state_directory.join("runs"), directory_name }
     }
-    fn group_directory(&self, group: &GroupName) -> PathBuf {
+    pub fn group_directory(&self, group: &GroupName) -> PathBuf {
         self.root.join(&*(self.directory_name)(group.as_str()))
     }
     /// Returns the run's directory, `STATE/runs/GROUP/NUMBER`.

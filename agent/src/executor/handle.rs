@@ -13,7 +13,7 @@ use baton_proto::v1 as pb;
 use baton_wire::agent as wire;
 use tokio::sync::{mpsc, oneshot};
 
-use super::ReadOnlyQueryKind;
+use super::{ReadOnlyQueryKind, directories::RunDirectories};
 use crate::{interventions::NewComponentStopRecord, ledger::PendingComponentStop};
 
 /// Capacity of the outgoing queue for one coordinator. The session is closed if the queue fills up.
@@ -93,11 +93,15 @@ pub enum ExecutorRequest {
 #[derive(Clone)]
 pub struct ExecutorHandle {
     requests: mpsc::Sender<ExecutorRequest>,
+    directories: RunDirectories,
 }
 
 impl ExecutorHandle {
-    pub(super) fn new(requests: mpsc::Sender<ExecutorRequest>) -> Self {
-        Self { requests }
+    pub(super) fn new(requests: mpsc::Sender<ExecutorRequest>, directories: RunDirectories) -> Self {
+        Self { requests, directories }
+    }
+    pub fn directories(&self) -> &RunDirectories {
+        &self.directories
     }
     /// Waits while the executor's queue is full. Returns false if the executor has exited.
     pub async fn send(&self, request: ExecutorRequest) -> bool {

@@ -236,10 +236,12 @@ impl FencingSupervisor {
                 journal: self.journal.clone(),
                 open: None,
             };
+            let mut performer = self.options.performer.clone();
+            performer.host.group_directory = Some(self.options.executor.directories().group_directory(&key.0));
             let component_supervisor = ComponentSupervisor::new(
                 recorder,
                 watched.clone(),
-                self.options.performer.clone(),
+                performer,
                 self.host_state.clone(),
                 self.options.random.clone(),
             );

@@ -13,9 +13,16 @@ use std::{
 
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
-use baton_agent::{action::bind, host::HostServiceEnvironment, policy::Policy, runner::ActionRunner};
+use baton_agent::{
+    action::{ActionContext, ActionContextOptions, bind},
+    host::HostServiceEnvironment,
+    policy::Policy,
+    probe::{HealthProbe, ProbeResult},
+    runner::ActionRunner,
+};
 use baton_model::{
     action::Action,
+    group::ComponentProbe,
     outcome::{TaskOutcome, TaskReport},
     time::TimeSpan,
 };
@@ -25,7 +32,7 @@ use serde_json::{Value, json};
 use super::{
     action::test_support::is_root,
     agent::CrashableAgent,
-    agent_process::StaticSecretProvider,
+    agent_process::{self, StaticSecretProvider},
     case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
     cycle::run_cycle,
 };
@@ -41,6 +48,7 @@ const PSQL: &str = "/usr/lib/postgresql/15/bin/psql";
 const OLD: &str = "127.0.0.1";
 const NEW: &str = "127.0.0.2";
 const THIRD: &str = "127.0.0.3";
+const TIMEOUT: Duration = Duration::from_secs(60);
 const ENTRY: &str = "orders = host=OLD port=PORT\n";
 
 /// A PgBouncer that listens only on a socket in its directory. It is killed on drop.
@@ -80,7 +88,9 @@ impl TestPooler {
     }
 
     fn file_with(&self, databases: &str) -> String {
-        self.localize(&format!("[databases]\n{databases}[pgbouncer]\nunix_socket_dir = HOME\nauth_type = any\n"))
+        // A second `[pgbouncer]` would reset the settings of the first.
+        let (databases, rest) = databases.split_once("[pgbouncer]\n").unwrap_or((databases, ""));
+        self.localize(&format!("[databases]\n{databases}[pgbouncer]\nunix_socket_dir = HOME\nauth_type = any\n{rest}"))
     }
 
     fn write(&self, databases: &str) {
@@ -100,8 +110,11 @@ impl TestPooler {
 
     async fn restart(&mut self) {
         self.stop();
-        let mut command = Command::new("/usr/sbin/pgbouncer");
-        command.args(["-u", "postgres"]).arg(self.path("pgbouncer.ini")).stderr(Stdio::null());
+        // With a file `hosts`, PgBouncer resolves names differently from the agent.
+        let script = "if [ -f hosts ]; then mount --bind hosts /etc/hosts || exit; fi; exec \"$@\"";
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", script, "sh", "/usr/sbin/pgbouncer", "-u", "postgres"]);
+        command.arg(self.path("pgbouncer.ini")).current_dir(self.directory.path()).stderr(Stdio::null());
         self.process = Some(command.spawn().expect("pgbouncer is installed"));
         until("PgBouncer has loaded its file", || self.admin("SHOW VERSION").contains("PgBouncer")).await;
     }
@@ -121,7 +134,26 @@ impl TestPooler {
             format!("{}@{}{}", fields[0], fields[1], if fields[fields.len() - 2] == "1" { "!" } else { "" })
         };
         let listed = self.admin("SHOW DATABASES");
-        listed.lines().filter(|line| !line.starts_with("pgbouncer|")).map(describe).collect::<Vec<_>>().join(" ")
+        let is_own = |line: &&str| !line.starts_with("pgbouncer|") && !line.starts_with("baton_");
+        listed.lines().filter(is_own).map(describe).collect::<Vec<_>>().join(" ")
+    }
+
+    /// Connects a client, which waits because the servers never answer. Returns the address that PgBouncer tries.
+    async fn connect_client(&self) -> (tokio::process::Child, String) {
+        let mut command = tokio::process::Command::new(PSQL);
+        command.args(["-Xw", "-p", "6432", "-U", "app", "-d", "orders", "-c", "SELECT 1", "-h"]);
+        let client = command.arg(self.directory.path()).stderr(Stdio::null()).kill_on_drop(true).spawn();
+        until("PgBouncer has connected to a server", || self.admin("SHOW SERVERS").contains("|orders|")).await;
+        let servers = self.admin("SHOW SERVERS");
+        let address = [OLD, NEW].into_iter().find(|address| servers.contains(&format!("|{address}|{}|", self.port())));
+        (client.expect("psql runs"), address.unwrap_or_default().to_owned())
+    }
+
+    async fn probe(&self, agent: &CrashableAgent, primary: &str) -> ProbeResult {
+        let probe = ComponentProbe::parse(json!({ "pgbouncer": self.params(json!({ "primary": primary })) }));
+        let mut runner = runner(agent_process::policy());
+        runner.host.group_directory = agent.run_directory().parent().map(Path::to_owned);
+        HealthProbe::new(&probe.expect("a probe")).expect("valid").check(&runner.context(TIMEOUT)).await
     }
 
     fn params(&self, mut own: Value) -> Value {
@@ -142,6 +174,25 @@ impl TestPooler {
         let report = self.perform(agent, "pgbouncer.route", json!({ "from": from, "primary": to })).await;
         assert!(report.outcome.is_success(), "{report:?}");
     }
+}
+
+fn runner(policy: Policy) -> ActionRunner {
+    ActionRunner {
+        policy: Arc::new(ArcSwap::from_pointee(policy)),
+        secrets: Arc::new(StaticSecretProvider),
+        host: HostServiceEnvironment::default(),
+        bind: Arc::new(bind),
+    }
+}
+
+#[track_caller]
+fn assert_fails(report: &TaskReport, reason: &str) {
+    assert!(report.fault.as_ref().is_some_and(|fault| fault.message.contains(reason)), "{reason}: {report:?}");
+}
+
+#[track_caller]
+fn assert_unhealthy(result: &ProbeResult, reason: &str) {
+    assert!(matches!(result, ProbeResult::Unhealthy(text) if text.contains(reason)), "{reason}: {result:?}");
 }
 
 impl Drop for TestPooler {
@@ -199,6 +250,7 @@ async fn only_the_host_changes_and_the_file_still_loads() {
         ("orders = host=MOVES port=PORT\nread = host=THIRD port=PORT\n* = host=127.0.0.9\n", "OLD"),
         ("orders = host=OLD port=1\norders = host=MOVES port=PORT\n", "THIRD"),
         ("orders = host=MOVES port=PORT\n", "localhost"),
+        ("orders = host=NEW port=PORT\ntwice = host=MOVES port=PORT\n", "OLD,OLD"),
         ("orders = host=127.0.0.10 port=PORT\n", ""),
     ] {
         pooler.write(&databases.replace("MOVES", before));
@@ -226,7 +278,7 @@ async fn unusable_entry_is_refused_and_left_alone() {
         pooler.write(databases);
         for action in ["pgbouncer.check", "pgbouncer.route"] {
             let report = pooler.perform(&CrashableAgent::new(), action, json!({ "from": OLD, "primary": NEW })).await;
-            assert!(report.fault.as_ref().is_some_and(|fault| fault.message.contains(reason)), "{report:?}");
+            assert_fails(&report, reason);
         }
         assert_eq!(pooler.read("pgbouncer.ini"), pooler.file_with(databases));
     }
@@ -235,20 +287,19 @@ async fn unusable_entry_is_refused_and_left_alone() {
 #[tokio::test]
 async fn included_file_needs_the_policy_only_if_it_has_an_entry() {
     let Some(mut pooler) = TestPooler::start(ENTRY).await else { return };
-    pooler.write(&format!("{ENTRY}%include HOME/more.ini\n"));
     let policy = format!("users = ['postgres']\nprograms = ['{PSQL}']\npaths = ['HOME/pgbouncer.ini']\n");
     let policy = Policy::parse(Path::new("policy.toml"), &pooler.localize(&policy)).expect("a policy");
-    let runner = ActionRunner {
-        policy: Arc::new(ArcSwap::from_pointee(policy)),
-        secrets: Arc::new(StaticSecretProvider),
-        host: HostServiceEnvironment::default(),
-        bind: Arc::new(bind),
-    };
+    let runner = runner(policy);
     let check = Action::parse("pgbouncer.check", &pooler.params(json!({ "from": OLD, "primary": NEW })));
-    for (included, is_refused) in [("other = host=127.0.0.9\n", false), ("more = host=OLD port=PORT\n", true)] {
+    for (main, included, is_refused) in [
+        ("*", "more = host=OLD port=PORT\n", true),
+        ("orders", "other = host=127.0.0.9\n", false),
+        ("orders", "more = host=OLD port=PORT\n", true),
+    ] {
+        pooler.write(&format!("{main} = host=OLD port=PORT\n%include HOME/more.ini\n"));
         fs::write(pooler.path("more.ini"), pooler.localize(included)).expect("written");
         pooler.restart().await;
-        let observed = runner.dry_run(check.as_ref().expect("valid"), Duration::from_secs(60)).await;
+        let observed = runner.dry_run(check.as_ref().expect("valid"), TIMEOUT).await;
         assert_eq!(
             observed.as_ref().is_err_and(|fault| fault.message.contains("more.ini")),
             is_refused,
@@ -300,6 +351,144 @@ async fn route_fails_if_the_entry_is_not_loaded_or_the_primary_does_not_answer()
     let unanswered = pooler.perform(&agent, "pgbouncer.route", json!({ "primary": THIRD })).await;
     for (report, reason) in [(unloaded, "still sends orders"), (unanswered, "cannot connect")] {
         assert_eq!(report.outcome, TaskOutcome::Failed, "{report:?}");
-        assert!(report.fault.as_ref().is_some_and(|fault| fault.message.contains(reason)), "{report:?}");
+        assert_fails(&report, reason);
     }
+}
+
+#[tokio::test]
+async fn clients_do_not_stay_on_the_cached_address_of_a_name() {
+    let Some(mut pooler) = TestPooler::start("").await else { return };
+    // For the agent, the name already means `OLD`, which becomes the primary.
+    fs::write(pooler.path("hosts"), format!("{NEW} localhost\n")).expect("written");
+    pooler.write("orders = host=localhost port=PORT user=app\n[pgbouncer]\ndns_max_ttl = 4\n");
+    pooler.restart().await;
+    let (client, address) = pooler.connect_client().await;
+    assert_eq!(address, NEW);
+    drop(client);
+    fs::write(pooler.path("hosts"), format!("{OLD} localhost\n")).expect("written");
+    let agent = CrashableAgent::new();
+    assert_unhealthy(&pooler.probe(&agent, OLD).await, NEW);
+    pooler.move_entries(&agent, NEW, OLD).await;
+    // Ends the connection that is still logging in, as a real server would.
+    pooler.admin("KILL orders");
+    pooler.admin("RESUME orders");
+    assert_eq!(pooler.connect_client().await.1, OLD);
+}
+
+#[tokio::test]
+async fn name_that_tls_verifies_is_not_replaced_by_an_address() {
+    let tls = "server_tls_sslmode = verify-full\nserver_tls_ca_file = /etc/ssl/certs/ca-certificates.crt\n";
+    let databases = format!("orders = host=localhost port=PORT\n[pgbouncer]\n{tls}");
+    let Some(pooler) = TestPooler::start(&databases).await else { return };
+    let params = json!({ "from": OLD, "primary": NEW });
+    assert_fails(&pooler.perform(&CrashableAgent::new(), "pgbouncer.check", params).await, "pgbouncer_host");
+}
+
+#[tokio::test]
+async fn file_that_cannot_be_loaded_fails_the_check_and_the_probe() {
+    let Some(pooler) = TestPooler::start(ENTRY).await else { return };
+    let agent = CrashableAgent::new();
+    for (line, reason) in [("[pgbouncer]\ndefault_poolsize = 30", "default_poolsize"), ("\"my db\" = port=1", "my db")]
+    {
+        pooler.write(&format!("{ENTRY}{line}\n"));
+        assert_fails(&pooler.perform(&agent, "pgbouncer.check", json!({ "from": OLD, "primary": NEW })).await, reason);
+        assert_unhealthy(&pooler.probe(&agent, OLD).await, reason);
+    }
+}
+
+#[tokio::test]
+async fn route_fails_if_the_wildcard_is_not_reloaded() {
+    let Some(pooler) = TestPooler::start("* = host=OLD port=PORT\n").await else { return };
+    pooler.write("[pgbouncer]\npool_mode = transacton\n[databases]\n* = host=OLD port=PORT\n");
+    let params = json!({ "from": OLD, "primary": NEW });
+    assert_fails(&pooler.perform(&CrashableAgent::new(), "pgbouncer.route", params).await, "still sends");
+}
+
+#[tokio::test]
+async fn probe_fails_if_clients_do_not_get_through() {
+    let databases = "orders = host=OLD port=PORT user=app\nshop = host=OLD port=PORT\n";
+    let Some(pooler) = TestPooler::start(databases).await else { return };
+    let agent = CrashableAgent::new();
+    pooler.admin("DISABLE shop");
+    assert_unhealthy(&pooler.probe(&agent, OLD).await, "shop is disabled");
+    pooler.admin("ENABLE shop");
+    let _client = pooler.connect_client().await;
+    assert_unhealthy(&pooler.probe(&agent, OLD).await, "clients of orders wait");
+}
+
+#[tokio::test]
+async fn groups_that_share_a_file_move_at_once() {
+    let Some(pooler) = TestPooler::start(ENTRY).await else { return };
+    // The second group has the same hosts, and other ports.
+    let new = TcpListener::bind((NEW, 0)).expect("a port");
+    let port = new.local_addr().expect("bound").port();
+    let runner = runner(agent_process::policy());
+    let route = async |database: &str, port: u16| {
+        let mut params = pooler.params(json!({ "from": OLD, "primary": NEW }));
+        (params["pooler"]["database"], params["pooler"]["server_port"]) = (json!(database), json!(port));
+        let action = bind(&Action::parse("pgbouncer.route", &params).expect("valid")).expect("bound");
+        let directory = tempfile::tempdir().expect("a directory");
+        let options = ActionContextOptions {
+            task: Some(CrashableAgent::new().order("1", 1, "", &params, TimeSpan::from_secs(60)).task),
+            directory: None,
+            run_directory: Some(directory.path().join("1")),
+            policy: runner.policy.load_full(),
+            secrets: runner.secrets.clone(),
+            host: runner.host.clone(),
+            timeout: TIMEOUT,
+            cancel: Default::default(),
+            progress: None,
+        };
+        action.act(&ActionContext::new(options).expect("a context")).await.expect("moved");
+    };
+    for _ in 0..3 {
+        pooler.write(&format!("{ENTRY}crm = host=OLD port={port}\n"));
+        tokio::join!(route("orders", pooler.port()), route("crm", port));
+        assert_eq!(pooler.loaded(), pooler.localize("crm@NEW orders@NEW"));
+    }
+}
+
+#[tokio::test]
+async fn restore_after_a_missed_move_moves_every_follower() {
+    for main in ["orders", "sales"] {
+        let databases =
+            format!("{main} = host=OLD port=PORT\nshop = host=OLD port=PORT\nshop_ro = host=NEW port=PORT\n");
+        let Some(pooler) = TestPooler::start(&databases).await else { return };
+        let agent = CrashableAgent::new();
+        let healthy = pooler.probe(&agent, OLD).await;
+        assert_unhealthy(&pooler.probe(&agent, NEW).await, "entry shop points to");
+        assert!(matches!(&healthy, ProbeResult::Healthy(note) if note.contains("shop_ro")), "{healthy:?}");
+        pooler.perform(&agent, "pgbouncer.route", json!({ "primary": NEW })).await;
+        assert_eq!(pooler.loaded(), pooler.localize(&format!("{main}@NEW shop@NEW shop_ro@NEW")));
+        pooler.move_entries(&agent, NEW, OLD).await;
+        assert_eq!(pooler.loaded(), pooler.localize(&format!("{main}@OLD shop@OLD shop_ro@NEW")));
+    }
+}
+
+#[tokio::test]
+async fn route_names_the_entries_that_cannot_follow() {
+    let others = "list = host=OLD,THIRD port=PORT\nlocal = port=PORT\nsocket = host=HOME port=PORT\n";
+    let Some(pooler) = TestPooler::start(&format!("{ENTRY}{others}other = host=HOME port=1\n")).await else { return };
+    let report =
+        pooler.perform(&CrashableAgent::new(), "pgbouncer.route", json!({ "from": OLD, "primary": NEW })).await;
+    assert!(format!("{report:?}").contains("not following the primary: list, local, socket;"), "{report:?}");
+}
+
+#[tokio::test]
+async fn move_does_not_resume_what_an_operator_has_paused() {
+    let Some(pooler) = TestPooler::start(&format!("{ENTRY}shop = host=OLD port=PORT\n")).await else { return };
+    pooler.admin("PAUSE shop");
+    let agent = CrashableAgent::new();
+    pooler.perform(&agent, "pgbouncer.pause", json!({ "primary": OLD })).await;
+    pooler.move_entries(&agent, OLD, NEW).await;
+    assert_eq!(pooler.loaded(), pooler.localize("orders@NEW shop@NEW!"));
+}
+
+#[tokio::test]
+async fn without_a_file_databases_of_other_groups_are_not_paused() {
+    let Some(pooler) = TestPooler::start("other = host=127.0.0.9\n").await else { return };
+    let mut params = pooler.params(json!({ "primary": OLD }));
+    (params["pooler"]["config"], params["pooler"]["aliases"]) = (Value::Null, json!([]));
+    CrashableAgent::new().perform("1", "pgbouncer.pause", &params).await;
+    assert_eq!(pooler.loaded(), "other@127.0.0.9");
 }

@@ -97,7 +97,7 @@ impl ActionContext {
     /// Returns the directory on this host that all runs of the failover group share. Removing a run does not delete
     /// this directory. Returns `None` in a dry run.
     pub fn group_directory(&self) -> Option<&Path> {
-        self.options.run_directory.as_deref().and_then(Path::parent)
+        self.run_directory().and_then(Path::parent).or(self.options.host.group_directory.as_deref())
     }
     pub fn policy(&self) -> &Arc<Policy> {
         &self.options.policy

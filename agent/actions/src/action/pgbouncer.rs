@@ -27,7 +27,11 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(5);
 
 async fn check(params: &PgBouncerCheckParams, context: &ActionContext) -> Result<String, Fault> {
     let leaving = PoolerSurvey::take(&params.pooler, &params.from, &params.primary, context).await?;
-    leaving.find_unusable_entry().map_or(Ok(()), Err)?;
+    if let Some(fault) = leaving.find_unusable_entry().or_else(|| leaving.find_unsafe_move()) {
+        // A refusal shows the runbook's remedy instead of the fault's.
+        let message = format!("{}. {}", fault.message.trim_end_matches('.'), fault.remedy.trim_end_matches('.'));
+        return Err(Fault { message, ..fault });
+    }
     let entries = leaving.entries_to_move();
     let files: Vec<String> = entries.iter().map(|entry| entry.file.clone()).collect();
     run_file_operation(context, move |worker| {
@@ -55,7 +59,7 @@ async fn survey_pause<'a>(
     context: &ActionContext,
 ) -> Result<(PoolerSurvey<'a>, Vec<String>), Fault> {
     let survey = PoolerSurvey::take(&params.pooler, &params.primary, &params.primary, context).await?;
-    let names = if params.resume { survey.names_to_resume() } else { survey.names_to_pause() };
+    let names = if params.resume { survey.names_to_resume(context.is_undo()) } else { survey.names_to_pause() };
     Ok((survey, names))
 }
 
@@ -73,10 +77,10 @@ impl HostAction for PgBouncerPauseParams {
         let (mut survey, names) = survey_pause(self, context).await?;
         let (console, listed) = (AdminConsole { pooler: &self.pooler, context }, names.join(", "));
         if self.resume {
-            survey.resume(false, context).await?;
+            survey.resume(false, &names, context).await?;
             return Ok(ActionSuccess::changed(format!("resumed {listed}"), Value::Null));
         }
-        survey.remember(&names, context).await?;
+        survey.remember_start(names.clone(), context).await?;
         // All at once, because each PAUSE waits for the transactions of its database.
         let pauses: Vec<_> = names.iter().map(|name| console.pause(name)).collect();
         let wait = self.wait.map_or(DEFAULT_WAIT, TimeSpan::to_std);

@@ -14,6 +14,9 @@ settings:
       socket_dir: { default: /var/run/postgresql, description: the directory of PgBouncer's socket }
       user: { default: postgres, description: "the user that PgBouncer runs as, who needs no password for the admin console" }
       psql: { default: "${vars.bin_dir}/psql", description: psql on the PgBouncer hosts }
+      login_user: { default: "", description: "a user who must reach the primary through the entry, with the secret pgbouncer_password" }
+      login_host: { default: 127.0.0.1, description: the address at which that user connects to PgBouncer }
+  pgbouncer_host: { on: database, default: "${host.address}", description: the entries' host while this host is primary }
 let:
   virtual_ips: ${[]}
   dns_names: ${[]}
@@ -24,7 +27,7 @@ let:
     port: "${vars.pgbouncer.port}"
     config: "${vars.pgbouncer.config}"
     database: "${vars.pgbouncer.database}"
-    servers: "${group.members.map(member, group.members[member].database.address)}"
+    servers: "${group.members.map(member, group.members[member].database.vars.pgbouncer_host)}"
     server_port: "${vars.port}"
     aliases: "${virtual_ips + dns_names}"
 hooks:
@@ -33,7 +36,10 @@ hooks:
       only: planned
       on: pgbouncer
       unreachable: skip
-      pgbouncer.check: { pooler: "${pooler}", from: "${old.database.address}", primary: "${new.database.address}" }
+      pgbouncer.check:
+        pooler: "${pooler}"
+        from: "${old.database.vars.pgbouncer_host}"
+        primary: "${new.database.vars.pgbouncer_host}"
       refuse: Correct PgBouncer's file or the settings under vars.pgbouncer, or upgrade an older agent
   # PAUSE waits for open transactions. Those that outlast the wait are ended when the primary stops.
   before_stop:
@@ -43,7 +49,11 @@ hooks:
     - name: Point PgBouncer at the new primary
       on: pgbouncer
       unreachable: skip
-      pgbouncer.route: { pooler: "${pooler}", from: "${old.database.address}", primary: "${new.database.address}" }
+      retry: { attempts: 2, delay: 1s }
+      pgbouncer.route:
+        pooler: "${pooler}"
+        from: "${old.database.vars.pgbouncer_host}"
+        primary: "${new.database.vars.pgbouncer_host}"
 blocks:
   pause_pgbouncer:
     params: [wait]
@@ -52,10 +62,17 @@ blocks:
         on: pgbouncer
         unreachable: skip
         on_failure: continue
-        pgbouncer.pause: { pooler: "${pooler}", primary: "${old.database.address}", wait: "${wait}" }
-        undo: { pgbouncer.pause: { pooler: "${pooler}", primary: "${old.database.address}", resume: true } }
+        pgbouncer.pause: { pooler: "${pooler}", primary: "${old.database.vars.pgbouncer_host}", wait: "${wait}" }
+        undo: { pgbouncer.pause: { pooler: "${pooler}", primary: "${old.database.vars.pgbouncer_host}", resume: true } }
 cases:
   - { when: "!vars.pgbouncer.rewrite", let: { pooler: { config: null } } }
+  - when: vars.pgbouncer.login_user != ''
+    let:
+      pooler:
+        login:
+          host: "${vars.pgbouncer.login_host}"
+          user: "${vars.pgbouncer.login_user}"
+          password: "${secret('pgbouncer_password')}"
   - { when: has(vars.virtual_ip), let: { virtual_ips: "${[vars.virtual_ip]}" } }
   - { when: has(vars.dns) && has(vars.dns.name), let: { dns_names: "${[vars.dns.name]}" } }
   - when: feature_level >= 8
@@ -65,7 +82,7 @@ cases:
         every: 2s
         checks: 2
         route: restore-pgbouncer
-        probe: { pgbouncer: { pooler: "${pooler}", primary: "${group.members[group.primary].database.address}" } }
+        probe: { pgbouncer: { pooler: "${pooler}", primary: "${group.members[group.primary].database.vars.pgbouncer_host}" } }
     runbooks: { restore-pgbouncer: restore.yaml }
     automatic:
       repairs:
@@ -103,7 +120,7 @@ cases:
           file.line:
             path: "${vars.pgbouncer.config}"
             matching: "^${vars.pgbouncer.database} *="
-            line: "${vars.pgbouncer.database} = host=${new.database.address} port=${vars.port}"
+            line: "${vars.pgbouncer.database} = host=${new.database.vars.pgbouncer_host} port=${vars.port}"
         - name: Reload and resume PgBouncer
           on: pgbouncer
           unreachable: skip

@@ -4,5 +4,4 @@ steps:
   - name: Point PgBouncer at the primary
     on: pgbouncer
     unreachable: skip
-    timeout: 10s
-    pgbouncer.route: { pooler: "${pooler}", primary: "${old.database.address}" }
+    pgbouncer.route: { pooler: "${pooler}", primary: "${old.database.vars.pgbouncer_host}" }

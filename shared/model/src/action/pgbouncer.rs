@@ -11,7 +11,7 @@ use super::{
     spec::spec,
     validate::InvalidActionParams,
 };
-use crate::time::TimeSpan;
+use crate::{text::TextWithSecrets, time::TimeSpan};
 
 /// A PgBouncer on the step's host, and the servers behind it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -37,6 +37,21 @@ pub struct Pooler {
     /// Names and addresses that follow the primary by themselves, such as a virtual IP.
     #[serde(default)]
     pub aliases: Vec<String>,
+    /// A client that must reach the primary through `database`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<PoolerLogin>,
+}
+
+/// A client of PgBouncer.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PoolerLogin {
+    /// An address that PgBouncer listens on.
+    pub host: String,
+    /// The database user.
+    pub user: String,
+    /// That user's password.
+    pub password: TextWithSecrets,
 }
 
 impl Pooler {
@@ -44,6 +59,7 @@ impl Pooler {
         needs.program(std::slice::from_ref(&self.psql));
         needs.declared.push(PolicyRequirement::User(self.user.clone()));
         self.config.iter().for_each(|path| needs.path(path));
+        self.login.iter().for_each(|login| needs.text(&login.password));
     }
 }
 
@@ -92,7 +108,7 @@ spec! {
 
 /// Points entries at the primary, then reloads and resumes PgBouncer. Of a stopped PgBouncer, it changes only the files.
 ///
-/// - Observed by: the files, `SHOW DATABASES`, and a TCP connection to the primary.
+/// - Observed by: the files, the admin console, and `login` or a TCP connection to the primary.
 /// - Policy: `psql`, `user`, `config`, and each included file that has such an entry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -107,7 +123,7 @@ pub struct PgBouncerRouteParams {
 }
 
 spec! {
-    PgBouncerRouteParams = "pgbouncer.route", Mutating, level: 8, timeout: 15, [];
+    PgBouncerRouteParams = "pgbouncer.route", Mutating, level: 8, timeout: 30, [];
     policy: |p, needs| p.pooler.require(needs);
     check: |p, _| p.find_invalid_address();
 }

@@ -1,8 +1,11 @@
 //! PgBouncer's admin console. It is reached through psql, because only PgBouncer's own user needs no password.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-use baton_model::{action::pgbouncer::Pooler, outcome::Fault};
+use baton_model::{
+    action::pgbouncer::{Pooler, PoolerLogin},
+    outcome::Fault,
+};
 
 use crate::{
     action::ActionContext,
@@ -14,6 +17,19 @@ const ADMIN_DATABASE: &str = "pgbouncer";
 const FIELD_SEPARATOR: &str = "\u{1f}";
 /// The exit code of psql if it cannot connect.
 const NO_CONNECTION: i32 = 2;
+/// A name without an entry, for which PgBouncer creates a database from the entry `*`.
+const WILDCARD_SAMPLE: &str = "baton_wildcard_check";
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+type Row<'a> = BTreeMap<&'a str, &'a str>;
+
+/// What the admin console shows.
+#[derive(Debug, Default)]
+pub struct RunningPooler {
+    pub databases: Vec<LoadedDatabase>,
+    /// Every setting that this version of PgBouncer has, with its value.
+    pub settings: BTreeMap<String, String>,
+}
 
 /// A database that the running PgBouncer knows: an entry, or one that it has created from the entry `*`.
 #[derive(Debug, Clone)]
@@ -25,6 +41,40 @@ pub struct LoadedDatabase {
     pub is_disabled: bool,
     /// Whether it has a connection to its server, and no client waits.
     pub is_serving: bool,
+    /// Whether a client waits, and no server connection has logged in.
+    pub is_stalled: bool,
+    /// The addresses of its server connections, except those that are about to be closed.
+    pub connected_to: Vec<String>,
+    /// The addresses that PgBouncer has cached for `host`.
+    pub cached: Vec<String>,
+    /// Whether those addresses stay in the cache for a second or more.
+    pub is_cache_valid: bool,
+}
+
+impl LoadedDatabase {
+    fn parse(row: &Row<'_>, pools: &[Row<'_>], names: &[Row<'_>], servers: &[Row<'_>]) -> Option<Self> {
+        let is_set = |row: &Row<'_>, column: &str| row.get(column).is_some_and(|value| *value != "0");
+        let (name, host) = (*row.get("name")?, *row.get("host")?);
+        let is_own = |row: &&Row<'_>| row.get("database") == Some(&name);
+        let in_any_pool = |column: &str| pools.iter().filter(is_own).any(|pool| is_set(pool, column));
+        let servers = servers.iter().filter(is_own).filter(|server| !is_set(server, "close_needed"));
+        let cache = names.iter().find(|row| row.get("hostname") == Some(&host));
+        // Each has the form `ADDRESS:0`.
+        let cached = cache.and_then(|row| row.get("addrs")).into_iter().flat_map(|list| list.split(','));
+        Some(Self {
+            name: name.to_owned(),
+            host: host.to_owned(),
+            port: row.get("port")?.parse().ok()?,
+            is_paused: is_set(row, "paused"),
+            is_disabled: is_set(row, "disabled"),
+            is_serving: is_set(row, "current_connections") && !in_any_pool("cl_waiting"),
+            is_stalled: in_any_pool("cl_waiting")
+                && !["sv_active", "sv_idle", "sv_used", "sv_tested"].into_iter().any(in_any_pool),
+            connected_to: servers.filter_map(|server| Some((*server.get("addr")?).to_owned())).collect(),
+            cached: cached.filter_map(|own| Some(own.rsplit_once(':')?.0.trim_matches(['[', ']']).into())).collect(),
+            is_cache_valid: cache.is_some_and(|row| is_set(row, "ttl")),
+        })
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -35,31 +85,63 @@ pub struct AdminConsole<'a> {
 
 impl AdminConsole<'_> {
     /// Returns `None` if PgBouncer is not running.
-    pub async fn databases(self) -> Result<Option<Vec<LoadedDatabase>>, Fault> {
-        let output = self.psql(&["SHOW DATABASES", "SHOW POOLS"]).await?;
+    pub async fn show(self) -> Result<Option<RunningPooler>, Fault> {
+        // The longest table is last, because only so much output is captured.
+        let commands = ["SHOW DATABASES", "SHOW POOLS", "SHOW CONFIG", "SHOW DNS_HOSTS", "SHOW SERVERS"];
+        let output = self.psql(&commands).await?;
         let reasons = ["No such file or directory", "Connection refused"];
         if output.code() == Some(NO_CONNECTION) && reasons.iter().any(|reason| has_error(&output, reason)) {
             return Ok(None);
         }
         let text = self.stdout_of("SHOW DATABASES", &output)?;
         let mut lines = text.lines();
-        let (databases, pools) = (read_table(&mut lines), read_table(&mut lines));
-        let read = |row: &BTreeMap<&str, &str>| {
-            let is_set = |row: &BTreeMap<&str, &str>, column: &str| row.get(column).is_some_and(|value| *value != "0");
-            let name = *row.get("name")?;
-            let is_waiting = pools.iter().any(|pool| pool.get("database") == Some(&name) && is_set(pool, "cl_waiting"));
-            Some(LoadedDatabase {
-                name: name.to_owned(),
-                host: (*row.get("host")?).to_owned(),
-                port: row.get("port")?.parse().ok()?,
-                is_paused: is_set(row, "paused"),
-                is_disabled: is_set(row, "disabled"),
-                is_serving: is_set(row, "current_connections") && !is_waiting,
-            })
+        let [databases, pools, settings, names, servers] = commands.map(|_| read_table(&mut lines));
+        let databases = databases.iter().filter(|row| row.get("name") != Some(&ADMIN_DATABASE));
+        let databases =
+            databases.map(|row| LoadedDatabase::parse(row, &pools, &names, &servers)).collect::<Option<_>>();
+        let databases = databases.ok_or_else(|| self.fault("its answer to SHOW DATABASES has an unknown format"))?;
+        let setting = |row: &Row<'_>| Some(((*row.get("key")?).to_owned(), (*row.get("value")?).to_owned()));
+        Ok(Some(RunningPooler { databases, settings: settings.iter().filter_map(setting).collect() }))
+    }
+
+    /// Returns the host of the loaded entry `*`, which only a database that was created from it shows. PgBouncer soon
+    /// hides such a database again.
+    pub async fn wildcard_host(self) -> Result<Option<String>, Fault> {
+        let output = self.psql(&[&format!("RECONNECT {WILDCARD_SAMPLE}"), "SHOW DATABASES"]).await?;
+        let text = self.stdout_of("SHOW DATABASES", &output)?;
+        let databases = read_table(&mut text.lines());
+        let sample = databases.iter().find(|row| row.get("name") == Some(&WILDCARD_SAMPLE));
+        Ok(sample.and_then(|row| row.get("host")).map(|host| (*host).to_owned()))
+    }
+
+    /// Connects as a client, and fails unless that reaches a primary.
+    pub async fn check_login(self, login: &PoolerLogin) -> Result<(), Fault> {
+        let (Pooler { psql, user, port, database, .. }, context) = (self.pooler, self.context);
+        let (port, query) = (port.to_string(), "SELECT pg_is_in_recovery()");
+        let argv = [psql, "-XwAt", "-h", &login.host, "-p", &port, "-U", &login.user, "-d", database, "-c", query];
+        let program = ProgramSpec {
+            user: Some(user.clone()),
+            environment: vec![("PGPASSWORD".to_owned(), context.resolve(&login.password).await?)],
+            capture: OutputCaptureMode::Response,
+            ..ProgramSpec::new(argv)
         };
-        let databases = databases.iter().filter(|row| row.get("name") != Some(&ADMIN_DATABASE)).map(read);
-        let databases = databases.collect::<Option<_>>();
-        databases.map(Some).ok_or_else(|| self.fault("its answer to SHOW DATABASES has an unknown format"))
+        let problem = match tokio::time::timeout(LOGIN_TIMEOUT, program.run(context)).await {
+            Ok(Ok(output)) if output.stdout.trim_ascii() == b"f" => return Ok(()),
+            Ok(Ok(output)) if output.is_success() => "it reaches a standby".to_owned(),
+            Ok(Ok(output)) => {
+                let errors = context.redact(&String::from_utf8_lossy(&output.stderr));
+                errors.lines().next().unwrap_or("psql failed").to_owned()
+            }
+            Ok(Err(ProgramError::Killed(_))) | Err(_) => format!("no answer within {LOGIN_TIMEOUT:?}"),
+            Ok(Err(error)) => return Err(error.fault()),
+        };
+        let message = format!("{} cannot reach the primary through PgBouncer's {database}: {problem}", login.user);
+        Err(Fault::new(btn::PGBOUNCER_UNAVAILABLE, message, "Check PgBouncer's log, and the primary's pg_hba.conf."))
+    }
+
+    /// Closes the database's server connections once they are released.
+    pub async fn reconnect(self, database: &str) -> Result<(), Fault> {
+        self.stdout_of("RECONNECT", &self.psql(&[&format!("RECONNECT {}", quote(database))]).await?).map(drop)
     }
 
     /// Whether all of PgBouncer is paused, which `SHOW DATABASES` does not show. `SHOW STATE` does, but only from
@@ -136,8 +218,8 @@ fn quote(name: &str) -> String {
 }
 
 /// Reads a header, the rows, and the footer with the row count.
-fn read_table<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Vec<BTreeMap<&'a str, &'a str>> {
-    let header = lines.next().unwrap_or_default();
+fn read_table<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Vec<Row<'a>> {
+    let header = lines.find(|line| line.contains(FIELD_SEPARATOR)).unwrap_or_default();
     let rows = lines.take_while(|line| line.contains(FIELD_SEPARATOR));
     rows.map(|row| header.split(FIELD_SEPARATOR).zip(row.split(FIELD_SEPARATOR)).collect()).collect()
 }

@@ -31,7 +31,17 @@ pub struct PoolerConfig {
     pub files: Vec<(String, Vec<u8>)>,
     /// Why included files could not be read. The policy need not allow a file that has no entry to change.
     pub unread: Vec<Fault>,
-    is_in_databases: bool,
+    /// The name and the file of each setting under `[pgbouncer]`.
+    pub settings: Vec<(String, String)>,
+    section: Section,
+}
+
+#[derive(Debug, Default)]
+enum Section {
+    Databases,
+    Settings,
+    #[default]
+    Other,
 }
 
 type ReadFile<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, Fault>;
@@ -73,14 +83,25 @@ impl PoolerConfig {
                     Err(fault) => self.unread.push(fault),
                 }
             } else if line.starts_with(b"[") {
-                self.is_in_databases = line.starts_with(b"[databases]");
+                self.section = match line {
+                    _ if line.starts_with(b"[databases]") => Section::Databases,
+                    _ if line.starts_with(b"[pgbouncer]") => Section::Settings,
+                    _ => Section::Other,
+                };
             } else if !matches!(line.first(), None | Some(b';' | b'#')) {
                 let equals = line.iter().position(|byte| *byte == b'=').ok_or_else(|| invalid("has no \"=\""))?;
-                if self.is_in_databases {
-                    let entry =
-                        parse_entry(path, line, equals, start).ok_or_else(|| invalid("is not a valid entry"))?;
-                    self.entries.retain(|earlier| earlier.name != entry.name);
-                    self.entries.push(entry);
+                match self.section {
+                    Section::Databases => {
+                        let entry =
+                            parse_entry(path, line, equals, start).ok_or_else(|| invalid("is not a valid entry"))?;
+                        self.entries.retain(|earlier| earlier.name != entry.name);
+                        self.entries.push(entry);
+                    }
+                    Section::Settings => {
+                        let name = String::from_utf8_lossy(line[..equals].trim_ascii()).into_owned();
+                        self.settings.push((name, path.to_owned()));
+                    }
+                    Section::Other => {}
                 }
             }
         }

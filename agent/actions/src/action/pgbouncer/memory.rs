@@ -4,6 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     path::PathBuf,
+    sync::{Mutex, PoisonError},
 };
 
 use baton_model::{action::pgbouncer::Pooler, digest::Digest, outcome::Fault};
@@ -14,11 +15,14 @@ use crate::{
     host::{blocking, files},
 };
 
-/// It is empty in a probe or a dry run.
+/// The probe and a step may save at the same time.
+static SAVING: Mutex<()> = Mutex::new(());
+
+/// It is empty in a dry run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PoolerMemory {
-    /// The host of each entry that pointed to a standby when a move began, by name.
+    /// The host of each entry that pointed to a standby while the route was in place, by name.
     pub pinned: BTreeMap<String, String>,
     /// The same for those that pointed to the primary.
     pub followers: BTreeMap<String, String>,
@@ -33,11 +37,22 @@ impl PoolerMemory {
         Ok(read.await.map_err(|error| fault("read", &error))?.unwrap_or_default())
     }
 
-    /// Saves `new`, unless it is the same.
-    pub async fn update(&mut self, new: Self, pooler: &Pooler, context: &ActionContext) -> Result<(), Fault> {
-        let Some(path) = path(pooler, context).filter(|_| new != *self) else { return Ok(()) };
-        self.clone_from(&new);
-        let written = blocking::run_blocking_io(context.lookup_timeout(), move |_| files::write_json(&path, &new));
+    /// Makes a change, here and in the saved copy.
+    pub async fn update(
+        &mut self,
+        change: impl Fn(&mut Self) + Send + 'static,
+        pooler: &Pooler,
+        context: &ActionContext,
+    ) -> Result<(), Fault> {
+        let before = self.clone();
+        change(self);
+        let Some(path) = path(pooler, context).filter(|_| before != *self) else { return Ok(()) };
+        let written = blocking::run_blocking_io(context.lookup_timeout(), move |_| {
+            let _saving = SAVING.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut saved: Self = files::read_json(&path)?.unwrap_or_default();
+            change(&mut saved);
+            files::write_json(&path, &saved)
+        });
         written.await.map_err(|error| fault("save", &error))
     }
 }

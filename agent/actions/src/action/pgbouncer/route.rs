@@ -1,6 +1,10 @@
 //! `pgbouncer.route`: points entries at the primary, reloads and resumes PgBouncer, and checks the result.
 
-use std::time::Duration;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use baton_model::{
@@ -9,18 +13,27 @@ use baton_model::{
 };
 use baton_platform::dial::{self, SystemResolver};
 use serde_json::Value;
+use tokio::time::Instant;
 
 use super::{
     console::AdminConsole,
     ini::{DatabaseEntry, replace_hosts},
-    survey::PoolerSurvey,
+    survey::{PoolerSurvey, WILDCARD, is_alias},
 };
 use crate::action::{
-    ActionContext, ActionFailure, ActionSuccess, HostAction,
+    ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff,
     file::{DesiredFileState, FileEdit, FileEditAction, FileEditInputs, FileOperationWorker, FileSnapshot},
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for a cached name or a failed login to expire. By default, PgBouncer keeps both for 15 seconds.
+const EXPIRY_WAIT_MAX: Duration = Duration::from_secs(20);
+/// The time that a step keeps after such a wait, to resume PgBouncer and to report.
+const FINISH_TIME: Duration = Duration::from_secs(5);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
+
+/// A lock for each `pgbouncer.ini`, because groups that share one may move at the same time.
+static FILE_LOCKS: Mutex<BTreeMap<Option<String>, Arc<tokio::sync::Mutex<()>>>> = Mutex::new(BTreeMap::new());
 
 /// What keeps clients from the primary, as far as the action can change it.
 struct RouteDifferences {
@@ -32,6 +45,10 @@ struct RouteDifferences {
 async fn take_survey<'a>(params: &'a PgBouncerRouteParams, context: &ActionContext) -> Result<PoolerSurvey<'a>, Fault> {
     PoolerSurvey::take(&params.pooler, params.from.as_deref().unwrap_or(&params.primary), &params.primary, context)
         .await
+}
+
+fn is_move(params: &PgBouncerRouteParams) -> bool {
+    params.from.as_ref().is_some_and(|from| *from != params.primary)
 }
 
 /// Whether clients are seen to get through. The further checks are then omitted, because each adds to a log.
@@ -52,8 +69,15 @@ async fn find_differences(
     };
     let mut changes: Vec<String> = survey.entries_to_move().into_iter().map(describe).collect();
     changes.extend(survey.find_unloaded());
+    // While the name itself leads to a standby, so would a new connection.
+    if survey.find_unmoved_host().is_none() {
+        let cached = survey.find_misdirected(|own| if own.is_cache_valid { &own.cached } else { &[] });
+        let stale = survey.find_misdirected(|own| &own.connected_to).into_iter().chain(cached).next();
+        changes.extend(stale.map(|(own, address)| format!("PgBouncer still sends {} to {address}", own.name)));
+    }
     changes.extend(is_paused.then(|| "PgBouncer is paused".to_owned()));
-    changes.extend(survey.names_to_resume().iter().map(|name| format!("the database {name} is paused")));
+    let paused = survey.names_to_resume(is_move(params));
+    changes.extend(paused.iter().map(|name| format!("the database {name} is paused")));
     Ok(RouteDifferences { changes, is_paused })
 }
 
@@ -61,15 +85,20 @@ async fn find_differences(
 async fn check_obstacles(params: &PgBouncerRouteParams, survey: &PoolerSurvey<'_>) -> Result<(), Fault> {
     survey.find_unusable_entry().map_or(Ok(()), Err)?;
     let affected = survey.affected();
-    if let Some(database) = affected.iter().find(|own| own.is_disabled && own.name == params.pooler.database) {
+    if let Some(database) = survey.routed().find(|own| own.is_disabled) {
         let message = format!("the database {} is disabled in PgBouncer", database.name);
         return Err(Fault::new(btn::PGBOUNCER_UNAVAILABLE, message, "Run ENABLE on its admin console."));
     }
-    // An alias has a probe of its own, and may be moved by a later step.
+    // The user's own name may be moved by a later step of the move.
+    if let Some(host) = survey.find_unmoved_host().filter(|host| !is_move(params) || is_alias(&params.pooler, host)) {
+        let message = format!("on PgBouncer's host, {host} leads to a standby, not to the primary {}", params.primary);
+        let remedy = "Point it at the primary. In \"use\", list dns@1 before pgbouncer@1.";
+        return Err(Fault::new(btn::PGBOUNCER_UNAVAILABLE, message, remedy));
+    }
+    // A virtual IP has a probe of its own, and may be moved by a later step.
     if is_serving(survey) || !affected.iter().any(|database| survey.is_primary(&database.host, database.port)) {
         return Ok(());
     }
-    // A login would need a password of the user's.
     let (host, port) = (params.primary.as_str(), params.pooler.server_port);
     let reason = match tokio::time::timeout(CONNECT_TIMEOUT, dial::connect(&SystemResolver, host, port)).await {
         Ok(Ok(_)) => return Ok(()),
@@ -90,20 +119,38 @@ async fn observe(
         return Ok(DryRunObservation::Differs { change: changes.join("; ") });
     }
     check_obstacles(params, survey).await?;
-    let note = match survey.loaded {
-        Some(_) => format!("PgBouncer sends clients to the primary {}", params.primary),
-        None => "PgBouncer is not running; its files need no change".to_owned(),
+    let mut note = match (&survey.loaded, survey.find_unmoved_host()) {
+        (Some(_), None) => format!("PgBouncer sends clients to the primary {}", params.primary),
+        (Some(_), Some(host)) => format!("PgBouncer sends clients to {host}, which does not lead to the primary yet"),
+        (None, _) => "PgBouncer is not running; its files need no change".to_owned(),
     };
+    let staying = survey.names_not_following();
+    if !staying.is_empty() {
+        note += &format!("; not following the primary: {}", staying.join(", "));
+    }
     Ok(DryRunObservation::InPlace { note })
 }
 
 /// Observes for a health probe. Unlike a step, which must not halt a move, it fails if PgBouncer is stopped.
 pub async fn probe(params: &PgBouncerRouteParams, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-    let survey = take_survey(params, context).await?;
-    match survey.loaded {
-        Some(_) => observe(params, &survey, context).await,
-        None => Err(AdminConsole { pooler: &params.pooler, context }.not_running()),
+    let (mut survey, console) = (take_survey(params, context).await?, AdminConsole { pooler: &params.pooler, context });
+    // The agent's disk says nothing about the route, and the next check tries again.
+    survey.remember_if_in_place(context).await.ok();
+    if survey.loaded.is_none() {
+        return Err(console.not_running());
     }
+    let observed = observe(params, &survey, context).await?;
+    if let DryRunObservation::InPlace { .. } = observed {
+        // A step cannot check this, because clients have waited for it.
+        if let Some(database) = survey.routed().find(|own| own.is_stalled) {
+            let message = format!("clients of {} wait, and PgBouncer has no connection to the primary", database.name);
+            return Err(Fault::new(btn::PGBOUNCER_UNAVAILABLE, message, "Check PgBouncer's log."));
+        }
+        if let Some(login) = &params.pooler.login {
+            console.check_login(login).await?;
+        }
+    }
+    Ok(observed)
 }
 
 /// Replaces a file's content, provided that it is still the one that was parsed.
@@ -154,8 +201,8 @@ async fn edit_and_reload(
     context: &ActionContext,
 ) -> Result<(), ActionFailure> {
     // A repair may find the main entry at the primary, and the others not yet there.
-    if params.from.as_ref().is_some_and(|from| *from != params.primary) {
-        survey.remember(&[], context).await?;
+    if is_move(params) {
+        survey.remember_start(Vec::new(), context).await?;
     }
     for edit in plan_edits(survey, &params.primary) {
         FileEditAction(edit).act(context).await?;
@@ -165,6 +212,64 @@ async fn edit_and_reload(
         AdminConsole { pooler: &params.pooler, context }.reload().await?;
     }
     Ok(())
+}
+
+fn expiry_deadline(context: &ActionContext) -> Instant {
+    Instant::now() + context.time_left().saturating_sub(FINISH_TIME).min(EXPIRY_WAIT_MAX)
+}
+
+/// Makes PgBouncer drop the old address of a name that follows the primary. It looks a name up only for a new
+/// connection, and only after its cached address has expired. No command clears that cache.
+async fn drop_old_addresses(
+    params: &PgBouncerRouteParams,
+    first: &PoolerSurvey<'_>,
+    context: &ActionContext,
+) -> Result<(), Fault> {
+    let must_wait = |survey: &PoolerSurvey<'_>| match survey.find_unmoved_host() {
+        Some(host) => is_alias(&params.pooler, host),
+        None => survey.find_misdirected(|own| &own.cached).iter().any(|(own, _)| own.is_cache_valid),
+    };
+    let (deadline, mut backoff, mut later) = (expiry_deadline(context), PollBackoff::up_to(POLL_INTERVAL_MAX), None);
+    while must_wait(later.as_ref().unwrap_or(first)) && Instant::now() < deadline && backoff.pause(context).await {
+        later = Some(take_survey(params, context).await?);
+    }
+    let survey = later.as_ref().unwrap_or(first);
+    // PgBouncer rounds the time to expiry down to whole seconds.
+    if !survey.find_misdirected(|own| &own.cached).is_empty() {
+        context.sleep(Duration::from_secs(1)).await;
+    }
+    for (database, _) in survey.find_misdirected(|own| &own.connected_to) {
+        AdminConsole { pooler: &params.pooler, context }.reconnect(&database.name).await?;
+    }
+    Ok(())
+}
+
+/// Observes after a reload, and also checks the entry `*` and the login.
+async fn verify(params: &PgBouncerRouteParams, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+    let (mut survey, console) = (take_survey(params, context).await?, AdminConsole { pooler: &params.pooler, context });
+    survey.remember_if_in_place(context).await?;
+    let observed = observe(params, &survey, context).await?;
+    if survey.loaded.is_none() || !matches!(observed, DryRunObservation::InPlace { .. }) {
+        return Ok(observed);
+    }
+    if let Some(entry) = survey.config.entries.iter().find(|entry| entry.name == WILDCARD)
+        && survey.reaches_primary(&entry.host, entry.port)
+        && let Some(host) = console.wildcard_host().await?.filter(|host| *host != entry.host)
+    {
+        return Ok(DryRunObservation::Differs {
+            change: format!("PgBouncer still sends * to {host}, unlike its file"),
+        });
+    }
+    let is_paused = survey.routed().any(|own| own.is_paused && own.name == params.pooler.database);
+    if let Some(login) = params.pooler.login.as_ref().filter(|_| !is_paused && survey.find_unmoved_host().is_none()) {
+        let (deadline, mut backoff) = (expiry_deadline(context), PollBackoff::up_to(POLL_INTERVAL_MAX));
+        while let Err(fault) = console.check_login(login).await {
+            if fault.is_refusal() || Instant::now() >= deadline || !backoff.pause(context).await {
+                return Err(fault);
+            }
+        }
+    }
+    Ok(observed)
 }
 
 #[async_trait]
@@ -179,13 +284,21 @@ impl HostAction for PgBouncerRouteParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        let path = self.pooler.config.clone();
+        let lock = FILE_LOCKS.lock().unwrap_or_else(PoisonError::into_inner).entry(path).or_default().clone();
+        // Held across `.await`, from reading the files until they are reloaded. The holder's timeout bounds the wait.
+        let editing = lock.lock().await;
         let mut survey = take_survey(self, context).await?;
         let RouteDifferences { changes, is_paused } = find_differences(self, &survey, context).await?;
         let reloaded = edit_and_reload(self, &mut survey, context).await;
+        drop(editing);
+        let dropped = drop_old_addresses(self, &survey, context).await;
         // Even after a failed edit: an error is better for clients than waiting for ever.
-        survey.resume(is_paused, context).await?;
+        let paused = survey.names_to_resume(is_move(self));
+        survey.resume(is_paused, &paused, context).await?;
         reloaded?;
-        match self.observe(context).await? {
+        dropped?;
+        match verify(self, context).await? {
             DryRunObservation::InPlace { note } if changes.is_empty() => {
                 Ok(ActionSuccess::unchanged(note, Value::Null))
             }

@@ -2,6 +2,7 @@
 //! Further tests use other entries, and disturb PgBouncer.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::PathBuf,
     process::Command,
@@ -43,6 +44,16 @@ fn start_pgbouncer(cluster: &PostgresTestCluster) -> Result<TestChildProcess> {
 /// Starts PgBouncer and its agent. Adds the PgBouncer product to the group. Returns the PgBouncer process and the client
 /// connection settings. `entries` replaces the manual's entry, and `more` is added to the group file.
 fn install(cluster: &mut PostgresTestCluster, entries: &str, more: &str) -> Result<(TestChildProcess, Config)> {
+    install_with_settings(cluster, entries, more, "")
+}
+
+/// `own_settings` is added to `vars.pgbouncer`.
+fn install_with_settings(
+    cluster: &mut PostgresTestCluster,
+    entries: &str,
+    more: &str,
+    own_settings: &str,
+) -> Result<(TestChildProcess, Config)> {
     let home = home(cluster)?;
     let (primary, directory) = (cluster.server(0).clone(), home.display().to_string());
     let localize = |text: &&str| {
@@ -65,7 +76,10 @@ fn install(cluster: &mut PostgresTestCluster, entries: &str, more: &str) -> Resu
     cluster.sql(0, "CREATE DATABASE orders")?;
     let (daemon, registry) = (start_pgbouncer(cluster)?, &cluster.lab.world.registry);
 
-    cluster.lab.cluster.add_agent(registry, "pool1", &TestAgentConfig { policy, ..TestAgentConfig::default() })?;
+    let policy = if own_settings.is_empty() { policy } else { policy + "secrets = ['pgbouncer_password']\n" };
+    let secrets = BTreeMap::from([("pgbouncer_password".to_owned(), "test".to_owned())]);
+    let agent = TestAgentConfig { policy, secrets, ..TestAgentConfig::default() };
+    cluster.lab.cluster.add_agent(registry, "pool1", &agent)?;
     cluster.lab.cluster.wait_for_agents(&["pool1"], TIMEOUT)?;
     let hosts = cluster.lab.world.servers.iter().map(|server| {
         let location = format!("{{ data: {:?}, service: {} }}", server.data(), server.service());
@@ -79,7 +93,7 @@ members: {{ a1: {{ site: east, hosts: {{ database: pg1 }} }}, a2: {{ site: west,
   version: 15
   port: {}
   replicator: postgres
-  pgbouncer: {{ config: {file:?}, socket_dir: {directory:?} }}
+  pgbouncer: {{ config: {file:?}, socket_dir: {directory:?}, {own_settings} }}
 components: {{ writes: {{ probe: {{ process: {{ arguments_contain: \"${{host.vars.local_server.data}}\" }} }} }} }}
 samples: {{ replication: {{ every: 1s, max_lag: 3s }} }}
 lease: {{ lasts: 10s, stop_within: 100ms }}
@@ -191,6 +205,23 @@ mod long {
     }
 
     #[test]
+    fn login_detects_that_the_primary_rejects_pgbouncer() {
+        with_cluster(1, |cluster| {
+            let login = format!("login_user: postgres, login_host: {:?}", home(cluster)?);
+            let (_pgbouncer, config) = install_with_settings(cluster, MANUAL_ENTRY, "", &login)?;
+            wait_for_write(cluster, &config, "orders")?;
+            cluster.wait_until_ready(1)?;
+            cluster.run("switchover", &[])?.expect(0, &[])?;
+            cluster.wait_for_alert("serving/pgbouncer", false)?;
+            cluster.sql(1, "ALTER DATABASE orders ALLOW_CONNECTIONS false")?;
+            admin(cluster, "RECONNECT orders")?;
+            cluster.wait_for_alert("serving/pgbouncer", true)?;
+            cluster.sql(1, "ALTER DATABASE orders ALLOW_CONNECTIONS true")?;
+            cluster.wait_for_alert("serving/pgbouncer", false)
+        });
+    }
+
+    #[test]
     fn switchover_is_refused_without_an_entry() {
         with_cluster(1, |cluster| {
             let _installed = install(cluster, "other = host=127.0.0.1 port=1", "")?;
@@ -234,7 +265,9 @@ mod long {
     fn repair_restores_pgbouncer_after_a_pause_or_an_edit() {
         with_cluster(1, |cluster| {
             let repairs = "automatic: { mode: on, for: 1h, repairs: { start: { when: 'false' } } }\n";
-            let (_pgbouncer, config) = install(cluster, MANUAL_ENTRY, repairs)?;
+            // Only the probe has seen that `reports` belongs to the primary.
+            let entries = format!("{MANUAL_ENTRY}\nreports = host=10.0.0.11 port=5432 dbname=orders");
+            let (_pgbouncer, config) = install(cluster, &entries, repairs)?;
             let file = home(cluster)?.join("pgbouncer.ini");
             let original = fs::read_to_string(&file)?;
             let edited = original.replace(&cluster.server(0).address, &cluster.server(1).address);

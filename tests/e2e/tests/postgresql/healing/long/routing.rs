@@ -8,22 +8,22 @@ use baton_test_kit::poll::poll_until;
 use crate::healing::{
     fixture::{HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group},
     routing::Route,
-    witness::{ALERT_DEADLINE, Witness, read_alerts},
+    witness::{ALERT_DEADLINE, ObservedAlert, Witness, read_alerts},
 };
 
 fn with_all_routes(overrides: &str) -> HealingOptions {
     HealingOptions { routes: Route::ALL.to_vec(), ..HealingOptions::with_overrides(overrides) }
 }
 
-/// Waits until clients commit through the other routes, and a critical alert reports the steps that are owed.
-fn wait_for_move_without(group: &HealingGroup, stopped: Route) -> Result<()> {
+/// Waits until clients commit through the other routes, and the expected alert is raised.
+fn wait_for_move_without(group: &HealingGroup, stopped: Route, is_expected: fn(&ObservedAlert) -> bool) -> Result<()> {
     let since = Instant::now();
     for route in Route::ALL.into_iter().filter(|route| *route != stopped) {
         poll_until(RECOVERY_TIMEOUT, "commit after the move", || group.route_clients.check(route, since))?;
     }
-    poll_until(ALERT_DEADLINE, "critical alert about the owed steps", || {
+    poll_until(ALERT_DEADLINE, "critical alert about the stopped route", || {
         let alerts = read_alerts(group)?;
-        ensure!(alerts.iter().any(|alert| alert.reports_owed_steps()), "the alerts are {alerts:#?}");
+        ensure!(alerts.iter().any(is_expected), "the alerts are {alerts:#?}");
         Ok(())
     })
 }
@@ -42,12 +42,12 @@ fn failover_without_dns_server_resumes_pgbouncer_and_catches_up() {
         group.routing_host()?.bind.stop()?;
         group.power_off(0)?;
         let primary = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
-        wait_for_move_without(group, Route::Dns)?;
+        wait_for_move_without(group, Route::Dns, ObservedAlert::reports_owed_steps)?;
 
         // The owed steps must not block the rejoin, and the rejoin must not clear their alert.
         group.boot(0)?;
         poll_until(RECOVERY_TIMEOUT, "rejoin of the old primary", || group.check_servers())?;
-        wait_for_move_without(group, Route::Dns)?;
+        wait_for_move_without(group, Route::Dns, ObservedAlert::reports_owed_steps)?;
         recover(group, primary)
     });
 }
@@ -70,7 +70,9 @@ fn switchover_with_stopped_pgbouncer_makes_old_primary_a_standby() {
             ensure!(group.check_servers()? == 1, "a2 is not the primary");
             Ok(())
         })?;
-        wait_for_move_without(group, Route::PgBouncer)?;
+        // The step has edited the file, so nothing is owed.
+        let reports_pgbouncer = |alert: &ObservedAlert| alert.is_critical && alert.text.contains("serving/pgbouncer");
+        wait_for_move_without(group, Route::PgBouncer, reports_pgbouncer)?;
         recover(group, 1)
     });
 }
