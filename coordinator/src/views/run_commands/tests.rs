@@ -140,9 +140,9 @@ fn abort_description_lists_steps_without_undo() {
     fixture.finish_task("1", "db1", TaskOutcome::Changed);
     assert_eq!(description(&fixture), "roll back the changes and end the run");
     fixture.finish_task("1", "db2", TaskOutcome::Changed);
-    let stays = "step 2 \"service.start db\" on db2, if it ran";
+    let stays = "step 2 \"service.start db\" on db2";
     assert!(
-        description(&fixture).ends_with(&format!("these have no undo and remain in effect: {stays}")),
+        description(&fixture).ends_with(&format!("these have no undo and remain in effect: {stays}, if it ran")),
         "{}",
         description(&fixture)
     );

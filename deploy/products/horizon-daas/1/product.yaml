@@ -50,6 +50,7 @@ let:
   slony_password: ${secret('slony')}
   is_pair: ${size(members) == 2}
   answers: rows[0].one == 1
+  grep_has_read_file: exit_code <= 1
   has_lost_list: ${lost != null}
   this_server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${slony_password}" }
   old_server: { name: "${old.appliance.name}", address: "${old.appliance.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${slony_password}" }
@@ -172,7 +173,7 @@ blocks:
         on: old.appliance
         exec.check:
           argv: [/bin/grep, -cE, "^[[:space:]]*${vars.hosts_key}[[:space:]=:].*${old.appliance.address}:${vars.port}", "${release_directory}/${vars.properties.fdb}"]
-          expect: exit_code <= 1
+          expect: ${grep_has_read_file}
         register: with_port
   # Moves the other appliances to the end of the list. Entries that are not appliances of the group stay.
   reorder_addresses:
@@ -198,11 +199,11 @@ blocks:
     steps:
       - name: Read the database and options of db.jdbc.url
         when: has_diagnose
-        exec.check: { argv: [/bin/grep, -oiP, '^\s*db\.jdbc\.url${url_path_pattern}', "${diagnose_file}"], expect: exit_code <= 1 }
+        exec.check: { argv: [/bin/grep, -oiP, '^\s*db\.jdbc\.url${url_path_pattern}', "${diagnose_file}"], expect: "${grep_has_read_file}" }
         register: av_url
       - name: Read the database and options of db.fdb.jdbc.url
         when: has_diagnose
-        exec.check: { argv: [/bin/grep, -oiP, '^\s*db\.fdb\.jdbc\.url${url_path_pattern}', "${diagnose_file}"], expect: exit_code <= 1 }
+        exec.check: { argv: [/bin/grep, -oiP, '^\s*db\.fdb\.jdbc\.url${url_path_pattern}', "${diagnose_file}"], expect: "${grep_has_read_file}" }
         register: fdb_url
   point_diagnose:
     params: [title, to]

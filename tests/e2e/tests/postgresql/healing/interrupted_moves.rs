@@ -123,6 +123,8 @@ impl Scenario {
             }
             (true, _) => Some(format!("failover {NAME} --to {survivor} --yes --detach")),
             (false, OLD) => None,
+            // Classic synchronous replication waits for every standby, so commits would stay blocked after an abort.
+            (false, _) if self.mode == Mode::Classic => Some(format!("failover {NAME} --to {survivor} --yes --detach")),
             (false, _) => status["open_run"]["id"].as_str().map(|run| format!("abort {run}")),
         })
     }
