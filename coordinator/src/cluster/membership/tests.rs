@@ -81,6 +81,14 @@ fn member_with_lost_disk_is_removed_before_rejoining() {
 }
 
 #[test]
+fn replacement_of_disk_is_not_done_while_voter_is_unreachable() {
+    let mut cluster = membership(3, &[]);
+    cluster.members.insert(2, RaftMemberState { is_up: false, ..voter("c2") });
+    let unreachable = MembershipStep::Wait(2, "c2 is unreachable".to_owned());
+    assert_eq!(cluster.next_step(&replace("c2", "c2"), true), Ok(unreachable));
+}
+
+#[test]
 fn replacing_leader_transfers_leadership_before_swapping_voters() {
     let cluster = membership(3, &["c4"]);
     let expected = "c4 at c4:7400 joins and receives the log. c2 becomes the leader. c4 becomes a voter, and c1 is \
