@@ -72,8 +72,21 @@ fn asynchronous_commit_reason(synchronous_commit: &str) -> Option<String> {
     is_asynchronous.then(|| format!("synchronous_commit = {synchronous_commit}, so no commit waits for a standby"))
 }
 
-/// Waits until all of these standbys are synchronous and have flushed all earlier WAL.
-async fn wait_until_synchronous(names: &[String], session: &PgSession, context: &ActionContext) -> Result<(), Fault> {
+/// What [`wait_for_standbys`] waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum StandbyGoal {
+    /// The standbys have flushed all earlier WAL, and a new record.
+    CaughtUp,
+    /// They are also synchronous.
+    Synchronous,
+}
+
+async fn wait_for_standbys(
+    goal: StandbyGoal,
+    names: &[String],
+    session: &PgSession,
+    context: &ActionContext,
+) -> Result<(), Fault> {
     // A new `synchronous_standby_names` takes effect only once the checkpointer has read it. Force a checkpoint,
     // because the checkpointer reloads its settings before each one.
     session.batch("CHECKPOINT").await?;
@@ -85,7 +98,7 @@ async fn wait_until_synchronous(names: &[String], session: &PgSession, context: 
             |name: &&String| !current.iter().any(|standby| standby.name == **name && standby.flushed >= end);
         let behind: Vec<String> = names.iter().filter(is_behind).cloned().collect();
         let missing = not_yet_synchronous(names, &current);
-        if behind.is_empty() && missing.is_empty() {
+        if behind.is_empty() && (goal == StandbyGoal::CaughtUp || missing.is_empty()) {
             return Ok(());
         }
         if !backoff.pause(context).await {
@@ -197,8 +210,12 @@ impl HostAction for PgSynchronousParams {
             );
             return Err(Fault::new(btn::PG_NOT_SYNCHRONOUS, message, remedy).into());
         }
+        // A standby whose host has just failed counts as streaming until `wal_sender_timeout`.
+        if !self.standbys.is_empty() && read_standby_names(session).await?.is_empty() {
+            wait_for_standbys(StandbyGoal::CaughtUp, &self.standbys, session, context).await?;
+        }
         server.write_settings(status, &[(SYNCHRONOUS_STANDBY_NAMES, &format_standby_names(&self.standbys))])?;
-        wait_until_synchronous(&self.standbys, session, context).await?;
+        wait_for_standbys(StandbyGoal::Synchronous, &self.standbys, session, context).await?;
         let standby_list = if self.standbys.is_empty() { "none".to_owned() } else { self.standbys.join(", ") };
         let summary = format!("synchronous standbys of {}: {standby_list}", server.name);
         Ok(ActionSuccess::changed(summary, build_proof(&primary, &self.standbys)))
@@ -208,7 +225,7 @@ impl HostAction for PgSynchronousParams {
         let primary = connect_to_primary(self, context).await?;
         // Wait even though the setting is present: the agent may have crashed right after writing it, before the
         // standbys became synchronous.
-        wait_until_synchronous(&self.standbys, &primary.session, context).await?;
+        wait_for_standbys(StandbyGoal::Synchronous, &self.standbys, &primary.session, context).await?;
         Ok(build_proof(&primary, &self.standbys))
     }
 }

@@ -133,6 +133,13 @@ impl WriteClients {
         longest_gap(since, self.commits().iter().filter(|commit| commit.is_direct).map(|commit| commit.acknowledged))
     }
 
+    /// Checks the commits so far for a second writer, and then accepts the loss of those that a dead host acknowledged.
+    pub fn accept_loss_of(&self, host: usize) -> Result<()> {
+        self.check_single_writer()?;
+        self.commits().retain(|commit| commit.host != host);
+        Ok(())
+    }
+
     /// Checks that two servers never acknowledged commits at the same time. Each timeline must have one server, and
     /// once it has acknowledged a commit, no earlier timeline may acknowledge a commit that was sent afterwards.
     pub fn check_single_writer(&self) -> Result<()> {

@@ -148,6 +148,10 @@ impl Scenario {
         }
         let remedy = if self.mode == Mode::SelfHealing { None } else { self.remedy(group, lost)? };
         if let Some(command) = &remedy {
+            // A classic promotion turns synchronous replication off until the last step, which is why it needs `force`.
+            if command.contains("--accept-data-loss") {
+                group.clients.accept_loss_of(lost)?;
+            }
             group.command(&command.split(' ').collect::<Vec<_>>())?;
         }
         let writer = wait_for_lasting_commit(group, lost)?;
@@ -157,10 +161,7 @@ impl Scenario {
             HOSTS[lost], step["name"], HOSTS[writer]
         );
         ensure!(self.mode != Mode::SelfHealing || outage <= OUTAGE_MAX, "writes returned after {outage:?}");
-        // A classic promotion turns synchronous replication off until the last step, which is why `force` is needed.
-        if !remedy.is_some_and(|command| command.contains("force")) {
-            group.check_commits(writer)?;
-        }
+        group.check_commits(writer)?;
         Ok(true)
     }
 
