@@ -269,8 +269,9 @@ fn copy(to: &Path) -> Result<BTreeSet<PathBuf>> {
     for name in names {
         let file = PathBuf::from(String::from_utf8_lossy(name).into_owned());
         let from = repository::path(&file);
-        // Skip uncommitted deletions and symlinks to directories.
-        if !from.is_file() {
+        // Skip uncommitted deletions and symlinks to directories. Cargo would add a copy of its configuration to the
+        // original's, and rebuild every dependency for the doubled flags.
+        if !from.is_file() || file.starts_with(".cargo") {
             continue;
         }
         let to = to.join(&file);
@@ -297,9 +298,13 @@ mod tests {
     #[test]
     fn all_mutation_patches_apply_cleanly() {
         let patches = patches().expect("the mutation patches can be listed");
-        assert_eq!(patches.len(), 19);
+        assert_eq!(patches.len(), 20);
+        // Only within one file does git check each patch against the result of the earlier ones.
+        let all = tempfile::NamedTempFile::new().expect("a file");
+        let texts: Vec<String> = patches.iter().map(|patch| fs::read_to_string(patch).expect("a patch")).collect();
+        fs::write(&all, texts.concat()).expect("written");
         let mut command = Command::new("git");
-        command.args(["apply", "--check"]).args(&patches).current_dir(repository::root());
+        command.args(["apply", "--check"]).arg(all.path()).current_dir(repository::root());
         run(&mut command).expect("regenerate the patch that no longer applies");
     }
 
