@@ -339,10 +339,12 @@ blocks:
       - { include: check_services, with: { where: the new primary, services: [dtService] }, on: old.appliance }
   drop_schemas:
     steps:
-      # Not in the vendor's procedure: list the failed appliance's unreplicated rows before its schema is dropped.
+      # Not in the vendor's procedure: list the failed appliance's unreplicated rows before its schema is dropped. If its
+      # databases are down, rejoin does both.
       - name: List the rows that only the failed appliance has
         on: others.appliance
         unreachable: skip
+        on_failure: continue
         slony.lost_rows: { evidence: "${facts.evidence}" }
         register: lost
       - { name: Drop the replication schema on the primary appliance, on: old.appliance, slony.drop: {} }

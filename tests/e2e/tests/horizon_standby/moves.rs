@@ -86,6 +86,17 @@ async fn switchover_prechecks_pass_on_healthy_pair_under_write_load() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn promote_finishes_although_database_of_living_appliance_is_down() {
+    let lab = HorizonTestEnvironment::build(false).await;
+    lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+    lab.installation.world.server(&lab.appliance("sp-a")).stop().await.expect("stopped");
+    lab.run(&["failover", PROVIDER, &format!("--accept-data-loss={PROVIDER}")]);
+    lab.run(&["run", PROVIDER, "promote"]);
+    lab.assert_serves("sp-b").await;
+    lab.sql("sp-b", "insert into canary values ('after the promotion')").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchover_changes_only_the_addresses_in_properties_files() {
     let lab = HorizonTestEnvironment::build(false).await;
     let [a, b] = ["sp-a", "sp-b"].map(|name| lab.appliance(name).server().ip().to_string());
