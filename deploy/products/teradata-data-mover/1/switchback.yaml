@@ -28,6 +28,10 @@ let:
     format('%I.%I', table_schema, table_name) as name, query_to_xml(format('select count(*) as rows,
     coalesce(sum(hashtextextended(t::text, 0)::numeric), 0) as checksum from %I.%I t', table_schema, table_name), false, false, '') as seen
     from information_schema.tables where table_type = 'BASE TABLE' and table_schema not in ('pg_catalog', 'information_schema')) one) every
+  all_tables: >-
+    select format('%I.%I', table_schema, table_name) as name from information_schema.tables
+    where table_type = 'BASE TABLE' and table_schema not in ('pg_catalog', 'information_schema')
+  kept_dump: "${group.epoch}-kept.dump in the directory vars.copies of ${new.repository.name}"
   read_contents: { connection: repository, sql: "${contents}", expect: "size(rows) == 1 && rows[0].tables > 0" }
   libpq:
     PGPASSWORD: "${db_password}"
@@ -46,6 +50,28 @@ blocks:
             --no-publications, --no-subscriptions, --format, custom, --file, "${dump_prefix}-active.dump", "${database}"]
           environment: "${libpq}"
           repeatable: true
+  drop_extra_tables:
+    steps:
+      - name: List the tables of the active repository
+        on: old.repository
+        sql.query:
+          connection: repository
+          sql: select coalesce(json_agg(name), '[]')::text as names from (${all_tables}) own
+        register: tables
+      # pg_restore --clean replaces only the tables that are in the dump.
+      - name: Drop the original repository's tables that the active one lacks
+        on: new.repository
+        overwrites_data: true
+        saved_to: "${kept_dump}"
+        sql.exec:
+          connection: repository
+          statements:
+            - { sql: "select set_config('baton.tables', $1, true), set_config('lock_timeout', '60s', true)", params: ["${tables.rows[0].names}"] }
+            - sql: >-
+                do $do$ declare one text; begin
+                for one in ${all_tables} except select json_array_elements_text(current_setting('baton.tables')::json) loop
+                execute format('drop table if exists %s cascade', one); end loop; end $do$
+          repeatable: true
   # Runs in a single transaction. Fails with a lock timeout if a session locks a table for more than a minute.
   restore:
     params: [title]
@@ -54,7 +80,7 @@ blocks:
         on: new.repository
         timeout: 4h
         overwrites_data: true
-        saved_to: "${group.epoch}-kept.dump in the directory vars.copies of ${new.repository.name}"
+        saved_to: "${kept_dump}"
         exec.run:
           argv: ["${vars.programs.pg_restore}", --no-password, --host, "${host.address}", --port, "${port}", --username, "${user}",
             --dbname, "${database}", --clean, --if-exists, --single-transaction, --exit-on-error, "${dump_prefix}-active.dump"]
@@ -116,6 +142,7 @@ steps:
       repeatable: true
   # Detects problems with disk space, permissions or versions before the outage.
   - { include: dump_active, with: { title: Test the dump while Data Mover is still running } }
+  - include: drop_extra_tables
   # A missing role, extension or privilege fails pg_restore here instead of during the outage. This repository is
   # unused, and its data has been saved.
   - { include: restore, with: { title: Test the restore while Data Mover is still running } }

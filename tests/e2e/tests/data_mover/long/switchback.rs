@@ -72,13 +72,12 @@ async fn failed_switchback_keeps_every_database_dump() {
     let lost = missing(&lab, &client, DataMoverSite::Secondary).await;
     assert!(lost.len() >= 10, "{lost:?}");
 
-    // Create an extra table in the database that the switchback will copy into. The copy leaves this table in place, so
-    // the result will not match its source.
-    let primary_db = lab.data_mover.repository(DataMoverSite::Primary).endpoint();
-    primary_db
-        .run("add a table", "create table stranger(name text); insert into stranger values ('left by somebody')")
-        .await
-        .expect("a table");
+    // The restore fires this trigger, so the result will not match its source.
+    let primary_db = lab.data_mover.administrator(DataMoverSite::Primary).clone();
+    let trigger = "create function add_table() returns event_trigger language plpgsql as \
+        $$ begin create table if not exists public.stranger(name text); end $$; \
+        create event trigger add_table on ddl_command_end when tag in ('ALTER TABLE') execute function add_table()";
+    primary_db.run("add a trigger", trigger).await.expect("a trigger");
     let output =
         lab.cluster.baton(&["run", NAME, "switchback", "--yes", "--detach", "--reason", "a test"]).expect("run baton");
     let run = String::from_utf8_lossy(&output.stdout).trim().to_owned();
@@ -99,7 +98,8 @@ async fn failed_switchback_keeps_every_database_dump() {
     // are preserved in the dump file.
     let copy = lab.data_mover.fleet.machine("dm1").path(COPIES).join("2-kept.dump");
     let durability_or_dump = std::fs::read(&copy).expect("a file");
-    primary_db.run("take it out", "drop table stranger").await.expect("no table");
+    // The extra table stays, like one that was dropped on dm2 after the failover.
+    primary_db.run("drop the trigger", "drop event trigger add_table").await.expect("no trigger");
     drive(&mut lab, &["run", NAME, "switchback"], async |_, _| {}).await;
     client.wait_for_accepted_jobs("dm1", 5, EVENT_TIMEOUT).await.expect("dm1 serves");
     assert_eq!(std::fs::read(&copy).expect("a file"), durability_or_dump, "the saved dump is not overwritten");
