@@ -13,6 +13,12 @@ let:
   make_writable: { argv: [-e, SET GLOBAL read_only = 0] }
   show_replica_status: [--connect-timeout=3, -e, 'SHOW SLAVE STATUS\G']
   system_schemas: "('information_schema', 'mysql', 'performance_schema', 'sys')"
+  # From MariaDB 12, read_only is an enumeration with several values that refuse writes.
+  is_writable: CONCAT(@@global.read_only) IN ('0', 'OFF')
+  # ALTER EVENT would make Baton's user the definer.
+  alter_event: >-
+    CONCAT('ALTER DEFINER = `', REPLACE(REGEXP_REPLACE(definer, '@[^@]*$', ''), '`', '``'), '`@`', SUBSTRING_INDEX(definer, '@', -1),
+    '` EVENT `', REPLACE(event_schema, '`', '``'), '`.`', REPLACE(event_name, '`', '``'), '`')
   # The next two are plain text, because "expect", "stopped" and the rules of a sample resolve a name only inside ${…}.
   # No server listens at this host's own address (111 or 115). For another host's address, the client also reports 115 if there is no route.
   is_server_down: stderr.matches('connect to .*[(]11[15][)]')
@@ -32,7 +38,7 @@ components:
         argv: [/usr/bin/mariadb, -h, "${host.address}", -u, baton, -Ne, SELECT @@read_only]
         environment: "${password_environment}"
         # Read-only, or down. Any other error, such as a refused password, proves nothing.
-        stopped: output in ['1', 'ON'] || ${is_server_down}
+        stopped: output.matches('^(1|ON|NO_LOCK)') || ${is_server_down}
     stop: { exec.run: "${make_read_only}" }
   # A writable server that responds but cannot commit. The probe writes nothing, so it creates no GTID.
   commits:
@@ -48,12 +54,29 @@ components:
           - -Ne
           - >-
             SET lock_wait_timeout = 2;
-            EXECUTE IMMEDIATE IF(@@read_only, 'DO 0', 'SELECT 1 FROM mysql.gtid_slave_pos WHERE FALSE FOR UPDATE');
+            EXECUTE IMMEDIATE IF(${is_writable}, 'SELECT 1 FROM mysql.gtid_slave_pos WHERE FALSE FOR UPDATE', 'DO 0');
             SELECT CONCAT('session ', id, ' cannot commit: ', state) FROM information_schema.processlist
-            WHERE NOT @@read_only AND command IN ('Query', 'Execute') AND time >= 5
+            WHERE ${is_writable} AND command IN ('Query', 'Execute') AND time >= 5
             AND state RLIKE '^commit$|backup lock|semi-sync|writing to binlog|free space' LIMIT 1
         environment: "${password_environment}"
         stopped: output != '' || stderr.contains('Lock wait timeout')
+  # A replica stores enabled and disabled events alike, so a failover cannot know which to enable.
+  events:
+    on: db
+    probe:
+      command:
+        argv:
+          - /usr/bin/mariadb
+          - -h
+          - ${host.address}
+          - -u
+          - baton
+          - -Ne
+          - >-
+            SELECT CONCAT('event ', event_schema, '.', event_name, ' is disabled as on a replica: run ALTER EVENT with ENABLE or DISABLE')
+            FROM information_schema.events WHERE status LIKE '%SIDE_DISABLED' AND ${is_writable} AND @@event_scheduler = 'ON' LIMIT 1
+        environment: "${password_environment}"
+        stopped: size(output) > 0
 samples:
   replication:
     on: db
@@ -64,7 +87,7 @@ samples:
         # Errant: the last transaction was written on this server, and not received from a primary.
         stdin: |
           SET @applied = @@gtid_slave_pos;
-          SELECT IF(@@global.read_only, 'No', 'Yes') AS Writable,
+          SELECT IF(${is_writable}, 'Yes', 'No') AS Writable,
             CONCAT('0', SUBSTRING_INDEX(@@gtid_current_pos, '-', -1)) AS Position,
             IF(@@gtid_current_pos LIKE CONCAT('%-', @@server_id, '-%') AND @@gtid_current_pos != @applied, 'Yes', 'No') AS Errant;
           SHOW SLAVE STATUS;
@@ -119,6 +142,18 @@ blocks:
                                 ('SSL_CRLPATH', 'Master_SSL_Crlpath', TRUE)) AS wanted) AS located) AS cells;
         register: options
         keep: replica_options
+  # An event of a privileged user writes even on a read-only server.
+  disable_events:
+    optional: { undo: null }
+    steps:
+      - name: Disable the scheduled events
+        exec.run:
+          stdin: |
+            SET sql_log_bin = 0;
+            DELIMITER //
+            FOR own IN (SELECT ${alter_event} AS head FROM information_schema.events WHERE status = 'ENABLED')
+            DO EXECUTE IMMEDIATE CONCAT(own.head, ' DISABLE ON SLAVE'); END FOR//
+        undo: "${undo}"
   promote:
     steps:
       - role.transfer: {}

@@ -51,6 +51,7 @@ steps:
         DO EXECUTE IMMEDIATE CONCAT('DROP DATABASE `', REPLACE(db.name, '`', '``'), '`'); END FOR//
         DELIMITER ;
         SOURCE ${vars.dump}
+  - { include: disable_events, on: input.member.db }
   - { include: replicate_from, on: input.member.db, with: { title: Start replication, primary: "${old}", extra_options: ", MASTER_DELAY=0" } }
   - name: Wait until the member has caught up
     on: input.member.db

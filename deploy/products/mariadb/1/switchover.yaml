@@ -1,6 +1,8 @@
 # Both servers run. No write is lost. If a step fails before the role transfer, the old primary accepts writes again.
 runbook: switchover
 on_failure: rollback
+let:
+  restore_events: { argv: [--binary-mode], stdin: "SET sql_log_bin = 0; ${events.output}" }
 prechecks:
   - name: Check that the replica is replicating
     on: new.db
@@ -10,6 +12,21 @@ prechecks:
     refuse: Check SHOW SLAVE STATUS on ${new.name}, or run "baton run ${group.name} rejoin -i member=${new.name}"
 steps:
   - { include: save_options, on: new.db }
+  # Longer output would be truncated.
+  - name: Read which scheduled events are enabled
+    on: old.db
+    exec.check:
+      argv: [--raw, -Ne, "SELECT CONCAT(${alter_event}, ' ', TRIM(TRAILING 'D' FROM status), ';') FROM information_schema.events WHERE status IN ('ENABLED', 'DISABLED')"]
+      expect: size(output) < 15000
+    register: events
+  - { include: disable_events, on: old.db, with: { undo: { exec.run: "${restore_events}" } } }
+  - name: Wait for the running events
+    on: old.db
+    timeout: 30s
+    wait.until:
+      argv: [-Ne, "SELECT id, db, info FROM information_schema.processlist WHERE command = 'Connect' AND db IS NOT NULL AND user != 'system user'"]
+      every: 200ms
+      expect: ${no_output}
   # This waits for running writes and table locks, and blocks new writes meanwhile.
   - name: Make the old primary read-only
     on: old.db
@@ -20,6 +37,7 @@ steps:
     on: new.db
     exec.check: { argv: [-Ne, "SELECT MASTER_GTID_WAIT('${last.output}', 30)"], expect: output == '0' }
   - include: promote
+  - { name: Enable the scheduled events on the new primary, on: new.db, exec.run: "${restore_events}" }
   - include: replicate_from
     on: old.db
     with: { title: Make the old primary a replica, primary: "${new}", extra_options: ", MASTER_DEMOTE_TO_SLAVE=1" }

@@ -12,6 +12,8 @@ use tempfile::TempDir;
 
 use crate::sample_group::{ExampleGroupFixture, PASSWORD};
 
+const SLEEPING_SESSIONS: &str = "information_schema.processlist WHERE info = 'DO SLEEP(600)'";
+
 pub struct MariaDbPair {
     // This field is declared first so that the servers stop before their data directory is removed.
     pub servers: [MariaDbServer; 2],
@@ -72,16 +74,12 @@ impl MariaDbPair {
         let mut client = self.servers[member].root_client();
         client.args(["-e", &format!("{statement}; DO SLEEP(600)")]).stderr(Stdio::null());
         let session = client.spawn().expect("the client runs");
-        self.wait_for_result(
-            member,
-            "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User sleep'",
-            "1",
-        );
+        self.wait_for_result(member, &format!("SELECT COUNT(*) FROM {SLEEPING_SESSIONS}"), "1");
         session
     }
 
     pub fn unlock(&self, member: usize, mut session: Child) {
-        let id = self.sql(member, "SELECT id FROM information_schema.processlist WHERE state = 'User sleep'");
+        let id = self.sql(member, &format!("SELECT id FROM {SLEEPING_SESSIONS}"));
         self.sql(member, &format!("KILL {id}"));
         session.wait().expect("the client ends");
     }
