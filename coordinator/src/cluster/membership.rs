@@ -289,9 +289,10 @@ impl ClusterMembership {
                      To replace it with another coordinator, give both names to \"baton cluster replace\".",
                 ));
             }
-            // A new leader learns of the lost disk only when the coordinator responds to it.
-            if let Some(id) = self.find(name).filter(|id| !self.members[id].is_up) {
-                return Ok(MembershipStep::Wait(id, format!("{name} is unreachable")));
+            // A new leader learns of the lost disk only when the coordinator responds to replication.
+            let is_unconfirmed = |id: &u64| self.members[id].is_voter && self.members[id].lag.is_none();
+            if let Some(id) = self.find(name).filter(is_unconfirmed) {
+                return Ok(MembershipStep::Wait(id, format!("{name} has not responded to the leader")));
             }
             if !begun && self.find(name).is_none() && !self.waiting.contains_key(name) {
                 return Err(self.unknown_member_error(name));
