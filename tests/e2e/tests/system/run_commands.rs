@@ -82,7 +82,7 @@ fn abort_undoes_completed_steps_in_reverse_order() {
     let view = world.wait_for_end("shop-2", "aborted");
     let reason = view["why"].as_str().expect("why");
     assert!(
-        reason.contains("b is primary") && reason.contains("switch back to a"),
+        reason.contains("b is primary") && reason.contains("Steps not completed"),
         "the run must explain why it was not rolled back: {reason}"
     );
     assert_eq!(world.read("order"), "one\ntwo\nundo-two\nundo-one\nthree\n", "nothing is undone after the role moved");
