@@ -5,6 +5,7 @@
 
 pub mod calls;
 pub mod code_blocks;
+pub mod contract;
 pub mod seed;
 pub mod growth;
 pub mod manual;

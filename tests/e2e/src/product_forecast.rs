@@ -13,7 +13,7 @@ use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 /// The deadline of every wait. It allows for a lease to expire on a loaded machine.
-const TIMEOUT: Duration = Duration::from_secs(180);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The state of the standby before the loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl RecordedForecast {
             }
             Recovery::Manual => {
                 self.wait_until_loss_is_left_to_operator(cluster)?;
-                let words = self.filled_command()?;
+                let words = fill_command(self.forecast["command"].as_str().unwrap_or_default(), group)?;
                 command::run(cluster, reporter, quiet, &Vec::from_iter(words.iter().map(String::as_str)))
                     .with_context(|| format!("{}", self.forecast))?;
             }
@@ -115,16 +115,15 @@ impl RecordedForecast {
         ensure!(newest_run == self.newest_run, "{newest_run:?} started automatically: {}", self.forecast);
         Ok(())
     }
-
-    /// The arguments of the forecast's command, with a value for each `…`, and the group's name for its prompt.
-    fn filled_command(&self) -> Result<Vec<String>> {
-        let line = self.forecast["command"].as_str().and_then(|line| line.strip_prefix("baton "));
-        let line = line.with_context(|| format!("no baton command in {}", self.forecast))?;
-        let line = line.replace("--accept-data-loss", &format!("--accept-data-loss={}", self.group));
-        Ok(line.split_whitespace().map(|word| word.replace('…', "test").replace(['"', '\''], "")).collect())
-    }
 }
 
-fn entries(list: &Value) -> impl Iterator<Item = &Value> {
+/// Returns the arguments of a recommended command, with a value for each `…`, and the group's name for its prompt.
+pub(crate) fn fill_command(line: &str, group: &str) -> Result<Vec<String>> {
+    let line = line.strip_prefix("baton ").with_context(|| format!("{line:?} is not a baton command"))?;
+    let line = line.replace("--accept-data-loss", &format!("--accept-data-loss={group}"));
+    Ok(line.split_whitespace().map(|word| word.replace('…', "test").replace(['"', '\''], "")).collect())
+}
+
+pub(crate) fn entries(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }

@@ -1,6 +1,7 @@
 //! The shipped sample groups on real MariaDB and Redis servers, and the policies of the products' examples.
 
 mod mariadb;
+mod mariadb_contract;
 mod mariadb_events;
 mod mariadb_forecast;
 mod mariadb_pair;

@@ -83,7 +83,8 @@ pub fn run(
     id.with_context(|| format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr)))
 }
 
-fn pending_confirmation(view: &Value) -> Option<&str> {
+/// Returns the question of the `confirm` step at which the run waits.
+pub fn pending_confirmation(view: &Value) -> Option<&str> {
     steps(view).find(|step| step["state"] == "waiting").and_then(|step| step["question"].as_str())
 }
 

@@ -1,0 +1,213 @@
+//! The contract of all products: after a planned move, a failover or an abort, the commands that status recommends
+//! bring the group back to protected, and a further move succeeds.
+//!
+//! The lab's group has two members, the first of which is primary, and no automatic failover.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use baton_lab::{
+    cluster::TestBatonCluster,
+    story::{RunOutputVerbosity, ScenarioReporter, command},
+};
+use baton_test_kit::poll::poll_until;
+use serde_json::Value;
+
+pub use crate::product_forecast::Loss;
+use crate::product_forecast::{RecordedForecast, Recovery, Standby, TIMEOUT, entries, fill_command};
+
+/// The commands that change nothing.
+const READ_ONLY: [&str; 7] = ["status", "show", "watch", "hosts", "plan", "runs", "lost-rows"];
+/// An operator reads status before typing. Advice that is gone sooner came from a sample of the previous state.
+const READING_TIME: Duration = Duration::from_secs(3);
+const COMMANDS_MAX: usize = 6;
+const STOP: &str = "Abort here";
+
+/// A product's servers and clients. Members are numbered in the order of `baton status`.
+#[expect(async_fn_in_trait, reason = "the futures stay on the test's task")]
+pub trait ProductLab {
+    fn cluster(&self) -> &TestBatonCluster;
+
+    fn group(&self) -> &'static str;
+
+    /// The runbook that moves the role to this member without data loss.
+    fn planned_runbook(&self, _to: usize) -> &'static str {
+        "switchover"
+    }
+
+    async fn lose(&mut self, member: usize, loss: Loss) -> Result<()>;
+
+    /// Starts what [`Self::lose`] has ended, as a reboot would, and repairs nothing.
+    async fn restart(&mut self, member: usize, loss: Loss) -> Result<()>;
+
+    /// Checks on the servers that a client can commit on this member and not on the other, that the commit reaches the
+    /// other, and that both have the commits of all earlier calls.
+    async fn check_replicates_from(&mut self, primary: usize) -> Result<()>;
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum Case {
+    ThereAndBack,
+    Failover(Loss),
+    /// Aborts one planned move before each of its stages that follow the role transfer.
+    AbortsAfterTransfer,
+}
+
+/// Declares the contract's cases as long tests. The argument is an async function that checks a [`Case`].
+#[macro_export]
+macro_rules! contract_tests {
+    ($check:ident) => {
+        $crate::table_tests! {
+            mod cases => $check;
+            there_and_back: $crate::contract::Case::ThereAndBack,
+            lost_database: $crate::contract::Case::Failover($crate::contract::Loss::Server),
+            lost_host: $crate::contract::Case::Failover($crate::contract::Loss::Host),
+            aborts_after_transfer: $crate::contract::Case::AbortsAfterTransfer,
+        }
+    };
+}
+
+pub async fn check(lab: &mut impl ProductLab, case: Case) -> Result<()> {
+    restore_protection(lab, 0).await?;
+    let mut primary = 1;
+    match case {
+        Case::ThereAndBack => move_to(lab, primary).await?,
+        Case::Failover(loss) => {
+            let forecast =
+                RecordedForecast::wait_for(lab.cluster(), lab.group(), (Standby::Healthy, loss, Recovery::Manual))?;
+            lab.lose(0, loss).await?;
+            forecast.check_event(lab.cluster())?;
+            lab.restart(0, loss).await?;
+            restore_protection(lab, primary).await?;
+        }
+        Case::AbortsAfterTransfer => primary = abort_at_each_stage(lab).await?,
+    }
+    move_to(lab, 1 - primary).await
+}
+
+async fn move_to(lab: &mut impl ProductLab, to: usize) -> Result<()> {
+    run(lab, &["run", lab.group(), lab.planned_runbook(to), "--to", &member_name(lab, to)?, "--reason", "test"])?;
+    restore_protection(lab, to).await
+}
+
+/// Types the commands that status recommends, until it has no alert.
+async fn restore_protection(lab: &mut impl ProductLab, primary: usize) -> Result<()> {
+    let mut typed = Vec::new();
+    while let Some(line) = wait_for_advice(lab).with_context(|| format!("after {typed:?}"))? {
+        ensure!(typed.len() < COMMANDS_MAX, "status still recommends {line} after {typed:?}");
+        let words = fill_command(&line, lab.group())?;
+        let words = Vec::from_iter(words.iter().map(String::as_str));
+        let result = match words[0] {
+            "run" | "adopt" | "switchover" | "failover" => run(lab, &words),
+            _ => lab.cluster().json(&words).map(drop),
+        };
+        result.with_context(|| format!("status recommended {line} after {typed:?}"))?;
+        typed.push(line);
+    }
+    lab.check_replicates_from(primary).await.with_context(|| format!("status is clean after {typed:?}"))
+}
+
+/// Returns the first recommended command that changes something, or `None` once the group is protected.
+fn wait_for_advice(lab: &impl ProductLab) -> Result<Option<String>> {
+    let mut shown: Option<(Option<String>, Instant)> = None;
+    poll_until(TIMEOUT, "advice or a protected group", || {
+        let earlier = shown.take();
+        let status = lab.cluster().json(&["status", lab.group()])?;
+        let mut commands = entries(&status["matters"]).filter_map(|alert| alert["command"].as_str());
+        let advice = commands.find(|line| line.split(' ').nth(1).is_some_and(|verb| !READ_ONLY.contains(&verb)));
+        let is_ready = |member: &Value| member["primary"] == true || member["replication"]["assessment"] == "ready";
+        let is_protected = entries(&status["matters"]).next().is_none() && entries(&status["members"]).all(is_ready);
+        ensure!(advice.is_some() || is_protected, "{} {}", status["matters"], status["members"]);
+        let advice = advice.map(str::to_owned);
+        let since = earlier.filter(|(earlier, _)| *earlier == advice).map_or_else(Instant::now, |(_, since)| since);
+        shown = Some((advice.clone(), since));
+        ensure!(since.elapsed() >= READING_TIME, "the advice keeps changing: {}", status["matters"]);
+        Ok(advice)
+    })
+}
+
+/// Returns the member that is primary afterwards.
+async fn abort_at_each_stage(lab: &mut impl ProductLab) -> Result<usize> {
+    let (directory, group) = (tempfile::tempdir()?, lab.group());
+    let folder = directory.path().to_str().context("a UTF-8 path")?;
+    lab.cluster().json(&["files", group, "--to", folder])?;
+    let folders = [directory.path().to_owned(), directory.path().join(format!("{group}.runbooks"))];
+    let files = Vec::from_iter(folders.iter().flat_map(fs::read_dir).flatten().flatten().map(|entry| entry.path()));
+    let find_file = |line: String| {
+        let has_line = |path: &&PathBuf| fs::read_to_string(path).is_ok_and(|text| text.lines().any(|own| own == line));
+        files.iter().find(has_line).with_context(|| format!("none of {files:?} has the line {line}"))
+    };
+    let group_file = find_file(format!("group: {group}"))?.display().to_string();
+    // Each direction may have its own runbook, so each counts its own stages.
+    let (mut primary, mut next_stage) = (0, BTreeMap::new());
+    let mut finished_directions = 0;
+    while finished_directions < 2 {
+        let (to, runbook) = (1 - primary, lab.planned_runbook(1 - primary));
+        let path = find_file(format!("runbook: {runbook}"))?;
+        let original = fs::read_to_string(path)?;
+        let stage: &mut usize = next_stage.entry(runbook).or_default();
+        if let Some(changed) = insert_stop(&original, *stage) {
+            *stage += 1;
+            finished_directions = 0;
+            let apply = ["apply", &group_file, "--reason", "test"];
+            fs::write(path, changed)?;
+            lab.cluster().json(&apply)?;
+            abort_at_stop(lab, runbook, to)?;
+            fs::write(path, original)?;
+            lab.cluster().json(&apply)?;
+            restore_protection(lab, to).await.with_context(|| format!("abort {stage} of {runbook}"))?;
+        } else if lab.planned_runbook(primary) == runbook {
+            break;
+        } else {
+            finished_directions += 1;
+            move_to(lab, to).await?;
+        }
+        primary = to;
+    }
+    ensure!(next_stage.values().all(|&stages| stages > 0), "a runbook has no stage after its role transfer");
+    Ok(primary)
+}
+
+/// Inserts a prompt before one of the stages that follow the role transfer. Returns `None` if there are fewer.
+fn insert_stop(runbook: &str, stage: usize) -> Option<String> {
+    let transfer = runbook.find("role.transfer")?;
+    let (at, _) = runbook[transfer..].match_indices("\n  - ").nth(stage)?;
+    let (before, after) = runbook.split_at(transfer + at);
+    Some(format!("{before}\n  - {{ name: {STOP}, confirm: {STOP} }}{after}"))
+}
+
+fn abort_at_stop(lab: &impl ProductLab, runbook: &str, to: usize) -> Result<()> {
+    let (cluster, to) = (lab.cluster(), member_name(lab, to)?);
+    let output = cluster.baton(&["run", lab.group(), runbook, "--to", &to, "--yes", "--detach", "--reason", "test"])?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let id = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+    poll_until(TIMEOUT, "the inserted prompt", || {
+        let view = cluster.json(&["show", &id])?;
+        match command::pending_confirmation(&view) {
+            Some(STOP) => return Ok(()),
+            Some(_) => drop(cluster.json(&["confirm", &id, "--reason", "seen"])?),
+            None => {}
+        }
+        bail!("{id} is {}: {}", view["phase"], view["why"])
+    })?;
+    cluster.json(&["abort", &id, "--reason", "test"])?;
+    poll_until(TIMEOUT, "the end of the run", || {
+        ensure!(cluster.json(&["show", &id])?["over"] == true);
+        Ok(())
+    })
+}
+
+fn run(lab: &impl ProductLab, arguments: &[&str]) -> Result<()> {
+    let reporter = &mut ScenarioReporter::new(lab.group());
+    command::run(lab.cluster(), reporter, RunOutputVerbosity::Quiet, arguments).map(drop)
+}
+
+fn member_name(lab: &impl ProductLab, member: usize) -> Result<String> {
+    let status = command::group(lab.cluster(), lab.group())?;
+    Ok(status["members"][member]["name"].as_str().context("no such member")?.to_owned())
+}
