@@ -42,7 +42,7 @@ pub struct RoleAssignmentSender {
 
 struct CachedRoleAssignments {
     revision: u64,
-    /// The Raft log index of the group's definition, or of a later change of its failsafe standbys.
+    /// See [`index_to_confirm`].
     definition_index: u64,
     epoch: Epoch,
     yielding: bool,
@@ -107,20 +107,21 @@ impl RoleAssignmentSender {
     pub fn refresh(&mut self, log: &RaftLog<StateReplica>) -> u64 {
         let (changed, removed, index, recovery) = log.with(|replica| {
             let removed = newly_removed_groups(&replica.state, &self.cache);
-            let changed: Vec<(GroupName, state::Group, bool, bool)> = replica
+            let changed: Vec<(GroupName, state::Group, bool, bool, u64)> = replica
                 .state
                 .groups
                 .iter()
                 .filter_map(|(name, group)| {
                     let yielding = assign::is_demoting(&replica.state, name);
-                    let now = (group.revision, group.epoch, yielding, index_to_confirm(group));
+                    let defined = index_to_confirm(group, replica.state.open_run(name));
+                    let now = (group.revision, group.epoch, yielding, defined);
                     let known = self
                         .cache
                         .get(name)
                         .map(|known| (known.revision, known.epoch, known.yielding, known.definition_index));
                     let forced = yielding
                         && replica.state.open_run(name).is_some_and(|run| run.plan.kind == RunbookKind::Forced);
-                    (known != Some(now)).then(|| (name.clone(), group.clone(), yielding, forced))
+                    (known != Some(now)).then(|| (name.clone(), group.clone(), yielding, forced, defined))
                 })
                 .collect();
             (changed, removed, replica.state.index, replica.state.last_recovery)
@@ -128,7 +129,7 @@ impl RoleAssignmentSender {
         for (name, released) in removed {
             self.replace(&name, Some(released));
         }
-        for (name, group, yielding, forced) in changed {
+        for (name, group, yielding, forced, defined) in changed {
             let (mut withheld_hosts, mut unparsable) = (BTreeSet::new(), BTreeSet::new());
             let hosts = match definitions::group_of(&group) {
                 // The group's primary is unconfirmed, so the roles of its hosts are unknown.
@@ -156,7 +157,7 @@ impl RoleAssignmentSender {
                     BTreeMap::new()
                 }
             };
-            let (revision, defined, epoch) = (group.revision, index_to_confirm(&group), group.epoch);
+            let (revision, epoch) = (group.revision, group.epoch);
             self.replace(
                 &name,
                 Some(CachedRoleAssignments {
@@ -268,9 +269,15 @@ fn share_equal(hosts: impl IntoIterator<Item = (HostName, RoleAssignment)>) -> B
     hosts.into_iter().map(share).collect()
 }
 
-/// Returns the Raft log index that the group's agents must confirm in their lease reports.
-fn index_to_confirm(group: &state::Group) -> u64 {
-    group.replication.failsafe.values().map(|standbys| standbys.index).fold(group.defined, u64::max)
+/// Returns the Raft log index that the group's agents must confirm in their lease reports: that of its definition, of a
+/// change of its failsafe standbys, or of a wait for its leases. One wait can follow another without a change of roles,
+/// as when a failover supersedes a run at its role transfer.
+fn index_to_confirm(group: &state::Group, run: Option<&state::Run>) -> u64 {
+    let waits = run.into_iter().flat_map(|run| run.steps.values()).filter_map(|step| match step.verdict {
+        state::run::StepStatus::AwaitsLease { index, .. } => Some(index),
+        _ => None,
+    });
+    group.replication.failsafe.values().map(|standbys| standbys.index).chain(waits).fold(group.defined, u64::max)
 }
 
 /// Finds the removed groups whose hosts have not yet been told to stop managing them, and builds those role
