@@ -276,10 +276,10 @@ impl AutomaticFailoverMonitor {
     fn detect_unusable_primary(&self, monitored: &MonitoredFailoverPolicy) -> Option<String> {
         let name = &monitored.group.name;
         let is_outdated = self.log.with(|replica| {
-            Some(
-                replica.state.groups.get(name)?.replication.is_primary_outdated
-                    && !replica.state.suspends_automation(name),
-            )
+            // That is no reason to supersede another run, but the failover's own run checks its cause again.
+            let is_recheck = replica.state.open_run(name).is_some_and(|run| run.phase == RunPhase::Checking);
+            let may_act = is_recheck || !replica.state.suspends_automation(name);
+            Some(may_act && replica.state.groups.get(name)?.replication.is_primary_outdated)
         })?;
         is_outdated.then(|| "the primary was restarted on an old copy of its data".to_owned())
     }
