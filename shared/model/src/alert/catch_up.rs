@@ -3,6 +3,7 @@
 use super::{Alert, AlertSeverity, format_names, remedy::can_run_on};
 use crate::{
     runbook::CATCH_UP,
+    verdict::is_primary_unreachable,
     view::{GroupView, HostView, OwedStepsView, SkippedHostView},
 };
 
@@ -20,7 +21,8 @@ pub(super) fn owed(group: &GroupView) -> Option<Alert> {
         cause.trim_end_matches('.')
     );
     let alert = Alert::for_group(group, "owed", AlertSeverity::Critical, message).with_since(Some(*since));
-    Some(alert.with_command(can_run_on(group, []).then(|| command(group))))
+    // The service may be down only because these steps are owed.
+    Some(alert.with_command((group.open_run.is_none() && !is_primary_unreachable(group)).then(|| command(group))))
 }
 
 /// Returns an alert for hosts that a run skipped, and that therefore still have their old configuration. It is critical
