@@ -244,8 +244,14 @@ fn coordinator_with_diverged_raft_log_raises_alert() {
     });
     site.wait_for_alert("shop/unsettled");
     site.start_coordinators(&["c1"]);
-    let status = site.wait_for_status("a diverged coordinator", |status| {
-        status["matters"].as_array().into_iter().flatten().any(|alert| alert["key"].to_string().contains("/diverged"))
+    let status = eventually("a diverged coordinator", || {
+        // A debug build of openraft panics if it meets a second leader of its own term. Restart it as systemd would.
+        if site.world.cluster.coordinator_exit_status(0).is_some() {
+            site.kill(&["c1"]);
+            site.start_coordinators(&["c1"]);
+        }
+        let status = site.world.cluster.json(&["status"]).map_err(|error| format!("{error:#}"))?;
+        if status["matters"].to_string().contains("/diverged") { Ok(status) } else { Err(status.to_string()) }
     });
     assert!(status["matters"].to_string().contains("start it with an empty data directory"), "{status}");
 }
