@@ -2,8 +2,6 @@
 //!
 //! A host must report the role twice in a row, because databases return inconsistent results during a role change.
 
-use std::collections::BTreeSet;
-
 use baton_model::{
     group::Group,
     ids::{HostName, MemberName},
@@ -11,8 +9,7 @@ use baton_model::{
     view::UnexpectedPrimaryView,
 };
 
-/// One host's recent answers to a single yes-or-no question: either "is this host primary?" or "does this host
-/// replicate from the primary?".
+/// One host's recent reports of whether it is primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HostRoleHistory {
     streak: Option<ConsecutiveRoleReports>,
@@ -164,23 +161,6 @@ pub fn detect_drift(
         recorded_report: classify_recorded_primary(&own_reports, &claim, is_reachable, last_change)?,
         was_detached: was_detached(member),
     })
-}
-
-/// Returns the detached (removed from replication) members that were rejoined as standbys outside Baton. A member
-/// counts as rejoined if each of its queried hosts reports that it replicates from the primary. `detached` lists each
-/// member with the time it was detached.
-pub fn rejoined_members<'m>(
-    group: &Group,
-    detached: impl IntoIterator<Item = (&'m MemberName, Moment)>,
-    reports: &[(HostName, HostRoleHistory)],
-) -> BTreeSet<MemberName> {
-    let has_rejoined = |member: &MemberName, since: Moment| {
-        let mut own_reports = reports.iter().filter(|(host, _)| group.member_of(host) == Some(member)).peekable();
-        own_reports.peek().is_some()
-            && own_reports.all(|(_, reports)| !reports.unreachable && reports.claim(since).is_some())
-    };
-    let rejoined = detached.into_iter().filter(|&(member, since)| has_rejoined(member, since));
-    rejoined.map(|(member, _)| member.clone()).collect()
 }
 
 /// Classifies the state of the recorded primary from its hosts' reports, given that another member claims to be

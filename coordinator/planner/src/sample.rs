@@ -30,9 +30,6 @@ pub struct HostStatusQuery {
     /// The expression that decides from the query result whether the host is primary. `None` if the sample definition
     /// has none.
     pub role: Option<Expression>,
-    /// The expression that decides from the query result whether the host replicates from the primary. `None` if the
-    /// sample definition has none.
-    pub follows: Option<Expression>,
     /// Set only if this query reads the replication status, and the host belongs to a member.
     pub replication: Option<ReplicationStatusQuery>,
 }
@@ -68,11 +65,6 @@ impl HostStatusQuery {
     pub fn identifies_primary(&self) -> bool {
         self.role.is_some()
             || self.replication.as_ref().is_some_and(|replication| replication.database.rules().identifies_primary)
-    }
-
-    /// Whether the host reports that it replicates from the primary. An evaluation error counts as false.
-    pub fn is_following(&self, result: &Value) -> Option<bool> {
-        Some(holds(self.follows.as_ref()?, result).unwrap_or(false))
     }
 }
 
@@ -113,8 +105,7 @@ fn build_queries(
     for (name, sample) in samples {
         // Enable numeric coercion, because a database may return numbers as text.
         let read = |text: &str| Expression::parse(text).ok().map(Expression::with_numeric_coercion);
-        let (role, follows) =
-            (sample.primary_expression().and_then(read), sample.replicating_expression().and_then(read));
+        let role = sample.primary_expression().and_then(read);
         let database = SampledDatabase::of(sample);
         for host in group.hosts_with_role(&sample.on) {
             scope.insert("host".to_owned(), scope::host(group, host));
@@ -135,15 +126,7 @@ fn build_queries(
                     of_primary: *member == group_state.primary,
                 });
             let (sample, host, every) = (name.clone(), host.clone(), sample.every);
-            queries.push(HostStatusQuery {
-                sample,
-                host,
-                every,
-                action,
-                role: role.clone(),
-                follows: follows.clone(),
-                replication,
-            });
+            queries.push(HostStatusQuery { sample, host, every, action, role: role.clone(), replication });
         }
     }
     queries

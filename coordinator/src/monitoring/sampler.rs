@@ -29,7 +29,7 @@ use baton_model::{
     time::{Moment, TimeSpan},
 };
 use baton_planner::{
-    drift::{HostRoleHistory, PrimaryRoleDrift, detect_drift, rejoined_members},
+    drift::{HostRoleHistory, PrimaryRoleDrift, detect_drift},
     sample::{HostStatusQuery, sample_queries},
 };
 use baton_platform::supervisor::spawn_child;
@@ -112,8 +112,6 @@ struct HostStatusPollState {
     /// Whether the host reported being the primary, in each of its recent responses. Empty if the query does not return
     /// a role.
     role: HostRoleHistory,
-    /// Whether the host reported replicating from the primary, in each of its recent responses.
-    follows: HostRoleHistory,
     /// Why the role could not be read from the last response.
     role_error: Option<String>,
 }
@@ -129,9 +127,6 @@ impl HostStatusPollState {
     ) {
         let before = committed.filter(|_| self.role.is_empty());
         for TimestampedHostSample { seen: requested_at, data, .. } in before.into_iter().chain([response]) {
-            if let Some(is_following) = query.is_following(data) {
-                self.follows.record(*requested_at, is_following);
-            }
             match query.is_primary(data) {
                 Some(Ok(is_primary)) => {
                     self.role.record(*requested_at, is_primary);
@@ -277,7 +272,6 @@ impl HostStatusSampler {
                     }
                     poll.fault = Some(fault);
                     poll.role.record_unreachable();
-                    poll.follows.record_unreachable();
                     poll.role_error = None;
                     uncommitted.into_iter().collect()
                 }
@@ -429,16 +423,12 @@ impl HostStatusSampler {
     }
 
     /// Returns the role that each host of the group has recently reported, or `None` if no status sample reports roles.
-    fn host_reports(
-        &self,
-        name: &GroupName,
-        select: impl Fn(&HostStatusQuery, &HostStatusPollState) -> Option<HostRoleHistory>,
-    ) -> Option<Vec<(HostName, HostRoleHistory)>> {
+    fn host_reports(&self, name: &GroupName) -> Option<Vec<(HostName, HostRoleHistory)>> {
         let queries = self.query_cache.get(Some(name));
         let term_state = self.lock();
         let reports = queries.iter().flat_map(|(_, queries)| queries.iter()).filter_map(|query| {
             let poll = term_state.get(name, query)?;
-            Some((query.host.clone(), select(query, poll)?))
+            query.identifies_primary().then(|| (query.host.clone(), poll.role))
         });
         let reports: Vec<(HostName, HostRoleHistory)> = reports.collect();
         (!reports.is_empty()).then_some(reports)
@@ -459,7 +449,7 @@ impl HostStatusSampler {
 
     /// Returns the primary that the hosts report, if it differs from the primary recorded in the Raft log.
     pub fn drift(&self, name: &GroupName) -> Option<PrimaryRoleDrift> {
-        let reports = self.host_reports(name, |query, poll| query.identifies_primary().then_some(poll.role))?;
+        let reports = self.host_reports(name)?;
         let (group, touched) = self.idle_group(name)?;
         let definition = definitions::group_of(&group).ok()?;
         detect_drift(&definition, &group.primary, touched, |member| group.standings.contains_key(member), &reports)
@@ -468,17 +458,16 @@ impl HostStatusSampler {
     /// Returns the members that are recorded as detached (not replicating), although their hosts report that they
     /// replicate from the primary again.
     pub fn reattached_members(&self, name: &GroupName) -> BTreeSet<MemberName> {
-        let found = || {
-            let reports = self.host_reports(name, |query, poll| query.follows.as_ref().map(|_| poll.follows))?;
-            let (group, _) = self.idle_group(name)?;
-            let definition = definitions::group_of(&group).ok()?;
-            let detached = group.standings.iter().filter_map(|(member, condition)| match condition {
-                MemberUnavailability::Detached { since, .. } => Some((member, *since)),
-                MemberUnavailability::Lost { .. } => None,
-            });
-            Some(rejoined_members(&definition, detached, &reports))
+        let Some((group, last_change)) = self.idle_group(name).filter(|(group, _)| !group.standings.is_empty()) else {
+            return BTreeSet::new();
         };
-        found().unwrap_or_default()
+        let members = self.replication(name);
+        let has_rejoined = |(member, standing): &(&MemberName, &MemberUnavailability)| {
+            let (standby, primary) = (members.get(*member), members.get(&group.primary));
+            matches!(standing, MemberUnavailability::Detached { .. })
+                && standby.zip(primary).is_some_and(|(standby, primary)| standby.replicates_from(primary, last_change))
+        };
+        group.standings.iter().filter(has_rejoined).map(|(member, _)| member.clone()).collect()
     }
 
     /// Returns warnings about status samples that are stale or lack the expected data.

@@ -95,8 +95,6 @@ pub struct DatabaseRules {
     pub is_user_defined: bool,
     /// A CEL expression over a result that is true on the primary.
     pub primary_expression: Option<&'static str>,
-    /// A CEL expression over a result that is true on a standby whose databases all replicate.
-    pub replicating_expression: Option<&'static str>,
 }
 
 /// The result of a status query on one host.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use baton_model::{ids::HostName, parse::parse_group, plan::ExecutionPlan, time::Moment};
 use baton_planner::{
     PlanRequest, adoption,
-    drift::{HostRoleHistory, PrimaryRoleDrift, detect_drift, rejoined_members},
+    drift::{HostRoleHistory, PrimaryRoleDrift, detect_drift},
     plan, sample, summary,
 };
 use serde_json::{Value, json};
@@ -73,19 +73,6 @@ fn primary_is_ambiguous_if_both_members_may_have_accepted_writes() {
     }
 }
 
-#[test]
-fn member_counts_as_rejoined_after_twice_reporting_that_it_replicates() {
-    let found = |since: u64, sequence: &str| {
-        let host = ("pomdb2".parse().expect("a name"), reports_from(sequence));
-        let member = "db2".parse().expect("a name");
-        !rejoined_members(&test_group(), [(&member, Moment(since))], &[host]).is_empty()
-    };
-    // In these report sequences, `P` means that the host replicates from the primary.
-    let seen = ["ssPP", "sssP", "sPPs", "sPP-", "", "sPPP"].map(|sequence| found(1, sequence));
-    assert_eq!(seen, [true, false, false, false, false, true]);
-    assert!(!found(3, "ssPP"), "reports from before the detach are ignored");
-}
-
 /// Builds the plan of `baton adopt`. `first` is the old primary's report sequence, and `status` is the recorded status
 /// of the member that is now primary.
 fn adopt_plan(first: &str, status: Option<&str>) -> ExecutionPlan {
@@ -143,20 +130,4 @@ samples:
     );
     assert_eq!(is_primary("follows", json!({ "rows": [] })), Some(None));
     assert_eq!(is_primary("service", json!({ "role": "PRIMARY" })), None);
-
-    let group = queries.iter().find(|query| query.sample.as_str() == "ag").expect("the sample has a query");
-    let follows = |role: &str, suspended: Value, state: &str| {
-        let copy = json!({ "name": "a", "is_suspended": suspended, "synchronization_state": state });
-        group.is_following(&json!({ "role": role, "databases": [copy] }))
-    };
-    assert_eq!(follows("SECONDARY", json!(false), "SYNCHRONIZING"), Some(true));
-    for (role, suspended, state) in [
-        ("SECONDARY", json!(true), "NOT SYNCHRONIZING"),
-        ("SECONDARY", Value::Null, "SYNCHRONIZED"),
-        ("SECONDARY", json!(false), "INITIALIZING"),
-        ("PRIMARY", json!(false), "SYNCHRONIZED"),
-    ] {
-        assert_eq!(follows(role, suspended.clone(), state), Some(false), "{role} {suspended} {state}");
-    }
-    assert_eq!(group.is_following(&json!({ "role": "SECONDARY", "databases": [] })), Some(false));
 }

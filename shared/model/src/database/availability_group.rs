@@ -23,8 +23,6 @@ const RECORDS_PER_BLOCK: u128 = 100_000;
 /// A secondary counts as having no lag if its log send queue is smaller than this many kB. Otherwise, after an idle
 /// hour, the first new commit would look like an hour of lag, because lag is computed from commit times.
 const BACKLOG_MIN_KB: u64 = 1024;
-const SECONDARY_REPLICATING: &str = "role == 'SECONDARY' && size(databases) > 0 && databases.all(copy, copy.is_suspended == false \
-                       && copy.synchronization_state in ['SYNCHRONIZED', 'SYNCHRONIZING'])";
 
 #[derive(Debug)]
 pub struct AvailabilityGroup;
@@ -36,7 +34,6 @@ impl Database for AvailabilityGroup {
             estimates_loss: true,
             lists_databases: true,
             primary_expression: Some("role == 'PRIMARY'"),
-            replicating_expression: Some(SECONDARY_REPLICATING),
             ..DatabaseRules::default()
         }
     }

@@ -90,12 +90,6 @@ impl HostSampleDefinition {
             || SampledDatabase::of(self).is_some_and(|database| database.rules().identifies_primary)
     }
 
-    /// Returns a CEL expression over the query's result that is true if all of the host's databases replicate from the
-    /// primary.
-    pub fn replicating_expression(&self) -> Option<&'static str> {
-        self.built_in_database()?.rules().replicating_expression
-    }
-
     /// The database that reads the action's result without expressions.
     pub fn built_in_database(&self) -> Option<&'static dyn Database> {
         ActionSpec::of(self.action_and_params()?.0).database

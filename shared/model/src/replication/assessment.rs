@@ -145,6 +145,18 @@ pub struct MemberReplicationStatus {
     pub shared_standby_names: BTreeSet<String>,
 }
 
+impl MemberReplicationStatus {
+    /// Whether samples of both servers, taken after `since`, show that this standby replicates. It may lag.
+    pub fn replicates_from(&self, primary: &Self, since: Moment) -> bool {
+        // Without a running primary, a disconnection does not count as a problem.
+        let is_primary_up = primary.problem.is_none() && primary.status.role == ReplicationRole::Primary;
+        is_primary_up
+            && self.seen.min(primary.seen) > Some(since)
+            && self.status.state == ReplicationState::Replicating
+            && matches!(self.problem, None | Some(StandbyProblem::Lagging))
+    }
+}
+
 /// The last replication sample in which the primary still reported itself as primary. Standbys are compared against it.
 struct LastKnownPrimaryStatus<'a> {
     sampled: &'a TimestampedHostSample,
