@@ -65,6 +65,7 @@ fn host(name: &str, by: &[&str], not: &[&str]) -> HostView {
         away_since: None,
         certificate_ends: (!by.is_empty()).then(|| documents::at(300 * DAY)),
         revoked: false,
+        needs_no_agent: false,
         room: (!by.is_empty()).then_some(HostResources {
             memory_bytes: 16 << 30,
             memory_free_bytes: 3 << 30,

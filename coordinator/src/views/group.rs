@@ -1,18 +1,18 @@
 //! The view of a group: its primary, what blocks a failover or switchover, and which hosts are connected.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use baton_engine::state::{Group, MemberUnavailability, ReplicatedState};
 use baton_model::{
     database::voided_proof_time,
-    group::{HostNameList, RecoveryObjective},
+    group::{self, HostNameList, RecoveryObjective},
     ids::{GroupName, HostName, MemberName, RunId, RunbookName},
     outage::Outage,
     outcome::Fault,
     plan::SkippedHostTasks,
     readiness::RunbookReadiness,
     replication::StandbyProblem,
-    runbook::Runbook,
+    runbook::{HostSelector, Runbook},
     time::{Moment, TimeSpan},
     view::{
         AutoFailoverView, FailoverDisarmedView, GroupView, HostView, LastPrimaryChangeView, MemberView, OwedStepsView,
@@ -37,16 +37,18 @@ pub fn view(
     now: Moment,
 ) -> GroupView {
     let (definition, faults) = definitions::group_for_display(name, group);
-    let host_view = |host: &HostName| HostView {
-        address: definition.hosts.get(host).map(|host| host.address.clone()),
-        groups: vec![name.clone()],
-        ..host_view(host, snapshot, sessions, now)
-    };
     let runbooks = group.definition.runbooks.keys();
     let runbooks = runbooks.filter_map(|name_of_runbook| {
         Some((name_of_runbook, definitions::runbook_of(group, name.as_str(), name_of_runbook).ok()?))
     });
     let runbooks: Vec<(&RunbookName, Arc<Runbook>)> = runbooks.collect();
+    let used = hosts_with_agents(&definition, &runbooks);
+    let host_view = |host: &HostName| HostView {
+        address: definition.hosts.get(host).map(|host| host.address.clone()),
+        groups: vec![name.clone()],
+        needs_no_agent: used.as_ref().is_some_and(|used| !used.contains(host)),
+        ..host_view(host, snapshot, sessions, now)
+    };
     let members = definition
         .members
         .iter()
@@ -258,7 +260,29 @@ fn host_view(
         certificate_ends: info.certificate_expiry,
         revoked: snapshot.revoked_hosts.contains(host) && snapshot.reached_by(host).is_empty(),
         room: info.free_resources,
+        needs_no_agent: false,
     }
+}
+
+/// Returns the hosts on which a step, probe or sample runs, or `None` if a step computes its host's name.
+fn hosts_with_agents(group: &group::Group, runbooks: &[(&RunbookName, Arc<Runbook>)]) -> Option<BTreeSet<HostName>> {
+    let mut roles = BTreeSet::from_iter(group.components.values().map(|component| &component.on));
+    roles.extend(group.samples.values().map(|sample| &sample.on));
+    roles.extend(group.alike.values().map(|comparison| &comparison.on));
+    let mut hosts = BTreeSet::new();
+    for selector in runbooks.iter().flat_map(|(_, runbook)| runbook.all_actions()).flat_map(|(step, _)| &step.on) {
+        match selector {
+            HostSelector::Host(name) => hosts.insert(name.parse().ok()?),
+            HostSelector::Role(role)
+            | HostSelector::Old(role)
+            | HostSelector::New(role)
+            | HostSelector::Others(role)
+            | HostSelector::Input { role, .. } => roles.insert(role),
+        };
+    }
+    hosts.extend(roles.into_iter().flat_map(|role| group.hosts_with_role(role)).cloned());
+    // The lease alone needs an agent on the members' hosts, as does a group whose runbooks cannot be read.
+    (group.lease.is_none() && runbooks.len() == group.runbooks.len()).then_some(hosts)
 }
 
 /// When the host's last session closed, if it has none now.
@@ -366,6 +390,23 @@ mod tests {
         assert_eq!(shown(), Some(room));
         sessions.close(&host, opened.id);
         assert_eq!(shown(), None);
+    }
+
+    #[test]
+    fn host_that_no_step_or_probe_uses_needs_no_agent() {
+        let file = UNFENCED.replace("database: db2 }", "database: db2, mirror: m, app: x }");
+        let file = file.replace("hosts: { db1:", "hosts: { m: { address: m }, x: { address: x }, db1:");
+        let unused = |on: &str| {
+            let step = format!("  - {{ on: '{on}', service.start: {{ name: app }} }}\n");
+            let (group, shop) = stored(&file, &format!("runbook: failover\nsteps:\n  - role.transfer: {{}}\n{step}"));
+            let (state, (sessions, _events)) = (ReplicatedState::default(), AgentSessionRegistry::new());
+            let view = view(&state, &group.name, &shop, &ReachabilitySnapshot::default(), &sessions, Moment(1));
+            let hosts = view.members.into_iter().flat_map(|member| member.hosts);
+            Vec::from_iter(hosts.filter(|host| host.needs_no_agent).map(|host| host.name.to_string()))
+        };
+        assert_eq!(unused("new.app"), ["m"]);
+        assert_eq!(unused("host:m"), ["x"]);
+        assert_eq!(unused("host:${new.app.name}"), [""; 0]);
     }
 
     #[test]

@@ -18,8 +18,9 @@ pub(super) fn expected_hosts(group: &GroupView) -> BTreeMap<&HostName, &HostView
 /// Returns an alert for hosts that no coordinator can reach. If all of the primary's hosts are unreachable, the alert
 /// is critical, because it is unknown whether the primary is serving.
 pub(super) fn unreachable_hosts(group: &GroupView) -> Option<Alert> {
+    let is_needed = |host: &HostView| !host.needs_no_agent || is_primary_unreachable(group);
     let unreachable: Vec<&HostView> =
-        expected_hosts(group).into_values().filter(|host| host.is_unreachable()).collect();
+        expected_hosts(group).into_values().filter(|host| host.is_unreachable() && is_needed(host)).collect();
     if unreachable.is_empty() {
         return None;
     }

@@ -524,6 +524,9 @@ pub struct HostView {
     /// Memory and load, if the agent is connected and reports them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room: Option<HostResources>,
+    /// Whether no step, probe or sample of the group runs on this host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_no_agent: bool,
 }
 
 impl HostView {
