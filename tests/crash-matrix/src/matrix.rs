@@ -161,7 +161,9 @@ mod tests {
     use crate::series;
 
     /// The runbooks without cells, and why.
-    const EXEMPT: [(&str, &str); 7] = [
+    const EXEMPT: &[(&str, &str)] = &[
+        ("avaya-pom@1/rejoin", "the steps of stop and resume-data-movement, and the actions of Genesys' reseed"),
+        ("genesys-framework@1/rejoin", "the steps of reseed, and a step of switchback"),
         ("dns@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
         ("pgbouncer@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
         ("virtual-ip@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
@@ -183,7 +185,7 @@ mod tests {
                 }
             }
         }
-        for (runbook, reason) in EXEMPT {
+        for &(runbook, reason) in EXEMPT {
             assert!(shipped.remove(runbook), "{runbook} is exempt as {reason}, but is not shipped");
         }
         // Every fixture uses version 1 of its product.

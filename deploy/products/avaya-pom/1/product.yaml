@@ -4,6 +4,7 @@ description: Avaya POM with an AlwaysOn availability group in one data centre
 settings:
   ag: { required: true, description: the availability group }
   databases: { type: list, description: "POM's databases; no secondary is ready while the availability group lacks one" }
+  share: { description: "a directory that all instances can access, with a trailing separator; with databases, lets rejoin recreate lost ones" }
   replicas: { type: list, default: "${roles.database}", description: the connections of all replicas }
   listener:
     description: the listener that POM connects to
@@ -53,7 +54,7 @@ components:
 # The replication state, for "baton status", alerts and the check before a switchover.
 samples:
   ag: { on: database, every: 10s, action: { mssql.ag.sample: {} } }
-runbooks: { switchover: switchover.yaml, resume-data-movement: resume-data-movement.yaml, stop: stop.yaml, start: start.yaml }
+runbooks: { switchover: switchover.yaml, rejoin: rejoin.yaml, resume-data-movement: resume-data-movement.yaml, stop: stop.yaml, start: start.yaml }
 automatic:
   manual_only: 'Avaya: "POM supports manual failover of the database within the same Data Center. Automatic failover of the database is not supported."'
 defaults:
@@ -62,6 +63,8 @@ defaults:
   process.running: { arguments_contain: "${vars.processes.arguments_contain}", user: "${vars.processes.user}" }
 let:
   is_behind: ${caught_up == null}
+  # Replicas in another data centre are asynchronous.
+  caught_up_state: "${group.members[host.member].site == old.site ? 'synchronized' : 'synchronizing'}"
   pom_servers: [pom-primary, pom-aux]
   has_process_selector: "${vars.processes.arguments_contain != null || vars.processes.user != null}"
   primary_ready: { ready: { services: "${vars.primary_services}", within: 15m } }
@@ -79,6 +82,34 @@ blocks:
         on: "${pom_servers}"
         process.running: { running: false }
         retry: { attempts: 10, delay: 3s }
+  # A query without "expect" proves nothing.
+  ask_operator:
+    params: [check, title, prompt]
+    steps:
+      - { name: "Confirm that ${title}", when: check.command == null && (check.sql == null || check.expect == null), confirm: "${prompt}" }
+  run_check:
+    params: [check, title]
+    steps:
+      - name: Check by query that ${title}
+        when: check.sql != null
+        on: old.database
+        sql.query: { connection: "${check.connection}", sql: "${check.sql}", expect: "${check.expect}" }
+      - { name: "Check by command that ${title}", when: check.command != null, on: pom-primary, wait.until: { argv: "${check.command}" }, timeout: 1m }
+  # Avaya's three conditions for stopping POM.
+  check_idle:
+    steps:
+      - include: ask_operator
+        with:
+          check: ${vars.checks.agentless}
+          title: agent-less campaigns (email, SMS, notifications) are not running
+          prompt: Agent-less campaigns (email, SMS, notifications) are not running
+      - include: ask_operator
+        with: { check: "${vars.checks.agents}", title: all agents are logged off from the system, prompt: All agents are logged off from the system }
+      - include: ask_operator
+        with: { check: "${vars.checks.campaigns}", title: all campaigns are stopped, prompt: "All campaigns are stopped, and none is scheduled to start before POM is up again" }
+      - { include: run_check, with: { check: "${vars.checks.agentless}", title: agent-less campaigns are not running } }
+      - { include: run_check, with: { check: "${vars.checks.agents}", title: all agents are logged off } }
+      - { include: run_check, with: { check: "${vars.checks.campaigns}", title: all campaigns are stopped } }
   stop_pom:
     steps:
       - hook: before_stop

@@ -27,19 +27,6 @@ blocks:
     optional: { hint: null }
     steps:
       - { name: "${title}", when: vars.listener != null, on: "${pom_servers}", wait.tcp: { host: "${vars.listener.host}", port: "${vars.listener.port}" }, refuse: "${hint}" }
-  # A query without "expect" proves nothing.
-  ask_operator:
-    params: [check, title, prompt]
-    steps:
-      - { name: "Confirm that ${title}", when: check.command == null && (check.sql == null || check.expect == null), confirm: "${prompt}" }
-  run_check:
-    params: [check, title]
-    steps:
-      - name: Check by query that ${title}
-        when: check.sql != null
-        on: old.database
-        sql.query: { connection: "${check.connection}", sql: "${check.sql}", expect: "${check.expect}" }
-      - { name: "Check by command that ${title}", when: check.command != null, on: pom-primary, wait.until: { argv: "${check.command}" }, timeout: 1m }
   resume_old_primary:
     steps:
       - { name: "Resume data movement to ${item}, the previous primary", mssql.ag.resume: {} }
@@ -116,18 +103,7 @@ prechecks:
   - { name: Check that every database is synchronized on the new primary, on: new.database, mssql.ag.synchronized: {}, timeout: 2m }
 
   # These checks come last, so that little can change before POM stops.
-  - include: ask_operator
-    with:
-      check: ${vars.checks.agentless}
-      title: agent-less campaigns (email, SMS, notifications) are not running
-      prompt: Agent-less campaigns (email, SMS, notifications) are not running
-  - include: ask_operator
-    with: { check: "${vars.checks.agents}", title: all agents are logged off from the system, prompt: All agents are logged off from the system }
-  - include: ask_operator
-    with: { check: "${vars.checks.campaigns}", title: all campaigns are stopped, prompt: "All campaigns are stopped, and none is scheduled to start before POM is up again" }
-  - { include: run_check, with: { check: "${vars.checks.agentless}", title: agent-less campaigns are not running } }
-  - { include: run_check, with: { check: "${vars.checks.agents}", title: all agents are logged off } }
-  - { include: run_check, with: { check: "${vars.checks.campaigns}", title: all campaigns are stopped } }
+  - include: check_idle
 steps:
   - include: stop_pom
   # Equivalent to the Failover Wizard. It never loses data.

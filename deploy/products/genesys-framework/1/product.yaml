@@ -108,7 +108,7 @@ components:
 # For "baton status", alerts and the data-loss estimate of a failover.
 samples:
   ag: { on: database, every: 10s, action: { mssql.ag.sample: {} } }
-runbooks: { start: start.yaml, failover: failover.yaml, switchback: switchback.yaml, reseed: reseed.yaml, add-database: add-database.yaml }
+runbooks: { start: start.yaml, failover: failover.yaml, switchback: switchback.yaml, rejoin: rejoin.yaml, reseed: reseed.yaml, add-database: add-database.yaml }
 automatic: { manual_only: "the vendor's procedure requires an operator's decision and may lose data" }
 let:
   one_row: size(rows) == 1
@@ -261,6 +261,24 @@ blocks:
       - name: Join ${item} to the availability group at the secondary node
         on: others.database
         mssql.ag.join: { replicas: "${vars.nodes}", database: "${item}" }
+  copy_databases:
+    params: [selected]
+    steps:
+      - name: Remove ${item} from the availability group at the secondary node
+        for: ${selected}
+        mssql.ag.leave: { database: "${item}" }
+      - name: Back up ${item} to the shared location for full synchronization
+        on: old.database
+        for: ${selected}
+        mssql.backup: { database: "${item}", path: "${full_backup}", copy_only: true }
+      - { include: back_up_log, for: "${selected}" }
+      # A primary that has recovered in the meantime is on another recovery fork, hence leave_out_unproven. The join step
+      # shows whether the log backup was needed.
+      - name: Restore ${item} without recovery at the secondary node
+        overwrites_data: true
+        for: ${selected}
+        mssql.restore: { database: "${item}", paths: ["${full_backup}", "${log_backup}"], replace: true, leave_out_unproven: true }
+      - { include: join, for: "${selected}" }
   wait_for_synchronizing:
     optional: { title: Wait until the databases at the secondary node are Synchronizing }
     steps:

@@ -163,6 +163,12 @@ impl AvayaPomLab {
         self.group_file.disable_rollback(&self.cluster, "switchover.yaml")
     }
 
+    /// Moves the maintenance window, so that it is open for the next two hours.
+    pub fn open_window(&self) -> Result<()> {
+        let window = format!("windows: {{ maintenance: {{ from: '{}', to: '{}' }} }}", in_hours(-1), in_hours(2));
+        self.group_file.apply_overrides(&self.cluster, &window)
+    }
+
     /// Returns the connection settings for the Avaya POM database on one server, using POM's own login.
     pub fn database(&self, server: usize) -> SqlServerEndpoint {
         SqlServerEndpoint {
@@ -194,7 +200,6 @@ impl AvayaPomLab {
         for (machine, _) in POM_SERVERS {
             hosts += &format!("\n  {machine}: {{ address: {} }}", address(machine));
         }
-        let in_hours = |hours| (jiff::Timestamp::now() + jiff::SignedDuration::from_hours(hours)).strftime("%H:%M");
         format!(
             r#"group: {GROUP}
 description: Avaya Proactive Outreach Manager
@@ -221,6 +226,11 @@ windows:
             to = in_hours(5),
         )
     }
+}
+
+/// The time of day in UTC, this many hours from now.
+fn in_hours(hours: i64) -> String {
+    (jiff::Timestamp::now() + jiff::SignedDuration::from_hours(hours)).strftime("%H:%M").to_string()
 }
 
 /// Every machine's name.

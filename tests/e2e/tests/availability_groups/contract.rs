@@ -1,0 +1,203 @@
+//! Tests Genesys Framework and Avaya POM against the contract of all products.
+
+use anyhow::{Result, ensure};
+use baton_lab::{
+    cluster::TestBatonCluster,
+    genesys::{GenesysInstallation, GenesysSite, installation::NAME},
+    pom::{self as pom_lab, AvayaPomLab},
+    sqlserver::{SERVICE, SqlServerEndpoint, SqlServerSimulationController, writer},
+};
+use baton_system_tests::{
+    contract::{self, Case, Loss, ProductLab},
+    contract_tests, table_tests,
+    verdict::wait_until_healthy,
+};
+use baton_test_kit::poll::poll_until;
+use tempfile::TempDir;
+
+use crate::{
+    faults::ReplicaFault,
+    genesys,
+    operator::{GroupCliRunner, WAIT_TIMEOUT},
+    pom,
+};
+
+const GENESYS_DATABASE: &str = "logs1";
+
+mod of_genesys {
+    use super::*;
+
+    contract_tests!(check_genesys);
+}
+
+// POM has no failover.
+table_tests! {
+    mod of_pom => check_pom;
+    aborts_after_transfer: Case::AbortsAfterTransfer,
+}
+
+table_tests! {
+    mod genesys_rejoin => check_genesys_rejoin;
+    not_joined: ReplicaFault::NotJoined,
+    suspect: ReplicaFault::Suspect,
+}
+
+table_tests! {
+    mod pom_rejoin => check_pom_rejoin;
+    not_joined: ReplicaFault::NotJoined,
+    suspect: ReplicaFault::Suspect,
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn genesys_is_protected_again_after_lost_database() {
+    check_genesys(Case::Failover(Loss::Server)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pom_is_protected_again_after_each_move() {
+    check_pom(Case::ThereAndBack).await;
+}
+
+async fn check_genesys(case: Case) {
+    contract::check(&mut Genesys::start().await, case).await.expect("the contract holds");
+}
+
+async fn check_pom(case: Case) {
+    contract::check(&mut Pom::start().await, case).await.expect("the contract holds");
+}
+
+async fn check_genesys_rejoin(fault: ReplicaFault) {
+    let mut site = Genesys::start().await;
+    genesys::node2(&site.lab, GENESYS_DATABASE).inject(fault);
+    let rejoin = ["run", NAME, "rejoin", "-i", "member=site2", &format!("--accept-data-loss={NAME}")];
+    genesys::operator(&site.lab).run_to(&rejoin, "succeeded");
+    site.check_replicates_from(0).await.expect("site 2 replicates");
+    wait_until_healthy(site.cluster(), NAME);
+}
+
+async fn check_pom_rejoin(fault: ReplicaFault) {
+    let mut site = Pom::start().await;
+    pom::db2(&site.lab).inject(fault);
+    let operator = GroupCliRunner { cluster: &site.lab.cluster, group: pom_lab::GROUP };
+    let rejoin = ["run", pom_lab::GROUP, "rejoin", "-i", "member=db2", "--accept-data-loss=pom"];
+    operator.assert_refused(&rejoin, "Set vars.share");
+    let share = format!("vars: {{ databases: [pom], share: {}/ }}", site.directory.path().display());
+    site.lab.group_file.apply_overrides(&site.lab.cluster, &share).expect("a share");
+    operator.run_to(&rejoin, "succeeded");
+    site.check_replicates_from(0).await.expect("db2 replicates");
+    wait_until_healthy(site.cluster(), pom_lab::GROUP);
+}
+
+/// Commits the next row, and waits until each instance has all rows.
+async fn check_commit(
+    control: &SqlServerSimulationController,
+    [primary, standby]: [SqlServerEndpoint; 2],
+    instances: [&str; 2],
+    commits: &mut i64,
+) -> Result<()> {
+    *commits += 1;
+    ensure!(!standby.is_writable().await.unwrap_or(false), "the standby accepts writes");
+    let insert = format!("INSERT INTO dbo.{} (number, payload) VALUES ({commits}, N'')", writer::TABLE);
+    primary.connect().await?.run(&insert).await?;
+    poll_until(WAIT_TIMEOUT, "all rows on both instances", || {
+        for instance in instances {
+            let rows = writer::hardened(control, instance, &primary.database)?;
+            ensure!(rows.iter().copied().eq(1..=*commits), "{instance} has {rows:?}");
+        }
+        Ok(())
+    })
+}
+
+struct Genesys {
+    lab: GenesysInstallation,
+    commits: i64,
+    _directory: TempDir,
+}
+
+impl Genesys {
+    async fn start() -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let lab = genesys::install(directory.path()).await;
+        lab.group_file.apply_overrides(&lab.cluster, "samples: { ag: { every: 1s } }").expect("a faster sample");
+        writer::prepare(&lab.genesys.database(GenesysSite::One, GENESYS_DATABASE)).await.expect("a table");
+        Self { lab, commits: 0, _directory: directory }
+    }
+}
+
+impl ProductLab for Genesys {
+    fn cluster(&self) -> &TestBatonCluster {
+        &self.lab.cluster
+    }
+
+    fn group(&self) -> &'static str {
+        NAME
+    }
+
+    fn planned_runbook(&self, _: usize) -> &'static str {
+        "switchback"
+    }
+
+    async fn lose(&mut self, member: usize, loss: Loss) -> Result<()> {
+        let site = GenesysSite::BOTH[member];
+        match loss {
+            Loss::Server => self.lab.genesys.fleet.kill(&site.node(), SERVICE).map(drop),
+            Loss::Host => self.lab.crash(site).map(drop),
+        }
+    }
+
+    async fn restart(&mut self, member: usize, loss: Loss) -> Result<()> {
+        let site = GenesysSite::BOTH[member];
+        if loss == Loss::Host {
+            self.lab.boot(site)?;
+        }
+        self.lab.genesys.fleet.service(&site.node(), SERVICE, "start").await.map(drop)
+    }
+
+    async fn check_replicates_from(&mut self, primary: usize) -> Result<()> {
+        let (world, sites) = (&self.lab.genesys, [primary, 1 - primary].map(|member| GenesysSite::BOTH[member]));
+        genesys::assert_serving(&self.lab, sites[0]);
+        let endpoints = sites.map(|site| world.database(site, GENESYS_DATABASE));
+        check_commit(world.instances.control(), endpoints, ["NODE1", "NODE2"], &mut self.commits).await
+    }
+}
+
+struct Pom {
+    lab: AvayaPomLab,
+    commits: i64,
+    directory: TempDir,
+}
+
+impl Pom {
+    async fn start() -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let lab = pom::install(directory.path()).await;
+        lab.open_window().expect("an open window");
+        lab.group_file.apply_overrides(&lab.cluster, "components: { pom: { every: 1s } }").expect("a faster probe");
+        Self { lab, commits: 0, directory }
+    }
+}
+
+impl ProductLab for Pom {
+    fn cluster(&self) -> &TestBatonCluster {
+        &self.lab.cluster
+    }
+
+    fn group(&self) -> &'static str {
+        pom_lab::GROUP
+    }
+
+    async fn lose(&mut self, _: usize, _: Loss) -> Result<()> {
+        anyhow::bail!("POM has no failover")
+    }
+
+    async fn restart(&mut self, _: usize, _: Loss) -> Result<()> {
+        anyhow::bail!("POM has no failover")
+    }
+
+    async fn check_replicates_from(&mut self, primary: usize) -> Result<()> {
+        let instances = [primary, 1 - primary].map(|member| pom_lab::SERVERS[member].1);
+        pom::assert_serving(&self.lab, instances[0]).await;
+        let endpoints = [primary, 1 - primary].map(|member| self.lab.database(member));
+        check_commit(self.lab.instances.control(), endpoints, instances, &mut self.commits).await
+    }
+}
