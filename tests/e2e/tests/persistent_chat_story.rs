@@ -24,8 +24,12 @@ use baton_lab::{
 use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
+#[path = "persistent_chat_story/contract.rs"]
+mod contract;
 #[path = "persistent_chat_story/forecast.rs"]
 mod forecast;
+#[path = "persistent_chat_story/protection.rs"]
+mod protection;
 #[path = "persistent_chat_story/standby_health.rs"]
 mod standby_health;
 

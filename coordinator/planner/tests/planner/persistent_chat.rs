@@ -221,7 +221,7 @@ fn configured_pool_prefix_is_added_to_powershell_identity_parameter() {
 fn failback_rollback_needs_no_agent_at_target_site() {
     let plan = plan_shipped("failback", &example());
     let undone: Vec<&str> = plan.steps().flat_map(|step| &step.undo).map(|task| task.host.as_str()).collect();
-    assert_eq!(undone, ["dal-tools.litwareinc.com", "dal-sql-1.litwareinc.com"]);
+    assert_eq!(undone, ["dal-sql-1.litwareinc.com", "dal-tools.litwareinc.com", "dal-sql-1.litwareinc.com"]);
 }
 
 /// Renders the parameters of the undo task that runs `action`, as if an earlier step had stored `value` in the variable

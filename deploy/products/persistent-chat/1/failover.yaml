@@ -9,14 +9,12 @@ inputs:
 let:
   applies_logs: "${!input.use_recovered_copy}"
   select_state: SELECT state_desc, is_in_standby FROM sys.databases WHERE name = @P1
-  shipping_unknown: "${state == null || state.shipping == null}"
 target:
   - expect: candidate.site != old.site
     because: "log shipping goes to another data centre; ${candidate.name} is in ${candidate.site}, the same site as ${old.name}. To fail over to the mirror inside a site, use Invoke-CsDatabaseFailover"
 require:
   - "${require_servers}"
-  - expect: servers_are_near
-    because: "all active servers must be in ${new.site}, where the new primary database is, or near it; the servers in ${new.site} are ${new_servers}"
+  - "${require_near_servers}"
   - "${require_mirror_share}"
 prechecks:
   - name: Check that the Persistent Chat services of the primary's data centre are completely unavailable
@@ -68,11 +66,7 @@ prechecks:
       sql: SELECT d.state_desc, d.is_in_standby FROM sys.databases d JOIN msdb.dbo.log_shipping_secondary_databases s ON s.secondary_database = d.name WHERE d.name = @P1
       params: ["${mgc}"]
       expect: "size(rows) == 1 && (rows[0].state_desc == 'RESTORING' || rows[0].is_in_standby)"
-  - name: Read the log shipping state of the backup mgc
-    on: new.database
-    mssql.log_shipping.state: {}
-    register: state
-    keep: log_shipping
+  - { include: read_shipping, with: { copy: backup mgc } }
   - include: query_mgccomp
     on: new.database
     with: { title: "Read the state of the compliance database mgccomp, which is not failed over", register: compliance }
@@ -84,6 +78,7 @@ steps:
       run: "${get_pool_state}"
       get: "${get_pool_state}"
       expect: "result.PoolState in ['Normal', 'FailedOver']"
+  - { include: read_topology, on: new.tools, with: { expect: result != null } }
   - hook: before_stop
   - name: Copy any uncopied backup files from the backup share
     when: applies_logs
@@ -102,20 +97,7 @@ steps:
     when: input.use_recovered_copy
     on: new.database
     mssql.log_shipping.remove: {}
-  # Removal erases the configuration, so the directories and last file names are saved first.
-  - name: Remove log shipping from the backup mgc
-    when: applies_logs
-    on: new.database
-    mssql.log_shipping.remove: {}
-    register: shipping
-    # Restore the previous configuration. Fall back to the group file if it is unknown.
-    undo:
-      mssql.log_shipping.secondary:
-        primary_server: "${shipping_unknown ? old.database.vars.instance : state.shipping.primary_server}"
-        primary_database: "${shipping_unknown ? mgc : state.shipping.primary_database}"
-        source: "${shipping_unknown ? vars.share : state.shipping.source}"
-        destination: "${shipping_unknown ? host.vars.received : state.shipping.destination}"
-        retention: "${shipping_unknown || state.shipping.retention_minutes == null ? vars.retention : string(state.shipping.retention_minutes) + 'm'}"
+  - { include: remove_shipping, when: applies_logs, with: { copy: backup mgc } }
   # The log chain is verified before the first RESTORE, so a missing file fails the step with nothing restored.
   - name: Apply any unapplied log backups, in sequence
     when: applies_logs
@@ -127,14 +109,19 @@ steps:
     on: new.database
     mssql.kill_connections: {}
 
-  # No further log can be applied after this point. Only a failback reverses it.
-  - role.transfer: { because: "log shipping from its mgc has stopped; to fail back, run \"baton run ${group.name} failback\"" }
+  # No further log can be applied after this point. Only a failback or a rejoin reverses it.
+  - role.transfer: { because: "log shipping from its mgc has stopped" }
   - name: Bring the backup mgc online
     on: new.database
     mssql.log_shipping.recover: {}
     timeout: 1h
 
-  - { include: set_pool_state, with: { title: Fail the pool over to the backup mgc, pool_state: FailedOver } }
+  # Normal only when the backup data centre is lost while it has the primary role.
+  - include: set_pool_state
+    on: new.tools
+    with:
+      title: Fail the pool over to the backup mgc
+      pool_state: "${topology != null && has(topology.PersistentChatDatabase) && topology.PersistentChatDatabase != null ? new_member.pool_state : 'FailedOver'}"
   - { include: activate_servers, with: { primary: new primary } }
   - include: query_mgccomp
     on: new.database

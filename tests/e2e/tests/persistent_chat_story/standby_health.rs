@@ -26,7 +26,7 @@ const ATLANTA: PersistentChatSite = PersistentChatSite::Atlanta;
 const DALLAS: PersistentChatSite = PersistentChatSite::Dallas;
 const FAILOVER: [&str; 4] = ["failover", GROUP, "--reason", "Atlanta is lost"];
 const FAILBACK: [&str; 5] = ["run", GROUP, "failback", "--reason", "Atlanta is back"];
-const ACCEPT: &str = "--accept-data-loss=persistent-chat";
+pub const ACCEPT: &str = "--accept-data-loss=persistent-chat";
 
 /// A fault of the log shipping secondary.
 #[derive(Debug, Clone, Copy)]
@@ -99,7 +99,7 @@ impl LogShippingSecondaryFault {
     }
 }
 
-fn modify_server(
+pub fn modify_server(
     chat: &PersistentChatLab,
     site: PersistentChatSite,
     how: impl FnOnce(&mut SqlServerInstance),
@@ -127,7 +127,7 @@ pub fn wait_for_assessment(chat: &PersistentChatLab, assessment: &str, reason: &
 }
 
 #[track_caller]
-fn assert_refused(chat: &PersistentChatLab, command: &[&str], flags: &[&str], expected: &[&str]) {
+pub fn assert_refused(chat: &PersistentChatLab, command: &[&str], flags: &[&str], expected: &[&str]) {
     let output = chat.cluster.baton(&[command, flags, &["--yes", "--detach"]].concat()).expect("run baton");
     let message = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && expected.iter().all(|part| message.contains(part)), "{expected:?}: {output:?}");
@@ -177,7 +177,7 @@ async fn check_forced_failover(
     write_rows(&chat, DALLAS, 1000, 1).await.expect("Dallas accepts writes");
 }
 
-/// Only a manual failover is tested, because Persistent Chat has neither a switchover nor an automatic failover.
+/// Only a manual failover is tested, because Persistent Chat has no automatic failover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_to_unhealthy_secondary_requires_accepting_data_loss() -> Result<()> {
     let directory = tempfile::tempdir()?;

@@ -1,0 +1,215 @@
+//! Tests `rejoin`, `switchover` and `start` in the states that the contract of all products does not reach.
+
+mod long {
+    use std::fs;
+
+    use anyhow::{Context as _, Result, ensure};
+    use baton_lab::{
+        persistent_chat::{
+            GROUP,
+            PersistentChatSite::{self, Atlanta, Dallas},
+        },
+        sqlserver::{
+            SqlServerWriter,
+            control::{LogShippingJobType, StatementFault, StatementFaultKind},
+        },
+        story::{
+            RunOutputVerbosity, ScenarioReporter,
+            persistent_chat::{alerts, first_failure, follow, start_run},
+        },
+    };
+    use baton_system_tests::contract::{Loss, ProductLab as _};
+    use baton_test_kit::poll::poll_until;
+
+    use crate::{
+        TIMEOUT, WRITE_INTERVAL, abort,
+        contract::Lab,
+        standby_health::{ACCEPT, LogShippingSecondaryFault, assert_refused, modify_server, wait_for_assessment},
+        wait_for_prompt,
+    };
+
+    const SWITCHOVER: [&str; 2] = ["switchover", GROUP];
+    const REJOIN_ATLANTA: [&str; 5] = ["run", GROUP, "rejoin", "-i", "member=atlanta"];
+    const REJOIN_DALLAS: [&str; 5] = ["run", GROUP, "rejoin", "-i", "member=dallas"];
+
+    fn start(lab: &Lab, command: &[&str]) -> Result<String> {
+        start_run(&lab.chat, &ScenarioReporter::new(GROUP), &[command, &["--reason", "test"]].concat())
+    }
+
+    /// Runs a command until it reaches `phase`. Returns the run and its first failure.
+    fn run(lab: &Lab, command: &[&str], phase: &str) -> Result<(String, String)> {
+        let id = start(lab, command)?;
+        let view = follow(&lab.chat, &ScenarioReporter::new(GROUP), RunOutputVerbosity::Quiet, &id)?;
+        ensure!(view["phase"] == phase, "{command:?} is {}: {} {}", view["phase"], view["why"], first_failure(&view));
+        Ok((id, first_failure(&view)))
+    }
+
+    fn succeed(lab: &Lab, command: &[&str]) -> Result<()> {
+        run(lab, command, "succeeded").map(drop)
+    }
+
+    fn refuse_statement(lab: &Lab, site: PersistentChatSite, statement: &str) -> Result<()> {
+        let what = StatementFaultKind::Refuse { number: 3201, text: None };
+        let (instance, statement) = (Some(site.instance()), statement.to_owned());
+        Ok(lab.chat.control().add_fault(StatementFault { instance, statement, times: None, what })?)
+    }
+
+    /// Takes a log backup at Atlanta, and deletes its file.
+    fn break_log_chain(lab: &Lab) -> Result<()> {
+        let before = lab.chat.backups_on_share()?;
+        lab.chat.run_job(Atlanta, LogShippingJobType::Backup)?;
+        Ok(fs::remove_file(lab.chat.backups_on_share()?.difference(&before).next().context("a log backup")?)?)
+    }
+
+    /// Returns the common prefix of the files in which the only rejoin that saved a database has saved it.
+    fn saved_prefix(lab: &Lab) -> Result<String> {
+        let names = fs::read_dir(lab.chat.share())?.flatten().filter_map(|file| file.file_name().into_string().ok());
+        let saved = Vec::from_iter(names.filter_map(|name| name.strip_suffix("-replaced.bak").map(str::to_owned)));
+        ensure!(saved.len() == 1, "{saved:?}");
+        Ok(saved[0].clone())
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn rejoin_restores_log_shipping_from_every_standby_state() -> Result<()> {
+        let mut lab = Lab::start(true).await?;
+        assert_refused(&lab.chat, &REJOIN_ATLANTA, &[], &["atlanta is the primary"]);
+
+        // A broken chain, a reader on the standby, and a retention that the group file does not have.
+        modify_server(&lab.chat, Atlanta, |server| server.msdb.shipped_from[0].retention_minutes = 600)?;
+        break_log_chain(&lab)?;
+        let _reader = lab.chat.endpoint(Dallas).connect().await?;
+        succeed(&lab, &REJOIN_DALLAS)?;
+        lab.check_replicates_from(0).await.context("broken chain")?;
+
+        LogShippingSecondaryFault::Recovered.inject(&lab.chat).await?;
+        let diverged = lab.write(Dallas, 3).await?;
+        refuse_statement(&lab, Dallas, "RESTORE DATABASE")?;
+        abort(&lab.chat, &run(&lab, &REJOIN_DALLAS, "halted")?.0, "aborted");
+        lab.chat.control().heal()?;
+        succeed(&lab, &REJOIN_DALLAS)?;
+        lab.check_replicates_from(0).await.context("diverged, then aborted halfway")?;
+        assert!(diverged.is_disjoint(&lab.chat.rows(Dallas)?));
+        assert!(diverged.is_subset(&lab.chat.saved_rows(Dallas, &saved_prefix(&lab)?).await?));
+
+        LogShippingSecondaryFault::Suspect.inject(&lab.chat).await?;
+        assert_refused(&lab.chat, &REJOIN_DALLAS, &[], &["-i discard_old_database=true"]);
+        succeed(&lab, &[&REJOIN_DALLAS[..], &["-i", "discard_old_database=true", ACCEPT]].concat())?;
+        lab.check_replicates_from(0).await.context("suspect")?;
+
+        LogShippingSecondaryFault::Unconfigured.inject(&lab.chat).await?;
+        LogShippingSecondaryFault::Missing.inject(&lab.chat).await?;
+        modify_server(&lab.chat, Atlanta, |server| {
+            server.msdb.shipped_from.clear();
+            server.msdb.jobs.clear();
+        })?;
+        succeed(&lab, &REJOIN_DALLAS)?;
+        lab.check_replicates_from(0).await.context("never set up")
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn rejoined_site_takes_the_pool_back_by_failover_or_failback() -> Result<()> {
+        let mut lab = Lab::start(false).await?;
+        succeed(&lab, &SWITCHOVER)?;
+        lab.check_replicates_from(1).await?;
+        // Enough for Dallas' last log backup to end after those of the next primary.
+        let lost = lab.write(Dallas, 40).await?;
+        lab.lose(1, Loss::Host).await?;
+        succeed(&lab, &["failover", GROUP, ACCEPT])?;
+        assert_eq!(lab.chat.topology().pool_state()?, "Normal");
+        lab.restart(1, Loss::Host).await?;
+        lab.chat.run_job(Dallas, LogShippingJobType::Backup)?;
+        succeed(&lab, &REJOIN_DALLAS)?;
+        lab.check_replicates_from(0).await?;
+        assert!(lost.is_subset(&lab.chat.saved_rows(Dallas, &saved_prefix(&lab)?).await?));
+
+        succeed(&lab, &SWITCHOVER)?;
+        succeed(&lab, &["run", GROUP, "failback"])?;
+        lab.check_replicates_from(0).await
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn rejoin_settles_failback_that_was_aborted_after_its_transfer() -> Result<()> {
+        let mut lab = Lab::start(false).await?;
+        lab.lose(0, Loss::Host).await?;
+        succeed(&lab, &["failover", GROUP, ACCEPT])?;
+        lab.restart(0, Loss::Host).await?;
+        refuse_statement(&lab, Dallas, "RESTORE DATABASE")?;
+        abort(&lab.chat, &run(&lab, &["run", GROUP, "failback"], "halted")?.0, "aborted");
+        lab.chat.control().heal()?;
+        succeed(&lab, &REJOIN_DALLAS)?;
+        lab.check_replicates_from(0).await?;
+        // A catch-up would otherwise replace the secondary again.
+        poll_until(TIMEOUT, "end of the alerts about log shipping", || {
+            let open = serde_json::to_string(&alerts(&lab.chat)?)?;
+            ensure!(!open.contains("secondary") && !open.contains("member/dallas"), "{open}");
+            Ok(())
+        })
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn failed_switchover_rolls_back_without_losing_writes() -> Result<()> {
+        let mut lab = Lab::start(true).await?;
+        let (endpoints, last) = (vec![lab.chat.endpoint(Atlanta)], lab.reserve_rows());
+        // The pause lets the tail-log backup get exclusive access.
+        let writer = SqlServerWriter::start_after(endpoints, 5 * WRITE_INTERVAL, last);
+        writer.wait_for_writes(3, TIMEOUT).await?;
+
+        // The standby has not restored the tail when the run is aborted, so its jobs must find it.
+        let hook = "hooks: { before_stop: [{ name: Pause, confirm: Pause here }] }";
+        let original = fs::read_to_string(lab.chat.group_file.path())?;
+        lab.chat.group_file.apply_overrides(&lab.chat.cluster, hook)?;
+        let id = start(&lab, &SWITCHOVER)?;
+        wait_for_prompt(&lab.chat, &id, "Pause here");
+        refuse_statement(&lab, Dallas, "RESTORE LOG")?;
+        let view = follow(&lab.chat, &ScenarioReporter::new(GROUP), RunOutputVerbosity::Quiet, &id)?;
+        assert_eq!(view["phase"], "aborted", "{}", first_failure(&view));
+        lab.chat.control().heal()?;
+        lab.chat.group_file.write(&original)?;
+        lab.chat.group_file.apply(&lab.chat.cluster, "a test")?;
+        lab.check_replicates_from(0).await.context("after the rollback")?;
+
+        wait_for_assessment(&lab.chat, "ready", "");
+        break_log_chain(&lab)?;
+        let changes = lab.chat.topology().changes();
+        assert!(run(&lab, &SWITCHOVER, "aborted")?.1.contains("BTN-0668"));
+        assert_eq!(lab.chat.topology().changes(), changes, "users stay connected");
+
+        succeed(&lab, &REJOIN_DALLAS)?;
+        writer.wait_for_writes(3, TIMEOUT).await?;
+        succeed(&lab, &SWITCHOVER)?;
+        lab.committed.extend(writer.stop().await.acknowledged);
+        lab.check_replicates_from(1).await
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn start_serves_from_primary_that_an_aborted_failover_left_closed() -> Result<()> {
+        let mut lab = Lab::start(false).await?;
+        lab.check_replicates_from(0).await?;
+        lab.lose(0, Loss::Host).await?;
+        refuse_statement(&lab, Dallas, "WITH RECOVERY")?;
+        abort(&lab.chat, &run(&lab, &["failover", GROUP, ACCEPT], "halted")?.0, "aborted");
+        lab.chat.control().heal()?;
+        lab.restart(0, Loss::Host).await?;
+        assert_refused(&lab.chat, &REJOIN_ATLANTA, &[], &["baton run persistent-chat start"]);
+
+        let id = start(&lab, &["run", GROUP, "start"])?;
+        wait_for_prompt(&lab.chat, &id, "is open for writing");
+        crate::assert_succeeds(&lab.chat, &ScenarioReporter::new(GROUP), &id);
+        succeed(&lab, &REJOIN_ATLANTA)?;
+        lab.check_replicates_from(1).await
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn rejoin_leaves_open_the_database_that_the_pool_uses() -> Result<()> {
+        let mut lab = Lab::start(false).await?;
+        lab.lose(0, Loss::Host).await?;
+        refuse_statement(&lab, Dallas, "WITH RECOVERY")?;
+        abort(&lab.chat, &run(&lab, &["failover", GROUP, ACCEPT], "halted")?.0, "aborted");
+        lab.chat.control().heal()?;
+        lab.restart(0, Loss::Host).await?;
+        lab.chat.run_in_master(Dallas, "RESTORE DATABASE mgc WITH RECOVERY").await?;
+        let (_, failure) = run(&lab, &REJOIN_ATLANTA, "halted")?;
+        assert!(failure.contains("FailedOver") && lab.chat.endpoint(Atlanta).is_writable().await?, "{failure}");
+        Ok(())
+    }
+}
