@@ -125,4 +125,4 @@ steps:
     on: [old.database, new.database]
     with: { title: Verify that the compliance databases mgccomp are unchanged, expect: "rows == ${compliance[host.name].rows}" }
   - include: set_up_shipping
-    with: { primary: "${new_member}", standby: "${old_member}", file: "${secondary_backup}", saved_to: "${backup}.bak and -tail.bak" }
+    with: { primary: "${new_member}", standby: "${old_member}", file: "${secondary_backup}", replace: true, saved_to: "${backup}.bak and -tail.bak" }

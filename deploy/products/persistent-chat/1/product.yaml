@@ -376,8 +376,9 @@ blocks:
   # Starts from a new full backup, because creating a mirror takes a log backup out of the chain. The steps form one sequence, so
   # that a rejoin settles those that an aborted move owes.
   set_up_shipping:
-    params: [primary, standby, file, saved_to]
-    optional: { has_database: null }
+    params: [primary, standby, file]
+    # Without "replace", only a restoring database that is behind the backup is overwritten, which loses nothing.
+    optional: { has_database: null, replace: false, saved_to: null }
     steps:
       - name: Back up mgc for the new secondary
         independent: "${sequence}"
@@ -394,11 +395,11 @@ blocks:
         mssql.kill_connections: {}
       - name: Restore mgc on the secondary without recovery
         independent: "${sequence}"
-        overwrites_data: true
+        overwrites_data: "${replace}"
         saved_to: "${saved_to}"
         depends_on_earlier_steps: true
         on: "${standby.database}"
-        mssql.restore: { paths: ["${file}"], then: norecovery, replace: true }
+        mssql.restore: { paths: ["${file}"], then: norecovery, replace: "${replace}" }
       - name: Set up log shipping on the primary
         independent: "${sequence}"
         on: "${primary.database}"

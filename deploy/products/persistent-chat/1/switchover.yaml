@@ -71,8 +71,4 @@ steps:
   # The outage is over.
   - { include: install_mirror, with: { primary: new primary } }
   - include: set_up_shipping
-    with:
-      primary: "${new_member}"
-      standby: "${old_member}"
-      file: "${vars.share}${vars.separator}secondary-${stamp}.bak"
-      saved_to: "the mgc of ${new.name}, which has restored its whole log"
+    with: { primary: "${new_member}", standby: "${old_member}", file: "${vars.share}${vars.separator}secondary-${stamp}.bak" }
