@@ -70,7 +70,7 @@ steps:
   - { name: Remove log shipping from the old mgc, on: new.database, mssql.log_shipping.remove: {} }
   # A reinstalled server has no mgc.
   - name: Close all connections to the old mgc
-    when: there == null || size(there.rows) > 1
+    when: standby_exists
     on: new.database
     mssql.kill_connections: {}
   - name: Restore the full backup over the old mgc without saving it

@@ -95,7 +95,8 @@ let:
     SET @job = (SELECT backup_job_id FROM msdb.dbo.log_shipping_primary_databases WHERE primary_database = @P1);
     IF @job IS NOT NULL EXEC msdb.dbo.sp_update_job @job_id = @job, @enabled = @P2
   disable_backup_job: { statements: [{ sql: "${set_backup_job}", params: ["${mgc}", 0] }], repeatable: true }
-  # Reads the result of read_standby.
+  # These read the result of read_standby.
+  standby_exists: "${there == null || size(there.rows) > 1}"
   standby_is_open: "${there == null || there.rows.exists(d, d.name != 'master' && d.state_desc != 'RESTORING' && !d.is_in_standby)}"
   # Reads the result of read_time.
   stamp: "${time.rows[0].stamp}"

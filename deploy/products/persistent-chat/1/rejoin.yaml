@@ -49,6 +49,6 @@ steps:
       primary: "${old_member}"
       standby: { name: "${input.member.name}", database: input.member.database, instance: "${input.member.database.vars.instance}" }
       file: "${vars.share}${vars.separator}secondary-${stamp}.bak"
-      has_database: "${there == null || size(there.rows) > 1}"
+      has_database: "${standby_exists}"
       replace: true
       saved_to: "${input.discard_old_database ? '' : vars.share + vars.separator + 'rejoin-TIME-replaced.bak and -replaced-tail.diverged, if it is open for writing'}"
