@@ -161,10 +161,11 @@ mod tests {
     use crate::series;
 
     /// The runbooks without cells, and why.
-    const EXEMPT: [(&str, &str); 9] = [
+    const EXEMPT: [(&str, &str); 10] = [
         ("dns@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
         ("persistent-chat@1/rejoin", "its changes are the blocks of failback that save and replace a database"),
         ("persistent-chat@1/start", "its changes are the steps of failover that follow the role transfer"),
+        ("persistent-chat@1/switchover", "its actions are those of failover and failback"),
         ("pgbouncer@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
         ("virtual-ip@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
         ("postgresql@1/adjust-synchronous", "a repair with the same steps as healing-synchronous"),

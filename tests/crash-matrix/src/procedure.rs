@@ -155,7 +155,7 @@ pub struct ShippedRunbook {
 }
 
 /// The shipped runbooks, grouped by product.
-pub const RUNBOOKS: [ShippedRunbook; 40] = [
+pub const RUNBOOKS: [ShippedRunbook; 39] = [
     runbook(AVAYA_POM, "start").after("stop"),
     ShippedRunbook { no_database: Some("no step uses a database"), ..runbook(AVAYA_POM, "stop") },
     runbook(AVAYA_POM, "switchover").after("start"),
@@ -176,7 +176,6 @@ pub const RUNBOOKS: [ShippedRunbook; 40] = [
     runbook(MARIADB, "rejoin").after("failover"),
     runbook(PERSISTENT_CHAT, "failover"),
     runbook(PERSISTENT_CHAT, "failback").after("failover"),
-    runbook(PERSISTENT_CHAT, "switchover"),
     runbook(POSTGRESQL, "synchronous"),
     runbook(POSTGRESQL, "switchover").after("synchronous"),
     runbook(POSTGRESQL, "switch-site").after("switchover"),
@@ -254,7 +253,7 @@ impl ShippedRunbook {
 
     /// Whether the fixture implements [`RunbookFixture::inject_statement_crashes`].
     pub fn has_statement_crashes(&self) -> bool {
-        self.product == PERSISTENT_CHAT && self.name != "switchover"
+        self.product == PERSISTENT_CHAT
     }
 
     /// Returns the name used on the command line and in the table.

@@ -1,5 +1,5 @@
 //! Crash test fixture for the Persistent Chat product. Its `mgc` database is replicated to a second data centre by log
-//! shipping. The first data centre fails and later returns, or hands over in a switchover.
+//! shipping. The first data centre fails and later returns.
 //!
 //! The fixture observes what a run did in three places: SQL Server's msdb history, the server topology that the
 //! product's management shell reports, and the writes acknowledged to clients.
@@ -38,8 +38,8 @@ use crate::{
 /// The site that the test fails over to. `LOST_SITE` is the site that the test crashes.
 const TARGET_SITE: PersistentChatSite = PersistentChatSite::Dallas;
 const LOST_SITE: PersistentChatSite = PersistentChatSite::Atlanta;
-/// The IDs of the steps that start the first log shipping job, by runbook.
-const FIRST_SHIPPING_STEPS: [(&str, &str); 2] = [("failback", "29"), ("switchover", "28")];
+/// The ID of the step in the failback runbook that starts the first log shipping job.
+const FIRST_SHIPPING_STEP: &str = "29";
 /// The interval of the log shipping jobs.
 const SHIPPING_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -108,13 +108,9 @@ pub async fn build(
     let (_, covered) = chat.take_five_uncopied_backups(&writer).await?;
     let record = writer.stop().await;
     let last = record.acknowledged.iter().chain(&record.unknown).max().copied().context("rows")?;
+    let [one, two] = LOST_SITE.chat();
+    chat.crash(&[LOST_SITE.database(), one, two])?;
     let mut writer = None;
-    if runbook == "switchover" {
-        chat.group_file.disable_rollback(&chat.cluster, "switchover.yaml")?;
-        writer = Some(start_writer(&chat, LOST_SITE, last).await?);
-    } else {
-        chat.crash(&LOST_SITE.machines())?;
-    }
     if runbook == "failback" {
         complete(&mut chat, &["failover", GROUP], SETUP_RUN_TIMEOUT).await?;
         writer = Some(boot_lost_site(&mut chat, last).await?);
@@ -126,13 +122,9 @@ pub async fn build(
 /// Boots the crashed site, and starts a client that writes to the site that took over.
 async fn boot_lost_site(chat: &mut PersistentChatLab, last: i64) -> Result<SqlServerWriter> {
     chat.boot(LOST_SITE).await?;
-    start_writer(chat, TARGET_SITE, last).await
-}
-
-async fn start_writer(chat: &PersistentChatLab, site: PersistentChatSite, last: i64) -> Result<SqlServerWriter> {
     // Keep writing during the final log backup, to test that no write is lost. Pause between writes, so that the backup
     // gets a chance to run.
-    let writer = SqlServerWriter::start_after(vec![chat.endpoint(site)], Duration::from_millis(100), last);
+    let writer = SqlServerWriter::start_after(vec![chat.endpoint(TARGET_SITE)], Duration::from_millis(100), last);
     writer.wait_for_writes(10, SHORT_TIMEOUT).await?;
     Ok(writer)
 }
@@ -161,7 +153,7 @@ impl OperationCountsBeforeRun {
 impl PersistentChatFixture {
     /// Returns the site where the `mgc` database is active after the run.
     fn final_site(&self) -> PersistentChatSite {
-        if self.runbook == "failback" { LOST_SITE } else { TARGET_SITE }
+        if self.runbook == "failover" { TARGET_SITE } else { LOST_SITE }
     }
 
     fn sites(&self) -> &'static [PersistentChatSite] {
@@ -170,7 +162,7 @@ impl PersistentChatFixture {
 
     /// Records one site's backups and restores of the `mgc` database since the run started.
     ///
-    /// After a planned move, at least one log shipping job must have succeeded. The exact number is not compared, because
+    /// After a failback, at least one log shipping job must have succeeded. The exact number is not compared, because
     /// the jobs run on a schedule.
     fn record_msdb(&self, site: PersistentChatSite, state: &mut ObservedEndState) -> Result<()> {
         let number = usize::from(site == TARGET_SITE);
@@ -178,11 +170,11 @@ impl PersistentChatFixture {
         let made = backups(&self.chat, site, DATABASE)?.split_off(self.before.backups[number]);
         let kinds: String = restored.iter().map(|one| one.kind).collect();
         let name = site.name();
-        let shipping = self.runbook != "failover";
+        let shipping = self.runbook == "failback";
         let shipped = |kinds: &str| kinds.trim_end_matches('L').to_owned();
-        let (made, kinds, arrived) = match (shipping, site == self.final_site()) {
-            (true, true) => (shipped(&made), kinds, None),
-            (true, false) => (made, shipped(&kinds), Some(kinds.ends_with('L'))),
+        let (made, kinds, arrived) = match (shipping, site) {
+            (true, PersistentChatSite::Atlanta) => (shipped(&made), kinds, None),
+            (true, PersistentChatSite::Dallas) => (made, shipped(&kinds), Some(kinds.ends_with('L'))),
             (false, _) => (made, kinds, None),
         };
         if let Some(arrived) = arrived {
@@ -267,11 +259,12 @@ impl RunbookFixture for PersistentChatFixture {
 
     /// Simulates the log shipping schedule, so that a job interrupted by a SQL Server crash runs again.
     async fn run_background_work(&mut self, way: &RunExecutionTrace) -> Result<()> {
-        let has_started = |&(runbook, step): &(&str, &str)| runbook == self.runbook && way.ordered.contains(step);
-        if FIRST_SHIPPING_STEPS.iter().any(has_started) && self.shipped.elapsed() > SHIPPING_INTERVAL {
-            let standby = if self.final_site() == LOST_SITE { TARGET_SITE } else { LOST_SITE };
+        if self.runbook == "failback"
+            && way.ordered.contains(FIRST_SHIPPING_STEP)
+            && self.shipped.elapsed() > SHIPPING_INTERVAL
+        {
             // As with the real schedule, a failed job runs again at the next interval.
-            if let Err(error) = self.chat.ship(self.final_site(), standby) {
+            if let Err(error) = self.chat.ship(LOST_SITE, TARGET_SITE) {
                 eprintln!("a log shipping job failed: {error:#}");
             }
             self.shipped = Instant::now();
@@ -322,18 +315,6 @@ impl RunbookFixture for PersistentChatFixture {
                 ("epoch", "2"),
                 ("restores of mgc in dallas", "LLLLL"),
                 ("logs applied twice in dallas", "0"),
-                ("dallas is shipped to by", "nobody"),
-                ("pool", "FailedOver"),
-                ("rows that are lost", "0"),
-            ],
-            "switchover" => &[
-                ("primary by Baton", "dallas"),
-                ("epoch", "2"),
-                ("backups of mgc made in atlanta", "LL"),
-                ("backups of mgc made in dallas", "D"),
-                ("restores of mgc in dallas", "LLLLLLL"),
-                ("a shipped log has arrived in atlanta", "true"),
-                ("atlanta is shipped to by", "DAL-SQL-1"),
                 ("dallas is shipped to by", "nobody"),
                 ("pool", "FailedOver"),
                 ("rows that are lost", "0"),
