@@ -39,7 +39,7 @@ use crate::{
 const TARGET_SITE: PersistentChatSite = PersistentChatSite::Dallas;
 const LOST_SITE: PersistentChatSite = PersistentChatSite::Atlanta;
 /// The ID of the step in the failback runbook that starts the first log shipping job.
-const FIRST_SHIPPING_STEP: &str = "24";
+const FIRST_SHIPPING_STEP: &str = "29";
 /// The interval of the log shipping jobs.
 const SHIPPING_INTERVAL: Duration = Duration::from_secs(5);
 
