@@ -36,7 +36,6 @@ struct SiteScenario<'a> {
 struct ExpectedMove {
     label: &'static str,
     to: LabSite,
-    includes_chat: bool,
     since: Instant,
 }
 
@@ -62,17 +61,16 @@ impl SiteScenario<'_> {
 
     async fn switch_over_and_back(&mut self) -> Result<()> {
         self.reporter.chapter("A site switchover starts only if every group can move");
-        self.check_refused("switchover --from east --to west", "BTN-0272", &[FRAMEWORK, CHAT])?;
+        self.check_refused("switchover --from east --to west", "BTN-0272", &[FRAMEWORK])?;
         self.reporter.log("Genesys' switchback runbook works in both directions");
-        self.reporter.log("Persistent Chat has no planned move to its backup site, so it stays at east");
         for (to, label) in [(West, "switchover to west"), (East, "switchover back to east")] {
             self.reporter.chapter(&format!("Planned site {label}"));
             let line = format!(
-                "switchover --from {} --to {} --runbook {FRAMEWORK}=switchback --except {CHAT} --reason drill",
+                "switchover --from {} --to {} --runbook {FRAMEWORK}=switchback --reason drill",
                 to.other().name(),
                 to.name(),
             );
-            self.move_site(&line, &ExpectedMove { label, to, includes_chat: false, since: Instant::now() }).await?;
+            self.move_site(&line, &ExpectedMove { label, to, since: Instant::now() }).await?;
         }
         Ok(())
     }
@@ -85,14 +83,14 @@ impl SiteScenario<'_> {
         let lost = self.lab.crash(East)?;
         let leader = self.lab.cluster.wait_for_leader(EVENT_TIMEOUT)?;
         self.reporter.log(&format!("c{} is the new leader", leader + 1));
-        let replicated = self.clients.read_stored(self.lab, West, West).await?;
+        let replicated = self.clients.read_stored(self.lab, West).await?;
         self.unreplicated = subtract(&self.clients.acknowledged(), &replicated);
         self.reporter.log(&format!("acknowledged writes that west lacks: {}", format_counts(&self.unreplicated)));
 
         self.reporter.chapter("Forced site failover to west");
         let line =
             format!("failover --from east --to west --runbook {ORDERS}=force --accept-data-loss=east --reason fire");
-        self.move_site(&line, &ExpectedMove { label: "loss of east", to: West, includes_chat: true, since }).await?;
+        self.move_site(&line, &ExpectedMove { label: "loss of east", to: West, since }).await?;
         Ok(lost)
     }
 
@@ -110,7 +108,7 @@ impl SiteScenario<'_> {
             "switchover --from west --to east --runbook {FRAMEWORK}=switchback --runbook {CHAT}=failback \
              --accept-data-loss=west --reason repaired"
         );
-        let expected = ExpectedMove { label: "return to east", to: East, includes_chat: true, since: Instant::now() };
+        let expected = ExpectedMove { label: "return to east", to: East, since: Instant::now() };
         self.move_site(&line, &expected).await?;
         command::run_and_print(&self.lab.cluster, self.reporter, self.show, &["runs", "--sites"]).map(drop)
     }
@@ -123,19 +121,16 @@ impl SiteScenario<'_> {
     async fn move_site(&mut self, line: &str, expected: &ExpectedMove) -> Result<()> {
         command::move_site(&self.lab.cluster, self.reporter, self.show, &Vec::from_iter(line.split(' ')))?;
         self.clients.wait_for_writes()?;
-        let chat_site = if expected.includes_chat { expected.to } else { East };
-        self.check_primaries(expected, chat_site)?;
+        self.check_primaries(expected)?;
         self.check_application(expected)?;
-        self.check_writes(expected.to, chat_site).await?;
+        self.check_writes(expected.to).await?;
         for (group, downtime) in self.clients.downtimes(expected.since) {
-            if expected.includes_chat || group != CHAT {
-                self.reporter.outage(&format!("{}: writes to {group}", expected.label), downtime);
-            }
+            self.reporter.outage(&format!("{}: writes to {group}", expected.label), downtime);
         }
         Ok(())
     }
 
-    fn check_primaries(&mut self, &ExpectedMove { to, since, .. }: &ExpectedMove, chat_site: LabSite) -> Result<()> {
+    fn check_primaries(&mut self, &ExpectedMove { to, since, .. }: &ExpectedMove) -> Result<()> {
         let overlapping = self.clients.postgres.outage(to.other().index(), to.index(), since)?.overlapping;
         let seen = format!("{overlapping} overlapping writes");
         self.reporter.check("only one PostgreSQL server accepted writes", overlapping == 0, seen);
@@ -151,12 +146,8 @@ impl SiteScenario<'_> {
         );
 
         let active = self.lab.chat.topology().active()?;
-        let is_expected = active == chat_site.select(PersistentChatSite::BOTH).chat();
-        self.reporter.check(
-            &format!("the active chat servers are at {}", chat_site.name()),
-            is_expected,
-            active.join(", "),
-        );
+        let is_expected = active == to.select(PersistentChatSite::BOTH).chat();
+        self.reporter.check(&format!("the active chat servers are at {}", to.name()), is_expected, active.join(", "));
         Ok(())
     }
 
@@ -184,10 +175,10 @@ impl SiteScenario<'_> {
         Ok(())
     }
 
-    async fn check_writes(&mut self, site: LabSite, chat_site: LabSite) -> Result<()> {
+    async fn check_writes(&mut self, site: LabSite) -> Result<()> {
         // The clients keep writing, so read their records before the servers' rows.
         let acknowledged = self.clients.acknowledged();
-        let missing = subtract(&acknowledged, &self.clients.read_stored(self.lab, site, chat_site).await?);
+        let missing = subtract(&acknowledged, &self.clients.read_stored(self.lab, site).await?);
         let what = match self.unreplicated.is_empty() {
             true => "no acknowledged write is lost",
             false => "only the writes that west lacked at the power failure are lost",

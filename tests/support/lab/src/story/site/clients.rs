@@ -67,9 +67,9 @@ impl SiteClients {
         })
     }
 
-    /// Reads the rows from the servers at `site`, and those of Persistent Chat from `chat_site`.
-    pub async fn read_stored(&self, lab: &SiteLab, site: LabSite, chat_site: LabSite) -> Result<RowsByClient> {
-        let chat = lab.chat.rows(chat_site.select(PersistentChatSite::BOTH))?;
+    /// Reads the rows from the servers at `site`.
+    pub async fn read_stored(&self, lab: &SiteLab, site: LabSite) -> Result<RowsByClient> {
+        let chat = lab.chat.rows(site.select(PersistentChatSite::BOTH))?;
         let mut stored = RowsByClient::from([(persistent_chat::GROUP.to_owned(), chat)]);
         let client = lab.database(site).client().await?;
         for (name, table) in [(postgresql::NAME, "writes"), (web::NAME, web_server::TABLE)] {
