@@ -206,6 +206,8 @@ fn owed_steps(group: &Group) -> Option<OwedStepsView> {
         cause: owed.cause.clone(),
         steps: steps().map(|step| step.name.clone()).collect(),
         is_retried: group.has_active_repairs() && group.retriable_steps().as_ref() == Some(owed),
+        overwrites_data: steps()
+            .any(|step| step.overwrite.is_some() || step.tasks().iter().any(|task| task.spec().needs_forced_run())),
     })
 }
 

@@ -13,7 +13,7 @@ fn command(group: &GroupView) -> String {
 
 /// Returns an alert for steps that are owed since the role moved. Clients may still be sent to the old primary.
 pub(super) fn owed(group: &GroupView) -> Option<Alert> {
-    let OwedStepsView { run, since, cause, steps, is_retried } = group.owed.as_ref()?;
+    let OwedStepsView { run, since, cause, steps, is_retried, overwrites_data } = group.owed.as_ref()?;
     let steps = format_names(steps.iter().map(String::as_str).collect());
     let remedy = if *is_retried { "retries them" } else { "performs them" };
     let message = format!(
@@ -22,7 +22,9 @@ pub(super) fn owed(group: &GroupView) -> Option<Alert> {
     );
     let alert = Alert::for_group(group, "owed", AlertSeverity::Critical, message).with_since(Some(*since));
     // The service may be down only because these steps are owed.
-    Some(alert.with_command((group.open_run.is_none() && !is_primary_unreachable(group)).then(|| command(group))))
+    let can_run = group.open_run.is_none() && !is_primary_unreachable(group);
+    let acceptance = if *overwrites_data { " --accept-data-loss" } else { "" };
+    Some(alert.with_command(can_run.then(|| command(group) + acceptance)))
 }
 
 /// Returns an alert for hosts that a run skipped, and that therefore still have their old configuration. It is critical

@@ -263,6 +263,9 @@ pub struct OwedStepsView {
     pub steps: Vec<String>,
     /// Whether a repair retries the steps.
     pub is_retried: bool,
+    /// Whether a step overwrites data, so that `catch-up` needs `--accept-data-loss`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub overwrites_data: bool,
 }
 
 /// A host on which a run skipped steps because it was unreachable.
