@@ -4,11 +4,12 @@ version: 1
 description: MariaDB 10.10 or later with one primary, one replica and GTID replication
 settings:
   dump: { required: true, description: "the file for the primary's dump in a rejoin; the member's own data is saved next to it, so leave room for two dumps" }
+  port: { type: integer, default: 3306, description: the port of both servers }
 let:
   db_password: ${secret('mariadb')}
   no_output: output == ''
   password_environment: { MYSQL_PWD: "${db_password}" }
-  client: { argv: [/usr/bin/mariadb, -h, "${host.address}", -u, baton], environment: "${password_environment}" }
+  client: { argv: [/usr/bin/mariadb, -h, "${host.address}", "--port=${vars.port}", -u, baton], environment: "${password_environment}" }
   make_read_only: { argv: [-e, SET GLOBAL read_only = 1] }
   make_writable: { argv: [-e, SET GLOBAL read_only = 0] }
   show_replica_status: [--connect-timeout=3, -e, 'SHOW SLAVE STATUS\G']
@@ -35,7 +36,7 @@ components:
     exclusive: true
     probe:
       command:
-        argv: [/usr/bin/mariadb, -h, "${host.address}", -u, baton, -Ne, SELECT @@read_only]
+        argv: [/usr/bin/mariadb, -h, "${host.address}", "--port=${vars.port}", -u, baton, -Ne, SELECT @@read_only]
         environment: "${password_environment}"
         # Read-only, or down. Any other error, such as a refused password, proves nothing.
         stopped: output.matches('^(1|ON|NO_LOCK)') || ${is_server_down}
@@ -49,6 +50,7 @@ components:
           - /usr/bin/mariadb
           - -h
           - ${host.address}
+          - --port=${vars.port}
           - -u
           - baton
           - -Ne
@@ -69,6 +71,7 @@ components:
           - /usr/bin/mariadb
           - -h
           - ${host.address}
+          - --port=${vars.port}
           - -u
           - baton
           - -Ne
@@ -168,6 +171,6 @@ blocks:
         exec.run:
           stdin: |
             STOP SLAVE;
-            CHANGE MASTER TO MASTER_HOST='${primary.db.address}', MASTER_USER='baton', MASTER_PASSWORD='${db_password}',
+            CHANGE MASTER TO MASTER_HOST='${primary.db.address}', MASTER_PORT=${vars.port}, MASTER_USER='baton', MASTER_PASSWORD='${db_password}',
               MASTER_CONNECT_RETRY=2, MASTER_USE_GTID=slave_pos${options.output}${extra_options};
             START SLAVE;

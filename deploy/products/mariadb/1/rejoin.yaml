@@ -14,7 +14,7 @@ steps:
     on: input.member.db
     timeout: 4h
     exec.run:
-      argv: [/usr/bin/mariadb-dump, -h, "${old.db.address}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys,
+      argv: [/usr/bin/mariadb-dump, -h, "${old.db.address}", "--port=${vars.port}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys,
         --routines, --events, --single-transaction, --max-allowed-packet=1G, --master-data=1, --gtid, "--result-file=${vars.dump}"]
       environment: "${password_environment}"
       repeatable: true
@@ -29,7 +29,7 @@ steps:
     on: input.member.db
     timeout: 4h
     exec.run:
-      argv: [/usr/bin/mariadb-dump, -h, "${host.address}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys,
+      argv: [/usr/bin/mariadb-dump, -h, "${host.address}", "--port=${vars.port}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys,
         --routines, --events, --single-transaction, --max-allowed-packet=1G, "--result-file=${vars.dump}.saved-${time.output}"]
       environment: "${password_environment}"
       repeatable: true

@@ -12,12 +12,12 @@ prechecks:
     refuse: Check SHOW SLAVE STATUS on ${new.name}, or run "baton run ${group.name} rejoin -i member=${new.name}"
 steps:
   - { include: save_options, on: new.db }
-  # Longer output would be truncated.
+  # A registered result is truncated at 8 KiB.
   - name: Read which scheduled events are enabled
     on: old.db
     exec.check:
       argv: [--raw, -Ne, "SELECT CONCAT(${alter_event}, ' ', TRIM(TRAILING 'D' FROM status), ';') FROM information_schema.events WHERE status IN ('ENABLED', 'DISABLED')"]
-      expect: size(output) < 15000
+      expect: size(output) < 7500
     register: events
   - { include: disable_events, on: old.db, with: { undo: { exec.run: "${restore_events}" } } }
   - name: Wait for the running events

@@ -51,3 +51,17 @@ fn mariadb_events_follow_the_primary() {
     assert_exit(&db.group.rejoin(1), 0);
     assert_event_runs_on_primary(&db);
 }
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn mariadb_switchover_rolls_back_if_event_list_is_truncated() {
+        let db = MariaDbPair::start();
+        let create = |number| format!("CREATE EVENT shop.event_{number} ON SCHEDULE EVERY 1 DAY DO DO 0;");
+        db.sql(0, &String::from_iter((0..150).map(create)));
+        assert_exit(&db.group.switchover(), 1);
+        assert_eq!(db.sql(0, "SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED'"), "150");
+        assert!(db.insert_order(0, "after the rollback"));
+    }
+}
