@@ -57,6 +57,17 @@ install_conda() {
     micromamba "$verb" --yes --quiet --prefix "$tools" --channel conda-forge $wanted
 }
 
+# Installs these release series of MySQL from conda-forge. They stay off PATH, where they would hide MariaDB's programs.
+install_mysql() {
+    for series in "$@"; do
+        prefix=$PWD/target/mysql-$series
+        [ ! -x "$prefix/bin/mysqld" ] || [ ! -x "$prefix/bin/mysql" ] || continue
+        echo "installing from conda-forge into $prefix: MySQL $series"
+        micromamba create --yes --quiet --prefix "$prefix" --channel conda-forge \
+            "mysql-server=$series" "mysql-client=$series" || return
+    done
+}
+
 # Use tmpfs: hundreds of servers, logs and journals fsync at every step, which takes half their time on a disk. The
 # cleanup process has its own session, so it survives if this run is killed. A lock shows that cleanup is pending;
 # without one, the next run cleans up.

@@ -161,8 +161,12 @@ mod tests {
     use crate::series;
 
     /// The runbooks without cells, and why.
-    const EXEMPT: [(&str, &str); 7] = [
+    const EXEMPT: [(&str, &str); 11] = [
         ("dns@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
+        ("mysql@1/failover", "only repeatable commands and checks, whose actions are killed in the cells of mariadb"),
+        ("mysql@1/rejoin", "only repeatable commands and checks, whose actions are killed in the cells of mariadb"),
+        ("mysql@1/start", "only repeatable commands and checks, whose actions are killed in the cells of mariadb"),
+        ("mysql@1/switchover", "only repeatable commands and checks, whose actions are killed in the cells of mariadb"),
         ("pgbouncer@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
         ("virtual-ip@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
         ("postgresql@1/adjust-synchronous", "a repair with the same steps as healing-synchronous"),

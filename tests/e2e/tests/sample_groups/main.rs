@@ -1,10 +1,11 @@
-//! The shipped sample groups on real MariaDB and Redis servers, and the policies of the products' examples.
+//! The shipped sample groups on real MariaDB, MySQL and Redis servers, and the policies of the products' examples.
 
 mod mariadb;
 mod mariadb_contract;
 mod mariadb_events;
 mod mariadb_forecast;
 mod mariadb_pair;
+mod mysql;
 mod policies;
 mod redis;
 mod sample_group;

@@ -1,12 +1,13 @@
 //! Tests the MariaDB sample group. It must not promote an unhealthy replica unless the operator accepts data loss, and
 //! must never destroy the only copy of a write.
 
-use std::process::Command;
-
 use baton_system_tests::eventually;
 use rustix::process::Signal;
 
-use crate::{mariadb_pair::MariaDbPair, sample_group::assert_exit};
+use crate::{
+    mariadb_pair::{MariaDbPair, create_certificate},
+    sample_group::assert_exit,
+};
 
 /// Replica faults to inject. Each case holds a name, the SQL to run on the replica, the replication state that `baton
 /// status` must show, and a substring of the reason shown.
@@ -162,12 +163,7 @@ fn mariadb_rejoin_preserves_unreplicated_writes_when_retried() {
 #[test]
 fn mariadb_replica_keeps_tls_and_other_options_in_every_runbook() {
     let mut db = MariaDbPair::start();
-    let [certificate, key] = ["server's.pem", "server.key"].map(|name| db.group.world.path(name).display().to_string());
-    let mut openssl = Command::new("openssl");
-    openssl.args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=shopdb", "-addext"]);
-    openssl.arg(format!("subjectAltName=IP:{},IP:{}", db.servers[0].address, db.servers[1].address));
-    let created = openssl.args(["-out", &certificate, "-keyout", &key]).output().expect("openssl is installed");
-    assert!(created.status.success(), "{created:?}");
+    let [certificate, key] = create_certificate(&db.group, "server's.pem");
     for member in [0, 1] {
         db.servers[member].options = vec![format!("--ssl-cert={certificate}"), format!("--ssl-key={key}")];
         db.servers[member].kill();

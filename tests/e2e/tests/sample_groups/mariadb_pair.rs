@@ -1,24 +1,29 @@
-//! The MariaDB sample group on the lab's two servers.
+//! A MariaDB or MySQL group on the lab's two servers.
 
-use std::process::{Child, Stdio};
+use std::{
+    fs,
+    process::{Child, Command, Stdio},
+};
 
 use baton_lab::{
     cluster::BatonBinaries,
-    mariadb::{self, MariaDbServer},
+    mariadb::{self, Flavor, MariaDbServer},
 };
 use baton_system_tests::eventually;
-use baton_test_kit::products;
+use baton_test_kit::{products, repository};
 use tempfile::TempDir;
 
 use crate::sample_group::{ExampleGroupFixture, PASSWORD};
 
+pub const PORT: u16 = 3307;
 const SLEEPING_SESSIONS: &str = "information_schema.processlist WHERE info = 'DO SLEEP(600)'";
 
 pub struct MariaDbPair {
     // This field is declared first so that the servers stop before their data directory is removed.
     pub servers: [MariaDbServer; 2],
     pub group: ExampleGroupFixture,
-    _plain_files: TempDir,
+    /// The group's files. With [`Self::start_product`], also the data that a rejoin saves.
+    pub files: TempDir,
 }
 
 impl MariaDbPair {
@@ -30,8 +35,43 @@ impl MariaDbPair {
             ExampleGroupFixture::start(plain.path().join("samples/mariadb"), "shopdb", ["db1", "db2"], ["h1", "h2"]);
         let addresses = [0, 1].map(|member| group.address(member));
         let servers = mariadb::build_pair(&group.world.registry, &group.world.path(""), addresses, PASSWORD);
-        let db = Self { servers: servers.expect("two MariaDB servers"), group, _plain_files: plain };
+        let db = Self { servers: servers.expect("two MariaDB servers"), group, files: plain };
         db.apply(&[]);
+        db.group.wait_until_healthy();
+        db
+    }
+
+    /// Like [`Self::start`], but uses the built-in product and another port, and Baton's user must use TLS.
+    pub fn start_product(flavor: Flavor) -> Self {
+        let (files, product, bin_dir) = (tempfile::tempdir().expect("a directory"), flavor.name(), flavor.bin_dir());
+        let [directory, bin_dir] = [files.path(), &bin_dir].map(|path| path.display().to_string());
+        let policy = repository::read(format!("deploy/products/{product}/policy.toml")).replace("/usr/bin", &bin_dir);
+        let vars = match flavor {
+            Flavor::MariaDb => format!("dump: {directory}/rejoin.sql"),
+            Flavor::MySql(_) => format!("save_dir: {directory}, bin_dir: {bin_dir}"),
+        };
+        let example = repository::read(format!("deploy/products/{product}/1/example.yaml"));
+        let (example, _) = example.split_once("vars:").expect("the example ends with its settings");
+        let group = format!("{example}vars: {{ {vars}, port: {PORT} }}\nsamples: {{ replication: {{ every: 1s }} }}\n");
+        for (name, text) in [("policy.toml", policy), ("group.yaml", group)] {
+            fs::write(files.path().join(name), text).expect("a new file");
+        }
+        let group = ExampleGroupFixture::start(files.path().to_owned(), "shopdb", ["db1", "db2"], ["h1", "h2"]);
+        let [certificate, key] = create_certificate(&group, "server.pem");
+        let mut servers = [0, 1].map(|member| {
+            let mut server = MariaDbServer::new(flavor, &group.world.path(""), member + 1, group.address(member), PORT);
+            server.options = vec![
+                format!("--ssl-cert={certificate}"),
+                format!("--ssl-key={key}"),
+                "--event-scheduler=ON".to_owned(),
+            ];
+            server
+        });
+        let options = format!(", MASTER_SSL=1, MASTER_SSL_CA='{certificate}', MASTER_SSL_VERIFY_SERVER_CERT=1");
+        mariadb::install_pair(&group.world.registry, &mut servers, PASSWORD, &options).expect("two servers");
+        let db = Self { servers, group, files };
+        db.sql(0, "ALTER USER baton@'127.%' REQUIRE SSL");
+        db.group.apply(&[], &[]);
         db.group.wait_until_healthy();
         db
     }
@@ -47,7 +87,7 @@ impl MariaDbPair {
         self.servers[member].start(&self.group.world.registry).expect("the server starts");
     }
 
-    /// Runs statements as root, which can write on a read-only server.
+    /// Runs statements as root, which can write on a read-only MariaDB server.
     #[track_caller]
     pub fn sql(&self, member: usize, sql: &str) -> String {
         self.servers[member].sql(sql).expect("the statements succeed")
@@ -62,7 +102,7 @@ impl MariaDbPair {
 
     /// Inserts an order as an application would. Returns whether the server accepted it.
     pub fn insert_order(&self, member: usize, note: &str) -> bool {
-        mariadb::insert_order(&self.servers[member].address, note).expect("the client runs")
+        self.servers[member].order_client().insert(note).expect("the client runs")
     }
 
     pub fn count(&self, member: usize, note: &str) -> String {
@@ -83,4 +123,15 @@ impl MariaDbPair {
         self.sql(member, &format!("KILL {id}"));
         session.wait().expect("the client ends");
     }
+}
+
+/// Returns the paths of a new self-signed certificate for both servers, and of its key.
+pub fn create_certificate(group: &ExampleGroupFixture, name: &str) -> [String; 2] {
+    let [certificate, key] = [name, "server.key"].map(|name| group.world.path(name).display().to_string());
+    let mut openssl = Command::new("openssl");
+    openssl.args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=shopdb", "-addext"]);
+    openssl.arg(format!("subjectAltName=IP:{},IP:{}", group.address(0), group.address(1)));
+    let created = openssl.args(["-out", &certificate, "-keyout", &key]).output().expect("openssl is installed");
+    assert!(created.status.success(), "{created:?}");
+    [certificate, key]
 }

@@ -13,7 +13,7 @@ use serde_json::Value;
 pub const PASSWORD: &str = "sample-password";
 
 /// A Baton cluster that manages one of the shipped sample groups. The group's two members have the indexes 0 and 1.
-/// Each member's server listens on the standard port at its own loopback address.
+/// Each member's server listens at its own loopback address.
 pub struct ExampleGroupFixture {
     pub world: TestInstallation,
     pub name: &'static str,
@@ -27,7 +27,9 @@ impl ExampleGroupFixture {
         let mut group = Self { world: TestInstallation::start(&[]), name, members, directory };
         let setting = TestAgentConfig {
             policy: group.shipped("policy.toml"),
-            secrets: BTreeMap::from(["mariadb", "redis"].map(|secret| (secret.to_owned(), PASSWORD.to_owned()))),
+            secrets: BTreeMap::from(
+                ["mariadb", "mysql", "redis"].map(|secret| (secret.to_owned(), PASSWORD.to_owned())),
+            ),
             extra_tables: "[watchdog]\nmode = \"off\"\n".to_owned(),
             ..TestAgentConfig::default()
         };

@@ -1,4 +1,4 @@
-//! Two real MariaDB servers, set up as `docs/products/mariadb.md` says. They do not depend on Baton.
+//! Two real MariaDB or MySQL servers, set up as `docs/products/mariadb.md` says. They do not depend on Baton.
 
 use std::{
     fs,
@@ -13,35 +13,30 @@ use rustix::process::Signal;
 
 use crate::processes::{TestChildProcess, TestProcessRegistry};
 
+mod flavor;
 mod writer;
 
+pub use flavor::Flavor;
 pub use writer::MariaDbWriteClients;
 
-/// Settings that make a server small and quick to start.
-const SMALL_SERVER_OPTIONS: [&str; 5] = [
-    "--innodb-buffer-pool-size=16M",
-    "--innodb-log-file-size=8M",
-    "--innodb-use-native-aio=0",
-    "--innodb-flush-method=fsync",
-    "--skip-name-resolve",
-];
-const REQUIRED_OPTIONS: [&str; 5] =
-    ["--log-bin=binlog", "--log-slave-updates", "--gtid-strict-mode", "--read-only", "--slave-parallel-threads=8"];
+const STANDARD_PORT: u16 = 3306;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A MariaDB server whose files are all under one directory. It listens on the standard port at its own loopback
-/// address, and is killed on drop.
+/// A MariaDB or MySQL server whose files are all under one directory. It listens at its own loopback address, and is
+/// killed on drop.
 #[derive(Debug)]
 pub struct MariaDbServer {
+    pub flavor: Flavor,
     pub address: String,
+    pub port: u16,
     id: usize,
     home: PathBuf,
     process: Option<TestChildProcess>,
-    /// Further options of `mariadbd`, from its next start.
+    /// Further options of the server, from its next start.
     pub options: Vec<String>,
 }
 
-/// Starts a primary with the table `shop.orders`, and its replica. `password` is that of Baton's user.
+/// Starts a MariaDB primary with the table `shop.orders`, and its replica. `password` is that of Baton's user.
 pub fn build_pair(
     registry: &TestProcessRegistry,
     directory: &Path,
@@ -49,54 +44,85 @@ pub fn build_pair(
     password: &str,
 ) -> Result<[MariaDbServer; 2]> {
     let [primary, replica] = addresses;
-    let primary = MariaDbServer::install(registry, directory, 1, primary, password)?;
-    let replica = MariaDbServer::install(registry, directory, 2, replica, password)?;
-    primary.sql("SET GLOBAL read_only = 0; CREATE DATABASE shop; CREATE TABLE shop.orders (id SERIAL, note TEXT)")?;
-    replica.sql(&format!(
-        "CHANGE MASTER TO MASTER_HOST='{}', MASTER_USER='baton', MASTER_PASSWORD='{password}',
-         MASTER_CONNECT_RETRY=2, MASTER_USE_GTID=slave_pos; START SLAVE",
-        primary.address
-    ))?;
-    Ok([primary, replica])
+    let mut servers = [(1, primary), (2, replica)]
+        .map(|(id, address)| MariaDbServer::new(Flavor::MariaDb, directory, id, address, STANDARD_PORT));
+    install_pair(registry, &mut servers, password, "")?;
+    Ok(servers)
 }
 
-/// Inserts an order as an application would. Returns whether the server at `address` acknowledged it.
-pub fn insert_order(address: &str, note: &str) -> Result<bool> {
-    let mut client = Command::new("mariadb");
-    client.args(["--no-defaults", "--user=app", "--host", address, "-e"]);
-    client.arg(format!("INSERT INTO shop.orders (note) VALUES ('{note}')"));
-    Ok(client.output().context("start the MariaDB client")?.status.success())
+/// Installs and starts a primary with the table `shop.orders`, and its replica. `options` end its `CHANGE MASTER`.
+pub fn install_pair(
+    registry: &TestProcessRegistry,
+    [primary, replica]: &mut [MariaDbServer; 2],
+    password: &str,
+    options: &str,
+) -> Result<()> {
+    primary.install(registry, password)?;
+    replica.install(registry, password)?;
+    primary.sql("SET GLOBAL read_only = 0; CREATE DATABASE shop; CREATE TABLE shop.orders (id SERIAL, note TEXT)")?;
+    replica.sql(&replica.flavor.translate(&format!(
+        "CHANGE MASTER TO MASTER_HOST='{}', MASTER_PORT={}, MASTER_USER='baton', MASTER_PASSWORD='{password}',
+         MASTER_CONNECT_RETRY=2, MASTER_USE_GTID=slave_pos{options}; START SLAVE",
+        primary.address, primary.port
+    )))?;
+    Ok(())
+}
+
+/// An application's client of one server.
+#[derive(Debug)]
+pub struct OrderClient {
+    flavor: Flavor,
+    address: String,
+    port: u16,
+}
+
+impl OrderClient {
+    /// Inserts an order. Returns whether the server acknowledged it.
+    pub fn insert(&self, note: &str) -> Result<bool> {
+        let mut client = self.flavor.client();
+        client.args(["--user=app", "--host", &self.address, &format!("--port={}", self.port), "-e"]);
+        client.arg(format!("INSERT INTO shop.orders (note) VALUES ('{note}')"));
+        Ok(client.output().context("start the database client")?.status.success())
+    }
 }
 
 impl MariaDbServer {
-    fn install(
-        registry: &TestProcessRegistry,
-        directory: &Path,
-        id: usize,
-        address: String,
-        password: &str,
-    ) -> Result<Self> {
-        let mut server =
-            Self { address, id, home: directory.join(format!("mariadb{id}")), process: None, options: Vec::new() };
-        fs::create_dir_all(server.home.join("tmpdir")).with_context(|| format!("create {}", server.home.display()))?;
-        let mut install = server.server_command("mariadb-install-db");
-        run(install.args(["--auth-root-authentication-method=normal", "--skip-test-db"]))?;
-        server.start(registry)?;
-        server.sql(&format!(
-            "SET sql_log_bin = 0; CREATE USER baton@'127.%' IDENTIFIED BY '{password}';
-             GRANT ALL ON *.* TO baton@'127.%'; CREATE USER app@'127.%'; GRANT ALL ON shop.* TO app@'127.%';
-             RESET MASTER"
+    /// Describes a server that is not installed yet.
+    pub fn new(flavor: Flavor, directory: &Path, id: usize, address: String, port: u16) -> Self {
+        let home = directory.join(format!("{}{id}", flavor.name()));
+        Self { flavor, address, port, id, home, process: None, options: Vec::new() }
+    }
+
+    /// Starts the server on an empty data directory, with the users of Baton and of the application.
+    pub fn install(&mut self, registry: &TestProcessRegistry, password: &str) -> Result<()> {
+        self.kill();
+        if self.home.exists() {
+            fs::remove_dir_all(&self.home).with_context(|| format!("remove {}", self.home.display()))?;
+        }
+        fs::create_dir_all(self.home.join("tmpdir")).with_context(|| format!("create {}", self.home.display()))?;
+        run(&mut self.with_directories(self.flavor.installer()))?;
+        self.start(registry)?;
+        let (before, after) = match self.flavor {
+            Flavor::MariaDb => ("", "RESET MASTER"),
+            Flavor::MySql(_) => ("SET GLOBAL super_read_only = 0;", "SET GLOBAL super_read_only = 1"),
+        };
+        self.sql(&format!(
+            "{before} SET sql_log_bin = 0; CREATE USER baton@'127.%' IDENTIFIED BY '{password}';
+             GRANT ALL ON *.* TO baton@'127.%'; CREATE USER app@'127.%'; GRANT ALL ON shop.* TO app@'127.%'; {after}"
         ))?;
-        Ok(server)
+        Ok(())
+    }
+
+    pub fn order_client(&self) -> OrderClient {
+        OrderClient { flavor: self.flavor, address: self.address.clone(), port: self.port }
     }
 
     fn path_option(&self, option: &str) -> String {
         format!("--{option}={}", self.home.join(option).display())
     }
 
-    fn server_command(&self, program: &str) -> Command {
-        let mut command = Command::new(program);
-        command.arg("--no-defaults").arg(self.path_option("datadir")).args(SMALL_SERVER_OPTIONS);
+    fn with_directories(&self, mut command: Command) -> Command {
+        command.arg(self.path_option("datadir"));
         // Give each server its own temporary directory, because a starting server deletes all temporary tables in that
         // directory.
         command.arg(self.path_option("tmpdir"));
@@ -110,13 +136,13 @@ impl MariaDbServer {
     pub fn start(&mut self, registry: &TestProcessRegistry) -> Result<()> {
         let log = self.home.join("log");
         if !self.is_running() {
-            let mut command = self.server_command("/usr/sbin/mariadbd");
-            command.args(REQUIRED_OPTIONS).args(&self.options).arg(self.path_option("socket"));
+            let mut command = self.with_directories(self.flavor.server());
+            command.args(&self.options).arg(self.path_option("socket")).arg(format!("--port={}", self.port));
             command.arg(format!("--server-id={}", self.id)).arg(format!("--bind-address={}", self.address));
-            self.process =
-                Some(TestChildProcess::start(registry, &format!("mariadb{}", self.id), None, command, &log)?);
+            let name = format!("{}{}", self.flavor.name(), self.id);
+            self.process = Some(TestChildProcess::start(registry, &name, None, command, &log)?);
         }
-        let started = poll_until(START_TIMEOUT, "MariaDB accepts connections", || self.sql("SELECT 1").map(drop));
+        let started = poll_until(START_TIMEOUT, "the server accepts connections", || self.sql("SELECT 1").map(drop));
         started.with_context(|| fs::read_to_string(&log).unwrap_or_default())
     }
 
@@ -127,18 +153,27 @@ impl MariaDbServer {
 
     /// Kills the server with SIGKILL. Returns `false` if it was not running.
     pub fn kill(&mut self) -> bool {
-        self.process.take().map(|mut process| process.kill()).is_some()
+        let Some(mut process) = self.process.take() else { return false };
+        // MySQL's supervisor kills the server, and exits once that has released its port and files.
+        if self.flavor != Flavor::MariaDb && process.signal(Signal::TERM) {
+            let exited = || process.exit_status().context("it is running");
+            if let Err(error) = poll_until(START_TIMEOUT, "the supervisor exits", exited) {
+                eprintln!("{error:#}");
+            }
+        }
+        process.kill();
+        true
     }
 
-    /// Sends a signal to the server. Returns `false` if it is not running.
+    /// Sends a signal to a MariaDB server. Returns `false` if it is not running.
     pub fn signal(&self, signal: Signal) -> bool {
         self.process.as_ref().is_some_and(|process| process.signal(signal))
     }
 
-    /// Returns a client command that logs in as root, which can write on a read-only server.
+    /// Returns a client command that logs in as root, which can write on a read-only MariaDB server.
     pub fn root_client(&self) -> Command {
-        let mut client = Command::new("mariadb");
-        client.args(["--no-defaults", "--user=root", "--skip-column-names"]).arg(self.path_option("socket"));
+        let mut client = self.flavor.client();
+        client.args(["--user=root", "--skip-column-names"]).arg(self.path_option("socket"));
         client
     }
 
@@ -147,20 +182,34 @@ impl MariaDbServer {
         run(self.root_client().args(["-e", sql]))
     }
 
+    /// Returns these columns of `SHOW SLAVE STATUS`, by MariaDB's names. They are empty unless the server is a replica.
+    pub fn replica_status<const N: usize>(&self, columns: [&str; N]) -> Result<[String; N]> {
+        let show = self.flavor.translate("SHOW SLAVE STATUS");
+        let status = run(self.root_client().args(["--column-names", "--vertical", "-e", &show]))?;
+        Ok(columns.map(|column| {
+            let label = self.flavor.translate(&format!("{column}: "));
+            status.lines().find_map(|line| line.trim().strip_prefix(&label)).unwrap_or_default().to_owned()
+        }))
+    }
+
     /// Returns the address of the server that this one replicates from, if both replication threads are running.
     pub fn upstream(&self) -> Result<Option<String>> {
-        let status = run(self.root_client().args(["--column-names", "--vertical", "-e", "SHOW SLAVE STATUS"]))?;
-        let field = |name: &str| status.lines().find_map(|line| line.trim().strip_prefix(name)?.strip_prefix(": "));
-        let is_replicating = field("Slave_IO_Running") == Some("Yes") && field("Slave_SQL_Running") == Some("Yes");
-        Ok(field("Master_Host").filter(|_| is_replicating).map(str::to_owned))
+        let [host, io, sql] = self.replica_status(["Master_Host", "Slave_IO_Running", "Slave_SQL_Running"])?;
+        Ok((io == "Yes" && sql == "Yes").then_some(host))
     }
 }
 
-/// Runs a MariaDB program, and returns its output. Fails unless it exits with 0.
+impl Drop for MariaDbServer {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// Runs a program, and returns its output. Fails unless it exits with 0.
 fn run(command: &mut Command) -> Result<String> {
-    let output = command.output().with_context(|| {
-        format!("cannot start {}: install mariadb-server-core and mariadb-client", command.get_program().display())
-    })?;
+    let output = command
+        .output()
+        .with_context(|| format!("cannot start {}: run tests/setup", command.get_program().display()))?;
     ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr).trim());
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

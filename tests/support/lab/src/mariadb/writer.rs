@@ -1,4 +1,4 @@
-//! A client that keeps offering orders to every MariaDB server, and records which server acknowledged each.
+//! A client that keeps offering orders to every MariaDB or MySQL server, and records which server acknowledged each.
 
 use std::{
     sync::{
@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use super::{MariaDbServer, insert_order};
+use super::MariaDbServer;
 
 /// The pause between two rounds of writes. Each write starts a client process.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
@@ -24,7 +24,7 @@ pub struct MariaDbWriteClients {
 
 impl MariaDbWriteClients {
     pub fn start(servers: &[MariaDbServer]) -> Self {
-        let addresses: Vec<String> = servers.iter().map(|server| server.address.clone()).collect();
+        let targets: Vec<_> = servers.iter().map(MariaDbServer::order_client).collect();
         let (stop, stopped) = mpsc::channel();
         let clients = Self { acknowledged: Arc::default(), round: Arc::default(), _stop: stop };
         let (acknowledged, round) = (Arc::clone(&clients.acknowledged), Arc::clone(&clients.round));
@@ -33,12 +33,12 @@ impl MariaDbWriteClients {
                 (1u64..).take_while(|_| stopped.recv_timeout(WRITE_INTERVAL) == Err(RecvTimeoutError::Timeout))
             {
                 let _round = lock(&round);
-                for (server, address) in addresses.iter().enumerate() {
+                for (server, target) in targets.iter().enumerate() {
                     let note = format!("order {number} on server {server}");
-                    match insert_order(address, &note) {
+                    match target.insert(&note) {
                         Ok(true) => lock(&acknowledged).push((server, note)),
                         Ok(false) => {}
-                        Err(error) => eprintln!("cannot write to {address}: {error:#}"),
+                        Err(error) => eprintln!("cannot write to server {server}: {error:#}"),
                     }
                 }
             }

@@ -1,0 +1,214 @@
+# docs/products/mariadb.md says how the servers are set up. The agents log in as "baton", with the secret "mysql".
+product: mysql
+version: 1
+description: MySQL 8.4 or 9 with one primary, one replica and GTID replication
+settings:
+  save_dir: { required: true, description: "the directory in which a rejoin saves the member's errant transactions, or else a dump of its data" }
+  port: { type: integer, default: 3306, description: the port of both servers }
+  bin_dir: { default: /usr/bin, description: "the directory that contains mysql, mysqlbinlog and mysqldump" }
+let:
+  db_password: ${secret('mysql')}
+  no_output: output == ''
+  password_environment: { MYSQL_PWD: "${db_password}" }
+  # Events' names need the character set, and GTID sets contain line breaks, which only --raw leaves as they are.
+  client: ["${vars.bin_dir}/mysql", -h, "${host.address}", "--port=${vars.port}", -u, baton, --connect-timeout=3,
+    --default-character-set=utf8mb4, --binary-mode, --raw]
+  # This also stops administrators and scheduled events. Turning read_only off turns both off.
+  make_read_only: { argv: "${client}", stdin: SET GLOBAL super_read_only = 1 }
+  make_writable: { argv: "${client}", stdin: SET GLOBAL read_only = 0 }
+  show_replica_status: [--vertical, -e, SHOW REPLICA STATUS]
+  system_schemas: "('information_schema', 'mysql', 'performance_schema', 'sys')"
+  # A clone first drops the data. The record of its failure survives a restart.
+  has_unfinished_clone: EXISTS (SELECT 1 FROM performance_schema.clone_status WHERE destination = 'LOCAL INSTANCE' AND state != 'Completed')
+  # ALTER EVENT would make Baton's user the definer.
+  alter_event: >-
+    CONCAT('ALTER DEFINER = `', REPLACE(REGEXP_REPLACE(definer, '@[^@]*$', ''), '`', '``'), '`@`', SUBSTRING_INDEX(definer, '@', -1),
+    '` EVENT `', REPLACE(event_schema, '`', '``'), '`.`', REPLACE(event_name, '`', '``'), '`')
+  # The next four are plain text, because "expect", "stopped" and the rules of a sample resolve a name only inside ${…}.
+  is_server_down: stderr.matches('connect to .*[(]111[)]')
+  is_replicating: "output.contains('Replica_IO_Running: Yes') && output.contains('Replica_SQL_Running: Yes')"
+  has_replication_filter: >-
+    output.matches('Replicate_[A-Za-z_]+: [^\n]')
+  # A registered result is truncated at 8 KiB.
+  fits_in_result: size(output) < 7500
+defaults:
+  exec.check: { argv: "${client}", environment: "${password_environment}" }
+  wait.until: { argv: "${client}", environment: "${password_environment}" }
+  # Without argv, because exec.run also runs other programs from bin_dir.
+  exec.run: { environment: "${password_environment}", repeatable: true }
+components:
+  # Both servers run. Only the primary accepts writes.
+  writes:
+    on: db
+    exclusive: true
+    probe:
+      command:
+        argv: ["${vars.bin_dir}/mysql", -h, "${host.address}", "--port=${vars.port}", -u, baton, -Ne, SELECT @@read_only]
+        environment: "${password_environment}"
+        # Read-only, or down. Any other error, such as a refused password, proves nothing.
+        stopped: output == '1' || ${is_server_down}
+    stop: { exec.run: "${make_read_only}" }
+  # A writable server that responds but cannot commit. The probe writes nothing, so it creates no GTID.
+  commits:
+    on: db
+    probe:
+      command:
+        argv:
+          - ${vars.bin_dir}/mysql
+          - -h
+          - ${host.address}
+          - --port=${vars.port}
+          - -u
+          - baton
+          - -Ne
+          - >-
+            SET lock_wait_timeout = 2, @probe = IF(@@read_only, 'DO 0', 'SELECT 1 FROM mysql.servers WHERE FALSE FOR UPDATE');
+            PREPARE probe FROM @probe; EXECUTE probe;
+            SELECT CONCAT('session ', id, ' cannot commit: ', state) FROM performance_schema.processlist
+            WHERE NOT @@read_only AND command IN ('Query', 'Execute') AND time >= 5
+            AND state RLIKE 'handler commit|commit lock|semi-sync|disk space' LIMIT 1
+        environment: "${password_environment}"
+        stopped: output != '' || stderr.contains('Lock wait timeout')
+  # A replica stores enabled and disabled events alike, so a failover cannot know which to enable.
+  events:
+    on: db
+    probe:
+      command:
+        argv:
+          - ${vars.bin_dir}/mysql
+          - -h
+          - ${host.address}
+          - --port=${vars.port}
+          - -u
+          - baton
+          - -Ne
+          - >-
+            SELECT CONCAT('event ', event_schema, '.', event_name, ' is disabled as on a replica: run ALTER EVENT with ENABLE or DISABLE')
+            FROM information_schema.events WHERE status LIKE '%SIDE_DISABLED' AND NOT @@read_only AND @@event_scheduler = 'ON' LIMIT 1
+        environment: "${password_environment}"
+        stopped: size(output) > 0
+samples:
+  replication:
+    on: db
+    every: 5s
+    action:
+      exec.check:
+        argv: [--vertical]
+        # Position counts the executed transactions.
+        # History has the GTIDs that did not originate on the current primary. It is constant between moves, so both servers
+        # must report the same. Replication continues despite an errant transaction, and only this comparison shows one.
+        stdin: |
+          SET @primary = IFNULL((SELECT source_uuid FROM performance_schema.replication_connection_status
+            WHERE channel_name = '' AND @@read_only), @@server_uuid);
+          SELECT IF(@@read_only, 'No', 'Yes') AS Writable, IF(${has_unfinished_clone}, 'No', 'Yes') AS Complete,
+            CAST(IFNULL(SUM(SUBSTRING_INDEX(part, '-', -1) - SUBSTRING_INDEX(part, '-', 1) + 1), 0) AS UNSIGNED) AS Position,
+            CONCAT('[', TRIM(',' FROM REGEXP_REPLACE(@@global.gtid_executed, CONCAT('[[:space:]]|', @primary, '[^,]*,?'), '')), ']') AS History
+            FROM JSON_TABLE(CONCAT('["', REGEXP_REPLACE(@@global.gtid_executed, '[:,[:space:]]+', '","'), '"]'),
+              '$[*]' COLUMNS (part VARCHAR(64) PATH '$')) AS parts
+            WHERE part RLIKE '^[0-9]+(-[0-9]+)?$';
+          SHOW REPLICA STATUS;
+          SELECT CONCAT(table_schema, ' with ', COUNT(*), ' table(s)') AS `Database` FROM information_schema.tables
+            WHERE table_schema NOT IN ${system_schemas} GROUP BY table_schema;
+    primary: fields.Writable == 'Yes'
+    # While only the primary is down, Replica_IO_Running is Connecting.
+    healthy: >-
+      has(fields.Replica_SQL_Running) && fields.Replica_SQL_Running == 'Yes' && fields.Complete == 'Yes'
+      && fields.Replica_IO_Running != 'No' && !${has_replication_filter}
+    connected: has(fields.Replica_IO_Running) && fields.Replica_IO_Running == 'Yes'
+    reason: >-
+      fields.Complete != 'Yes' ? 'a clone has not finished; run the rejoin runbook'
+      : !has(fields.Replica_SQL_Running) ? 'replication is not configured; run the rejoin runbook, or the start runbook for a restarted primary'
+      : fields.Last_SQL_Errno != '0' ? 'the SQL thread has failed: ' + fields.Last_SQL_Error
+      : fields.Replica_SQL_Running != 'Yes' ? 'the SQL thread is stopped; run START REPLICA'
+      : ${has_replication_filter} ? 'it has a replication filter; remove it and run the rejoin runbook'
+      : fields.Last_IO_Errno != '0' ? 'the I/O thread is not connected: ' + fields.Last_IO_Error
+      : 'the I/O thread is not running; run START REPLICA'
+    lag: "has(fields.Seconds_Behind_Source) && fields.Seconds_Behind_Source != 'NULL' ? int(fields.Seconds_Behind_Source) : null"
+    position: int(fields.Position)
+    objects: >-
+      lines.filter(line, line.startsWith('Database:'))
+      + ['exactly the earlier GTIDs ' + fields.History + ' (errant or missing transactions; run the rejoin runbook)']
+    max_lag: 10s
+runbooks: { switchover: switchover.yaml, failover: failover.yaml, rejoin: rejoin.yaml, start: start.yaml }
+blocks:
+  # The password becomes part of statements that run after the role transfer or the clone.
+  check_password:
+    steps:
+      - name: Check that the password is usable for replication
+        exec.check:
+          argv: [-N]
+          stdin: |
+            SET sql_mode = 'NO_BACKSLASH_ESCAPES';
+            SELECT LENGTH(secret) <= 32 AND secret NOT RLIKE '[''\\]' FROM (SELECT "${db_password}" AS secret) AS given;
+          expect: output == '1'
+        refuse: Give Baton's MySQL user a password of at most 32 bytes, without quotes or backslashes
+  # A promotion and a clone erase the replica's configuration, and an old primary has none. So the options are kept as a fact,
+  # in the syntax of CHANGE REPLICATION SOURCE. A server without a configuration leaves the earlier ones.
+  save_options:
+    steps:
+      - name: Save the replica's TLS and connection options
+        exec.check:
+          argv: [-N]
+          stdin: |
+            SET sql_mode = '';
+            SELECT CONCAT(', SOURCE_SSL=', ssl_allowed = 'YES', ', SOURCE_SSL_VERIFY_SERVER_CERT=', ssl_verify_server_certificate = 'YES',
+                ', SOURCE_SSL_CA=', QUOTE(ssl_ca_file), ', SOURCE_SSL_CAPATH=', QUOTE(ssl_ca_path),
+                ', SOURCE_SSL_CERT=', QUOTE(ssl_certificate), ', SOURCE_SSL_KEY=', QUOTE(ssl_key),
+                ', SOURCE_SSL_CRL=', QUOTE(ssl_crl_file), ', SOURCE_SSL_CRLPATH=', QUOTE(ssl_crl_path),
+                ', SOURCE_SSL_CIPHER=', QUOTE(ssl_cipher), ', SOURCE_TLS_CIPHERSUITES=', QUOTE(tls_ciphersuites),
+                IF(tls_version = '', '', CONCAT(', SOURCE_TLS_VERSION=', QUOTE(tls_version))),
+                ', SOURCE_PUBLIC_KEY_PATH=', QUOTE(public_key_path), ', GET_SOURCE_PUBLIC_KEY=', get_public_key = 'YES',
+                ', SOURCE_CONNECT_RETRY=', connection_retry_interval, ', SOURCE_RETRY_COUNT=', connection_retry_count,
+                ', SOURCE_HEARTBEAT_PERIOD=', heartbeat_interval, ', SOURCE_DELAY=', desired_delay,
+                ', SOURCE_COMPRESSION_ALGORITHMS=', QUOTE(compression_algorithm), ', SOURCE_ZSTD_COMPRESSION_LEVEL=', zstd_compression_level,
+                ', PRIVILEGE_CHECKS_USER=', IFNULL(privilege_checks_user, 'NULL'), ', REQUIRE_ROW_FORMAT=', require_row_format = 'YES',
+                ', REQUIRE_TABLE_PRIMARY_KEY_CHECK=', require_table_primary_key_check, ', GTID_ONLY=', gtid_only = '1')
+              FROM performance_schema.replication_connection_configuration
+              JOIN performance_schema.replication_applier_configuration USING (channel_name) WHERE channel_name = '' INTO @options;
+            SET sql_mode = 'NO_BACKSLASH_ESCAPES';
+            SELECT IFNULL(@options, "${has(facts.replica_options) ? facts.replica_options.output : ', SOURCE_SSL=1, SOURCE_CONNECT_RETRY=2, SOURCE_RETRY_COUNT=1000000'}");
+        register: options
+        keep: replica_options
+  # MySQL has no loop outside stored programs, so one step writes the statements and the next runs them. They need
+  # super_read_only off, so the scheduler is paused meanwhile: an event of a privileged user ignores read_only.
+  disable_events:
+    optional: { undo: null }
+    steps:
+      - name: List the enabled events
+        exec.check:
+          argv: [-N]
+          stdin: |
+            SET group_concat_max_len = 65536;
+            SELECT CONCAT(IF(@@event_scheduler = 'ON', 'SET GLOBAL event_scheduler = OFF; ', ''), 'SET GLOBAL super_read_only = 0; ',
+                GROUP_CONCAT(${alter_event}, ' DISABLE ON REPLICA;' SEPARATOR ' '), ' SET GLOBAL super_read_only = ', @@super_read_only, ';',
+                IF(@@event_scheduler = 'ON', ' SET GLOBAL event_scheduler = ON;', ''))
+              FROM information_schema.events WHERE status = 'ENABLED' HAVING COUNT(*) > 0;
+          expect: ${fits_in_result}
+        register: disabling
+      # With --force, an event that has ended since the list does not leave the scheduler off.
+      - name: Disable the scheduled events
+        exec.run:
+          argv: "${client + ['--force']}"
+          stdin: SET sql_log_bin = 0; ${disabling.output}
+          expect: "!stderr.contains('ERROR')"
+        undo: "${undo}"
+  promote:
+    steps:
+      - role.transfer: {}
+      - name: Promote the replica
+        on: new.db
+        exec.run: { argv: "${client}", stdin: STOP REPLICA; RESET REPLICA ALL; SET GLOBAL read_only = 0 }
+      - hook: after_promote
+  # If an option is repeated, the last value counts.
+  replicate_from:
+    params: [title, primary]
+    optional: { extra_options: "" }
+    steps:
+      - name: "${title}"
+        exec.run:
+          argv: "${client}"
+          stdin: |
+            SET sql_mode = ''; STOP REPLICA; RESET REPLICA ALL;
+            CHANGE REPLICATION SOURCE TO SOURCE_HOST='${primary.db.address}', SOURCE_PORT=${vars.port}, SOURCE_USER='baton',
+              SOURCE_PASSWORD='${db_password}', SOURCE_AUTO_POSITION=1${options.output}${extra_options};
+            START REPLICA;

@@ -1,0 +1,46 @@
+# Both servers run. No write is lost. If a step fails before the role transfer, the old primary accepts writes again.
+runbook: switchover
+description: Move the primary role and the scheduled events to the replica without data loss
+on_failure: rollback
+let:
+  restore_events: { argv: "${client}", stdin: "SET sql_log_bin = 0; ${events.output}" }
+prechecks:
+  - name: Check that the replica is replicating
+    on: new.db
+    exec.check: { argv: "${show_replica_status}", expect: "${is_replicating}" }
+    refuse: Check SHOW REPLICA STATUS on ${new.name}, or run "baton run ${group.name} rejoin -i member=${new.name}"
+  - { include: check_password, on: old.db }
+steps:
+  - { include: save_options, on: new.db }
+  - name: Read which scheduled events are enabled
+    on: old.db
+    exec.check:
+      argv: [-Ne, "SELECT CONCAT(${alter_event}, ' ', TRIM(TRAILING 'D' FROM status), ';') FROM information_schema.events WHERE status IN ('ENABLED', 'DISABLED')"]
+      expect: ${fits_in_result}
+    register: events
+  - { include: disable_events, on: old.db, with: { undo: { exec.run: "${restore_events}" } } }
+  - name: Wait for the running events
+    on: old.db
+    timeout: 30s
+    wait.until:
+      argv: [-Ne, "SELECT processlist_id, processlist_info FROM performance_schema.threads WHERE name = 'thread/sql/event_worker'"]
+      every: 200ms
+      expect: ${no_output}
+  # This waits for running writes and table locks, and blocks new writes meanwhile.
+  - name: Make the old primary read-only
+    on: old.db
+    exec.run: { argv: "${client}", stdin: SET lock_wait_timeout = 5; SET GLOBAL super_read_only = 1 }
+    undo: { exec.run: "${make_writable}" }
+  - { name: Read the old primary's GTIDs, on: old.db, exec.check: { argv: [-Ne, SELECT @@global.gtid_executed], expect: "${fits_in_result}" }, register: last }
+  - name: Wait until the replica has exactly those GTIDs
+    on: new.db
+    exec.check:
+      argv: [-N]
+      stdin: |
+        SET @last = '${last.output}';
+        SELECT CONCAT('not applied: ', GTID_SUBTRACT(@last, @@global.gtid_executed)) FROM DUAL WHERE WAIT_FOR_EXECUTED_GTID_SET(@last, 30);
+        SELECT CONCAT('errant: ', GTID_SUBTRACT(@@global.gtid_executed, @last)) FROM DUAL WHERE NOT GTID_SUBSET(@@global.gtid_executed, @last);
+      expect: ${no_output}
+  - include: promote
+  - { name: Enable the scheduled events on the new primary, on: new.db, exec.run: "${restore_events}" }
+  - { include: replicate_from, on: old.db, with: { title: Make the old primary a replica, primary: "${new}" } }
