@@ -62,7 +62,7 @@ pub fn view(
                 }
                 Some(MemberUnavailability::Lost { since, why: reason }) => (reason.clone(), Some(*since), None),
             };
-            let rejoin = condition.and_then(|_| WayBack::find(name, group, member_name));
+            let rejoin = condition.and_then(|_| WayBack::find(state, name, group, member_name, now));
             MemberView {
                 name: member_name.clone(),
                 site: definition.site_of(member_name).map(ToString::to_string),

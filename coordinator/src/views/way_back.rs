@@ -7,6 +7,7 @@ use baton_model::{
     group,
     ids::{GroupName, MemberName, RunbookName},
     runbook::{Runbook, StepOperationDefinition},
+    time::Moment,
     view::GroupView,
 };
 use baton_planner::PlanRequest;
@@ -25,12 +26,32 @@ pub(super) struct WayBack {
 }
 
 impl WayBack {
-    /// Prefers a runbook that does not move the primary role.
-    pub fn find(name: &GroupName, group: &Group, member: &MemberName) -> Option<Self> {
+    /// Prefers a runbook whose own rules permit the run, and then one that does not move the primary role.
+    pub fn find(
+        state: &ReplicatedState,
+        name: &GroupName,
+        group: &Group,
+        member: &MemberName,
+        now: Moment,
+    ) -> Option<Self> {
         let ways = group.definition.runbooks.keys().filter_map(|runbook| {
             Self::through(runbook, &*definitions::runbook_of(group, name.as_str(), runbook).ok()?, member)
         });
-        ways.min_by_key(|way| way.moves_role)
+        let mut ways = Vec::from_iter(ways);
+        // This plans nothing if there is no choice.
+        ways.sort_by_cached_key(|way| (way.is_ruled_out(state, group, now), way.moves_role));
+        ways.into_iter().next()
+    }
+
+    fn is_ruled_out(&self, state: &ReplicatedState, group: &Group, now: Moment) -> bool {
+        let request = self.request(now);
+        let plan = definitions::group_of(group)
+            .and_then(|definition| automatic_plan::plan_request(state, group, &definition, &request));
+        plan.is_err_and(|fault| [btn::REQUIREMENTS_NOT_MET, btn::TARGET_INELIGIBLE].contains(&fault.code.as_str()))
+    }
+
+    fn request(&self, now: Moment) -> PlanRequest {
+        PlanRequest { inputs: self.inputs.clone(), ..automatic_plan::request(&self.runbook, self.to.clone(), now) }
     }
 
     /// Returns `None` if the runbook cannot rejoin this member, or needs other inputs as well.
@@ -72,10 +93,8 @@ pub fn add_required_acceptance(
     let Some(group) = state.groups.get(&view.name) else { return };
     for member in view.members.iter_mut().filter(|member| !member.way_back_moves) {
         let Some(command) = &mut member.way_back else { continue };
-        let Some(WayBack { runbook, to, inputs, .. }) = WayBack::find(&view.name, group, &member.name) else {
-            continue;
-        };
-        let request = PlanRequest { inputs, ..automatic_plan::request(&runbook, to, view.now) };
+        let Some(way) = WayBack::find(state, &view.name, group, &member.name, view.now) else { continue };
+        let request = way.request(view.now);
         let needs_acceptance = automatic_plan::plan_request(state, group, definition, &request).is_ok_and(|plan| {
             plan.loses_data || !admission.check_cached(&plan, RunTrigger::Operator).data_at_risk.is_empty()
         });
