@@ -155,7 +155,7 @@ pub struct ShippedRunbook {
 }
 
 /// The shipped runbooks, grouped by product.
-pub const RUNBOOKS: [ShippedRunbook; 39] = [
+pub const RUNBOOKS: [ShippedRunbook; 43] = [
     runbook(AVAYA_POM, "start").after("stop"),
     ShippedRunbook { no_database: Some("no step uses a database"), ..runbook(AVAYA_POM, "stop") },
     runbook(AVAYA_POM, "switchover").after("start"),
@@ -170,6 +170,7 @@ pub const RUNBOOKS: [ShippedRunbook; 39] = [
     runbook(HORIZON_DAAS, "promote-tenant"),
     runbook(HORIZON_DAAS, "rejoin").after("promote-provider"),
     runbook(HORIZON_DAAS, "switchover"),
+    runbook(HORIZON_DAAS, "start").after("switchover"),
     runbook(MARIADB, "start"),
     runbook(MARIADB, "switchover").after("start"),
     runbook(MARIADB, "failover").after("switchover"),
@@ -195,6 +196,9 @@ pub const RUNBOOKS: [ShippedRunbook; 39] = [
     runbook(DATA_MOVER, "configure"),
     runbook(DATA_MOVER, "failover").after("configure"),
     runbook(DATA_MOVER, "switchback").after("failover"),
+    runbook(DATA_MOVER, "rejoin"),
+    runbook(DATA_MOVER, "start"),
+    runbook(DATA_MOVER, "switchover"),
 ];
 
 // The product names, which are also the directory names in `deploy/products`.

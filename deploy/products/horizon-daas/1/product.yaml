@@ -48,7 +48,7 @@ let:
   provider_host: ${input.provider}
   needs_provider_input: true
   slony_password: ${secret('slony')}
-  is_pair: ${size(members) == 2}
+  is_pair: ${size(group.members) == 2}
   answers: rows[0].one == 1
   grep_has_read_file: exit_code <= 1
   has_lost_list: ${lost != null}
@@ -76,6 +76,12 @@ let:
   pair_for_promote:
     expect: ${is_pair}
     because: "${not_a_pair}. Keep only ${group.primary} and the failed appliance in the group file, apply it and try again"
+  has_failed_over: ${has(facts.evidence)}
+  failover_before_promote:
+    expect: ${has_failed_over}
+    because: '${group.name} has never failed over, so there is nothing to promote. To move the primary role, run "baton switchover ${group.name}"'
+  # A failover drops the Slony schema, and promote creates it again.
+  is_standalone: ${primary_state.replication.role == 'standalone'}
   # The role of a provider appliance's fdb, read from the catalogue because the Slony schema may be missing. "promoted": a failover
   # made it writable, and no standby has subscribed since. The capabilities do not show the role: a switchover leaves them unchanged.
   provider_query: >-
@@ -119,6 +125,7 @@ runbooks:
   failover: enable-writes.yaml
   promote: promote-${vars.kind}.yaml
   rejoin: rejoin.yaml
+  start: start.yaml
   switchover: switchover.yaml
 automatic: { manual_only: "the vendor's procedure requires an operator's decision" }
 blocks:
@@ -219,8 +226,19 @@ blocks:
         undo: "${undo}"
 
   # Slony
+  read_primary_state:
+    steps:
+      - name: Check that the primary's database is running and accepts writes
+        on: old.appliance
+        sql.query:
+          connection: fdb
+          sql: select count(*) as read_only_tables from pg_trigger where tgname::text = $1 and tgenabled <> 'D'
+          params: ["_${vars.cluster}_denyaccess"]
+          expect: rows[0].read_only_tables == 0
+        refuse: Start PostgreSQL on ${old.appliance.name}. If it is a Slony subscriber, record the real primary with "baton adopt ${group.name}"
+      - { name: Read the primary's Slony state, on: old.appliance, slony.state: {}, register: primary_state }
   check_origin:
-    params: [refuse]
+    optional: { refuse: null }
     steps:
       - { name: Check that the primary is the origin of every database, on: old.appliance, slony.origin: {}, refuse: "${refuse}" }
   stop_slons:

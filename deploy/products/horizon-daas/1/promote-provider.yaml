@@ -1,13 +1,14 @@
 # The vendor's "Promote the Secondary Service Provider Appliance to Primary". Run it after a failover.
 runbook: promote
 description: Permanently promote the secondary service provider appliance to primary
-require: ["${pair_for_promote}"]
+require: ["${pair_for_promote}", "${failover_before_promote}"]
 prechecks:
   - include: check_no_replication
   - include: check_appliance_names
     with: { connection: fdb, failed: "${appliance_a}", promoted: "${appliance_b}", refuse: "Use the host names from table appliance in ${group.name}" }
     on: old.appliance
 steps:
+  - hook: before_stop
   - { include: stop_dtservice, with: { owner: service provider } }
   - { include: remove_address, on: appliance, unreachable: skip }
   - { include: stop_slons, with: { title: Stop all slony daemons on all service provider appliances, undo: null }, on: appliance, unreachable: skip }

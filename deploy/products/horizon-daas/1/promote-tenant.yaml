@@ -4,7 +4,7 @@ runbook: promote
 description: Permanently promote the secondary tenant appliance to primary
 inputs:
   provider: { type: string, required: "${needs_provider_input}", description: "host name of the service provider's primary appliance" }
-require: ["${pair_for_promote}"]
+require: ["${pair_for_promote}", "${failover_before_promote}"]
 let:
   promotion: { connection: provider, failed: "${appliance_a}", promoted: "${appliance_b}" }
 prechecks:
@@ -12,6 +12,7 @@ prechecks:
   - { include: check_provider, with: "${promotion}" }
   - { include: check_provider_not_replaced, with: "${promotion}", on: provider }
 steps:
+  - hook: before_stop
   - { include: stop_dtservice, with: { owner: tenant } }
   - { include: remove_address, on: appliance, unreachable: skip }
   - { include: stop_slons, with: { title: Stop all slony daemons on all tenant appliances in the organisation, undo: null }, on: appliance, unreachable: skip }

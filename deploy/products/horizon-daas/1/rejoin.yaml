@@ -15,10 +15,16 @@ require:
   - expect: input.member.name != group.primary
     because: "${input.member.name} is the primary, and its data would be replaced; specify the appliance to rejoin"
 prechecks:
-  - { include: check_origin, with: { refuse: 'Run "baton run ${group.name} promote" first, which makes the primary an origin' } }
+  - include: read_primary_state
+  - { include: check_origin, when: "!is_standalone" }
   - { include: check_properties, with: { title: "Check that ${item}.properties on both appliances lists the primary" }, on: "${both}" }
   - include: read_port_use
   - { include: read_jdbc_urls, on: input.member.appliance }
+  - name: Confirm the rejoin without a promotion
+    when: is_standalone && has_failed_over
+    confirm: >-
+      ${group.primary} has not been promoted, so table appliance keeps its capabilities as they are. To move them, abort this run,
+      and run "baton run ${group.name} promote" first.
 steps:
   # The appliance may have started all its services at boot. None of them may write.
   - { include: stop_services, with: { where: the rejoining appliance, undo: null }, on: input.member.appliance }
@@ -27,7 +33,7 @@ steps:
   # Not in the vendor's procedure: its replication log is the only record of the lost rows, and the next steps destroy it.
   - name: List the rows that only the rejoining appliance has
     on: input.member.appliance
-    when: has(facts.evidence)
+    when: has_failed_over
     slony.lost_rows: { evidence: "${facts.evidence}" }
     register: lost
   - name: Confirm the list of lost rows
@@ -46,6 +52,7 @@ steps:
   # Not in the vendor's procedure: a slon without peers notices a new node only after ten seconds, or after sixty if its
   # provider failed. Clients can keep writing meanwhile.
   - { include: stop_slons, with: { title: "Stop the primary's slony daemons too, so that they start with the new paths" }, on: old.appliance }
+  - { name: Reinitialise slony with the new primary as node 1, on: old.appliance, when: is_standalone, slony.init: { primary: "${old.appliance.name}" } }
   - name: Add the rejoining appliance as node 2 of the new primary's cluster
     on: old.appliance
     slony.join: { subscriber: "${rejoining_server}", primary: "${old.appliance.name}" }

@@ -27,8 +27,7 @@ blocks:
         refuse: Stop dmcluster's monitor. Baton and dmcluster must not both control failover
 require:
   # After a failover the original repository is stale, and synchronization would run in the wrong direction.
-  - expect: group.primary == vars.home
-    because: "${group.primary} is active instead of ${vars.home}: switch back first (baton run ${group.name} switchback)"
+  - { expect: "${is_home}", because: "${switch_back_first}" }
 prechecks:
   - { include: check_repository, with: { side: "${primary}", server: "${old.repository.name}" } }
   - { include: check_repository, with: { side: "${secondary}", server: the secondary server } }
@@ -53,6 +52,7 @@ steps:
       - { include: stop, with: { service: "${dsa}", side: "${secondary}", undo: null }, when: vars.dsa }
       - { include: stop, with: { service: "${sync}", side: "${secondary}", undo: null } }
   - { include: record_standby, with: { side: "${secondary}", undo: null } }
+  - hook: before_stop
   - { include: stop_data_mover, with: { side: "${primary}" } }
   - { include: record_active, with: { side: "${primary}", epoch: "${group.epoch}" } }
   - { include: start_data_mover, with: { side: "${primary}" } }

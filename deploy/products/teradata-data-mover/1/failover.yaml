@@ -6,7 +6,6 @@ runbook: failover
 description: Stop Data Mover on the primary servers and start it on the secondary ones
 kind: forced
 let:
-  no_rows: size(rows) == 0
   primary: { member: old, title: primary }
   secondary: { member: new, title: secondary }
   wait_for_repository: { connection: repository, sql: "${ping.sql}", expect: "${ping.expect}", wait: true }
@@ -102,13 +101,7 @@ steps:
         unreachable: skip
         timeout: 1m
         retry: "${stop_retry}"
-      - include: disable_subscription
-        on: new.repository
-        with:
-          undo:
-            sql.exec:
-              statements: ["${enable_statement}"]
-              unless: { sql: select not exists (select 1 from pg_subscription where subname = $1 and not subenabled), params: ["${subscription}"] }
+      - { include: disable_subscription, on: new.repository, with: { undo: "${enable_again}" } }
   # A disabled subscription still finishes the transaction that it is applying, which may add keys.
   - name: Wait for the apply worker to exit
     when: replicates
@@ -149,15 +142,7 @@ steps:
   # In a group with a lease, this waits until the old side has released the lease or it has expired.
   - role.transfer:
       detach_old: true
-      because: >-
-        failed over from ${old.name}: repositories are no longer synchronized until switchback${vars.dsa ? ', and DSA jobs fail until
-        the client handlers of source and target systems have the broker ' + new.activemq.name : ''}
+      because: "failed over from ${old.name}: ${until_switchback}"
   - { include: record_active, with: { side: "${secondary}" } }
   - { include: start_data_mover, with: { side: "${secondary}" } }
-  # Like ensure_all_running, except that synchronization stays off.
-  - together:
-      - { include: start, with: { service: "${activemq}", side: "${secondary}", title: Ensure that ActiveMQ is still running } }
-      - { include: start, with: { service: "${dsa}", side: "${secondary}", title: Ensure that the bundled DSA is still running, ready: null }, when: vars.dsa }
-      - { include: start_agents, with: { side: "${secondary}", title: Ensure that the agents are still running } }
-      - { include: start, with: { service: "${daemon}", side: "${secondary}", title: Ensure that the Data Mover daemon is still running } }
-      - { include: start, with: { service: "${rest}", side: "${secondary}", title: Ensure that the REST service is still running } }
+  - { include: ensure_data_mover_running, with: { side: "${secondary}" } }

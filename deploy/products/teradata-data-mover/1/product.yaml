@@ -45,6 +45,7 @@ settings:
       publication: { required: true, description: the name in subpublications of pg_subscription }
       user: { default: postgres, description: the owner of the subscription and the publication }
       connection: { default: replication, description: the connection that alters replication }
+      source: { description: "the connection string for the subscription that rejoin creates, with a passfile instead of a password. Without it, rejoin keeps the existing one" }
       behind_max: { type: integer, default: 33554432, description: "the maximum lag, in bytes of WAL, at which a failover starts without an operator" }
       ignore_tables: { type: list, default: [], description: "deliberately unpublished tables, as schema.table. Any other makes the secondary not ready" }
   brokers: { type: list, default: "${roles.activemq}", description: both brokers as named in broker.url of the daemon and agents }
@@ -62,11 +63,11 @@ settings:
       argv: { type: list, required: true, description: a command on the daemon's host that lists running jobs }
       expect: { required: true, description: the condition that means none are running }
   programs:
-    description: the programs with which switchback copies the repository
+    description: the programs with which switchback and rejoin copy the repository
     fields:
       pg_dump: { default: /usr/bin/pg_dump, description: the path of pg_dump }
       pg_restore: { default: /usr/bin/pg_restore, description: the path of pg_restore }
-  copies: { default: /var/lib/baton/data-mover, description: the directory for switchback's dumps on the repository's host }
+  copies: { default: /var/lib/baton/data-mover, description: the directory for dumps on each repository's host }
   daemon_properties: { description: a file in which the mode and epoch are recorded for the site's own use. Data Mover does not read it }
   local_copies: { on: repository, default: "${vars.copies}", description: "this host's copies, if it differs" }
   local_daemon_properties: { on: daemon, default: "${vars.daemon_properties}", description: "this host's daemon_properties, if that is set and differs" }
@@ -107,6 +108,38 @@ let:
   enable_statement: { sql: 'alter subscription "${subscription}" enable' }
   start_retry: { attempts: 5, delay: 2s }
   stop_retry: { attempts: 3, delay: 1s }
+  enable_again:
+    sql.exec:
+      statements: ["${enable_statement}"]
+      unless: { sql: select not exists (select 1 from pg_subscription where subname = $1 and not subenabled), params: ["${subscription}"] }
+  no_rows: size(rows) == 0
+  is_home: ${group.primary == vars.home}
+  switch_back_first: "${group.primary} is active instead of ${vars.home}: switch back first (baton run ${group.name} switchback)"
+  until_switchback: >-
+    repositories are no longer synchronized until switchback${vars.dsa ? ', and DSA jobs fail until
+    the client handlers of source and target systems have the broker ' + new.activemq.name : ''}
+  kept_dump: "${group.epoch}-kept.dump in the directory vars.copies of"
+  dump_prefix: "${host.vars.local_copies}/${group.epoch}"
+  port: "${string(vars.ports.repository)}"
+  user: "${vars.repository.user}"
+  database: "${vars.repository.database}"
+  # Summarises all tables of the repository: table count, row count, and a checksum that does not depend on row order.
+  contents: >-
+    select count(*) as tables, coalesce(sum(rows), 0)::bigint as rows,
+    coalesce(md5(string_agg(name || ' ' || rows || ' ' || checksum, ',' order by name collate "C")), 'empty') as checksum from (select name,
+    (xpath('//rows/text()', seen))[1]::text::bigint as rows, (xpath('//checksum/text()', seen))[1]::text as checksum from (select
+    format('%I.%I', table_schema, table_name) as name, query_to_xml(format('select count(*) as rows,
+    coalesce(sum(hashtextextended(t::text, 0)::numeric), 0) as checksum from %I.%I t', table_schema, table_name), false, false, '') as seen
+    from information_schema.tables where table_type = 'BASE TABLE' and table_schema not in ('pg_catalog', 'information_schema')) one) every
+  has_tables: size(rows) == 1 && rows[0].tables > 0
+  all_tables: >-
+    select format('%I.%I', table_schema, table_name) as name from information_schema.tables
+    where table_type = 'BASE TABLE' and table_schema not in ('pg_catalog', 'information_schema')
+  libpq:
+    PGPASSWORD: "${db_password}"
+    PGCONNECT_TIMEOUT: "10"
+    PGSSLMODE: "${vars.repository.sslmode}"
+    PGSSLROOTCERT: "${vars.repository.ca_file}"
 defaults:
   sql.*: { connection: "${vars.replication.connection}" }
   file.*: { path: "${host.vars.local_daemon_properties}" }
@@ -137,7 +170,13 @@ samples:
 # The vendor's failover condition: any main component fails, or all agents do.
 automatic: { mode: observe, any: [daemon, rest, repository, activemq], all: [agents], for: 30s, grace: 1m, cooldown: 10m, runbook: failover }
 lease: { lasts: 15s, stop_within: 15s }
-runbooks: { configure: configure.yaml, failover: failover.yaml, switchback: switchback.yaml }
+runbooks:
+  configure: configure.yaml
+  failover: failover.yaml
+  rejoin: rejoin.yaml
+  start: start.yaml
+  switchback: switchback.yaml
+  switchover: switchover.yaml
 # A "side" is a mapping: "member" is old, new or others, and "title" is the side's name in step names.
 blocks:
   check_repository:
@@ -175,6 +214,7 @@ blocks:
           Make the vars.replication connection log in as the publication's owner, with the REPLICATION attribute. If the publication is missing,
           set up replication again with dmcluster
   check_jobs:
+    optional: { holds: null }
     steps:
       - name: Check that no job is running
         when: vars.jobs != null
@@ -182,6 +222,7 @@ blocks:
         exec.check: { argv: "${vars.jobs.argv}", expect: "${vars.jobs.expect}" }
         refuse: Wait for the jobs to finish, or stop them. Stopping the agents would terminate them
         guard: jobs
+        holds: "${holds}"
 
   # An abort starts the service again, unless undo is null.
   stop:
@@ -235,6 +276,16 @@ blocks:
       - hook: after_promote
   # The services may have been stopped since their start: a restarted Baton agent that reaches no coordinator within a
   # second stops exclusive components. Services that are still running are not affected.
+  ensure_data_mover_running:
+    params: [side]
+    steps:
+      - together:
+          - { include: start, with: { service: "${activemq}", side: "${side}", title: Ensure that ActiveMQ is still running } }
+          - { include: start, with: { service: "${dsa}", side: "${side}", title: Ensure that the bundled DSA is still running, ready: null }, when: vars.dsa }
+          - { include: start_agents, with: { side: "${side}", title: Ensure that the agents are still running } }
+          - { include: start, with: { service: "${daemon}", side: "${side}", title: Ensure that the Data Mover daemon is still running } }
+          - { include: start, with: { service: "${rest}", side: "${side}", title: Ensure that the REST service is still running } }
+  # The same with synchronization. "together" cannot be nested.
   ensure_all_running:
     params: [side]
     steps:
@@ -287,18 +338,161 @@ blocks:
         sql.exec:
           statements: ["${enable_statement}"]
           unless: { sql: select exists (select 1 from pg_subscription where subname = $1 and subenabled), params: ["${subscription}"] }
+      - { include: wait_for_subscriber, on: "${publisher}" }
+  wait_for_subscriber:
+    optional: { within: 10m }
+    steps:
       - name: Read the WAL position of the primary repository
         when: replicates
-        on: "${publisher}"
         sql.query: { sql: "select pg_current_wal_flush_lsn()::text as lsn" }
         register: written
       # An active slot proves nothing: an apply worker that fails on a conflict connects again and again.
       - name: Wait for the secondary repository to confirm that position
         when: replicates
-        on: "${publisher}"
-        timeout: 10m
+        timeout: "${within}"
         sql.query:
           sql: select active, confirmed_flush_lsn >= $2::text::pg_lsn as confirmed from pg_replication_slots where slot_name = $1
           params: ["${slot}", "${written.rows[0].lsn}"]
           expect: size(rows) == 1 && rows[0].active && rows[0].confirmed
           wait: true
+
+  # Replacing the repository of the idle side. That side also has "server", the name of its repository's host.
+  check_table_owner:
+    params: [side]
+    steps:
+      - name: Check that Baton may replace every table of the ${side.title} repository
+        on: "${side.member}.repository"
+        sql.query:
+          connection: repository
+          sql: >-
+            select count(*) as others from pg_tables where schemaname not in ('pg_catalog', 'information_schema')
+            and not pg_has_role(tableowner, 'USAGE')
+          expect: rows[0].others == 0
+        refuse: Make the connection's user the owner of the repository's tables on ${side.server}
+  stop_idle_side:
+    params: [side]
+    steps:
+      - together:
+          - { include: stop, with: { service: "${rest}", side: "${side}", undo: null } }
+          - { include: stop, with: { service: "${daemon}", side: "${side}", undo: null } }
+          - { include: stop_agents, with: { side: "${side}", undo: null }, when: "!vars.shared_agents" }
+          - { include: stop, with: { service: "${activemq}", side: "${side}", undo: null } }
+          - { include: stop, with: { service: "${dsa}", side: "${side}", undo: null }, when: vars.dsa }
+  save_repository:
+    params: [side, run]
+    steps:
+      # Dump to a temporary name, then rename unless the target exists: a second attempt must not overwrite the first dump.
+      - name: Dump the ${side.title} server's repository
+        on: "${side.member}.repository"
+        timeout: 1h
+        exec.run:
+          argv: ["${vars.programs.pg_dump}", --no-password, --host, "${host.address}", --port, "${port}", --username, "${user}",
+            --format, custom, --file, "${dump_prefix}-kept.part", "${database}"]
+          environment: "${libpq}"
+          repeatable: true
+      - name: Rename the dump to its final name
+        on: "${side.member}.repository"
+        exec.run:
+          argv: [/bin/mv, --no-clobber, "${dump_prefix}-kept.part", "${dump_prefix}-kept.dump"]
+          creates: "${dump_prefix}-kept.dump"
+      # If EPOCH-kept.dump existed already, the new dump is still under its temporary name, where the next run would overwrite it.
+      - name: Keep the dump of a repeated ${run} under another name
+        on: "${side.member}.repository"
+        exec.run:
+          argv: [/bin/mv, --backup=numbered, "${dump_prefix}-kept.part", "${dump_prefix}-kept-again.dump"]
+          environment: { LC_ALL: C }
+          expect: exit_code == 0 || stderr.contains('No such file')
+          repeatable: true
+  dump_active:
+    params: [side, title]
+    steps:
+      - name: "${title}"
+        on: "${side.member}.repository"
+        timeout: 4h
+        exec.run:
+          argv: ["${vars.programs.pg_dump}", --no-password, --host, "${old.repository.address}", --port, "${port}", --username, "${user}",
+            --no-publications, --no-subscriptions, --format, custom, --file, "${dump_prefix}-active.dump", "${database}"]
+          environment: "${libpq}"
+          repeatable: true
+  drop_extra_tables:
+    params: [side]
+    steps:
+      - name: List the tables of the active repository
+        on: old.repository
+        sql.query:
+          connection: repository
+          sql: select coalesce(json_agg(name), '[]')::text as names from (${all_tables}) own
+        register: tables
+      # pg_restore --clean replaces only the tables that are in the dump.
+      - name: Drop the ${side.title} repository's tables that the active one lacks
+        on: "${side.member}.repository"
+        overwrites_data: true
+        saved_to: "${kept_dump} ${side.server}"
+        sql.exec:
+          connection: repository
+          statements:
+            - { sql: "select set_config('baton.tables', $1, true), set_config('lock_timeout', '60s', true)", params: ["${tables.rows[0].names}"] }
+            - sql: >-
+                do $do$ declare one text; begin
+                for one in ${all_tables} except select json_array_elements_text(current_setting('baton.tables')::json) loop
+                execute format('drop table if exists %s cascade', one); end loop; end $do$
+          repeatable: true
+  # Runs in a single transaction. Fails with a lock timeout if a session locks a table for more than a minute.
+  restore:
+    params: [side, title]
+    steps:
+      - name: "${title}"
+        on: "${side.member}.repository"
+        timeout: 4h
+        overwrites_data: true
+        saved_to: "${kept_dump} ${side.server}"
+        exec.run:
+          argv: ["${vars.programs.pg_restore}", --no-password, --host, "${host.address}", --port, "${port}", --username, "${user}",
+            --dbname, "${database}", --clean, --if-exists, --single-transaction, --exit-on-error, "${dump_prefix}-active.dump"]
+          environment:
+            PGPASSWORD: "${libpq.PGPASSWORD}"
+            PGCONNECT_TIMEOUT: "${libpq.PGCONNECT_TIMEOUT}"
+            PGSSLMODE: "${libpq.PGSSLMODE}"
+            PGSSLROOTCERT: "${libpq.PGSSLROOTCERT}"
+            PGOPTIONS: "-c lock_timeout=60s"
+          repeatable: true
+  # Compares with the registered result "active".
+  verify_contents:
+    params: [side]
+    optional: { sql: "${contents}", params: [] }
+    steps:
+      - name: Verify that the ${side.title} repository matches the active one
+        on: "${side.member}.repository"
+        sql.query:
+          connection: repository
+          sql: "${sql}"
+          params: "${params}"
+          expect: "rows[0].tables == ${active.rows[0].tables} && rows[0].rows == ${active.rows[0].rows} && rows[0].checksum == '${active.rows[0].checksum}'"
+        timeout: 1h
+  publish:
+    params: [title, names]
+    steps:
+      - name: "${title}"
+        when: replicates
+        sql.exec:
+          statements:
+            - sql: select set_config('baton.publication', $1, true), set_config('baton.tables', $2, true)
+              params: ["${publication}", "${names}"]
+            - sql: >-
+                do $do$ declare one text; begin
+                for one in select json_array_elements_text(current_setting('baton.tables')::json) loop
+                if not exists (select 1 from pg_publication_tables where pubname = current_setting('baton.publication')
+                and format('%I.%I', schemaname, tablename) = one) then
+                execute format('alter publication %I add table %s', current_setting('baton.publication'), one);
+                end if; end loop; end $do$
+          repeatable: true
+  recreate_slot:
+    steps:
+      - name: Recreate the replication slot on the primary repository
+        when: replicates
+        retry: "${start_retry}"
+        sql.exec:
+          statements:
+            - { sql: select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name = $1, params: ["${slot}"] }
+            - { sql: "select pg_create_logical_replication_slot($1, 'pgoutput')", params: ["${slot}"] }
+          repeatable: true

@@ -136,6 +136,15 @@ pub async fn build(
         complete(&mut lab, &["failover", NAME], SETUP_RUN_TIMEOUT).await?;
         client.wait_for_accepted_jobs(DataMoverSite::Secondary.server(), 5, SHORT_TIMEOUT).await?;
     }
+    if runbook == "rejoin" {
+        let diverge = "delete from setting";
+        lab.data_mover.administrator(DataMoverSite::Secondary).run(diverge, diverge).await?;
+    }
+    if runbook == "start" {
+        for service in [REST, DAEMON] {
+            lab.data_mover.fleet.service(DataMoverSite::Primary.server(), service, "stop").await?;
+        }
+    }
     let mut mover = DataMoverFixture { client, lab, runbook, journal: 0, logs: BTreeMap::new() };
     mover.reset_counters(runbook)?;
     Ok(Box::new(mover))
@@ -159,7 +168,11 @@ impl DataMoverFixture {
 
     /// Returns the Data Mover site that is active after the run.
     fn active(&self) -> DataMoverSite {
-        if self.runbook == "failover" { DataMoverSite::Secondary } else { DataMoverSite::Primary }
+        if matches!(self.runbook, "failover" | "switchover") {
+            DataMoverSite::Secondary
+        } else {
+            DataMoverSite::Primary
+        }
     }
 
     /// Returns the log of a machine's agent since the run started.
@@ -182,6 +195,7 @@ impl RunbookFixture for DataMoverFixture {
     fn start_args(&self) -> Vec<String> {
         match self.runbook {
             "failover" => args(&["failover", NAME]),
+            "rejoin" => args(&["run", NAME, "rejoin", "-i", "member=secondary"]),
             other => args(&["run", NAME, other]),
         }
     }
@@ -249,11 +263,13 @@ impl RunbookFixture for DataMoverFixture {
                 let (_, component, name) =
                     FINAL_CHECKS.into_iter().find(|(of, ..)| *of == service).context("a service")?;
                 // Restart a service only if its agent stopped it after the last runbook step that checks it. If no step
-                // checks the service, skip it.
+                // checks the service, skip it, unless the runbook has no such steps at all.
                 let steps = view["steps"].as_array().into_iter().flatten();
                 let step = steps.filter(|step| step["name"].as_str().is_some_and(|one| one.starts_with(name)));
-                let Some(step) = step.filter_map(|step| step["id"].as_str()).next_back() else { continue };
-                let stopped = log.was_stopped_after(NAME, component, run, step);
+                let stopped = match step.filter_map(|step| step["id"].as_str()).next_back() {
+                    Some(step) => log.was_stopped_after(NAME, component, run, step),
+                    None => matches!(self.runbook, "rejoin" | "start") && log.lease_stops(NAME, component) > 0,
+                };
                 if stopped && !self.lab.data_mover.fleet.is_running(machine, service) {
                     self.lab.data_mover.start_service(machine, service).await?;
                 }
@@ -311,6 +327,17 @@ impl RunbookFixture for DataMoverFixture {
         let record = self.client.record();
         let verdict = checker::check_single_active_side(&record.acknowledged);
         state.record("two actives, by the clients' record", verdict.violations.join("; "));
+        if self.runbook == "switchover" {
+            let jobs = self.lab.data_mover.repository(active).jobs().await?;
+            let kept = checker::check_durability(&record.acknowledged, &jobs);
+            state.record("jobs that are lost or altered", kept.missing.len() + kept.altered.len());
+        }
+        if self.runbook == "rejoin" {
+            self.lab.wait_for_standby("ready", "")?;
+            let standby = self.lab.data_mover.administrator(DataMoverSite::Secondary).connect().await?;
+            let settings: i64 = standby.query_one("select count(*) from setting", &[]).await?.get(0);
+            state.record("settings in the secondary repository", settings);
+        }
         if self.runbook == "switchback" {
             // The jobs that the secondary site acknowledged must exist unaltered on the primary site after the run.
             let of_secondary = record.acknowledged.iter().filter(|one| one.epoch == 2);
@@ -338,6 +365,11 @@ impl RunbookFixture for DataMoverFixture {
                 ("start of dmdaemon on dm2", "1"),
                 ("runs on the primary side", ""),
             ],
+            "switchover" => {
+                &[("primary by Baton", "secondary"), ("epoch", "2"), ("jobs that are lost or altered", "0")]
+            }
+            "rejoin" => &[("epoch", "1"), ("settings in the secondary repository", "2")],
+            "start" => &[("epoch", "1"), ("start of dmdaemon on dm1", "1"), ("start of dmrest on dm1", "1")],
             _ => &[
                 ("primary by Baton", "primary"),
                 ("epoch", "3"),

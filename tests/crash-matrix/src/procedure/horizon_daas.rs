@@ -81,7 +81,7 @@ pub async fn build(
     let size = HorizonEnvironmentSize { tenant, thousands: 1 };
     let mut lab = HorizonInstallation::build(directory, installed, helper, binaries, size, |_| {}).await?;
     let group = lab.group(organization);
-    if runbook == "switchover" {
+    if matches!(runbook, "switchover" | "start") {
         // The crash tests retry a failed step and then compare the final state with the baseline run.
         lab.group_file(organization).disable_rollback(&lab.cluster, "switchover.yaml")?;
     } else {
@@ -102,6 +102,10 @@ pub async fn build(
         complete(&mut lab, &["run", group, "promote"], SETUP_RUN_TIMEOUT).await?;
         boot_lost_appliance(&mut lab, organization).await?;
     }
+    if runbook == "start" {
+        complete(&mut lab, &["switchover", group, "--to", "b"], SETUP_RUN_TIMEOUT).await?;
+        stop_services(&lab, organization).await?;
+    }
     let mut horizon = HorizonDaasFixture { lab, runbook, organization, journals: [0, 0] };
     horizon.reset_counters(runbook)?;
     Ok(Box::new(horizon))
@@ -113,6 +117,15 @@ async fn boot_lost_appliance(lab: &mut HorizonInstallation, organization: Horizo
     lab.world.boot(&a, ApplianceBootOptions::EVERYTHING).await?;
     lab.cluster.start_agent(lab.world.registry(), &a.name)?;
     lab.cluster.wait_for_agents(&[&a.name], SHORT_TIMEOUT)
+}
+
+async fn stop_services(lab: &HorizonInstallation, organization: HorizonOrganization) -> Result<()> {
+    for side in SIDES {
+        for service in ApplianceService::ALL {
+            lab.world.service(lab.world.appliance(organization, side), service, "stop").await?;
+        }
+    }
+    Ok(())
 }
 
 impl HorizonDaasFixture {
@@ -137,7 +150,7 @@ impl HorizonDaasFixture {
     /// Returns the Horizon servers (appliances) that are running after the run, with the primary first.
     fn running_sides(&self) -> &'static [PositionInAppliancePair] {
         match self.runbook {
-            "rejoin" | "switchover" => &[PositionInAppliancePair::B, PositionInAppliancePair::A],
+            "rejoin" | "switchover" | "start" => &[PositionInAppliancePair::B, PositionInAppliancePair::A],
             _ => &[PositionInAppliancePair::B],
         }
     }
@@ -210,6 +223,7 @@ impl RunbookFixture for HorizonDaasFixture {
                 args(&["run", group, "promote", "-i", &format!("provider={provider}")])
             }
             "rejoin" => args(&["run", group, "rejoin", "-i", "member=a"]),
+            "start" => args(&["run", group, "start"]),
             _ => args(&["switchover", group, "--to", "b"]),
         }
     }
@@ -287,6 +301,7 @@ impl RunbookFixture for HorizonDaasFixture {
         match next {
             "promote-provider" => {}
             "rejoin" => boot_lost_appliance(&mut self.lab, self.organization).await?,
+            "start" => stop_services(&self.lab, self.organization).await?,
             other => bail!("runbook {other} has no predecessor"),
         }
         self.reset_counters(next)

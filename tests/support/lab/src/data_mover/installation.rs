@@ -117,9 +117,15 @@ impl DataMoverInstallation {
         self.group_file.apply(&self.cluster, "configuration complete")
     }
 
-    /// Makes a failed switchback halt instead of rolling back, for tests that retry it.
+    /// Makes a failed planned move halt instead of rolling back, for tests that retry it.
     pub fn disable_rollback(&self) -> Result<()> {
-        self.group_file.disable_rollback(&self.cluster, "switchback.yaml")
+        self.group_file.disable_rollback(&self.cluster, "switchback.yaml")?;
+        self.group_file.disable_rollback(&self.cluster, "switchover.yaml")
+    }
+
+    /// Merges YAML into the group file, and applies it.
+    pub fn apply_overrides(&self, overrides: &str) -> Result<()> {
+        self.group_file.apply_overrides(&self.cluster, overrides)
     }
 
     /// Starts a client that submits jobs to both the primary and the secondary Data Mover server. Its history is also

@@ -1,0 +1,139 @@
+# Sets up replication again, whatever state the secondary repository is in. Data Mover keeps running. The repository is
+# saved in EPOCH-kept.dump, and replaced by a dump of the primary one. A new subscription then copies the published
+# tables again, because only its own copy is consistent with the changes that follow.
+runbook: rejoin
+description: Replace the secondary repository with a copy of the primary one, and restart replication
+inputs:
+  member: { type: member, required: true, description: the member to rejoin }
+require:
+  # The vendor's replication cannot run from the secondary server to the primary.
+  - { expect: "${is_home}", because: "${switch_back_first}" }
+  - expect: input.member.name != group.primary
+    because: "${input.member.name} is active, and its repository would be replaced; specify the secondary member"
+  - expect: "${replicates}"
+    because: vars.replication names no subscription, so only dmcluster can set up synchronization
+let:
+  primary: { member: old, title: primary }
+  secondary: { member: input.member, title: secondary, server: "${input.member.repository.name}" }
+  source: "${vars.replication.source == null ? '' : vars.replication.source}"
+  subscriptions: pg_subscription where subdbid = (select oid from pg_database where datname = current_database())
+  unpublished_tables: >-
+    (select format('%I.%I', nspname, relname) as name, relreplident = 'f' or exists (select 1 from pg_index where indrelid = c.oid
+    and (relreplident = 'd' and indisprimary or relreplident = 'i' and indisreplident)) as has_key
+    from pg_class c join pg_namespace n on n.oid = relnamespace
+    where relkind = 'r' and relpersistence = 'p' and nspname !~ '^(pg_|information_schema$)'
+    and not exists (select 1 from pg_depend where classid = 'pg_class'::regclass and objid = c.oid and deptype = 'e')
+    and (nspname, relname) not in (select schemaname, tablename from pg_publication_tables where pubname = $1)) own
+    where not $2::jsonb ? name
+blocks:
+  # One transaction, so that the connection string is never lost. The context of a message would quote its password, so
+  # warnings are suppressed, and an error is raised again without it.
+  subscribe:
+    params: [title, connect]
+    steps:
+      - name: "${title}"
+        on: input.member.repository
+        timeout: 10m
+        overwrites_data: "${connect}"
+        saved_to: "${kept_dump} ${secondary.server}"
+        sql.exec:
+          statements:
+            - sql: >-
+                select set_config('baton.subscription', $1, true), set_config('baton.publication', $2, true),
+                set_config('baton.slot', $3, true), set_config('baton.source', $4, true),
+                set_config('log_min_messages', 'error', true), set_config('client_min_messages', 'error', true)
+              params: ["${subscription}", "${publication}", "${slot}", "${source}"]
+            - sql: >-
+                do $do$ declare own text := current_setting('baton.subscription'); source text; owned_by text; copied text; begin
+                select subconninfo, pg_get_userbyid(subowner) into source, owned_by from ${subscriptions} and subname = own;
+                if found then
+                execute format('alter subscription %I disable', own);
+                execute format('alter subscription %I set (slot_name = none)', own);
+                execute format('drop subscription %I', own); end if;
+                execute format('create subscription %I connection %L publication %I with (slot_name = %L, create_slot = false, connect = ${connect})',
+                own, coalesce(nullif(current_setting('baton.source'), ''), source), current_setting('baton.publication'), current_setting('baton.slot'));
+                execute format('alter subscription %I owner to %I', own, coalesce(owned_by, current_user));
+                select string_agg(srrelid::regclass::text, ', ') into copied from pg_subscription_rel where srsubstate = 'i';
+                if copied is not null then execute format('truncate %s cascade', copied); end if;
+                exception when others then raise exception using message = sqlerrm, errcode = sqlstate; end $do$
+          repeatable: true
+prechecks:
+  - { include: check_repository, with: { side: "${primary}", server: "${old.repository.name}" } }
+  - { include: check_repository, with: { side: "${secondary}", server: "${secondary.server}" } }
+  - { include: check_table_owner, with: { side: "${secondary}" } }
+  - name: Check that Baton may set up replication
+    on: [old.repository, input.member.repository]
+    sql.query: { sql: select rolsuper from pg_roles where rolname = current_user, expect: "rows[0].rolsuper" }
+    refuse: Make the vars.replication connection log in as a superuser
+  # In the primary repository, it could replicate the replacement back. In the secondary, it would apply each change twice.
+  - name: Check that the repositories have no other subscription
+    on: [old.repository, input.member.repository]
+    sql.query:
+      sql: select subname from ${subscriptions} and subname <> $1
+      params: ["${host.member == group.primary ? '' : subscription}"]
+      expect: ${no_rows}
+    refuse: Drop that subscription, or correct vars.replication.subscription
+  - name: Read the login with which the secondary repository subscribes
+    on: input.member.repository
+    sql.query:
+      sql: >-
+        select coalesce(substring(source from '(?:(?:^|\s)user\s*=\s*''?|^postgres\w*://)([^\s'':@]+)'), '') as login, source is not null as has_source
+        from coalesce(nullif($2, ''), (select subconninfo from ${subscriptions} and subname = $1)) source
+      params: ["${subscription}", "${source}"]
+      expect: rows[0].has_source
+    register: subscriber
+    refuse: The subscription is missing. Set vars.replication.source to the connection string of the primary repository
+  # PostgreSQL refuses to update or delete the rows of a published table that has no key.
+  - name: Check that every unpublished table has a primary key
+    on: old.repository
+    sql.query:
+      sql: select name from ${unpublished_tables} and not has_key
+      params: ["${publication}", "${vars.replication.ignore_tables}"]
+      expect: ${no_rows}
+    refuse: Give the table a primary key, or list it in vars.replication.ignore_tables
+steps:
+  - { include: stop_idle_side, with: { side: "${secondary}" } }
+  - { include: save_repository, with: { side: "${secondary}", run: rejoin } }
+  - name: Create the primary repository's publication, if it is missing
+    on: old.repository
+    sql.exec:
+      statements:
+        - { sql: "select set_config('baton.publication', $1, true)", params: ["${publication}"] }
+        - sql: do $do$ begin execute format('create publication %I', current_setting('baton.publication')); end $do$
+      unless: { sql: select exists (select 1 from pg_publication where pubname = $1), params: ["${publication}"] }
+  - name: List the unpublished tables
+    on: old.repository
+    sql.query:
+      sql: select coalesce(json_agg(name), '[]')::text as names from ${unpublished_tables} and has_key
+      params: ["${publication}", "${vars.replication.ignore_tables}"]
+    register: unpublished
+  - { include: publish, on: old.repository, with: { title: Add the unpublished tables to the publication, names: "${unpublished.rows[0].names}" } }
+  # Streaming needs no privileges on tables, but the initial copy does. A replication login can read them all anyway.
+  - name: Let the subscription's login read the published tables
+    on: old.repository
+    sql.exec:
+      statements:
+        - { sql: "select set_config('baton.publication', $1, true), set_config('baton.login', $2, true)", params: ["${publication}", "${subscriber.rows[0].login}"] }
+        - sql: >-
+            do $do$ declare one record; begin
+            for one in select schemaname, tablename, rolname from pg_publication_tables, pg_roles
+            where pubname = current_setting('baton.publication') and rolname = current_setting('baton.login') and rolreplication and not rolsuper loop
+            execute format('grant usage on schema %I to %I', one.schemaname, one.rolname);
+            execute format('grant select on %I.%I to %I', one.schemaname, one.tablename, one.rolname); end loop; end $do$
+      repeatable: true
+  - { include: dump_active, with: { side: "${secondary}", title: Copy the repository of the primary server to the secondary server } }
+
+  # No failover may use the secondary repository until the copy is complete.
+  - role.detached: { member: "${input.member}", because: its repository is being replaced }
+  # PostgreSQL cannot drop a table whose initial copy is incomplete.
+  - { include: subscribe, with: { title: Replace the subscription with one that is disabled and has no tables, connect: false } }
+  - { include: drop_extra_tables, with: { side: "${secondary}" } }
+  - { include: restore, with: { side: "${secondary}", title: Restore the copy over the secondary server's repository } }
+  - { include: recreate_slot, on: old.repository }
+  - { include: subscribe, with: { title: Empty the published tables and subscribe to them, connect: true } }
+  - name: Wait for the initial copy
+    on: input.member.repository
+    timeout: 4h
+    sql.query: { sql: "select srrelid::regclass::text as copying from pg_subscription_rel where srsubstate <> 'r'", expect: "${no_rows}", wait: true }
+  - { include: synchronize, with: { side: "${primary}", subscriber: input.member.repository, verb: Start } }
+  - role.rejoined: { member: "${input.member}" }
