@@ -40,6 +40,12 @@ pub trait ProductLab {
         "switchover"
     }
 
+    /// Whether the product can replicate from this member. If not, status must recommend the planned move to the other,
+    /// and [`Self::check_replicates_from`] checks only this member's commits.
+    fn can_replicate_from(&self, _member: usize) -> bool {
+        true
+    }
+
     async fn lose(&mut self, member: usize, loss: Loss) -> Result<()>;
 
     /// Starts what [`Self::lose`] has ended, as a reboot would, and repairs nothing.
@@ -98,7 +104,10 @@ async fn move_to(lab: &mut impl ProductLab, to: usize) -> Result<()> {
 /// Types the commands that status recommends, until it has no alert.
 async fn restore_protection(lab: &mut impl ProductLab, primary: usize) -> Result<()> {
     let mut typed = Vec::new();
-    while let Some(line) = wait_for_advice(lab).with_context(|| format!("after {typed:?}"))? {
+    let to = member_name(lab, 1 - primary)?;
+    let way_back = format!("baton plan {} {} --to {to}", lab.group(), lab.planned_runbook(1 - primary));
+    let way_back = (!lab.can_replicate_from(primary)).then_some(way_back.as_str());
+    while let Some(line) = wait_for_advice(lab, way_back).with_context(|| format!("after {typed:?}"))? {
         ensure!(typed.len() < COMMANDS_MAX, "status still recommends {line} after {typed:?}");
         let words = fill_command(&line, lab.group())?;
         let words = Vec::from_iter(words.iter().map(String::as_str));
@@ -112,8 +121,9 @@ async fn restore_protection(lab: &mut impl ProductLab, primary: usize) -> Result
     lab.check_replicates_from(primary).await.with_context(|| format!("status is clean after {typed:?}"))
 }
 
-/// Returns the first recommended command that changes something, or `None` once the group is protected.
-fn wait_for_advice(lab: &impl ProductLab) -> Result<Option<String>> {
+/// Returns the first recommended command that changes something, or `None` once the group is protected. A group
+/// that cannot be protected where it is must recommend `way_back` instead.
+fn wait_for_advice(lab: &impl ProductLab, way_back: Option<&str>) -> Result<Option<String>> {
     let mut shown: Option<(Option<String>, Instant)> = None;
     poll_until(TIMEOUT, "advice or a protected group", || {
         let earlier = shown.take();
@@ -121,7 +131,11 @@ fn wait_for_advice(lab: &impl ProductLab) -> Result<Option<String>> {
         let mut commands = entries(&status["matters"]).filter_map(|alert| alert["command"].as_str());
         let advice = commands.find(|line| line.split(' ').nth(1).is_some_and(|verb| !READ_ONLY.contains(&verb)));
         let is_ready = |member: &Value| member["primary"] == true || member["replication"]["assessment"] == "ready";
-        let is_protected = entries(&status["matters"]).next().is_none() && entries(&status["members"]).all(is_ready);
+        let alerts = Vec::from_iter(entries(&status["matters"]).map(|alert| alert["command"].as_str()));
+        let is_protected = match way_back {
+            Some(_) => alerts == [way_back],
+            None => alerts.is_empty() && entries(&status["members"]).all(is_ready),
+        };
         ensure!(advice.is_some() || is_protected, "{} {}", status["matters"], status["members"]);
         let advice = advice.map(str::to_owned);
         let since = earlier.filter(|(earlier, _)| *earlier == advice).map_or_else(Instant::now, |(_, since)| since);

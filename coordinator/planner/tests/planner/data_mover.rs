@@ -119,6 +119,14 @@ fn unreachable_data_mover_agent_does_not_halt_run() {
     }
 }
 
+#[test]
+fn configure_runs_before_stop_hook_before_stopping_primary_side() {
+    let hook = "\nhooks: { before_stop: [{ name: Drain, on: old.rest, service.stop: { name: proxy } }] }\nvars:\n";
+    let plan = plan_shipped(&example().replace("\nvars:\n", hook), "configure");
+    let next = plan.steps().skip_while(|step| step.name != "Drain").nth(1).expect("the hook runs");
+    assert_eq!(next.name, "Stop the REST service on the primary server");
+}
+
 /// Start dependencies: the daemon and agents need the broker, and the REST service needs the daemon.
 #[test]
 fn rollback_starts_data_mover_services_in_dependency_order() {

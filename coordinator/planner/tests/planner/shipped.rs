@@ -80,6 +80,25 @@ fn promote_and_rejoin_runbooks_refuse_to_overwrite_healthy_member() {
     }
 }
 
+#[test]
+fn promote_before_any_failover_is_refused_by_the_product() {
+    let (group, runbook) = appliances("provider").expand("promote");
+    let request = PlanRequest { runbook: runbook.name.clone(), inputs: BTreeMap::new(), ..request() };
+    let state = GroupPlanningState { member_statuses: BTreeMap::new(), facts: BTreeMap::new(), ..group_state() };
+    let message = describe_result(plan(&group, &runbook, &state, &request));
+    assert!(message.starts_with("BTN-0139 ") && message.contains("has never failed over"), "{message}");
+}
+
+#[test]
+fn promote_runs_before_stop_hook_before_stopping_dtservice() {
+    let hook = "\nhooks: { before_stop: [{ name: Drain, on: old.appliance, service.stop: { name: proxy } }] }\nvars:\n";
+    for (kind, inputs) in [("provider", &[][..]), ("tenant", &[("provider", "sp-a")])] {
+        let plan = plan_shipped("promote", &appliances(kind).replace("\nvars:\n", hook), inputs).expect("a plan");
+        let first = plan.steps().find(|step| !step.id.is_precheck()).expect("a step");
+        assert_eq!(first.name, "Drain", "{kind}");
+    }
+}
+
 /// The av-setup step needs the av-manager service. A Horizon DaaS service provider server counts as having that service
 /// only if the group file lists it.
 #[test]

@@ -1,6 +1,7 @@
 //! Teradata Data Mover with real processes and real PostgreSQL servers: the lab scenario, automatic failover, refusals,
 //! and a test of the split-brain checker.
 
+mod contract;
 mod driver;
 mod forecast;
 mod split_brain_check;
@@ -9,6 +10,7 @@ mod story;
 mod long {
     mod automatic;
     mod component_restart;
+    mod rejoin;
     mod switchback;
     mod unhealthy_standby;
 }

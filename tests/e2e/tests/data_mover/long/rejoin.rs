@@ -1,0 +1,118 @@
+//! Tests `rejoin` from each state of the secondary repository, and the refusals of `rejoin` and `switchover`.
+
+use std::{fs, process::Command, time::Duration};
+
+use anyhow::ensure;
+use baton_lab::{
+    data_mover::{
+        DataMoverComponentToKill,
+        DataMoverSite::{self, Primary, Secondary},
+        installation::NAME,
+        side::COPIES,
+    },
+    story::command,
+};
+use baton_system_tests::contract::ProductLab as _;
+use baton_test_kit::poll::poll_until;
+
+use crate::{contract::Lab, driver::drive};
+
+const REJOIN: [&str; 5] = ["run", NAME, "rejoin", "-i", "member=secondary"];
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Runs each statement in its own transaction.
+async fn sql(lab: &Lab, side: DataMoverSite, statements: &[&str]) {
+    for statement in statements {
+        lab.installation.data_mover.administrator(side).run(statement, statement).await.expect("the statement runs");
+    }
+}
+
+async fn rejoin(lab: &mut Lab) {
+    let effects = lab.installation.data_mover.effects().expect("the journals");
+    drive(&mut lab.installation, &REJOIN, async |_, _| {}).await;
+    lab.installation.wait_for_standby("ready", "").expect("a ready standby");
+    lab.check_replicates_from(0).await.expect("replication works");
+    let later = lab.installation.data_mover.effects().expect("the journals").split_off(effects.len());
+    assert!(later.iter().all(|(.., verb)| verb != "stop"), "Data Mover keeps running: {later:?}");
+}
+
+#[track_caller]
+fn assert_fails(lab: &Lab, arguments: &[&str], expected: &str) {
+    let output = lab.cluster().baton(&[arguments, &["--yes", "--reason", "test"]].concat()).expect("baton starts");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let is_explained = text.split_whitespace().collect::<Vec<_>>().join(" ").contains(expected);
+    assert!(!output.status.success() && is_explained, "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn diverged_repository_rolls_switchover_back_and_is_saved_by_rejoin() {
+    let mut lab = Lab::start().await;
+    sql(&lab, Secondary, &["update setting set value = 'a stray write' where name = 'owner'"]).await;
+    lab.installation.wait_for_standby("ready", "").expect("a ready standby");
+    assert_fails(&lab, &["switchover", NAME], "Verify that the secondary repository matches");
+    lab.check_replicates_from(0).await.expect("the rollback restarts Data Mover and replication");
+
+    rejoin(&mut lab).await;
+    let dump = lab.installation.data_mover.fleet.machine("dm2").path(COPIES).join("1-kept.dump");
+    let pg_restore = lab.installation.programs().postgres_binary("pg_restore");
+    let saved = Command::new(pg_restore).args(["--data-only", "--file=-"]).arg(dump).output().expect("pg_restore");
+    assert!(String::from_utf8_lossy(&saved.stdout).contains("a stray write"), "{saved:?}");
+
+    lab.installation.apply_overrides("vars: { replication: { ignore_tables: [public.scratch] } }").expect("applied");
+    let scratch = "create table scratch as select 1; alter table scratch owner to datamover";
+    sql(&lab, Primary, &[scratch]).await;
+    drive(&mut lab.installation, &["switchover", NAME], async |_, _| {}).await;
+    assert_fails(&lab, &["run", NAME, "rejoin", "-i", "member=primary"], "switch back first");
+    assert_fails(&lab, &["switchover", NAME], "--runbook dm=switchback");
+    lab.installation.data_mover.inject_fault(Secondary, DataMoverComponentToKill::Rest).expect("killed");
+    drive(&mut lab.installation, &["run", NAME, "start"], async |_, _| {}).await;
+    lab.check_replicates_from(1).await.expect("the secondary side serves");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rejoin_repairs_broken_and_missing_replication() {
+    let mut lab = Lab::start().await;
+    assert_fails(&lab, &["run", NAME, "rejoin", "-i", "member=primary"], "its repository would be replaced");
+
+    // The subscription has lost its slot, and the schemas differ.
+    let detach =
+        ["alter subscription datamover_sub disable", "alter subscription datamover_sub set (slot_name = none)"];
+    sql(&lab, Secondary, &detach).await;
+    sql(&lab, Secondary, &["set role datamover; create table stray (id int); alter table job drop column host"]).await;
+    sql(&lab, Primary, &[r#"set role datamover; create table "It's new" (id int)"#]).await;
+    assert_fails(&lab, &REJOIN, "Give the table a primary key");
+    sql(&lab, Primary, &[r#"alter table "It's new" add primary key (id)"#]).await;
+    rejoin(&mut lab).await;
+
+    // A rejoin is aborted during its initial copy, which cannot start without a worker.
+    let workers = |setting: &str| format!("alter system set max_sync_workers_per_subscription = {setting}");
+    sql(&lab, Secondary, &[&workers("0"), "select pg_reload_conf()"]).await;
+    let run = baton_crashes::drive::start_run(lab.cluster(), &REJOIN).expect("a run");
+    lab.installation.wait_for_standby("not_ready", "initial copy").expect("an incomplete copy");
+    lab.cluster().json(&["abort", &run, "--reason", "test"]).expect("aborted");
+    let advice = poll_until(TIMEOUT, "advice to rejoin", || {
+        ensure!(lab.cluster().json(&["show", &run])?["over"] == true);
+        Ok(command::group(lab.cluster(), NAME)?["members"][1]["way_back"].take())
+    });
+    assert_eq!(advice.expect("the run ends"), "baton run dm rejoin -i member=secondary");
+    assert_fails(&lab, &["failover", NAME, "--accept-data-loss=dm"], "detached");
+    sql(&lab, Secondary, &[&workers("default"), "select pg_reload_conf()"]).await;
+    rejoin(&mut lab).await;
+
+    // Replication has never been set up.
+    sql(&lab, Secondary, &["drop subscription datamover_sub", "drop table job, setting, event"]).await;
+    sql(&lab, Primary, &["drop publication datamover_pub"]).await;
+    assert_fails(&lab, &REJOIN, "Set vars.replication.source");
+    let (data_mover, user) = (&lab.installation.data_mover, "replicator");
+    let (primary, passfile) =
+        (data_mover.repository(Primary), data_mover.fleet.machine("dm2").path("/var/repository/pgpass"));
+    let write = format!("copy (select '*:*:*:{user}:{}') to '{}'", primary.password, passfile.display());
+    sql(&lab, Secondary, &[&write]).await;
+    fs::set_permissions(&passfile, std::os::unix::fs::PermissionsExt::from_mode(0o600)).expect("a private file");
+    let (host, port) = (primary.address.ip(), primary.address.port());
+    let source = format!("host={host} port={port} dbname=datamover user={user} passfile={}", passfile.display());
+    lab.installation.apply_overrides(&format!("vars: {{ replication: {{ source: {source:?} }} }}")).expect("applied");
+    rejoin(&mut lab).await;
+    drive(&mut lab.installation, &["switchover", NAME], async |_, _| {}).await;
+    lab.check_replicates_from(1).await.expect("the secondary side serves");
+}
