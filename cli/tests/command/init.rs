@@ -240,6 +240,9 @@ fn other_products_list_required_settings_to_fill_in() {
         assert!(test.read(&name).contains(line), "{}", test.read(&name));
         let checked = test.run(&["check", &name]).expect(2);
         assert!(checked.stdout.contains("is required"), "{}", checked.stdout);
+        assert!(!checked.stdout.contains("unknown setting"), "{}", checked.stdout);
+        let lacks_role = checked.stdout.contains("hosts.pg1.vars.instance is only for hosts with the role database");
+        assert_eq!(lacks_role, test.read(&name).contains(" instance:"), "{}", checked.stdout);
     }
     assert!(!test.env.path().join("policy").exists());
     let filled =

@@ -57,7 +57,23 @@ pub fn resolve(group: &YamlNode, products: &[LoadedProduct], reads: &ReferencedV
             let address = owner.node.get("address").map_or(Value::Null, YamlNode::to_json);
             resolver.scope.insert("host".to_owned(), json!({ "name": owner.key, "address": address }));
             let path = format!("{section}.{}.vars", owner.key);
-            resolver.resolve_owner(&owner.node, &settings, &path, &|name| reads.of_host_or_member(name))
+            // A host's setting is known even while the host lacks the role, as in a draft with empty roles.
+            let missing_role = |name: &str| {
+                let is_misplaced = section == "hosts"
+                    && !reads.of_host_or_member(name)
+                    && settings.iter().all(|setting| setting.key != name);
+                let named = declared.iter().filter(|setting| is_misplaced && setting.key == name);
+                named.filter_map(|setting| setting.node.get("on")?.text()).find(|on| *on != ON_MEMBERS)
+            };
+            for entry in owner.node.get("vars").map_or(&[][..], YamlNode::entries) {
+                let Some(role) = missing_role(&entry.key) else { continue };
+                let message = format!("the setting {path}.{} is only for hosts with the role {role}", entry.key);
+                let remedy =
+                    format!("give {} that role under \"members\" or \"roles\", or remove the setting", owner.key);
+                resolver.errors.extend(error(entry.at, btn::UNKNOWN_KEY, message, remedy));
+            }
+            let is_known = |name: &str| reads.of_host_or_member(name) || missing_role(name).is_some();
+            resolver.resolve_owner(&owner.node, &settings, &path, &is_known)
         })?;
         tree::set(&mut resolved, section, owners);
     }
