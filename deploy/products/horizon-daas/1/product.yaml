@@ -235,7 +235,7 @@ blocks:
           sql: select count(*) as read_only_tables from pg_trigger where tgname::text = $1 and tgenabled <> 'D'
           params: ["_${vars.cluster}_denyaccess"]
           expect: rows[0].read_only_tables == 0
-        refuse: Start PostgreSQL on ${old.appliance.name}. If it is a Slony subscriber, record the real primary with "baton adopt ${group.name}"
+        refuse: Start PostgreSQL on ${old.appliance.name}. If it is a Slony subscriber, record the real primary with "baton adopt ${group.name} --reason …"
       - { name: Read the primary's Slony state, on: old.appliance, slony.state: {}, register: primary_state }
   check_origin:
     optional: { refuse: null }

@@ -12,7 +12,7 @@ prechecks:
       expect: "size(rows) == 1 && rows[0].state_desc in ['ONLINE', 'RESTORING'] && rows[0].is_secondary == 0"
     refuse: >-
       Start SQL Server on ${old.database.name}, and bring ${mgc} online if it is offline. If the role was moved by hand, run
-      "baton adopt ${group.name}"
+      "baton adopt ${group.name} --reason …"
   - name: Look for another mgc that is open for writing
     on: others.database
     unreachable: skip
@@ -24,7 +24,7 @@ prechecks:
   # The result of several hosts is a map.
   - name: Confirm that the other open mgc is not the one to serve
     when: "open != null && (has(open.rows) ? size(open.rows) > 0 : open.exists(h, open[h] != null && size(open[h].rows) > 0))"
-    confirm: "Another member's ${mgc} is open for writing, and may have messages that ${old.name} lacks. If the role was moved there by hand, abort and run \"baton adopt ${group.name}\". Serve from ${old.name}?"
+    confirm: "Another member's ${mgc} is open for writing, and may have messages that ${old.name} lacks. If the role was moved there by hand, abort and run \"baton adopt ${group.name} --reason …\". Serve from ${old.name}?"
 steps:
   - { include: read_topology, on: old.tools }
   - { name: Bring the primary's mgc online, on: old.database, mssql.log_shipping.recover: {} }
