@@ -289,8 +289,11 @@ impl ClusterMembership {
                      To replace it with another coordinator, give both names to \"baton cluster replace\".",
                 ));
             }
-            // A new leader learns of the lost disk only when the coordinator responds to replication.
-            let is_unconfirmed = |id: &u64| self.members[id].is_voter && self.members[id].lag.is_none();
+            // The leader learns of a lost disk only when the coordinator responds to replication.
+            let is_unconfirmed = |id: &u64| {
+                let member = &self.members[id];
+                member.is_voter && (!member.is_up || member.lag.is_none())
+            };
             if let Some(id) = self.find(name).filter(is_unconfirmed) {
                 return Ok(MembershipStep::Wait(id, format!("{name} has not responded to the leader")));
             }

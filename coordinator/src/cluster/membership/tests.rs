@@ -83,9 +83,11 @@ fn member_with_lost_disk_is_removed_before_rejoining() {
 #[test]
 fn replacement_of_disk_is_not_done_before_voter_responds_to_leader() {
     let mut cluster = membership(3, &[]);
-    cluster.members.insert(2, RaftMemberState { lag: None, ..voter("c2") });
-    let wait = MembershipStep::Wait(2, "c2 has not responded to the leader".to_owned());
-    assert_eq!(cluster.next_step(&replace("c2", "c2"), true), Ok(wait));
+    for silent in [RaftMemberState { lag: None, ..voter("c2") }, RaftMemberState { is_up: false, ..voter("c2") }] {
+        cluster.members.insert(2, silent);
+        let wait = MembershipStep::Wait(2, "c2 has not responded to the leader".to_owned());
+        assert_eq!(cluster.next_step(&replace("c2", "c2"), true), Ok(wait));
+    }
 }
 
 #[test]
