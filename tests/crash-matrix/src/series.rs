@@ -114,10 +114,10 @@ mod tests {
         let first = all.iter().find(|series| series[0].party == ProcessToCrash::Leader).unwrap();
         let names: Vec<&str> = first.iter().map(|test_run| test_run.runbook.name).collect();
         assert_eq!(names, ["stop", "start", "switchover", "resume-data-movement"]);
-        // The runbooks form fourteen sequences that can each share a test environment. Each sequence runs once for every
+        // The runbooks form seventeen sequences that can each share a test environment. Each sequence runs once for every
         // combination of five process kinds and all crash timings. It runs once more for the CLI, where one run covers
         // all timings.
-        assert_eq!(all.len(), 14 * (5 * CrashTiming::ALL.len() + 1) + 1, "one more series has the statement crashes");
+        assert_eq!(all.len(), 17 * (5 * CrashTiming::ALL.len() + 1) + 1, "one more series has the statement crashes");
     }
 
     #[test]
@@ -134,7 +134,7 @@ mod tests {
     fn crash_free_runs_of_consecutive_runbooks_share_test_environment() {
         let all = of_runbooks(RUNBOOKS.to_vec());
         let lengths: Vec<usize> = all.iter().map(Vec::len).collect();
-        assert_eq!((all.len(), lengths.iter().sum::<usize>()), (14, RUNBOOKS.len()));
+        assert_eq!((all.len(), lengths.iter().sum::<usize>()), (17, RUNBOOKS.len()));
         // Check that at most one runbook follows each runbook, because a test environment can be passed on to only one.
         for runbook in RUNBOOKS {
             assert!(RUNBOOKS.iter().filter(|other| other.follows(&runbook)).count() <= 1, "{}", runbook.id());

@@ -295,9 +295,7 @@ mod long {
         assert!(!stale.exists() && stale.with_extension("trn.diverged").exists());
         wait_for_assessment(&chat, "ready", "");
         poll_until(TIMEOUT, "end of the alerts", || {
-            // Some hosts in this test environment have no agent, so their alerts are expected.
-            let open: Vec<Value> =
-                alerts(&chat)?.into_iter().filter(|alert| alert["key"] != "persistent-chat/hosts").collect();
+            let open = alerts(&chat)?;
             ensure!(open.is_empty(), "{open:?}");
             Ok(())
         })?;

@@ -203,7 +203,8 @@ fn replacement_in_use_is_revoked_although_the_ca_clock_is_ahead() {
 #[test]
 fn status_names_the_revoked_certificate_of_an_unreachable_host() {
     let mut world = TestInstallation::start(&HOSTS);
-    define(&world, &[("move", "runbook: move\nsteps:\n  - role.transfer: {}\n")]);
+    let check = "{ on: new.database, exec.check: { argv: [/bin/sh, -c, 'exit 0'] } }";
+    define(&world, &[("move", &format!("runbook: move\nsteps:\n  - {check}\n  - role.transfer: {{}}\n"))]);
     let wait_for_alert = |world: &TestInstallation, is_revoked: bool| {
         eventually("the alert about db2", || {
             let status = world.baton(&["status"]).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
