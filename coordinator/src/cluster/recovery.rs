@@ -246,7 +246,7 @@ impl ClusterRecovery {
         LeaderIdentity {
             cluster_id: self.log.lineage(),
             term: LeaderTerm { generation, term: leadership.term },
-            name: leadership.leader.map(|node| node.name).unwrap_or_default(),
+            name: leadership.leader.map(|node| node.name),
         }
     }
 

@@ -11,7 +11,8 @@ use baton_proto::v1::{GroupMarks, HighWaterMarks};
 pub(super) struct LeaderIdentity {
     pub cluster_id: Option<String>,
     pub term: LeaderTerm,
-    pub name: String,
+    /// Unknown while the leader is leaving the cluster, or after it has stepped down.
+    pub name: Option<String>,
 }
 
 /// Returns evidence that a host has seen newer state than the leader. The text is a phrase to print after the host's
@@ -43,11 +44,10 @@ fn in_cluster(state: &ReplicatedState, leader: &LeaderIdentity, marks: &HighWate
     if !cluster_id.is_empty() && leader.cluster_id.as_ref().is_some_and(|id| id != cluster_id) {
         return Some("belongs to another cluster, or to an earlier one with this name".to_owned());
     }
-    if *term > own.term || *term == own.term && marks.leader != leader.name {
-        return Some(format!(
-            "followed {} in term {term}, and {} leads in term {}",
-            marks.leader, leader.name, own.term
-        ));
+    let other_leader = leader.name.as_deref().filter(|name| *name != marks.leader);
+    if *term > own.term || *term == own.term && other_leader.is_some() {
+        let name = leader.name.as_deref().unwrap_or("this coordinator");
+        return Some(format!("followed {} in term {term}, and {name} leads in term {}", marks.leader, own.term));
     }
     (*index > state.index).then(|| format!("has seen log index {index}, and the coordinators are at {}", state.index))
 }
@@ -113,7 +113,7 @@ pub(super) mod tests {
             (|marks| (marks.generation, marks.groups[0].last_run) = (1, 5), Some("run shop-5")),
         ];
         let term = LeaderTerm { generation: 2, term: 7 };
-        let leader = LeaderIdentity { cluster_id: Some("aa".to_owned()), term, name: "c1".to_owned() };
+        let leader = LeaderIdentity { cluster_id: Some("aa".to_owned()), term, name: Some("c1".to_owned()) };
         for (change, expected) in cases {
             let (state, mut marks) = in_agreement();
             change(&mut marks);
@@ -121,6 +121,8 @@ pub(super) mod tests {
             assert_eq!(found.is_some(), expected.is_some(), "{marks:?}: {found:?}");
             assert!(found.unwrap_or_default().contains(expected.unwrap_or_default()), "{marks:?}");
         }
+        let (state, marks) = in_agreement();
+        assert_eq!(find(&state, &LeaderIdentity { name: None, ..leader }, &marks), None);
     }
 
     #[test]
