@@ -156,7 +156,7 @@ async fn abort_at_each_stage(lab: &mut impl ProductLab) -> Result<usize> {
         let has_line = |path: &&PathBuf| fs::read_to_string(path).is_ok_and(|text| text.lines().any(|own| own == line));
         files.iter().find(has_line).with_context(|| format!("none of {files:?} has the line {line}"))
     };
-    let group_file = find_file(format!("group: {group}"))?.display().to_string();
+    let group_file = directory.path().join("group.yaml").display().to_string();
     // Each direction may have its own runbook, so each counts its own stages.
     let (mut primary, mut next_stage) = (0, BTreeMap::new());
     let mut finished_directions = 0;

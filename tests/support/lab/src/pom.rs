@@ -130,7 +130,10 @@ impl AvayaPomLab {
             TestBatonCluster::start(fleet.registry(), &directory.join("baton"), [range[1], range[2]], binaries)?;
         for (machine, _, _) in SERVERS {
             let allowed = TestAgentPolicy {
-                databases: addresses(&fleet).iter().map(|address| format!("{address}/master")).collect(),
+                databases: addresses(&fleet)
+                    .iter()
+                    .flat_map(|address| ["master", DATABASE].map(|name| format!("{address}/{name}")))
+                    .collect(),
                 secrets: BTreeMap::from([("pom-sql".to_owned(), password.clone())]),
                 ..TestAgentPolicy::default()
             };
