@@ -29,10 +29,14 @@ impl TaskDispatchModel {
             }
             return entries;
         };
-        if self.extent.supersedes && run.id.number < self.extent.runs {
+        let is_supersedable = self.extent.supersedes && run.id.number < self.extent.runs;
+        if is_supersedable {
             entries.push(DispatchModelLogEntry::Supersede);
         }
-        if model_state.budget.commands > 0 {
+        if model_state.budget.commands > 0 && self.extent.supersedes {
+            // Every command in both runs gives too many states. The other scenarios cover commands in one run.
+            entries.extend(is_supersedable.then(|| DispatchModelLogEntry::Abort(run.id.clone())));
+        } else if model_state.budget.commands > 0 {
             entries.extend([
                 DispatchModelLogEntry::Abort(run.id.clone()),
                 DispatchModelLogEntry::Retry(run.id.clone()),
