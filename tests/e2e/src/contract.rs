@@ -46,6 +46,11 @@ pub trait ProductLab {
         true
     }
 
+    /// Whether a failover after this loss can lose acknowledged commits.
+    fn may_lose_data(&self, _loss: Loss) -> bool {
+        true
+    }
+
     async fn lose(&mut self, member: usize, loss: Loss) -> Result<()>;
 
     /// Starts what [`Self::lose`] has ended, as a reboot would, and repairs nothing.
@@ -84,8 +89,9 @@ pub async fn check(lab: &mut impl ProductLab, case: Case) -> Result<()> {
     match case {
         Case::ThereAndBack => move_to(lab, primary).await?,
         Case::Failover(loss) => {
+            let row = (Standby::Healthy, loss, Recovery::Manual);
             let forecast =
-                RecordedForecast::wait_for(lab.cluster(), lab.group(), (Standby::Healthy, loss, Recovery::Manual))?;
+                RecordedForecast::wait_for_data_loss(lab.cluster(), lab.group(), row, lab.may_lose_data(loss))?;
             lab.lose(0, loss).await?;
             forecast.check_event(lab.cluster())?;
             lab.restart(0, loss).await?;

@@ -1,6 +1,4 @@
 //! Compares a product's forecast with a table's expectation, and then with the event.
-//!
-//! The products in these tables replicate asynchronously, so a forecast that rules out data loss is wrong.
 
 use std::time::Duration;
 
@@ -49,11 +47,17 @@ pub struct RecordedForecast {
 }
 
 impl RecordedForecast {
-    /// Waits until the status reflects the standby's state, and forecasts `recovery` for the loss.
-    pub fn wait_for(
+    /// Waits until the status reflects the standby's state, and forecasts `recovery` for the loss. The product
+    /// replicates asynchronously, so a forecast that rules out data loss is wrong.
+    pub fn wait_for(cluster: &TestBatonCluster, group: &'static str, row: (Standby, Loss, Recovery)) -> Result<Self> {
+        Self::wait_for_data_loss(cluster, group, row, true)
+    }
+
+    pub(crate) fn wait_for_data_loss(
         cluster: &TestBatonCluster,
         group: &'static str,
         (standby, loss, recovery): (Standby, Loss, Recovery),
+        may_lose_data: bool,
     ) -> Result<Self> {
         let [loss, expected] = [format!("{loss:?}"), format!("{recovery:?}")].map(|name| name.to_lowercase());
         poll_until(TIMEOUT, &format!("forecast {expected} for the loss of the {loss}"), || {
@@ -65,7 +69,7 @@ impl RecordedForecast {
             let forecast = entries(&status["forecast"]).find(|forecast| forecast["loss"] == loss.as_str());
             let forecast = forecast.context("the status has no such forecast")?.clone();
             ensure!(forecast["recovery"] == expected.as_str(), "{forecast}");
-            ensure!(recovery == Recovery::None || forecast["data_loss"] == "possible", "{forecast}");
+            ensure!(recovery == Recovery::None || (forecast["data_loss"] == "possible") == may_lose_data, "{forecast}");
             let (primary, newest_run) = (status["primary"].clone(), command::newest_run(cluster, group)?);
             Ok(Self { group, recovery, forecast, primary, newest_run })
         })

@@ -5,6 +5,7 @@
 //! them with `tests/long postgresql`. `BATON_MOVES` and `BATON_FAILOVERS` set the number of rounds, and `BATON_SEED`
 //! replays the faults of an earlier run. `tests/long servers` tests each version once.
 
+mod contract;
 mod healing;
 mod health;
 mod pair;
