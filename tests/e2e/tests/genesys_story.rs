@@ -46,6 +46,6 @@ mod long {
             .await
             .expect("the scenario completes");
         assert!(reporter.finish(), "{}", reporter.record.table());
-        assert_eq!(reporter.record.runs.len(), 17, "{}", reporter.record.table());
+        assert_eq!(reporter.record.runs.len(), 24, "{}", reporter.record.table());
     }
 }

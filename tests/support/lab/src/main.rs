@@ -53,8 +53,8 @@ enum DemoLabSubcommand {
     /// PostgreSQL streaming replication: compares switchovers by Baton and by a plain script, then fails over after a
     /// server crash and after a host failure.
     Postgresql(LabScenarioOptions),
-    /// Two sites with PostgreSQL, an application that depends on it, Genesys Framework and Persistent Chat: planned site
-    /// moves, the loss of a site, a forced site failover, and the way back.
+    /// Two sites with PostgreSQL, an application that depends on it, Genesys Framework, Persistent Chat and Data Mover:
+    /// planned site moves, the loss of a site, a forced site failover, and the way back.
     Site(LabScenarioOptions),
     /// Test real SQL Server instances: runs the conformance cases and the agent's actions, and writes an evidence file.
     Sqlserver(baton_sqlserver_kit::command::ConformanceOptions),

@@ -1,5 +1,5 @@
-//! Two sites under one Baton cluster: the PostgreSQL, Genesys Framework and Persistent Chat labs, and an application
-//! that depends on PostgreSQL. Each site has one coordinator, and the third is at a witness site.
+//! Two sites under one Baton cluster: the PostgreSQL, Genesys Framework, Persistent Chat and Data Mover labs, and an
+//! application that depends on PostgreSQL. Each site has one coordinator, and the third is at a witness site.
 
 use std::{
     fs,
@@ -11,6 +11,7 @@ use anyhow::Result;
 
 use crate::{
     cluster::{BUSY_MACHINE_RAFT_TIMING, BatonBinaries, TestBatonCluster, TestClusterNetwork},
+    data_mover::{DataMoverInstallation, DataMoverSite, installation::DataMoverGroupOptions},
     genesys::{GenesysSimulationSpeed, GenesysSite, SimulatedGenesys},
     group_file::LabGroupFile,
     horizon::LoopbackAddressRange,
@@ -64,6 +65,7 @@ pub struct SiteLab {
     pub web: WebApplication,
     pub genesys: SimulatedGenesys,
     pub chat: SimulatedPersistentChat,
+    pub mover: DataMoverInstallation<()>,
     pub postgres: PostgresTestServers,
 }
 
@@ -74,7 +76,7 @@ pub struct LostSite {
 }
 
 impl SiteLab {
-    /// Builds both sites in `directory`, which PostgreSQL's OS user must be able to enter, and applies the four groups.
+    /// Builds both sites in `directory`, which PostgreSQL's OS user must be able to enter, and applies the five groups.
     pub async fn build(
         directory: &Path,
         programs: &DatabaseBinaries,
@@ -83,7 +85,9 @@ impl SiteLab {
         mut progress: impl FnMut(&str),
     ) -> Result<Self> {
         baton_platform::tls::install_crypto_provider();
-        progress("building east and west: PostgreSQL, a web application, Genesys Framework, Persistent Chat");
+        progress(
+            "building east and west: PostgreSQL, a web application, Genesys Framework, Persistent Chat, Data Mover",
+        );
         let [postgres_home, web_home, genesys_home, chat_home] =
             ["postgresql", "web", "genesys", "chat"].map(|name| directory.join(name));
         fs::create_dir_all(&postgres_home)?;
@@ -91,7 +95,10 @@ impl SiteLab {
         let web = WebApplication::build(&web_home, helper.clone(), &postgres.servers[0]).await?;
         let (network, speed) = (LoopbackAddressRange::claim_any()?, GenesysSimulationSpeed::Quick);
         let genesys = SimulatedGenesys::build(&genesys_home, network, helper.clone(), speed).await?;
-        let chat = SimulatedPersistentChat::build_machines(&chat_home, helper, &binaries, false).await?;
+        let chat = SimulatedPersistentChat::build_machines(&chat_home, helper.clone(), &binaries, false).await?;
+        let options = DataMoverGroupOptions { automatic: "off", probe_interval: "2s", ..Default::default() };
+        let mover =
+            DataMoverInstallation::build_machines(&directory.join("mover"), programs.clone(), helper, options).await?;
 
         progress("starting three coordinators and the agents, and applying the groups");
         let [_, x, y, _] = postgres.network.address(1).octets();
@@ -101,13 +108,14 @@ impl SiteLab {
         postgres.add_agents(&mut cluster)?;
         let orders = LabGroupFile::new(postgres_home.join("files/group.yaml"));
         orders.write(&postgres.group_text("observe"))?;
-        // The timing of the PostgreSQL lab is too tight for a machine that runs four products.
+        // The timing of the PostgreSQL lab is too tight for a machine that runs five products.
         orders.merge("{ lease: { lasts: 10s, stop_within: 1s }, components: { writes: { every: 1s } } }")?;
         orders.apply(&cluster, "initial lab setup")?;
         web.install(&mut cluster)?;
         genesys.install(&mut cluster, &genesys_home, SITE_NAMES)?;
         chat.install(&mut cluster, SITE_NAMES)?;
-        Ok(Self { cluster, web, genesys, chat, postgres })
+        mover.install(&mut cluster)?;
+        Ok(Self { cluster, web, genesys, chat, mover, postgres })
     }
 
     pub fn database(&self, site: LabSite) -> &PostgresServer {
@@ -128,18 +136,26 @@ impl SiteLab {
         for machine in site.select(PersistentChatSite::BOTH).machines() {
             self.chat.fleet.crash(&machine)?;
         }
+        let (mover, side) = (&self.mover.data_mover, site.select(DataMoverSite::BOTH));
+        mover.kill_repository(side)?;
+        for machine in side.machines() {
+            mover.fleet.crash(machine)?;
+        }
         Ok(LostSite { site, coordinator })
     }
 
-    /// Restores power. As in the product labs, only Baton and the Persistent Chat services start at boot.
+    /// Restores power. As in the product labs, only Baton, the Persistent Chat services and Data Mover's repository
+    /// start at boot.
     pub async fn boot(&mut self, LostSite { site, coordinator }: LostSite) -> Result<()> {
         self.cluster.start_coordinator(&self.postgres.registry, coordinator)?;
         self.chat.start_services(site.select(PersistentChatSite::BOTH)).await?;
+        self.mover.data_mover.start_repository(site.select(DataMoverSite::BOTH)).await?;
         let registries = [
             &self.postgres.registry,
             self.web.fleet.registry(),
             self.genesys.fleet.registry(),
             self.chat.fleet.registry(),
+            self.mover.data_mover.fleet.registry(),
         ];
         for (registry, hosts) in registries.into_iter().zip(agent_hosts(site)) {
             hosts.iter().try_for_each(|host| self.cluster.start_agent(registry, host))?;
@@ -149,12 +165,13 @@ impl SiteLab {
     }
 }
 
-/// Returns a site's hosts with an agent: those of PostgreSQL, the application, Genesys and Persistent Chat.
-fn agent_hosts(site: LabSite) -> [Vec<String>; 4] {
+/// Returns a site's hosts with an agent: those of PostgreSQL, the application, Genesys, Persistent Chat and Data Mover.
+fn agent_hosts(site: LabSite) -> [Vec<String>; 5] {
     [
         vec![site.select(crate::postgresql::HOSTS).to_owned()],
         vec![site.select(web::HOSTS).to_owned()],
         site.select(GenesysSite::BOTH).machines().into(),
         site.select(PersistentChatSite::BOTH).agents().into(),
+        site.select(DataMoverSite::BOTH).machines().map(str::to_owned).into(),
     ]
 }

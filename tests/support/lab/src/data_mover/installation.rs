@@ -62,15 +62,41 @@ impl DataMoverGroupOptions {
     }
 }
 
-/// A simulated Teradata Data Mover with Baton installed on its machines.
-pub struct DataMoverInstallation {
+/// A simulated Teradata Data Mover with Baton installed on its machines. In the site lab, the cluster is shared.
+pub struct DataMoverInstallation<Cluster = TestBatonCluster> {
     // This field is declared first so that it is dropped first. The processes that Baton started must exit before the
     // simulated Data Mover does.
-    pub cluster: TestBatonCluster,
+    pub cluster: Cluster,
     pub data_mover: SimulatedDataMover,
     programs: DatabaseBinaries,
     group_file: LabGroupFile,
     options: DataMoverGroupOptions,
+}
+
+impl DataMoverInstallation<()> {
+    pub async fn build_machines(
+        directory: &Path,
+        programs: DatabaseBinaries,
+        helper: PathBuf,
+        options: DataMoverGroupOptions,
+    ) -> Result<Self> {
+        let data_mover =
+            SimulatedDataMover::build(directory, LoopbackAddressRange::claim_any()?, &programs, helper).await?;
+        let group_file = LabGroupFile::new(directory.join("files/group.yaml"));
+        Ok(Self { cluster: (), data_mover, programs, group_file, options })
+    }
+
+    /// Starts the agents, and applies the group.
+    pub fn install(&self, cluster: &mut TestBatonCluster) -> Result<()> {
+        let (fleet, machines) = (&self.data_mover.fleet, DataMoverSite::BOTH.map(DataMoverSite::machines).concat());
+        for machine in &machines {
+            let config = fleet.agent_config(machine, &agent_policy(&self.data_mover, &self.programs))?;
+            cluster.add_agent(fleet.registry(), machine, &config)?;
+        }
+        cluster.wait_for_agents(&machines, AGENT_CONNECT_TIMEOUT)?;
+        self.group_file.write(&self.group_text())?;
+        self.group_file.apply(cluster, "initial lab setup")
+    }
 }
 
 impl DataMoverInstallation {
@@ -84,30 +110,18 @@ impl DataMoverInstallation {
         options: &DataMoverGroupOptions,
         mut report_progress: impl FnMut(&str),
     ) -> Result<Self> {
-        let network = LoopbackAddressRange::claim_any()?;
-        let range = network.address(1).octets();
         report_progress("starting two sides, each with a server, a real PostgreSQL repository and three agents");
-        let world = SimulatedDataMover::build(directory, network, &programs, helper).await?;
+        let machines = DataMoverInstallation::build_machines(directory, programs, helper, options.clone()).await?;
         report_progress("starting three coordinators, and a Baton agent on each of the eight machines");
-        let registry = world.fleet.registry();
-        let mut network = TestClusterNetwork::loopback([range[1], range[2]]);
+        let fleet = &machines.data_mover.fleet;
+        let [_, x, y, _] = fleet.network().address(1).octets();
+        let mut network = TestClusterNetwork::loopback([x, y]);
         network.timing_config += options.raft_config;
-        let mut cluster = TestBatonCluster::start_on(network, registry, &directory.join("baton"), binaries)?;
-        let machines = DataMoverSite::BOTH.map(DataMoverSite::machines).concat();
-        for machine in &machines {
-            cluster.add_agent(
-                registry,
-                machine,
-                &world.fleet.agent_config(machine, &agent_policy(&world, &programs))?,
-            )?;
-        }
-        let (group_file, options) = (LabGroupFile::new(directory.join("files/group.yaml")), options.clone());
-        let installation = Self { cluster, data_mover: world, programs, group_file, options };
-        installation.cluster.wait_for_agents(&machines, AGENT_CONNECT_TIMEOUT)?;
+        let mut cluster = TestBatonCluster::start_on(network, fleet.registry(), &directory.join("baton"), binaries)?;
         report_progress("applying the group, which uses teradata-data-mover@1");
-        installation.group_file.write(&installation.group_text())?;
-        installation.group_file.apply(&installation.cluster, "initial lab setup")?;
-        Ok(installation)
+        machines.install(&mut cluster)?;
+        let DataMoverInstallation { cluster: (), data_mover, programs, group_file, options } = machines;
+        Ok(Self { cluster, data_mover, programs, group_file, options })
     }
 
     /// Switches automatic failover to the mode in the test's options, and runs `baton apply`. Automatic failover is off
@@ -126,14 +140,6 @@ impl DataMoverInstallation {
     /// Merges YAML into the group file, and applies it.
     pub fn apply_overrides(&self, overrides: &str) -> Result<()> {
         self.group_file.apply_overrides(&self.cluster, overrides)
-    }
-
-    /// Starts a client that submits jobs to both the primary and the secondary Data Mover server. Its history is also
-    /// written to a file next to the group file.
-    pub fn start_client(&self) -> Result<DataMoverJobClient> {
-        let services = DataMoverSite::BOTH.map(|side| self.data_mover.rest(side));
-        let history = self.group_file.path().with_file_name("acknowledged.jsonl");
-        DataMoverJobClient::start(&services, Duration::from_millis(25), &history)
     }
 
     /// Simulates a power failure of all primary or all secondary Data Mover machines, including their Baton agents.
@@ -189,6 +195,16 @@ impl DataMoverInstallation {
             ensure!(replication["assessment"] == assessment && reason.contains(expected), "{replication}");
             Ok(reason.to_owned())
         })
+    }
+}
+
+impl<Cluster> DataMoverInstallation<Cluster> {
+    /// Starts a client that submits jobs to both the primary and the secondary Data Mover server. Its history is also
+    /// written to a file next to the group file.
+    pub fn start_client(&self) -> Result<DataMoverJobClient> {
+        let services = DataMoverSite::BOTH.map(|side| self.data_mover.rest(side));
+        let history = self.group_file.path().with_file_name("acknowledged.jsonl");
+        DataMoverJobClient::start(&services, Duration::from_millis(25), &history)
     }
 
     /// Returns the paths of the PostgreSQL binaries.

@@ -8,6 +8,7 @@ use anyhow::{Result, ensure};
 
 use super::{RunOutputVerbosity, ScenarioReporter, command};
 use crate::{
+    data_mover::{DataMoverSite, checker, installation::NAME as MOVER},
     genesys::{self, GenesysSite, installation::NAME as FRAMEWORK},
     persistent_chat::{GROUP as CHAT, PersistentChatSite},
     postgresql::NAME as ORDERS,
@@ -40,9 +41,9 @@ struct ExpectedMove {
 }
 
 pub async fn run_scenario(lab: &mut SiteLab, reporter: &mut ScenarioReporter, show: RunOutputVerbosity) -> Result<()> {
-    reporter.chapter("Four groups serve at east, and clients write to all of them");
-    for group in [web::NAME, FRAMEWORK] {
-        command::run(&lab.cluster, reporter, RunOutputVerbosity::Quiet, &["run", group, "start", "--reason", "setup"])?;
+    reporter.chapter("Five groups serve at east, and clients write to all of them");
+    for (group, runbook) in [(web::NAME, "start"), (FRAMEWORK, "start"), (MOVER, "configure")] {
+        command::run(&lab.cluster, reporter, RunOutputVerbosity::Quiet, &["run", group, runbook, "--reason", "setup"])?;
     }
     let clients = SiteClients::start(lab).await?;
     clients.wait_for_writes()?;
@@ -66,9 +67,10 @@ impl SiteScenario<'_> {
         for (to, label) in [(West, "switchover to west"), (East, "switchover back to east")] {
             self.reporter.chapter(&format!("Planned site {label}"));
             let line = format!(
-                "switchover --from {} --to {} --runbook {FRAMEWORK}=switchback --reason drill",
+                "switchover --from {} --to {} --runbook {FRAMEWORK}=switchback --runbook {MOVER}={} --reason drill",
                 to.other().name(),
                 to.name(),
+                to.select(["switchback", "switchover"]),
             );
             self.move_site(&line, &ExpectedMove { label, to, since: Instant::now() }).await?;
         }
@@ -106,7 +108,7 @@ impl SiteScenario<'_> {
         self.reporter.log("the vendors' runbooks rejoin their old primaries, which overwrites east's databases");
         let line = format!(
             "switchover --from west --to east --runbook {FRAMEWORK}=switchback --runbook {CHAT}=failback \
-             --accept-data-loss=west --reason repaired"
+             --runbook {MOVER}=switchback --accept-data-loss=west --reason repaired"
         );
         let expected = ExpectedMove { label: "return to east", to: East, since: Instant::now() };
         self.move_site(&line, &expected).await?;
@@ -148,6 +150,11 @@ impl SiteScenario<'_> {
         let active = self.lab.chat.topology().active()?;
         let is_expected = active == to.select(PersistentChatSite::BOTH).chat();
         self.reporter.check(&format!("the active chat servers are at {}", to.name()), is_expected, active.join(", "));
+
+        let idle = self.lab.mover.data_mover.running_on(to.other().select(DataMoverSite::BOTH));
+        let periods = checker::check_single_active_side(&self.clients.mover.record().acknowledged);
+        let is_expected = idle.is_empty() && periods.violations.is_empty();
+        self.reporter.check(&format!("Data Mover is active only at {}", to.name()), is_expected, periods.summary());
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! The clients of all four groups, and the comparison of their acknowledged writes with the servers' rows.
+//! The clients of all five groups, and the comparison of their acknowledged writes with the servers' rows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use baton_test_kit::poll::poll_until;
 
 use crate::{
+    data_mover::{DataMoverJobClient, DataMoverSite, checker, installation::NAME as MOVER},
     genesys::{GenesysSite, installation::NAME as FRAMEWORK},
     machine::availability::outage,
     persistent_chat::{self, PersistentChatSite},
@@ -30,6 +31,7 @@ pub type RowsByClient = BTreeMap<String, BTreeSet<i64>>;
 pub struct SiteClients {
     pub postgres: PostgresWriteClients,
     pub web: WebClient,
+    pub mover: DataMoverJobClient,
     genesys: BTreeMap<String, SqlServerWriter>,
     chat: SqlServerWriter,
 }
@@ -41,6 +43,7 @@ impl SiteClients {
         Ok(Self {
             postgres: PostgresWriteClients::start(&lab.postgres.servers, LabSite::East.index()).await?,
             web: lab.web.start_client(),
+            mover: lab.mover.start_client()?,
             genesys: lab.genesys.start_writers(SQL_SERVER_WRITE_INTERVAL).await?,
             chat: SqlServerWriter::start(chat, SQL_SERVER_WRITE_INTERVAL),
         })
@@ -51,6 +54,7 @@ impl SiteClients {
             (postgresql::NAME.to_owned(), &self.postgres.acknowledged_by(0) | &self.postgres.acknowledged_by(1)),
             (web::NAME.to_owned(), self.web.orders().iter().map(|order| order.number).collect()),
             (persistent_chat::GROUP.to_owned(), self.chat.record().acknowledged),
+            (MOVER.to_owned(), self.mover.record().acknowledged.iter().map(|job| job.number).collect()),
         ]);
         rows.extend(self.genesys.iter().map(|(name, writer)| (genesys_client(name), writer.record().acknowledged)));
         rows
@@ -71,6 +75,8 @@ impl SiteClients {
     pub async fn read_stored(&self, lab: &SiteLab, site: LabSite) -> Result<RowsByClient> {
         let chat = lab.chat.rows(site.select(PersistentChatSite::BOTH))?;
         let mut stored = RowsByClient::from([(persistent_chat::GROUP.to_owned(), chat)]);
+        let jobs = lab.mover.data_mover.repository(site.select(DataMoverSite::BOTH)).jobs().await?;
+        stored.insert(MOVER.to_owned(), jobs.into_keys().collect());
         let client = lab.database(site).client().await?;
         for (name, table) in [(postgresql::NAME, "writes"), (web::NAME, web_server::TABLE)] {
             let rows = client.query(&format!("SELECT number FROM {table}"), &[]).await;
@@ -85,12 +91,15 @@ impl SiteClients {
     }
 
     /// Returns each group's longest gap between two acknowledgements that ended after `since`.
-    pub fn downtimes(&self, since: Instant) -> [(&'static str, Duration); 4] {
+    pub fn downtimes(&self, since: Instant) -> [(&'static str, Duration); 5] {
+        let jobs = self.mover.record().acknowledged;
+        let last_epoch = jobs.iter().map(|job| job.epoch).max().unwrap_or_default();
         [
             (postgresql::NAME, self.postgres.longest_pause(since).map(|pause| pause.duration).unwrap_or_default()),
             (web::NAME, outage(&Vec::from_iter(self.web.orders().iter().map(|order| order.at)), since)),
             (FRAMEWORK, self.genesys.values().map(|writer| writer.outage(since)).max().unwrap_or_default()),
             (persistent_chat::GROUP, self.chat.outage(since)),
+            (MOVER, checker::outage(&jobs, last_epoch).unwrap_or_default()),
         ]
     }
 }
