@@ -1,6 +1,6 @@
 //! `baton init`: writes a first group file, and the hosts' policies, from what the agents find on the hosts.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, str::FromStr};
 
 use baton_model::{
     diagnostic::{ConfigDiagnostic, closest_name},
@@ -16,23 +16,37 @@ use serde_json::Value;
 use super::{CliSession, expand::write_new_files, product};
 use crate::{exit::CliExitStatus, failure::CliError, policy::format_policies, products::BUILT_IN};
 
+mod availability_group;
 mod draft;
+mod log_shipping;
+mod login;
+mod mariadb;
 mod postgresql;
+mod replication;
+mod slony;
+mod sql_server;
 
 use draft::{DraftHost, DraftSetting, GroupDraft};
+use login::ProductLogin;
+use replication::ReplicationDiscovery;
 
 /// Inspect hosts, and write a group file and their policies
 ///
-/// For PostgreSQL, the agents discover the primary, the addresses and all settings. For other products, the file lists
-/// the required settings for you to fill in. Applies nothing and overwrites no file. Requires the admin role, and
-/// "discovery = true" in each host's policy.
+/// The agents discover the primary and the database's settings, for PostgreSQL, SQL Server, Slony-I and MariaDB. The
+/// file lists the other required settings for you to fill in. Applies nothing and overwrites no file. Requires the
+/// admin role, and "discovery = true" in each host's policy.
+///
+/// Except for PostgreSQL, the agents log in with the product's secret, which the policy must allow. If a login fails,
+/// a warning lists the policy entries that it needs.
 #[derive(Debug, Args)]
 pub struct InitGroupArgs {
     /// The product, such as postgresql. Without a version, the latest
     product: String,
-    /// The hosts, as "baton hosts" lists them
+    /// The database hosts, as "baton hosts" lists them
+    ///
+    /// Write HOST=ADDRESS if the server has another address than its agent, or needs the name in its certificate.
     #[arg(required = true, value_name = "HOST")]
-    hosts: Vec<HostName>,
+    hosts: Vec<HostArgument>,
     /// The name of the group and of its file [default: the product's name]
     #[arg(long)]
     group: Option<GroupName>,
@@ -44,9 +58,35 @@ pub struct InitGroupArgs {
     /// If a host runs several PostgreSQL servers, version, cluster and port select one of them.
     #[arg(long, value_name = "NAME=VALUE")]
     set: Vec<String>,
+    /// Set tls, ca_file, port or user of the database connection, for discovery and in the file. Can be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    connection: Vec<String>,
     /// The directory to write to
     #[arg(long, value_name = "DIRECTORY", default_value = ".")]
     to: PathBuf,
+}
+
+/// `HOST` or `HOST=ADDRESS`.
+#[derive(Debug, Clone)]
+struct HostArgument {
+    name: HostName,
+    address: Option<String>,
+}
+
+impl FromStr for HostArgument {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (name, address) = text.split_once('=').map_or((text, None), |(name, address)| (name, Some(address)));
+        let is_dns_name = |name: &str| {
+            name.starts_with(|c: char| c.is_ascii_alphanumeric())
+                && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+        };
+        if let Some(address) = address.filter(|address| !is_dns_name(address) && address.parse::<IpAddr>().is_err()) {
+            return Err(format!("{address:?} is not a DNS name or an IP address. Write it without a port"));
+        }
+        Ok(Self { name: HostName::new(name).map_err(|error| error.to_string())?, address: address.map(str::to_owned) })
+    }
 }
 
 impl InitGroupArgs {
@@ -54,7 +94,9 @@ impl InitGroupArgs {
         let built_in = product::find(&self.product)?;
         let product = product::describe(built_in)?;
         let product_name = built_in.id.split('@').next().unwrap_or_default();
-        self.check_arguments(built_in.id, &product)?;
+        let login = ProductLogin::find(product_name);
+        self.check_arguments(built_in.id, &product, login.is_some())?;
+        let overrides = ProductLogin::parse_overrides(login, &self.connection)?;
         let settings = self.set.iter().map(|text| parse_setting(text, &product)).collect::<Result<Vec<_>, _>>()?;
         if let Some(name) = first_duplicate(settings.iter().map(|setting| &setting.name)) {
             return Err(argument_error(format!("--set {name} is given twice."), "Remove one of them."));
@@ -62,21 +104,32 @@ impl InitGroupArgs {
 
         let mut client = session.client()?;
         let mut responses = Vec::new();
-        for host in &self.hosts {
+        for HostArgument { name: host, .. } in &self.hosts {
             responses.push((host.clone(), client.get::<DiscoveryResponse>("discovery", host.as_str()).await?));
         }
-        let draft = GroupDraft {
+        let hosts = self.hosts.iter().zip(&responses);
+        let mut draft = GroupDraft {
             group: self.group.as_ref().map_or(product_name, GroupName::as_str).to_owned(),
             primary: self.primary.clone(),
-            hosts: responses.iter().map(|(host, response)| DraftHost::new(host, response)).collect(),
+            hosts: hosts
+                .map(|(host, (_, response))| DraftHost::new(&host.name, host.address.as_deref(), response))
+                .collect(),
             settings,
+            ..GroupDraft::default()
         };
-        let (draft, warnings) = match product_name {
-            postgresql::PRODUCT => {
+        let (draft, warnings) = match (product_name, login) {
+            (postgresql::PRODUCT, _) => {
                 postgresql::format_findings(&responses).try_for_each(|line| session.print_message(line))?;
                 postgresql::complete_draft(draft, &responses, &product)?
             }
-            _ => (draft, responses.iter().filter_map(format_host_error).collect()),
+            (_, Some(login)) => {
+                let (client, overrides, product, responses) = (&mut client, &overrides, &product, &responses[..]);
+                let mut discovery = ReplicationDiscovery { client, login, overrides, product, responses };
+                let findings = discovery.complete_draft(&mut draft).await?;
+                findings.descriptions.iter().try_for_each(|line| session.print_message(line))?;
+                (draft, [findings.problems, findings.warnings].concat())
+            }
+            (_, None) => (draft, responses.iter().filter_map(format_host_error).collect()),
         };
         warnings.iter().try_for_each(|warning| session.print_message(format!("warning: {warning}")))?;
 
@@ -89,23 +142,23 @@ impl InitGroupArgs {
         Ok(CliExitStatus::Done)
     }
 
-    fn check_arguments(&self, id: &str, product: &Value) -> Result<(), CliError> {
+    fn check_arguments(&self, id: &str, product: &Value, has_discovery: bool) -> Result<(), CliError> {
         if product["runbooks"].as_array().is_none_or(Vec::is_empty) {
             let remedy = format!("Run \"baton init\" for the main product, then add {id} to \"use\" in its file.");
             return Err(argument_error(format!("{id} is an add-on, and cannot be a group by itself."), remedy));
         }
-        if let Some(host) = first_duplicate(self.hosts.iter()) {
+        if let Some(host) = first_duplicate(self.hosts.iter().map(|host| &host.name)) {
             return Err(argument_error(format!("host {host} is given twice."), "Remove one of them."));
         }
         if self.hosts.len() < 2 {
-            let message = format!("a group needs at least two hosts, but only {} is given.", self.hosts[0]);
+            let message = format!("a group needs at least two hosts, but only {} is given.", self.hosts[0].name);
             return Err(argument_error(message, "List the primary and all standbys."));
         }
         match &self.primary {
-            Some(primary) if !self.hosts.contains(primary) => {
+            Some(primary) if self.hosts.iter().all(|host| host.name != *primary) => {
                 Err(argument_error(format!("--primary {primary} is not one of the hosts."), "Check the spelling."))
             }
-            Some(_) if draft::single_role(product).is_none() => Err(argument_error(
+            Some(_) if !has_discovery && draft::single_role(product).is_none() => Err(argument_error(
                 format!("--primary does not apply to {id}, whose hosts have different roles."),
                 "Remove it, and fill in \"primary\" in the group file.",
             )),

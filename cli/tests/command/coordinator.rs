@@ -89,6 +89,9 @@ pub struct MockCoordinatorState {
     pub audit_lines_lost: usize,
     /// What the agents have found for `baton init`, by host.
     pub discoveries: BTreeMap<String, DiscoveryResponse>,
+    /// The results of discovery queries: the host, a text in the query, and the data. The mock rejects any other query
+    /// as coordinators of earlier releases do.
+    pub discovery_queries: Vec<(&'static str, &'static str, serde_json::Value)>,
     /// The bytes sent as a backup, which need not be valid.
     pub backup: Vec<u8>,
 }
@@ -324,6 +327,13 @@ impl Operator for MockOperatorApi {
                 }
                 // Respond as coordinators of earlier releases do.
                 "files" => return Err(to_status(&Fault::new("BTN-0149", "unknown document kind \"files\".", ""))),
+                "discovery" if name.contains(' ') => {
+                    let mut results = script.discovery_queries.iter();
+                    let found = results.find(|(host, query, _)| name.starts_with(host) && name.contains(query));
+                    let (.., data) =
+                        found.ok_or_else(|| to_status(&Fault::new("BTN-0145", "invalid host name", "")))?;
+                    return Ok(Document { json: json(&Ok::<_, Fault>(data)) });
+                }
                 "discovery" => return Ok(Document { json: json(&script.discoveries[&name]) }),
                 "notices" => return Ok(Document { json: json(&crate::rendering::notices_view()) }),
                 "quarter" => return Ok(Document { json: json(&crate::clusters::quarter_view()) }),

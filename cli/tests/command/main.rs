@@ -18,6 +18,7 @@ mod error_reference;
 mod products;
 mod product_revisions;
 mod init;
+mod init_replication;
 mod cluster_init;
 mod upgrades;
 mod plain_files;

@@ -19,6 +19,7 @@ pub mod prediction;
 pub mod validate;
 pub mod policy;
 pub mod expand;
+pub mod discovery;
 
 use baton_model::{group::Group, outcome::Fault, plan::ExecutionPlan, runbook::Runbook};
 use serde_json::Value;

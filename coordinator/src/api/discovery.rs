@@ -7,11 +7,28 @@ use baton_model::{
     ids::HostName,
     outcome::Fault,
 };
+use baton_planner::discovery::{DiscoveryQuery, DiscoveryQueryResult};
 use serde_json::json;
+use tonic::Status;
 
-use super::operator::OperatorApi;
+use super::{
+    errors::{error_status, parse_name},
+    operator::OperatorApi,
+};
 
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(15);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Parses a host's name, optionally followed by a space and a query in JSON.
+pub(super) fn parse_host_and_query(name: &str) -> Result<(HostName, Option<DiscoveryQuery>), Status> {
+    let Some((host, query)) = name.split_once(' ') else { return Ok((parse_name(name)?, None)) };
+    let host = parse_name(host)?;
+    let query = serde_json::from_str(query).map_err(|error| {
+        let message = format!("cannot parse the discovery query: {error}.");
+        error_status(btn::UNKNOWN_REQUEST, message, "Install the same version of baton and the coordinators.")
+    })?;
+    Ok((host, Some(query)))
+}
 
 impl OperatorApi {
     pub(super) async fn discover(&self, host: &HostName) -> DiscoveryResponse {
@@ -23,5 +40,14 @@ impl OperatorApi {
             })
         });
         parsed.map_or_else(DiscoveryResponse::Error, DiscoveryResponse::Found)
+    }
+
+    /// The agent treats the query as an ordinary sample, so first ask whether its policy allows discovery.
+    pub(super) async fn query_server(&self, host: &HostName, query: &DiscoveryQuery) -> DiscoveryQueryResult {
+        if let DiscoveryResponse::Error(fault) = self.discover(host).await {
+            return Err(fault);
+        }
+        let (action, params) = query.to_action();
+        self.sessions.sample(host, action, &params, QUERY_TIMEOUT).await
     }
 }

@@ -184,7 +184,7 @@ permissions! {
         }
         DocumentQuery::Audit => (OperatorApiCall::Audit, RequestScope::Cluster),
         DocumentQuery::Notices => (OperatorApiCall::Notices, RequestScope::Cluster),
-        DocumentQuery::Discovery(_) => (OperatorApiCall::Discover, RequestScope::Cluster),
+        DocumentQuery::Discovery(..) => (OperatorApiCall::Discover, RequestScope::Cluster),
     },
     ListRequest => |request| match ListQuery::parse(request)? {
         ListQuery::Runs(Some(group)) => (OperatorApiCall::View, RequestScope::Group(group)),

@@ -105,7 +105,12 @@ impl Operator for OperatorService {
             },
             DocumentQuery::Audit => api.audit(&request.name).await?,
             DocumentQuery::Notices => api.notices()?,
-            DocumentQuery::Discovery(host) => document(&api.discover(&host).await)?,
+            DocumentQuery::Discovery(host, None) => document(&api.discover(&host).await)?,
+            DocumentQuery::Discovery(host, Some(query)) => {
+                // The caller chooses the server that the agent logs in to, so record who did.
+                tracing::info!(who = %actor, %host, ?query, "running a discovery query");
+                document(&api.query_server(&host, &query).await)?
+            }
             DocumentQuery::Quarter => api.quarterly_report(&actor, &request.name).await?,
         };
         Ok(Response::new(Document { json }))

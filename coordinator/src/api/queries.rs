@@ -2,10 +2,12 @@
 //! so neither can omit an operation.
 
 use baton_model::ids::{GroupName, HostName, RunId, SiteMoveId, StepId};
+use baton_planner::discovery::DiscoveryQuery;
 use baton_proto::v1::{ClusterRequest, GetRequest, ListRequest};
 use tonic::Status;
 
 use super::{
+    discovery::parse_host_and_query,
     errors::{error_status, parse_name},
     views::parse_run_and_task,
 };
@@ -16,7 +18,8 @@ pub(super) enum DocumentQuery {
     SiteMove(SiteMoveId),
     Group(GroupName),
     Files(GroupName),
-    Discovery(HostName),
+    /// A host, and optionally a query of its database server.
+    Discovery(HostName, Option<DiscoveryQuery>),
     Status,
     Audit,
     Notices,
@@ -30,7 +33,7 @@ impl DocumentQuery {
             "site-move" => Self::SiteMove(parse_name(name)?),
             "group" => Self::Group(parse_name(name)?),
             "files" => Self::Files(parse_name(name)?),
-            "discovery" => Self::Discovery(parse_name(name)?),
+            "discovery" => parse_host_and_query(name).map(|(host, query)| Self::Discovery(host, query))?,
             "status" => Self::Status,
             "audit" => Self::Audit,
             "notices" => Self::Notices,

@@ -10,18 +10,30 @@ use baton_model::{
 };
 use serde_json::Value;
 
+/// Roles of the products' examples that a member need not have.
+const OPTIONAL_ROLES: [&str; 1] = ["mirror"];
+
 /// The known parts of a new group file.
+#[derive(Default)]
 pub struct GroupDraft {
     pub group: String,
     pub primary: Option<HostName>,
     pub hosts: Vec<DraftHost>,
     pub settings: Vec<DraftSetting>,
+    /// The role of all hosts, if discovery has found it. Each host is then a member of its own.
+    pub member_role: Option<&'static str>,
+    /// Shared roles that the group needs, besides those of the product's example.
+    pub shared_roles: Vec<&'static str>,
+    /// Overrides of the product's connections.
+    pub connections: Vec<(String, Value)>,
 }
 
 pub struct DraftHost {
     pub name: HostName,
     /// The address, or a description of what the operator must fill in.
     pub address: Result<String, &'static str>,
+    /// Whether the address is from the command line.
+    pub is_address_given: bool,
     pub settings: Vec<(&'static str, Value)>,
 }
 
@@ -40,19 +52,35 @@ pub struct RenderedGroupFile {
 }
 
 impl DraftHost {
-    pub fn new(name: &HostName, response: &DiscoveryResponse) -> Self {
+    pub fn new(name: &HostName, given_address: Option<&str>, response: &DiscoveryResponse) -> Self {
         let address = match response {
             DiscoveryResponse::Found(found) => found.address.map(|address| address.to_string()),
             DiscoveryResponse::Error(_) => None,
         };
+        let address = given_address.map(str::to_owned).or(address);
         let address = address.ok_or("the name or IP address at which the other hosts reach this one");
-        Self { name: name.clone(), address, settings: Vec::new() }
+        Self { name: name.clone(), address, is_address_given: given_address.is_some(), settings: Vec::new() }
     }
 }
 
 impl GroupDraft {
     pub fn setting(&self, name: &str) -> Option<&Value> {
         self.settings.iter().find(|setting| setting.name == name).map(|setting| &setting.value)
+    }
+
+    /// Adds a setting of the group, unless it is given with `--set`, or the product lacks it or has it as its default.
+    pub fn add_discovered(&mut self, product: &Value, name: &str, value: Value, host: &HostName) {
+        if self.setting(name).is_none() && default_of(product, name).is_some_and(|default| *default != value) {
+            self.settings.push(DraftSetting { name: name.to_owned(), value, discovered_on: vec![host.to_string()] });
+        }
+    }
+
+    /// Adds a setting of a host, unless the product lacks it.
+    pub fn add_host_setting(&mut self, product: &Value, host: &HostName, name: &'static str, value: Value) {
+        let host = self.hosts.iter_mut().find(|known| known.name == *host);
+        if let Some(host) = host.filter(|_| default_of(product, name).is_some()) {
+            host.settings.push((name, value));
+        }
     }
 
     /// `product` is the description that `baton product show` prints.
@@ -65,10 +93,13 @@ impl GroupDraft {
             Some(primary) => file.line(0, format!("primary: {}", format_text(primary.as_str()))),
             None => file.blank(0, "primary", "the member that is primary now"),
         }
-        let role = single_role(product);
-        self.render_members(&mut file, product, role.as_deref());
+        self.render_members(&mut file, product);
         file.line(0, "hosts:");
+        let role = single_role(product).or(self.member_role.map(str::to_owned));
         self.hosts.iter().for_each(|host| render_host(&mut file, host, product, role.as_deref()));
+        if single_role(product).is_none() || !self.shared_roles.is_empty() {
+            file.line(1, "# Add each other host of the roles above, as NAME: { address: ADDRESS }");
+        }
         let missing = required_settings(product, None, |name| self.setting(name).is_some());
         if !self.settings.is_empty() || !missing.is_empty() {
             file.line(0, "vars:");
@@ -81,28 +112,49 @@ impl GroupDraft {
             file.line(1, format!("{name}: {}{origin}", format_value(&escape(value))));
         }
         file.blank_settings(1, &missing);
+        if !self.connections.is_empty() {
+            file.line(0, "connections:");
+        }
+        for (name, keys) in &self.connections {
+            file.line(1, format!("{}: {}", format_text(name), format_value(keys)));
+        }
         file
     }
 
-    fn render_members(&self, file: &mut RenderedGroupFile, product: &Value, single_role: Option<&str>) {
+    fn render_members(&self, file: &mut RenderedGroupFile, product: &Value) {
         file.line(0, "members:");
-        if let Some(role) = single_role {
+        let (member_roles, mut shared_roles) = example_roles(product);
+        if let Some(role) = single_role(product) {
             for name in self.hosts.iter().map(|host| format_text(host.name.as_str())) {
                 file.line(1, format!("{name}: {{ hosts: {{ {role}: {name} }} }}"));
             }
-            return;
+        } else if self.member_role.is_some() {
+            self.hosts.iter().for_each(|host| render_member(file, host.name.as_str(), &member_roles, self.member_role));
+        } else {
+            ["a", "b"].iter().for_each(|name| render_member(file, name, &member_roles, None));
         }
-        let (member_roles, shared_roles) = example_roles(product);
-        for member in ["a", "b"] {
-            file.line(1, format!("{member}:"));
-            file.blank(2, "site", "the member's data centre");
-            file.line(2, "hosts:");
-            member_roles.iter().for_each(|role| file.blank(3, role, "the member's hosts with this role"));
-        }
+        shared_roles.extend(self.shared_roles.iter().map(|role| (*role).to_owned()));
         if !shared_roles.is_empty() {
             file.line(0, "roles:");
         }
         shared_roles.iter().for_each(|role| file.blank(1, role, "the hosts with this role, shared by all members"));
+    }
+}
+
+/// `own_role` is the role of the host that the member is named after.
+fn render_member(file: &mut RenderedGroupFile, name: &str, roles: &[String], own_role: Option<&str>) {
+    let name = format_text(name);
+    file.line(1, format!("{name}:"));
+    file.blank(2, "site", "the member's data centre");
+    file.line(2, "hosts:");
+    for role in roles.iter().map(String::as_str) {
+        if own_role == Some(role) {
+            file.line(3, format!("{role}: {name}"));
+        } else if OPTIONAL_ROLES.contains(&role) {
+            file.line(3, format!("# {role}: HOST  # only if the member has one"));
+        } else {
+            file.blank(3, role, "the member's hosts with this role");
+        }
     }
 }
 
@@ -115,7 +167,8 @@ fn render_host(file: &mut RenderedGroupFile, host: &DraftHost, product: &Value, 
         },
         |role| vec![role.to_owned()],
     );
-    let missing = roles.iter().map(|role| (role, required_settings(product, Some(role), |_| false)));
+    let is_set = |name: &str| host.settings.iter().any(|(known, _)| *known == name);
+    let missing = roles.iter().map(|role| (role, required_settings(product, Some(role), is_set)));
     let missing: Vec<_> = missing.filter(|(_, settings)| !settings.is_empty()).collect();
     let has_vars = !host.settings.is_empty() || !missing.is_empty();
     match &host.address {
@@ -173,6 +226,11 @@ impl RenderedGroupFile {
 pub fn declared_settings(product: &Value) -> impl Iterator<Item = (&str, &Value)> {
     let declarations = product["settings"].as_array().into_iter().flatten();
     declarations.filter_map(|declaration| Some((declaration["name"].as_str()?, declaration)))
+}
+
+/// The default of a setting, which is null if it has none. `None` if the product does not have the setting.
+pub fn default_of<'a>(product: &'a Value, name: &str) -> Option<&'a Value> {
+    declared_settings(product).find(|(known, _)| *known == name).map(|(_, declaration)| &declaration["default"])
 }
 
 /// The required settings of the group, or of hosts with the role `on`, that are not set. A required field counts only

@@ -9,7 +9,7 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use super::{
-    draft::{DraftSetting, GroupDraft, declared_settings, format_value},
+    draft::{DraftSetting, GroupDraft, default_of, format_value},
     format_host_error,
 };
 use crate::{exit::CliExitStatus, failure::CliError};
@@ -56,10 +56,13 @@ pub fn complete_draft(
     let needs_local_server = installations.len() > 1 && draft.setting("server").is_none();
     for host in &mut draft.hosts {
         let server = servers.iter().find(|(name, _)| **name == host.name).map(|(_, server)| *server);
-        if verifies_host_name {
-            host.address = Err("a name in this server's certificate, because the standbys use sslmode=verify-full");
-        } else if let Some(address) = server.and_then(|server| server.replication_address) {
-            host.address = Ok(address.to_string());
+        match server.and_then(|server| server.replication_address) {
+            _ if host.is_address_given => {}
+            _ if verifies_host_name => {
+                host.address = Err("a name in this server's certificate, because the standbys use sslmode=verify-full");
+            }
+            Some(address) => host.address = Ok(address.to_string()),
+            None => {}
         }
         let local_server = server.and_then(installation).filter(|_| needs_local_server);
         host.settings.extend(local_server.map(|value| ("local_server", value)));
@@ -211,8 +214,7 @@ fn discover_settings(
             let problem = format!("the hosts differ: {}", format_distinct_values(&values));
             return Err(setting_error(name, &problem, &format!("{name}=VALUE")));
         }
-        let default =
-            declared_settings(product).find(|(known, _)| *known == name).map(|(_, setting)| &setting["default"]);
+        let default = default_of(product, name);
         let value = values.pop().filter(|(value, _)| Some(value) != default);
         settings.extend(value.map(|(value, discovered_on)| DraftSetting {
             name: name.to_owned(),
