@@ -212,12 +212,10 @@ impl ProgramSpec {
     pub async fn run(&self, context: &ActionContext) -> Result<ProgramOutput, ProgramError> {
         let before = context.output().length();
         let name = self.argv.first().cloned().unwrap_or_default();
-        let (thread, until) = mpsc::channel();
-        // The start and a cancellation compete for this flag. A program that may already have child processes must be
-        // terminated like any other, because dropping it would kill only the program itself.
+        // The start and a cancellation compete for this flag. A program that has started is terminated like any other.
         let is_decided = Arc::new(AtomicBool::new(false));
-        let mut start = std::pin::pin!(self.start(context, until, is_decided.clone()));
-        let mut child = tokio::select! {
+        let mut start = std::pin::pin!(self.start(context, is_decided.clone()));
+        let mut started = tokio::select! {
             biased;
             started = &mut start => started?,
             () = context.cancelled() => {
@@ -228,9 +226,7 @@ impl ProgramSpec {
                 start.await?
             }
         };
-        // Declare `session` after `child`, so that `session` is dropped first. It kills processes by the child's pid,
-        // which may be reused once the child has been reaped.
-        let mut session = ProgramProcessSession::of(&child, Some(thread)).map_err(|error| self.not_started(error))?;
+        let StartedProgram { session, child } = &mut started;
 
         let stdin = child.stdin.take();
         let (mut stdout, mut stderr) = (child.stdout.take().expect("piped"), child.stderr.take().expect("piped"));
@@ -329,9 +325,8 @@ impl ProgramSpec {
     async fn start(
         &self,
         context: &ActionContext,
-        until: mpsc::Receiver<()>,
         is_decided: Arc<AtomicBool>,
-    ) -> Result<Child, ProgramError> {
+    ) -> Result<StartedProgram, ProgramError> {
         let account = match &self.user {
             None => None,
             Some(name) => {
@@ -346,6 +341,7 @@ impl ProgramSpec {
         let program = PathBuf::from(self.argv.first().cloned().unwrap_or_default());
         let directory = self.directory.clone();
         let runtime = runtime::Handle::current();
+        let (thread, until) = mpsc::channel();
         let start = move |call: &BlockingCallHandle| {
             // Access the working directory and the program file before spawning. If they are on a hung network share,
             // this thread then blocks here, before a child process exists.
@@ -362,7 +358,8 @@ impl ProgramSpec {
                 return Err(io::ErrorKind::Interrupted.into());
             }
             let _runtime = runtime.enter();
-            command.spawn()
+            let child = command.spawn()?;
+            Ok(StartedProgram { session: ProgramProcessSession::of(&child, Some(thread))?, child })
         };
         match blocking::run_and_keep_thread(context.lookup_timeout(), until, start).await {
             Ok(started) => started.map_err(|error| self.not_started(error)),
@@ -439,6 +436,13 @@ fn start_error_remedy(error: &io::Error) -> String {
         _ => "Check that the program exists and that the agent's user may execute it.",
     };
     remedy.to_owned()
+}
+
+/// Kills the program's descendants when dropped, even if the caller stopped waiting before it received this value.
+struct StartedProgram {
+    /// Dropped first. It kills processes by the child's pid, which may be reused once the child has been reaped.
+    session: ProgramProcessSession,
+    child: Child,
 }
 
 /// Keeps reading and discarding the output of a finished program's background processes. Closing the pipes instead
