@@ -17,7 +17,7 @@
 
 use std::collections::BTreeSet;
 
-use baton_engine::state::RunPhase;
+use baton_engine::state::{Run, RunPhase};
 use baton_model::plan::UnreachableHostPolicy;
 use stateright::{Model, Property};
 
@@ -175,6 +175,13 @@ impl TaskDispatchModel {
         self.lead(state, LeaderIdentity { coordinator: if term % 2 == 1 { "c1" } else { "c2" }, term });
     }
 
+    /// With supersession, an election at any point gives too many states. It happens while the failover waits for the
+    /// superseded tasks, and the deposed leader's orders for them are still in flight then.
+    fn may_elect(&self, state: &DispatchModelState) -> bool {
+        let is_waiting = |run: &Run| run.plan.supersedes.is_some() && !run.transferred;
+        !self.extent.supersedes || self.records.get(state.committed).state.runs.values().any(is_waiting)
+    }
+
     fn commit(&self, state: &mut DispatchModelState, entry: &DispatchModelLogEntry) -> Option<()> {
         state.committed = self.after(state.committed, entry)?;
         Some(())
@@ -324,7 +331,7 @@ impl Model for TaskDispatchModel {
             None => steps.extend(self.proposals(state).into_iter().map(DispatchModelAction::Propose)),
             Some(_) => steps.push(DispatchModelAction::Commit),
         }
-        if Self::current(state).id.term < self.extent.terms {
+        if Self::current(state).id.term < self.extent.terms && self.may_elect(state) {
             steps.push(DispatchModelAction::Elect { survives: false });
             if state.proposed.is_some() {
                 steps.push(DispatchModelAction::Elect { survives: true });
