@@ -136,6 +136,10 @@ fn wait_for_advice(lab: &impl ProductLab, way_back: Option<&str>) -> Result<Opti
         let status = lab.cluster().json(&["status", lab.group()])?;
         let mut commands = entries(&status["matters"]).filter_map(|alert| alert["command"].as_str());
         let advice = commands.find(|line| line.split(' ').nth(1).is_some_and(|verb| !READ_ONLY.contains(&verb)));
+        // An operator who has read the plan that a critical alert recommends starts that run.
+        let mut critical = entries(&status["matters"]).filter(|alert| alert["grade"] == "critical");
+        let planned = critical.find_map(|alert| alert["command"].as_str()?.strip_prefix("baton plan "));
+        let advice = advice.map(str::to_owned).or(planned.map(|arguments| format!("baton run {arguments}")));
         let is_ready = |member: &Value| member["primary"] == true || member["replication"]["assessment"] == "ready";
         let alerts = Vec::from_iter(entries(&status["matters"]).map(|alert| alert["command"].as_str()));
         let is_protected = match way_back {
@@ -143,7 +147,6 @@ fn wait_for_advice(lab: &impl ProductLab, way_back: Option<&str>) -> Result<Opti
             None => alerts.is_empty() && entries(&status["members"]).all(is_ready),
         };
         ensure!(advice.is_some() || is_protected, "{} {}", status["matters"], status["members"]);
-        let advice = advice.map(str::to_owned);
         let since = earlier.filter(|(earlier, _)| *earlier == advice).map_or_else(Instant::now, |(_, since)| since);
         shown = Some((advice.clone(), since));
         ensure!(since.elapsed() >= READING_TIME, "the advice keeps changing: {}", status["matters"]);

@@ -96,7 +96,7 @@ impl SiteLab {
         let (network, speed) = (LoopbackAddressRange::claim_any()?, GenesysSimulationSpeed::Quick);
         let genesys = SimulatedGenesys::build(&genesys_home, network, helper.clone(), speed).await?;
         let chat = SimulatedPersistentChat::build_machines(&chat_home, helper.clone(), &binaries, false).await?;
-        let options = DataMoverGroupOptions { automatic: "off", probe_interval: "2s", ..Default::default() };
+        let options = DataMoverGroupOptions { automatic: "off", probe_interval: "1s", ..Default::default() };
         let mover =
             DataMoverInstallation::build_machines(&directory.join("mover"), programs.clone(), helper, options).await?;
 

@@ -43,7 +43,9 @@ fn provider_and_tenant_are_discovered_with_their_origin() {
             let written = WrittenGroup::init(&lab.cluster, "horizon-daas", &hosts, &["--set", &port]);
             assert!(!written.messages.contains("warning") && !written.text.contains(lab.world.slony_password()));
             assert_eq!(json!([written.values["primary"], written.values["vars"]["kind"]]), json!([origin.name, kind]));
-            let additions = format!("{additions}vars: {{ watchdogs: [slon_watchdog], services: [dtService], ports: {{ dtService: 8080 }} }}");
+            let additions = format!(
+                "{additions}vars: {{ watchdogs: [slon_watchdog], services: [dtService], ports: {{ dtService: 8080 }} }}"
+            );
             written.complete_and_apply(&lab.cluster, &additions, &subscriber.name);
             lab.cluster.json(&["remove", "found", "--yes", "--reason", "a test"]).expect("the group is removed");
         }
