@@ -211,7 +211,7 @@ impl OperatorApi {
             if definition.readiness_interval().is_some() {
                 self.readiness.add_readiness(name, group, &mut view.runbooks);
             }
-            views::way_back::add_required_acceptance(&mut view, &state, &definition, self.admission());
+            views::way_back::complete_commands(&mut view, &state, &definition, self.admission());
             view.forecast = forecast(&ForecastInput {
                 state: &state,
                 group,

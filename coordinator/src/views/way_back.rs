@@ -6,6 +6,7 @@ use baton_engine::state::{Group, ReplicatedState};
 use baton_model::{
     group,
     ids::{GroupName, MemberName, RunbookName},
+    replication::StandbyProblem::{Broken, MissingObjects, Stale, Writable},
     runbook::{Runbook, StepOperationDefinition},
     time::Moment,
     view::GroupView,
@@ -83,8 +84,9 @@ impl WayBack {
     }
 }
 
-/// Adds `--accept-data-loss` to each command that would be refused without it. The flag still asks for the group's name.
-pub fn add_required_acceptance(
+/// Adds the command for each standby that only a rejoin can repair. Adds `--accept-data-loss` to each command that would
+/// be refused without it. The flag still asks for the group's name.
+pub fn complete_commands(
     view: &mut GroupView,
     state: &ReplicatedState,
     definition: &group::Group,
@@ -92,13 +94,17 @@ pub fn add_required_acceptance(
 ) {
     let Some(group) = state.groups.get(&view.name) else { return };
     for member in view.members.iter_mut().filter(|member| !member.way_back_moves) {
-        let Some(command) = &mut member.way_back else { continue };
-        let Some(way) = WayBack::find(state, &view.name, group, &member.name, view.now) else { continue };
+        let problem = member.replication.as_ref().and_then(|sampled| sampled.problem).filter(|_| !member.primary);
+        if member.way_back.is_none() && !matches!(problem, Some(Stale | MissingObjects | Broken | Writable)) {
+            continue;
+        }
+        let way = WayBack::find(state, &view.name, group, &member.name, view.now);
+        let Some(way) = way.filter(|way| !way.moves_role) else { continue };
         let request = way.request(view.now);
         let needs_acceptance = automatic_plan::plan_request(state, group, definition, &request).is_ok_and(|plan| {
             plan.loses_data || !admission.check_cached(&plan, RunTrigger::Operator).data_at_risk.is_empty()
         });
-        command.push_str(if needs_acceptance { " --accept-data-loss" } else { "" });
+        member.way_back = Some(way.command(&view.name) + if needs_acceptance { " --accept-data-loss" } else { "" });
     }
 }
 

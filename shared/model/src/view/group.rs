@@ -436,7 +436,7 @@ pub struct MemberView {
     /// The run that marked the member as detached (no longer a valid standby).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<RunId>,
-    /// The command that brings a detached or lost member back into replication, if one of the group's runbooks can do
+    /// The command that brings a detached, lost or broken member back into replication, if one of the group's runbooks can do
     /// that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub way_back: Option<String>,
