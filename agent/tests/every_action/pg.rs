@@ -30,6 +30,7 @@ rows! {
     pg_promote_and_follow_are_idempotent("pg.promote", "pg.force_promote", "pg.follow");
     pg_stop_and_start_are_idempotent("pg.stop", "pg.start");
     pg_sync_slots_is_idempotent("pg.sync_slots");
+    pg_maintenance_is_idempotent("pg.restart", "pg.archive", "pg.set_password");
     pg_checks_and_synchronous_replication_are_idempotent("pg.state", "pg.ready", "pg.synchronous");
 }
 
@@ -241,6 +242,67 @@ async fn pg_sync_slots_is_idempotent(sync_slots: &'static str) {
     agent.next_run();
     let late = agent.perform("1", sync_slots, &copy).await;
     assert!(late.fault.as_ref().is_some_and(|fault| fault.code == "BTN-0837"), "copied after a promotion: {late:?}");
+}
+
+/// A pair whose state is the result of one query on the server `b`.
+struct QueriedPair<'a>(&'a PostgresPairFixture, &'a str);
+
+#[async_trait]
+impl SystemUnderTest for QueriedPair<'_> {
+    async fn snapshot(&self, _kept: &Path) -> String {
+        let Ok(client) = self.0.b.client().await else { return "b does not answer".to_owned() };
+        client.query_one(self.1, &[]).await.expect("a row").get(0)
+    }
+
+    async fn undo(&self) {
+        self.0.undo().await;
+    }
+}
+
+/// Gives a standby a setting that awaits a restart.
+struct PendingRestart<'a>(&'a PostgresPairFixture);
+
+#[async_trait]
+impl SystemUnderTest for PendingRestart<'_> {
+    async fn snapshot(&self, kept: &Path) -> String {
+        QueriedPair(self.0, "SHOW max_connections").snapshot(kept).await
+    }
+
+    async fn undo(&self) {
+        self.0.undo().await;
+        self.0.b.run("ALTER SYSTEM SET max_connections = 60").await.expect("a setting");
+    }
+}
+
+async fn pg_maintenance_is_idempotent(restart: &'static str, archive: &'static str, set_password: &'static str) {
+    let mut pair = PostgresPairFixture::new().await;
+    let (agent, server) = (pair.agent(), pair.b.location());
+    PendingRestart(&pair).undo().await;
+    let params = json!({ "server": server, "role": "standby" });
+    run_cycle(
+        &agent,
+        &ActionTestCase::changes(restart, params, ActionUndoMethod::RestoreFixture, &PendingRestart(&pair)),
+    )
+    .await;
+
+    pair.undo().await;
+    pair.a.run("SELECT pg_switch_wal()").await.expect("a complete segment");
+    pair.a.run_init_script("stop").expect("it stops");
+    // The archive is in the data directory, so that restoring the fixture empties it.
+    let command = "ALTER SYSTEM SET archive_command = 'mkdir -p archive && test ! -f archive/%f && cp %p archive/%f'";
+    for sql in ["ALTER SYSTEM SET archive_mode = on", command, "SELECT pg_promote()"] {
+        pair.b.run(sql).await.expect("a statement");
+    }
+    pair.save_initial_state();
+    let files = "SELECT count(*)::text FROM pg_ls_dir('archive', true, false) AS file WHERE file ~ '^00000001.{16}$'";
+    let (params, archived) = (json!({ "server": server }), QueriedPair(&pair, files));
+    run_cycle(&agent, &ActionTestCase::changes(archive, params, ActionUndoMethod::RestoreFixture, &archived)).await;
+
+    agent.next_run();
+    let set =
+        agent.perform("1", set_password, &json!({ "server": server, "user": "postgres", "password": "it's" })).await;
+    let verifier = QueriedPair(&pair, "SELECT coalesce(rolpassword, '') FROM pg_authid WHERE rolname = 'postgres'");
+    assert!(verifier.snapshot(Path::new("")).await.starts_with("SCRAM-SHA-256$"), "{set:?}");
 }
 
 async fn pg_checks_and_synchronous_replication_are_idempotent(

@@ -4,15 +4,19 @@
 //! down. A failed login is never taken as evidence of whether a server accepts writes. SQL sessions use the server's
 //! Unix socket, as the server's OS user and without a password. Polling starts at one-millisecond intervals.
 
+mod archive;
 mod commit_monitor;
 mod discover;
 mod follow;
 mod heartbeat;
 mod logical;
 mod promote;
+mod readable;
 mod ready;
 mod replica;
+mod restart;
 mod server;
+mod set_password;
 mod start_stop;
 mod state;
 mod sync_slots;
@@ -21,4 +25,5 @@ mod synchronous;
 pub use commit_monitor::CommitMonitor;
 pub use discover::discover_servers;
 pub use heartbeat::write_heartbeat;
+pub use readable::check_readable;
 pub use start_stop::kill;

@@ -54,7 +54,7 @@ const PROMOTION_MARKER_FILE: &str = "baton.promoted";
 const MIN_SUPPORTED_VERSION: u32 = 13;
 /// Default names of host-specific files that may be in the data directory: configuration, certificate and key. A base
 /// backup of another server would overwrite them.
-const HOST_SPECIFIC_FILES: [&str; 8] = [
+const HOST_SPECIFIC_FILES: [&str; 9] = [
     "postgresql.conf",
     "postgresql.auto.conf",
     "pg_hba.conf",
@@ -62,8 +62,14 @@ const HOST_SPECIFIC_FILES: [&str; 8] = [
     "postgresql.base.conf",
     "server.crt",
     "server.key",
+    PASSFILE,
     wal_sources::SAVED_SOURCES_FILE,
 ];
+/// Holds the password for `primary_conninfo`.
+const PASSFILE: &str = "baton.pgpass";
+/// The postmaster writes its command line to this file once it has loaded its configuration, libraries and
+/// certificates, and has its shared memory and sockets. Recovery begins only afterwards.
+pub const OPTIONS_FILE: &str = "postmaster.opts";
 
 /// A PostgreSQL server installed on this host, running or not.
 #[derive(Debug, Clone)]
@@ -76,6 +82,8 @@ pub struct LocalPgServer {
     pub version: u32,
     /// The OS user that the server runs as. By default, the PostgreSQL superuser has the same name.
     pub owner: String,
+    /// The directory of the server's programs, if it is known.
+    pub bin_dir: Option<PathBuf>,
     uid: u32,
     gid: u32,
 }
@@ -275,6 +283,16 @@ impl LocalPgServer {
         Ok(server)
     }
 
+    /// Finds a server whose data directory may be empty. Its `version` is 0.
+    pub async fn find_directory(server_spec: &PgServer, io_timeout: Duration) -> Result<Self, Fault> {
+        let wanted = server_spec.clone();
+        let found = blocking::run_blocking_call(io_timeout, move |call| find_directory(&wanted, call)).await?;
+        found.map_err(|reason| {
+            let message = format!("PostgreSQL server {} has no data directory: {reason}", server_spec.name());
+            Fault::new(btn::PG_SERVER_MISSING, message, "Create it for the server's user, with mode 0700.")
+        })
+    }
+
     /// Reads the server's state from its files and processes.
     pub async fn inspect(&self, io_timeout: Duration) -> Result<LocalPgServerStatus, Fault> {
         let own = ownership::effective_uid();
@@ -320,7 +338,7 @@ impl LocalPgServer {
         read.await?.map_err(|error| self.file_access_fault(&error))
     }
 
-    fn file_access_fault(&self, error: &io::Error) -> Fault {
+    pub fn file_access_fault(&self, error: &io::Error) -> Fault {
         let message = format!("cannot access the files of {}: {error}", self.name);
         Fault::new(btn::PG_NO_PERMISSION, message, format!("Check {} on the host.", self.data.display()))
     }
@@ -347,7 +365,7 @@ impl LocalPgServer {
     }
 
     /// Writes a file owned by the server's OS user.
-    fn write_file(&self, path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    pub fn write_file(&self, path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
         use baton_platform::atomic_file::{AtomicWriteOptions, write};
         let options =
             AtomicWriteOptions { mode: Some(mode), owner: Some((self.uid, self.gid)), ..AtomicWriteOptions::default() };
@@ -448,7 +466,12 @@ impl LocalPgServer {
         Some(Path::new(DEBIAN_CONFIG_ROOT).join(&self.name).join("postgresql.conf")).filter(|file| file.is_file())
     }
 
-    /// The path of a program that belongs to the server's version. It is in a usual directory, or on the agent's `PATH`.
+    pub fn passfile(&self) -> PathBuf {
+        self.data.join(PASSFILE)
+    }
+
+    /// The path of one of the server's programs. If `bin_dir` lacks it, it is in a usual directory of the server's
+    /// version, or on the agent's `PATH`.
     pub fn program(&self, name: &str) -> Result<String, Fault> {
         let version = self.version.to_string();
         let versioned = VERSIONED_BIN_DIRECTORIES.iter().map(|pattern| pattern.replace("{}", &version));
@@ -457,7 +480,8 @@ impl LocalPgServer {
         let mut others: Vec<String> = DEFAULT_BIN_DIRECTORIES.into_iter().chain(searched).map(str::to_owned).collect();
         // A directory with a server comes first: Debian's /usr/bin has only wrappers for the packaged versions.
         others.sort_by_key(|directory| !Path::new(directory).join("postgres").is_file());
-        let mut paths = versioned.chain(others).map(|directory| format!("{directory}/{name}"));
+        let own = self.bin_dir.iter().map(|directory| directory.display().to_string());
+        let mut paths = own.chain(versioned).chain(others).map(|directory| format!("{directory}/{name}"));
         paths.find(|path| Path::new(path).is_file()).ok_or_else(|| {
             let message = format!("program {name} of PostgreSQL {version} was not found on this host");
             let remedy = "Install the package that provides it, such as postgresql-client, or add its directory to \
@@ -487,8 +511,20 @@ fn identity(process: &ProcessInfo) -> String {
     format!("{} {}", process.pid, process.started_ticks)
 }
 
+fn describe_error(path: &Path, error: io::Error) -> String {
+    format!("{}: {error}", path.display())
+}
+
 fn find(server_spec: &PgServer, call: &BlockingCallHandle) -> Result<LocalPgServer, String> {
-    let describe_error = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
+    let server = find_directory(server_spec, call)?;
+    let file = server.data.join("PG_VERSION");
+    let text = fs::read_to_string(&file).map_err(|error| describe_error(&file, error))?;
+    let version = text.trim().split('.').next().and_then(|major| major.parse().ok());
+    let version = version.ok_or_else(|| format!("{} contains an invalid version: {text:?}", file.display()))?;
+    Ok(LocalPgServer { version, ..server })
+}
+
+fn find_directory(server_spec: &PgServer, call: &BlockingCallHandle) -> Result<LocalPgServer, String> {
     let (name, data) = match server_spec {
         PgServer::Installation(own) => (own.data.clone(), PathBuf::from(&own.data)),
         PgServer::Cluster(name) => {
@@ -511,12 +547,14 @@ fn find(server_spec: &PgServer, call: &BlockingCallHandle) -> Result<LocalPgServ
     let file = data.join("PG_VERSION");
     call.enter(&file).map_err(|error| describe_error(&file, error))?;
     let data = data.canonicalize().map_err(|error| describe_error(&data, error))?;
-    let text = fs::read_to_string(&file).map_err(|error| describe_error(&file, error))?;
-    let version = text.trim().split('.').next().and_then(|major| major.parse().ok());
-    let version: u32 = version.ok_or_else(|| format!("{} contains an invalid version: {text:?}", file.display()))?;
     let metadata = data.metadata().map_err(|error| describe_error(&data, error))?;
     let (uid, gid) = ownership::of(&metadata);
-    Ok(LocalPgServer { name, data, service: server_spec.service(), version, owner: users::display_name(uid), uid, gid })
+    // The file has the program's path, and then each argument in quotes.
+    let command_line = fs::read_to_string(data.join(OPTIONS_FILE)).unwrap_or_default();
+    let program = command_line.split(" \"").next().map(Path::new).filter(|program| program.is_absolute());
+    let bin_dir = program.and_then(Path::parent).map(Path::to_owned);
+    let (service, owner) = (server_spec.service(), users::display_name(uid));
+    Ok(LocalPgServer { name, data, service, version: 0, owner, bin_dir, uid, gid })
 }
 
 /// Reads `pg_control` until two reads match, because the server may be writing it.

@@ -61,3 +61,4 @@ steps:
     pg.ready: { proof: "${other_proof}" }
   - { include: promote, with: { proof: "${complete != null ? stopped : other_proof}" } }
   - include: repoint_standbys
+  - include: archive_wal

@@ -31,3 +31,4 @@ steps:
     keep: waited
   - hook: after_promote
   - include: repoint_standbys
+  - include: archive_wal

@@ -31,3 +31,4 @@ steps:
       - { name: Promote the new primary, on: new.database, replica.promote: {} }
       - { name: Point the other standbys to the new primary, on: others.database, unreachable: skip, on_failure: continue, timeout: 10s, pg.follow: {} }
   - include: finish_failover
+  - include: archive_wal

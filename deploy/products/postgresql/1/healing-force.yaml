@@ -9,3 +9,4 @@ steps:
   - { name: "Promote the new primary, allowing data loss", on: new.database, replica.force_promote: {} }
   - hook: after_promote
   - include: repoint_standbys
+  - include: archive_wal

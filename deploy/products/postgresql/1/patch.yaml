@@ -36,3 +36,4 @@ steps:
     timeout: 30m
     exec.run: "${install}"
   - include: restore_synchronous_after_move
+  - include: archive_wal

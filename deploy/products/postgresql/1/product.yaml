@@ -93,6 +93,7 @@ blocks:
       - { name: Check that the new primary has received all WAL, on: new.database, timeout: 10s, pg.ready: { proof: "${stopped}" } }
       - { include: promote, with: { proof: "${stopped}" } }
       - include: repoint_servers
+  archive_wal: { steps: [] }
   read_servers:
     steps:
       - { name: Read the replication settings of all servers, on: database, unreachable: skip, on_failure: continue, timeout: 10s, pg.state: {}, register: servers }
@@ -124,6 +125,11 @@ blocks:
             ${group.members.map(name, group.members[name].database.name).filter(name, name != new.database.name
             && !(name in servers && servers[name] != null && has(servers[name].delay_ms) && servers[name].delay_ms > 0))}
 cases:
+  - when: feature_level >= 8
+    blocks:
+      archive_wal:
+        steps:
+          - { name: Archive the WAL that the old primary did not archive, on: new.database, on_failure: continue, timeout: 30s, pg.archive: {} }
   - when: vars.self_healing
     replication: { on: database }
     defaults:

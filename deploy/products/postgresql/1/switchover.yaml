@@ -7,3 +7,4 @@ prechecks:
 steps:
   - include: switch_over
   - include: restore_synchronous_after_move
+  - include: archive_wal

@@ -138,6 +138,9 @@ params! {
     /// - `name`: the name by which the primary knows this standby.
     /// - `synchronous_commit`: the value of that setting.
     /// - `hot_standby`: the value that the setting will have at the next start.
+    /// - `pending_restart`: the settings that await a restart.
+    /// - `settings`: the values of the settings that should be equal on all servers.
+    /// - `archive_failure`: why a primary's WAL is not being archived.
     /// - `taken_ms`: the time of the response.
     /// - `last_commit_ms`: the time of the last commit that the standby has replayed since it started.
     PgStateParams {
@@ -220,6 +223,9 @@ params! {
     ///
     /// A server that last ran as a standby is not started as a primary (BTN-0837), because it may lack commits. Use
     /// `pg.promote`, which requires a proof.
+    ///
+    /// A standby cannot run with a lower `max_connections`, or a similar limit, than its primary had. It is then started
+    /// with the primary's value, and its own setting awaits a restart.
     PgStartParams {
         /// A `primary` accepts writes. A `standby` serves read-only queries, and sends its WAL to other servers.
         pub role: PgRole,
@@ -274,21 +280,27 @@ params! {
     ///
     /// A dry run logs in to the upstream, so a missing line in its `pg_hba.conf` is found before the primary role
     /// moves. The action drops the replication slot that the upstream had used on this server, and keeps all other
-    /// slots. It also keeps the other options in `primary_conninfo`, such as `sslmode`.
+    /// slots. It also keeps the other options in `primary_conninfo`, such as `sslmode`. The password goes into the file
+    /// `baton.pgpass` in the data directory, because PostgreSQL logs `primary_conninfo`.
     ///
     /// **Rewinding** requires data checksums or `wal_log_hints`, and a `user` that may run `pg_rewind`. If the server
     /// no longer has its WAL back to the point of divergence, its `restore_command` fetches it. With Debian's tools,
     /// that works only on PostgreSQL 15 and later. If the rewind fails and `copy` is allowed, the server is copied.
     /// After an interrupted rewind, only `copy` can repair the server.
     ///
-    /// **Copying** requires a data directory that is not a mount point (BTN-0842), and does not support tablespaces. If
-    /// `pg_wal` is a symbolic link, the new WAL directory is created next to the old one, provided that the parent
-    /// directory belongs to the server's user. Otherwise the WAL moves into the data directory, and the step's output
-    /// reports this.
+    /// **Copying** writes the new directory next to the old one. If `pg_wal` is a symbolic link, so is the new WAL
+    /// directory, provided that its parent belongs to the server's user. Otherwise the WAL moves into the data
+    /// directory, and the step's output reports this.
     ///
-    /// After a rewind or a copy, the server keeps its own configuration files, `server.crt` and `server.key`. All other
-    /// files in the data directory come from the upstream. Keep certificates with other names, and directories of
-    /// settings, outside the data directory.
+    /// With `restore`, or with `in_place` on a mount point or a server with tablespaces, the server is stopped and
+    /// **copied in place**. Each old directory is kept as `DIRECTORY.before-RUN`, unless it is a mount point or `restore`
+    /// has the argument `--delta`. Without either parameter, such a server is not copied (BTN-0842).
+    ///
+    /// After a rewind or a copy, the server keeps everything in its data directory that is not PostgreSQL's data, such as
+    /// configuration files and certificates. A rewind keeps its logs too.
+    ///
+    /// A server is rewound or copied only on evidence about its data: it has diverged, has another system identifier,
+    /// lacks WAL that the upstream does not send, or fails twice in recovery.
     ///
     /// A delayed standby counts as following as soon as it is configured for the upstream, because it streams only
     /// after it has replayed the WAL that it already has. A standby is never rewound or copied merely because its
@@ -307,15 +319,71 @@ params! {
         /// The most destructive method that may be used if the server cannot follow the upstream as it is.
         #[serde(default)]
         pub at_worst: PgRejoinMethod,
-        /// Makes the step safe to repeat without an operator. A server whose configuration keeps it from starting is
-        /// not rebuilt (BTN-0846), and base backups are limited (BTN-0847). Default: `false`.
+        /// Makes the step safe to repeat without an operator, by limiting base backups (BTN-0847). Default: `false`.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub limit_rebuilds: bool,
+        /// Allows `copy` to fill an empty data directory, which might be a volume that is not mounted, and to copy in
+        /// place. Default: `false`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub in_place: bool,
+        /// A program and its arguments, which `copy` runs as the server's user instead of `pg_basebackup`. It must fill
+        /// the directory `$PGDATA`. `$PGPASSWORD` is the upstream's password.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub restore: Vec<String>,
+        /// The directory of PostgreSQL's programs. The policy must list its `pg_isready`. Default: the directory from
+        /// which the server was last started.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub bin_dir: Option<String>,
     }
     "pg.follow", Mutating, level: 5, timeout: 60,
         [UsesLocalServer, Follows, ConcernsStandby, LinuxOnly],
+        parameter_levels: &[(8, &["in_place", "restore", "bin_dir"])],
         overwrites_data: |params| matches!(params["at_worst"].as_str(), Some("rewind" | "copy"));
-    policy: |p, needs| p.upstream.password.iter().for_each(|text| needs.text(text));
+    policy: |p, needs| {
+        p.upstream.password.iter().for_each(|text| needs.text(text));
+        p.bin_dir.iter().for_each(|directory| needs.program(&[format!("{directory}/pg_isready")]));
+        if !p.restore.is_empty() {
+            needs.program(&p.restore);
+        }
+    };
+}
+
+params! {
+    /// Archives the WAL that a new primary received as a standby, and that earlier primaries did not archive.
+    ///
+    /// PostgreSQL archives only the WAL that a server wrote itself. The action runs the server's `archive_command` for
+    /// the earlier files in `pg_wal`, and does nothing if `archive_mode` is `off`.
+    ///
+    /// With a `restore_command`, it archives the files that this command cannot fetch, and fails if older WAL is missing
+    /// too (BTN-0849). Without one, it offers every file. A file then counts as archived if `archive_command` refuses it
+    /// twice without any output, as `test ! -f` does, while the server archives new WAL without a failure. An
+    /// `archive_library` is given every file.
+    PgArchiveParams {}
+    "pg.archive", Mutating, level: 8, timeout: 60, [UsesLocalServer, LinuxOnly];
+}
+
+params! {
+    /// Restarts a server if one of its settings awaits a restart. A standby is streaming again afterwards.
+    ///
+    /// The server is not stopped if its configuration is invalid. A standby is not restarted for a limit such as
+    /// `max_connections` that is lower than the primary's, because that cannot take effect yet.
+    PgRestartParams {
+        /// The role that the server has, and keeps.
+        pub role: PgRole,
+    }
+    "pg.restart", Mutating, level: 8, timeout: 60, [UsesLocalServer, StopsServer, StartsServer, LinuxOnly];
+}
+
+params! {
+    /// Sets a role's password on the primary. Only its SCRAM verifier is sent, and the statement is not logged.
+    PgSetPasswordParams {
+        /// The role.
+        pub user: String,
+        /// The new password, usually `${secret('NAME')}`.
+        pub password: TextWithSecrets,
+    }
+    "pg.set_password", Mutating, level: 8, timeout: 60, [UsesLocalServer, LinuxOnly];
+    policy: |p, needs| needs.text(&p.password);
 }
 
 params! {

@@ -11,7 +11,7 @@ use std::{fs, time::Duration};
 
 use async_trait::async_trait;
 use baton_model::{
-    action::pg::{PgFollowParams, PgRejoinMethod, PgRole},
+    action::pg::{PgFollowParams, PgRejoinMethod},
     outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
@@ -20,20 +20,21 @@ use tokio::time::Instant;
 use super::{
     server::{
         POLL_INTERVAL_MAX,
-        conninfo::application_name,
-        find_and_inspect, open_session,
+        conninfo::{application_name, conninfo_value},
+        open_session,
+        recovery_limits::describe_low_limit,
         slots::drop_unneeded,
         state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
         upstream::UpstreamServerIdentity,
     },
-    start_stop::start,
+    start_stop::stop_standby,
     sync_slots::mark_all_unverified,
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff, context::is_valid_file_name},
     host::{
         postgres::PgSession,
-        postmaster::{LocalPgServer, Lsn, PgServerMode},
+        postmaster::{Lsn, PgServerMode},
     },
 };
 
@@ -42,13 +43,17 @@ mod copy;
 mod copy_limits;
 mod diverged_wal;
 mod forecast;
+mod host_files;
+mod in_place;
+mod progress;
 mod resume;
 mod rewind;
 mod stalled_replay;
 mod start_failure;
 
-use context::PgFollowContext;
+use context::{PgFollowContext, find_server};
 use stalled_replay::{WalReplayStallReason, replay_hold};
+use start_failure::StandbyStart;
 
 /// How long to wait for a standby to start streaming after it has replayed its local WAL. A standby that is able to
 /// follow its upstream starts well within this time.
@@ -72,8 +77,6 @@ enum StandbyStartOutcome {
     ReplayHeld(WalReplayStallReason),
     /// The standby cannot replicate from the upstream with its current data. The string gives the reason.
     Impossible(String),
-    /// The server does not start for a reason that other data would not cure.
-    Misconfigured(Fault),
 }
 
 impl PgFollowContext<'_> {
@@ -121,9 +124,7 @@ impl PgFollowContext<'_> {
                     StandbyStartOutcome::ReplayHeld(WalReplayStallReason::Delayed) => {
                         self.resume_delayed_wal_sources().await?;
                     }
-                    StandbyStartOutcome::ReplayHeld(_)
-                    | StandbyStartOutcome::Impossible(_)
-                    | StandbyStartOutcome::Misconfigured(_) => {}
+                    StandbyStartOutcome::ReplayHeld(_) | StandbyStartOutcome::Impossible(_) => {}
                 }
                 return Ok(outcome);
             }
@@ -132,7 +133,7 @@ impl PgFollowContext<'_> {
     }
 
     /// Returns `None` if the upstream has left the timeline of `upstream_identity`, or the standby has reached a timeline
-    /// that is not yet the upstream's.
+    /// that is not yet the upstream's or must be started again.
     async fn join_timeline(
         &self,
         upstream_identity: &UpstreamServerIdentity,
@@ -167,20 +168,15 @@ impl PgFollowContext<'_> {
             settings.push(("primary_slot_name", ""));
             settings.extend(unverified.iter().map(|(name, value)| (*name, value.as_str())));
         }
+        self.upstream.conninfo.write_passfile(server)?;
         server.write_settings(&status, &settings)?;
-        let last_start = self.last_start();
-        let started = async {
-            let status = start(server, PgRole::Standby, context).await?;
-            Ok((open_session(server, &status, context).await?, status))
-        };
-        let (session, status) = match started.await {
-            Ok(started) => started,
-            Err(ActionFailure::Failed(fault)) if self.params.limit_rebuilds => {
-                let cause = self.diagnose_start_failure(&fault, last_start).await;
-                return cause.map(|cause| Some(StandbyStartOutcome::Misconfigured(cause))).ok_or(fault.into());
+        let status = match self.start_standby().await? {
+            StandbyStart::Running(status) => *status,
+            StandbyStart::RecoveryFailed(fault) => {
+                return Ok(Some(StandbyStartOutcome::Impossible(format!("its recovery fails: {}", fault.message))));
             }
-            Err(failure) => return Err(failure),
         };
+        let session = open_session(server, &status, context).await?;
         let (mut last_progress, mut backoff) = (Instant::now(), PollBackoff::up_to(POLL_INTERVAL_MAX));
         let mut before = Lsn::default();
         loop {
@@ -192,6 +188,11 @@ impl PgFollowContext<'_> {
             }
             let now = read_standby_state(&session).await?;
             let StandbyReplicationState { replayed, is_paused, .. } = now;
+            if is_paused && let Some(limit) = describe_low_limit(server, &session, context).await {
+                context.output().line(format!("restarting {}, which has paused its replay: {limit}", server.name));
+                stop_standby(server, context).await?;
+                return Ok(None);
+            }
             let ahead = if streams && own == upstream_identity.timeline {
                 ahead_of_upstream(own, replayed, &self.upstream.identify_system().await?)
             } else {
@@ -199,12 +200,7 @@ impl PgFollowContext<'_> {
             };
             if streams && ahead.is_none() {
                 if is_paused {
-                    context.output().line(format!(
-                        "{} receives WAL but does not replay it. See its server log for the reason, usually \
-                         a max_connections lower than that of {}",
-                        server.name,
-                        self.address()
-                    ));
+                    context.output().line(format!("{} receives WAL, but its replay is paused", server.name));
                 }
                 // Failing to drop unused replication slots is not fatal, because the standby is already streaming.
                 if let Err(fault) = drop_unneeded(server, &self.upstream, &session, context).await {
@@ -239,6 +235,9 @@ impl PgFollowContext<'_> {
                 Some(_) | None => {}
             }
             if last_progress.elapsed() >= STREAMING_TIMEOUT || !backoff.pause(context).await {
+                if ahead.is_none() && !context.is_cancelled() {
+                    self.check_wal_is_missing(&session).await?;
+                }
                 return Ok(Some(StandbyStartOutcome::Impossible(match ahead {
                     Some(end) => format!(
                         "it has local WAL up to {replayed}, but the WAL of {} ends at {end} on the same timeline",
@@ -288,7 +287,14 @@ impl HostAction for PgFollowParams {
     }
 
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let (server, status) = find_and_inspect(&self.server, context).await?;
+        if let Some(server) = in_place::find_empty_server(self, context).await? {
+            let target = PgFollowContext::new(self, &server, context).await?;
+            target.upstream.identify_system().await?;
+            let change = format!("fill {} with a copy of {}", server.data.display(), target.address());
+            return Ok(DryRunObservation::Differs { change });
+        }
+        let server = find_server(self, context).await?;
+        let status = server.inspect(context.lookup_timeout()).await?;
         let target = PgFollowContext::new(self, &server, context).await?;
         // Commits on a new primary wait for this standby, so do not spend time on a connection to the upstream.
         if context.task().is_some() && (server.is_replication_stopped() || status.mode() == PgServerMode::Down) {
@@ -297,12 +303,16 @@ impl HostAction for PgFollowParams {
         }
         // Read the standby's `application_name`, because synchronous replication identifies a standby only by that
         // name.
-        let name = server.auto_conf_value("primary_conninfo").and_then(|conninfo| application_name(&conninfo));
-        let is_named = name.as_ref() == Some(&self.name);
-        let is_running = status.is_running_standby();
+        let conninfo = server.auto_conf_value("primary_conninfo").unwrap_or_default();
+        let is_named = application_name(&conninfo).as_ref() == Some(&self.name);
+        let has_current_login =
+            target.upstream.conninfo.is_passfile_current() && conninfo_value(&conninfo, "password").is_none();
+        let is_running = status.is_running_standby() && has_current_login;
         if is_running && is_named {
             let session = open_session(&server, &status, context).await?;
-            if target.is_streaming_on_newest_timeline(&session).await? {
+            let needs_restart = read_standby_state(&session).await?.is_paused
+                && describe_low_limit(&server, &session, context).await.is_some();
+            if !needs_restart && target.is_streaming_on_newest_timeline(&session).await? {
                 return Ok(DryRunObservation::InPlace {
                     note: format!("{} follows {}", server.name, target.address()),
                 });
@@ -311,8 +321,7 @@ impl HostAction for PgFollowParams {
         // Connect to the upstream now, so that a dry run detects an unreachable upstream before the primary role has
         // moved.
         let upstream_identity = target.upstream.identify_system().await?;
-        let is_configured = server.auto_conf_value("primary_conninfo")
-            == Some(target.upstream.conninfo.format_primary_conninfo(&self.name));
+        let is_configured = conninfo == target.upstream.conninfo.format_primary_conninfo(&self.name);
         if is_running && is_configured && upstream_identity.system == status.control.system {
             let (session, own) = (open_session(&server, &status, context).await?, server.timeline(&status.control));
             let fork = target.upstream.find_fork_point(&upstream_identity, own).await?;
@@ -347,7 +356,13 @@ impl HostAction for PgFollowParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let (server, status) = find_and_inspect(&self.server, context).await?;
+        let empty = in_place::find_empty_server(self, context).await?;
+        if let Some(server) = &empty {
+            let target = PgFollowContext::new(self, server, context).await?;
+            target.rebuild(&target.upstream.identify_system().await?, "its data directory is empty").await?;
+        }
+        let server = find_server(self, context).await?;
+        let status = server.inspect(context.lookup_timeout()).await?;
         let target = PgFollowContext::new(self, &server, context).await?;
         if status.mode() == PgServerMode::Writable && !status.is_starting() {
             let message =
@@ -356,25 +371,34 @@ impl HostAction for PgFollowParams {
         }
         let upstream_identity = target.upstream.identify_system().await?;
         let (mut method, mut reason) = (PgRejoinMethod::Follow, String::new());
-        if upstream_identity.system != status.control.system {
+        if empty.is_some() {
+            (method, reason) = (PgRejoinMethod::Copy, "its data directory was empty".to_owned());
+        } else if upstream_identity.system != status.control.system {
             reason = format!("{} has a different system identifier than {}", target.address(), server.name);
             method = PgRejoinMethod::Copy;
         } else if server.rewind_marker_path().exists() {
-            reason = format!("pg_rewind of {} was interrupted, so it needs a new base backup", server.name);
+            reason = format!("a rewind or copy of {} was interrupted, so it needs a new base backup", server.name);
             method = PgRejoinMethod::Copy;
         }
         while method <= self.at_worst {
-            let prepared = match method {
-                PgRejoinMethod::Follow => Ok(()),
-                PgRejoinMethod::Rewind => target.rewind().await,
-                PgRejoinMethod::Copy if self.limit_rebuilds => {
-                    target.copy_within_limits(&upstream_identity, &reason).await
-                }
-                PgRejoinMethod::Copy => target.replace_with_base_backup().await,
+            let obstacle = match method {
+                PgRejoinMethod::Follow => None,
+                PgRejoinMethod::Rewind => match target.rewind().await {
+                    // `pg_rewind` needs checksums or `wal_log_hints` and a server that starts, but a base backup needs
+                    // neither.
+                    Err(ActionFailure::Failed(fault)) if method < self.at_worst => Some(fault.message),
+                    rewound => rewound.map(|()| None)?,
+                },
+                PgRejoinMethod::Copy if empty.is_some() => None,
+                PgRejoinMethod::Copy => target.rebuild(&upstream_identity, &reason).await.map(|()| None)?,
             };
-            let tried = match prepared {
-                Ok(()) => target.join(&upstream_identity).await,
-                Err(failure) => Err(failure),
+            let outcome = match obstacle {
+                // A restore program may have used the wrong backup.
+                None if server.control(context.lookup_timeout()).await?.system != upstream_identity.system => {
+                    StandbyStartOutcome::Impossible("the restored copy has a different system identifier".to_owned())
+                }
+                Some(obstacle) => StandbyStartOutcome::Impossible(obstacle),
+                None => target.join(&upstream_identity).await?,
             };
             let how = match method {
                 PgRejoinMethod::Follow => "as it is",
@@ -382,20 +406,15 @@ impl HostAction for PgFollowParams {
                 PgRejoinMethod::Copy => "as a new copy",
             };
             let done = |summary| ActionSuccess::changed(summary, json!({ "how": how, "why": reason }));
-            reason = match tried {
-                Ok(StandbyStartOutcome::Streaming) => {
+            reason = match outcome {
+                StandbyStartOutcome::Streaming => {
                     return Ok(done(format!("{} follows {} {how}", server.name, target.address())));
                 }
-                Ok(StandbyStartOutcome::ReplayHeld(hold @ WalReplayStallReason::Delayed)) => {
+                StandbyStartOutcome::ReplayHeld(hold @ WalReplayStallReason::Delayed) => {
                     return Ok(done(target.describe_hold(&hold)));
                 }
-                Ok(StandbyStartOutcome::ReplayHeld(hold)) => return Err(target.hold_fault(&hold).into()),
-                Ok(StandbyStartOutcome::Misconfigured(fault)) => return Err(fault.into()),
-                Ok(StandbyStartOutcome::Impossible(reason)) => reason,
-                // If the step allows a more invasive method, try that next. For example, `pg_rewind` needs checksums or
-                // `wal_log_hints` and a server that starts, but a base backup needs neither.
-                Err(ActionFailure::Failed(fault)) if method < self.at_worst => fault.message,
-                Err(failure) => return Err(failure),
+                StandbyStartOutcome::ReplayHeld(hold) => return Err(target.hold_fault(&hold).into()),
+                StandbyStartOutcome::Impossible(reason) => reason,
             };
             context.output().line(format!("{}: {reason}", server.name));
             if method == PgRejoinMethod::Copy || context.is_cancelled() {
@@ -412,7 +431,7 @@ impl HostAction for PgFollowParams {
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
         // An earlier attempt may have ended after the standby connected.
-        let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
+        let server = find_server(self, context).await?;
         copy_limits::forget_attempts(&server);
         if server.has_saved_wal_sources() {
             PgFollowContext::new(self, &server, context).await?.resume_wal_sources().await?;

@@ -20,6 +20,7 @@ pub mod obstacles;
 pub mod program;
 pub mod proof;
 pub mod recovery_limits;
+pub mod settings;
 pub mod slots;
 pub mod standby_end;
 pub mod state;

@@ -19,8 +19,8 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
 use super::server::{
-    POLL_INTERVAL_MAX, archive::wait_for_archiver, find_and_inspect, open_session, standby_end::read_standby_wal_end,
-    wal_end::read_wal_end, wal_end_json,
+    POLL_INTERVAL_MAX, archive::wait_for_archiver, find_and_inspect, open_session, recovery_limits::find_low_limits,
+    standby_end::read_standby_wal_end, wal_end::read_wal_end, wal_end_json,
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
@@ -353,7 +353,7 @@ impl HostAction for PgStartParams {
     }
 }
 
-fn is_running_as(role: PgRole, status: &LocalPgServerStatus) -> bool {
+pub(super) fn is_running_as(role: PgRole, status: &LocalPgServerStatus) -> bool {
     match role {
         PgRole::Primary => status.accepts_writes(),
         PgRole::Standby => status.is_running_standby(),
@@ -416,12 +416,41 @@ pub(super) async fn start(
     role: PgRole,
     context: &ActionContext,
 ) -> Result<LocalPgServerStatus, ActionFailure> {
+    let mut started = start_as_configured(server, role, context).await;
+    // Checking the limits beforehand would prolong every switchover. Replay may also find several changes in a row.
+    while role == PgRole::Standby && started.is_err() && raise_low_limits(server, context).await? {
+        started = start_as_configured(server, role, context).await;
+    }
+    let removed = server.remove_temporary_settings();
+    started.and_then(|status| Ok(removed.map(|()| status)?))
+}
+
+/// Returns whether a server that is down had limits to raise.
+async fn raise_low_limits(server: &LocalPgServer, context: &ActionContext) -> Result<bool, Fault> {
+    if context.is_cancelled() || server.inspect(context.lookup_timeout()).await?.mode() != PgServerMode::Down {
+        return Ok(false);
+    }
+    // If the configuration cannot be read, the failed start is the error to report.
+    let low = find_low_limits(server, context).await.unwrap_or_default();
+    for &(setting, required) in &low {
+        context.output().line(format!("starting {} with {setting} = {required}, as its WAL requires", server.name));
+        server.add_temporary_setting(setting, required)?;
+    }
+    Ok(!low.is_empty())
+}
+
+async fn start_as_configured(
+    server: &LocalPgServer,
+    role: PgRole,
+    context: &ActionContext,
+) -> Result<LocalPgServerStatus, ActionFailure> {
     let mut status = server.inspect(context.lookup_timeout()).await?;
     if is_running_as(role, &status) {
         return Ok(status);
     }
     if server.rewind_marker_path().exists() {
-        let message = format!("pg_rewind of {} was interrupted; the data directory is inconsistent", server.name);
+        let message =
+            format!("pg_rewind or a copy of {} was interrupted; the data directory is inconsistent", server.name);
         return Err(
             Fault::new(btn::PG_START_FAILED, message, "Run the rejoin runbook to take a new base backup.").into()
         );

@@ -8,12 +8,14 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use super::server::{
+    archive::describe_archive_failure,
     conflict::lasting_conflict,
     conninfo::standby_name,
     find_and_inspect,
     obstacles::{describe_full_disk, find_commit_obstacle, find_promotion_obstacles, with_disk_diagnosis},
     open_session,
     recovery_limits::describe_low_limit,
+    settings::read_settings,
     slots,
     state::{
         ASYNCHRONOUS_OVERRIDES_QUERY, StandbyReplicationState, WalSenderState, is_name_shared, read_config_error,
@@ -92,6 +94,8 @@ async fn query_state(
     data["delay_ms"] = json!(row.get::<_, i64>(6));
     let hot_standby = session.row(HOT_STANDBY_QUERY, &[]).await?;
     data["hot_standby"] = json!(hot_standby.get::<_, bool>(0));
+    let settings = read_settings(&session).await?;
+    (data["pending_restart"], data["settings"]) = (json!(settings.pending_restart), json!(settings.compared));
     let (end, summary, replication) = if row.get(0) {
         let conflict = lasting_conflict(&session).await?.map(|conflict| conflict.to_string());
         let replication = read_confirmed_standby_state(&session).await?;
@@ -136,6 +140,11 @@ async fn query_state(
         if let Some(row) = session.rows(ASYNCHRONOUS_OVERRIDES_QUERY, &[]).await?.first() {
             data["asynchronous_override"] =
                 json!({ "scope": row.get::<_, String>(0), "is_off": row.get::<_, bool>(1) });
+        }
+        if data["settings"]["archive_mode"] != "off"
+            && let Some(failure) = describe_archive_failure(&session).await?
+        {
+            data["archive_failure"] = json!(failure);
         }
         if session.row(STALLED_COMMITS_QUERY, &[]).await?.get(0) {
             data["commits_stalled"] = json!(true);

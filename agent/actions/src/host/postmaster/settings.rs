@@ -15,6 +15,9 @@ pub(super) const AUTO_CONF_FILE: &str = "postgresql.auto.conf";
 const RECOVERY_TARGET_SETTINGS: [&str; 5] =
     ["recovery_target", "recovery_target_lsn", "recovery_target_name", "recovery_target_time", "recovery_target_xid"];
 
+/// Ends each line of [`LocalPgServer::add_temporary_setting`].
+const TEMPORARY_SUFFIX: &str = " # Baton removes this line after the start";
+
 /// A setting's name and its new value.
 pub type PgSetting<'a> = (&'a str, &'a str);
 
@@ -83,23 +86,36 @@ impl LocalPgServer {
 
     /// Puts back a value that [`Self::auto_conf_value`] returned. Takes effect at the next start or reload.
     pub fn restore_setting(&self, name: &str, value: Option<&str>) -> Result<(), Fault> {
+        self.edit_auto_conf(|text| match value {
+            Some(value) => with_settings(text, &[(name, value)]),
+            None => without_settings(text, &[name]),
+        })
+    }
+
+    /// Overrides a setting until [`Self::remove_temporary_settings`], and leaves the user's own line alone.
+    pub fn add_temporary_setting(&self, name: &str, value: u32) -> Result<(), Fault> {
+        self.edit_auto_conf(|text| format!("{}{name} = {value}{TEMPORARY_SUFFIX}\n", without_settings(text, &[])))
+    }
+
+    pub fn remove_temporary_settings(&self) -> Result<(), Fault> {
+        self.edit_auto_conf(|text| {
+            text.split_inclusive('\n').filter(|line| !line.trim_end().ends_with(TEMPORARY_SUFFIX)).collect()
+        })
+    }
+
+    fn edit_auto_conf(&self, edit: impl FnOnce(&str) -> String) -> Result<(), Fault> {
         let path = self.data.join(AUTO_CONF_FILE);
-        let written = fs::read_to_string(&path).and_then(|text| {
-            let text = match value {
-                Some(value) => with_settings(&text, &[(name, value)]),
-                None => without_settings(&text, &[name]),
-            };
-            self.write_file(&path, text.as_bytes(), 0o600)
+        let written = if_found(fs::read_to_string(&path)).and_then(|text| {
+            let text = text.unwrap_or_default();
+            let edited = edit(&text);
+            if edited == text { Ok(()) } else { self.write_file(&path, edited.as_bytes(), 0o600) }
         });
         written.map_err(|error| self.file_access_fault(&error))
     }
 
     /// Writes the settings. A running server reloads them immediately, and a stopped one reads them at startup.
     pub fn write_settings(&self, snapshot: &LocalPgServerStatus, settings: &[PgSetting<'_>]) -> Result<(), Fault> {
-        let path = self.data.join(AUTO_CONF_FILE);
-        let written = fs::read_to_string(&path)
-            .and_then(|text| self.write_file(&path, with_settings(&text, settings).as_bytes(), 0o600));
-        written.map_err(|error| self.file_access_fault(&error))?;
+        self.edit_auto_conf(|text| with_settings(text, settings))?;
         self.signal(snapshot, Signal::HUP)
     }
 }
@@ -117,7 +133,7 @@ mod tests {
         let (uid, gid) = ownership::of(&home.path().metadata().expect("the directory exists"));
         let data = home.path().to_owned();
         let (name, service, owner) = ("15/main".to_owned(), String::new(), String::new());
-        let server = LocalPgServer { name, data, service, version: 15, owner, uid, gid };
+        let server = LocalPgServer { name, data, service, version: 15, owner, bin_dir: None, uid, gid };
         server.set_standby_signal(true).expect("a missing postgresql.auto.conf is accepted");
         let file = home.path().join(AUTO_CONF_FILE);
         let restored =

@@ -140,7 +140,7 @@ fn server_keeps_its_own_certificate_after_new_base_backup() {
     fs::write(data.join("server.key"), "pg1").expect("written");
     std::os::unix::fs::symlink(home.path().join("renewed.key"), copy.join("server.key")).expect("linked");
     let (name, service, owner) = ("15/main".to_owned(), String::new(), String::new());
-    let server = LocalPgServer { name, data: data.clone(), service, version: 15, owner, uid, gid };
+    let server = LocalPgServer { name, data: data.clone(), service, version: 15, owner, bin_dir: None, uid, gid };
     server.copy_host_specific_files(&data, &copy).expect("the files are copied");
     assert_eq!(fs::read_to_string(copy.join("server.crt")).expect("read"), "pg1");
     assert!(copy.join("server.key").is_symlink(), "the symlink to the renewed key is preserved");

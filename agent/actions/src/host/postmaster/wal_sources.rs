@@ -8,7 +8,7 @@ use baton_model::outcome::Fault;
 
 use super::{
     LocalPgServer, LocalPgServerStatus, Signal,
-    settings::{AUTO_CONF_FILE, value_of, with_settings, without_settings},
+    settings::{value_of, with_settings},
 };
 use crate::host::files::remove_if_found;
 
@@ -75,10 +75,7 @@ impl LocalPgServer {
         if !command.is_empty() {
             return self.write_settings(status, &[(RESTORE_COMMAND, &command)]);
         }
-        let path = self.data.join(AUTO_CONF_FILE);
-        let written = fs::read_to_string(&path)
-            .and_then(|text| self.write_file(&path, without_settings(&text, &[RESTORE_COMMAND]).as_bytes(), 0o600));
-        written.map_err(|error| self.file_access_fault(&error))?;
+        self.restore_setting(RESTORE_COMMAND, None)?;
         self.signal(status, Signal::HUP)
     }
 

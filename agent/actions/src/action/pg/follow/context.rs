@@ -1,6 +1,9 @@
 //! What the parts of `pg.follow` share.
 
-use std::{io, path::Path};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
 use baton_model::{action::pg::PgFollowParams, outcome::Fault};
 
@@ -29,6 +32,15 @@ impl<'a> PgFollowContext<'a> {
     pub fn address(&self) -> String {
         format!("{}:{}", self.params.upstream.host, self.params.upstream.port)
     }
+}
+
+pub(super) async fn find_server(params: &PgFollowParams, context: &ActionContext) -> Result<LocalPgServer, Fault> {
+    Ok(with_bin_dir(LocalPgServer::find(&params.server, context.lookup_timeout()).await?, params))
+}
+
+pub(super) fn with_bin_dir(mut server: LocalPgServer, params: &PgFollowParams) -> LocalPgServer {
+    server.bin_dir = params.bin_dir.as_ref().map(PathBuf::from).or(server.bin_dir);
+    server
 }
 
 pub(super) fn path_text(path: &Path) -> String {

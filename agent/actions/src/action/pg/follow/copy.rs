@@ -7,16 +7,23 @@ use std::{
 
 use baton_model::outcome::Fault;
 
-use super::context::{PgFollowContext, file_error, path_text};
+use super::{
+    context::{PgFollowContext, file_error, path_text},
+    progress::without_progress,
+};
 use crate::{
     action::{
         ActionFailure,
-        pg::{server::program::run_pg_program, start_stop::stop_standby},
+        pg::{
+            server::program::{run_pg_program_to_exit, successful_output},
+            start_stop::stop_standby,
+        },
     },
     host::{
         files::{if_found, remove_if_found},
         ownership,
     },
+    secrets::Secret,
 };
 
 impl PgFollowContext<'_> {
@@ -49,9 +56,7 @@ impl PgFollowContext<'_> {
         remove(new.clone()).await?;
         let owner = ownership::of(&metadata);
         ownership::create_private_directory(&new, owner).map_err(|error| file_error(&new, &error))?;
-        let (target_path, source) = (path_text(&new), self.upstream.conninfo.format_argument("dbname=replication"));
-        let arguments = ["pg_basebackup", "-D", &target_path, "-d", &source, "-X", "stream", "-c", "fast", "-w"];
-        let mut arguments = arguments.map(str::to_owned).to_vec();
+        let mut arguments = Vec::new();
         if let Some(wal_directory) = external_wal_directory(&server.data) {
             match unused_wal_directory(&wal_directory, owner.0, &run_id) {
                 Some(own) => arguments.push(format!("--waldir={}", own.display())),
@@ -63,13 +68,12 @@ impl PgFollowContext<'_> {
                 )),
             }
         }
-        run_pg_program(server, arguments, self.upstream.conninfo.environment(), context)
-            .await
-            .map_err(with_tablespace_remedy)?;
-        server.copy_host_specific_files(&server.data, &new)?;
+        self.run_base_backup(&new, arguments).await?;
+        self.copy_host_files(&new).await?;
         stop_standby(server, context).await?;
         // Swap the new base backup and the data directory atomically, so that the data directory exists at all times.
         ownership::exchange(&new, &server.data).map_err(|error| file_error(&new, &error))?;
+        self.restore_host_files().await?;
         remove_if_found(&server.rewind_marker_path()).map_err(|error| file_error(&server.data, &error))?;
         let before = server.sibling_path(&format!("before-{run_id}"));
         if before.exists() {
@@ -84,6 +88,18 @@ impl PgFollowContext<'_> {
             before.display()
         ));
         Ok(())
+    }
+
+    pub(super) async fn run_base_backup(&self, directory: &Path, options: Vec<String>) -> Result<(), Fault> {
+        let (target, source) = (path_text(directory), self.upstream.conninfo.format_argument("dbname=replication"));
+        let arguments = ["pg_basebackup", "-D", &target, "-d", &source, "-X", "stream", "-c", "fast", "-w", "-P"];
+        let arguments = arguments.map(str::to_owned).into_iter().chain(options).collect();
+        let mut environment = self.upstream.conninfo.environment();
+        environment.push(("LC_ALL".to_owned(), Secret::new("C".to_owned())));
+        let backup = run_pg_program_to_exit(self.server, arguments, environment, self.context);
+        let mut exit = self.with_progress(directory, backup).await?;
+        exit.stderr = without_progress(&exit.stderr);
+        successful_output("pg_basebackup", &exit).map(drop).map_err(with_tablespace_remedy)
     }
 }
 
@@ -100,13 +116,13 @@ fn with_tablespace_remedy(fault: Fault) -> Fault {
     Fault { remedy: remedy.to_owned(), ..fault }
 }
 
-fn is_mount_point(path: &Path) -> bool {
+pub(super) fn is_mount_point(path: &Path) -> bool {
     let device = |path: &Path| path.metadata().map(|found| ownership::device(&found)).ok();
     path.parent().is_some_and(|parent| device(path) != device(parent))
 }
 
 /// The real WAL directory, if `pg_wal` is a symlink. It is then usually on a separate disk.
-fn external_wal_directory(data: &Path) -> Option<PathBuf> {
+pub(super) fn external_wal_directory(data: &Path) -> Option<PathBuf> {
     let wal_directory = data.join("pg_wal");
     if wal_directory.is_symlink() { wal_directory.canonicalize().ok() } else { None }
 }
@@ -131,7 +147,7 @@ fn was_ever_started(data: &Path) -> bool {
 }
 
 /// Removes a directory on a blocking thread, because that may take a long time.
-async fn remove(directory: PathBuf) -> Result<(), Fault> {
+pub(super) async fn remove(directory: PathBuf) -> Result<(), Fault> {
     let path = directory.clone();
     let removing = tokio::task::spawn_blocking(move || if_found(fs::remove_dir_all(directory)).map(drop));
     let removed = removing.await.unwrap_or_else(|error| Err(io::Error::other(error)));

@@ -21,12 +21,17 @@ const ATTEMPTS_MAX: u32 = 3;
 const OLD_DIRECTORIES_MAX: usize = 3;
 
 impl PgFollowContext<'_> {
-    /// Replaces the data with a base backup, unless a limit forbids it. `reason` says why the server needs one.
-    pub(super) async fn copy_within_limits(
-        &self,
-        upstream: &UpstreamServerIdentity,
-        reason: &str,
-    ) -> Result<(), ActionFailure> {
+    /// Replaces the data with a copy, unless a limit forbids it. `reason` says why the server needs one.
+    pub(super) async fn rebuild(&self, upstream: &UpstreamServerIdentity, reason: &str) -> Result<(), ActionFailure> {
+        let copy = async {
+            match self.copies_in_place() {
+                true => self.copy_in_place().await,
+                false => self.replace_with_base_backup().await,
+            }
+        };
+        if !self.params.limit_rebuilds {
+            return copy.await;
+        }
         let (data, file) = (self.server.data.clone(), attempts_path(self.server));
         // A promotion may be the reason why the last base backup was of no use, so each timeline has its own count.
         let source = format!("system {} timeline {} attempts ", upstream.system, upstream.timeline);
@@ -34,6 +39,8 @@ impl PgFollowContext<'_> {
         let attempts = recorded.strip_prefix(&source).and_then(|count| count.trim().parse().ok()).unwrap_or(0);
         let obstacle = if attempts >= ATTEMPTS_MAX {
             Some(format!("earlier ones have failed or did not help (remove {} to allow another)", file.display()))
+        } else if self.copies_in_place() && !self.keeps_old_data() {
+            None
         } else {
             let check = run_blocking_call(self.context.time_left(), move |call| {
                 find_space_shortage(&data, DiskSpace::of(&data, call)?.free_bytes)
@@ -45,7 +52,7 @@ impl PgFollowContext<'_> {
             let remedy = "Find the cause in the PostgreSQL log and in the earlier runs, correct it, and rejoin again.";
             return Err(Fault::new(btn::PG_BACKUP_LIMIT, message, remedy).into());
         }
-        let copied = self.replace_with_base_backup().await;
+        let copied = copy.await;
         let attempts = match copied {
             Ok(()) => ATTEMPTS_MAX,
             Err(_) if self.context.is_cancelled() => return copied,
@@ -85,7 +92,7 @@ fn find_space_shortage(data: &Path, free: u64) -> io::Result<Option<String>> {
 }
 
 /// Ignores files that cannot be read, because a running server removes files at any time.
-fn directory_size(directory: &Path) -> u64 {
+pub(super) fn directory_size(directory: &Path) -> u64 {
     let size = |entry: fs::DirEntry| {
         let metadata = entry.metadata().ok()?;
         Some(if metadata.is_dir() { directory_size(&entry.path()) } else { metadata.len() })

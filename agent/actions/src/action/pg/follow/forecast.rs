@@ -1,7 +1,5 @@
 //! Builds warnings, shown in the run's plan, about conditions that would prevent `pg_rewind` or a new base backup.
 
-use std::fs;
-
 use baton_model::action::pg::PgRejoinMethod;
 
 use super::context::PgFollowContext;
@@ -16,9 +14,9 @@ impl PgFollowContext<'_> {
             warnings += "; pg_rewind cannot be used without wal_log_hints or data checksums, so a diverged server \
                          needs a full copy";
         }
-        let has_tablespaces =
-            fs::read_dir(self.server.data.join("pg_tblspc")).is_ok_and(|mut dir| dir.next().is_some());
-        if self.params.at_worst == PgRejoinMethod::Copy && has_tablespaces {
+        if self.params.at_worst == PgRejoinMethod::Copy && self.copies_in_place() {
+            warnings += "; a full copy stops the server first, and cannot keep old data on a mount point";
+        } else if self.params.at_worst == PgRejoinMethod::Copy && !self.tablespaces().is_empty() {
             warnings += "; it has tablespaces, so a full copy halts until you move their directories away";
         }
         warnings

@@ -67,17 +67,32 @@ impl PgFollowContext<'_> {
                 return Err(fault.into());
             }
         }
-        let marker = server.rewind_marker_path();
-        atomic_file::write(&marker, b"", &AtomicWriteOptions::default())
-            .map_err(|error| file_error(&marker, &io::Error::other(error)))?;
+        let marker = self.mark_data_as_inconsistent()?;
+        self.save_host_files().await?;
+        // With `--restore-target-wal`, `pg_rewind` reads the server's configuration.
+        self.copy_host_files(&server.data).await?;
         let rewound = run_pg_program_to_exit(server, arguments, self.upstream.conninfo.environment(), context).await;
+        // If the task was cancelled, the base backup that must follow gets the files.
+        if !context.is_cancelled() {
+            self.restore_host_files().await?;
+        }
         server.copy_host_specific_files(&saved_files, &server.data)?;
         server.set_standby_signal(true)?;
-        if rewound.as_ref().is_ok_and(|exit| is_data_intact(exit.status.code(), &exit.stderr)) {
+        if !self.has_saved_host_files()
+            && rewound.as_ref().is_ok_and(|exit| is_data_intact(exit.status.code(), &exit.stderr))
+        {
             fs::remove_file(&marker).map_err(|error| file_error(&marker, &error))?;
         }
         context.output().line(successful_output("pg_rewind", &rewound?)?);
         Ok(())
+    }
+
+    /// Keeps the server from being started until the returned file is removed.
+    pub(super) fn mark_data_as_inconsistent(&self) -> Result<PathBuf, Fault> {
+        let marker = self.server.rewind_marker_path();
+        atomic_file::write(&marker, b"", &AtomicWriteOptions::default())
+            .map_err(|error| file_error(&marker, &io::Error::other(error)))?;
+        Ok(marker)
     }
 
     /// Lets a crashed server replay its local WAL, then shuts it down cleanly. Returns the LSN at which its WAL ends,

@@ -65,8 +65,7 @@ impl PgFollowContext<'_> {
 
     pub(super) fn hold_fault(&self, hold: &WalReplayStallReason) -> Fault {
         let remedy = "The standby's data was not changed. Cancel the blocking query or run SELECT \
-         pg_wal_replay_resume(), then retry the step. If PostgreSQL paused replay automatically, do not \
-         resume it: correct the setting named in the PostgreSQL log and restart the server.";
+         pg_wal_replay_resume(), then retry the step.";
         Fault::new(btn::PG_REPLAY_PAUSED, self.describe_hold(hold), remedy)
     }
 }

@@ -1,83 +1,112 @@
-//! Recognizes start failures that a rewind or a new base backup would not cure, because both keep the server's
-//! configuration and its host.
+//! Recognizes failures that a rewind or a new base backup would not cure, because both keep the server's configuration
+//! and its host.
 
-use std::{fs, time::SystemTime};
-
-use baton_model::outcome::Fault;
-
-use super::context::{PgFollowContext, path_text};
-use crate::{
-    action::pg::server::{
-        program::{run_pg_program, run_pg_program_to_exit, successful_output},
-        recovery_limits::RECOVERY_LIMITS,
-    },
-    host::postmaster::PgServerMode,
+use std::{
+    fs,
+    time::{Duration, SystemTime},
 };
 
-/// The postmaster writes its command line to this file once it has loaded its configuration, libraries and
-/// certificates, and has its shared memory and sockets. Recovery begins only afterwards.
-const OPTIONS_FILE: &str = "postmaster.opts";
+use baton_model::{action::pg::PgRole, outcome::Fault};
+use tokio::time::Instant;
+
+use super::context::PgFollowContext;
+use crate::{
+    action::{
+        ActionFailure, PollBackoff,
+        pg::{
+            server::{
+                POLL_INTERVAL_MAX, obstacles::describe_short_disk, program::read_configured_value,
+                state::is_waiting_for_wal,
+            },
+            start_stop::start,
+        },
+    },
+    host::{
+        postgres::PgSession,
+        postmaster::{LocalPgServerStatus, OPTIONS_FILE, PgServerMode},
+    },
+};
+
+/// An operator may stop the server during one start, which looks the same as a failed recovery.
+const START_ATTEMPTS: usize = 2;
+/// A standby that lacks WAL tries all its sources within this time, and then waits.
+const WAL_SOURCES_ROUND: Duration = Duration::from_secs(30);
+
+pub(super) enum StandbyStart {
+    Running(Box<LocalPgServerStatus>),
+    RecoveryFailed(Fault),
+}
 
 impl PgFollowContext<'_> {
+    /// Starts the server as a standby. Every failure that its data cannot have caused is an error.
+    pub(super) async fn start_standby(&self) -> Result<StandbyStart, ActionFailure> {
+        let mut attempts = 0;
+        loop {
+            let last_start = self.last_start();
+            let failure = match start(self.server, PgRole::Standby, self.context).await {
+                Ok(status) => return Ok(StandbyStart::Running(Box::new(status))),
+                Err(ActionFailure::Failed(fault)) if !self.context.is_cancelled() => fault,
+                Err(failure) => return Err(failure),
+            };
+            if let Some(cause) = self.diagnose_start_failure(&failure, last_start).await? {
+                return Err(self
+                    .host_fault(&format!("cannot start {} as a standby: {cause}", self.server.name))
+                    .into());
+            }
+            attempts += 1;
+            if attempts == START_ATTEMPTS {
+                return Ok(StandbyStart::RecoveryFailed(failure));
+            }
+        }
+    }
+
+    /// Fails unless a standby that does not stream waits for WAL, which a working upstream does not send.
+    pub(super) async fn check_wal_is_missing(&self, session: &PgSession) -> Result<(), Fault> {
+        self.upstream.identify_system().await?;
+        let short_disk = describe_short_disk(self.server, self.context).await?;
+        let (mut backoff, deadline) = (PollBackoff::up_to(POLL_INTERVAL_MAX), Instant::now() + WAL_SOURCES_ROUND);
+        while short_disk.is_none() && Instant::now() < deadline && backoff.pause(self.context).await {
+            if is_waiting_for_wal(session).await? {
+                return Ok(());
+            }
+        }
+        let cause = short_disk.unwrap_or_else(|| "its replay is busy, for example with restore_command".to_owned());
+        Err(self.host_fault(&format!("{} is not streaming from {}: {cause}", self.server.name, self.address())))
+    }
+
+    fn host_fault(&self, message: &str) -> Fault {
+        let remedy = "Correct the problem on the host; the PostgreSQL log has the details. A new base backup would not \
+                      help, so none was taken.";
+        Fault::new(btn::PG_STANDBY_NOT_STARTED, message, remedy)
+    }
+
     /// When the server last got as far as recovery.
-    pub(super) fn last_start(&self) -> Option<SystemTime> {
+    fn last_start(&self) -> Option<SystemTime> {
         fs::metadata(self.server.data.join(OPTIONS_FILE)).and_then(|file| file.modified()).ok()
     }
 
     /// Explains `failure`, unless the server's data may have caused it. `last_start` was read before the attempt.
-    pub(super) async fn diagnose_start_failure(
+    async fn diagnose_start_failure(
         &self,
         failure: &Fault,
         last_start: Option<SystemTime>,
-    ) -> Option<Fault> {
-        let status = self.server.inspect(self.context.lookup_timeout()).await.ok()?;
-        let cause = match status.mode() {
-            PgServerMode::Down if self.last_start() == last_start => match self.find_configuration_error().await {
-                Some(error) => format!("its configuration is invalid: {error}"),
-                None => format!(
-                    "it exits before recovery begins, for example because its port is in use or a library is \
-                     missing: {}",
-                    failure.message
-                ),
-            },
-            PgServerMode::Down => self.find_low_limit().await?,
-            _ if status.accepts_connections() => failure.message.clone(),
-            PgServerMode::ReadOnly | PgServerMode::Writable => return None,
-        };
-        let message = format!("cannot start {} as a standby: {cause}", self.server.name);
-        let remedy = "Correct the problem on the host; the PostgreSQL log has the details. A new base backup would not \
-                      help, so none was taken.";
-        Some(Fault::new(btn::PG_STANDBY_NOT_STARTED, message, remedy))
-    }
-
-    /// The command that prints a setting from the server's configuration files.
-    fn show_command(&self, setting: &str) -> Vec<String> {
-        let command = ["postgres", "-C", setting, "-D", &path_text(&self.server.data)].map(str::to_owned);
-        let file = self.server.configuration().map(|file| format!("--config-file={}", file.display()));
-        command.into_iter().chain(file).collect()
-    }
-
-    async fn find_configuration_error(&self) -> Option<String> {
-        let exit = run_pg_program_to_exit(self.server, self.show_command("port"), Vec::new(), self.context).await;
-        successful_output("postgres", &exit.ok()?).err().map(|fault| fault.message)
-    }
-
-    async fn find_low_limit(&self) -> Option<String> {
-        let options = fs::read_to_string(self.server.data.join(OPTIONS_FILE)).ok()?;
-        for (setting, _) in RECOVERY_LIMITS {
-            let command = self.show_command(setting).into_iter().chain(parse_options(&options)).collect();
-            let own = run_pg_program(self.server, command, Vec::new(), self.context).await.ok()?;
-            let required = self.upstream.show_setting(setting).await.ok()?;
-            let (own, required): (u32, u32) = (own.trim().parse().ok()?, required.parse().ok()?);
-            if own < required {
-                return Some(format!("{setting} is {own}, but must be at least {required}, as on {}", self.address()));
-            }
+    ) -> Result<Option<String>, Fault> {
+        let (server, context) = (self.server, self.context);
+        if server.inspect(context.lookup_timeout()).await?.mode() != PgServerMode::Down {
+            return Ok(Some(failure.message.clone()));
         }
-        None
+        if let Some(disk) = describe_short_disk(server, context).await? {
+            return Ok(Some(disk));
+        }
+        if self.last_start() != last_start {
+            return Ok(None);
+        }
+        Ok(Some(match read_configured_value(server, "port", context).await {
+            Err(error) => format!("its configuration is invalid: {}", error.message),
+            Ok(_) => format!(
+                "it exits before recovery begins, for example because its port is in use or a library is missing: {}",
+                failure.message
+            ),
+        }))
     }
-}
-
-/// Returns the arguments in [`OPTIONS_FILE`]. PostgreSQL quotes each, and escapes nothing.
-fn parse_options(text: &str) -> impl Iterator<Item = String> {
-    text.split('"').skip(1).step_by(2).map(str::to_owned)
 }

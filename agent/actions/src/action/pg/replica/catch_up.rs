@@ -88,6 +88,7 @@ impl ConnectedServer<'_> {
 
     async fn fetch_wal(&self, upstream: &PgUpstream, until: &ReplicationPosition) -> Result<(), Fault> {
         let upstream = UpstreamClient::new(&self.server, upstream, self.context).await?;
+        upstream.conninfo.write_passfile(&self.server)?;
         let conninfo = upstream.conninfo.format_primary_conninfo(CATCH_UP_APPLICATION_NAME);
         let settings = [
             ("primary_conninfo", conninfo.as_str()),

@@ -9,7 +9,10 @@ use baton_model::{
 use serde_json::Value;
 
 use super::read_unverified_state;
-use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction, pg::server::find_and_inspect};
+use crate::action::{
+    ActionContext, ActionFailure, ActionSuccess, HostAction,
+    pg::server::{conninfo::move_password_to_passfile, find_and_inspect},
+};
 
 #[async_trait]
 impl HostAction for ReplicaResumeReplicationParams {
@@ -24,7 +27,7 @@ impl HostAction for ReplicaResumeReplicationParams {
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let (server, status) = find_and_inspect(&self.server, context).await?;
         if let Some(conninfo) = server.saved_primary_conninfo() {
-            server.write_settings(&status, &[("primary_conninfo", &conninfo)])?;
+            server.write_settings(&status, &[("primary_conninfo", &move_password_to_passfile(&server, &conninfo)?)])?;
         }
         server.enable_restore_command(&status)?;
         server.remove_saved_wal_sources()?;

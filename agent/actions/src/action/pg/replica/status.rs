@@ -11,7 +11,7 @@ use super::{position, quorum, read_incarnation, replay_position, streaming_stand
 use crate::action::{
     ActionContext, ActionFailure, ActionSuccess, HostAction,
     pg::{
-        server::{find_and_inspect, open_session, state::read_replay_wait_event},
+        server::{find_and_inspect, open_session, state::is_waiting_for_wal},
         state::{ServerReplication, collect_state},
     },
 };
@@ -32,10 +32,6 @@ async fn check_restore_command(server: &LocalPgServer, session: &PgSession) -> R
         server.name, server.version
     );
     Err(Fault::new(btn::PG_NOT_SYNCHRONOUS, message, ""))
-}
-
-async fn is_waiting_for_wal(session: &PgSession) -> Result<bool, Fault> {
-    Ok(matches!(&*read_replay_wait_event(session).await?, "RecoveryWalStream" | "RecoveryRetrieveRetryInterval"))
 }
 
 async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> Result<ActionSuccess, Fault> {

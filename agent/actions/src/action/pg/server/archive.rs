@@ -1,5 +1,5 @@
-//! Detects whether WAL archiving is in progress. A stopping server waits until all WAL is archived, which extends the
-//! downtime for its clients.
+//! Observes a server's archiver. A stopping server waits until all WAL is archived, which extends the downtime for its
+//! clients.
 
 use std::time::Duration;
 
@@ -8,11 +8,27 @@ use tokio::time::Instant;
 
 use crate::{
     action::{ActionContext, ActionFailure, PollBackoff},
-    host::{postmaster::LocalPgServer, processes::ProcessInfo},
+    host::{postgres::PgSession, postmaster::LocalPgServer, processes::ProcessInfo},
 };
 
 /// Maximum interval between polls of the archiver.
 const ARCHIVER_POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
+
+/// Returns the oldest file that is overdue, and whether the last attempt failed. A failure counts after 15 s, because
+/// the archiver retries, and a hung or slow command after 5 minutes.
+const OVERDUE_QUERY: &str = "SELECT min(name), bool_or(has_failed) FROM pg_ls_archive_statusdir(),
+    (SELECT coalesce(last_failed_time > coalesce(last_archived_time, '-infinity'), false) AS has_failed
+        FROM pg_stat_archiver) AS archiver
+    WHERE name LIKE '%.ready' AND modification < now() - CASE WHEN has_failed THEN interval '15 s' ELSE '5 min' END";
+
+/// Says why a primary's WAL does not reach the archive, if it does not.
+pub async fn describe_archive_failure(session: &PgSession) -> Result<Option<String>, Fault> {
+    let row = session.row(OVERDUE_QUERY, &[]).await?;
+    Ok(row.get::<_, Option<&str>>(0).map(|file| match (file.trim_end_matches(".ready"), row.get(1)) {
+        (file, true) => format!("archiving {file} fails"),
+        (file, false) => format!("{file} has waited for the archiver for more than 5 minutes"),
+    }))
+}
 
 /// Waits until `archive_command` has finished with the current WAL file. A shutdown would have to wait for that too, so
 /// it is better to wait now, while the server still serves clients.

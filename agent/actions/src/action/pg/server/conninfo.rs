@@ -4,9 +4,11 @@
 //! and timeouts, are copied from the server's existing `primary_conninfo`. A primary may have that setting too,
 //! although it does not use it.
 
+use std::{fs, path::PathBuf};
+
 use baton_model::{action::pg::PgUpstream, outcome::Fault};
 
-use super::{program::run_pg_program, saved_files_directory};
+use super::{program::read_configured_value, saved_files_directory};
 use crate::{action::ActionContext, host::postmaster::LocalPgServer, secrets::Secret};
 
 const PRIMARY_CONNINFO: &str = "primary_conninfo";
@@ -38,6 +40,8 @@ type ConninfoParameter = (String, String);
 pub struct UpstreamConninfo<'a> {
     pub upstream: &'a PgUpstream,
     password: Option<Secret>,
+    /// The file from which the standby reads `password`.
+    passfile: PathBuf,
     options: Vec<ConninfoParameter>,
     /// True if the server had no `primary_conninfo`, so that options such as `sslmode` could not be copied from it.
     pub has_no_site_options: bool,
@@ -65,10 +69,15 @@ impl<'a> UpstreamConninfo<'a> {
         for (name, value) in existing.iter().filter(|(name, _)| SECRET_PARAMETERS.contains(&name.as_str())) {
             context.redactor().remember(name, &Secret::new(value.clone()));
         }
-        Ok(Self::new(upstream, explicit, existing))
+        Ok(Self::new(upstream, explicit, existing, server.passfile()))
     }
 
-    fn new(upstream: &'a PgUpstream, explicit: Option<Secret>, existing: Vec<ConninfoParameter>) -> Self {
+    fn new(
+        upstream: &'a PgUpstream,
+        explicit: Option<Secret>,
+        existing: Vec<ConninfoParameter>,
+        passfile: PathBuf,
+    ) -> Self {
         // Reuse the existing password only if the new connection uses the same PostgreSQL user.
         let is_same_role = parameter_value(&existing, "user") == Some(upstream.user.as_str());
         let saved = parameter_value(&existing, "password").filter(|_| is_same_role);
@@ -76,18 +85,30 @@ impl<'a> UpstreamConninfo<'a> {
         let is_bare = existing.is_empty();
         let mut options: Vec<ConninfoParameter> =
             existing.into_iter().filter(|(name, _)| !OVERRIDDEN_PARAMETERS.contains(&name.as_str())).collect();
+        options.retain(|(name, _)| name != "passfile" || password.is_none());
         let (name, seconds) = CONNECT_TIMEOUT;
         if parameter_value(&options, name).is_none() {
             options.push((name.to_owned(), seconds.to_owned()));
         }
-        Self { upstream, password, options, has_no_site_options: is_bare }
+        Self { upstream, password, passfile, options, has_no_site_options: is_bare }
     }
 
-    /// The new `primary_conninfo`, including secrets. `name` is the standby's `application_name`.
+    /// The new `primary_conninfo`, which needs [`Self::write_passfile`]. `name` is the standby's `application_name`.
     pub fn format_primary_conninfo(&self, name: &str) -> String {
-        let password = self.password.iter().map(|password| format_parameter("password", password.expose()));
+        let password = self.password.iter().map(|_| format_parameter("passfile", &self.passfile.to_string_lossy()));
         let options = self.options.iter().map(|(name, value)| format_parameter(name, value));
         self.format_conninfo(password.chain(options), &format!("application_name={name}"))
+    }
+
+    pub fn is_passfile_current(&self) -> bool {
+        let expected = self.password.as_ref().map(|password| format_passfile(&self.upstream.user, password.expose()));
+        expected.is_none_or(|expected| fs::read_to_string(&self.passfile).is_ok_and(|text| text == expected))
+    }
+
+    /// The WAL receiver reads the file each time it connects.
+    pub fn write_passfile(&self, server: &LocalPgServer) -> Result<(), Fault> {
+        let outdated = self.password.as_ref().filter(|_| !self.is_passfile_current());
+        outdated.map_or(Ok(()), |password| write_passfile(server, &self.upstream.user, password.expose()))
     }
 
     /// The connection string for a client program's command line, without secrets or `dbname`.
@@ -110,8 +131,7 @@ impl<'a> UpstreamConninfo<'a> {
     }
 }
 
-/// Returns the server's current `primary_conninfo`, or an empty string. It may be set in a file included from
-/// `postgresql.conf`, and only PostgreSQL can resolve all includes.
+/// Returns the server's current `primary_conninfo`, or an empty string.
 async fn read_primary_conninfo(server: &LocalPgServer, context: &ActionContext) -> Result<String, Fault> {
     let written = server.auto_conf_value(PRIMARY_CONNINFO);
     // After an interrupted `pg_rewind`, `primary_conninfo` is either empty or copied from the upstream server. In that
@@ -124,14 +144,42 @@ async fn read_primary_conninfo(server: &LocalPgServer, context: &ActionContext) 
         // `replica.stop_replication` clears the setting.
         return Ok(server.saved_primary_conninfo().filter(|_| written.is_empty()).unwrap_or(written));
     }
-    let file = server.configuration();
-    let directory = file.as_ref().and_then(|file| file.parent()).unwrap_or(&server.data);
-    // Pass the directory in `PGDATA` instead of as an argument. Baton's health probe looks for the data directory in
-    // process arguments, so it would otherwise mistake this command for a running server.
-    let location = ("PGDATA".to_owned(), Secret::new(directory.display().to_string()));
-    let arguments = ["postgres", "-C", PRIMARY_CONNINFO].map(str::to_owned);
-    let stdout = run_pg_program(server, arguments.into(), vec![location], context).await?;
-    Ok(stdout.trim_end_matches('\n').to_owned())
+    read_configured_value(server, PRIMARY_CONNINFO, context).await
+}
+
+fn format_passfile(user: &str, password: &str) -> String {
+    let [user, password] = [user, password].map(|field| field.replace('\\', "\\\\").replace(':', "\\:"));
+    format!("*:*:*:{user}:{password}\n")
+}
+
+fn write_passfile(server: &LocalPgServer, user: &str, password: &str) -> Result<(), Fault> {
+    if password.contains(['\n', '\r']) {
+        let message = format!("the password of {user} contains a line break, which a passfile cannot hold");
+        return Err(Fault::new(btn::INVALID_PARAMS, message, "Choose another password."));
+    }
+    let written = server.write_file(&server.passfile(), format_passfile(user, password).as_bytes(), 0o600);
+    written.map_err(|error| server.file_access_fault(&error))
+}
+
+/// Returns a user's own connection string with its password, if it has one, moved into the passfile.
+pub fn move_password_to_passfile(server: &LocalPgServer, conninfo: &str) -> Result<String, Fault> {
+    let mut parameters = parse_conninfo(conninfo).unwrap_or_default();
+    let Some(password) = parameter_value(&parameters, "password") else { return Ok(conninfo.to_owned()) };
+    write_passfile(server, parameter_value(&parameters, "user").unwrap_or("*"), password)?;
+    parameters.retain(|(name, _)| name != "password");
+    parameters.push(("passfile".to_owned(), server.passfile().display().to_string()));
+    let location = uri_hosts(conninfo).filter(|hosts| !hosts.is_empty()).map(parse_uri_hosts).into_iter().flatten();
+    Ok(Vec::from_iter(location.chain(parameters).map(|(name, value)| format_parameter(&name, &value))).join(" "))
+}
+
+/// Converts the authority of a URI, such as `[::1]:5433,pg2`, into the parameters `host` and `port`.
+fn parse_uri_hosts(authority: &str) -> [ConninfoParameter; 2] {
+    let endpoints = authority.split(',').map(|endpoint| {
+        let (host, port) = endpoint.rsplit_once(':').filter(|_| !endpoint.ends_with(']')).unwrap_or((endpoint, ""));
+        (host.trim_matches(['[', ']']), port)
+    });
+    let (hosts, ports): (Vec<&str>, Vec<&str>) = endpoints.unzip();
+    [("host".to_owned(), hosts.join(",")), ("port".to_owned(), ports.join(","))]
 }
 
 /// Returns the `application_name` in a connection string.
@@ -239,18 +287,19 @@ mod tests {
 
     fn conninfo_after_switchover(existing: &str) -> String {
         let upstream = PgUpstream { user: "repl".to_owned(), ..upstream() };
-        UpstreamConninfo::new(&upstream, None, parse_conninfo(existing).expect("a connection string"))
+        UpstreamConninfo::new(&upstream, None, parse_conninfo(existing).expect("a connection string"), "/p".into())
             .format_primary_conninfo("pg1")
     }
 
     #[test]
-    fn conninfo_escapes_special_characters_in_password() {
+    fn password_is_escaped_in_passfile_and_absent_from_conninfo() {
         let upstream = upstream();
-        let login = UpstreamConninfo::new(&upstream, Some(Secret::new(r"a\b'c d".to_owned())), Vec::new());
+        let login =
+            UpstreamConninfo::new(&upstream, Some(Secret::new("x".to_owned())), Vec::new(), "/my data/p".into());
         let expected =
-            r"host='10.0.0.2' port=5433 user='it\'s' password='a\\b\'c d' connect_timeout='5' application_name=pg1";
+            r"host='10.0.0.2' port=5433 user='it\'s' passfile='/my data/p' connect_timeout='5' application_name=pg1";
         assert_eq!(login.format_primary_conninfo("pg1"), expected);
-        assert_eq!(parameter_value(&parse_conninfo(expected).expect("its own form"), "password"), Some(r"a\b'c d"));
+        assert_eq!(format_passfile("repl", r"a\b:c d"), "*:*:*:repl:a\\\\b\\:c d\n");
         assert_eq!(
             login.format_argument("dbname=x"),
             r"host='10.0.0.2' port=5433 user='it\'s' connect_timeout='5' dbname=x"
@@ -261,7 +310,7 @@ mod tests {
     /// switchover.
     #[test]
     fn switchover_changes_conninfo_host_and_keeps_options() {
-        let saved = "host='10.0.0.2' port=5433 user='repl' password='a b' sslmode='verify-full' sslrootcert='/etc/my ca' \
+        let saved = "host='10.0.0.2' port=5433 user='repl' passfile='/p' sslmode='verify-full' sslrootcert='/etc/my ca' \
                     connect_timeout='2' application_name=pg1";
         let existing = "host=pg2,pg3 hostaddr=10.0.0.9 port = 5432 user=repl password='a b' sslmode = verify-full \
                    sslrootcert=/etc/my\\ ca connect_timeout=2 target_session_attrs=read-write application_name=old";
@@ -271,7 +320,7 @@ mod tests {
             "postgresql://repl:a%20b@[::1]:5432,pg3/?sslmode=verify-full&sslrootcert=/etc/my%20ca&connect_timeout=2";
         assert_eq!(conninfo_after_switchover(uri), saved);
         assert!(
-            !conninfo_after_switchover("user=other password=x").contains("password"),
+            !conninfo_after_switchover("user=other password=x").contains("pass"),
             "the password belongs to another role"
         );
     }
@@ -281,7 +330,7 @@ mod tests {
         let upstream = PgUpstream { user: "repl".to_owned(), ..upstream() };
         let existing = parse_conninfo("user=repl password=one sslpassword=two sslkey=/k dbname=orders")
             .expect("a connection string");
-        let login = UpstreamConninfo::new(&upstream, None, existing);
+        let login = UpstreamConninfo::new(&upstream, None, existing, "/p".into());
         assert_eq!(
             login.format_argument("dbname=postgres"),
             "host='10.0.0.2' port=5433 user='repl' sslkey='/k' connect_timeout='5' dbname=postgres"
@@ -289,6 +338,12 @@ mod tests {
         let environment = login.environment();
         assert!(matches!(&environment[..], [(name, password)] if name == "PGPASSWORD" && password.expose() == "one"));
         assert!(login.format_primary_conninfo("pg1").contains("sslpassword='two'"));
+    }
+
+    #[test]
+    fn uri_authority_becomes_host_and_port_lists() {
+        let values = parse_uri_hosts("[::1]:5433,[::2],pg3:5434").map(|(_, value)| value);
+        assert_eq!(values, ["::1,::2,pg3", "5433,,5434"]);
     }
 
     #[test]

@@ -120,10 +120,7 @@ pub async fn find_promotion_obstacles(
     if is_read_only_server && read_only_databases.is_some() {
         obstacles.push("default_transaction_read_only is on, so it would refuse writes after a promotion".to_owned());
     }
-    if let Some((disk, free)) = find_disk_below(PROMOTION_FREE_SPACE, server, context).await? {
-        let (free, required) = (free.format_rounded(), PROMOTION_FREE_SPACE.format_rounded());
-        obstacles.push(format!("its {disk} disk has {free} free, but {required} is required"));
-    }
+    obstacles.extend(describe_short_disk(server, context).await?);
     obstacles.extend(describe_frozen_disk(server).await?);
     Ok(obstacles)
 }
@@ -157,6 +154,14 @@ pub async fn with_disk_diagnosis<T>(
 pub async fn describe_full_disk(server: &LocalPgServer, context: &ActionContext) -> Result<Option<String>, Fault> {
     let full = find_disk_below(FULL_DISK_FREE_SPACE, server, context).await?;
     Ok(full.map(|(disk, _)| format!("its {disk} disk is full. Free some space, but delete nothing in pg_wal")))
+}
+
+/// Says which of the server's disks has no room for a few more WAL segments, if any.
+pub async fn describe_short_disk(server: &LocalPgServer, context: &ActionContext) -> Result<Option<String>, Fault> {
+    Ok(find_disk_below(PROMOTION_FREE_SPACE, server, context).await?.map(|(disk, free)| {
+        let (free, required) = (free.format_rounded(), PROMOTION_FREE_SPACE.format_rounded());
+        format!("its {disk} disk has {free} free, but {required} is required")
+    }))
 }
 
 async fn find_disk_below(

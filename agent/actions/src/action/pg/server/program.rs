@@ -33,6 +33,16 @@ pub async fn run_pg_program_to_exit(
     if let Some(program) = argv.first_mut() {
         *program = server.program(program)?;
     }
+    run_as_owner(server, argv, environment, context).await
+}
+
+/// Runs any program as the server's OS user.
+pub async fn run_as_owner(
+    server: &LocalPgServer,
+    argv: Vec<String>,
+    environment: Vec<(String, Secret)>,
+    context: &ActionContext,
+) -> Result<ProgramOutput, Fault> {
     let program = ProgramSpec {
         argv,
         environment,
@@ -54,6 +64,22 @@ pub fn successful_output(name: &str, exit: &ProgramOutput) -> Result<String, Fau
         format!("PostgreSQL program {name} ended with {}: {stderr}", exit.format_status()),
         "Fix the reported problem, then retry the step.",
     ))
+}
+
+/// Returns a setting's value in the configuration files. Only PostgreSQL can resolve all their includes.
+pub async fn read_configured_value(
+    server: &LocalPgServer,
+    name: &str,
+    context: &ActionContext,
+) -> Result<String, Fault> {
+    let file = server.configuration();
+    let directory = file.as_ref().and_then(|file| file.parent()).unwrap_or(&server.data);
+    // Pass the directory in `PGDATA` instead of as an argument. Baton's health probe looks for the data directory in
+    // process arguments, so it would otherwise mistake this command for a running server.
+    let location = ("PGDATA".to_owned(), Secret::new(directory.display().to_string()));
+    let stdout =
+        run_pg_program(server, ["postgres", "-C", name].map(str::to_owned).into(), vec![location], context).await?;
+    Ok(stdout.trim_end_matches('\n').to_owned())
 }
 
 /// Returns the output of `pg_controldata`, in English.

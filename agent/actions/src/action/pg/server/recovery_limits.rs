@@ -1,6 +1,8 @@
 //! The settings that must be at least as high on a standby as on its primary.
 
-use super::program::run_pg_controldata;
+use baton_model::outcome::Fault;
+
+use super::program::{read_configured_value, run_pg_controldata};
 use crate::{
     action::ActionContext,
     host::{postgres::PgSession, postmaster::LocalPgServer},
@@ -15,19 +17,39 @@ pub const RECOVERY_LIMITS: [(&str, &str); 5] = [
     ("max_locks_per_transaction", "max_locks_per_xact"),
 ];
 
-/// Describes the setting because of which a standby has paused its own replay, if any. Replay records the primary's
-/// values in `pg_control` before it pauses.
+/// Returns the primary's values. Replay records them in `pg_control`, also before it pauses or fails for one.
+async fn read_required(server: &LocalPgServer, context: &ActionContext) -> Result<Vec<(&'static str, u32)>, Fault> {
+    let control = run_pg_controldata(server, context).await?;
+    let required = |(setting, label): (&'static str, &str)| {
+        let value = control.lines().find_map(|line| line.strip_prefix(label)?.strip_prefix(" setting:"))?;
+        Some((setting, value.trim().parse().ok()?))
+    };
+    Ok(RECOVERY_LIMITS.into_iter().filter_map(required).collect())
+}
+
+/// Returns the settings that are too low in the configuration files, each with the value that recovery requires.
+pub async fn find_low_limits(
+    server: &LocalPgServer,
+    context: &ActionContext,
+) -> Result<Vec<(&'static str, u32)>, Fault> {
+    let mut low = Vec::new();
+    for (setting, required) in read_required(server, context).await? {
+        if read_configured_value(server, setting, context).await?.parse().is_ok_and(|own: u32| own < required) {
+            low.push((setting, required));
+        }
+    }
+    Ok(low)
+}
+
+/// Describes the setting because of which a standby has paused its own replay, if any.
 pub async fn describe_low_limit(
     server: &LocalPgServer,
     session: &PgSession,
     context: &ActionContext,
 ) -> Option<String> {
-    let control = run_pg_controldata(server, context).await.ok()?;
-    for (setting, label) in RECOVERY_LIMITS {
-        let required = control.lines().find_map(|line| line.strip_prefix(label)?.strip_prefix(" setting:"))?;
-        let required: i32 = required.trim().parse().ok()?;
-        let own: i32 = session.row("SELECT current_setting($1)::int4", &[&setting]).await.ok()?.get(0);
-        if own < required {
+    for (setting, required) in read_required(server, context).await.ok()? {
+        let own: i64 = session.row("SELECT current_setting($1)::int8", &[&setting]).await.ok()?.get(0);
+        if own < i64::from(required) {
             return Some(format!("{setting} is {own}, but {required} on the primary"));
         }
     }

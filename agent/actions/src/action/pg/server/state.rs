@@ -106,6 +106,10 @@ pub async fn read_replay_wait_event(session: &PgSession) -> Result<String, Fault
     Ok(session.row(sql, &[]).await?.get(0))
 }
 
+pub async fn is_waiting_for_wal(session: &PgSession) -> Result<bool, Fault> {
+    Ok(matches!(&*read_replay_wait_event(session).await?, "RecoveryWalStream" | "RecoveryRetrieveRetryInterval"))
+}
+
 /// A standby's row in the primary's `pg_stat_replication`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WalSenderState {
