@@ -283,8 +283,14 @@ async fn run(arguments: AgentArgs, executor_runtime: &tokio::runtime::Handle) ->
         let listener = TcpConnectionListener::bind(http.listen).await;
         let listener = listener.with_context(|| format!("cannot listen for load balancers on {}", http.listen))?;
         let metrics = http.metrics.then(|| AgentMetrics::new(tls_identity.clone(), path.clone(), clock.now_unix_ms()));
-        let status_source =
-            HttpStatusSource::new(host_state.clone(), host_name.clone(), confirmations.clone(), clock.clone(), metrics);
+        let status_source = HttpStatusSource::new(
+            host_state.clone(),
+            host_name.clone(),
+            confirmations.clone(),
+            clock.clone(),
+            metrics,
+            runner.clone(),
+        );
         tasks.spawn("HTTP server", baton_web::serve(listener, status_source, stop.clone()));
     }
     let watchdog = Watchdog::new(configuration.watchdog);

@@ -14,16 +14,23 @@ use baton_model::{
 };
 use baton_platform::clock::Clock;
 use baton_web::{HostRoleProvider, UNCONFIRMED_MAX};
+use tokio::sync::Semaphore;
 
 use crate::{
+    action::pg::check_readable,
     assignments::{is_former, server_of},
     host::postmaster::LocalPgServer,
     http::metrics::AgentMetrics,
+    runner::ActionRunner,
     state::{role_confirmations::RoleConfirmations, shared_state::SharedHostState},
 };
 
 /// Timeout for reading a PostgreSQL server's files.
 const FILE_READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// Below the HTTP server's own timeout, so that the response has a reason.
+const READABLE_TIMEOUT: Duration = Duration::from_millis(1800);
+/// Anyone can send a request, and each check of a standby takes one of the server's connections.
+const READABLE_CHECKS_MAX: usize = 2;
 
 /// Serves the HTTP status endpoints from this host's state.
 pub struct HttpStatusSource {
@@ -32,6 +39,8 @@ pub struct HttpStatusSource {
     confirmations: RoleConfirmations,
     clock: Arc<dyn Clock>,
     metrics: Option<AgentMetrics>,
+    runner: ActionRunner,
+    readable_checks: Semaphore,
 }
 
 impl HttpStatusSource {
@@ -42,8 +51,23 @@ impl HttpStatusSource {
         confirmations: RoleConfirmations,
         clock: Arc<dyn Clock>,
         metrics: Option<AgentMetrics>,
+        runner: ActionRunner,
     ) -> Arc<Self> {
-        Arc::new(Self { host_state, host, confirmations, clock, metrics })
+        let readable_checks = Semaphore::new(READABLE_CHECKS_MAX);
+        Arc::new(Self { host_state, host, confirmations, clock, metrics, runner, readable_checks })
+    }
+
+    /// The group's PostgreSQL servers on this host. `purpose` completes the error if there is none.
+    fn servers_of(&self, group: &str, purpose: &str) -> Result<Vec<PgServer>, String> {
+        let servers: Vec<PgServer> = self.host_state.read(|state, _| {
+            let assignment = state.assigned().list.iter().find(|of| of.group.as_str() == group);
+            let components = assignment.into_iter().flat_map(|of| &of.components);
+            components.filter(|watched| watched.exclusive).filter_map(server_of).collect()
+        });
+        match servers.is_empty() {
+            true => Err(format!("cannot check for {purpose}: no exclusive component on this host uses pg.stop")),
+            false => Ok(servers),
+        }
     }
 
     /// Returns the reason why this host's primary role may be stale, or `None` if a coordinator confirmed the role
@@ -105,20 +129,21 @@ impl HostRoleProvider for HttpStatusSource {
     /// Checks that the database is writable by inspecting only its files and processes. A load balancer health check
     /// must not cause a database login.
     async fn check_writable(&self, group: &str) -> Result<(), String> {
-        let servers: Vec<PgServer> = self.host_state.read(|state, _| {
-            let assignment = state.assigned().list.iter().find(|of| of.group.as_str() == group);
-            let components = assignment.into_iter().flat_map(|of| &of.components);
-            components.filter(|watched| watched.exclusive).filter_map(server_of).collect()
-        });
-        if servers.is_empty() {
-            return Err("cannot check for writability: no exclusive component on this host uses pg.stop".into());
-        }
-        for location in &servers {
+        for location in &self.servers_of(group, "writability")? {
             let server = LocalPgServer::find(location, FILE_READ_TIMEOUT).await.map_err(|fault| fault.message)?;
             let status = server.inspect(FILE_READ_TIMEOUT).await.map_err(|fault| fault.message)?;
             if !status.accepts_writes() {
                 return Err(format!("{}: {}", server.name, status.describe()));
             }
+        }
+        Ok(())
+    }
+
+    async fn check_readable(&self, group: &str, max_lag: Duration) -> Result<(), String> {
+        let _permit = self.readable_checks.acquire().await.map_err(|error| error.to_string())?;
+        let max_lag = TimeSpan(max_lag.as_millis().try_into().unwrap_or(u64::MAX));
+        for location in &self.servers_of(group, "readability")? {
+            check_readable(location, max_lag, &self.runner.context(READABLE_TIMEOUT)).await?;
         }
         Ok(())
     }
@@ -171,6 +196,16 @@ mod tests {
     use baton_platform::clock::ManualClock;
 
     use super::*;
+
+    fn runner() -> ActionRunner {
+        let policy = crate::policy::Policy::parse(std::path::Path::new("/policy"), "").expect("a policy");
+        ActionRunner {
+            policy: Arc::new(arc_swap::ArcSwap::from_pointee(policy)),
+            secrets: Arc::new(crate::secrets::SecretStore::new(Default::default())),
+            host: Default::default(),
+            bind: Arc::new(crate::action::bind),
+        }
+    }
     use crate::ledger::{JournalContents, StoredRoleAssignments};
 
     /// Returns the role status of a primary host that has no primary-only component.
@@ -206,8 +241,14 @@ mod tests {
             );
             let confirmations = RoleConfirmations::default();
             let host = "h1".parse().expect("a name");
-            let source =
-                HttpStatusSource::new(host_state.clone(), host, confirmations.clone(), Arc::new(clock.clone()), None);
+            let source = HttpStatusSource::new(
+                host_state.clone(),
+                host,
+                confirmations.clone(),
+                Arc::new(clock.clone()),
+                None,
+                runner(),
+            );
 
             // The stored assignment says primary, but the role may have moved while the host was offline.
             let status = primary(&source).await;

@@ -9,6 +9,7 @@
 //! | `/groups/GROUP/writable[/HOST]` | primary, and its server accepts writes | not writable; a coordinator cannot
 //! check this |
 //! | `/groups/GROUP/standby[/HOST]` | the host belongs to a non-primary member | primary, in no member, or unknown |
+//! | `/groups/GROUP/readable[?max_lag=5s]` | a standby that streams within that lag | any other server |
 //! | `/health` | the process is healthy | unhealthy |
 //! | `/metrics` | Prometheus metrics, if enabled | collection timed out |
 //!

@@ -43,6 +43,10 @@ pub trait HostRoleProvider: Send + Sync + 'static {
     async fn check_writable(&self, _group: &str) -> Result<(), String> {
         Err("only the host's agent can check whether its server accepts writes".to_owned())
     }
+    /// Checks that the group's database server on this host is a standby that replicates within `max_lag`.
+    async fn check_readable(&self, _group: &str, _max_lag: Duration) -> Result<(), String> {
+        Err("only the host's agent can check its server's replication lag".to_owned())
+    }
     /// Checks the health of this process. The error is the reason it is unhealthy.
     async fn healthy(&self) -> Result<(), String>;
     /// Returns the formatted metrics, or `None` if they are disabled.

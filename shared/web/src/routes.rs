@@ -2,13 +2,16 @@
 //!
 //! Paths are only compared, never decoded or used as file names, so path traversal is impossible.
 
-use http::{Method, StatusCode};
+use std::time::Duration;
+
+use http::{Method, StatusCode, Uri};
 use serde_json::{Value, json};
 
 use crate::{HostRoleProvider, HostRoleStatus};
 
 /// Maximum length of a DNS name.
 const NAME_MAX: usize = 253;
+const DEFAULT_MAX_LAG: Duration = Duration::from_secs(30);
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct HttpResponse {
@@ -35,10 +38,12 @@ enum HealthCheckRole {
     /// The host is primary, and its database server already accepts writes.
     Writable,
     Standby,
+    /// The host is a standby, and its database server replicates within a given lag.
+    Readable,
 }
 
-pub(crate) async fn handle_request(roles: &dyn HostRoleProvider, method: &Method, path: &str) -> HttpResponse {
-    let Some(route) = parse_route(method, path) else {
+pub(crate) async fn handle_request(roles: &dyn HostRoleProvider, method: &Method, uri: &Uri) -> HttpResponse {
+    let Some(route) = parse_route(method, uri.path()) else {
         return error_response(StatusCode::NOT_FOUND, "no such HTTP endpoint");
     };
     if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(method) {
@@ -59,11 +64,16 @@ pub(crate) async fn handle_request(roles: &dyn HostRoleProvider, method: &Method
             let Some(role_status) = roles.role_status(group, host).await else {
                 return error_response(StatusCode::NOT_FOUND, "unknown group, or unknown host in this group");
             };
-            let read_only_reason = match role {
+            let obstacle = match role {
                 HealthCheckRole::Writable if role_status.primary => roles.check_writable(group).await.err(),
+                HealthCheckRole::Readable => match parse_max_lag(uri.query()) {
+                    Err(reason) => return error_response(StatusCode::BAD_REQUEST, reason),
+                    Ok(_) if role_status.primary => None,
+                    Ok(max_lag) => roles.check_readable(group, max_lag).await.err(),
+                },
                 _ => None,
             };
-            role_response(role, role_status, read_only_reason)
+            role_response(role, role_status, obstacle)
         }
     }
 }
@@ -84,6 +94,7 @@ fn parse_route<'a>(method: &Method, path: &'a str) -> Option<HttpRoute<'a>> {
             let role = match parts.next()? {
                 "primary" => HealthCheckRole::Primary,
                 "writable" => HealthCheckRole::Writable,
+                "readable" => HealthCheckRole::Readable,
                 "standby" => HealthCheckRole::Standby,
                 _ => return None,
             };
@@ -99,6 +110,16 @@ fn parse_route<'a>(method: &Method, path: &'a str) -> Option<HttpRoute<'a>> {
     parts.next().is_none().then_some(route)
 }
 
+fn parse_max_lag(query: Option<&str>) -> Result<Duration, &'static str> {
+    let Some(query) = query.filter(|query| !query.is_empty()) else { return Ok(DEFAULT_MAX_LAG) };
+    let parse = |(unit, milliseconds): (&str, u64)| {
+        let number: u32 = query.strip_prefix("max_lag=")?.strip_suffix(unit)?.parse().ok()?;
+        Some(Duration::from_millis(u64::from(number) * milliseconds))
+    };
+    let max_lag = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)].into_iter().find_map(parse);
+    max_lag.ok_or("the only parameter is max_lag, a whole number of ms, s, m or h, as in max_lag=5s")
+}
+
 /// Whether `name` is a valid group or host name.
 fn is_valid_name(name: &str) -> bool {
     (1..=NAME_MAX).contains(&name.len())
@@ -106,26 +127,24 @@ fn is_valid_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_'))
 }
 
-/// Builds the HTTP response to a role check. `read_only_reason` is set if the primary does not accept writes.
-fn role_response(
-    role: HealthCheckRole,
-    mut role_status: HostRoleStatus,
-    read_only_reason: Option<String>,
-) -> HttpResponse {
+/// Builds the HTTP response to a role check. `obstacle` says why the database server cannot serve in the role.
+fn role_response(role: HealthCheckRole, mut role_status: HostRoleStatus, obstacle: Option<String>) -> HttpResponse {
     let has_role = !role_status.in_doubt
         && match role {
-            HealthCheckRole::Primary | HealthCheckRole::Writable => role_status.primary && read_only_reason.is_none(),
-            HealthCheckRole::Standby => !role_status.primary && role_status.member.is_some(),
+            HealthCheckRole::Primary | HealthCheckRole::Writable => role_status.primary && obstacle.is_none(),
+            HealthCheckRole::Standby | HealthCheckRole::Readable => {
+                !role_status.primary && role_status.member.is_some() && obstacle.is_none()
+            }
         };
     role_status.why_not = match (has_role, role, role_status.primary) {
         (true, _, _) => None,
         (false, _, _) if role_status.in_doubt => role_status.why_not,
-        (false, HealthCheckRole::Standby, true) => Some("the host is primary".to_owned()),
-        (false, HealthCheckRole::Standby, false) => {
-            Some("the host does not belong to a member of the group".to_owned())
+        (false, HealthCheckRole::Standby | HealthCheckRole::Readable, true) => Some("the host is primary".to_owned()),
+        (false, HealthCheckRole::Standby | HealthCheckRole::Readable, false) => {
+            obstacle.or_else(|| Some("the host does not belong to a member of the group".to_owned()))
         }
         (false, HealthCheckRole::Primary | HealthCheckRole::Writable, _) => {
-            read_only_reason.or(role_status.why_not).or_else(|| Some("the host is not primary".to_owned()))
+            obstacle.or(role_status.why_not).or_else(|| Some("the host is not primary".to_owned()))
         }
     };
     let status = if has_role { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
@@ -143,6 +162,16 @@ pub(crate) fn error_response(status: StatusCode, reason: &str) -> HttpResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn max_lag_needs_a_unit_and_the_right_name() {
+        assert_eq!(parse_max_lag(Some("max_lag=500ms")), Ok(Duration::from_millis(500)));
+        assert_eq!(parse_max_lag(Some("max_lag=2m")), Ok(Duration::from_secs(120)));
+        assert_eq!(parse_max_lag(None), Ok(DEFAULT_MAX_LAG));
+        for query in ["max_lag=5", "maxlag=5s", "max_lag=-1s", "max_lag=5s&lag=1s"] {
+            assert!(parse_max_lag(Some(query)).is_err(), "{query}");
+        }
+    }
 
     fn get_route(path: &str) -> Option<HttpRoute<'_>> {
         parse_route(&Method::GET, path)

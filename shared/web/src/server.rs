@@ -141,7 +141,7 @@ async fn respond(
     roles: &dyn HostRoleProvider,
     request: &Request<Incoming>,
 ) -> Response<Full<Bytes>> {
-    let handler = handle_request(roles, request.method(), request.uri().path());
+    let handler = handle_request(roles, request.method(), request.uri());
     let reply = timeout(limits.response_timeout, handler)
         .await
         .unwrap_or_else(|_| error_response(StatusCode::SERVICE_UNAVAILABLE, "the request timed out"));
