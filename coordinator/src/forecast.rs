@@ -58,8 +58,8 @@ pub struct ForecastInput<'a> {
     pub now: Moment,
 }
 
-/// The plans by runbook and target. They are the same for every loss.
-type PlanCache = RefCell<BTreeMap<(RunbookName, Option<MemberName>), Result<Rc<ExecutionPlan>, Fault>>>;
+/// The plans by runbook, target and acceptance of data loss. They are the same for every loss.
+type PlanCache = RefCell<BTreeMap<(RunbookName, Option<MemberName>, bool), Result<Rc<ExecutionPlan>, Fault>>>;
 
 /// Returns the forecast for each loss, or nothing while a run moves the role.
 pub fn forecast(input: &ForecastInput<'_>) -> Vec<LossForecast> {
@@ -219,7 +219,14 @@ impl Loss<'_> {
         let preferred = policy.map_or(&[][..], |policy| &policy.to);
         let (mut refusal, mut lossy) = (None, Vec::new());
         for to in automatic_plan::ranked_targets(group, definition, preferred, &self.observed, findings) {
-            match self.try_target(runbook, to, policy) {
+            let tried = self.plan(runbook, to.clone(), false).and_then(|plan| self.try_target(runbook, plan, policy));
+            let tried = tried.or_else(|reason| {
+                // The runbook may do without a proof once an operator accepts the loss.
+                let lossy = self.plan(runbook, to, true).ok().filter(|plan| policy.is_none() && plan.loses_data);
+                let (outcome, is_ready) = self.try_target(runbook, lossy.ok_or_else(|| reason.clone())?, policy)?;
+                Ok((ForecastOutcome { reason: outcome.reason.clone().or(Some(reason)), ..outcome }, is_ready))
+            });
+            match tried {
                 Ok((outcome, _)) if policy.is_some() || outcome.data_loss == Some(DataLoss::None) => {
                     return Ok(outcome);
                 }
@@ -231,15 +238,21 @@ impl Loss<'_> {
         least_loss.map(|(outcome, _)| outcome).ok_or_else(|| refusal.unwrap_or_default())
     }
 
-    fn plan(&self, runbook: &RunbookName, to: Option<MemberName>) -> Result<Rc<ExecutionPlan>, String> {
+    fn plan(
+        &self,
+        runbook: &RunbookName,
+        to: Option<MemberName>,
+        accepts_loss: bool,
+    ) -> Result<Rc<ExecutionPlan>, String> {
         let ForecastInput { state, group, definition, now, .. } = self.input;
         let plan = || {
             let mut request = automatic_plan::request(runbook, to.clone(), *now);
+            request.accepted_data_loss = accepts_loss;
             request.inputs = self.runbook(runbook).map(|own| own.tried_with.clone()).unwrap_or_default();
             automatic_plan::plan_request(state, group, definition, &request).map(Rc::new)
         };
         let mut plans = self.plans.borrow_mut();
-        let planned = plans.entry((runbook.clone(), to.clone())).or_insert_with(plan);
+        let planned = plans.entry((runbook.clone(), to.clone(), accepts_loss)).or_insert_with(plan);
         planned.clone().map_err(|fault| describe(&fault))
     }
 
@@ -247,11 +260,10 @@ impl Loss<'_> {
     fn try_target(
         &self,
         runbook: &RunbookName,
-        to: Option<MemberName>,
+        plan: Rc<ExecutionPlan>,
         policy: Option<&FailoverPolicy>,
     ) -> Result<(ForecastOutcome, bool), String> {
         let ForecastInput { state, findings, .. } = self.input;
-        let plan = self.plan(runbook, to)?;
         let trigger = if policy.is_some() { RunTrigger::Automatic } else { RunTrigger::Operator };
         let decision = self.observed.decide(state, &plan, trigger, &[]);
         let target = plan.new.as_ref().ok_or_else(|| format!("runbook {runbook} has no target"))?;

@@ -332,6 +332,13 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(8), "state.groups.*.booking.shown.stages.*.steps.*.independent"),
     (FeatureLevel(8), "state.runs.*.postponed"),
     (FeatureLevel(8), "state.groups.*.owed"),
+    (FeatureLevel(8), "command[command=define_group].definition.replication.keeps_count"),
+    (FeatureLevel(8), "command[command=define_group].definition.replication.sites"),
+    (FeatureLevel(8), "command[command=define_group].definition.replication.synchronous.site"),
+    (FeatureLevel(8), "state.groups.*.definition.replication.keeps_count"),
+    (FeatureLevel(8), "state.groups.*.definition.replication.sites"),
+    (FeatureLevel(8), "state.groups.*.definition.replication.synchronous.site"),
+    (FeatureLevel(8), "state.groups.*.replication.kept_count"),
 ];
 
 /// Returns the feature level required to apply this proposal.

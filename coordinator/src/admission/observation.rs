@@ -89,10 +89,7 @@ impl GroupObservation {
             let is_on_old = || plan.member_of(&task.host).as_ref() == Some(&plan.old);
             task.spec().has(Capability::StopsServer) && is_on_old() && self.is_connected(&task.host)
         });
-        let missing_proof = group.and_then(|group| match group.definition.replication {
-            Some(_) => unattended_promotion::missing_proof(group, samples, |host| self.is_connected(host)),
-            None => self.missing_stored_proof(group, plan),
-        });
+        let missing_proof = group.and_then(|group| self.missing_proof(group, plan));
         let is_target_paused = group.and_then(|group| {
             let host = group.definition.replication.as_ref()?.hosts.get(plan.new.as_ref()?)?;
             Some(unattended_promotion::latest_replicas(samples).get(host)?.is_paused)
@@ -134,6 +131,14 @@ impl GroupObservation {
         }
     }
 
+    /// Why a failover could not prove that it loses no commit.
+    pub fn missing_proof(&self, group: &Group, plan: &ExecutionPlan) -> Option<String> {
+        match group.definition.replication {
+            Some(_) => unattended_promotion::missing_proof(group, &self.samples, |host| self.is_connected(host)),
+            None => self.missing_stored_proof(group, plan),
+        }
+    }
+
     /// Without a `replication` section, the proof is the old primary's own log, or else the record of a run that turned
     /// on synchronous replication.
     fn missing_stored_proof(&self, group: &Group, plan: &ExecutionPlan) -> Option<String> {
@@ -144,7 +149,7 @@ impl GroupObservation {
     }
 }
 
-/// Returns another failover runbook of the group, whose promotion needs no proof.
+/// Returns a failover runbook of the group that can promote without a proof.
 fn find_lossy_runbook(group: &Group, plan: &ExecutionPlan) -> Option<RunbookName> {
     let needs_no_proof = |name: &&RunbookName| {
         definitions::runbook_of(group, plan.group.as_str(), name).is_ok_and(|runbook| {

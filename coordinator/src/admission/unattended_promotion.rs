@@ -57,6 +57,10 @@ pub(super) fn missing_proof(
             return Some(format!("it may lack acknowledged commits, and {old} runs on an old copy of its data"));
         }
         _ if is_connected(old) => return None,
+        0 if rule.keeps_count && group.replication.count(rule) == 0 => {
+            "replication was asynchronous (to change that, add \"replication: { synchronous: { count: 1 } }\" to the \
+             group file)"
+        }
         0 => "replication was asynchronous",
         _ => "a synchronous standby is unavailable, paused or has restarted",
     };

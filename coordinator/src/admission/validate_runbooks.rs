@@ -107,6 +107,10 @@ fn syntax_level(root: &YamlNode) -> FeatureLevel {
         GatedClusterFeature::OwedSteps.level()
     } else if contains_entry(root, &is_route_syntax) {
         ROUTES_LEVEL
+    } else if root.get("replication").is_some_and(|section| {
+        contains_entry(section, &|entry| ["site", "keep_synchronous"].contains(&entry.key.as_str()))
+    }) {
+        SYNCHRONOUS_CHOICES_LEVEL
     } else if requires_level_7(root) {
         GatedClusterFeature::AutomaticRollback.level()
     } else if contains_entry(root, &has_output_check)
@@ -123,6 +127,7 @@ fn syntax_level(root: &YamlNode) -> FeatureLevel {
 
 /// The level of components that are routes, and of their probes and repairs.
 const ROUTES_LEVEL: FeatureLevel = FeatureLevel(8);
+const SYNCHRONOUS_CHOICES_LEVEL: FeatureLevel = FeatureLevel(8);
 
 fn is_route_syntax(entry: &YamlEntry) -> bool {
     match entry.key.as_str() {

@@ -13,7 +13,7 @@ use baton_model::{
     data_loss::{DataLossAcceptance, DataLossEstimate},
     ids::{GroupName, MemberName, RunbookName},
     outcome::Fault,
-    plan::ExecutionPlan,
+    plan::{ExecutionPlan, RunbookKind},
     runbook::CATCH_UP,
     time::{Moment, TimeSpan},
     view::PlanView,
@@ -90,7 +90,16 @@ impl OperatorApi {
             }
             let observed_roles = || self.observed_roles(&group_name);
             let (runbook, request) = role_drift::resolve_request(group, &definition, request, observed_roles)?;
-            let plan = baton_planner::plan(&definition, &runbook, &planning_state, &request)?;
+            let mut plan = baton_planner::plan(&definition, &runbook, &planning_state, &request)?;
+            // If the runbook can do without the missing proof, show that plan, with its estimate of the loss.
+            if plan.kind == RunbookKind::Forced
+                && !plan.loses_data
+                && self.admission().observe(&group_name).missing_proof(group, &plan).is_some()
+            {
+                let accepting = PlannerRequest { accepted_data_loss: true, ..request };
+                let lossy = baton_planner::plan(&definition, &runbook, &planning_state, &accepting)?;
+                plan = if lossy.loses_data { lossy } else { plan };
+            }
             // A scheduled run starts later, when no operator has seen what it would supersede.
             Ok(if plan_request.at_unix_ms == 0 { self.admission().name_superseded_run(plan) } else { plan })
         })

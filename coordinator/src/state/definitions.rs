@@ -172,9 +172,13 @@ fn automatic_of(group: &Group) -> Option<AutomaticFailoverRule> {
 fn replication_of(group: &Group) -> Option<state::ReplicationRule> {
     let replication = group.replication.as_ref()?;
     let host_of = |member| group.hosts_of(member, &replication.on).first().cloned();
+    let synchronous = replication.synchronous.clone().unwrap_or_default();
+    let sites = group.members.keys().filter(|_| !synchronous.site.is_any());
     Some(state::ReplicationRule {
         hosts: group.members.keys().filter_map(|member| Some((member.clone(), host_of(member)?))).collect(),
-        synchronous: replication.synchronous.clone(),
+        sites: sites.filter_map(|member| Some((host_of(member)?, group.site_of(member)?.clone()))).collect(),
+        keeps_count: replication.keep_synchronous && replication.synchronous.is_none(),
+        synchronous,
         fencing: replication.fencing,
         failsafe_mode: replication.failsafe_mode,
         unreachable_after: group.fast_detection().map(|detection| detection.unreachable_after),

@@ -25,7 +25,14 @@ pub fn replication(group: &Group) -> Option<GroupReplicationView> {
         restarted: state.set.standbys.keys().filter(has_restarted).cloned().collect(),
         required_acks: state.set.required_acks,
         standbys: state.set.standbys.keys().cloned().collect(),
-        configured_acks: rule.synchronous.required_acks(candidates),
+        configured_acks: state.required_acks(rule, candidates),
+        at_wrong_site: state
+            .set
+            .standbys
+            .keys()
+            .filter(|host| !rule.is_at_wanted_site(&group.primary, host))
+            .cloned()
+            .collect(),
         changing: state.set.is_changing,
         disabled: state.is_disabled,
         primary_outdated: state.is_primary_outdated,

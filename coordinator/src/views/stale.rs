@@ -63,6 +63,7 @@ fn without_sample(known: MemberReplicationStatus, is_primary: bool) -> MemberRep
         cannot_commit: None,
         cannot_follow: None,
         blocked_log_truncation: None,
+        archive_failure: None,
         shared_standby_names: Default::default(),
         ..known
     }

@@ -126,6 +126,8 @@ pub struct ServerReport {
     pub cannot_follow: Option<String>,
     /// A standby keeps the server from truncating its transaction log.
     pub blocked_log_truncation: Option<String>,
+    /// The server's log does not reach its archive.
+    pub archive_failure: Option<String>,
     /// The names of synchronous standbys and of peers under which several servers replicate.
     pub shared_standby_names: BTreeSet<String>,
 }

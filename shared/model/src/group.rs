@@ -48,7 +48,7 @@ pub use ready::{
     READINESS_INTERVAL_MAX, READINESS_INTERVAL_MIN, RunbookReadinessCheckMode, RunbookReadinessCheckSchedule,
 };
 pub use repair::{REPAIR_MEMBER_INPUT, REPAIR_VARIABLES, RepairDefinition, RepairRateLimit};
-pub use replication::{FencingMode, ManagedReplication, SynchronousSettings};
+pub use replication::{FencingMode, ManagedReplication, SynchronousSettings, SynchronousSite};
 pub use sample::{HostSampleDefinition, SAMPLE_BYTES_MAX, SAMPLED_HOSTS_MAX};
 pub use window::{DayOfWeek, MaintenanceWindow, TimeOfDay, TimeZoneName};
 

@@ -45,6 +45,9 @@ pub(super) fn prepare_step(state: &mut ReplicatedState, run: &mut Run, step: &Pl
                 outdated_primary::require_current_data(group, &task.host)?;
                 if let Some(enabled) = params["enabled"].as_bool() {
                     group.replication.is_disabled = !enabled;
+                    if enabled && rule.keeps_count {
+                        group.replication.kept_count.get_or_insert(1);
+                    }
                 }
                 let is_usable = |member: &MemberName| !group.standings.contains_key(member);
                 let next = group.replication.desired_set(&rule, &group.primary, is_usable, &run.replication.replicas);
@@ -129,6 +132,7 @@ pub(crate) fn record_replica_report(
     {
         reported.downstreams.clone_from(&earlier.downstreams);
     }
+    group.replication.keep_count(rule, reported.quorum.as_ref());
     let applies_setting = matches!(operation, SetSynchronous | Promote | ForcePromote);
     let is_in_effect = |next: &mut SynchronousSet| {
         applies_setting && reported.position.is_some() && reported.quorum == Some(next.quorum())
@@ -243,12 +247,12 @@ pub(crate) fn weaken_contradicted_set(
     sample: &TimestampedHostSample,
     counts_senders: bool,
 ) {
-    let is_primary =
-        group.definition.replication.as_ref().is_some_and(|rule| rule.hosts.get(&group.primary) == Some(host));
-    if !is_primary || sample.seen <= group.replication.since {
+    let Some(rule) = group.definition.replication.as_ref() else { return };
+    if rule.hosts.get(&group.primary) != Some(host) || sample.seen <= group.replication.since {
         return;
     }
     let Some(seen) = ReplicaState::from_result(&sample.data).and_then(|state| state.quorum) else { return };
+    group.replication.keep_count(rule, Some(&seen));
     let set = &mut group.replication.set;
     let is_impersonated = counts_senders && CommitEvidence::of(&sample.data).has_shared_name;
     if is_impersonated || seen.required_acks < set.required_acks || !seen.standbys.is_subset(&set.quorum().standbys) {

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    group::{FencingMode, SynchronousSettings},
-    ids::{HostName, MemberName},
+    group::{FencingMode, SynchronousSettings, SynchronousSite},
+    ids::{HostName, MemberName, SiteName},
     replication::{CommitQuorum, ReplicaState, ReplicationPosition},
     time::{Moment, TimeSpan},
 };
@@ -17,12 +17,30 @@ pub struct ReplicationRule {
     /// The database host of each member.
     pub hosts: BTreeMap<MemberName, HostName>,
     pub synchronous: SynchronousSettings,
+    /// Whether [`ReplicationState::kept_count`] replaces `synchronous.count`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_count: bool,
+    /// The site of each of `hosts`. Empty unless `synchronous.site` needs it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sites: BTreeMap<HostName, SiteName>,
     pub fencing: FencingMode,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub failsafe_mode: bool,
     /// How long the agent on one of `hosts` may be silent before the host counts as unreachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unreachable_after: Option<TimeSpan>,
+}
+
+impl ReplicationRule {
+    /// Whether a standby is at the site that the synchronous standbys of `primary` should be at.
+    pub fn is_at_wanted_site(&self, primary: &MemberName, standby: &HostName) -> bool {
+        let is_same = self.hosts.get(primary).and_then(|host| self.sites.get(host)) == self.sites.get(standby);
+        match self.synchronous.site {
+            SynchronousSite::Any => true,
+            SynchronousSite::Same => is_same,
+            SynchronousSite::Other => !is_same,
+        }
+    }
 }
 
 /// The replicated state of a group with a `replication` section.
@@ -34,6 +52,9 @@ pub struct ReplicationState {
     /// Whether an operator has turned synchronous replication off. Repairs do not turn it on again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_disabled: bool,
+    /// The most standbys that a primary was seen to wait for, if the group file does not give the number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_count: Option<u8>,
     /// Whether the primary was restarted on an old copy of its data. Only a role transfer or a rejoin clears this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_primary_outdated: bool,
@@ -68,12 +89,33 @@ impl ReplicationState {
                 replicas.get(host).filter(|state| state.is_streaming && !state.is_delayed && !state.is_paused)?;
             Some((host.clone(), state.incarnation.clone()))
         });
-        Some(self.set_of(rule, healthy.collect()))
+        let mut standbys: BTreeMap<_, _> = healthy.collect();
+        let wanted = standbys.keys().filter(|host| rule.is_at_wanted_site(primary, host)).count();
+        if wanted >= usize::from(self.count(rule)) {
+            standbys.retain(|host, _| rule.is_at_wanted_site(primary, host));
+        }
+        Some(self.set_of(rule, standbys))
+    }
+
+    /// The number of standbys that confirm each commit, if that many are available.
+    pub fn count(&self, rule: &ReplicationRule) -> u8 {
+        if rule.keeps_count { self.kept_count.unwrap_or(0) } else { rule.synchronous.count }
+    }
+
+    /// Returns how many standbys must confirm a commit when `available` standbys can do so.
+    pub fn required_acks(&self, rule: &ReplicationRule, available: usize) -> u8 {
+        self.count(rule).min(u8::try_from(available).unwrap_or(u8::MAX)).max(rule.synchronous.min)
+    }
+
+    /// Notes a primary's setting. The count never falls by itself, because a fallback to fewer standbys is temporary.
+    pub fn keep_count(&mut self, rule: &ReplicationRule, seen: Option<&CommitQuorum>) {
+        let seen = seen.filter(|seen| seen.required_acks > 0 && !seen.standbys.is_empty());
+        self.kept_count = self.kept_count.max(seen.map(|seen| seen.required_acks)).filter(|_| rule.keeps_count);
     }
 
     /// Returns the set in which these standbys confirm commits. It has no baseline yet.
     pub fn set_of(&self, rule: &ReplicationRule, standbys: BTreeMap<HostName, Option<String>>) -> SynchronousSet {
-        match rule.synchronous.required_acks(standbys.len()) {
+        match self.required_acks(rule, standbys.len()) {
             required_acks if required_acks > 0 && !self.is_disabled => {
                 SynchronousSet { required_acks, standbys, ..SynchronousSet::default() }
             }

@@ -22,6 +22,8 @@ const MEMBERS: [(&str, &str); 3] = [("db1", "h1"), ("db2", "h2"), ("db3", "h3")]
 fn failsafe_definition(failsafe_mode: bool) -> GroupDefinition {
     let lease = Lease { lasts: TimeSpan::from_secs(5), stop_within: TimeSpan::from_secs(2) };
     let rule = ReplicationRule {
+        keeps_count: false,
+        sites: Default::default(),
         hosts: MEMBERS.map(|(member, host)| (name(member), name(host))).into(),
         synchronous: Default::default(),
         fencing: Default::default(),

@@ -520,6 +520,8 @@ async fn disabled_lease_is_tracked_until_already_granted_leases_expire() {
 async fn set_failsafe_mode(fixture: &FencingFixture, failsafe_mode: bool) {
     fixture.proposer.require_level(FeatureLevel::SUPPORTED).await.expect("no coordinator runs an older version");
     let rule = baton_engine::state::ReplicationRule {
+        keeps_count: false,
+        sites: Default::default(),
         hosts: [(name("a"), name("h1")), (name("b"), name("h3"))].into(),
         synchronous: Default::default(),
         fencing: Default::default(),

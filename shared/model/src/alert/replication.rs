@@ -6,7 +6,9 @@ use super::{
 };
 use crate::{
     plan::RunbookKind,
-    replication::{MemberReplicationStatus, ReplicationState, StandbyProblem, StandbyPromotionReadiness},
+    replication::{
+        MemberReplicationStatus, ReplicationRole, ReplicationState, StandbyProblem, StandbyPromotionReadiness,
+    },
     view::{GroupView, MemberView, RunSummary},
 };
 
@@ -27,17 +29,22 @@ pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
     if group.replication.as_ref().is_some_and(|replication| replication.primary_outdated) {
         return vec![outdated_primary(group)];
     }
+    let is_primary_up = group.members.iter().any(|member| {
+        member.primary && member.replication.as_ref().is_some_and(|own| own.status.role == ReplicationRole::Primary)
+    });
     let unready = unready_standbys(group).filter(|(_, standby)| standby.problem != Some(StandbyProblem::NotSampled));
     let unready = unready.filter_map(|(member, standby)| {
         let message = format!("standby {} is {}: {}", member.name, label(standby)?, standby.status.reason);
-        Some(
-            Alert::for_group(group, &standby_key(member), AlertSeverity::Warning, message)
-                .with_command(status_command(group)),
-        )
+        // A rejoin needs a working primary, and must not overwrite a standby that is in fact the primary.
+        let can_rejoin = group.drift.is_none() && group.open_run.is_none() && is_primary_up;
+        let command = member.way_back.clone().filter(|_| can_rejoin).unwrap_or_else(|| status_command(group));
+        Some(Alert::for_group(group, &standby_key(member), AlertSeverity::Warning, message).with_command(command))
     });
-    let synchronous =
-        synchronous_off(group).or_else(|| asynchronous_fallback(group)).or_else(|| restarted_standby(group));
-    let of_primary = [blocked_log_truncation(group), shared_standby_name(group), synchronous];
+    let synchronous = synchronous_off(group)
+        .or_else(|| asynchronous_fallback(group))
+        .or_else(|| restarted_standby(group))
+        .or_else(|| wrong_site(group));
+    let of_primary = [blocked_log_truncation(group), archive_failure(group), shared_standby_name(group), synchronous];
     unready.chain(of_primary.into_iter().flatten()).collect()
 }
 
@@ -100,6 +107,16 @@ fn blocked_log_truncation(group: &GroupView) -> Option<Alert> {
     )
 }
 
+fn archive_failure(group: &GroupView) -> Option<Alert> {
+    let reason = group.members.iter().find_map(|member| member.replication.as_ref()?.archive_failure.as_ref())?;
+    let message = format!(
+        "WAL of {} is not being archived: {reason}; see the PostgreSQL log. WAL accumulates meanwhile, and a move \
+         leaves a gap in the archive if it exceeds wal_keep_size",
+        group.primary
+    );
+    Some(Alert::for_group(group, "archive", AlertSeverity::Warning, message).with_command(status_command(group)))
+}
+
 fn shared_standby_name(group: &GroupView) -> Option<Alert> {
     let name = group.members.iter().find_map(|member| member.replication.as_ref()?.shared_standby_names.first())?;
     let message = format!(
@@ -148,6 +165,13 @@ fn restarted_standby(group: &GroupView) -> Option<Alert> {
     );
     let alert = Alert::for_group(group, "synchronous", AlertSeverity::Warning, message);
     Some(alert.with_command(enable_synchronous_command(group)))
+}
+
+fn wrong_site(group: &GroupView) -> Option<Alert> {
+    let host = group.replication.as_ref()?.at_wrong_site.first()?;
+    let message =
+        format!("{host} is a synchronous standby, although it is not at the site that the group file asks for");
+    Some(Alert::for_group(group, "synchronous", AlertSeverity::Warning, message).with_command(status_command(group)))
 }
 
 fn unprotected_commits(group: &GroupView) -> Option<&str> {

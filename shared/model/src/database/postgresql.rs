@@ -53,6 +53,7 @@ impl Database for PostgreSql {
             cannot_take_over: server.cannot_take_over.clone(),
             cannot_follow: cannot_follow.then(|| "hot_standby is off. Set it to on and reload".to_owned()),
             blocked_log_truncation: None,
+            archive_failure: server.archive_failure.clone(),
             shared_standby_names: shared_standby_names(&server, sample.peers),
         })
     }
@@ -112,8 +113,18 @@ fn status(host: &HostName, server: &PgServerState, primary: Option<&PgServerStat
         ),
         _ => format!("logical replication slot {:?} on {host} retains WAL. Drop it if it has no consumer", slot.name),
     });
-    status.warnings = logical_slots.collect();
+    status.warnings = logical_slots.chain(setting_warnings(host, server, primary)).collect();
     status
+}
+
+fn setting_warnings(host: &HostName, server: &PgServerState, primary: Option<&PgServerState>) -> Vec<String> {
+    let pending = server.pending_restart.join(", ");
+    let pending = (!pending.is_empty()).then(|| format!("PostgreSQL on {host} must be restarted to apply {pending}"));
+    let different = server.settings.iter().filter_map(|(name, own)| {
+        let other = primary?.settings.get(name).filter(|other| *other != own)?;
+        Some(format!("{name} is '{own}' on {host}, but '{other}' on the primary"))
+    });
+    pending.into_iter().chain(different).collect()
 }
 
 fn positions(wal: Option<u64>) -> BTreeMap<String, u64> {
@@ -141,10 +152,11 @@ fn standby_status(host: &HostName, server: &PgServerState, primary: Option<&PgSe
         (None, Some(false)) => Some(ReplicationMode::Asynchronous),
         (None, None) => None,
     };
-    let (state, reason) = if let Some(reason) = primary.and_then(|primary| divergence(server, primary)) {
+    // A standby that pauses before its primary's promotion also stays on the old timeline.
+    let (state, reason) = if let Some(setting) = &server.low_setting {
+        (ReplicationState::Paused, format!("WAL replay is paused: {setting}. Rejoin the standby, which restarts it"))
+    } else if let Some(reason) = primary.and_then(|primary| divergence(server, primary)) {
         (ReplicationState::Broken, reason)
-    } else if let Some(setting) = &server.low_setting {
-        (ReplicationState::Paused, format!("WAL replay is paused: {setting}. Raise it and restart the standby"))
     } else if server.paused {
         (ReplicationState::Paused, "WAL replay is paused. To resume it: SELECT pg_wal_replay_resume()".to_owned())
     } else if let Some(blocker) = &server.replay_blocked_by {

@@ -12,16 +12,19 @@ use crate::ids::{HostRole, MemberName};
 pub struct ManagedReplication {
     /// The host role of the database servers. Each member has exactly one host with this role.
     pub on: HostRole,
-    /// How many standbys confirm each commit.
-    #[serde(default)]
-    pub synchronous: SynchronousSettings,
+    /// Which standbys confirm each commit. Default: any one, unless `keep_synchronous` is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub synchronous: Option<SynchronousSettings>,
+    /// Without `synchronous`, keep the number of synchronous standbys that the primary has, which may be 0.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_synchronous: bool,
     /// How an unreachable primary is fenced. Default: `lease`.
     #[serde(default)]
     pub fencing: FencingMode,
     /// Keep the primary running without coordinators, while every standby confirms it.
     #[serde(default)]
     pub failsafe_mode: bool,
-    /// The replication slots that the standbys keep copies of. With `postgresql@1`, set `permanent_slots` in `vars`.
+    /// The replication slots that the standbys keep copies of. With `postgresql`, set `permanent_slots` in `vars`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub permanent_slots: Vec<String>,
 }
@@ -43,6 +46,27 @@ pub struct SynchronousSettings {
     /// The members that may be synchronous standbys, and may be promoted automatically. Default: all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub candidates: Vec<MemberName>,
+    /// Where the synchronous standbys are, relative to the current primary. While too few are available there, the
+    /// others are used too. Default: `any`.
+    #[serde(default, skip_serializing_if = "SynchronousSite::is_any")]
+    pub site: SynchronousSite,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum SynchronousSite {
+    #[default]
+    Any,
+    /// Commits are fast, and survive the loss of a host.
+    Same,
+    /// Commits survive the loss of a site.
+    Other,
+}
+
+impl SynchronousSite {
+    pub fn is_any(&self) -> bool {
+        *self == Self::Any
+    }
 }
 
 fn one() -> u8 {
@@ -51,18 +75,13 @@ fn one() -> u8 {
 
 impl Default for SynchronousSettings {
     fn default() -> Self {
-        Self { count: one(), min: 0, candidates: Vec::new() }
+        Self { count: one(), min: 0, candidates: Vec::new(), site: SynchronousSite::Any }
     }
 }
 
 impl SynchronousSettings {
     pub fn is_candidate(&self, member: &MemberName) -> bool {
         self.candidates.is_empty() || self.candidates.contains(member)
-    }
-
-    /// Returns how many standbys must confirm a commit when `available` standbys can do so.
-    pub fn required_acks(&self, available: usize) -> u8 {
-        self.count.min(u8::try_from(available).unwrap_or(u8::MAX)).max(self.min)
     }
 }
 

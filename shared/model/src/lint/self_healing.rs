@@ -108,7 +108,16 @@ fn check_condition(text: &str, at: &[&str]) -> Vec<GroupConfigIssue> {
 }
 
 fn check_replication(group: &Group, section: &ManagedReplication) -> Vec<GroupConfigIssue> {
-    let (mut issues, role, settings) = (Vec::new(), &section.on, &section.synchronous);
+    let (mut issues, role, settings) = (Vec::new(), &section.on, section.synchronous.clone().unwrap_or_default());
+    for member in group.members.keys().filter(|member| !settings.site.is_any() && group.site_of(member).is_none()) {
+        let message = format!("the synchronous standbys are chosen by site, but member {member} has none");
+        issues.push(issue(
+            btn::MISSING_KEY,
+            &["replication", "synchronous", "site"],
+            message,
+            "give each member a site",
+        ));
+    }
     for member in group.members.keys().filter(|member| group.hosts_of(member, role).len() != 1) {
         let message = format!("member {member} must have exactly one host with the role {role}");
         issues.push(issue(btn::CONTRADICTION, &["replication", "on"], message, "make each server a member"));
@@ -137,7 +146,7 @@ fn check_replication(group: &Group, section: &ManagedReplication) -> Vec<GroupCo
             btn::MISSING_KEY,
             &["replication"],
             message,
-            "with postgresql@1, set self_healing: true in vars",
+            "use postgresql@2, or set self_healing: true in the vars of postgresql@1",
         ));
     }
     let is_database = |component: &MonitoredComponent| component.stop_action_that(Capability::StopsServer).is_some();

@@ -140,6 +140,9 @@ pub struct MemberReplicationStatus {
     /// Set on the primary if a standby keeps it from truncating its transaction log. Holds the explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_log_truncation: Option<String>,
+    /// Set on the primary if its log does not reach the archive. Holds the explanation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive_failure: Option<String>,
     /// On the primary, the standby names under which more than one server replicates.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub shared_standby_names: BTreeSet<String>,
@@ -277,6 +280,7 @@ impl<'a> ReplicationAssessor<'a> {
             unprotected_commits: None,
             cannot_follow: None,
             blocked_log_truncation: None,
+            archive_failure: None,
             shared_standby_names: BTreeSet::new(),
         }
     }
@@ -305,6 +309,7 @@ impl<'a> ReplicationAssessor<'a> {
             unprotected_commits: report.unprotected_commits,
             cannot_follow: report.cannot_follow,
             blocked_log_truncation: report.blocked_log_truncation,
+            archive_failure: report.archive_failure,
             shared_standby_names: report.shared_standby_names,
             ..self.member(host, report.status)
         }

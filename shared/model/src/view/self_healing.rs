@@ -32,6 +32,9 @@ pub struct GroupReplicationView {
     /// Whether the primary was restarted on an old copy of its data.
     #[serde(default)]
     pub primary_outdated: bool,
+    /// The synchronous standbys that are not at the site that `replication.synchronous.site` asks for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub at_wrong_site: Vec<HostName>,
     pub fencing: FencingMode,
     pub failsafe_mode: bool,
     /// Members that may have commits that the primary lacks.

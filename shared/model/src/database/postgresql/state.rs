@@ -30,6 +30,13 @@ pub(super) struct PgServerState {
     /// Whether a commit has waited for a synchronous standby for many seconds.
     #[serde(default)]
     pub commits_stalled: bool,
+    /// Why a primary's WAL does not reach the archive.
+    pub archive_failure: Option<String>,
+    #[serde(default)]
+    pub pending_restart: Vec<String>,
+    /// The settings that should be equal on all servers.
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
     pub hot_standby: Option<bool>,
     /// Why a primary cannot commit, or why a server that is down could not start.
     pub cannot_commit: Option<String>,
