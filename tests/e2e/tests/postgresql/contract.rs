@@ -16,28 +16,31 @@ use baton_system_tests::contract::{self, Case, Loss, ProductLab};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-mod plain {
-    baton_system_tests::contract_tests!(check_plain);
+macro_rules! product_tests {
+    ($($module:ident: $settings:expr,)*) => {$(
+        mod $module {
+            baton_system_tests::contract_tests!(check_product);
 
-    async fn check_plain(case: super::Case) {
-        super::check_contract(false, case).await.expect("the contract holds");
-    }
+            async fn check_product(case: super::Case) {
+                super::check_contract($settings, case).await.expect("the contract holds");
+            }
+        }
+    )*};
 }
 
-mod self_healing {
-    baton_system_tests::contract_tests!(check_self_healing);
-
-    async fn check_self_healing(case: super::Case) {
-        super::check_contract(true, case).await.expect("the contract holds");
-    }
+product_tests! {
+    version_1: (1, false),
+    version_1_self_healing: (1, true),
+    version_2: (2, false),
+    version_2_synchronous: (2, true),
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn protection_is_restored_after_losing_the_server() {
-    check_contract(false, Case::Failover(Loss::Server)).await.expect("the contract holds");
+    check_contract((2, false), Case::Failover(Loss::Server)).await.expect("the contract holds");
 }
 
-async fn check_contract(self_healing: bool, case: Case) -> Result<()> {
+async fn check_contract((version, self_healing): (u32, bool), case: Case) -> Result<()> {
     baton_platform::tls::install_crypto_provider();
     let programs = packages::ensure(&packages::POSTGRESQL, |line| println!("{line}")).await?;
     // The postgres user needs access to the directory.
@@ -45,7 +48,9 @@ async fn check_contract(self_healing: bool, case: Case) -> Result<()> {
     let servers = PostgresTestServers::build(directory.path(), &programs).await?;
     servers.servers[0].run("CREATE TABLE commits (number bigint)").await?;
     let pair = PostgresServersWithBaton::take_over(servers, directory.path(), BatonBinaries::locate()?, |_| {})?;
-    let settings = format!("{{ vars: {{ self_healing: {self_healing} }}, automatic: {{ mode: off }} }}");
+    let settings = format!(
+        "{{ use: postgresql@{version}, vars: {{ self_healing: {self_healing} }}, automatic: {{ mode: off }} }}"
+    );
     pair.group_file.apply_overrides(&pair.cluster, &settings)?;
     contract::check(&mut Lab { pair, self_healing, commits: 0 }, case).await
 }

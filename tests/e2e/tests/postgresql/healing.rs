@@ -1,5 +1,6 @@
 //! Tests of a self-healing group of three PostgreSQL servers. They need root.
 
+mod archive;
 mod clients;
 mod commit_obstacles;
 mod detection;
@@ -12,11 +13,15 @@ mod forecast;
 mod manual_changes;
 mod operations;
 mod rebuilds;
+mod readable;
 mod recovery;
 mod routing;
+mod settings;
+mod sites;
 mod slots;
 mod storage;
 mod stray_copies;
+mod takeover;
 mod unattended;
 mod witness;
 

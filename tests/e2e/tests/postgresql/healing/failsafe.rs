@@ -51,7 +51,7 @@ fn force_past_partitioned_primary(group: &mut HealingGroup, is_target_cut_off: b
         group.cut(0, 2)?;
     }
     let started = Instant::now();
-    group.run("force", &["--to", "a3", &format!("--accept-data-loss={NAME}")])?;
+    group.run(group.lossy_failover, &["--to", "a3", &format!("--accept-data-loss={NAME}")])?;
     ensure!(group.servers[0].postmaster().is_none(), "the old primary is running after the promotion");
     ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 2, "a3 is not the primary");
     let commits = group.clients.acknowledgements();

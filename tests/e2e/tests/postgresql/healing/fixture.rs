@@ -53,6 +53,8 @@ pub const MEMBERS: [&str; 4] = ["a1", "a2", "a3", "a4"];
 pub const SERVERS: usize = 3;
 /// How long the group may take to repair itself after the last fault has ended.
 pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The port of every agent's HTTP endpoints.
+pub const HTTP_PORT: u16 = 7410;
 pub const REPLICATION_PASSWORD: &str = "replication-password";
 /// Overrides with which a crashed primary is replaced, even during the grace period after a run.
 pub const NO_RESTART: &str = "automatic: { repairs: { start: null } }";
@@ -75,6 +77,8 @@ pub struct HealingGroup {
     pub registry: TestProcessRegistry,
     /// The disk of each server, and then any WAL disk. See [`DiskLayout`].
     pub disks: Vec<LoopDisk>,
+    /// The runbook that fails over with `--accept-data-loss`.
+    pub lossy_failover: &'static str,
     /// The `sync_state` of a healthy standby.
     sync_state: &'static str,
     network: LinuxNamespaceNetwork,
@@ -148,6 +152,7 @@ impl HealingGroup {
             group_file: LabGroupFile::new(root.join("files/group.yaml")),
             registry,
             disks,
+            lossy_failover: if options.product_version() == 1 { "force" } else { "failover" },
             sync_state: if options.is_self_healing { "quorum" } else { "sync" },
             network,
             root: root.to_owned(),

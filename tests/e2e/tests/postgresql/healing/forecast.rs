@@ -16,6 +16,8 @@ use super::fixture::{HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with
 mod case;
 mod comparison;
 
+pub use comparison::run_printed_command;
+
 fn wait_for_alert(group: &HealingGroup, text: &str) -> Result<Value> {
     poll_until(RECOVERY_TIMEOUT, "alert", || {
         let alerts = group.status()?["matters"].clone();
@@ -68,7 +70,7 @@ fn site_loss_without_proof_is_announced_and_explained() {
         ensure!(blocked["says"].to_string().contains("may lack acknowledged commits"), "{blocked}");
         ensure!(
             blocked["command"]
-                == format!("baton plan {NAME} force --to {}", forecast["to"].as_str().unwrap_or_default()),
+                == format!("baton plan {NAME} failover --to {}", forecast["to"].as_str().unwrap_or_default()),
             "{blocked}"
         );
         Ok(())

@@ -1,23 +1,15 @@
 //! Standbys that a base backup cannot repair, or that need an operator before they can rejoin.
 
-use std::{fs, time::Instant};
+use std::{fs, os::unix::fs::DirBuilderExt as _, time::Instant};
 
-use anyhow::{Result, ensure};
-use baton_lab::postgresql::NAME;
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::postgresql::{NAME, servers};
 use baton_test_kit::poll::poll_until;
 
-use super::fixture::{HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
+use super::fixture::{HealingGroup, HealingOptions, NO_RESTART, RECOVERY_TIMEOUT, with_group};
 
 /// The standby that the tests break.
 const STANDBY: usize = 2;
-
-fn wait_for_output(group: &HealingGroup, command: &str, text: &str) -> Result<()> {
-    poll_until(RECOVERY_TIMEOUT, text, || {
-        let output = String::from_utf8(group.cluster.baton(&[command, NAME, "-o", "json"])?.stdout)?;
-        ensure!(output.contains(text), "{output}");
-        Ok(())
-    })
-}
 
 fn count_old_directories(group: &HealingGroup) -> Result<usize> {
     let siblings = fs::read_dir(group.servers[STANDBY].data().with_file_name(""))?.flatten();
@@ -42,10 +34,55 @@ fn misconfigured_standby_is_not_rebuilt() {
         for (line, cause) in [
             ("shared_bufers = 1", "shared_bufers"),
             ("shared_preload_libraries = 'absent'", "exits before recovery begins"),
-            ("max_connections = 50", "max_connections is 50, but must be at least 100"),
         ] {
-            with_broken_file(group, "postgresql.conf", line, || wait_for_output(group, "runs", cause))?;
+            with_broken_file(group, "postgresql.conf", line, || group.wait_for_output("runs", cause))?;
             ensure!(count_old_directories(group)? == 0, "{line} caused a base backup");
+        }
+        Ok(())
+    });
+}
+
+/// Leaves only the host's configuration, as a new host has it.
+pub fn empty_data_directory(group: &HealingGroup, host: usize) -> Result<()> {
+    let server = &group.servers[host];
+    let (data, lost) = (server.data(), server.data().with_extension("lost"));
+    server.stop_immediately()?;
+    fs::rename(&data, &lost)?;
+    fs::DirBuilder::new().mode(0o700).create(&data)?;
+    servers::chown_to_postgres(&data)?;
+    Ok(fs::rename(lost.join("postgresql.conf"), data.join("postgresql.conf"))?)
+}
+
+#[test]
+fn rewind_keeps_logs_and_the_hosts_own_files() {
+    let options = HealingOptions { product_version: 1, ..HealingOptions::with_overrides(NO_RESTART) };
+    with_group(&options, |group| {
+        let files = ["log/postgresql.log", "conf.d/site.conf", "tls/db.key"];
+        for (server, file) in
+            group.servers.iter().flat_map(|server| files.map(|file| (server, server.data().join(file))))
+        {
+            let directory = file.parent().context("a directory")?;
+            fs::create_dir(directory)?;
+            fs::write(&file, &server.name)?;
+            [directory, &file].into_iter().try_for_each(servers::chown_to_postgres)?;
+        }
+        // Commits that no standby receives make the old primary diverge.
+        group.isolate(0)?;
+        group.sql(0, "SET synchronous_commit = local; CREATE TABLE unreplicated ()")?;
+        group.power_off(0)?;
+        group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
+        group.end_faults()?;
+        group.wait_until_healthy()?;
+        ensure!(
+            !group.servers[0]
+                .home
+                .read_dir()?
+                .flatten()
+                .any(|entry| entry.file_name().to_string_lossy().starts_with("data.b"))
+        );
+        for file in files {
+            let owner = fs::read_to_string(group.servers[0].data().join(file))?;
+            ensure!(owner == "pg1", "{file} is that of {owner}");
         }
         Ok(())
     });
@@ -58,7 +95,7 @@ mod long {
     fn useless_base_backup_is_not_repeated() {
         with_group(&HealingOptions::default(), |group| {
             // PostgreSQL reads this file so late that the failure looks like one of recovery.
-            with_broken_file(group, "pg_hba.conf", "nonsense", || wait_for_output(group, "runs", "BTN-0847"))?;
+            with_broken_file(group, "pg_hba.conf", "nonsense", || group.wait_for_output("runs", "BTN-0847"))?;
             ensure!(count_old_directories(group)? == 1);
             // The limit has ended, because the standby has streamed.
             let server = &group.servers[STANDBY];
@@ -71,28 +108,35 @@ mod long {
     }
 
     #[test]
-    fn standby_paused_by_low_setting_names_it() {
-        with_group(&HealingOptions::default(), |group| {
-            group.command(&["auto", "pause", NAME])?;
-            group.sql(0, "ALTER SYSTEM SET max_connections = 120")?;
-            ["stop", "start"].into_iter().try_for_each(|action| group.servers[0].run_init_script(action))?;
-            wait_for_output(group, "status", "max_connections is 100, but 120 on the primary")
+    fn standby_that_is_restarted_during_its_rejoin_is_not_rebuilt() {
+        with_group(&HealingOptions { product_version: 1, ..HealingOptions::default() }, |group| {
+            // A paused standby does not connect to a new primary, so its rejoin waits.
+            group.sql(STANDBY, "SELECT pg_wal_replay_pause()")?;
+            poll_until(RECOVERY_TIMEOUT, "switchover", || group.run("switchover", &["--to", "a2", "--detach"]))?;
+            poll_until(RECOVERY_TIMEOUT, "a waiting rejoin", || {
+                let sessions = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'baton' \
+                                AND backend_start < now() - interval '2 s'";
+                ensure!(group.status()?["open_run"]["runbook"] == "rejoin" && group.query(STANDBY, sessions)? != "0");
+                Ok(())
+            })?;
+            let table = group.servers[STANDBY].data().join("base/1/PG_VERSION");
+            let written = fs::metadata(&table)?.modified()?;
+            ["stop", "start"].into_iter().try_for_each(|action| group.servers[STANDBY].run_init_script(action))?;
+            group.wait_until_healthy()?;
+            ensure!(fs::metadata(&table)?.modified()? == written, "the standby was rewound or copied");
+            Ok(())
         });
     }
 
     #[test]
-    fn empty_data_directory_rejoins_after_manual_base_backup() {
+    fn only_an_operator_fills_an_empty_data_directory() {
         with_group(&HealingOptions::default(), |group| {
-            let (server, primary) = (&group.servers[STANDBY], &group.servers[0].address);
-            let (data, lost) = (server.data(), server.data().with_extension("lost"));
-            server.stop_immediately()?;
-            fs::rename(&data, &lost)?;
-            wait_for_output(group, "status", "no repair can start")?;
-            let target = data.display().to_string();
-            group.command(&["auto", "pause", NAME])?;
-            server.postgres("pg_basebackup", &["-R", "-D", &target, "-h", primary, "-U", "postgres", "-c", "fast"])?;
-            fs::copy(lost.join("postgresql.conf"), data.join("postgresql.conf"))?;
-            group.command(&["auto", "resume", NAME])?;
+            empty_data_directory(group, STANDBY)?;
+            group.wait_for_output("status", "no repair can start")?;
+            ensure!(!group.servers[STANDBY].data().join("PG_VERSION").exists());
+            group.run("rejoin", &["-i", "member=a3", &format!("--accept-data-loss={NAME}")])?;
+            group.wait_until_healthy()?;
+            group.run("switchover", &["--to", "a3"])?;
             group.wait_until_healthy().map(drop)
         });
     }

@@ -34,7 +34,7 @@ fn promotions_never_share_a_timeline() {
         let unseen = group.query(0, TIMELINE)?;
         group.servers[0].stop_immediately()?;
         fs::write(&hba, rules)?;
-        group.run("force", &["--to", "a2", &format!("--accept-data-loss={NAME}")])?;
+        group.run(group.lossy_failover, &["--to", "a2", &format!("--accept-data-loss={NAME}")])?;
         let timeline = group.query(1, TIMELINE)?;
         ensure!(timeline > unseen, "a2 is on timeline {timeline}, and a1 was on {unseen}");
         group.run("rejoin", &["-i", "member=a1", "-i", "at_worst=rewind", &format!("--accept-data-loss={NAME}")])?;

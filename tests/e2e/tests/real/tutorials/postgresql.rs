@@ -1,4 +1,4 @@
-//! Follows `docs/tutorials/postgresql.md`, and then fails over and rejoins under the generated policies.
+//! Follows `docs/tutorials/postgresql.md`.
 
 use std::fs;
 
@@ -48,6 +48,13 @@ fn write_and_replicate(site: &TutorialSite, primary: &str, standby: &str, rows: 
         ensure!(found == format!("t|{rows}"), "{found}");
         Ok(())
     })
+}
+
+/// The page asks the reader to wait ten seconds after the last run.
+fn wait_for_end_of_grace_period(site: &TutorialSite) -> Result<()> {
+    site.wait_for_output("baton status orders", "synchronous: any 1 of db1")?;
+    std::thread::sleep(std::time::Duration::from_secs(10));
+    Ok(())
 }
 
 /// Checks that a setup script can be repeated, leaves no `--bootstrap` behind, and refuses to run on another host.
@@ -120,24 +127,26 @@ mod long {
         TutorialSite::run_scenario(|site| {
             DATABASE_HOSTS.iter().try_for_each(|host| install_postgresql(site, host))?;
             for block in read_code_blocks(PAGE) {
+                if block.text.contains("systemctl kill") {
+                    write_and_replicate(site, "db2", "db1", 2)?;
+                    wait_for_end_of_grace_period(site)?;
+                }
                 site.follow(&block)?;
                 if block.text.starts_with("baton cluster init") {
                     write_and_replicate(site, "db1", "db2", 1)?;
                     check_setup_scripts(site)?;
                     check_init_reports_other_programs(site)?;
+                } else if block.text.starts_with("replication:") {
+                    let file = site.path("orders.yaml");
+                    fs::write(&file, fs::read_to_string(&file)? + &block.text)?;
                 } else if block.language == "yaml" {
                     check_generated_files(site, &block)?;
                 } else if block.language == "text" {
                     site.wait_for_output("baton status orders", &block.text)?;
                 }
             }
-            write_and_replicate(site, "db2", "db1", 2)?;
             // The generated policies do not allow discovery.
             site.wait_for_output(INIT, "discovery = true")?;
-
-            site.run_on("db2", "systemctl kill --signal=KILL postgresql@15-orders")?;
-            site.run("baton failover orders --yes --reason 'the primary was killed'")?;
-            site.run("baton run orders rejoin -i member=db2 --accept-data-loss=orders --yes")?;
             write_and_replicate(site, "db1", "db2", 3)?;
             site.check_agent_logs()
         });

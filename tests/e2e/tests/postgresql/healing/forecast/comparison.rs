@@ -41,7 +41,9 @@ pub fn compare(case: &Case, forecast: &Value, group: &mut HealingGroup) -> Resul
     let advice = if has_moved { String::new() } else { wait_for_advice(case, group)? };
     if forecast["recovery"] == "none" {
         let restores = |member: &&str| {
-            group.run("force", &["--to", member, &format!("--accept-data-loss={NAME}"), "--detach"]).is_ok()
+            group
+                .run(group.lossy_failover, &["--to", member, &format!("--accept-data-loss={NAME}"), "--detach"])
+                .is_ok()
                 && group.clients.wait_for_commit(lost, AUTOMATIC_WINDOW).is_ok()
         };
         let is_restored = MEMBERS[1..case.sites.len()].iter().any(restores);
@@ -105,7 +107,7 @@ fn compare_without_quorum(forecast: &Value, group: &HealingGroup) -> Result<Comp
 }
 
 /// Runs the forecast's command, with `answers` in place of the prompts.
-fn run_printed_command(group: &HealingGroup, forecast: &Value, answers: &[&str]) -> Result<()> {
+pub fn run_printed_command(group: &HealingGroup, forecast: &Value, answers: &[&str]) -> Result<()> {
     let command = forecast["command"].as_str().context("the forecast has no command")?;
     let command = command.replace("--accept-data-loss", &format!("--accept-data-loss={NAME}")).replace('…', "4");
     let arguments: Vec<&str> = command.split(' ').skip(1).chain(answers.iter().copied()).collect();

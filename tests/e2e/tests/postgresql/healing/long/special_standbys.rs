@@ -59,7 +59,7 @@ fn move_in_every_way(group: &mut HealingGroup) -> Result<()> {
         group.command(&["auto", "pause", NAME])?;
         group.run("synchronous", &["-i", synchronous])?;
         group.servers[0].run_init_script("stop")?;
-        group.run("force", &["--to", "a2", &format!("--accept-data-loss={NAME}")])?;
+        group.run(group.lossy_failover, &["--to", "a2", &format!("--accept-data-loss={NAME}")])?;
         group.run("synchronous", &[])?;
         group.command(&["auto", "resume", NAME])?;
         wait_until_settled(group, 1, "a forced failover")?;

@@ -1,0 +1,4 @@
+runbook: rearm
+description: Allow another automatic failover
+steps:
+  - automatic.rearm: {}

@@ -1,0 +1,142 @@
+//! Two servers at each of two sites: each loss ends as forecast, before and after a site move.
+
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::postgresql::NAME;
+use baton_test_kit::poll::poll_until;
+
+use super::{
+    fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, with_group},
+    forecast::run_printed_command,
+};
+
+/// West has two of the three coordinators.
+const SITES: [&str; 4] = ["east", "west", "west", "east"];
+const NO_COOLDOWN: &str = "automatic: { cooldown: 1s, grace: 3s }";
+
+#[derive(Clone, Copy, PartialEq)]
+enum Loss {
+    Host,
+    Site,
+    /// The link between the sites.
+    Link,
+}
+
+fn hosts_at(site: &str) -> impl Iterator<Item = usize> {
+    (0..SITES.len()).filter(move |&host| SITES[host] == site)
+}
+
+/// Waits until all standbys stream, and those at the wanted site are the synchronous ones. Returns the primary.
+fn wait_until_protected(group: &HealingGroup, wanted: &str) -> Result<usize> {
+    poll_until(RECOVERY_TIMEOUT * 2, "a protected group", || {
+        let status = group.status()?;
+        let diverged = status["replication"]["possibly_diverged"].as_array().into_iter().flatten();
+        for member in diverged.filter_map(|member| member.as_str()).filter(|_| status["open_run"].is_null()) {
+            group.run("rejoin", &["-i", &format!("member={member}"), &format!("--accept-data-loss={NAME}")])?;
+        }
+        let primary = group.clients.current_writer().context("no server acknowledges commits")?;
+        let state = |host: usize| {
+            let is_wanted = wanted == "any" || (SITES[host] == SITES[primary]) == (wanted == "same");
+            format!("{} {}", HOSTS[host], if is_wanted { "quorum" } else { "async" })
+        };
+        let expected = Vec::from_iter((0..SITES.len()).filter(|&host| host != primary).map(state)).join(", ");
+        let standbys = "SELECT string_agg(application_name || ' ' || sync_state, ', ' ORDER BY application_name) \
+                        FROM pg_stat_replication WHERE state = 'streaming'";
+        let standbys = group.query(primary, standbys)?;
+        ensure!(standbys == expected, "{} has the standbys {standbys}", HOSTS[primary]);
+        ensure!(
+            status["open_run"].is_null() && status["automatic"]["limited"].is_null() && status["matters"].is_null(),
+            "{}",
+            status["matters"]
+        );
+        Ok(primary)
+    })
+}
+
+fn check_loss(group: &mut HealingGroup, wanted: &str, loss: Loss) -> Result<()> {
+    let primary = wait_until_protected(group, wanted)?;
+    let (scope, is_lossless) = if loss == Loss::Host { ("host", true) } else { ("site", wanted == "other") };
+    // With the link, the site that lacks a majority of the coordinators is lost.
+    let is_primary_lost = loss != Loss::Link || SITES[primary] == "east";
+    let forecast = poll_until(RECOVERY_TIMEOUT, "forecast", || {
+        let status = group.status()?;
+        let forecast = status["forecast"].as_array().into_iter().flatten().find(|own| own["loss"] == scope);
+        let forecast = forecast.context("no forecast")?;
+        let expected = if is_lossless { ["automatic", "none"] } else { ["manual", "possible"] };
+        ensure!(!is_primary_lost || [&forecast["recovery"], &forecast["data_loss"]] == expected, "{forecast}");
+        Ok(forecast.clone())
+    })?;
+    match loss {
+        Loss::Host => group.power_off(primary)?,
+        Loss::Site => hosts_at(SITES[primary]).try_for_each(|host| group.power_off(host))?,
+        Loss::Link => {
+            for (east, west) in hosts_at("east").flat_map(|east| hosts_at("west").map(move |west| (east, west))) {
+                group.cut(east, west)?;
+            }
+        }
+    }
+    let lost = Instant::now();
+    if is_primary_lost && !is_lossless {
+        group.wait_for_output("status", "should have failed over and could not")?;
+        run_printed_command(group, &forecast, &["--yes", "--reason", "test"])?;
+        group.clients.accept_loss_of(primary)?;
+    }
+    let expected = if is_primary_lost { forecast["to"].as_str().context("no target")? } else { MEMBERS[primary] };
+    let writer = poll_until(RECOVERY_TIMEOUT * 2, expected, || {
+        let writer = group.clients.writer_since(lost)?;
+        ensure!(MEMBERS[writer] == expected, "{} acknowledges commits", MEMBERS[writer]);
+        Ok(writer)
+    })?;
+    println!("{wanted}, {scope}: {expected} commits after {:.1?}", lost.elapsed());
+    group.check_commits(writer)?;
+    if loss != Loss::Host && wanted == "other" {
+        group.wait_for_output("status", "not at the site that the group file asks for")?;
+    }
+    group.end_faults()?;
+    group.check_commits(wait_until_protected(group, wanted)?)
+}
+
+fn check_before_and_after_move(wanted: &str, loss: Loss) {
+    let options = HealingOptions { sites: SITES.to_vec(), ..HealingOptions::with_overrides(NO_COOLDOWN) };
+    with_group(&options, |group| {
+        group.reconfigure(&format!("replication: {{ synchronous: {{ site: {wanted} }} }}"))?;
+        check_loss(group, wanted, loss)?;
+        let primary = wait_until_protected(group, wanted)?;
+        let to = (0..SITES.len()).find(|&host| SITES[host] != SITES[primary]).context("another site")?;
+        group.run("switchover", &["--to", MEMBERS[to]])?;
+        check_loss(group, wanted, loss)?;
+        if loss == Loss::Link {
+            ensure!(SITES[wait_until_protected(group, wanted)?] == "west");
+            check_loss(group, wanted, loss)?;
+        }
+        Ok(())
+    });
+}
+
+macro_rules! site_tests {
+    ($($wanted:ident),*) => {$(
+        mod $wanted {
+            use super::super::*;
+
+            #[test]
+            fn lost_host_ends_as_forecast() {
+                check_before_and_after_move(stringify!($wanted), Loss::Host);
+            }
+
+            #[test]
+            fn lost_site_ends_as_forecast() {
+                check_before_and_after_move(stringify!($wanted), Loss::Site);
+            }
+
+            #[test]
+            fn lost_link_ends_as_forecast() {
+                check_before_and_after_move(stringify!($wanted), Loss::Link);
+            }
+        }
+    )*};
+}
+
+mod long {
+    site_tests!(any, same, other);
+}
