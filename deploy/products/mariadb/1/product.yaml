@@ -20,11 +20,13 @@ let:
   alter_event: >-
     CONCAT('ALTER DEFINER = `', REPLACE(REGEXP_REPLACE(definer, '@[^@]*$', ''), '`', '``'), '`@`', SUBSTRING_INDEX(definer, '@', -1),
     '` EVENT `', REPLACE(event_schema, '`', '``'), '`.`', REPLACE(event_name, '`', '``'), '`')
-  # The next two are plain text, because "expect", "stopped" and the rules of a sample resolve a name only inside ${…}.
+  # The next three are plain text, because "expect", "stopped" and the rules of a sample resolve a name only inside ${…}.
   # No server listens at this host's own address (111 or 115). For another host's address, the client also reports 115 if there is no route.
   is_server_down: stderr.matches('connect to .*[(]11[15][)]')
   has_replication_filter: >-
     output.matches('Replicate_[A-Za-z_]+: [^\n]')
+  has_binlog_filter: >-
+    output.matches('Binlog_(Do|Ignore)_DB: [^\n]')
 defaults:
   exec.*: "${client}"
   exec.run: { repeatable: true }
@@ -88,9 +90,11 @@ samples:
       exec.check:
         argv: [--connect-timeout=3, --vertical]
         # Errant: the last transaction was written on this server, and not received from a primary.
+        # The binary log status comes first, because it also has a Position, and the last field of a name counts.
         stdin: |
+          SHOW MASTER STATUS;
           SET @applied = @@gtid_slave_pos;
-          SELECT IF(${is_writable}, 'Yes', 'No') AS Writable,
+          SELECT IF(${is_writable}, 'Yes', 'No') AS Writable, IF(@@log_bin AND @@log_slave_updates, 'Yes', 'No') AS Logging,
             CONCAT('0', SUBSTRING_INDEX(@@gtid_current_pos, '-', -1)) AS Position,
             IF(@@gtid_current_pos LIKE CONCAT('%-', @@server_id, '-%') AND @@gtid_current_pos != @applied, 'Yes', 'No') AS Errant;
           SHOW SLAVE STATUS;
@@ -101,7 +105,7 @@ samples:
     # While only the primary is down, Slave_IO_Running is Connecting.
     healthy: >-
       has(fields.Slave_SQL_Running) && fields.Slave_SQL_Running == 'Yes' && fields.Errant == 'No'
-      && fields.Slave_IO_Running != 'No' && !${has_replication_filter}
+      && fields.Slave_IO_Running != 'No' && !${has_replication_filter} && !${has_binlog_filter} && !output.contains('Logging: No')
     connected: has(fields.Slave_IO_Running) && fields.Slave_IO_Running == 'Yes'
     reason: >-
       !has(fields.Slave_SQL_Running) ? 'replication is not configured; run the rejoin runbook, or the start runbook for a restarted primary'
@@ -109,11 +113,17 @@ samples:
       : fields.Last_SQL_Errno != '0' ? 'the SQL thread has failed: ' + fields.Last_SQL_Error
       : fields.Slave_SQL_Running != 'Yes' ? 'the SQL thread is stopped; run START SLAVE'
       : ${has_replication_filter} ? 'it has a replication filter; remove it and run the rejoin runbook'
+      : ${has_binlog_filter} ? 'it has a binary log filter; remove binlog-do-db and binlog-ignore-db'
+      : output.contains('Logging: No') ? 'it needs log-bin and log-slave-updates to become the primary'
       : fields.Last_IO_Errno != '0' ? 'the I/O thread is not connected: ' + fields.Last_IO_Error
       : 'the I/O thread is not running; run START SLAVE'
     lag: "has(fields.Seconds_Behind_Master) && fields.Seconds_Behind_Master != 'NULL' ? int(fields.Seconds_Behind_Master) : null"
     position: int(fields.Position)
-    objects: lines.filter(line, line.startsWith('Database:'))
+    # The replica must have each of the primary's objects, and never has the one that stands for the primary's filter.
+    objects: >-
+      lines.filter(line, line.startsWith('Database:'))
+      + (fields.Writable == 'Yes' && ${has_binlog_filter}
+      ? ['changes that a binary log filter on the primary omits (remove it and run the rejoin runbook)'] : [])
     max_lag: 10s
 runbooks: { switchover: switchover.yaml, failover: failover.yaml, rejoin: rejoin.yaml, start: start.yaml }
 blocks:

@@ -24,11 +24,13 @@ let:
   alter_event: >-
     CONCAT('ALTER DEFINER = `', REPLACE(REGEXP_REPLACE(definer, '@[^@]*$', ''), '`', '``'), '`@`', SUBSTRING_INDEX(definer, '@', -1),
     '` EVENT `', REPLACE(event_schema, '`', '``'), '`.`', REPLACE(event_name, '`', '``'), '`')
-  # The next four are plain text, because "expect", "stopped" and the rules of a sample resolve a name only inside ${…}.
+  # The next five are plain text, because "expect", "stopped" and the rules of a sample resolve a name only inside ${…}.
   is_server_down: stderr.matches('connect to .*[(]111[)]')
   is_replicating: "output.contains('Replica_IO_Running: Yes') && output.contains('Replica_SQL_Running: Yes')"
   has_replication_filter: >-
     output.matches('Replicate_[A-Za-z_]+: [^\n]')
+  has_binlog_filter: >-
+    output.matches('Binlog_(Do|Ignore)_DB: [^\n]')
   # A registered result is truncated at 8 KiB.
   fits_in_result: size(output) < 7500
 defaults:
@@ -97,10 +99,13 @@ samples:
         # Position counts the executed transactions.
         # History has the GTIDs that did not originate on the current primary. It is constant between moves, so both servers
         # must report the same. Replication continues despite an errant transaction, and only this comparison shows one.
+        # The binary log status comes first, because it also has a Position, and the last field of a name counts.
         stdin: |
+          SHOW BINARY LOG STATUS;
           SET @primary = IFNULL((SELECT source_uuid FROM performance_schema.replication_connection_status
             WHERE channel_name = '' AND @@read_only), @@server_uuid);
           SELECT IF(@@read_only, 'No', 'Yes') AS Writable, IF(${has_unfinished_clone}, 'No', 'Yes') AS Complete,
+            IF(@@log_bin AND @@log_replica_updates, 'Yes', 'No') AS Logging,
             CAST(IFNULL(SUM(SUBSTRING_INDEX(part, '-', -1) - SUBSTRING_INDEX(part, '-', 1) + 1), 0) AS UNSIGNED) AS Position,
             CONCAT('[', TRIM(',' FROM REGEXP_REPLACE(@@global.gtid_executed, CONCAT('[[:space:]]|', @primary, '[^,]*,?'), '')), ']') AS History
             FROM JSON_TABLE(CONCAT('["', REGEXP_REPLACE(@@global.gtid_executed, '[:,[:space:]]+', '","'), '"]'),
@@ -113,7 +118,7 @@ samples:
     # While only the primary is down, Replica_IO_Running is Connecting.
     healthy: >-
       has(fields.Replica_SQL_Running) && fields.Replica_SQL_Running == 'Yes' && fields.Complete == 'Yes'
-      && fields.Replica_IO_Running != 'No' && !${has_replication_filter}
+      && fields.Replica_IO_Running != 'No' && !${has_replication_filter} && !${has_binlog_filter} && !output.contains('Logging: No')
     connected: has(fields.Replica_IO_Running) && fields.Replica_IO_Running == 'Yes'
     reason: >-
       fields.Complete != 'Yes' ? 'a clone has not finished; run the rejoin runbook'
@@ -121,13 +126,18 @@ samples:
       : fields.Last_SQL_Errno != '0' ? 'the SQL thread has failed: ' + fields.Last_SQL_Error
       : fields.Replica_SQL_Running != 'Yes' ? 'the SQL thread is stopped; run START REPLICA'
       : ${has_replication_filter} ? 'it has a replication filter; remove it and run the rejoin runbook'
+      : ${has_binlog_filter} ? 'it has a binary log filter; remove binlog-do-db and binlog-ignore-db'
+      : output.contains('Logging: No') ? 'it needs log-bin and log-replica-updates to become the primary'
       : fields.Last_IO_Errno != '0' ? 'the I/O thread is not connected: ' + fields.Last_IO_Error
       : 'the I/O thread is not running; run START REPLICA'
     lag: "has(fields.Seconds_Behind_Source) && fields.Seconds_Behind_Source != 'NULL' ? int(fields.Seconds_Behind_Source) : null"
     position: int(fields.Position)
+    # The replica must have each of the primary's objects, and never has the one that stands for the primary's filter.
     objects: >-
       lines.filter(line, line.startsWith('Database:'))
       + ['exactly the earlier GTIDs ' + fields.History + ' (errant or missing transactions; run the rejoin runbook)']
+      + (fields.Writable == 'Yes' && ${has_binlog_filter}
+      ? ['changes that a binary log filter on the primary omits (remove it and run the rejoin runbook)'] : [])
     max_lag: 10s
 runbooks: { switchover: switchover.yaml, failover: failover.yaml, rejoin: rejoin.yaml, start: start.yaml }
 blocks:
