@@ -91,6 +91,7 @@ samples:
         argv: [--connect-timeout=3, --vertical]
         # Errant: the last transaction was written on this server, and not received from a primary.
         # The binary log status comes first, because it also has a Position, and the last field of a name counts.
+        # The output must fit in 8 KiB, so a checksum replaces a long list.
         stdin: |
           SHOW MASTER STATUS;
           SET @applied = @@gtid_slave_pos;
@@ -98,9 +99,11 @@ samples:
             CONCAT('0', SUBSTRING_INDEX(@@gtid_current_pos, '-', -1)) AS Position,
             IF(@@gtid_current_pos LIKE CONCAT('%-', @@server_id, '-%') AND @@gtid_current_pos != @applied, 'Yes', 'No') AS Errant;
           SHOW SLAVE STATUS;
-          SELECT CONCAT(table_schema, ' with ', COUNT(*), ' table(s)') AS `Database` FROM information_schema.tables
-            WHERE table_schema NOT IN ${system_schemas} AND table_type != 'TEMPORARY'
-            GROUP BY table_schema;
+          SET sql_mode = '', group_concat_max_len = 4096;
+          SELECT IF(SUM(LENGTH(line) + 11) <= 3500, GROUP_CONCAT(line SEPARATOR '\nDatabase: '),
+              CONCAT('exactly ', COUNT(*), ' databases with ', SUM(size), ' table(s), checksum ', SUM(CRC32(line)))) AS `Database`
+            FROM (SELECT CONCAT(table_schema, ' with ', COUNT(*), ' table(s)') AS line, COUNT(*) AS size FROM information_schema.tables
+                  WHERE table_schema NOT IN ${system_schemas} AND table_type != 'TEMPORARY' GROUP BY table_schema) AS listed HAVING COUNT(*) > 0;
     primary: fields.Writable == 'Yes'
     # While only the primary is down, Slave_IO_Running is Connecting.
     healthy: >-

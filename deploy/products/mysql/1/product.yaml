@@ -100,20 +100,25 @@ samples:
         # History has the GTIDs that did not originate on the current primary. It is constant between moves, so both servers
         # must report the same. Replication continues despite an errant transaction, and only this comparison shows one.
         # The binary log status comes first, because it also has a Position, and the last field of a name counts.
+        # The output must fit in 8 KiB, so a checksum replaces a long list.
         stdin: |
           SHOW BINARY LOG STATUS;
           SET @primary = IFNULL((SELECT source_uuid FROM performance_schema.replication_connection_status
             WHERE channel_name = '' AND @@read_only), @@server_uuid);
+          SET @history = TRIM(',' FROM REGEXP_REPLACE(@@global.gtid_executed, CONCAT('[[:space:]]|', @primary, '[^,]*,?'), ''));
           SELECT IF(@@read_only, 'No', 'Yes') AS Writable, IF(${has_unfinished_clone}, 'No', 'Yes') AS Complete,
             IF(@@log_bin AND @@log_replica_updates, 'Yes', 'No') AS Logging,
             CAST(IFNULL(SUM(SUBSTRING_INDEX(part, '-', -1) - SUBSTRING_INDEX(part, '-', 1) + 1), 0) AS UNSIGNED) AS Position,
-            CONCAT('[', TRIM(',' FROM REGEXP_REPLACE(@@global.gtid_executed, CONCAT('[[:space:]]|', @primary, '[^,]*,?'), '')), ']') AS History
+            CONCAT('[', IF(LENGTH(@history) <= 200, @history, CONCAT('checksum ', CRC32(@history))), ']') AS History
             FROM JSON_TABLE(CONCAT('["', REGEXP_REPLACE(@@global.gtid_executed, '[:,[:space:]]+', '","'), '"]'),
               '$[*]' COLUMNS (part VARCHAR(64) PATH '$')) AS parts
             WHERE part RLIKE '^[0-9]+(-[0-9]+)?$';
           SHOW REPLICA STATUS;
-          SELECT CONCAT(table_schema, ' with ', COUNT(*), ' table(s)') AS `Database` FROM information_schema.tables
-            WHERE table_schema NOT IN ${system_schemas} GROUP BY table_schema;
+          SET sql_mode = '', group_concat_max_len = 4096;
+          SELECT IF(SUM(LENGTH(line) + 11) <= 3500, GROUP_CONCAT(line SEPARATOR '\nDatabase: '),
+              CONCAT('exactly ', COUNT(*), ' databases with ', SUM(size), ' table(s), checksum ', SUM(CRC32(line)))) AS `Database`
+            FROM (SELECT CONCAT(table_schema, ' with ', COUNT(*), ' table(s)') AS line, COUNT(*) AS size FROM information_schema.tables
+                  WHERE table_schema NOT IN ${system_schemas} GROUP BY table_schema) AS listed HAVING COUNT(*) > 0;
     primary: fields.Writable == 'Yes'
     # While only the primary is down, Replica_IO_Running is Connecting.
     healthy: >-
