@@ -9,7 +9,10 @@ let:
   db_password: ${secret('mariadb')}
   no_output: output == ''
   password_environment: { MYSQL_PWD: "${db_password}" }
-  client: { argv: [/usr/bin/mariadb, -h, "${host.address}", "--port=${vars.port}", -u, baton], environment: "${password_environment}" }
+  # ALTER EVENT stores the session's character set with the event.
+  client:
+    argv: [/usr/bin/mariadb, -h, "${host.address}", "--port=${vars.port}", -u, baton, --default-character-set=utf8mb4]
+    environment: "${password_environment}"
   make_read_only: { argv: [-e, SET GLOBAL read_only = 1] }
   make_writable: { argv: [-e, SET GLOBAL read_only = 0] }
   show_replica_status: [--connect-timeout=3, -e, 'SHOW SLAVE STATUS\G']
