@@ -133,6 +133,18 @@ samples:
     max_lag: 10s
 runbooks: { switchover: switchover.yaml, failover: failover.yaml, rejoin: rejoin.yaml, start: start.yaml }
 blocks:
+  # The password becomes part of CHANGE MASTER, which runs after the role transfer or the restore. No string literal can hold
+  # every password, so the statement has it in a comment, and searches its own text.
+  check_password:
+    steps:
+      - name: Check that the password is usable for replication
+        exec.check:
+          argv: [--comments, --binary-mode, -N]
+          stdin: |
+            SELECT LOCATE(CHAR(39), info_binary) + LOCATE(CHAR(92), info_binary) -- ${db_password}
+              FROM information_schema.processlist WHERE id = CONNECTION_ID();
+          expect: output == '0'
+        refuse: Start MariaDB if it is down. Otherwise, give Baton's user a password without single quotes or backslashes
   # A promotion and a rejoin erase the replica's configuration, and an old primary has none. So the options are kept as a fact,
   # in the syntax of CHANGE MASTER. A server without a configuration leaves the earlier ones.
   save_options:

@@ -8,6 +8,8 @@ let:
   column_checksum_query: |-
     SELECT COUNT(*), SUM(CRC32(CONCAT_WS('.', table_schema, table_name, column_name))) FROM information_schema.columns
       WHERE table_schema NOT IN ${system_schemas};
+prechecks:
+  - { include: check_password, on: input.member.db }
 steps:
   # An argv that begins with an absolute path takes none of the defaults.
   - name: Dump the primary

@@ -10,6 +10,7 @@ prechecks:
       argv: "${show_replica_status}"
       expect: "output.contains('Slave_IO_Running: Yes') && output.contains('Slave_SQL_Running: Yes')"
     refuse: Check SHOW SLAVE STATUS on ${new.name}, or run "baton run ${group.name} rejoin -i member=${new.name}"
+  - { include: check_password, on: old.db }
 steps:
   - { include: save_options, on: new.db }
   # A registered result is truncated at 8 KiB.
