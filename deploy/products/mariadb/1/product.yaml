@@ -16,6 +16,7 @@ let:
   make_read_only: { argv: [-e, SET GLOBAL read_only = 1] }
   make_writable: { argv: [-e, SET GLOBAL read_only = 0] }
   show_replica_status: [--connect-timeout=3, -e, 'SHOW SLAVE STATUS\G']
+  read_scheduler: { argv: [-Ne, "SELECT IF(@@event_scheduler = 'ON', 'ON', 'OFF')"] }
   system_schemas: "('information_schema', 'mysql', 'performance_schema', 'sys')"
   # From MariaDB 12, read_only is an enumeration with several values that refuse writes.
   is_writable: CONCAT(@@global.read_only) IN ('0', 'OFF')
@@ -85,6 +86,29 @@ components:
             FROM information_schema.events WHERE status LIKE '%SIDE_DISABLED' AND ${is_writable} AND @@event_scheduler = 'ON' LIMIT 1
         environment: "${password_environment}"
         stopped: size(output) > 0
+  # A scheduler that is off on both servers is off on purpose. While the other server does not respond, only the events that
+  # a failover has left disabled count.
+  event-scheduler:
+    on: db
+    probe:
+      command:
+        argv:
+          - /usr/bin/mariadb
+          - -h
+          - ${host.address}
+          - --port=${vars.port}
+          - -u
+          - baton
+          - --connect-timeout=2
+          - -Ne
+          - |
+            SELECT DISTINCT CONCAT('cannot run: ', status) FROM information_schema.events
+              WHERE status != 'DISABLED' AND ${is_writable} AND @@event_scheduler != 'ON';
+            CONNECT information_schema ${group.others[0].db.address};
+            SELECT CONCAT('on the other server, event_scheduler is ', @@event_scheduler);
+        environment: "${password_environment}"
+        stopped: >-
+          exit_code == 0 ? output.contains('cannot run') && output.endsWith(' ON') : output.contains('SIDE_DISABLED')
 samples:
   replication:
     on: db

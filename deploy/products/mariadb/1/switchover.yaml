@@ -20,6 +20,7 @@ steps:
       argv: [--raw, -Ne, "SELECT CONCAT(${alter_event}, ' ', TRIM(TRAILING 'D' FROM status), ';') FROM information_schema.events WHERE status IN ('ENABLED', 'DISABLED')"]
       expect: size(output) < 7500
     register: events
+  - { name: Read whether the event scheduler is on, on: old.db, exec.check: "${read_scheduler}", register: scheduler }
   - { include: disable_events, on: old.db, with: { undo: { exec.run: "${restore_events}" } } }
   - name: Wait for the running events
     on: old.db
@@ -38,6 +39,11 @@ steps:
     on: new.db
     exec.check: { argv: [-Ne, "SELECT MASTER_GTID_WAIT('${last.output}', 30)"], expect: output == '0' }
   - include: promote
+  # A scheduler that is DISABLED cannot be changed. The event-scheduler probe reports it.
+  - name: Set the event scheduler as on the old primary
+    on: new.db
+    exec.run:
+      stdin: EXECUTE IMMEDIATE IF(@@event_scheduler = 'DISABLED', 'DO 0', 'SET GLOBAL event_scheduler = ${scheduler.output}')
   - { name: Enable the scheduled events on the new primary, on: new.db, exec.run: "${restore_events}" }
   - include: replicate_from
     on: old.db

@@ -89,6 +89,31 @@ components:
             FROM information_schema.events WHERE status LIKE '%SIDE_DISABLED' AND NOT @@read_only AND @@event_scheduler = 'ON' LIMIT 1
         environment: "${password_environment}"
         stopped: size(output) > 0
+  # A scheduler that is off on both servers is off on purpose. While the other server does not respond, only the events that
+  # a failover has left disabled count.
+  event-scheduler:
+    on: db
+    probe:
+      command:
+        argv:
+          - ${vars.bin_dir}/mysql
+          - -h
+          - ${host.address}
+          - --port=${vars.port}
+          - -u
+          - baton
+          - --connect-timeout=2
+          # The client of MySQL 9 needs this for CONNECT.
+          - --loose-commands
+          - -Ne
+          - |
+            SELECT DISTINCT CONCAT('cannot run: ', status) FROM information_schema.events
+              WHERE status != 'DISABLED' AND NOT @@read_only AND @@event_scheduler != 'ON';
+            CONNECT information_schema ${group.others[0].db.address};
+            SELECT CONCAT('on the other server, event_scheduler is ', @@event_scheduler);
+        environment: "${password_environment}"
+        stopped: >-
+          exit_code == 0 ? output.contains('cannot run') && output.endsWith(' ON') : output.contains('SIDE_DISABLED')
 samples:
   replication:
     on: db

@@ -18,6 +18,10 @@ steps:
       argv: [-Ne, "SELECT CONCAT(${alter_event}, ' ', TRIM(TRAILING 'D' FROM status), ';') FROM information_schema.events WHERE status IN ('ENABLED', 'DISABLED')"]
       expect: ${fits_in_result}
     register: events
+  - name: Read whether the event scheduler is on
+    on: old.db
+    exec.check: { argv: [-Ne, "SELECT IF(@@event_scheduler = 'ON', 'ON', 'OFF')"] }
+    register: scheduler
   - { include: disable_events, on: old.db, with: { undo: { exec.run: "${restore_events}" } } }
   - name: Wait for the running events
     on: old.db
@@ -42,5 +46,13 @@ steps:
         SELECT CONCAT('errant: ', GTID_SUBTRACT(@@global.gtid_executed, @last)) FROM DUAL WHERE NOT GTID_SUBSET(@@global.gtid_executed, @last);
       expect: ${no_output}
   - include: promote
+  # A scheduler that is DISABLED cannot be changed. The event-scheduler probe reports it.
+  - name: Set the event scheduler as on the old primary
+    on: new.db
+    exec.run:
+      argv: "${client}"
+      stdin: |
+        SET @change = IF(@@event_scheduler = 'DISABLED', 'DO 0', 'SET GLOBAL event_scheduler = ${scheduler.output}');
+        PREPARE change_scheduler FROM @change; EXECUTE change_scheduler;
   - { name: Enable the scheduled events on the new primary, on: new.db, exec.run: "${restore_events}" }
   - { include: replicate_from, on: old.db, with: { title: Make the old primary a replica, primary: "${new}" } }
