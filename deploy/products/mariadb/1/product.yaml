@@ -24,6 +24,12 @@ let:
   alter_event: >-
     CONCAT('ALTER DEFINER = `', REPLACE(REGEXP_REPLACE(definer, '@[^@]*$', ''), '`', '``'), '`@`', SUBSTRING_INDEX(definer, '@', -1),
     '` EVENT `', REPLACE(event_schema, '`', '``'), '`.`', REPLACE(event_name, '`', '``'), '`')
+  # An event of a privileged user writes even on a read-only server.
+  disable_events: |-
+    DELIMITER //
+    FOR own IN (SELECT ${alter_event} AS head FROM information_schema.events WHERE status = 'ENABLED')
+    DO EXECUTE IMMEDIATE CONCAT(own.head, ' DISABLE ON SLAVE'); END FOR//
+    DELIMITER ;
   # The next three are plain text, because "expect", "stopped" and the rules of a sample resolve a name only inside ${…}.
   # No server listens at this host's own address (111 or 115). For another host's address, the client also reports 115 if there is no route.
   is_server_down: stderr.matches('connect to .*[(]11[15][)]')
@@ -197,18 +203,6 @@ blocks:
                                 ('SSL_CRLPATH', 'Master_SSL_Crlpath', TRUE)) AS wanted) AS located) AS cells;
         register: options
         keep: replica_options
-  # An event of a privileged user writes even on a read-only server.
-  disable_events:
-    optional: { undo: null }
-    steps:
-      - name: Disable the scheduled events
-        exec.run:
-          stdin: |
-            SET sql_log_bin = 0;
-            DELIMITER //
-            FOR own IN (SELECT ${alter_event} AS head FROM information_schema.events WHERE status = 'ENABLED')
-            DO EXECUTE IMMEDIATE CONCAT(own.head, ' DISABLE ON SLAVE'); END FOR//
-        undo: "${undo}"
   promote:
     steps:
       - role.transfer: {}

@@ -35,6 +35,10 @@ steps:
         --routines, --events, --single-transaction, --max-allowed-packet=1G, "--result-file=${vars.dump}.saved-${time.output}"]
       environment: "${password_environment}"
       repeatable: true
+  - { name: Read whether the member's event scheduler is on, on: input.member.db, exec.check: "${read_scheduler}", register: own_scheduler }
+  - { name: Read whether the primary's event scheduler is on, on: old.db, exec.check: "${read_scheduler}", register: scheduler }
+  # The dump creates the events enabled, so the scheduler is off meanwhile. It stays off if the restore fails, so the primary's
+  # state also turns it on.
   # Without --abort-source-on-error the client continues after an error in the dump, and exits with 0.
   # The primary may have tables that only innodb_strict_mode = 0 accepts.
   - name: Replace the member's data with the primary's dump
@@ -45,6 +49,7 @@ steps:
     exec.run:
       argv: [--abort-source-on-error, --max-allowed-packet=1G]
       stdin: |
+        EXECUTE IMMEDIATE IF(@@event_scheduler = 'ON', 'SET GLOBAL event_scheduler = OFF', 'DO 0');
         STOP SLAVE; RESET SLAVE ALL; RESET MASTER;
         SET sql_log_bin = 0, innodb_strict_mode = 0, foreign_key_checks = 0;
         DELIMITER //
@@ -53,7 +58,9 @@ steps:
         DO EXECUTE IMMEDIATE CONCAT('DROP DATABASE `', REPLACE(db.name, '`', '``'), '`'); END FOR//
         DELIMITER ;
         SOURCE ${vars.dump}
-  - { include: disable_events, on: input.member.db }
+        ${disable_events}
+        EXECUTE IMMEDIATE IF(@@event_scheduler = 'OFF' AND 'ON' IN ('${own_scheduler.output}', '${scheduler.output}'),
+          'SET GLOBAL event_scheduler = ON', 'DO 0');
   - { include: replicate_from, on: input.member.db, with: { title: Start replication, primary: "${old}", extra_options: ", MASTER_DELAY=0" } }
   - name: Wait until the member has caught up
     on: input.member.db

@@ -21,7 +21,13 @@ steps:
       expect: size(output) < 7500
     register: events
   - { name: Read whether the event scheduler is on, on: old.db, exec.check: "${read_scheduler}", register: scheduler }
-  - { include: disable_events, on: old.db, with: { undo: { exec.run: "${restore_events}" } } }
+  - name: Disable the scheduled events
+    on: old.db
+    exec.run:
+      stdin: |
+        SET sql_log_bin = 0;
+        ${disable_events}
+    undo: { exec.run: "${restore_events}" }
   - name: Wait for the running events
     on: old.db
     timeout: 30s
