@@ -8,18 +8,45 @@ let:
   column_checksum_query: |-
     SELECT COUNT(*), SUM(CRC32(CONCAT_WS('.', table_schema, table_name, column_name))) FROM information_schema.columns
       WHERE table_schema NOT IN ${system_schemas};
+  # The client of MariaDB 10.10 lacks this option, and ignores it with the prefix "loose".
+  history_option: "--loose-dump-history=${tables.output.contains('history') ? 1 : 0}"
+blocks:
+  # An argv that begins with an absolute path takes none of the defaults.
+  dump:
+    params: [title, address, file, master_data]
+    steps:
+      # A snapshot covers only transactional tables. --dump-history fails on a table that is versioned by transaction ID.
+      - name: Choose the options of the dump
+        exec.check:
+          argv: [-h, "${address}", -N]
+          stdin: |
+            SELECT 'lock' FROM information_schema.tables JOIN information_schema.engines USING (engine)
+              WHERE table_schema NOT IN ${system_schemas} AND table_type != 'TEMPORARY' AND transactions = 'NO' LIMIT 1;
+            SELECT 'history' FROM information_schema.system_variables WHERE variable_name = 'system_versioning_insert_history'
+              AND NOT EXISTS (SELECT 1 FROM information_schema.columns WHERE generation_expression = 'ROW START' AND data_type = 'bigint');
+        register: tables
+      - name: "${title}"
+        when: "!tables.output.contains('lock')"
+        timeout: 4h
+        exec.run:
+          argv: [/usr/bin/mariadb-dump, -h, "${address}", "--port=${vars.port}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys,
+            --routines, --events, "${history_option}", --single-transaction, --max-allowed-packet=1G, "--master-data=${master_data}", --gtid, "--result-file=${file}"]
+          environment: "${password_environment}"
+          repeatable: true
+      - name: "${title}, blocking its writes because of non-transactional tables"
+        when: tables.output.contains('lock')
+        timeout: 4h
+        exec.run:
+          argv: [/usr/bin/mariadb-dump, -h, "${address}", "--port=${vars.port}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys,
+            --routines, --events, "${history_option}", --lock-all-tables, --max-allowed-packet=1G, "--master-data=${master_data}", --gtid, "--result-file=${file}"]
+          environment: "${password_environment}"
+          repeatable: true
 prechecks:
   - { include: check_password, on: input.member.db }
 steps:
-  # An argv that begins with an absolute path takes none of the defaults.
-  - name: Dump the primary
+  - include: dump
     on: input.member.db
-    timeout: 4h
-    exec.run:
-      argv: [/usr/bin/mariadb-dump, -h, "${old.db.address}", "--port=${vars.port}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys,
-        --routines, --events, --single-transaction, --max-allowed-packet=1G, --master-data=1, --gtid, "--result-file=${vars.dump}"]
-      environment: "${password_environment}"
-      repeatable: true
+    with: { title: Dump the primary, address: "${old.db.address}", file: "${vars.dump}", master_data: 1 }
   - { include: save_options, on: input.member.db }
   - { name: Make the member read-only, on: input.member.db, exec.run: "${make_read_only}" }
   # Each run writes a new file. A second run would otherwise replace the only copy with what the first one has restored.
@@ -27,14 +54,9 @@ steps:
     on: input.member.db
     exec.check: { argv: [-Ne, "SELECT DATE_FORMAT(UTC_TIMESTAMP(6), '%Y%m%dT%H%i%s.%fZ')"] }
     register: time
-  - name: Save the member's own data
+  - include: dump
     on: input.member.db
-    timeout: 4h
-    exec.run:
-      argv: [/usr/bin/mariadb-dump, -h, "${host.address}", "--port=${vars.port}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys,
-        --routines, --events, --single-transaction, --max-allowed-packet=1G, "--result-file=${vars.dump}.saved-${time.output}"]
-      environment: "${password_environment}"
-      repeatable: true
+    with: { title: Save the member's own data, address: "${host.address}", file: "${vars.dump}.saved-${time.output}", master_data: 0 }
   - { name: Read whether the member's event scheduler is on, on: input.member.db, exec.check: "${read_scheduler}", register: own_scheduler }
   - { name: Read whether the primary's event scheduler is on, on: old.db, exec.check: "${read_scheduler}", register: scheduler }
   # The dump creates the events enabled, so the scheduler is off meanwhile. It stays off if the restore fails, so the primary's
