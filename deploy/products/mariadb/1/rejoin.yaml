@@ -44,6 +44,14 @@ blocks:
 prechecks:
   - { include: check_password, on: input.member.db }
 steps:
+  # Directly before the data, because replication applies the changes after that dump began.
+  - name: Dump the primary's accounts
+    on: input.member.db
+    exec.run:
+      argv: [/usr/bin/mariadb-dump, -h, "${old.db.address}", "--port=${vars.port}", -u, baton, "--result-file=${vars.dump}.accounts",
+        mysql, global_priv, db, tables_priv, columns_priv, procs_priv, proxies_priv, roles_mapping]
+      environment: "${password_environment}"
+      repeatable: true
   - include: dump
     on: input.member.db
     with: { title: Dump the primary, address: "${old.db.address}", file: "${vars.dump}", master_data: 1 }
@@ -83,6 +91,30 @@ steps:
         ${disable_events}
         EXECUTE IMMEDIATE IF(@@event_scheduler = 'OFF' AND 'ON' IN ('${own_scheduler.output}', '${scheduler.output}'),
           'SET GLOBAL event_scheduler = ON', 'DO 0');
+  # The member keeps root, Baton's user, its loopback accounts, and accounts that the primary lacks. An anonymous account could
+  # take precedence over these. Root still needs the roles that it administers. The grant tables' columns depend on the version.
+  - name: Copy the primary's accounts
+    on: input.member.db
+    exec.run:
+      argv: [--abort-source-on-error]
+      stdin: |
+        SET sql_log_bin = 0, sql_mode = '';
+        CREATE OR REPLACE DATABASE baton_accounts;
+        USE baton_accounts;
+        SOURCE ${vars.dump}.accounts
+        CREATE TEMPORARY TABLE copied SELECT user, host FROM global_priv WHERE user NOT IN ('', 'root', 'baton')
+          AND (user, host) NOT IN (SELECT user, host FROM mysql.global_priv WHERE host IN ('localhost', '127.0.0.1', '::1'));
+        DELIMITER //
+        FOR t IN (SELECT table_name AS name, GROUP_CONCAT('`', column_name, '`') AS shared FROM information_schema.columns
+                  WHERE table_schema = 'baton_accounts' AND (table_name, column_name) IN
+                    (SELECT table_name, column_name FROM information_schema.columns WHERE table_schema = 'mysql') GROUP BY table_name) DO
+          EXECUTE IMMEDIATE CONCAT('DELETE FROM mysql.', t.name, ' WHERE (user, host) IN (SELECT * FROM copied)');
+          EXECUTE IMMEDIATE CONCAT('INSERT INTO mysql.', t.name, ' (', t.shared, ') SELECT ', t.shared, ' FROM ', t.name, ' JOIN copied USING (user, host)');
+        END FOR//
+        DELIMITER ;
+        INSERT IGNORE INTO mysql.roles_mapping SELECT roles_mapping.* FROM roles_mapping JOIN mysql.global_priv USING (user, host);
+        DROP DATABASE baton_accounts;
+        FLUSH PRIVILEGES;
   - { include: replicate_from, on: input.member.db, with: { title: Start replication, primary: "${old}", extra_options: ", MASTER_DELAY=0" } }
   - name: Wait until the member has caught up
     on: input.member.db
