@@ -116,10 +116,17 @@ steps:
         DROP DATABASE baton_accounts;
         FLUSH PRIVILEGES;
   - { include: replicate_from, on: input.member.db, with: { title: Start replication, primary: "${old}", extra_options: ", MASTER_DELAY=0" } }
-  - name: Wait until the member has caught up
+  - name: Wait until the member has caught up or failed
     on: input.member.db
     timeout: 1h
-    wait.until: { argv: [-e, 'SHOW SLAVE STATUS\G'], expect: "output.contains('Slave_IO_Running: Yes') && output.matches('Seconds_Behind_Master: [0-9][^0-9]')" }
+    wait.until:
+      argv: [-e, 'SHOW SLAVE STATUS\G']
+      expect: >-
+        output.contains('Slave_IO_Running: Yes') && output.matches('Seconds_Behind_Master: [0-9][^0-9]')
+        || output.matches('Last_SQL_Errno: [1-9]')
+  - name: Verify that the member is replicating
+    on: input.member.db
+    exec.check: { argv: "${show_replica_status}", expect: "output.contains('Slave_SQL_Running: Yes')" }
   # The same query on the member and then on the primary.
   - name: Verify that the member has the primary's tables
     on: input.member.db
