@@ -93,6 +93,7 @@ steps:
           'SET GLOBAL event_scheduler = ON', 'DO 0');
   # The member keeps root, Baton's user, its loopback accounts, and accounts that the primary lacks. An anonymous account could
   # take precedence over these. Root still needs the roles that it administers. The grant tables' columns depend on the version.
+  # global_priv comes last, so that a retry does not take a partly copied account for the member's own.
   - name: Copy the primary's accounts
     on: input.member.db
     exec.run:
@@ -107,7 +108,8 @@ steps:
         DELIMITER //
         FOR t IN (SELECT table_name AS name, GROUP_CONCAT('`', column_name, '`') AS shared FROM information_schema.columns
                   WHERE table_schema = 'baton_accounts' AND (table_name, column_name) IN
-                    (SELECT table_name, column_name FROM information_schema.columns WHERE table_schema = 'mysql') GROUP BY table_name) DO
+                    (SELECT table_name, column_name FROM information_schema.columns WHERE table_schema = 'mysql')
+                  GROUP BY table_name ORDER BY table_name = 'global_priv') DO
           EXECUTE IMMEDIATE CONCAT('DELETE FROM mysql.', t.name, ' WHERE (user, host) IN (SELECT * FROM copied)');
           EXECUTE IMMEDIATE CONCAT('INSERT INTO mysql.', t.name, ' (', t.shared, ') SELECT ', t.shared, ' FROM ', t.name, ' JOIN copied USING (user, host)');
         END FOR//
