@@ -1,0 +1,156 @@
+//! Tests MariaDB and MySQL with what servers acquire in use: events, accounts, filters, other engines and many
+//! databases.
+
+mod long {
+    use std::{
+        sync::atomic::{AtomicBool, Ordering},
+        thread,
+    };
+
+    use baton_lab::mariadb::Flavor;
+
+    use crate::{mariadb_pair::MariaDbPair, mysql, sample_group::assert_exit};
+
+    /// Restarts a server with one more option, which later restarts omit.
+    fn restart_with(db: &mut MariaDbPair, member: usize, option: &str) {
+        db.servers[member].options.push(option.to_owned());
+        db.servers[member].kill();
+        db.restart(member);
+        db.servers[member].options.pop();
+    }
+
+    /// Waits until the replica has applied everything that the primary has written so far.
+    fn wait_for_replica(db: &MariaDbPair, primary: usize, note: &str) {
+        assert!(db.insert_order(primary, note));
+        db.wait_for_result(1 - primary, &format!("SELECT COUNT(*) FROM shop.orders WHERE note = '{note}'"), "1");
+    }
+
+    #[test]
+    fn mariadb_rejoin_under_writes_makes_exact_copy() {
+        let db = MariaDbPair::start_product(Flavor::MariaDb);
+        // The databases are dumped and restored by name. The large table leaves time for the event to run on the
+        // member, and for the MyISAM table to change during the dump.
+        db.sql(
+            0,
+            "CREATE TABLE shop.ticks (server INT);
+             CREATE EVENT shop.tick ON SCHEDULE EVERY 1 SECOND DO INSERT INTO shop.ticks VALUES (@@server_id);
+             CREATE TABLE shop.prices (price INT) WITH SYSTEM VERSIONING;
+             INSERT INTO shop.prices VALUES (1); UPDATE shop.prices SET price = 2;
+             CREATE DATABASE warehouse; CREATE TABLE warehouse.large AS SELECT seq FROM warehouse.seq_1_to_500000;
+             CREATE TABLE warehouse.visits (id INT) ENGINE = MyISAM",
+        );
+        wait_for_replica(&db, 0, "before the rejoin");
+        db.sql(1, "STOP SLAVE; SET sql_log_bin = 0; CREATE USER own@'%'");
+        db.sql(0, "CREATE USER late@'%' IDENTIFIED BY 'late'; GRANT SELECT ON shop.* TO late@'%'");
+
+        let is_done = AtomicBool::new(false);
+        let rejoined = thread::scope(|scope| {
+            scope.spawn(|| {
+                while !is_done.load(Ordering::Relaxed) {
+                    db.sql(0, "INSERT INTO warehouse.visits VALUES (1)");
+                }
+            });
+            let rejoined = scope.spawn(|| db.group.rejoin(1)).join();
+            is_done.store(true, Ordering::Relaxed);
+            rejoined
+        });
+        assert_exit(&rejoined.expect("the command ends"), 0);
+        wait_for_replica(&db, 0, "after the rejoin");
+
+        // One comparison, so that a failure shows every difference.
+        let queries = [
+            "SELECT COUNT(*) FROM shop.ticks WHERE server = 2",
+            "SELECT @@event_scheduler",
+            "SELECT COUNT(*) FROM shop.prices FOR SYSTEM_TIME ALL",
+            "SELECT COUNT(*) FROM warehouse.visits",
+            "SELECT password, select_priv FROM mysql.user WHERE user = 'late'",
+            "SELECT db, select_priv FROM mysql.db WHERE user = 'late'",
+        ];
+        assert_eq!(queries.map(|sql| db.sql(1, sql)), queries.map(|sql| db.sql(0, sql)), "{queries:#?}");
+        assert_eq!(db.sql(1, "SELECT COUNT(*) FROM mysql.user WHERE user = 'own'"), "1");
+        db.group.wait_until_healthy();
+    }
+
+    #[test]
+    fn mariadb_replica_is_ready_only_with_complete_binary_logs() {
+        check_readiness(Flavor::MariaDb, "--log-slave-updates=0");
+    }
+
+    #[test]
+    fn mysql_replica_is_ready_only_with_complete_binary_logs() {
+        check_readiness(Flavor::MySql("8.4"), "--log-replica-updates=0");
+    }
+
+    fn check_readiness(flavor: Flavor, no_replica_updates: &str) {
+        if !mysql::is_installed(flavor) {
+            return;
+        }
+        let mut db = MariaDbPair::start_product(flavor);
+
+        eprintln!("case: a filter on the primary alone");
+        restart_with(&mut db, 0, "--binlog-ignore-db=scratch");
+        db.sql(0, "SET GLOBAL read_only = 0");
+        db.group.wait_for_assessment(1, "not_ready", "binary log filter on the primary");
+        assert_exit(&db.group.switchover(), 5);
+        db.servers[0].kill();
+        db.restart(0);
+        db.sql(0, "SET GLOBAL read_only = 0");
+        db.group.wait_until_healthy();
+
+        for (option, reason) in [("--binlog-do-db=shop", "it has a binary log filter"), (no_replica_updates, "log-bin")]
+        {
+            eprintln!("case: a replica with {option}");
+            restart_with(&mut db, 1, option);
+            db.group.wait_for_assessment(1, "not_ready", reason);
+            assert_exit(&db.group.switchover(), 5);
+        }
+        assert!(db.insert_order(0, "after the refusals"));
+    }
+
+    #[test]
+    fn mariadb_replica_with_many_databases_is_compared() {
+        let db = MariaDbPair::start_product(Flavor::MariaDb);
+        let create = |number| format!("CREATE DATABASE tenant_{number}; CREATE TABLE tenant_{number}.notes (id INT);");
+        db.sql(0, &String::from_iter((0..150).map(create)));
+        wait_for_replica(&db, 0, "after the databases");
+        db.sql(1, "SET sql_log_bin = 0; DROP TABLE tenant_7.notes");
+        db.group.wait_for_assessment(1, "not_ready", "151 databases");
+        db.sql(1, "SET sql_log_bin = 0; CREATE TABLE tenant_7.notes (id INT)");
+        db.group.wait_until_healthy();
+    }
+
+    #[test]
+    fn mariadb_events_run_after_switchover_or_raise_alert() {
+        check_scheduler(Flavor::MariaDb);
+    }
+
+    #[test]
+    fn mysql_events_run_after_switchover_or_raise_alert() {
+        check_scheduler(Flavor::MySql("8.4"));
+    }
+
+    fn check_scheduler(flavor: Flavor) {
+        if !mysql::is_installed(flavor) {
+            return;
+        }
+        let db = MariaDbPair::start_product(flavor);
+        db.sql(
+            0,
+            "SET NAMES utf8mb4; CREATE TABLE shop.ticks (server INT, mark TEXT) CHARSET utf8mb4;
+             CREATE EVENT shop.tick ON SCHEDULE EVERY 1 SECOND DO INSERT INTO shop.ticks VALUES (@@server_id, '😀')",
+        );
+        db.sql(1, "SET GLOBAL event_scheduler = OFF");
+        wait_for_replica(&db, 0, "before the switchover");
+        db.group.wait_until_healthy();
+        assert_exit(&db.group.switchover(), 0);
+        let state = "SELECT @@event_scheduler, character_set_client FROM information_schema.events";
+        assert_eq!(db.sql(1, state), "ON\tutf8mb4");
+        db.wait_for_result(0, "SELECT DISTINCT HEX(mark) FROM shop.ticks WHERE server = 2", "F09F9880");
+
+        // A restart would also turn the scheduler off again.
+        db.sql(1, "SET GLOBAL event_scheduler = OFF");
+        db.group.wait_for_alert("serving/event-scheduler");
+        db.sql(0, "SET GLOBAL event_scheduler = OFF");
+        db.group.wait_until_healthy();
+    }
+}
