@@ -9,10 +9,14 @@ let:
   db_password: ${secret('mariadb')}
   no_output: output == ''
   password_environment: { MYSQL_PWD: "${db_password}" }
-  client: { argv: [/usr/bin/mariadb, -h, "${host.address}", "--port=${vars.port}", -u, baton], environment: "${password_environment}" }
+  # ALTER EVENT stores the session's character set with the event.
+  client:
+    argv: [/usr/bin/mariadb, -h, "${host.address}", "--port=${vars.port}", -u, baton, --default-character-set=utf8mb4]
+    environment: "${password_environment}"
   make_read_only: { argv: [-e, SET GLOBAL read_only = 1] }
   make_writable: { argv: [-e, SET GLOBAL read_only = 0] }
   show_replica_status: [--connect-timeout=3, -e, 'SHOW SLAVE STATUS\G']
+  read_scheduler: { argv: [-Ne, "SELECT IF(@@event_scheduler = 'ON', 'ON', 'OFF')"] }
   system_schemas: "('information_schema', 'mysql', 'performance_schema', 'sys')"
   # From MariaDB 12, read_only is an enumeration with several values that refuse writes.
   is_writable: CONCAT(@@global.read_only) IN ('0', 'OFF')
@@ -20,11 +24,19 @@ let:
   alter_event: >-
     CONCAT('ALTER DEFINER = `', REPLACE(REGEXP_REPLACE(definer, '@[^@]*$', ''), '`', '``'), '`@`', SUBSTRING_INDEX(definer, '@', -1),
     '` EVENT `', REPLACE(event_schema, '`', '``'), '`.`', REPLACE(event_name, '`', '``'), '`')
-  # The next two are plain text, because "expect", "stopped" and the rules of a sample resolve a name only inside ${…}.
+  # An event of a privileged user writes even on a read-only server.
+  disable_events: |-
+    DELIMITER //
+    FOR own IN (SELECT ${alter_event} AS head FROM information_schema.events WHERE status = 'ENABLED')
+    DO EXECUTE IMMEDIATE CONCAT(own.head, ' DISABLE ON SLAVE'); END FOR//
+    DELIMITER ;
+  # The next three are plain text, because "expect", "stopped" and the rules of a sample resolve a name only inside ${…}.
   # No server listens at this host's own address (111 or 115). For another host's address, the client also reports 115 if there is no route.
   is_server_down: stderr.matches('connect to .*[(]11[15][)]')
   has_replication_filter: >-
     output.matches('Replicate_[A-Za-z_]+: [^\n]')
+  has_binlog_filter: >-
+    output.matches('Binlog_(Do|Ignore)_DB: [^\n]')
 defaults:
   exec.*: "${client}"
   exec.run: { repeatable: true }
@@ -80,6 +92,29 @@ components:
             FROM information_schema.events WHERE status LIKE '%SIDE_DISABLED' AND ${is_writable} AND @@event_scheduler = 'ON' LIMIT 1
         environment: "${password_environment}"
         stopped: size(output) > 0
+  # A scheduler that is off on both servers is off on purpose. While the other server does not respond, only the events that
+  # a failover has left disabled count.
+  event-scheduler:
+    on: db
+    probe:
+      command:
+        argv:
+          - /usr/bin/mariadb
+          - -h
+          - ${host.address}
+          - --port=${vars.port}
+          - -u
+          - baton
+          - --connect-timeout=2
+          - -Ne
+          - |
+            SELECT DISTINCT CONCAT('cannot run: ', status) FROM information_schema.events
+              WHERE status != 'DISABLED' AND ${is_writable} AND @@event_scheduler != 'ON';
+            CONNECT information_schema ${group.others[0].db.address};
+            SELECT CONCAT('on the other server, event_scheduler is ', @@event_scheduler);
+        environment: "${password_environment}"
+        stopped: >-
+          exit_code == 0 ? output.contains('cannot run') && output.endsWith(' ON') : output.contains('SIDE_DISABLED')
 samples:
   replication:
     on: db
@@ -88,20 +123,25 @@ samples:
       exec.check:
         argv: [--connect-timeout=3, --vertical]
         # Errant: the last transaction was written on this server, and not received from a primary.
+        # The binary log status comes first, because it also has a Position, and the last field of a name counts.
+        # The output must fit in 8 KiB, so a checksum replaces a long list.
         stdin: |
+          SHOW MASTER STATUS;
           SET @applied = @@gtid_slave_pos;
-          SELECT IF(${is_writable}, 'Yes', 'No') AS Writable,
+          SELECT IF(${is_writable}, 'Yes', 'No') AS Writable, IF(@@log_bin AND @@log_slave_updates, 'Yes', 'No') AS Logging,
             CONCAT('0', SUBSTRING_INDEX(@@gtid_current_pos, '-', -1)) AS Position,
             IF(@@gtid_current_pos LIKE CONCAT('%-', @@server_id, '-%') AND @@gtid_current_pos != @applied, 'Yes', 'No') AS Errant;
           SHOW SLAVE STATUS;
-          SELECT CONCAT(table_schema, ' with ', COUNT(*), ' table(s)') AS `Database` FROM information_schema.tables
-            WHERE table_schema NOT IN ${system_schemas} AND table_type != 'TEMPORARY'
-            GROUP BY table_schema;
+          SET sql_mode = '', group_concat_max_len = 4096;
+          SELECT IF(SUM(LENGTH(line) + 11) <= 3500, GROUP_CONCAT(line SEPARATOR '\nDatabase: '),
+              CONCAT('exactly ', COUNT(*), ' databases with ', SUM(size), ' table(s), checksum ', SUM(CRC32(line)))) AS `Database`
+            FROM (SELECT CONCAT(table_schema, ' with ', COUNT(*), ' table(s)') AS line, COUNT(*) AS size FROM information_schema.tables
+                  WHERE table_schema NOT IN ${system_schemas} AND table_type != 'TEMPORARY' GROUP BY table_schema) AS listed HAVING COUNT(*) > 0;
     primary: fields.Writable == 'Yes'
     # While only the primary is down, Slave_IO_Running is Connecting.
     healthy: >-
       has(fields.Slave_SQL_Running) && fields.Slave_SQL_Running == 'Yes' && fields.Errant == 'No'
-      && fields.Slave_IO_Running != 'No' && !${has_replication_filter}
+      && fields.Slave_IO_Running != 'No' && !${has_replication_filter} && !${has_binlog_filter} && !output.contains('Logging: No')
     connected: has(fields.Slave_IO_Running) && fields.Slave_IO_Running == 'Yes'
     reason: >-
       !has(fields.Slave_SQL_Running) ? 'replication is not configured; run the rejoin runbook, or the start runbook for a restarted primary'
@@ -109,14 +149,32 @@ samples:
       : fields.Last_SQL_Errno != '0' ? 'the SQL thread has failed: ' + fields.Last_SQL_Error
       : fields.Slave_SQL_Running != 'Yes' ? 'the SQL thread is stopped; run START SLAVE'
       : ${has_replication_filter} ? 'it has a replication filter; remove it and run the rejoin runbook'
+      : ${has_binlog_filter} ? 'it has a binary log filter; remove binlog-do-db and binlog-ignore-db'
+      : output.contains('Logging: No') ? 'it needs log-bin and log-slave-updates to become the primary'
       : fields.Last_IO_Errno != '0' ? 'the I/O thread is not connected: ' + fields.Last_IO_Error
       : 'the I/O thread is not running; run START SLAVE'
     lag: "has(fields.Seconds_Behind_Master) && fields.Seconds_Behind_Master != 'NULL' ? int(fields.Seconds_Behind_Master) : null"
     position: int(fields.Position)
-    objects: lines.filter(line, line.startsWith('Database:'))
+    # The replica must have each of the primary's objects, and never has the one that stands for the primary's filter.
+    objects: >-
+      lines.filter(line, line.startsWith('Database:'))
+      + (fields.Writable == 'Yes' && ${has_binlog_filter}
+      ? ['changes that a binary log filter on the primary omits (remove it and run the rejoin runbook)'] : [])
     max_lag: 10s
 runbooks: { switchover: switchover.yaml, failover: failover.yaml, rejoin: rejoin.yaml, start: start.yaml }
 blocks:
+  # The password becomes part of CHANGE MASTER, which runs after the role transfer or the restore. No string literal can hold
+  # every password, so the statement has it in a comment, and searches its own text.
+  check_password:
+    steps:
+      - name: Check that the password is usable for replication
+        exec.check:
+          argv: [--comments, --binary-mode, -N]
+          stdin: |
+            SELECT LOCATE(CHAR(39), info_binary) + LOCATE(CHAR(92), info_binary) -- ${db_password}
+              FROM information_schema.processlist WHERE id = CONNECTION_ID();
+          expect: output == '0'
+        refuse: Start MariaDB if it is down. Otherwise, give Baton's user a password without single quotes or backslashes
   # A promotion and a rejoin erase the replica's configuration, and an old primary has none. So the options are kept as a fact,
   # in the syntax of CHANGE MASTER. A server without a configuration leaves the earlier ones.
   save_options:
@@ -145,18 +203,6 @@ blocks:
                                 ('SSL_CRLPATH', 'Master_SSL_Crlpath', TRUE)) AS wanted) AS located) AS cells;
         register: options
         keep: replica_options
-  # An event of a privileged user writes even on a read-only server.
-  disable_events:
-    optional: { undo: null }
-    steps:
-      - name: Disable the scheduled events
-        exec.run:
-          stdin: |
-            SET sql_log_bin = 0;
-            DELIMITER //
-            FOR own IN (SELECT ${alter_event} AS head FROM information_schema.events WHERE status = 'ENABLED')
-            DO EXECUTE IMMEDIATE CONCAT(own.head, ' DISABLE ON SLAVE'); END FOR//
-        undo: "${undo}"
   promote:
     steps:
       - role.transfer: {}

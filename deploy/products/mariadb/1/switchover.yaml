@@ -10,6 +10,7 @@ prechecks:
       argv: "${show_replica_status}"
       expect: "output.contains('Slave_IO_Running: Yes') && output.contains('Slave_SQL_Running: Yes')"
     refuse: Check SHOW SLAVE STATUS on ${new.name}, or run "baton run ${group.name} rejoin -i member=${new.name}"
+  - { include: check_password, on: old.db }
 steps:
   - { include: save_options, on: new.db }
   # A registered result is truncated at 8 KiB.
@@ -19,7 +20,14 @@ steps:
       argv: [--raw, -Ne, "SELECT CONCAT(${alter_event}, ' ', TRIM(TRAILING 'D' FROM status), ';') FROM information_schema.events WHERE status IN ('ENABLED', 'DISABLED')"]
       expect: size(output) < 7500
     register: events
-  - { include: disable_events, on: old.db, with: { undo: { exec.run: "${restore_events}" } } }
+  - { name: Read whether the event scheduler is on, on: old.db, exec.check: "${read_scheduler}", register: scheduler }
+  - name: Disable the scheduled events
+    on: old.db
+    exec.run:
+      stdin: |
+        SET sql_log_bin = 0;
+        ${disable_events}
+    undo: { exec.run: "${restore_events}" }
   - name: Wait for the running events
     on: old.db
     timeout: 30s
@@ -37,6 +45,11 @@ steps:
     on: new.db
     exec.check: { argv: [-Ne, "SELECT MASTER_GTID_WAIT('${last.output}', 30)"], expect: output == '0' }
   - include: promote
+  # A scheduler that is DISABLED cannot be changed. The event-scheduler probe reports it.
+  - name: Set the event scheduler as on the old primary
+    on: new.db
+    exec.run:
+      stdin: EXECUTE IMMEDIATE IF(@@event_scheduler = 'DISABLED', 'DO 0', 'SET GLOBAL event_scheduler = ${scheduler.output}')
   - { name: Enable the scheduled events on the new primary, on: new.db, exec.run: "${restore_events}" }
   - include: replicate_from
     on: old.db
