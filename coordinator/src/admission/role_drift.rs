@@ -81,7 +81,13 @@ pub fn resolve_request(
     }
     let runbook = definitions::runbook_of(stored, group.name.as_str(), &request.runbook)?;
     let needs_target = is_adoption && request.to.is_none() && runbook.has_transfer();
-    let Some(drift) = needs_target.then(|| observed().drift).flatten() else { return Ok((runbook, request)) };
+    let observed = if needs_target { observed() } else { ObservedRoleChanges::default() };
+    if observed.drift.is_none() && !observed.rejoined.is_empty() {
+        // The group's runbook would move the role. The engine compares a plan's digest with that of the stored file.
+        let built_in = adoption::rejoin_runbook(&observed.rejoined);
+        return Ok((Arc::new(Runbook { digest: runbook.digest.clone(), ..built_in }), request));
+    }
+    let Some(drift) = observed.drift else { return Ok((runbook, request)) };
     match uncertainty_error(group, &drift) {
         Some(fault) => Err(fault),
         None => Ok((runbook, PlanRequest { to: Some(drift.member), ..request })),

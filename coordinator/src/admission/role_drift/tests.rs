@@ -171,6 +171,17 @@ fn adopt_command_records_manually_rejoined_standby() {
 }
 
 #[test]
+fn custom_adopt_runbook_is_not_used_for_rejoined_standby() {
+    let file = UNFENCED.replace("{ failover: failover.yaml }", "{ failover: failover.yaml, adopt: failover.yaml }");
+    let (group, stored) = stored(&file, FAILOVER);
+    let observed = || ObservedRoleChanges { drift: None, rejoined: ["b".parse().expect("a name")].into() };
+    let (runbook, request) =
+        resolve_request(&stored, &group, request_for("adopt", None), observed).expect("the request is resolved");
+    assert!(!runbook.has_transfer());
+    assert_eq!(runbook.digest, stored.definition.runbooks[&request.runbook].digest());
+}
+
+#[test]
 fn custom_adopt_runbook_targets_actual_primary() {
     let file = UNFENCED.replace("{ failover: failover.yaml }", "{ failover: failover.yaml, adopt: failover.yaml }");
     let (group, stored) = stored(&file, FAILOVER);
