@@ -264,6 +264,11 @@ impl Loss<'_> {
             return Err(format!("the state of {target} is unknown: {}", own.status.reason));
         } else if let Some(fault) = decision.blockers.first().or_else(|| findings.halt_of(runbook, target)) {
             return Err(describe(fault));
+        } else if let Some(own) =
+            sampled.filter(|own| own.problem == Some(StandbyProblem::Down) && plan.rejoins_before_transfer(target))
+        {
+            // Admission does not assess a target that the run marks as rejoined.
+            return Err(format!("the server of {target} is down: {}", own.status.reason));
         } else if policy.is_some() && plan.loses_data {
             return Err(format!("runbook {runbook} can lose data, which only an operator may accept"));
         }
