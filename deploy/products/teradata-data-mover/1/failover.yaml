@@ -102,42 +102,7 @@ steps:
         timeout: 1m
         retry: "${stop_retry}"
       - { include: disable_subscription, on: new.repository, with: { undo: "${enable_again}" } }
-  # A disabled subscription still finishes the transaction that it is applying, which may add keys.
-  - name: Wait for the apply worker to exit
-    when: replicates
-    on: new.repository
-    on_failure: continue
-    timeout: 10s
-    sql.query:
-      sql: select pid from pg_stat_subscription where subname = $1 and pid is not null
-      params: ["${subscription}"]
-      expect: ${no_rows}
-      wait: true
-  # Logical replication does not carry sequences, so the first insert would reuse a key. This moves each sequence to the last key of
-  # every numeric column that owns it or uses it as its default, and never backwards.
-  - name: Advance the sequences of the secondary repository past the existing keys
-    when: replicates
-    on: new.repository
-    timeout: 10m
-    retry: "${stop_retry}"
-    sql.exec:
-      statements:
-        - sql: >-
-            do $do$ declare used record; begin
-            for used in select seqrelid::regclass as seq, seqincrement > 0 as ascends, seqmin, seqmax, attrelid::regclass as rel, attname
-            from (select objid, refobjid, refobjsubid from pg_depend
-            where classid = 'pg_class'::regclass and refclassid = 'pg_class'::regclass and deptype in ('a', 'i')
-            union select refobjid, adrelid, adnum from pg_depend join pg_attrdef d on d.oid = objid
-            where classid = 'pg_attrdef'::regclass and refclassid = 'pg_class'::regclass) link (seq, rel, col)
-            join pg_sequence on seqrelid = link.seq join pg_class c on c.oid = link.rel
-            join pg_attribute on attrelid = link.rel and attnum = link.col join pg_type t on t.oid = atttypid
-            where relkind in ('r', 'p') and relpersistence <> 't'
-            and coalesce(nullif(typbasetype, 0), t.oid) = any ('{int2,int4,int8,numeric}'::regtype[]) loop
-            execute format('select setval(%s, last_key) from (select %s(%I)::bigint as last_key from %s where %I between %s and %s) keys,
-            %s where last_key %s last_value', used.seq::oid, case when used.ascends then 'max' else 'min' end, used.attname, used.rel,
-            used.attname, used.seqmin, used.seqmax, used.seq, case when used.ascends then '>=' else '<=' end);
-            end loop; end $do$
-      repeatable: true
+  - { include: advance_sequences, with: { side: "${secondary}" } }
   - { include: record_standby, with: { side: "${primary}" }, unreachable: skip }
   # In a group with a lease, this waits until the old side has released the lease or it has expired.
   - role.transfer:

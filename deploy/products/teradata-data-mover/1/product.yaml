@@ -132,6 +132,10 @@ let:
     coalesce(sum(hashtextextended(t::text, 0)::numeric), 0) as checksum from %I.%I t', table_schema, table_name), false, false, '') as seen
     from information_schema.tables where table_type = 'BASE TABLE' and table_schema not in ('pg_catalog', 'information_schema')) one) every
   has_tables: size(rows) == 1 && rows[0].tables > 0
+  # Whether rejoin has emptied tables and not filled them again. The comment outlives the subscription that was filling them.
+  copy_is_incomplete: >-
+    (exists (select 1 from pg_subscription_rel where srsubstate <> 'r')
+    or exists (select 1 from pg_stat_subscription where obj_description(subid, 'pg_subscription') = 'incomplete copy'))
   all_tables: >-
     select format('%I.%I', table_schema, table_name) as name from information_schema.tables
     where table_type = 'BASE TABLE' and table_schema not in ('pg_catalog', 'information_schema')
@@ -173,6 +177,7 @@ lease: { lasts: 15s, stop_within: 15s }
 runbooks:
   configure: configure.yaml
   failover: failover.yaml
+  force: force.yaml
   rejoin: rejoin.yaml
   start: start.yaml
   switchback: switchback.yaml
@@ -326,6 +331,45 @@ blocks:
           statements: [{ sql: 'alter subscription "${subscription}" disable' }]
           unless: { sql: select not exists (select 1 from pg_subscription where subname = $1 and subenabled), params: ["${subscription}"] }
         undo: "${undo}"
+  advance_sequences:
+    params: [side]
+    steps:
+      # A disabled subscription still finishes the transaction that it is applying, which may add keys.
+      - name: Wait for the apply worker to exit
+        when: replicates
+        on: new.repository
+        on_failure: continue
+        timeout: 10s
+        sql.query:
+          sql: select pid from pg_stat_subscription where subname = $1 and pid is not null
+          params: ["${subscription}"]
+          expect: ${no_rows}
+          wait: true
+      # Logical replication does not carry sequences, so the first insert would reuse a key. This moves each sequence to the last key of
+      # every numeric column that owns it or uses it as its default, and never backwards.
+      - name: Advance the sequences of the ${side.title} repository past the existing keys
+        when: replicates
+        on: new.repository
+        timeout: 10m
+        retry: "${stop_retry}"
+        sql.exec:
+          statements:
+            - sql: >-
+                do $do$ declare used record; begin
+                for used in select seqrelid::regclass as seq, seqincrement > 0 as ascends, seqmin, seqmax, attrelid::regclass as rel, attname
+                from (select objid, refobjid, refobjsubid from pg_depend
+                where classid = 'pg_class'::regclass and refclassid = 'pg_class'::regclass and deptype in ('a', 'i')
+                union select refobjid, adrelid, adnum from pg_depend join pg_attrdef d on d.oid = objid
+                where classid = 'pg_attrdef'::regclass and refclassid = 'pg_class'::regclass) link (seq, rel, col)
+                join pg_sequence on seqrelid = link.seq join pg_class c on c.oid = link.rel
+                join pg_attribute on attrelid = link.rel and attnum = link.col join pg_type t on t.oid = atttypid
+                where relkind in ('r', 'p') and relpersistence <> 't'
+                and coalesce(nullif(typbasetype, 0), t.oid) = any ('{int2,int4,int8,numeric}'::regtype[]) loop
+                execute format('select setval(%s, last_key) from (select %s(%I)::bigint as last_key from %s where %I between %s and %s) keys,
+                %s where last_key %s last_value', used.seq::oid, case when used.ascends then 'max' else 'min' end, used.attname, used.rel,
+                used.attname, used.seqmin, used.seqmax, used.seq, case when used.ascends then '>=' else '<=' end);
+                end loop; end $do$
+          repeatable: true
   synchronize:
     params: [side, subscriber, verb]
     optional: { publisher: "${side.member}.repository" }
@@ -414,27 +458,21 @@ blocks:
             --no-publications, --no-subscriptions, --format, custom, --file, "${dump_prefix}-active.dump", "${database}"]
           environment: "${libpq}"
           repeatable: true
-  drop_extra_tables:
+  drop_tables:
     params: [side]
     steps:
-      - name: List the tables of the active repository
-        on: old.repository
-        sql.query:
-          connection: repository
-          sql: select coalesce(json_agg(name), '[]')::text as names from (${all_tables}) own
-        register: tables
-      # pg_restore --clean replaces only the tables that are in the dump.
-      - name: Drop the ${side.title} repository's tables that the active one lacks
+      # pg_restore --clean drops only what is in the dump, and fails if another view or foreign key depends on it.
+      - name: Drop the ${side.title} repository's tables
         on: "${side.member}.repository"
         overwrites_data: true
         saved_to: "${kept_dump} ${side.server}"
         sql.exec:
           connection: repository
           statements:
-            - { sql: "select set_config('baton.tables', $1, true), set_config('lock_timeout', '60s', true)", params: ["${tables.rows[0].names}"] }
+            - { sql: "select set_config('lock_timeout', '60s', true)" }
             - sql: >-
                 do $do$ declare one text; begin
-                for one in ${all_tables} except select json_array_elements_text(current_setting('baton.tables')::json) loop
+                for one in ${all_tables} loop
                 execute format('drop table if exists %s cascade', one); end loop; end $do$
           repeatable: true
   # Runs in a single transaction. Fails with a lock timeout if a session locks a table for more than a minute.

@@ -44,7 +44,8 @@ blocks:
                 set_config('log_min_messages', 'error', true), set_config('client_min_messages', 'error', true)
               params: ["${subscription}", "${publication}", "${slot}", "${source}"]
             - sql: >-
-                do $do$ declare own text := current_setting('baton.subscription'); source text; owned_by text; copied text; begin
+                do $do$ declare own text := current_setting('baton.subscription'); source text; owned_by text; copied text;
+                is_incomplete boolean := ${copy_is_incomplete}; begin
                 select subconninfo, pg_get_userbyid(subowner) into source, owned_by from ${subscriptions} and subname = own;
                 if found then
                 execute format('alter subscription %I disable', own);
@@ -53,6 +54,7 @@ blocks:
                 execute format('create subscription %I connection %L publication %I with (slot_name = %L, create_slot = false, connect = ${connect})',
                 own, coalesce(nullif(current_setting('baton.source'), ''), source), current_setting('baton.publication'), current_setting('baton.slot'));
                 execute format('alter subscription %I owner to %I', own, coalesce(owned_by, current_user));
+                if is_incomplete and not ${connect} then execute format('comment on subscription %I is %L', own, 'incomplete copy'); end if;
                 select string_agg(srrelid::regclass::text, ', ') into copied from pg_subscription_rel where srsubstate = 'i';
                 if copied is not null then execute format('truncate %s cascade', copied); end if;
                 exception when others then raise exception using message = sqlerrm, errcode = sqlstate; end $do$
@@ -127,7 +129,7 @@ steps:
   - role.detached: { member: "${input.member}", because: its repository is being replaced }
   # PostgreSQL cannot drop a table whose initial copy is incomplete.
   - { include: subscribe, with: { title: Replace the subscription with one that is disabled and has no tables, connect: false } }
-  - { include: drop_extra_tables, with: { side: "${secondary}" } }
+  - { include: drop_tables, with: { side: "${secondary}" } }
   - { include: restore, with: { side: "${secondary}", title: Restore the copy over the secondary server's repository } }
   - { include: recreate_slot, on: old.repository }
   - { include: subscribe, with: { title: Empty the published tables and subscribe to them, connect: true } }

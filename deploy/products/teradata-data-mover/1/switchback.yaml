@@ -34,7 +34,7 @@ steps:
   - { include: save_repository, with: { side: "${original_side}", run: switchback } }
   # Detects problems with disk space, permissions or versions before the outage.
   - { include: dump_active, with: { side: "${original_side}", title: Test the dump while Data Mover is still running } }
-  - { include: drop_extra_tables, with: { side: "${original_side}" } }
+  - { include: drop_tables, with: { side: "${original_side}" } }
   # A missing role, extension or privilege fails pg_restore here instead of during the outage. This repository is
   # unused, and its data has been saved.
   - { include: restore, with: { side: "${original_side}", title: Test the restore while Data Mover is still running } }

@@ -11,7 +11,37 @@ target:
 let:
   primary: { member: old, title: primary }
   secondary: { member: new, title: secondary }
-  replicated_contents: { sql: "${contents} where name not in (select json_array_elements_text($1::text::json))", params: ["${unreplicated.rows[0].names}"] }
+  has_unreplicated: ${size(unreplicated.rows) > 0}
+  lacks_tables: ${size(missing.rows) > 0}
+  unreplicated_names: ${unreplicated.rows.map(row, row.name)}
+  # $1 is vars.replication.ignore_tables.
+  unreplicated_tables: >-
+    select name from (${all_tables}) own
+    where ($1::jsonb ? name or (select relpersistence = 'u' from pg_class where oid = name::regclass))
+blocks:
+  dump_tables:
+    params: [title, tables, section]
+    steps:
+      - name: "${title}"
+        on: new.repository
+        timeout: 4h
+        exec.run:
+          argv: >-
+            ${[vars.programs.pg_dump, '--no-password', '--host', old.repository.address, '--port', port, '--username', user, section,
+            '--no-publications', '--format', 'custom', '--file', dump_prefix + '-unreplicated.dump', '--dbname', database]
+            + tables.rows.map(row, '--table=' + row.name)}
+          environment: "${libpq}"
+          repeatable: true
+  restore_tables:
+    params: [title]
+    steps:
+      - name: "${title}"
+        on: new.repository
+        timeout: 4h
+        exec.run:
+          argv: ["${vars.programs.pg_restore}", --no-password, --host, "${host.address}", --port, "${port}", --username, "${user}",
+            --dbname, "${database}", --single-transaction, "${dump_prefix}-unreplicated.dump"]
+          environment: "${libpq}"
 prechecks:
   - { include: check_repository, with: { side: "${primary}", server: "${old.repository.name}" } }
   - { include: check_repository, with: { side: "${secondary}", server: "${new.repository.name}" } }
@@ -19,24 +49,50 @@ prechecks:
   # A running job is normal, and must not fail the periodic readiness check.
   - { include: check_jobs, with: { holds: later } }
 steps:
-  - name: List the ignored and unlogged tables, which are not compared
+  - name: List the ignored and unlogged tables, which replication leaves out
     on: old.repository
-    sql.query:
-      sql: >-
-        select ($1::jsonb || coalesce(jsonb_agg(format('%I.%I', nspname, relname)), '[]'))::text as names
-        from pg_class join pg_namespace n on n.oid = relnamespace where relkind = 'r' and relpersistence = 'u'
-      params: ["${vars.replication.ignore_tables}"]
+    sql.query: { connection: repository, sql: "${unreplicated_tables}", params: ["${vars.replication.ignore_tables}"] }
     register: unreplicated
+  - name: List those that the secondary repository lacks
+    on: new.repository
+    sql.query:
+      connection: repository
+      sql: select name from jsonb_array_elements_text($1::jsonb) name where to_regclass(name) is null
+      params: ["${unreplicated_names}"]
+    register: missing
+  - { include: dump_tables, when: lacks_tables, with: { title: Dump the definitions of the missing tables, tables: "${missing}", section: --schema-only } }
+  - { include: restore_tables, when: lacks_tables, with: { title: Create the missing tables } }
+  - name: List the ignored and unlogged tables that only the secondary repository has
+    on: new.repository
+    sql.query:
+      connection: repository
+      sql: ${unreplicated_tables} and not $2::jsonb ? name
+      params: ["${vars.replication.ignore_tables}", "${unreplicated_names}"]
+    register: extra
   - hook: before_stop
   - { include: stop_data_mover, with: { side: "${primary}" } }
   - { include: wait_for_subscriber, on: old.repository, with: { within: 2m } }
   - together:
       - { include: stop, with: { service: "${sync}", side: "${primary}" } }
       - { include: disable_subscription, on: new.repository, with: { undo: "${enable_again}" } }
+  # Their rows are replaced, and not the tables themselves, on which views may depend.
+  - { include: dump_tables, when: has_unreplicated, with: { title: Dump the ignored and unlogged tables, tables: "${unreplicated}", section: --data-only } }
+  - name: Empty those tables in the secondary repository
+    when: has_unreplicated
+    on: new.repository
+    sql.exec:
+      connection: repository
+      statements:
+        - { sql: "select set_config('baton.tables', $1::jsonb::text, true), set_config('lock_timeout', '60s', true)", params: ["${unreplicated_names}"] }
+        - sql: >-
+            do $do$ begin execute (select 'truncate ' || string_agg(name, ', ')
+            from json_array_elements_text(current_setting('baton.tables')::json) name); end $do$
+      repeatable: true
+  - { include: restore_tables, when: has_unreplicated, with: { title: Restore their rows in the secondary repository } }
   - on: old.repository
     together:
       - name: Read the table count, row count and checksum of the active repository
-        sql.query: { connection: repository, sql: "${replicated_contents.sql}", params: "${replicated_contents.params}", expect: "${has_tables}" }
+        sql.query: { connection: repository, sql: "${contents}", expect: "${has_tables}" }
         timeout: 1h
         register: active
       - name: Read the sequences of the active repository
@@ -47,7 +103,8 @@ steps:
             from pg_sequences where last_value is not null and schemaname !~ '^pg_'
         register: sequences
   # Replication does not notice a row that was changed directly in the secondary repository.
-  - { include: verify_contents, with: { side: "${secondary}", sql: "${replicated_contents.sql}", params: "${replicated_contents.params}" } }
+  - include: verify_contents
+    with: { side: "${secondary}", sql: "${contents} where not $1::jsonb ? name", params: ["${extra.rows.map(row, row.name)}"] }
   # Logical replication does not carry sequences.
   - name: Copy the sequences to the secondary repository
     on: new.repository

@@ -1,4 +1,4 @@
-//! Tests `rejoin` from each state of the secondary repository, and the refusals of `rejoin` and `switchover`.
+//! Tests `rejoin` from each state of the secondary repository, `force`, and what `switchover` copies and refuses.
 
 use std::{fs, process::Command, time::Duration};
 
@@ -12,12 +12,13 @@ use baton_lab::{
     },
     story::command,
 };
-use baton_system_tests::contract::ProductLab as _;
+use baton_system_tests::contract::{Loss, ProductLab as _};
 use baton_test_kit::poll::poll_until;
 
 use crate::{contract::Lab, driver::drive};
 
 const REJOIN: [&str; 5] = ["run", NAME, "rejoin", "-i", "member=secondary"];
+const FORCE: [&str; 4] = ["run", NAME, "force", "--accept-data-loss=dm"];
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs each statement in its own transaction.
@@ -25,6 +26,11 @@ async fn sql(lab: &Lab, side: DataMoverSite, statements: &[&str]) {
     for statement in statements {
         lab.installation.data_mover.administrator(side).run(statement, statement).await.expect("the statement runs");
     }
+}
+
+async fn count(lab: &Lab, side: DataMoverSite, rows: &str) -> i64 {
+    let session = lab.installation.data_mover.administrator(side).connect().await.expect("a session");
+    session.query_one(&format!("select count(*) from {rows}"), &[]).await.expect("a count").get(0)
 }
 
 async fn rejoin(lab: &mut Lab) {
@@ -96,6 +102,7 @@ async fn rejoin_repairs_broken_and_missing_replication() {
     });
     assert_eq!(advice.expect("the run ends"), "baton run dm rejoin -i member=secondary");
     assert_fails(&lab, &["failover", NAME, "--accept-data-loss=dm"], "detached");
+    assert_fails(&lab, &FORCE, "If its copy is incomplete");
     sql(&lab, Secondary, &[&workers("default"), "select pg_reload_conf()"]).await;
     rejoin(&mut lab).await;
 
@@ -115,4 +122,49 @@ async fn rejoin_repairs_broken_and_missing_replication() {
     rejoin(&mut lab).await;
     drive(&mut lab.installation, &["switchover", NAME], async |_, _| {}).await;
     lab.check_replicates_from(1).await.expect("the secondary side serves");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rejoin_and_switchback_remove_view_dropped_on_active_side() {
+    let mut lab = Lab::start().await;
+    let view = "set role datamover; create view dropped as select * from job";
+    sql(&lab, Secondary, &[view]).await;
+    rejoin(&mut lab).await;
+    assert_eq!(count(&lab, Secondary, "pg_views where viewname = 'dropped'").await, 0);
+
+    sql(&lab, Primary, &[view]).await;
+    drive(&mut lab.installation, &["switchover", NAME], async |_, _| {}).await;
+    drive(&mut lab.installation, &["run", NAME, "switchback"], async |_, _| {}).await;
+    assert_eq!(count(&lab, Primary, "pg_views where viewname = 'dropped'").await, 0);
+    lab.check_replicates_from(0).await.expect("replication works");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn switchover_and_switchback_keep_unlogged_and_ignored_tables() {
+    let mut lab = Lab::start().await;
+    lab.installation.apply_overrides("vars: { replication: { ignore_tables: [public.scratch] } }").expect("applied");
+    let cache = "set role datamover; create unlogged table cache as select 1; create view cached as table cache";
+    sql(&lab, Secondary, &[cache]).await;
+    sql(&lab, Primary, &[cache, "insert into cache values (2)"]).await;
+    sql(&lab, Primary, &["set role datamover; create table scratch as select 1"]).await;
+    lab.installation.wait_for_standby("ready", "").expect("a ready standby");
+
+    drive(&mut lab.installation, &["switchover", NAME], async |_, _| {}).await;
+    assert_eq!((count(&lab, Secondary, "cached").await, count(&lab, Secondary, "scratch").await), (2, 1));
+    drive(&mut lab.installation, &["run", NAME, "switchback"], async |_, _| {}).await;
+    assert_eq!((count(&lab, Primary, "cached").await, count(&lab, Primary, "scratch").await), (2, 1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn force_serves_from_side_that_switchover_detached() {
+    let mut lab = Lab::start().await;
+    lab.check_replicates_from(0).await.expect("replication works");
+    drive(&mut lab.installation, &["switchover", NAME], async |_, _| {}).await;
+    lab.lose(1, Loss::Server).await.expect("killed");
+    assert_fails(&lab, &FORCE[..3], "Add --accept-data-loss=dm");
+    drive(&mut lab.installation, &FORCE, async |_, _| {}).await;
+    lab.client.wait_for_accepted_jobs("dm1", 5, TIMEOUT).await.expect("dm1 serves");
+
+    lab.restart(1, Loss::Server).await.expect("started");
+    rejoin(&mut lab).await;
 }
