@@ -21,15 +21,10 @@ prechecks:
     on: old.chat
     coordinators.unreachable: { tcp: ["${host.address}:${vars.chat_port}"], from: 2 }
     guard: services-answer
-  - name: Check that the primary site's SQL Servers are down too (if one responds, Invoke-CsDatabaseFailover loses no data)
-    coordinators.unreachable:
-      tcp: "${(old.hosts.database + ('mirror' in old.hosts ? old.hosts.mirror : [])).map(h, h.address + ':' + string(vars.sql_port))}"
-      from: 2
-    guard: databases-answer
+  - include: check_databases_down
   - name: Confirm that the compliance database mgccomp is not failed over
     confirm: "The compliance database ${mgccomp} is NOT failed over: it is transient, and data that its adapter has not processed stays in ${old.site}. Confirm that the adapter's output is taken care of."
-  - name: Confirm that the Central Management store and Front End pool are failed over
-    confirm: "Persistent Chat depends on a Front End pool and the Central Management store. Confirm that those in ${old.site} have been failed over: the store with Invoke-CsManagementServerFailover, then the pool with Invoke-CsPoolFailOver."
+  - include: confirm_front_end
   # The log shipping procedures require sysadmin, and the first of them runs only after the prompts.
   - name: Check that Baton's login is sysadmin on the backup SQL Server, as log shipping requires
     on: new.database

@@ -48,12 +48,21 @@ components:
     probe:
       sql:
         connection: sql
-        sql: SELECT state_desc FROM sys.databases WHERE name = '${vars.database}'
-        expect: size(rows) == 1 && rows[0].state_desc in ['ONLINE', 'RESTORING']
+        sql: SELECT state_desc, is_in_standby FROM sys.databases WHERE name = '${vars.database}'
+        expect: >-
+          size(rows) == 1 && (rows[0].state_desc == 'ONLINE' && !rows[0].is_in_standby
+          || ${host.member != group.primary} && rows[0].state_desc in ['ONLINE', 'RESTORING'])
 samples:
   # The standby is lagging beyond SQL Server's restore_threshold, unless max_lag is set.
   log-shipping: { on: database, every: 30s, action: { mssql.log_shipping.state: {} } }
-runbooks: { switchover: switchover.yaml, failover: failover.yaml, failback: failback.yaml, rejoin: rejoin.yaml, start: start.yaml }
+runbooks:
+  switchover: switchover.yaml
+  failover: failover.yaml
+  failback: failback.yaml
+  rejoin: rejoin.yaml
+  start: start.yaml
+  adopt: adopt.yaml
+  force: force.yaml
 automatic: { manual_only: "the vendor's failover is designed to be a manual process" }
 let:
   mgc: "${vars.database}"
@@ -173,6 +182,23 @@ blocks:
           expect: "${mirrors}.exists(d, d.DatabaseName == '${mgc}' && d.StateOnPrimary == 'Principal' && d.StateOnMirror == 'Mirror')"
         timeout: 1h
         on_failure: continue
+  serve:
+    params: [member]
+    steps:
+      - { name: Bring the primary's mgc online, on: "${member.database}", mssql.log_shipping.recover: {} }
+      - { include: set_pool_state, on: "${member.tools}", with: { title: Point the pool to the primary's mgc, pool_state: "${member.pool_state}" } }
+      - { include: activate_servers, with: { primary: primary, member: "${member}", servers: "${member.chat.map(h, h.name)}" } }
+  check_databases_down:
+    steps:
+      - name: Check that the primary site's SQL Servers are down too (if one responds, Invoke-CsDatabaseFailover loses no data)
+        coordinators.unreachable:
+          tcp: "${(old.hosts.database + ('mirror' in old.hosts ? old.hosts.mirror : [])).map(h, h.address + ':' + string(vars.sql_port))}"
+          from: 2
+        guard: databases-answer
+  confirm_front_end:
+    steps:
+      - name: Confirm that the Central Management store and Front End pool are failed over
+        confirm: "Persistent Chat depends on a Front End pool and the Central Management store. Confirm that those in ${old.site} have been failed over: the store with Invoke-CsManagementServerFailover, then the pool with Invoke-CsPoolFailOver."
   check_online:
     params: [title]
     optional: { remedy: null }

@@ -27,6 +27,4 @@ prechecks:
     confirm: "Another member's ${mgc} is open for writing, and may have messages that ${old.name} lacks. If the role was moved there by hand, abort and run \"baton adopt ${group.name} --reason …\". Serve from ${old.name}?"
 steps:
   - { include: read_topology, on: old.tools }
-  - { name: Bring the primary's mgc online, on: old.database, mssql.log_shipping.recover: {} }
-  - { include: set_pool_state, on: old.tools, with: { title: Point the pool to the primary's mgc, pool_state: "${old_member.pool_state}" } }
-  - { include: activate_servers, with: { primary: primary, member: "${old_member}", servers: "${old.hosts.chat.map(h, h.name)}" } }
+  - { include: serve, with: { member: "${old_member}" } }

@@ -1,4 +1,4 @@
-//! Tests `rejoin`, `switchover` and `start` in the states that the contract of all products does not reach.
+//! Tests `rejoin`, `switchover`, `start`, `adopt` and `force` in states that the contract of all products does not reach.
 
 mod long {
     use std::fs;
@@ -18,7 +18,10 @@ mod long {
             persistent_chat::{alerts, first_failure, follow, start_run},
         },
     };
-    use baton_system_tests::contract::{Loss, ProductLab as _};
+    use baton_system_tests::{
+        contract::{Loss, ProductLab as _},
+        verdict::wait_for_service,
+    };
     use baton_test_kit::poll::poll_until;
 
     use crate::{
@@ -211,5 +214,47 @@ mod long {
         let (_, failure) = run(&lab, &REJOIN_ATLANTA, "halted")?;
         assert!(failure.contains("FailedOver") && lab.chat.endpoint(Atlanta).is_writable().await?, "{failure}");
         Ok(())
+    }
+
+    /// Leaves Atlanta's `mgc` in the state RESTORING, as a DBA does who moves it by hand.
+    async fn close_atlanta(lab: &Lab) -> Result<()> {
+        let tail = lab.chat.share().join("by-hand.tail");
+        lab.chat
+            .run_in_master(Atlanta, &format!("BACKUP LOG mgc TO DISK = N'{}' WITH NORECOVERY", tail.display()))
+            .await
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn adopt_points_pool_to_database_that_was_moved_by_hand() -> Result<()> {
+        let mut lab = Lab::start(false).await?;
+        assert_refused(&lab.chat, &["adopt", GROUP, "--reason", "test"], &[], &[]);
+        close_atlanta(&lab).await?;
+        wait_for_service(&lab.chat.cluster, GROUP, "down", "database");
+
+        LogShippingSecondaryFault::Unconfigured.inject(&lab.chat).await?;
+        LogShippingSecondaryFault::Recovered.inject(&lab.chat).await?;
+        succeed(&lab, &["adopt", GROUP])?;
+        assert_eq!(lab.chat.topology().pool_state()?, "FailedOver");
+        succeed(&lab, &REJOIN_ATLANTA)?;
+        lab.check_replicates_from(1).await
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn force_serves_from_site_that_switchover_detached() -> Result<()> {
+        let mut lab = Lab::start(false).await?;
+        let written = lab.write(Atlanta, 3).await?;
+        lab.committed.extend(written);
+        refuse_statement(&lab, Dallas, "WITH RECOVERY")?;
+        run(&lab, &SWITCHOVER, "halted")?;
+        lab.lose(1, Loss::Host).await?;
+        lab.chat.control().heal()?;
+
+        assert_refused(&lab.chat, &["run", GROUP, "force", "--reason", "test"], &[], &["--accept-data-loss"]);
+        succeed(&lab, &["run", GROUP, "force", ACCEPT])?;
+        assert!(lab.committed.is_subset(&lab.chat.rows(Atlanta)?));
+        lab.write(Atlanta, 1).await?;
+        lab.restart(1, Loss::Host).await?;
+        succeed(&lab, &REJOIN_DALLAS)?;
+        lab.check_replicates_from(0).await
     }
 }
