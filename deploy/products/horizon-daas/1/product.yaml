@@ -82,6 +82,9 @@ let:
     because: '${group.name} has never failed over, so there is nothing to promote. To move the primary role, run "baton switchover ${group.name}"'
   # A failover drops the Slony schema, and promote creates it again.
   is_standalone: ${primary_state.replication.role == 'standalone'}
+  # Otherwise the other appliance accepts writes, as a former primary does or one whose rejoin was aborted. Its services would
+  # write to its own databases.
+  is_subscriber: ${standby_state != null && standby_state.replication.role == 'standby' && standby_state.replication.state != 'broken'}
   # The role of a provider appliance's fdb, read from the catalogue because the Slony schema may be missing. "promoted": a failover
   # made it writable, and no standby has subscribed since. The capabilities do not show the role: a switchover leaves them unchanged.
   provider_query: >-
@@ -122,6 +125,7 @@ components:
   database: { on: appliance, every: 10s, probe: { sql: { connection: fdb, sql: select 1 as one, expect: "${answers}" } } }
   dtService: { on: appliance, every: 10s, probe: { service: { name: dtService, manager: sysv } } }
 runbooks:
+  adopt: adopt.yaml
   failover: enable-writes.yaml
   promote: promote-${vars.kind}.yaml
   rejoin: rejoin.yaml
@@ -175,11 +179,12 @@ blocks:
         file.properties: { path: "${path}", remove_from_list: { "*": ["${failed.address}", "${failed.address}:${vars.port}"] } }
         undo: { file.restore: { path: "${path}" } }
   read_port_use:
+    optional: { member: old, appliance: "${old.appliance}" }
     steps:
       - name: Read whether fdb.properties lists the addresses with a port
-        on: old.appliance
+        on: "${member}.appliance"
         exec.check:
-          argv: [/bin/grep, -cE, "^[[:space:]]*${vars.hosts_key}[[:space:]=:].*${old.appliance.address}:${vars.port}", "${release_directory}/${vars.properties.fdb}"]
+          argv: [/bin/grep, -cE, "^[[:space:]]*${vars.hosts_key}[[:space:]=:].*${appliance.address}:${vars.port}", "${release_directory}/${vars.properties.fdb}"]
           expect: ${grep_has_read_file}
         register: with_port
   # Moves the other appliances to the end of the list. Entries that are not appliances of the group stay.

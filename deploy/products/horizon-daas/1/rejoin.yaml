@@ -20,6 +20,7 @@ prechecks:
   - { include: check_properties, with: { title: "Check that ${item}.properties on both appliances lists the primary" }, on: "${both}" }
   - include: read_port_use
   - { include: read_jdbc_urls, on: input.member.appliance }
+  - { name: Read the rejoining appliance's Slony state, on: input.member.appliance, on_failure: continue, slony.state: {}, register: standby_state }
   - name: Confirm the rejoin without a promotion
     when: is_standalone && has_failed_over
     confirm: >-
@@ -31,9 +32,10 @@ steps:
   - { include: stop_slons, with: { title: Stop the slony daemons and their watchdogs on the rejoining appliance, undo: null }, on: input.member.appliance }
 
   # Not in the vendor's procedure: its replication log is the only record of the lost rows, and the next steps destroy it.
+  # A subscriber has rejoined since the failover, whose evidence would show its rows as lost.
   - name: List the rows that only the rejoining appliance has
     on: input.member.appliance
-    when: has_failed_over
+    when: has_failed_over && !is_subscriber
     slony.lost_rows: { evidence: "${facts.evidence}" }
     register: lost
   - name: Confirm the list of lost rows
@@ -41,7 +43,7 @@ steps:
     confirm: >-
       ${input.member.name} has rows that were never replicated: see "baton lost-rows RUN". They are saved as SQL and CSV.
       Its databases are dumped and then replaced.
-  # The group has never failed over, or an operator has skipped the list.
+  # The group has never failed over, the appliance is a subscriber, or an operator has skipped the list.
   - name: Confirm the rejoin without a list of lost rows
     when: no_lost_list
     confirm: There is no list of the rows that only ${input.member.name} has. Its databases are dumped and then replaced.

@@ -1,9 +1,6 @@
 # Not in the vendor's procedure. Starts what is not running, and stops nothing.
 runbook: start
 description: Start the services and slony daemons of the primary appliance, and of a standby that subscribes to it
-let:
-  # The services of a former primary would write to its own databases.
-  is_subscriber: ${standby_state != null && standby_state.replication.role == 'standby'}
 prechecks:
   - include: read_primary_state
   - { name: Read the other appliance's Slony state, on: others.appliance, when: is_pair, unreachable: skip, on_failure: continue, slony.state: {}, register: standby_state }

@@ -12,7 +12,10 @@ use crate::lab::{HorizonTestEnvironment, PROVIDER};
 const APPLIANCES: [&str; 2] = ["sp-a", "sp-b"];
 
 mod long {
+    use baton_lab::story::{RunOutputVerbosity, ScenarioReporter, command};
+
     use super::*;
+    use crate::lab::WAIT_TIMEOUT;
 
     baton_system_tests::contract_tests!(check_contract);
 
@@ -32,6 +35,63 @@ mod long {
         lab.horizon.run(&["run", PROVIDER, "start"]);
         lab.horizon.assert_serves("sp-b").await;
         assert!(!lab.runs_dtservice("sp-a").await);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn start_leaves_writable_appliance_stopped_after_aborted_rejoin() {
+        let lab = Lab::start().await;
+        let (horizon, rejoin) = (&lab.horizon, ["run", PROVIDER, "rejoin", "-i", "member=a"]);
+        horizon.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+        horizon.run(&["failover", PROVIDER, &format!("--accept-data-loss={PROVIDER}")]);
+        // The subscription fails, because sp-a lacks the column.
+        horizon.sql("sp-b", "alter table session add note text").await;
+        let (cluster, mut reporter) = (&horizon.installation.cluster, ScenarioReporter::new("horizon-daas"));
+        let rejoin = [&rejoin[..], &["--reason", "test"]].concat();
+        assert!(command::run(cluster, &mut reporter, RunOutputVerbosity::Quiet, &rejoin).is_err());
+        horizon.abort_halted_run(PROVIDER);
+        horizon.sql("sp-a", "insert into canary values ('still writable')").await;
+
+        horizon.run(&["run", PROVIDER, "start"]);
+        horizon.assert_serves("sp-b").await;
+        assert!(!lab.runs_dtservice("sp-a").await);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn adopt_points_services_to_origin_that_was_moved_by_hand() {
+        let mut lab = Lab::start().await;
+        let (horizon, world) = (&lab.horizon, &lab.horizon.installation.world);
+        horizon.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+        horizon.assert_refused(&["adopt", PROVIDER]);
+        let script = world.pairs()[0].preamble()
+            + "lock set (id = 1, origin = 1);\nmove set (id = 1, old origin = 1, new origin = 2);\n\
+               wait for event (origin = 1, confirmed = 2, wait on = 1, timeout = 60);\n";
+        world.slonik("move the set", &script, WAIT_TIMEOUT).await.expect("moved");
+        horizon.wait_for_alert(PROVIDER, "drift");
+
+        horizon.run(&["adopt", PROVIDER]);
+        let [old, new] = APPLIANCES.map(|name| horizon.appliance(name).server().to_string());
+        for name in APPLIANCES {
+            let urls = std::fs::read_to_string(horizon.appliance(name).application_properties()).expect("a file");
+            assert!(urls.contains(&new) && !urls.contains(&old), "{name}: {urls}");
+            assert!(lab.runs_dtservice(name).await);
+        }
+        lab.check_replicates_from(1).await.expect("the pair works");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn rejoin_of_healthy_standby_lists_no_lost_rows() {
+        let mut lab = Lab::start().await;
+        let rejoin = ["run", PROVIDER, "rejoin", "-i", "member=a"];
+        lab.horizon.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+        lab.horizon.run(&["failover", PROVIDER, &format!("--accept-data-loss={PROVIDER}")]);
+        lab.horizon.run(&rejoin);
+        lab.check_replicates_from(1).await.expect("the pair works");
+        lab.horizon.wait_for_standby(PROVIDER, "a", "ready", "replicating");
+
+        let run = lab.horizon.run(&rejoin);
+        let (_, listed) = lab.horizon.baton(&["lost-rows", &run, "--format", "sql"]);
+        assert!(!listed.contains("contract 1"), "{listed}");
+        lab.check_replicates_from(1).await.expect("the pair works");
     }
 }
 

@@ -1,0 +1,41 @@
+# Not in the vendor's procedure. "baton adopt" runs this after the origin was moved by hand, as with slonik's MOVE SET.
+runbook: adopt
+description: Record an origin that was moved by hand, and point the services to it
+let:
+  new_responds: ${origin != null}
+blocks:
+  repoint:
+    params: [where]
+    steps:
+      - { include: stop_services, with: { where: "${where}", undo: null } }
+      - include: read_jdbc_urls
+      - { include: reorder_addresses, with: { first: "${new.appliance}", undo: null } }
+      - { include: point_diagnose, with: { title: "Point the diagnose service to the new origin on ${where}", to: "${new.appliance}", undo: null } }
+prechecks:
+  - name: Check that the new primary is the origin of every database
+    on: new.appliance
+    unreachable: skip
+    slony.origin: {}
+    register: origin
+    refuse: There is nothing to adopt. To move the role, run "baton switchover ${group.name}"
+    guard: role
+  - { name: Read the old primary's Slony state, on: old.appliance, unreachable: skip, on_failure: continue, slony.state: {}, register: standby_state }
+  - name: Check that the old primary is no longer an origin
+    on: old.appliance
+    when: standby_state != null && standby_state.replication.role == 'primary'
+    slony.origin: { is: false }
+  - name: Confirm the adoption of an appliance that does not respond
+    when: "!new_responds"
+    confirm: "${new.name} does not respond. Record it as primary anyway, and leave the services as they are?"
+steps:
+  - role.rejoined: { member: "${new.name}" }
+  - role.transfer: {}
+  - { role.detached: { member: "${old.name}", because: "it did not respond when ${new.name} was adopted" }, when: standby_state == null }
+  - { include: read_port_use, with: { member: new, appliance: "${new.appliance}" }, when: new_responds }
+  - { include: repoint, with: { where: the new primary }, on: new.appliance, when: new_responds }
+  - { include: start_services, with: { where: the new primary }, on: new.appliance, when: new_responds }
+  - { include: check_services, with: { where: the new primary }, on: new.appliance, when: new_responds }
+  - hook: after_promote
+  - { include: repoint, with: { where: the old primary }, on: old.appliance, unreachable: skip, when: new_responds }
+  - { include: start_services, with: { where: the old primary }, on: old.appliance, when: new_responds && is_subscriber }
+  - { include: check_services, with: { where: the old primary }, on: old.appliance, when: new_responds && is_subscriber }
