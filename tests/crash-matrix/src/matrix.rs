@@ -165,10 +165,13 @@ mod tests {
         ("avaya-pom@1/rejoin", "the steps of stop and resume-data-movement, and the actions of Genesys' reseed"),
         ("dns@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
         ("genesys-framework@1/rejoin", "the steps of reseed, and a step of switchback"),
+        ("horizon-daas@1/adopt", "its changes are the steps of switchover that edit files and restart services"),
         ("mysql@1/failover", "only repeatable commands and checks, whose actions are killed in the cells of mariadb"),
         ("mysql@1/rejoin", "only repeatable commands and checks, whose actions are killed in the cells of mariadb"),
         ("mysql@1/start", "only repeatable commands and checks, whose actions are killed in the cells of mariadb"),
         ("mysql@1/switchover", "only repeatable commands and checks, whose actions are killed in the cells of mariadb"),
+        ("persistent-chat@1/adopt", "its actions are those of failover that remove log shipping and move the pool"),
+        ("persistent-chat@1/force", "its actions are those of failover"),
         ("persistent-chat@1/rejoin", "its changes are the blocks of failback that save and replace a database"),
         ("persistent-chat@1/start", "its changes are the steps of failover that follow the role transfer"),
         ("persistent-chat@1/switchover", "its actions are those of failover and failback"),
@@ -177,6 +180,7 @@ mod tests {
         ("postgresql@1/copy-slots", "a repair with the first steps of slots"),
         ("postgresql@1/detach", "a repair that sends no task to a host, so no kill has a step to interrupt"),
         ("postgresql@1/rearm", "a repair that sends no task to a host, so no kill has a step to interrupt"),
+        ("teradata-data-mover@1/force", "its changes are the blocks of failover, and a step of start"),
         ("virtual-ip@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
     ];
     /// The runbooks that have no file of their own, because `self_healing` replaces the blocks that they include.
