@@ -276,6 +276,11 @@ impl Loss<'_> {
             return Err(format!("the state of {target} is unknown: {}", own.status.reason));
         } else if let Some(fault) = decision.blockers.first().or_else(|| findings.halt_of(runbook, target)) {
             return Err(describe(fault));
+        } else if let Some(own) =
+            sampled.filter(|own| own.problem == Some(StandbyProblem::Down) && plan.rejoins_before_transfer(target))
+        {
+            // Admission does not assess a target that the run marks as rejoined.
+            return Err(format!("the server of {target} is down: {}", own.status.reason));
         } else if policy.is_some() && plan.loses_data {
             return Err(format!("runbook {runbook} can lose data, which only an operator may accept"));
         }
@@ -286,7 +291,8 @@ impl Loss<'_> {
         };
         let is_ready = decision.data_at_risk.is_empty();
         let is_lossless = !plan.may_lose_writes();
-        let needs_acceptance = plan.loses_data || !is_ready;
+        // Nothing is known about the data of a target that the run itself marks as rejoined.
+        let needs_acceptance = plan.loses_data || !is_ready || plan.rejoins_before_transfer(target);
         let (guards, reasons): (Vec<String>, Vec<String>) = self.required_overrides(&plan)?.into_iter().unzip();
         let reason = reasons.into_iter().next();
         if let Some(reason) = reason.clone().filter(|_| policy.is_some()) {
