@@ -74,6 +74,9 @@ fn may_enable_replication_login(earlier: &PlannedTask, task: &PlannedTask) -> bo
     match earlier.spec() {
         spec if spec.has_any(&[StartsServer, StartsService]) => earlier.host != task.host,
         spec if spec.has(Follows) => earlier.params["upstream"]["host"] != task.params["upstream"]["host"],
+        _ if earlier.params.get("password").is_some() && earlier.params["user"] == task.params["upstream"]["user"] => {
+            true
+        }
         _ => earlier.params.to_string().contains("pg_hba"),
     }
 }

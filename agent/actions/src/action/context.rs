@@ -77,6 +77,23 @@ impl ActionContext {
         Ok(Self { options, limits, redactor, output, attachments: Arc::default() })
     }
 
+    /// Returns a context for work that must not be interrupted halfway. It has its own timeout and is not cancelled with
+    /// this one, so the caller must limit how long it waits after a cancellation.
+    pub fn detach(&self, timeout: Duration) -> io::Result<Self> {
+        let ActionContextOptions { task, run_directory, policy, secrets, host, .. } = &self.options;
+        Self::new(ActionContextOptions {
+            task: task.clone(),
+            directory: None,
+            run_directory: run_directory.clone(),
+            policy: policy.clone(),
+            secrets: secrets.clone(),
+            host: host.clone(),
+            timeout,
+            cancel: CancellationToken::new(),
+            progress: None,
+        })
+    }
+
     /// Returns the id of the task that runs the action, or `None` in a dry run.
     pub fn task(&self) -> Option<&TaskId> {
         self.options.task.as_ref()

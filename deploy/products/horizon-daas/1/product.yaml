@@ -12,7 +12,7 @@ settings:
   slony_user: { default: slony, description: the database superuser that Slony logs in with }
   watchdogs: { type: list, required: true, description: "the list of programs that restart slon, which are stopped before slon" }
   services: { type: list, default: [dtService, av-manager, diagnose], description: the services in stop and start order; av-setup runs only if av-manager is listed }
-  ports: { map_of: { type: integer }, required: true, description: "the port of each service's health check, http://ADDRESS:PORT/ with status 200" }
+  ports: { map_of: { type: integer }, required: true, description: "the port of each service's health check, http://ADDRESS:PORT/ with status 200, as in { dtService: 8080, av-manager: 8081, diagnose: 8082 }" }
   pages:
     description: the health check of each service that uses TLS, another path or another status
     map_of:

@@ -49,6 +49,7 @@ pub fn prepare_site(cluster: &mut TestBatonCluster, registry: &TestProcessRegist
 
 /// The result of one `baton init`.
 pub struct WrittenGroup {
+    pub name: String,
     pub directory: tempfile::TempDir,
     pub messages: String,
     pub text: String,
@@ -56,25 +57,26 @@ pub struct WrittenGroup {
 }
 
 impl WrittenGroup {
-    /// Writes the group `found`. Each host is a name and the address of its server.
+    /// Names the group after its first host. Each host is a name and the address of its server.
     pub fn init(cluster: &TestBatonCluster, product: &str, hosts: &[(&str, String)], options: &[&str]) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let mut command = cluster.command(&["init", product, "--group", "found", "--to"]);
+        let name = format!("found-{}", hosts[0].0);
+        let mut command = cluster.command(&["init", product, "--group", &name, "--to"]);
         command.arg(directory.path()).args(hosts.iter().map(|(host, address)| format!("{host}={address}")));
         let output = CommandOutput::of(command.args(options).output().expect("baton starts"));
         assert_eq!(output.code, 0, "{}", output.stderr);
-        let text = fs::read_to_string(directory.path().join("found.yaml")).expect("a group file");
+        let text = fs::read_to_string(directory.path().join(format!("{name}.yaml"))).expect("a group file");
         eprintln!("{}{text}", output.stderr);
         let values = yaml::parse("found.yaml", &text).expect("valid YAML").to_json();
-        Self { directory, messages: output.stdout + &output.stderr, text, values }
+        Self { name, directory, messages: output.stdout + &output.stderr, text, values }
     }
 
     /// Merges `additions` into the file, applies it, and waits until the standby is ready.
     pub fn complete_and_apply(&self, cluster: &TestBatonCluster, additions: &str, standby: &str) {
-        let file = LabGroupFile::new(self.directory.path().join("found.yaml"));
+        let file = LabGroupFile::new(self.directory.path().join(format!("{}.yaml", self.name)));
         file.apply_overrides(cluster, additions).expect("the group is applied");
         eventually("the standby is ready", || {
-            let status = cluster.json(&["status", "found"]).map_err(|error| format!("{error:#}"))?;
+            let status = cluster.json(&["status", &self.name]).map_err(|error| format!("{error:#}"))?;
             let member = status["members"].as_array().into_iter().flatten().find(|member| member["name"] == standby);
             let replication = &member.expect("the standby is a member")["replication"];
             if replication["assessment"] == "ready" { Ok(()) } else { Err(replication.to_string()) }

@@ -14,6 +14,7 @@ use baton_model::{
     outcome::{DryRunObservation, Fault},
 };
 use serde_json::json;
+use tokio::time::Instant;
 
 use self::{
     commands::{ArchiveAttempt, ArchiveCommands},
@@ -39,6 +40,12 @@ const GAP_PREFIX: &str = "missing ";
 /// that the archive has, it has the earlier ones too.
 const ARCHIVED_IN_A_ROW: usize = 8;
 const OLDEST_QUEUED_QUERY: &str = "SELECT min(left(name, -6)) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'";
+/// How often `archive_command` must refuse a file before it counts as a duplicate.
+const CONFIRMATIONS: usize = 4;
+/// Refusals are confirmed after this time at the latest, so that each attempt of the step makes progress.
+const BATCH_TIME: Duration = Duration::from_secs(4);
+/// The action gives up this long before the step's timeout. An unknown outcome would halt the run.
+const REPORT_MARGIN: Duration = Duration::from_secs(2);
 const ARCHIVER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 fn incomplete(server: &LocalPgServer, reason: &str) -> Fault {
@@ -129,7 +136,7 @@ impl<'a> Backfill<'a> {
         }
         match self.commands.can_fetch() {
             true => self.archive_missing_files().await?,
-            false => self.offer_files(files).await?,
+            false => self.offer_files().await?,
         }
         if !self.wal.queued.is_empty() {
             // After a failure, the archiver waits for a minute or for the next segment.
@@ -181,32 +188,53 @@ impl<'a> Backfill<'a> {
         Ok(())
     }
 
-    async fn offer_files(&mut self, files: Vec<String>) -> Result<(), Fault> {
-        let mut refused = self.offer_once(files).await?;
-        // The command fails in the same way for a duplicate as, for example, for an archive that is not mounted.
-        while !refused.is_empty() {
-            let failures = self.wait_for_archiver().await?;
-            refused = self.offer_once(refused).await?;
-            if self.wait_for_archiver().await? == failures {
-                self.record.extend(std::mem::take(&mut refused));
+    async fn offer_files(&mut self) -> Result<(), Fault> {
+        let mut failures = None;
+        for series in self.wal.series.clone() {
+            let (mut refused, mut since) = (Vec::new(), Instant::now());
+            for file in self.unrecorded(&series) {
+                let is_accepted = self.offer(&file, 1).await?;
+                refused.extend((!is_accepted).then_some(file));
+                if is_accepted || since.elapsed() >= BATCH_TIME {
+                    self.confirm_duplicates(std::mem::take(&mut refused), &mut failures).await?;
+                    since = Instant::now();
+                }
             }
+            self.confirm_duplicates(refused, &mut failures).await?;
         }
         Ok(())
     }
 
-    /// Returns the files that were refused silently.
-    async fn offer_once(&mut self, files: Vec<String>) -> Result<Vec<String>, Fault> {
-        let mut refused = Vec::new();
-        for file in files {
-            match self.commands.archive(&self.primary, &file).await? {
-                ArchiveAttempt::Accepted => {
-                    self.archived += 1;
-                    self.record.insert(file);
-                }
-                ArchiveAttempt::RefusedSilently => refused.push(file),
+    /// The command refuses a duplicate in the same way as it fails, for example, without its mount. So the newest file is
+    /// offered again while the server's archiver works. If it is a duplicate, so are the earlier ones of its timeline.
+    ///
+    /// `failures` is the archiver's count when it was last seen working.
+    async fn confirm_duplicates(&mut self, mut refused: Vec<String>, failures: &mut Option<i64>) -> Result<(), Fault> {
+        while let Some(newest) = refused.last() {
+            let before = match *failures {
+                Some(count) => count,
+                None => self.wait_for_archiver().await?,
+            };
+            if self.offer(newest, CONFIRMATIONS).await? {
+                refused.pop();
+            } else if *failures.insert(self.wait_for_archiver().await?) == before {
+                self.record.extend(std::mem::take(&mut refused));
+            }
+            failures.get_or_insert(before);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the file was accepted.
+    async fn offer(&mut self, file: &str, attempts: usize) -> Result<bool, Fault> {
+        for _ in 0..attempts {
+            if let ArchiveAttempt::Accepted = self.commands.archive(&self.primary, file).await? {
+                self.archived += 1;
+                self.record.insert(file.to_owned());
+                return Ok(true);
             }
         }
-        Ok(refused)
+        Ok(false)
     }
 
     /// Returns the name of the completed segment. A restore point waits for no synchronous standby.
@@ -229,7 +257,7 @@ impl<'a> Backfill<'a> {
         let mut backoff = PollBackoff::up_to(ARCHIVER_POLL_INTERVAL);
         let ready = server.data.join(format!("pg_wal/archive_status/{file}.ready"));
         while ready.exists() {
-            if context.time_left() < ARCHIVER_POLL_INTERVAL * 5 || !backoff.pause(context).await {
+            if context.time_left() < REPORT_MARGIN || !backoff.pause(context).await {
                 return Err(incomplete(server, &format!("the server does not archive {file} either")));
             }
         }

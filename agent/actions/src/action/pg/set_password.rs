@@ -20,9 +20,7 @@ const NO_LOGGING: &str = "SET log_statement = none; SET log_min_error_statement 
 impl HostAction for PgSetPasswordParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         context.resolve(&self.password).await?;
-        Ok(DryRunObservation::Differs {
-            change: format!("set the password of {} on {}", self.user, self.server.name()),
-        })
+        Ok(DryRunObservation::CannotTell { why: format!("the password of {} is set each time", self.user) })
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {

@@ -47,7 +47,7 @@ fn provider_and_tenant_are_discovered_with_their_origin() {
                 "{additions}vars: {{ watchdogs: [slon_watchdog], services: [dtService], ports: {{ dtService: 8080 }} }}"
             );
             written.complete_and_apply(&lab.cluster, &additions, &subscriber.name);
-            lab.cluster.json(&["remove", "found", "--yes", "--reason", "a test"]).expect("the group is removed");
+            lab.cluster.json(&["remove", &written.name, "--yes", "--reason", "a test"]).expect("the group is removed");
         }
     });
 }

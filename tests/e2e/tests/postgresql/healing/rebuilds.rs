@@ -50,7 +50,8 @@ pub fn empty_data_directory(group: &HealingGroup, host: usize) -> Result<()> {
     fs::rename(&data, &lost)?;
     fs::DirBuilder::new().mode(0o700).create(&data)?;
     servers::chown_to_postgres(&data)?;
-    Ok(fs::rename(lost.join("postgresql.conf"), data.join("postgresql.conf"))?)
+    fs::rename(lost.join("postgresql.conf"), data.join("postgresql.conf"))?;
+    group.wait_for_output("status", "no repair can start")
 }
 
 #[test]
@@ -132,7 +133,6 @@ mod long {
     fn only_an_operator_fills_an_empty_data_directory() {
         with_group(&HealingOptions::default(), |group| {
             empty_data_directory(group, STANDBY)?;
-            group.wait_for_output("status", "no repair can start")?;
             ensure!(!group.servers[STANDBY].data().join("PG_VERSION").exists());
             group.run("rejoin", &["-i", "member=a3", &format!("--accept-data-loss={NAME}")])?;
             group.wait_until_healthy()?;

@@ -1,11 +1,11 @@
 //! Runs a server's `archive_command` and `restore_command` as the server does: by the shell, in its data directory, as
 //! its user and with its environment.
 
-use std::fs;
+use std::{fs, time::Duration};
 
 use baton_model::outcome::Fault;
 
-use super::incomplete;
+use super::{REPORT_MARGIN, incomplete};
 use crate::{
     action::pg::server::ConnectedServer,
     host::{
@@ -22,6 +22,9 @@ const SETTINGS_QUERY: &str = "SELECT current_setting('archive_mode') <> 'off', c
 const FETCHED_FILE: &str = "pg_wal/RECOVERYXLOG";
 /// The value of `%r` with which a command cleans up no file.
 const NO_RESTART_POINT: &str = "000000000000000000000000";
+/// A killed `cp` leaves a partial file that looks archived. So a command starts only with this much time left, and may
+/// take that long after the task is cancelled.
+const COMMAND_TIME: Duration = Duration::from_secs(5);
 
 pub(super) enum ArchiveAttempt {
     Accepted,
@@ -93,6 +96,11 @@ impl ArchiveCommands {
     }
 
     async fn run(&self, primary: &ConnectedServer<'_>, command: String) -> Result<ProgramOutput, Fault> {
+        let ConnectedServer { server, context, .. } = primary;
+        let time_left = context.time_left().saturating_sub(REPORT_MARGIN);
+        if context.is_cancelled() || time_left < COMMAND_TIME {
+            return Err(incomplete(server, "some files have not been checked yet"));
+        }
         let program = ProgramSpec {
             argv: vec!["/bin/sh".to_owned(), "-c".to_owned(), command],
             environment: self.environment.clone(),
@@ -101,7 +109,15 @@ impl ArchiveCommands {
             capture: OutputCaptureMode::Response,
             stdin: None,
         };
-        program.run(primary.context).await.map_err(|error| error.fault())
+        let detached = context.detach(time_left).map_err(|error| server.file_access_fault(&error))?;
+        let abandon = async {
+            context.cancelled().await;
+            tokio::time::sleep(COMMAND_TIME).await;
+        };
+        tokio::select! {
+            exit = program.run(&detached) => exit.map_err(|error| incomplete(server, &error.fault().message)),
+            () = abandon => Err(incomplete(server, "a command was killed, and may have left a partial file there")),
+        }
     }
 }
 

@@ -44,7 +44,11 @@ impl InheritedWal {
             };
             wal.series.push(files.iter().filter(is_inherited).cloned().collect());
         }
-        wal.series.extend(files.iter().filter(|file| file.ends_with(".history")).map(|file| vec![file.clone()]));
+        // A server keeps history files for ever. Older ones than its WAL were handled when that WAL was new.
+        let first =
+            wal.oldest_segment().and_then(|file| timeline_of(file)).or(wal.ancestors.last().map(|(parent, _)| *parent));
+        let histories = files.iter().filter(|file| file.ends_with(".history") && timeline_of(file) >= first);
+        wal.series.extend(histories.map(|file| vec![file.clone()]));
         let own_partial = wal.ancestors.last().map(|(parent, range)| wal.segment_name(*parent, range.end) + ".partial");
         files.retain(|file| {
             Some(file) != own_partial.as_ref() && directory.join(format!("archive_status/{file}.ready")).exists()
