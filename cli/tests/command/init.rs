@@ -12,9 +12,9 @@ use crate::{
     coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
 };
 
-const ORDERS: &str = "# Written by \"baton init\". \"baton product show postgresql@1\" lists all settings.
+const ORDERS: &str = "# Written by \"baton init\". \"baton product show postgresql@2\" lists all settings.
 group: orders
-use: postgresql@1
+use: postgresql@2
 primary: pg2
 members:
   pg1: { hosts: { database: pg1 } }

@@ -29,7 +29,7 @@ fn exported_product() -> tempfile::TempDir {
 #[test]
 fn product_show_prints_the_changelog() {
     let directory = tempfile::tempdir().unwrap();
-    let shown = run(directory.path(), &["product", "show", "postgresql"]).expect(0).stdout;
+    let shown = run(directory.path(), &["product", "show", "postgresql@1"]).expect(0).stdout;
     assert!(shown.contains("Changelog:\n  version 1 (safety fix): "), "{shown}");
     assert!(shown.contains("After the upgrade: if you use synchronous replication"), "{shown}");
 }
