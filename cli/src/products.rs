@@ -11,7 +11,7 @@ pub mod warnings;
 /// Every version of every product, ordered by name and then by version. `build.rs` lists them.
 pub const BUILT_IN: &[BuiltInProduct] = include!(concat!(env!("OUT_DIR"), "/products.rs"));
 
-/// Returns the latest version of the built-in product with this name.
-fn latest_version(name: &str) -> Option<&'static BuiltInProduct> {
-    BUILT_IN.iter().rfind(|product| product.id.split('@').next() == Some(name))
+/// Returns the version of this built-in product whose runbooks the packages ship as plain files, which is the first.
+fn copied_version(name: &str) -> Option<&'static BuiltInProduct> {
+    BUILT_IN.iter().find(|product| product.id.split('@').next() == Some(name))
 }

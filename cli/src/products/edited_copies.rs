@@ -3,7 +3,7 @@
 use baton_model::{digest::Digest, yaml};
 use baton_planner::expand::{BuiltInProduct, ExpansionFileSources, NEWEST_LEVEL, expand_group};
 
-use super::{BUILT_IN, latest_version, unsafe_copies::check_copy, warnings::UpgradeWarning};
+use super::{BUILT_IN, copied_version, unsafe_copies::check_copy, warnings::UpgradeWarning};
 
 /// The plain runbooks of release cb1120f4, which differ from the generated ones but lack no safety fix. Each line holds
 /// a [`content_digest`] and the path under `/usr/share/baton/runbooks`.
@@ -14,7 +14,7 @@ const RELEASED_RUNBOOKS: &str = include_str!("released_runbooks.txt");
 pub fn check_edits(product: &str, runbooks: &[(&str, &str)]) -> Option<UpgradeWarning> {
     // The packages have no copies of an add-on's runbooks.
     let lists_runbooks = |(name, text): &(&str, &str)| *name == "product.yaml" && text.contains("\nrunbooks:");
-    let built_in = latest_version(product).filter(|built_in| built_in.files.iter().any(lists_runbooks))?;
+    let built_in = copied_version(product).filter(|built_in| built_in.files.iter().any(lists_runbooks))?;
     let released = RELEASED_RUNBOOKS.lines().filter_map(|line| line.split_once(' '));
     let released = released.filter(|(_, path)| path.split('/').next() == Some(product));
     let shipped: Vec<_> =

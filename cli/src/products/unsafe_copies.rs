@@ -2,7 +2,7 @@
 
 use baton_model::digest::Digest;
 
-use super::{latest_version, warnings::UpgradeWarning};
+use super::{copied_version, warnings::UpgradeWarning};
 
 /// The runbooks from earlier releases that lack later safety fixes. All of them move the primary role or overwrite a
 /// database. Each line holds one version's SHA-256 digest and its path under `/usr/share/baton/runbooks`.
@@ -11,7 +11,7 @@ const UNSAFE_RUNBOOKS: &str = include_str!("unsafe_runbooks.txt");
 /// Warns if the file with this [`Digest::of_text`] is an unsafe copy. `subject` names the file in the message.
 pub fn check_copy(subject: &str, digest: &Digest) -> Option<UpgradeWarning> {
     let original = find_original(digest, UNSAFE_RUNBOOKS)?;
-    let product = latest_version(original.split_once('/')?.0)?.id;
+    let product = copied_version(original.split_once('/')?.0)?.id;
     Some(UpgradeWarning {
         code: btn::UNSAFE_COPY,
         message: format!("{subject} is a copy of {original} from an earlier release, which lacks later safety fixes"),
