@@ -6,6 +6,7 @@ use baton_engine::state::{Group, ReplicatedState};
 use baton_model::{
     group,
     ids::{GroupName, MemberName, RunbookName},
+    plan::RunbookKind,
     replication::StandbyProblem::{Broken, MissingObjects, Stale, Writable},
     runbook::{Runbook, StepOperationDefinition},
     time::Moment,
@@ -24,10 +25,13 @@ pub(super) struct WayBack {
     inputs: BTreeMap<String, String>,
     /// Whether the run also makes the member primary.
     pub moves_role: bool,
+    /// Whether the run does so by a failover, which abandons the current primary's writes.
+    is_failover: bool,
 }
 
 impl WayBack {
-    /// Prefers a runbook whose own rules permit the run, and then one that does not move the primary role.
+    /// Prefers a runbook that is no failover, then one whose own rules permit the run, and then one that does not move
+    /// the primary role.
     pub fn find(
         state: &ReplicatedState,
         name: &GroupName,
@@ -40,7 +44,7 @@ impl WayBack {
         });
         let mut ways = Vec::from_iter(ways);
         // This plans nothing if there is no choice.
-        ways.sort_by_cached_key(|way| (way.is_ruled_out(state, group, now), way.moves_role));
+        ways.sort_by_cached_key(|way| (way.is_failover, way.is_ruled_out(state, group, now), way.moves_role));
         ways.into_iter().next()
     }
 
@@ -71,7 +75,9 @@ impl WayBack {
             };
             let inputs: BTreeMap<_, _> = input.map(|input| (input.clone(), member.to_string())).into_iter().collect();
             let is_enough = runbook.required_inputs().all(|input| inputs.contains_key(input));
-            is_enough.then(|| Self { runbook: name.clone(), to, inputs, moves_role: runbook.has_transfer() })
+            let moves_role = runbook.has_transfer();
+            let is_failover = moves_role && runbook.kind == RunbookKind::Forced;
+            is_enough.then(|| Self { runbook: name.clone(), to, inputs, moves_role, is_failover })
         })
     }
 
