@@ -142,6 +142,7 @@ impl OperatorApi {
         all_warnings.extend(decision.warnings);
         all_warnings.extend(warnings(&plan, &observations));
         all_warnings.extend(self.role_drift_warning(&plan));
+        all_warnings.extend(self.missing_proof_warning(&plan));
         all_warnings.extend(self.log.with(|replica| {
             let run = supersession::superseded_run(&replica.state, &plan)?;
             Some(views::plan::describe_supersession(run, &plan, replica.state.level))
@@ -166,6 +167,14 @@ impl OperatorApi {
             refused: None,
         };
         Ok((view, decision.blockers.into_iter().next()))
+    }
+
+    /// Says why a failover of a group with a `replication` section has to accept data loss.
+    fn missing_proof_warning(&self, plan: &ExecutionPlan) -> Option<String> {
+        let target = plan.new.as_ref().filter(|_| plan.kind == RunbookKind::Forced && plan.loses_data)?;
+        let group = self.log.with(|replica| replica.state.groups.get(&plan.group).cloned())?;
+        let group = Some(group).filter(|group| group.definition.replication.is_some())?;
+        Some(format!("{target}: {}", self.admission().observe(&plan.group).missing_proof(&group, plan)?))
     }
 
     /// Starts a run of the plan that the operator previewed. Fails if planning again now produces a different plan.
