@@ -61,7 +61,8 @@ impl FileScope {
                 let message = format!("block {:?} is already defined", block.key);
                 return Err(error(block.at, btn::CONTRADICTION, message, "choose another name"));
             }
-            if tree::items_of(&block.node, "steps")?.is_empty() {
+            // An empty list is allowed, so that one of the product's cases can supply the steps.
+            if tree::items_of(&block.node, "steps")?.is_empty() && block.node.get("steps").is_none() {
                 let message = format!("block {:?} has no steps", block.key);
                 return Err(error(block.at, btn::MISSING_KEY, message, "add \"steps:\" with one list item per step"));
             }
