@@ -4,7 +4,11 @@
 //! The agent runs the action like a replication sample: under its policy, and with its own secrets.
 
 use baton_model::{
-    action::sql::Connection,
+    action::{
+        ActionParams as _,
+        exec::ExecCheckParams,
+        sql::{Connection, SqlQueryParams},
+    },
     outcome::Fault,
     text::{TextSegment, TextWithSecrets},
 };
@@ -66,15 +70,19 @@ impl DiscoveryQuery {
     /// Returns the name and the parameters of the action.
     pub fn to_action(&self) -> (&'static str, Value) {
         match self {
-            Self::Sql { connection, query } => {
-                ("sql.query", json!({ "connection": connection, "sql": query.text(), "rows_max": u32::MAX }))
-            }
+            Self::Sql { connection, query } => (
+                SqlQueryParams::SPEC.name,
+                json!({ "connection": connection, "sql": query.text(), "rows_max": u32::MAX }),
+            ),
             Self::MariaDb { host, port, user, secret } => {
                 let mut argv = vec![MARIADB_CLIENT.to_owned(), format!("--host={host}"), format!("--user={user}")];
                 argv.extend(port.map(|port| format!("--port={port}")));
                 argv.extend(["--connect-timeout=3", "--vertical"].map(str::to_owned));
                 let environment = json!({ "MYSQL_PWD": secret_reference(secret) });
-                ("exec.check", json!({ "argv": argv, "environment": environment, "stdin": MARIADB_QUERY }))
+                (
+                    ExecCheckParams::SPEC.name,
+                    json!({ "argv": argv, "environment": environment, "stdin": MARIADB_QUERY }),
+                )
             }
         }
     }

@@ -175,7 +175,7 @@ fn crashed_primary_is_restarted_only_if_standby_lacks_wal() {
         (json!({ "stopped": null, "complete": null, "rest": null }), vec![stop, start, ready], &Value::Null),
     ];
     for (registered, before, proof) in cases {
-        let expected = [before, vec!["transfer", "pg.promote pg2"]].concat();
+        let expected = [before, vec!["transfer", "pg.promote pg2", "pg.archive pg2"]].concat();
         let (steps, by) = actions_and_proof(&plan, &registered);
         assert_eq!((steps.iter().map(String::as_str).collect::<Vec<_>>(), &by), (expected, proof), "{registered}");
     }

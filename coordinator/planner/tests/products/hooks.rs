@@ -53,7 +53,7 @@ fn forced_failover_continues_if_stop_hook_fails_but_not_fence_hook() {
     let runbook = postgresql_runbook("postgresql@1", "force");
     assert_eq!(
         outline(&runbook["steps"]),
-        ["H stop", "Stop the", "H fence", "transfer", "Promote the", "H start", "Point the"]
+        ["H stop", "Stop the", "H fence", "transfer", "Promote the", "H start", "Point the", "Archive the"]
     );
     let options = |step: &Value| json!([step["unreachable"], step["on_failure"]]);
     assert_eq!(options(&runbook["steps"][0]), json!(["skip", "continue"]));

@@ -73,7 +73,7 @@ fn group_file_overrides_and_removes_parts_of_a_product() {
 #[test]
 fn product_errors_report_their_position_in_the_group_file() {
     for (rest, expected) in [
-        ("use: postgresql", "8:6: BTN-0005 product postgresql needs a version; write postgresql@1"),
+        ("use: postgresql", "8:6: BTN-0005 product postgresql needs a version; write postgresql@2"),
         ("use: postgresql@9", "8:6: BTN-0007 this baton does not have postgresql@9"),
         (
             "use: postgres@1",

@@ -3,6 +3,7 @@ runbook: adopt
 description: Record an origin that was moved by hand, and point the services to it
 let:
   new_responds: ${origin != null}
+  old_replicates: ${new_responds && is_subscriber}
 blocks:
   repoint:
     params: [where]
@@ -37,5 +38,5 @@ steps:
   - { include: check_services, with: { where: the new primary }, on: new.appliance, when: new_responds }
   - hook: after_promote
   - { include: repoint, with: { where: the old primary }, on: old.appliance, unreachable: skip, when: new_responds }
-  - { include: start_services, with: { where: the old primary }, on: old.appliance, when: new_responds && is_subscriber }
-  - { include: check_services, with: { where: the old primary }, on: old.appliance, when: new_responds && is_subscriber }
+  - { include: start_services, with: { where: the old primary }, on: old.appliance, when: old_replicates }
+  - { include: check_services, with: { where: the old primary }, on: old.appliance, when: old_replicates }

@@ -8,6 +8,7 @@ settings:
 let:
   db_password: ${secret('mariadb')}
   no_output: output == ''
+  prints_zero: output == '0'
   password_environment: { MYSQL_PWD: "${db_password}" }
   # ALTER EVENT stores the session's character set with the event.
   client:
@@ -173,7 +174,7 @@ blocks:
           stdin: |
             SELECT LOCATE(CHAR(39), info_binary) + LOCATE(CHAR(92), info_binary) -- ${db_password}
               FROM information_schema.processlist WHERE id = CONNECTION_ID();
-          expect: output == '0'
+          expect: "${prints_zero}"
         refuse: Start MariaDB if it is down. Otherwise, give Baton's user a password without single quotes or backslashes
   # A promotion and a rejoin erase the replica's configuration, and an old primary has none. So the options are kept as a fact,
   # in the syntax of CHANGE MASTER. A server without a configuration leaves the earlier ones.

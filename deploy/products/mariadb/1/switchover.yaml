@@ -43,7 +43,7 @@ steps:
   - { name: Read the old primary's last GTID, on: old.db, exec.check: { argv: [-Ne, SELECT @@gtid_binlog_pos] }, register: last }
   - name: Wait until the replica has applied that GTID
     on: new.db
-    exec.check: { argv: [-Ne, "SELECT MASTER_GTID_WAIT('${last.output}', 30)"], expect: output == '0' }
+    exec.check: { argv: [-Ne, "SELECT MASTER_GTID_WAIT('${last.output}', 30)"], expect: "${prints_zero}" }
   - include: promote
   # A scheduler that is DISABLED cannot be changed. The event-scheduler probe reports it.
   - name: Set the event scheduler as on the old primary

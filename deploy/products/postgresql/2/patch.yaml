@@ -23,7 +23,7 @@ steps:
   # The installation takes minutes, so the checks at the start of the run are out of date.
   - name: Read the WAL position of the primary
     on: old.database
-    pg.state: { expect: "role == 'primary'" }
+    pg.state: { expect: "${is_primary}" }
     register: position
   - name: Wait until the new primary has replayed that position
     on: new.database

@@ -41,7 +41,7 @@ components:
       command:
         argv: ["${vars.bin_dir}/pg_isready", -q, -t, "3", -h, "${host.address}", "--port=${vars.port}", -U, "${vars.replicator}", -d, postgres]
 samples:
-  replication: { on: database, every: 1s, action: { replica.status: {} }, primary: role == 'primary' }
+  replication: { on: database, every: 1s, action: { replica.status: {} }, primary: "${is_primary}" }
 replication: { on: database, keep_synchronous: "${!vars.self_healing}" }
 lease: { lasts: 5s, stop_within: 2s }
 automatic:
@@ -89,6 +89,7 @@ runbooks:
   detach: detach.yaml
   rearm: rearm.yaml
 let:
+  is_primary: role == 'primary'
   replication_password: ${secret('replication')}
   cascade_address: ${group.members.map(name, group.members[name].database).filter(server, server.name == host.vars.replicate_from)[0].address}
   upstream_address: "${host.vars.replicate_from != '' ? cascade_address : new.database.address}"
@@ -222,6 +223,10 @@ cases:
           - hook: after_promote
           - { include: sync_slots, with: { primary: new.database, standbys: others.database, unreachable: skip, on_failure: continue } }
 changelog:
+  1:
+    summary: Unlike the runbooks of earlier releases, a failover does not rely on synchronous replication from before a promotion.
+    earlier_versions_unsafe: true
+    after_upgrade: if you use synchronous replication, run "baton run GROUP synchronous"
   2:
     summary: >-
       Every group is managed as with self_healing, "failover --accept-data-loss" replaces force, "switchover --to" replaces

@@ -1,7 +1,6 @@
 //! Fast failure detection with `automatic.unreachable_after` and quorum fencing.
 
 use std::{
-    fs,
     io::{BufRead as _, BufReader, Write as _},
     net::TcpStream,
     thread,
@@ -12,7 +11,7 @@ use anyhow::{Result, ensure};
 use baton_lab::postgresql::NAME;
 use baton_test_kit::poll::poll_until;
 
-use super::fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, SERVERS, with_group};
+use super::fixture::{HOSTS, HTTP_PORT, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, SERVERS, with_group};
 
 /// The grace period and the lease are so long that a failover which waits for either fails the tests.
 const TUNED: &str = "
@@ -25,7 +24,6 @@ const OUTAGE_LIMIT: Duration = Duration::from_secs(6);
 /// A coordinator reports no host as unreachable until it has run for this long.
 const WARM_UP: Duration = Duration::from_secs(10);
 const TWO_DEFAULT_LEASES: Duration = Duration::from_secs(10);
-const HTTP_PORT: u16 = 8008;
 
 fn with_tuned_group(test: impl FnOnce(&mut HealingGroup) -> Result<()> + Send) {
     with_group(&HealingOptions::with_overrides(TUNED), |group| {
@@ -73,11 +71,6 @@ fn expect_status(group: &HealingGroup, check: &str, status: u16) -> Result<()> {
 #[test]
 fn isolated_primary_fails_health_checks_before_lease_expires() {
     with_tuned_group(|group| {
-        let config = group.cluster.agent_directory(HOSTS[0]).join("agent.toml");
-        let http = format!("[http]\nlisten = \"{}:{HTTP_PORT}\"\n", group.servers[0].address);
-        fs::write(&config, format!("{}\n{http}", fs::read_to_string(&config)?))?;
-        group.cluster.kill_agent(HOSTS[0]);
-        group.cluster.start_agent(&group.registry, HOSTS[0])?;
         poll_until(RECOVERY_TIMEOUT, "writable primary", || expect_status(group, "writable", 200))?;
 
         group.isolate(0)?;
