@@ -29,7 +29,7 @@ mod long {
     #[test]
     fn paused_switchover_does_not_resume_after_loss_of_target() {
         with_group(&HealingOptions::default(), |group| {
-            group.reconfigure("hooks: { before_stop: [{ confirm: Continue }] }")?;
+            group.reconfigure("hooks: { before_stop: [{ confirm: Continue, only: planned }] }")?;
             group.run("switchover", &["--to", "a2", "--detach"])?;
             let run = poll_until(RECOVERY_TIMEOUT, "request for confirmation", || {
                 let run = &group.status()?["open_run"];
