@@ -81,17 +81,19 @@ mod long {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn rejoin_of_healthy_standby_lists_no_lost_rows() {
         let mut lab = Lab::start().await;
-        let rejoin = ["run", PROVIDER, "rejoin", "-i", "member=a"];
         lab.horizon.wait_for_standby(PROVIDER, "b", "ready", "replicating");
         lab.horizon.run(&["failover", PROVIDER, &format!("--accept-data-loss={PROVIDER}")]);
-        lab.horizon.run(&rejoin);
+        lab.horizon.run(&["run", PROVIDER, "rejoin", "-i", "member=a"]);
         lab.check_replicates_from(1).await.expect("the pair works");
         lab.horizon.wait_for_standby(PROVIDER, "a", "ready", "replicating");
+        // b is now node 1, like the origin in the failover's evidence.
+        lab.horizon.run(&["switchover", PROVIDER]);
+        lab.horizon.wait_for_standby(PROVIDER, "b", "ready", "replicating");
 
-        let run = lab.horizon.run(&rejoin);
+        let run = lab.horizon.run(&["run", PROVIDER, "rejoin", "-i", "member=b"]);
         let (_, listed) = lab.horizon.baton(&["lost-rows", &run, "--format", "sql"]);
         assert!(!listed.contains("contract 1"), "{listed}");
-        lab.check_replicates_from(1).await.expect("the pair works");
+        lab.check_replicates_from(0).await.expect("the pair works");
     }
 }
 

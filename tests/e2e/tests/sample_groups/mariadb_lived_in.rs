@@ -8,6 +8,7 @@ mod long {
     };
 
     use baton_lab::mariadb::Flavor;
+    use baton_test_kit::repository;
 
     use crate::{mariadb_pair::MariaDbPair, mysql, sample_group::assert_exit};
 
@@ -23,6 +24,19 @@ mod long {
     fn wait_for_replica(db: &MariaDbPair, primary: usize, note: &str) {
         assert!(db.insert_order(primary, note));
         db.wait_for_result(1 - primary, &format!("SELECT COUNT(*) FROM shop.orders WHERE note = '{note}'"), "1");
+    }
+
+    /// From MariaDB 12, `read_only` is an enumeration. In older versions, `event_scheduler` is one with the same values.
+    #[test]
+    fn mariadb_read_only_is_recognized_as_enumeration() {
+        let db = MariaDbPair::start_product(Flavor::MariaDb);
+        let product = repository::read("deploy/products/mariadb/1/product.yaml");
+        let condition = product.lines().find_map(|line| line.strip_prefix("  is_writable: ")).expect("the condition");
+        let is_writable = format!("SELECT IF({}, 'Yes', 'No')", condition.replace("read_only", "event_scheduler"));
+        for (value, expected) in [("OFF", "Yes"), ("ON", "No")] {
+            db.sql(0, &format!("SET GLOBAL event_scheduler = {value}"));
+            assert_eq!(db.sql(0, &is_writable), expected, "{value}");
+        }
     }
 
     #[test]
