@@ -31,7 +31,7 @@ rows! {
     pg_stop_and_start_are_idempotent("pg.stop", "pg.start");
     pg_sync_slots_is_idempotent("pg.sync_slots");
     pg_maintenance_is_idempotent("pg.restart", "pg.archive", "pg.set_password");
-    pg_checks_and_synchronous_replication_are_idempotent("pg.state", "pg.ready", "pg.synchronous");
+    pg_checks_and_synchronous_replication_are_idempotent("pg.state", "pg.ready", "pg.check_login", "pg.synchronous");
 }
 
 const SHORT: TimeSpan = TimeSpan::from_secs(10);
@@ -308,6 +308,7 @@ async fn pg_maintenance_is_idempotent(restart: &'static str, archive: &'static s
 async fn pg_checks_and_synchronous_replication_are_idempotent(
     state: &'static str,
     ready: &'static str,
+    check_login: &'static str,
     synchronous: &'static str,
 ) {
     let pair = PostgresPairFixture::new().await;
@@ -319,6 +320,9 @@ async fn pg_checks_and_synchronous_replication_are_idempotent(
     run_cycle(&agent, &ActionTestCase::checks(state, primary, SHORT, &pair)).await;
     let close = json!({ "server": pair.b.location(), "lag": "1MiB" });
     run_cycle(&agent, &ActionTestCase::checks(ready, close, SHORT, &pair)).await;
+    let upstream = json!({ "host": pair.b.address, "port": pair.b.port, "user": "postgres" });
+    let login = json!({ "server": pair.a.location(), "upstream": upstream });
+    run_cycle(&agent, &ActionTestCase::checks(check_login, login, SHORT, &pair)).await;
 
     // The standby is streaming, but nothing proves that it has all the WAL: the primary's agent is unreachable, and
     // synchronous replication is off. The standby must not count as ready.

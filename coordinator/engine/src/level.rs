@@ -339,6 +339,7 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(8), "state.groups.*.definition.replication.sites"),
     (FeatureLevel(8), "state.groups.*.definition.replication.synchronous.site"),
     (FeatureLevel(8), "state.groups.*.replication.kept_count"),
+    (FeatureLevel(8), "state.groups.*.replication.reserves"),
 ];
 
 /// Returns the feature level required to apply this proposal.

@@ -112,7 +112,12 @@ pub fn possible_reboots(run: &Run, now: Moment) -> impl Iterator<Item = &TaskSta
     let is_recent = move |step: &PlanStep| {
         run.steps.get(&step.id).and_then(|state| state.ended).is_none_or(|ended| now.since(ended) < REBOOT_DURATION)
     };
+    // A restart leaves its server running.
+    let may_reboot = move |task: &TaskState| {
+        let is_restart = task.spec().has(Capability::StopsServer) && task.spec().has(Capability::StartsServer);
+        task.spec().has_any(&prepares) && !is_restart
+    };
     changing_tasks(run)
-        .filter(move |(step, task)| run.phase == RunPhase::Running && task.spec().has_any(&prepares) && is_recent(step))
+        .filter(move |(step, task)| run.phase == RunPhase::Running && may_reboot(task) && is_recent(step))
         .map(|(_, task)| task)
 }

@@ -154,6 +154,7 @@ actions! { $
     PgFollow(pg::PgFollowParams),
     PgArchive(pg::PgArchiveParams),
     PgRestart(pg::PgRestartParams),
+    PgCheckLogin(pg::PgCheckLoginParams),
     PgSetPassword(pg::PgSetPasswordParams),
     PgSynchronous(pg::PgSynchronousParams),
     PgSyncSlots(pg::PgSyncSlotsParams),

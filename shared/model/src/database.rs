@@ -156,6 +156,8 @@ pub struct CommitEvidence {
     pub confirmed: Option<ReplicationPosition>,
     /// Whether a second server replicates under the name of one of them.
     pub has_shared_name: bool,
+    /// The listed standbys that confirm commits only if one with a higher priority fails.
+    pub potential: BTreeSet<String>,
 }
 
 impl CommitEvidence {

@@ -5,6 +5,7 @@
 //! Unix socket, as the server's OS user and without a password. Polling starts at one-millisecond intervals.
 
 mod archive;
+mod check_login;
 mod commit_monitor;
 mod discover;
 mod follow;
@@ -17,8 +18,9 @@ mod replica;
 mod restart;
 mod server;
 mod set_password;
-mod start_stop;
+mod start;
 mod state;
+mod stop;
 mod sync_slots;
 mod synchronous;
 
@@ -26,4 +28,4 @@ pub use commit_monitor::CommitMonitor;
 pub use discover::discover_servers;
 pub use heartbeat::write_heartbeat;
 pub use readable::check_readable;
-pub use start_stop::kill;
+pub use stop::kill;

@@ -63,7 +63,7 @@ pub(super) fn cancel(
             RunPhase::Running | RunPhase::Aborting if progress::is_unattended(state, run) => {
                 progress::abandon(state, run, context.author, truncate_text(reason));
             }
-            _ if progress::can_leave_rest_to_repairs(state, run) => {
+            _ if progress::can_leave_rest_to_repairs(state, run) || progress::can_end_for_lost_host(state, run) => {
                 progress::abandon(state, run, context.author, truncate_text(reason));
             }
             _ if progress::can_roll_back_for_lost_target(state, run) => {

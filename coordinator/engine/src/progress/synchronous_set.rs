@@ -132,7 +132,7 @@ pub(crate) fn record_replica_report(
     {
         reported.downstreams.clone_from(&earlier.downstreams);
     }
-    group.replication.keep_count(rule, reported.quorum.as_ref());
+    group.replication.keep_setting(rule, &id.host, data);
     let applies_setting = matches!(operation, SetSynchronous | Promote | ForcePromote);
     let is_in_effect = |next: &mut SynchronousSet| {
         applies_setting && reported.position.is_some() && reported.quorum == Some(next.quorum())
@@ -252,7 +252,7 @@ pub(crate) fn weaken_contradicted_set(
         return;
     }
     let Some(seen) = ReplicaState::from_result(&sample.data).and_then(|state| state.quorum) else { return };
-    group.replication.keep_count(rule, Some(&seen));
+    group.replication.keep_setting(rule, host, &sample.data);
     let set = &mut group.replication.set;
     let is_impersonated = counts_senders && CommitEvidence::of(&sample.data).has_shared_name;
     if is_impersonated || seen.required_acks < set.required_acks || !seen.standbys.is_subset(&set.quorum().standbys) {

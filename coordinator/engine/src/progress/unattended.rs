@@ -33,6 +33,19 @@ pub fn can_leave_rest_to_repairs(state: &ReplicatedState, run: &Run) -> bool {
     has_repairs && run.transferred && has_returned(run) && matches!(run.phase, RunPhase::Halted { .. })
 }
 
+/// Whether an operator's maintenance run ends when a host that it waits for is lost. The step would end the run when it
+/// fails, there is nothing to undo, and no repair can start meanwhile.
+pub fn can_end_for_lost_host(state: &ReplicatedState, run: &Run) -> bool {
+    let is_managed = |group: &Group| group.definition.replication.is_some() && group.has_active_repairs();
+    let mut open = run.planned_tasks().filter(|(_, task)| task.status.is_open());
+    state.level.has(GatedClusterFeature::UnreachableHostDecision)
+        && state.groups.get(&run.id.group).is_some_and(is_managed)
+        && run.plan.kind == RunbookKind::Maintenance
+        && run.phase == RunPhase::Running
+        && run.plan.steps().all(|step| step.undo.is_empty())
+        && open.all(|(step, _)| step.on_failure == StepFailurePolicy::Rollback)
+}
+
 /// Whether a run may stop waiting for a task on a lost host, and continue.
 ///
 /// After a switchover's role transfer, commits may be blocked until a later step removes that host from the synchronous

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
+    database::CommitEvidence,
     group::{FencingMode, SynchronousSettings, SynchronousSite},
     ids::{HostName, MemberName, SiteName},
     replication::{CommitQuorum, ReplicaState, ReplicationPosition},
@@ -10,6 +11,7 @@ use baton_model::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// The settings of a group's `replication` section that the engine needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -55,6 +57,10 @@ pub struct ReplicationState {
     /// The most standbys that a primary was seen to wait for, if the group file does not give the number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_count: Option<u8>,
+    /// The standbys that the primary did not wait for when `kept_count` was first seen. They confirm commits only if
+    /// too few others can.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub reserves: BTreeSet<HostName>,
     /// Whether the primary was restarted on an old copy of its data. Only a role transfer or a rejoin clears this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_primary_outdated: bool,
@@ -90,9 +96,9 @@ impl ReplicationState {
             Some((host.clone(), state.incarnation.clone()))
         });
         let mut standbys: BTreeMap<_, _> = healthy.collect();
-        let wanted = standbys.keys().filter(|host| rule.is_at_wanted_site(primary, host)).count();
-        if wanted >= usize::from(self.count(rule)) {
-            standbys.retain(|host, _| rule.is_at_wanted_site(primary, host));
+        let is_wanted = |host: &HostName| rule.is_at_wanted_site(primary, host) && !self.reserves.contains(host);
+        if standbys.keys().filter(|host| is_wanted(host)).count() >= usize::from(self.count(rule)) {
+            standbys.retain(|host, _| is_wanted(host));
         }
         Some(self.set_of(rule, standbys))
     }
@@ -107,10 +113,24 @@ impl ReplicationState {
         self.count(rule).min(u8::try_from(available).unwrap_or(u8::MAX)).max(rule.synchronous.min)
     }
 
-    /// Notes a primary's setting. The count never falls by itself, because a fallback to fewer standbys is temporary.
-    pub fn keep_count(&mut self, rule: &ReplicationRule, seen: Option<&CommitQuorum>) {
-        let seen = seen.filter(|seen| seen.required_acks > 0 && !seen.standbys.is_empty());
-        self.kept_count = self.kept_count.max(seen.map(|seen| seen.required_acks)).filter(|_| rule.keeps_count);
+    /// Notes the setting in a result of `host`. The count never falls by itself, because a fallback to fewer standbys
+    /// is temporary.
+    pub fn keep_setting(&mut self, rule: &ReplicationRule, host: &HostName, result: &Value) {
+        if !rule.keeps_count {
+            (self.kept_count, self.reserves) = Default::default();
+            return;
+        }
+        let seen = ReplicaState::from_result(result).and_then(|state| state.quorum);
+        let Some(seen) = seen.filter(|seen| seen.required_acks > 0 && !seen.standbys.is_empty()) else { return };
+        if self.kept_count.is_none() && self.set.required_acks == 0 && !seen.standbys.contains("*") {
+            let awaited = &seen.standbys - &CommitEvidence::of(result).potential;
+            let is_awaited = |own: &HostName| awaited.iter().any(|name| name.eq_ignore_ascii_case(own.as_str()));
+            // Standbys with other names than their hosts cannot be told apart.
+            if rule.hosts.values().any(|own| own != host && is_awaited(own)) {
+                self.reserves = rule.hosts.values().filter(|own| *own != host && !is_awaited(own)).cloned().collect();
+            }
+        }
+        self.kept_count = self.kept_count.max(Some(seen.required_acks));
     }
 
     /// Returns the set in which these standbys confirm commits. It has no baseline yet.

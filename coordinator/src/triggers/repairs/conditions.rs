@@ -94,6 +94,7 @@ impl<'a> GroupObservations<'a> {
         let has_failed = |component: &&ComponentName| {
             self.has_failed(member, &FailoverCondition { any: vec![(*component).clone()], all: Vec::new() })
         };
+        let host = group.definition.replication.as_ref().and_then(|rule| rule.hosts.get(member));
         let member = json!({
             "name": member,
             "is_primary": *member == group.primary,
@@ -104,6 +105,8 @@ impl<'a> GroupObservations<'a> {
             "failed": self.has_failed(member, &self.policy.condition),
             "failed_components": self.definition.components.keys().filter(has_failed).collect::<Vec<_>>(),
             "replicating": self.is_replicating(member),
+            "cascading": host.map(|host| self.is_cascading(host)),
+            "host_vars": host.and_then(|host| self.definition.hosts.get(host)).map(|host| &host.vars),
             "possibly_diverged": group.replication.possibly_diverged.contains(member),
             "slots_need_sync": self.slots_need_sync(member),
         });
@@ -197,6 +200,13 @@ impl<'a> GroupObservations<'a> {
                 Some(standby.status.role == ReplicationRole::Standby && state == ReplicationState::Replicating)
             }
         }
+    }
+
+    /// Whether the host's server replicates from a standby.
+    fn is_cascading(&self, host: &HostName) -> bool {
+        let mut upstreams =
+            self.replicas.values().filter(|server| server.downstreams.contains(host.as_str())).peekable();
+        upstreams.peek().is_some() && upstreams.all(|server| !server.is_primary)
     }
 
     /// Whether the primary has answered since this standby stopped replicating. Until then, the primary may be the one

@@ -20,8 +20,8 @@ const HALT_DURATION: TimeSpan = TimeSpan::from_secs(5);
 /// Returns the command that ends a wait of the group's unfinished run. The task's timeout may be hours, during which no
 /// other repair could start.
 ///
-/// An optional task on a lost host expires, an unattended run that needs one ends, and a switchover whose target is
-/// lost rolls back. A run that has only postponed steps left hands them to the `catch-up` repair.
+/// An optional task on a lost host expires, an unattended or maintenance run that needs one ends, and a switchover
+/// whose target is lost rolls back. A run that has only postponed steps left hands them to the `catch-up` repair.
 pub(super) fn end_wait(
     state: &ReplicatedState,
     group: &GroupName,
@@ -47,7 +47,7 @@ pub(super) fn end_wait(
     }
     let is_skippable = |id| run.source_step(id).is_some_and(|step| step.unreachable == UnreachableHostPolicy::Skip);
     let (_, task) = stuck.find(|(id, task)| task.dispatched || !is_skippable(id))?;
-    progress::is_unattended(state, run).then(|| call_off(&task.host))
+    (progress::is_unattended(state, run) || progress::can_end_for_lost_host(state, run)).then(|| call_off(&task.host))
 }
 
 /// Returns the database host of a switchover's target, if its loss rolls the run back. A runbook may reboot its target,

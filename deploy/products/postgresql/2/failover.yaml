@@ -45,4 +45,6 @@ steps:
       - { name: "Promote the new primary, allowing data loss", when: accepted_data_loss, on: new.database, replica.force_promote: {} }
       - { name: Point the other standbys to the new primary, on: others.database, unreachable: skip, on_failure: continue, timeout: 10s, pg.follow: {} }
   - include: finish_failover
+  # Without a proof from synchronous standbys, the new primary starts without any.
+  - { include: restore_synchronous_after_move, with: { servers: [new.database, others.database] } }
   - include: archive_wal

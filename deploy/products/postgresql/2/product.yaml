@@ -69,13 +69,16 @@ automatic:
       rate_limit: 10/1h
       inputs: { in_place: "false" }
       when: member.detached && member.responding && group.primary_is_up && !member.possibly_diverged
-    # A member that may have the only copy of some commits keeps its data until an operator decides.
+    # A member that may have the only copy of some commits keeps its data until an operator decides. A switchover that
+    # was interrupted can leave a standby that replicates from another one.
     repoint:
       priority: 20
       for: 3s
       runbook: rejoin
       inputs: { at_worst: follow }
-      when: member.detached && member.responding && group.primary_is_up && member.possibly_diverged
+      when: >-
+        group.primary_is_up && (member.detached && member.responding && member.possibly_diverged
+        || member.is_standby && member.cascading && member.host_vars.replicate_from == '')
 runbooks:
   switchover: switchover.yaml
   failover: failover.yaml
@@ -98,6 +101,7 @@ let:
     port: "${vars.port}"
     user: "${vars.replicator}"
     password: "${replication_password}"
+  has_other_standbys: ${size(group.others) > 1}
   member_is_not_primary: ${input.member.name != group.primary}
   start_as_primary: { pg.start: { role: primary } }
   # Whether enough synchronous standbys already replicate from the target to confirm its first commit.
@@ -112,25 +116,30 @@ blocks:
         on: new.database
         pg.ready: {}
         refuse: Check "baton status ${group.name}"${hint}
+      - name: Check that the other servers can log in to the new primary
+        on: [old.database, others.database]
+        unreachable: skip
+        pg.check_login:
+          upstream: { host: "${upstream_address}", port: "${vars.port}", user: "${vars.replicator}", password: "${replication_password}" }
+        refuse: Correct pg_hba.conf or the certificate of ${new.database.name}, or the host's secret
+        guard: login
   repoint_servers:
     steps:
       - { name: Point the other servers to the new primary, on: [old.database, others.database], unreachable: skip, pg.follow: {} }
   switch_over:
     steps:
-      # These standbys then need not reconnect during the outage, when the first commit waits for one of them.
+      - { name: Read the standbys of the old primary, when: has_other_standbys, on: old.database, on_failure: continue, timeout: 10s, replica.status: {}, register: source }
+      # These standbys then need not reconnect during the outage, when the first commit waits for one of them. A target
+      # that replicates from one of them would lose its source.
       - name: Point the other standbys to the new primary in advance
-        when: new.database.vars.replicate_from == ''
+        when: source != null && has(source.replica.downstreams) && new.database.name in source.replica.downstreams
         on: others.database
         unreachable: skip
         on_failure: continue
         timeout: 10s
         pg.follow: {}
         undo: { pg.follow: { upstream: "${current_upstream}" } }
-      - timeout: 10s
-        when: size(group.others) > 1
-        together:
-          - { name: Read the synchronous standbys of the old primary, on: old.database, on_failure: continue, replica.status: {}, register: source }
-          - { name: Read the standbys of the new primary, on: new.database, replica.status: {}, register: target }
+      - { name: Read the standbys of the new primary, when: has_other_standbys, on: new.database, timeout: 10s, replica.status: {}, register: target }
       - hook: before_stop
       - { include: move_primary, with: { needs_standbys: "${!target_has_quorum}" } }
       - hook: after_promote
@@ -163,8 +172,9 @@ blocks:
       - include: read_servers
       - { name: Update the synchronous standbys, on: old.database, timeout: 30s, replica.set_synchronous: {} }
   restore_synchronous_after_move:
+    optional: { servers: [new.database, old.database, others.database] }
     steps:
-      - { name: Read the state of the servers, on: [new.database, old.database, others.database], unreachable: skip, on_failure: continue, timeout: 5s, replica.status: {} }
+      - { name: Read the state of the servers, on: "${servers}", unreachable: skip, on_failure: continue, timeout: 5s, replica.status: {} }
       - { name: Update the synchronous standbys, on: new.database, unreachable: skip, on_failure: continue, timeout: 30s, replica.set_synchronous: {} }
   archive_wal:
     steps:

@@ -9,6 +9,8 @@ require:
   - expect: member_is_not_primary
     because: "${input.member.name} is the primary and cannot follow itself"
 steps:
+  # A copy can take hours, and commits must not wait for this member meanwhile. Other repairs do this before a repair.
+  - { include: restore_synchronous, when: input.in_place, on_failure: continue }
   # This fails for an empty directory. The next step refuses a server that accepts writes.
   - { name: Stop the rejoining server if it accepts writes, on: input.member.database, on_failure: continue, pg.stop: { checkpoint: false } }
   - name: Make the server a standby of the primary

@@ -2,11 +2,18 @@
 # The primary is restarted in place, because a promoted standby would keep the higher value.
 runbook: restart
 description: Restart the servers whose settings await a restart, one at a time
+# A halted run would suspend the repairs and automatic failover.
+on_failure: rollback
+prechecks:
+  - name: Check that the primary is running
+    on: old.database
+    pg.state: { expect: role == 'primary' }
+    refuse: Run "baton run ${group.name} start"
 blocks:
   restart_standbys:
     params: [title]
     steps:
-      - { name: "${title}", on: others.database, parallel: 1, timeout: 1h, pg.restart: { role: standby } }
+      - { name: "${title}", on: others.database, unreachable: skip, parallel: 1, timeout: 1h, pg.restart: { role: standby } }
       - include: restore_synchronous
 steps:
   - { include: restart_standbys, with: { title: Restart the standbys } }

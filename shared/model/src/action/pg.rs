@@ -136,7 +136,7 @@ params! {
     /// - `delay_ms`: the value of `recovery_min_apply_delay`.
     /// - `replay_blocked_by`: a recovery conflict, with the PID and the query.
     /// - `name`: the name by which the primary knows this standby.
-    /// - `synchronous_commit`: the value of that setting.
+    /// - `synchronous_commit`: the server-wide value of that setting.
     /// - `hot_standby`: the value that the setting will have at the next start.
     /// - `pending_restart`: the settings that await a restart.
     /// - `settings`: the values of the settings that should be equal on all servers.
@@ -294,7 +294,8 @@ params! {
     ///
     /// With `restore`, or with `in_place` on a mount point or a server with tablespaces, the server is stopped and
     /// **copied in place**. Each old directory is kept as `DIRECTORY.before-RUN`, unless it is a mount point or `restore`
-    /// has the argument `--delta`. Without either parameter, such a server is not copied (BTN-0842).
+    /// has the argument `--delta`. Without `in_place` or `--delta`, a server on a mount point or with tablespaces is not
+    /// copied (BTN-0842), but a copy that was interrupted is finished.
     ///
     /// After a rewind or a copy, the server keeps everything in its data directory that is not PostgreSQL's data, such as
     /// configuration files and certificates. A rewind keeps its logs too.
@@ -356,7 +357,7 @@ params! {
     ///
     /// With a `restore_command`, it archives the files that this command cannot fetch, and fails if older WAL is missing
     /// too (BTN-0849). Without one, it offers every file. A file then counts as archived if `archive_command` refuses it
-    /// twice without any output, as `test ! -f` does, while the server archives new WAL without a failure. An
+    /// five times without any output, as `test ! -f` does, while the server archives new WAL without a failure. An
     /// `archive_library` is given every file.
     PgArchiveParams {}
     "pg.archive", Mutating, level: 8, timeout: 60, [UsesLocalServer, LinuxOnly];
@@ -372,6 +373,17 @@ params! {
         pub role: PgRole,
     }
     "pg.restart", Mutating, level: 8, timeout: 60, [UsesLocalServer, StopsServer, StartsServer, LinuxOnly];
+}
+
+params! {
+    /// Checks that a server could replicate from another one: it opens a replication connection with the options in
+    /// its `primary_conninfo`, as `pg.follow` would. The server need not be running.
+    PgCheckLoginParams {
+        /// The server to log in to, as for `pg.follow`.
+        pub upstream: PgUpstream,
+    }
+    "pg.check_login", ReadOnly, level: 8, timeout: 20, [UsesLocalServer, LinuxOnly];
+    policy: |p, needs| p.upstream.password.iter().for_each(|text| needs.text(text));
 }
 
 params! {

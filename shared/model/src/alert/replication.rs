@@ -7,7 +7,8 @@ use super::{
 use crate::{
     plan::RunbookKind,
     replication::{
-        MemberReplicationStatus, ReplicationRole, ReplicationState, StandbyProblem, StandbyPromotionReadiness,
+        MemberReplicationStatus, ReplicationMode, ReplicationRole, ReplicationState, StandbyProblem,
+        StandbyPromotionReadiness,
     },
     view::{GroupView, MemberView, RunSummary},
 };
@@ -146,11 +147,12 @@ fn asynchronous_fallback(group: &GroupView) -> Option<Alert> {
     if replication.required_acks > 0 || replication.configured_acks == 0 || replication.disabled {
         return None;
     }
-    let message = format!(
-        "replication from {} is asynchronous, but should be synchronous: a failover without data loss requires the \
-         primary's host to be reachable",
-        group.primary
-    );
+    let mut standbys = group.members.iter().filter_map(|member| member.replication.as_ref());
+    let problem = match standbys.any(|standby| standby.status.mode == Some(ReplicationMode::Synchronous)) {
+        true => format!("Baton has not recorded the synchronous standbys of {} yet", group.primary),
+        false => format!("replication from {} is asynchronous, but should be synchronous", group.primary),
+    };
+    let message = format!("{problem}: a failover without data loss requires the primary's host to be reachable");
     let command = enable_synchronous_command(group);
     Some(Alert::for_group(group, "synchronous", AlertSeverity::Warning, message).with_command(command))
 }

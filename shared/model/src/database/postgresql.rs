@@ -69,7 +69,9 @@ impl Database for PostgreSql {
     fn commit_evidence(&self, data: &Value) -> Option<CommitEvidence> {
         let primary = PgServerState::parse(data)?;
         let has_shared_name = !shared_standby_names(&primary, &[]).is_empty();
-        Some(CommitEvidence { confirmed: confirmed_position(&primary), has_shared_name })
+        let potential = primary.standbys.iter().filter(|sender| sender.sync == "potential");
+        let potential = potential.map(|sender| sender.name.clone()).collect();
+        Some(CommitEvidence { confirmed: confirmed_position(&primary), has_shared_name, potential })
     }
 
     fn carry_over(&self, data: &mut Value, previous: Option<&Value>) {

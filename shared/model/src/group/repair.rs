@@ -21,6 +21,8 @@ pub const REPAIR_VARIABLES: [(&str, &[&str]); 3] = [
             "failed",
             "failed_components",
             "replicating",
+            "cascading",
+            "host_vars",
             "possibly_diverged",
             "slots_need_sync",
         ],

@@ -8,6 +8,7 @@ mod failsafe;
 mod faults;
 mod fixture;
 mod interrupted_moves;
+mod layouts;
 mod loop_disk;
 mod forecast;
 mod manual_changes;

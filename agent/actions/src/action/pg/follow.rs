@@ -27,7 +27,7 @@ use super::{
         state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
         upstream::UpstreamServerIdentity,
     },
-    start_stop::stop_standby,
+    stop::stop_standby,
     sync_slots::mark_all_unverified,
 };
 use crate::{
@@ -290,7 +290,10 @@ impl HostAction for PgFollowParams {
         if let Some(server) = in_place::find_empty_server(self, context).await? {
             let target = PgFollowContext::new(self, &server, context).await?;
             target.upstream.identify_system().await?;
-            let change = format!("fill {} with a copy of {}", server.data.display(), target.address());
+            target.check_host_files_are_movable().await?;
+            let (data, upstream) = (server.data.display(), target.address());
+            let change =
+                format!("fill {data} with a copy of {upstream}, including any configuration file or key that it lacks");
             return Ok(DryRunObservation::Differs { change });
         }
         let server = find_server(self, context).await?;

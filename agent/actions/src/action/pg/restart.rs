@@ -7,10 +7,11 @@ use baton_model::{
     action::pg::{PgRestartParams, PgRole, PgStopParams},
     outcome::{DryRunObservation, Fault},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
+    follow::WAL_RETRY_INTERVAL,
     server::{
         ConnectedServer, POLL_INTERVAL_MAX, find_and_inspect,
         program::read_configured_value,
@@ -18,24 +19,45 @@ use super::{
         settings::read_settings,
         state::read_standby_state,
     },
-    start_stop::{checkpoint, is_running_as, start, stop_standby},
+    start::{is_running_as, start},
+    stop::{checkpoint, stop_standby},
 };
-use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff};
+use crate::{
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
+    host::postmaster::Lsn,
+};
 
 /// How long a standby may take to reconnect to a primary that has just restarted, and to replay its new limits.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+/// A reload ignores such a file, but a start fails.
+const HBA_ERROR_QUERY: &str =
+    "SELECT min('pg_hba.conf, line ' || line_number || ': ' || error) FROM pg_hba_file_rules WHERE error IS NOT NULL";
+
+/// By default, a standby waits five seconds before it reconnects to a restarted primary, and so do the commits.
+async fn shorten_retry_interval(params: &PgRestartParams, context: &ActionContext) -> Result<(), Fault> {
+    let (server, status) = find_and_inspect(&params.server, context).await?;
+    match params.role {
+        PgRole::Standby => server.write_settings(&status, &[("wal_retrieve_retry_interval", WAL_RETRY_INTERVAL)]),
+        PgRole::Primary => Ok(()),
+    }
+}
 
 impl ConnectedServer<'_> {
-    /// Waits until the standby streams and has replayed what its upstream had then, or until its replay is held.
+    /// Waits until the standby streams and has replayed what its upstream had then, or until its replay is held. Gives
+    /// up early if it neither streams nor replays.
     async fn wait_for_upstream(&self, within: Duration) -> Result<bool, Fault> {
         let (deadline, mut backoff, mut goal) = (Instant::now() + within, PollBackoff::up_to(POLL_INTERVAL_MAX), None);
+        let (mut last_progress, mut replayed) = (Instant::now(), Lsn::default());
         loop {
             let state = read_standby_state(&self.session).await?;
+            if state.replayed != std::mem::replace(&mut replayed, state.replayed) || state.upstream.is_some() {
+                last_progress = Instant::now();
+            }
             goal = goal.or(state.upstream_wal_end.filter(|_| state.upstream.is_some()));
             if state.is_paused || state.delay_ms > 0 || goal.is_some_and(|goal| state.replayed >= goal) {
                 return Ok(true);
             }
-            if Instant::now() >= deadline || !backoff.pause(self.context).await {
+            if Instant::now() >= deadline.min(last_progress + RECONNECT_TIMEOUT) || !backoff.pause(self.context).await {
                 return Ok(false);
             }
         }
@@ -47,8 +69,12 @@ impl ConnectedServer<'_> {
         if role == PgRole::Standby {
             self.wait_for_upstream(RECONNECT_TIMEOUT.min(context.time_left() / 2)).await?;
         }
-        if let Err(error) = read_configured_value(server, "port", context).await {
-            let message = format!("{} would not start with its configuration: {}", server.name, error.message);
+        let error = match read_configured_value(server, "port", context).await {
+            Ok(_) => session.row(HBA_ERROR_QUERY, &[]).await?.get(0),
+            Err(error) => Some(error.message),
+        };
+        if let Some(error) = error {
+            let message = format!("{} would not start with its configuration: {error}", server.name);
             return Err(Fault::new(btn::PG_START_FAILED, message, "Correct the file. The server was not stopped."));
         }
         session.batch("SELECT FROM pg_file_settings").await?;
@@ -77,6 +103,7 @@ impl HostAction for PgRestartParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        shorten_retry_interval(self, context).await?;
         let (server, status) = find_and_inspect(&self.server, context).await?;
         // Otherwise an earlier attempt has stopped the server, or it has another role and the start refuses it.
         if is_running_as(self.role, &status) {
@@ -101,5 +128,9 @@ impl HostAction for PgRestartParams {
             return Err(Fault::new(btn::PG_CANNOT_FOLLOW, message, "Check the PostgreSQL log on the host.").into());
         }
         Ok(ActionSuccess::changed(summary, json!({})))
+    }
+
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
+        shorten_retry_interval(self, context).await.map(|()| json!({}))
     }
 }

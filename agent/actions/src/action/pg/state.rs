@@ -19,7 +19,7 @@ use super::server::{
     slots,
     state::{
         ASYNCHRONOUS_OVERRIDES_QUERY, StandbyReplicationState, WalSenderState, is_name_shared, read_config_error,
-        read_confirmed_standby_state, read_flush_lsn, read_wal_senders,
+        read_confirmed_standby_state, read_flush_lsn, read_synchronous_commit, read_wal_senders,
     },
 };
 use crate::{
@@ -31,7 +31,7 @@ use crate::{
 /// from the primary's clock.
 const ROLE_QUERY: &str = "SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names'),
     floor(extract(epoch FROM pg_last_xact_replay_timestamp()) * 1000)::int8,
-    current_setting('synchronous_commit'), current_setting('primary_conninfo'), current_setting('cluster_name'),
+    current_setting('primary_conninfo'), current_setting('cluster_name'),
     (SELECT setting::int8 FROM pg_settings WHERE name = 'recovery_min_apply_delay')";
 
 /// Reads the `hot_standby` value for the next start, which may differ from the current one.
@@ -89,9 +89,9 @@ async fn query_state(
     let session = open_session(server, snapshot, context).await?;
     let row = session.row(ROLE_QUERY, &[]).await?;
     data["synchronous"] = json!(row.get::<_, String>(1));
-    data["synchronous_commit"] = json!(row.get::<_, String>(3));
-    data["name"] = json!(standby_name(row.get(4), row.get(5)));
-    data["delay_ms"] = json!(row.get::<_, i64>(6));
+    data["synchronous_commit"] = json!(read_synchronous_commit(&session).await?);
+    data["name"] = json!(standby_name(row.get(3), row.get(4)));
+    data["delay_ms"] = json!(row.get::<_, i64>(5));
     let hot_standby = session.row(HOT_STANDBY_QUERY, &[]).await?;
     data["hot_standby"] = json!(hot_standby.get::<_, bool>(0));
     let settings = read_settings(&session).await?;

@@ -11,6 +11,7 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
+use super::server::state::read_synchronous_commit;
 use super::server::{
     ConnectedServer, POLL_INTERVAL_MAX, find_and_inspect,
     state::{ASYNCHRONOUS_OVERRIDES_QUERY, WalSenderState, is_name_shared, read_flush_lsn, read_wal_senders},
@@ -63,7 +64,7 @@ async fn read_standby_names(session: &PgSession) -> Result<String, Fault> {
 }
 
 async fn read_asynchronous_commit_reason(session: &PgSession) -> Result<Option<String>, Fault> {
-    Ok(asynchronous_commit_reason(session.row("SELECT current_setting('synchronous_commit')", &[]).await?.get(0)))
+    Ok(asynchronous_commit_reason(&read_synchronous_commit(session).await?))
 }
 
 /// Why this `synchronous_commit` value disables synchronous replication, or `None` if it does not.

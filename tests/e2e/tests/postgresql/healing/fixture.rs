@@ -60,7 +60,7 @@ pub const REPLICATION_PASSWORD: &str = "replication-password";
 pub const NO_RESTART: &str = "automatic: { repairs: { start: null } }";
 /// The network namespace of each host.
 const NODES: [&str; 4] = [COORDINATORS[0], COORDINATORS[1], COORDINATORS[2], network::HOSTS[0]];
-const INSTALL_ROOT: &str = "/usr/lib/postgresql";
+const LOCAL_DIRECTORY: &str = "local";
 const NICENESS: i32 = -10;
 
 /// A self-healing group, and clients that write to all of its servers.
@@ -104,7 +104,7 @@ pub fn with_group(options: &HealingOptions, test: impl FnOnce(&mut HealingGroup)
         if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
             eprintln!("cannot raise the priority of the test: {error}");
         }
-        let _binaries = mount_binaries(options.version)?;
+        let _binaries = mount_binaries(options)?;
         let mut group = HealingGroup::start(&directory.path().canonicalize()?, options)?;
         let result = group.install(options).and_then(|()| test(&mut group));
         result.and_then(|()| group.clients.check_single_writer()).inspect_err(|_| group.print_diagnostics())
@@ -129,15 +129,15 @@ impl HealingGroup {
     /// Moves the calling thread into the clients' namespace, and starts all processes but the agents.
     fn start(root: &Path, options: &HealingOptions) -> Result<Self> {
         baton_platform::tls::install_crypto_provider();
-        let disks = mount_disks(root, options)?;
+        let mut disks = mount_disks(root, options)?;
         let (registry, _) = TestProcessRegistry::create_with_cleanup(root)?;
         let network = LinuxNamespaceNetwork::create()?;
         network::enter(&File::open(network.file(OUTSIDE))?);
         let runtime = Runtime::new()?;
         HOSTS.iter().try_for_each(|host| registry.add_data(&root.join(host).join("data")))?;
         HOSTS.iter().chain([&ROUTING_HOST]).try_for_each(|host| renew_boot_id(root, host))?;
-        let servers = runtime.block_on(build_servers(root, &network, options, &disks))?;
-        let nodes = cluster_network(root, &network, options);
+        let nodes = cluster_network(root, &network, options)?;
+        let servers = runtime.block_on(build_servers(root, options, &mut disks))?;
         let cluster = TestBatonCluster::start_on(nodes, &registry, &root.join("baton"), BatonBinaries::locate()?)?;
         let routing_host =
             (!options.routes.is_empty()).then(|| RoutingHost::start(root, &registry, &network, &servers));
@@ -159,6 +159,11 @@ impl HealingGroup {
             powered_off: BTreeSet::new(),
             cuts: BTreeSet::new(),
         })
+    }
+
+    /// A directory that has the same path on all hosts, and other files on each.
+    pub fn local_directory(&self) -> PathBuf {
+        self.root.join(LOCAL_DIRECTORY)
     }
 
     pub fn routing_host(&mut self) -> Result<&mut RoutingHost> {

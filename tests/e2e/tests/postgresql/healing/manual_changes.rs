@@ -198,4 +198,39 @@ mod long {
             group.check_commits(primary)
         });
     }
+
+    #[test]
+    fn switchover_is_refused_if_standbys_cannot_log_in_to_target() {
+        with_group(&HealingOptions::default(), |group| {
+            let file = group.servers[1].data().join("pg_hba.conf");
+            std::fs::write(&file, format!("host replication all all reject\n{}", std::fs::read_to_string(&file)?))?;
+            group.sql(1, "SELECT pg_reload_conf()")?;
+            ensure!(group.run("switchover", &["--to", "a2"]).is_err() && group.wait_until_healthy()? == 0);
+            Ok(())
+        });
+    }
+
+    #[test]
+    fn standby_that_follows_another_standby_can_take_over_or_is_repointed() {
+        with_group(&HealingOptions::default(), |group| {
+            let cascade = |host: usize, upstream: usize| {
+                let (name, address) = (&group.servers[host].name, &group.servers[upstream].address);
+                let conninfo = format!("host={address} user=postgres application_name={name}");
+                group.command(&["auto", "pause", NAME])?;
+                group.sql(host, &format!("ALTER SYSTEM SET primary_conninfo = '{conninfo}'"))?;
+                group.sql(host, "SELECT pg_reload_conf()")?;
+                poll_until(RECOVERY_TIMEOUT, "a cascading standby", || {
+                    ensure!(group.query(upstream, "SELECT state FROM pg_stat_replication")? == "streaming");
+                    Ok(())
+                })
+            };
+            cascade(2, 1)?;
+            group.run("switchover", &["--to", "a3"])?;
+            group.command(&["auto", "resume", NAME])?;
+            ensure!(group.wait_until_healthy()? == 2);
+            cascade(0, 1)?;
+            group.command(&["auto", "resume", NAME])?;
+            group.wait_until_healthy().map(drop)
+        });
+    }
 }

@@ -142,6 +142,25 @@ mod long {
     }
 
     #[test]
+    fn preempted_copy_into_empty_directory_is_finished_by_repair() {
+        with_group(&HealingOptions::default(), |group| {
+            empty_data_directory(group, STANDBY)?;
+            // A base backup waits for a checkpoint.
+            group.servers[0].freeze_process("checkpointer");
+            group.run("rejoin", &["-i", "member=a3", &format!("--accept-data-loss={NAME}"), "--detach"])?;
+            poll_until(RECOVERY_TIMEOUT, "a base backup", || {
+                let backups = "SELECT count(*) FROM pg_stat_progress_basebackup";
+                ensure!(group.query(0, backups)? == "1");
+                Ok(())
+            })?;
+            group.servers[1].stop_immediately()?;
+            group.wait_for_output("runs", "preempted by detach")?;
+            group.end_faults()?;
+            group.wait_until_healthy().map(drop)
+        });
+    }
+
+    #[test]
     fn halted_rejoin_does_not_prevent_failover() {
         with_group(&HealingOptions::with_overrides("automatic: { repairs: { rejoin: { for: 1h } } }"), |group| {
             let server = &group.servers[STANDBY];

@@ -20,7 +20,9 @@ fn version_1() -> HealingOptions {
 
 #[test]
 fn restart_raises_and_lowers_max_connections() {
-    with_group(&HealingOptions::default(), |group| {
+    // PostgreSQL's default, which standbys have until Baton first repoints them.
+    let server_settings = "wal_retrieve_retry_interval = 5s".to_owned();
+    with_group(&HealingOptions { server_settings, ..HealingOptions::default() }, |group| {
         for value in ["150", "80"] {
             group.configure_all(&format!("max_connections = {value}"))?;
             group.wait_for_output("status", "pg2 must be restarted to apply max_connections")?;
@@ -77,6 +79,8 @@ fn rotated_password_works_after_reconnection_and_is_in_no_log() {
 }
 
 mod long {
+    use anyhow::Context as _;
+
     use super::*;
 
     #[test]
@@ -105,6 +109,67 @@ mod long {
                 Ok(())
             })?;
             group.wait_until_healthy().map(drop)
+        });
+    }
+
+    #[test]
+    fn rotation_fails_if_a_host_has_the_old_secret() {
+        with_group(&HealingOptions { requires_password: true, ..HealingOptions::default() }, |group| {
+            let store = |host: &str| fs::write(group.cluster.directory().join(host).join("secrets/replication"), "new");
+            group.run("rotate-password", &[])?;
+            HOSTS[..2].iter().copied().try_for_each(store)?;
+            let error = format!("{:#}", group.run("rotate-password", &[]).err().context("the rotation succeeds")?);
+            ensure!(error.contains("pg3: failed (attempt 3) BTN-0840"), "{error}");
+            store(HOSTS[2])?;
+            group.run("rotate-password", &[])?;
+            group.sql(0, "SELECT pg_terminate_backend(pid) FROM pg_stat_replication")?;
+            group.wait_until_healthy().map(drop)
+        });
+    }
+
+    #[test]
+    fn primary_that_fails_to_restart_is_replaced() {
+        with_group(&HealingOptions::default(), |group| {
+            group.sql(0, "ALTER SYSTEM SET shared_preload_libraries = 'absent'")?;
+            ensure!(group.run("restart", &[]).is_err());
+            group.check_commits(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?)
+        });
+    }
+
+    #[test]
+    fn primary_with_invalid_pg_hba_is_not_restarted() {
+        with_group(&HealingOptions::default(), |group| {
+            let (file, postmaster) = (group.servers[0].data().join("pg_hba.conf"), group.servers[0].postmaster());
+            fs::write(&file, fs::read_to_string(&file)? + "nonsense\n")?;
+            group.configure_all("max_connections = 150")?;
+            ensure!(group.run("restart", &[]).is_err() && group.servers[0].postmaster() == postmaster);
+            Ok(())
+        });
+    }
+
+    #[test]
+    fn loss_of_any_host_during_restart_is_repaired() {
+        with_group(&HealingOptions::default(), |group| {
+            for (host, value) in [(1, 150), (0, 160)] {
+                group.configure_all(&format!("max_connections = {value}"))?;
+                // The restart waits for a checkpoint.
+                group.servers[host].freeze_process("checkpointer");
+                group.run("restart", &["--detach"])?;
+                poll_until(RECOVERY_TIMEOUT, "a waiting restart", || {
+                    ensure!(
+                        group.query(host, "SELECT count(*) FROM pg_stat_activity WHERE query = 'CHECKPOINT'")? != "0"
+                    );
+                    Ok(())
+                })?;
+                // The agent must not report that its server has died.
+                group.cluster.kill_agent(HOSTS[host]);
+                group.power_off(host)?;
+                group.wait_for_output("status", "detached")?;
+                group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
+                group.end_faults()?;
+                group.wait_until_healthy()?;
+            }
+            Ok(())
         });
     }
 }

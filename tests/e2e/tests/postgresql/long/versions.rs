@@ -1,7 +1,7 @@
 //! Tests each PostgreSQL major version with real servers: one switchover, two failovers and two rejoins.
 //!
-//! `tests/long servers` downloads the PostgreSQL binaries into a directory with the layout of `/usr/lib/postgresql`.
-//! This test mounts that directory over `/usr/lib/postgresql`, where agents look for binaries.
+//! `tests/long servers` downloads the PostgreSQL binaries. This test mounts them over `/usr/lib/postgresql`, where
+//! agents look for binaries.
 
 use std::{collections::BTreeSet, env, fs, os::unix::fs::PermissionsExt as _, path::Path, process::Command};
 
@@ -135,7 +135,7 @@ fn postgresql_versions_match_documented_support() {
     let open = fs::Permissions::from_mode(0o755);
     let directory = tempfile::Builder::new().prefix("baton-servers-").permissions(open).tempdir().expect("a directory");
     let all = directory.path().join("postgresql");
-    copy(Path::new(&source), &all);
+    copy(&Path::new(&source).join(INSTALL_ROOT.trim_start_matches('/')), &all);
     copy(&Path::new(INSTALL_ROOT).join("15"), &all.join("15"));
     let _cover = BindMount::over(Path::new(INSTALL_ROOT), &all);
     let runtime = tokio::runtime::Runtime::new().expect("create a Tokio runtime");

@@ -98,7 +98,8 @@ impl PostgresServer {
         let is_match = |pid: &i32| {
             let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             let mut args = line.split(|byte| *byte == 0);
-            args.next().is_some_and(|program| program.ends_with(b"/postgres")) && args.any(|arg| arg == data.as_bytes())
+            let is_server = |program: &[u8]| program.ends_with(b"/postgres") || program.ends_with(b"/postmaster");
+            args.next().is_some_and(is_server) && args.any(|arg| arg == data.as_bytes())
         };
         // Check each process's parent, because a newly forked child briefly has the same command line as the
         // postmaster.
@@ -121,7 +122,8 @@ impl PostgresServer {
     fn processes(&self) -> Vec<ProcessInfo> {
         let (data, postmaster) = (self.data(), self.postmaster());
         let belongs_to_server = |process: &ProcessInfo| {
-            let works_there = process.name == "postgres" && process.directory.as_ref() == Some(&data);
+            let is_server = matches!(process.name.as_str(), "postgres" | "postmaster");
+            let works_there = is_server && process.directory.as_ref() == Some(&data);
             works_there || Some(process.id.pid) == postmaster
         };
         table::all().into_iter().filter(belongs_to_server).collect()
@@ -165,9 +167,14 @@ impl PostgresServer {
 
     /// Suspends the WAL senders. Clients keep writing, but no standby receives the WAL.
     pub fn pause_wal_senders(&self) {
-        let sends = |process: &ProcessInfo| process.command.iter().any(|arg| arg.contains("walsender"));
-        for sender in self.processes().iter().filter(|process| sends(process)) {
-            processes::signal(sender.id, Signal::STOP);
+        self.freeze_process("walsender");
+    }
+
+    /// Suspends the processes whose title contains this text.
+    pub fn freeze_process(&self, title: &str) {
+        let has_title = |process: &&ProcessInfo| process.command.iter().any(|arg| arg.contains(title));
+        for process in self.processes().iter().filter(has_title) {
+            processes::signal(process.id, Signal::STOP);
         }
     }
 

@@ -16,7 +16,7 @@ use crate::{
         ActionFailure,
         pg::{
             server::program::{run_pg_program_to_exit, successful_output},
-            start_stop::stop_standby,
+            stop::stop_standby,
         },
     },
     host::{
@@ -37,8 +37,8 @@ impl PgFollowContext<'_> {
                  would be written next to it, on another file system",
                 server.data.display()
             );
-            let remedy = "Run pg_basebackup manually and retry the step, or move the data into a subdirectory of the \
-                 mount point.";
+            let remedy = "With postgresql@2, run the \"rejoin\" runbook, which replaces the data in place. Otherwise \
+                 run pg_basebackup manually and retry the step.";
             return Err(Fault::new(btn::PG_DATA_NOT_REPLACED, message, remedy).into());
         }
         context.progress(format!("taking a base backup of {} for {}", self.address(), server.data.display()), None);

@@ -23,6 +23,9 @@ const OLD_DIRECTORIES_MAX: usize = 3;
 impl PgFollowContext<'_> {
     /// Replaces the data with a copy, unless a limit forbids it. `reason` says why the server needs one.
     pub(super) async fn rebuild(&self, upstream: &UpstreamServerIdentity, reason: &str) -> Result<(), ActionFailure> {
+        if self.copies_in_place() {
+            self.check_host_files_are_movable().await?;
+        }
         let copy = async {
             match self.copies_in_place() {
                 true => self.copy_in_place().await,

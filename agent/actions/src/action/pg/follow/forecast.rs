@@ -14,6 +14,11 @@ impl PgFollowContext<'_> {
             warnings += "; pg_rewind cannot be used without wal_log_hints or data checksums, so a diverged server \
                          needs a full copy";
         }
+        if self.params.at_worst >= PgRejoinMethod::Rewind
+            && let Err(fault) = self.check_host_files_are_movable().await
+        {
+            warnings += &format!("; it cannot be rewound or copied in place: {}", fault.message);
+        }
         if self.params.at_worst == PgRejoinMethod::Copy && self.copies_in_place() {
             warnings += "; a full copy stops the server first, and cannot keep old data on a mount point";
         } else if self.params.at_worst == PgRejoinMethod::Copy && !self.tablespaces().is_empty() {

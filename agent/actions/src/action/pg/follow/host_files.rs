@@ -21,6 +21,8 @@ use crate::{
 const LOST_AND_FOUND: &str = "lost+found";
 /// These can be large, so they are moved but never copied.
 const LOG_DIRECTORIES: [&str; 2] = ["log", "pg_log"];
+/// PostgreSQL only warns about a tablespace inside the data directory.
+const TABLESPACE_DEPTH_MAX: u32 = 8;
 
 /// Whether an entry of the data directory must match the data. Extensions name theirs `pg_*` too.
 pub(super) fn is_data(name: &str) -> bool {
@@ -42,8 +44,26 @@ pub(super) fn list(directory: &Path) -> Result<Vec<OsString>, Fault> {
     Ok(names)
 }
 
+/// Whether this is a directory with a tablespace in it, at most `depth` levels down. The links in `pg_tblspc` cannot
+/// tell, because an interrupted copy has none.
+fn contains_tablespace(path: &Path, depth: u32) -> bool {
+    let is_directory = |entry: &fs::DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
+    let is_tablespace = |entry: &fs::DirEntry| {
+        let name = entry.file_name();
+        let parts = name.to_str().and_then(|name| name.strip_prefix("PG_")?.split_once('_'));
+        parts.is_some_and(|(version, catalog)| version.parse::<u32>().and(catalog.parse::<u32>()).is_ok())
+    };
+    let mut directories = fs::read_dir(path).into_iter().flatten().flatten().filter(is_directory);
+    !path.is_symlink()
+        && directories.any(|entry| is_tablespace(&entry) || depth > 0 && contains_tablespace(&entry.path(), depth - 1))
+}
+
 fn list_host_files(directory: &Path) -> Result<Vec<OsString>, Fault> {
-    Ok(list(directory)?.into_iter().filter(|name| !is_data(&name.to_string_lossy())).collect())
+    let mut names = list(directory)?;
+    names.retain(|name| {
+        !is_data(&name.to_string_lossy()) && !contains_tablespace(&directory.join(name), TABLESPACE_DEPTH_MAX)
+    });
+    Ok(names)
 }
 
 impl PgFollowContext<'_> {
@@ -54,6 +74,28 @@ impl PgFollowContext<'_> {
 
     pub(super) fn has_saved_host_files(&self) -> bool {
         self.saved_host_files().exists()
+    }
+
+    /// Fails if the server's user cannot move and copy the files, or read `lost+found`. A rewind or a copy would then
+    /// fail after it has made the data unusable.
+    pub(super) async fn check_host_files_are_movable(&self) -> Result<(), Fault> {
+        let data = &self.server.data;
+        let names = list_host_files(data)?.into_iter().chain([LOST_AND_FOUND.into()]);
+        let paths = names.map(|name| data.join(name)).filter(|path| path.exists()).map(|path| path_text(&path));
+        let paths = Vec::from_iter(paths);
+        if paths.is_empty() {
+            return Ok(());
+        }
+        let tests = "( -type d ! -writable -o ! -type l ! -readable ) -print -quit".split(' ').map(str::to_owned);
+        let argv = ["/usr/bin/find".to_owned()].into_iter().chain(paths).chain(tests).collect();
+        let exit = run_as_owner(self.server, argv, Vec::new(), self.context).await?;
+        let (found, owner) = (String::from_utf8_lossy(&exit.stdout), &self.server.owner);
+        if found.is_empty() {
+            return successful_output("find", &exit).map(drop);
+        }
+        let message = format!("user {owner} cannot move or read {}, so the data is left as it is", found.trim_end());
+        let remedy = format!("Make {owner} its owner on every server, then retry the step.");
+        Err(Fault::new(btn::PG_DATA_NOT_REPLACED, message, remedy))
     }
 
     /// Moves the files out of the data directory, unless an earlier attempt has saved one of that name.
@@ -123,5 +165,15 @@ mod tests {
         for name in ["base", "pg_wal", "pg_tde", "backup_label", "standby.signal", "PG_VERSION"] {
             assert!(is_data(name), "{name}");
         }
+    }
+
+    /// Regression test: a rewind put the diverged tablespace back.
+    #[test]
+    fn tablespace_inside_data_directory_is_no_host_file() {
+        let data = tempfile::tempdir().expect("a directory");
+        for directory in ["reports/PG_15_202209061/5", "spaces/old/PG_15_202209061", "conf.d/PG_notes"] {
+            fs::create_dir_all(data.path().join(directory)).expect("made");
+        }
+        assert_eq!(list_host_files(data.path()).expect("readable"), ["conf.d"]);
     }
 }

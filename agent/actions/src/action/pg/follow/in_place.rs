@@ -22,7 +22,7 @@ use crate::{
         ActionContext, ActionFailure,
         pg::{
             server::program::{run_as_owner, successful_output},
-            start_stop::stop_standby,
+            stop::stop_standby,
         },
     },
     host::{
@@ -40,12 +40,13 @@ const NEW_COPY: &str = "baton.new";
 /// With this argument, pgBackRest reuses the files that are still right.
 const DELTA_ARGUMENT: &str = "--delta";
 
-/// Returns the server if it has no data, and the step may fill its directory.
+/// Returns the server if it has no data, and the step may fill its directory. Any step that may copy finishes a copy
+/// that was interrupted.
 pub(super) async fn find_empty_server(
     params: &PgFollowParams,
     context: &ActionContext,
 ) -> Result<Option<LocalPgServer>, Fault> {
-    if params.at_worst < PgRejoinMethod::Copy || !params.in_place && params.restore.is_empty() {
+    if params.at_worst < PgRejoinMethod::Copy {
         return Ok(None);
     }
     let server = with_bin_dir(LocalPgServer::find_directory(&params.server, context.lookup_timeout()).await?, params);
@@ -69,8 +70,13 @@ pub(super) async fn find_empty_server(
 impl PgFollowContext<'_> {
     pub(super) fn copies_in_place(&self) -> bool {
         let data = &self.server.data;
-        let needs_it = is_mount_point(data) || !self.tablespaces().is_empty() || !data.join(CONTROL_FILE).exists();
-        !self.params.restore.is_empty() || self.params.in_place && needs_it
+        if !data.join(CONTROL_FILE).exists() || self.is_delta_restore() {
+            return true;
+        }
+        match is_mount_point(data) || !self.tablespaces().is_empty() {
+            true => self.params.in_place,
+            false => !self.params.restore.is_empty(),
+        }
     }
 
     pub(super) fn keeps_old_data(&self) -> bool {
@@ -111,6 +117,7 @@ impl PgFollowContext<'_> {
             }
             self.remove_entries(data, &[NEW_COPY.into()]).await?;
             self.set_aside(data, list(data)?).await?;
+            self.repoint_old_tablespaces().await?;
         }
         self.fill_directory().await?;
         if let Some(directory) = wal_directory.filter(|_| !data.join(WAL).is_symlink()) {
@@ -129,11 +136,34 @@ impl PgFollowContext<'_> {
         Ok(remove_if_found(&marker).map_err(|error| file_error(&marker, &error))?)
     }
 
+    fn old_directory(&self, directory: &Path) -> PathBuf {
+        let run = self.context.task().map(|task| task.run.to_string()).unwrap_or_default();
+        PathBuf::from(format!("{}.before-{run}", directory.display()))
+    }
+
+    /// Otherwise a server that is started on the old data would write into the new copy's tablespaces.
+    async fn repoint_old_tablespaces(&self) -> Result<(), Fault> {
+        let links = self.old_directory(&self.server.data).join("pg_tblspc");
+        for link in list(&links)?.into_iter().map(|name| links.join(name)) {
+            // An earlier attempt may have changed the link.
+            let is_live =
+                |target: &PathBuf| !path_text(target).ends_with(&path_text(&self.old_directory(Path::new(""))));
+            let Some(target) = fs::read_link(&link).ok().filter(is_live) else { continue };
+            let argv = vec![
+                "/bin/ln".to_owned(),
+                "-sfT".to_owned(),
+                path_text(&self.old_directory(&target)),
+                path_text(&link),
+            ];
+            successful_output("ln", &run_as_owner(self.server, argv, Vec::new(), self.context).await?)?;
+        }
+        Ok(())
+    }
+
     /// Moves entries into a directory next to `directory`. Removes them if that would be on another file system, or if
     /// an earlier attempt has already put the originals there.
     async fn set_aside(&self, directory: &Path, names: Vec<OsString>) -> Result<(), Fault> {
-        let run = self.context.task().map(|task| task.run.to_string()).unwrap_or_default();
-        let before = PathBuf::from(format!("{}.before-{run}", directory.display()));
+        let before = self.old_directory(directory);
         if names.is_empty() || is_mount_point(directory) {
             return self.remove_entries(directory, &names).await;
         }
@@ -153,7 +183,10 @@ impl PgFollowContext<'_> {
         let Some(program) = self.params.restore.first() else {
             let new = data.join(NEW_COPY);
             self.run_base_backup(&new, Vec::new()).await?;
-            self.move_entries(&new, &list(&new)?, data).await?;
+            // A tablespace inside the data directory is in its place already.
+            let mut names = list(&new)?;
+            names.retain(|name| !data.join(name).exists());
+            self.move_entries(&new, &names, data).await?;
             return self.remove_entries(data, &[NEW_COPY.into()]).await;
         };
         let mut environment = self.upstream.conninfo.environment();

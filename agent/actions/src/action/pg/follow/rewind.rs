@@ -19,7 +19,8 @@ use crate::{
                 standby_end::read_standby_wal_end,
                 torn_record::WalRecordLocation,
             },
-            start_stop::{start, stop_standby},
+            start::start,
+            stop::stop_standby,
         },
     },
     host::postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgControlState, PgSetting},
@@ -40,6 +41,7 @@ impl PgFollowContext<'_> {
     pub(super) async fn rewind(&self) -> Result<(), ActionFailure> {
         let (server, context) = (self.server, self.context);
         context.progress(format!("rewinding {} to the point where {} diverged", server.name, self.address()), None);
+        self.check_host_files_are_movable().await?;
         let status = stop_standby(server, context).await?;
         self.save_diverged_wal(&status).await;
         // Let `pg_rewind` fetch missing WAL from the archive.

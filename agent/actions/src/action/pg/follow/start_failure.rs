@@ -18,7 +18,7 @@ use crate::{
                 POLL_INTERVAL_MAX, obstacles::describe_short_disk, program::read_configured_value,
                 state::is_waiting_for_wal,
             },
-            start_stop::start,
+            start::start,
         },
     },
     host::{

@@ -17,7 +17,7 @@ use crate::{
         ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff,
         pg::server::{
             ConnectedServer, POLL_INTERVAL_MAX, find_and_inspect, open_session,
-            state::{WalSenderState, read_wal_senders},
+            state::{WalSenderState, read_synchronous_commit, read_wal_senders},
         },
     },
     host::{
@@ -31,14 +31,6 @@ pub(super) const RELOAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the standbys to flush the reported position. A failover cannot be proven until they have.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Reads the server-wide settings, ignoring an override for the agent's own role or database.
-const SETTING_QUERY: &str = "SELECT current_setting('synchronous_standby_names'),
-    CASE WHEN current_setting('synchronous_commit') IN ('off', 'local') THEN (
-        SELECT CASE WHEN source IN ('database', 'user', 'database user') THEN coalesce((SELECT lower(setting)
-            FROM pg_file_settings WHERE lower(name) = 'synchronous_commit' ORDER BY seqno DESC LIMIT 1), 'on')
-        ELSE setting END FROM pg_settings WHERE name = 'synchronous_commit')
-    ELSE current_setting('synchronous_commit') END";
-
 /// Writes and flushes a small WAL record without waiting for a standby.
 const HEARTBEAT_QUERY: &str = "SELECT pg_logical_emit_message(true, 'baton', ''::text)::text,
     set_config('synchronous_commit', 'local', true)";
@@ -49,22 +41,30 @@ pub(super) struct SynchronousSetting {
 }
 
 impl SynchronousSetting {
+    pub fn new(standby_names: String, synchronous_commit: &str) -> Self {
+        Self { standby_names, waits_for_standbys: !matches!(synchronous_commit, "off" | "local") }
+    }
+
+    /// Whether only the roles or sessions that ask for it wait for standbys. Such a list is the user's.
+    fn is_opt_in(&self) -> bool {
+        !self.waits_for_standbys && !self.standby_names.is_empty() && self.standby_names != blocking_standby_names()
+    }
+
     pub fn quorum(&self) -> CommitQuorum {
         if self.waits_for_standbys { parse_standby_names(&self.standby_names) } else { CommitQuorum::default() }
     }
 
     fn implements(&self, quorum: &CommitQuorum) -> bool {
-        self.standby_names == format_standby_names(quorum) && (self.waits_for_standbys || quorum.required_acks == 0)
+        match quorum.required_acks {
+            0 => self.standby_names.is_empty() || self.is_opt_in(),
+            _ => self.waits_for_standbys && self.standby_names == format_standby_names(quorum),
+        }
     }
 }
 
 pub(super) async fn read_setting(session: &PgSession) -> Result<SynchronousSetting, Fault> {
-    let row = session.row(SETTING_QUERY, &[]).await?;
-    Ok(SynchronousSetting { standby_names: row.get(0), waits_for_standbys: waits_for_standbys(row.get(1)) })
-}
-
-pub(super) fn waits_for_standbys(synchronous_commit: &str) -> bool {
-    !matches!(synchronous_commit, "off" | "local" | "false" | "no" | "0")
+    let standby_names = session.row("SELECT current_setting($1)", &[&STANDBY_NAMES]).await?.get(0);
+    Ok(SynchronousSetting::new(standby_names, &read_synchronous_commit(session).await?))
 }
 
 /// The value of `synchronous_standby_names` with which no commit is acknowledged.
@@ -118,6 +118,9 @@ impl ConnectedServer<'_> {
     pub(super) async fn apply_quorum(&self, quorum: &CommitQuorum) -> Result<bool, Fault> {
         let (before, names) = (read_setting(&self.session).await?, format_standby_names(quorum));
         let changed = !before.implements(quorum);
+        if !changed && before.is_opt_in() {
+            return Ok(false);
+        }
         // The file may hold another value that has not been reloaded yet.
         if changed || self.server.auto_conf_value(STANDBY_NAMES).as_ref() != Some(&names) {
             let mut settings = vec![(STANDBY_NAMES, names.as_str())];

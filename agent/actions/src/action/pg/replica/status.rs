@@ -63,16 +63,12 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
         },
         ServerReplication::Primary { flushed, senders } => {
             let text = |key: &str| data[key].as_str().unwrap_or_default();
-            let quorum = match quorum::waits_for_standbys(text("synchronous_commit")) {
-                true => quorum::parse_standby_names(text("synchronous")),
-                // The value may be an override for the agent's own role.
-                false => quorum::read_setting(&open_session(&server, &status, context).await?).await?.quorum(),
-            };
+            let setting = quorum::SynchronousSetting::new(text("synchronous").to_owned(), text("synchronous_commit"));
             ReplicaState {
                 is_primary: true,
                 position: Some(own_position(flushed)),
                 downstreams: streaming_standbys(&senders),
-                quorum: Some(quorum),
+                quorum: Some(setting.quorum()),
                 ..Default::default()
             }
         }

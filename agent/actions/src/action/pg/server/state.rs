@@ -11,6 +11,13 @@ use crate::{
     host::{postgres::PgSession, postmaster::Lsn},
 };
 
+/// The server-wide `synchronous_commit`. The agent's own role or database may have another value, and the session then
+/// cannot tell which one it has replaced.
+const SYNCHRONOUS_COMMIT_QUERY: &str = "SELECT CASE WHEN source IN ('global', 'database', 'user', 'database user')
+    THEN coalesce((SELECT regexp_replace(lower(setting), '^(false|no|0)$', 'off') FROM pg_file_settings
+        WHERE lower(name) = 'synchronous_commit' ORDER BY seqno DESC LIMIT 1), 'on')
+    ELSE setting END FROM pg_settings WHERE name = 'synchronous_commit'";
+
 /// Lists the roles and databases whose `synchronous_commit` bypasses synchronous replication, and whether it is `off`.
 pub const ASYNCHRONOUS_OVERRIDES_QUERY: &str =
     "SELECT coalesce(rolname::text, 'every role') || ' in ' || coalesce(datname::text, 'every database'), one !~* '=local$'
@@ -155,6 +162,10 @@ pub async fn read_flush_lsn(session: &PgSession) -> Result<Lsn, Fault> {
 /// Finds an error that makes PostgreSQL ignore a whole reload. An invalid value affects only its own setting.
 const CONFIG_ERROR_QUERY: &str = "SELECT min(concat(error, ' in ', sourcefile, ', line ', sourceline))
     FROM pg_file_settings WHERE error IS NOT NULL AND (name IS NULL OR error LIKE 'unrecognized%')";
+
+pub async fn read_synchronous_commit(session: &PgSession) -> Result<String, Fault> {
+    Ok(session.row(SYNCHRONOUS_COMMIT_QUERY, &[]).await?.get(0))
+}
 
 pub async fn read_config_error(session: &PgSession) -> Result<Option<String>, Fault> {
     Ok(session.row(CONFIG_ERROR_QUERY, &[]).await?.get(0))

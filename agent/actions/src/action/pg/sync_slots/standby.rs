@@ -19,7 +19,8 @@ use crate::{
         ActionFailure, PollBackoff,
         pg::{
             server::{POLL_INTERVAL_MAX, conninfo::standby_name, state::read_standby_state},
-            start_stop::{start, stop_standby},
+            start::start,
+            stop::stop_standby,
         },
     },
     host::{

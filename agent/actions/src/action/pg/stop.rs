@@ -1,4 +1,4 @@
-//! The `pg.stop` and `pg.start` actions, which shut down a primary cleanly and start a server in a given role.
+//! The `pg.stop` action, which shuts down a primary cleanly.
 //!
 //! The agent also uses `pg.stop` to fence a host that must not be primary. The action leaves standbys running, because
 //! a standby may run on any host. A stopped server is marked as a standby, so it stays read-only after a restart until
@@ -9,9 +9,8 @@ use std::{collections::BTreeMap, time::Duration};
 use async_trait::async_trait;
 use baton_model::{
     action::{
-        pg::{PgRole, PgServer, PgStartParams, PgStopParams},
+        pg::{PgServer, PgStopParams},
         process::ProcessSelector,
-        service::ServiceManagerSpec,
     },
     outcome::{DryRunObservation, Fault},
 };
@@ -19,8 +18,7 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
 use super::server::{
-    POLL_INTERVAL_MAX, archive::wait_for_archiver, find_and_inspect, open_session, recovery_limits::find_low_limits,
-    standby_end::read_standby_wal_end, wal_end::read_wal_end, wal_end_json,
+    POLL_INTERVAL_MAX, archive::wait_for_archiver, find_and_inspect, open_session, wal_end::read_wal_end, wal_end_json,
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
@@ -30,7 +28,6 @@ use crate::{
             LocalPgServer, LocalPgServerStatus, Lsn, PgControlData, PgControlState, PgServerMode, SERVER_PROGRAM_NAMES,
         },
         processes::{self, ProcessHandle, ProcessInfo, ProcessMatcher, ProcessMatches, Signal},
-        services,
     },
 };
 
@@ -42,10 +39,6 @@ const WALSENDER_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 const WALSENDER_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The part of a step's timeout reserved for the shutdown, so that the preceding checkpoint cannot use it up.
 const SHUTDOWN_TIME_RESERVE: Duration = Duration::from_secs(15);
-/// How long to wait for a server process to appear before the start counts as failed.
-const NO_PROCESS_TIMEOUT: Duration = Duration::from_secs(10);
-/// A postmaster terminates its children within 5 s of SIGQUIT. If it takes longer than this, it is hung.
-const IMMEDIATE_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[async_trait]
 impl HostAction for PgStopParams {
@@ -325,52 +318,6 @@ impl WalSenderTracker {
     }
 }
 
-#[async_trait]
-impl HostAction for PgStartParams {
-    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let (server, status) = find_and_inspect(&self.server, context).await?;
-        let description = format!("{}: {}", server.name, status.describe());
-        Ok(match is_running_as(self.role, &status) {
-            true => DryRunObservation::InPlace { note: description },
-            false => DryRunObservation::Differs { change: format!("start {description}") },
-        })
-    }
-
-    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
-        let status = start(&server, self.role, context).await?;
-        let summary = format!("started {}: {}", server.name, status.describe());
-        Ok(ActionSuccess { summary, data: build_start_result(&server, &status, context).await?, changed: None })
-    }
-
-    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        let (server, status) = find_and_inspect(&self.server, context).await?;
-        build_start_result(&server, &status, context).await
-    }
-
-    fn repeatable_without_check(&self) -> bool {
-        true
-    }
-}
-
-pub(super) fn is_running_as(role: PgRole, status: &LocalPgServerStatus) -> bool {
-    match role {
-        PgRole::Primary => status.accepts_writes(),
-        PgRole::Standby => status.is_running_standby(),
-    }
-}
-
-async fn build_start_result(
-    server: &LocalPgServer,
-    status: &LocalPgServerStatus,
-    context: &ActionContext,
-) -> Result<Value, Fault> {
-    if status.mode() != PgServerMode::ReadOnly {
-        return Ok(wal_end_json(server, status, "primary", None));
-    }
-    Ok(wal_end_json(server, status, "standby", read_standby_wal_end(server, status, context).await?))
-}
-
 /// Kills every process of a primary when there is no time for a clean shutdown. Killing only the postmaster would leave
 /// its children running briefly.
 pub async fn kill(location: &PgServer, context: &ActionContext) -> Result<String, Fault> {
@@ -384,7 +331,7 @@ pub async fn kill(location: &PgServer, context: &ActionContext) -> Result<String
     Ok(format!("killed {} processes of {}", status.processes.len(), server.name))
 }
 
-fn kill_processes(server: &LocalPgServer, status: &LocalPgServerStatus) -> Result<(), Fault> {
+pub(super) fn kill_processes(server: &LocalPgServer, status: &LocalPgServerStatus) -> Result<(), Fault> {
     // Kill the postmaster first, so that it starts no new processes.
     server.signal(status, Signal::KILL)?;
     status.processes.iter().try_for_each(|process| server.signal_process(process, Signal::KILL))
@@ -410,139 +357,7 @@ pub(super) async fn stop_standby(
     Ok(status)
 }
 
-/// Starts the server, and waits until it accepts connections in the requested role.
-pub(super) async fn start(
-    server: &LocalPgServer,
-    role: PgRole,
-    context: &ActionContext,
-) -> Result<LocalPgServerStatus, ActionFailure> {
-    let mut started = start_as_configured(server, role, context).await;
-    // Checking the limits beforehand would prolong every switchover. Replay may also find several changes in a row.
-    while role == PgRole::Standby && started.is_err() && raise_low_limits(server, context).await? {
-        started = start_as_configured(server, role, context).await;
-    }
-    let removed = server.remove_temporary_settings();
-    started.and_then(|status| Ok(removed.map(|()| status)?))
-}
-
-/// Returns whether a server that is down had limits to raise.
-async fn raise_low_limits(server: &LocalPgServer, context: &ActionContext) -> Result<bool, Fault> {
-    if context.is_cancelled() || server.inspect(context.lookup_timeout()).await?.mode() != PgServerMode::Down {
-        return Ok(false);
-    }
-    // If the configuration cannot be read, the failed start is the error to report.
-    let low = find_low_limits(server, context).await.unwrap_or_default();
-    for &(setting, required) in &low {
-        context.output().line(format!("starting {} with {setting} = {required}, as its WAL requires", server.name));
-        server.add_temporary_setting(setting, required)?;
-    }
-    Ok(!low.is_empty())
-}
-
-async fn start_as_configured(
-    server: &LocalPgServer,
-    role: PgRole,
-    context: &ActionContext,
-) -> Result<LocalPgServerStatus, ActionFailure> {
-    let mut status = server.inspect(context.lookup_timeout()).await?;
-    if is_running_as(role, &status) {
-        return Ok(status);
-    }
-    if server.rewind_marker_path().exists() {
-        let message =
-            format!("pg_rewind or a copy of {} was interrupted; the data directory is inconsistent", server.name);
-        return Err(
-            Fault::new(btn::PG_START_FAILED, message, "Run the rejoin runbook to take a new base backup.").into()
-        );
-    }
-    if let Some(other) = start_blocker(role, &status) {
-        let message = format!("cannot start PostgreSQL server {}: it {other}", server.name);
-        return Err(Fault::new(btn::PG_START_FAILED, message, start_blocker_remedy(role)).into());
-    }
-    let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
-    // The loop below forces an immediate shutdown in two cases: the server is stuck shutting down, or its child
-    // processes have outlived the postmaster. No data is lost, because the next start replays the WAL.
-    let (mut is_signalled, kill_at) = (false, Instant::now() + IMMEDIATE_SHUTDOWN_TIMEOUT);
-    // Do not stop a server that is already becoming primary, either through crash recovery or through a promotion.
-    let is_becoming_primary = |status: &LocalPgServerStatus| {
-        role == PgRole::Primary && (status.is_starting() || status.accepts_connections())
-    };
-    while status.mode() == PgServerMode::Writable && !is_becoming_primary(&status) {
-        if !std::mem::replace(&mut is_signalled, true) {
-            let signal = if status.postmaster().is_some() { Signal::QUIT } else { Signal::KILL };
-            let first = status.postmaster().map_or(status.processes.as_slice(), std::slice::from_ref);
-            first.iter().try_for_each(|process| server.signal_process(process, signal))?;
-        } else if Instant::now() >= kill_at {
-            kill_processes(server, &status)?;
-        }
-        if !backoff.pause(context).await {
-            return Err(state_timeout_failure(server, &status));
-        }
-        status = server.inspect(context.lookup_timeout()).await?;
-    }
-    match role {
-        PgRole::Standby => server.mark_as_standby(context.lookup_timeout()).await?,
-        PgRole::Primary => server.set_standby_signal(false)?,
-    }
-    if status.mode() == PgServerMode::Down {
-        server.release_unused_timelines()?;
-    }
-    while status.mode() == PgServerMode::Down && status.has_zombie_postmaster() {
-        if !backoff.pause(context).await {
-            return Err(state_timeout_failure(server, &status));
-        }
-        status = server.inspect(context.lookup_timeout()).await?;
-    }
-    if status.mode() == PgServerMode::Down {
-        context.progress(format!("starting {}", server.service), None);
-        services::manager(&ServiceManagerSpec::Auto, context).await?.start(&server.service, context).await?;
-    }
-    let (mut backoff, mut last_alive) = (PollBackoff::up_to(POLL_INTERVAL_MAX), Instant::now());
-    loop {
-        status = server.inspect(context.lookup_timeout()).await?;
-        if is_running_as(role, &status) {
-            return Ok(status);
-        }
-        if status.mode() != PgServerMode::Down {
-            last_alive = Instant::now();
-        }
-        if last_alive.elapsed() >= NO_PROCESS_TIMEOUT || !backoff.pause(context).await {
-            return Err(state_timeout_failure(server, &status));
-        }
-    }
-}
-
-/// Returns the reason why the server cannot be started in `role`, if any.
-///
-/// In particular, a standby must not be started as a primary without a promotion: it would stay on the same timeline,
-/// and its WAL could not be distinguished from the real primary's.
-fn start_blocker(role: PgRole, status: &LocalPgServerStatus) -> Option<&'static str> {
-    match (role, status.mode()) {
-        (PgRole::Standby, PgServerMode::Writable) if status.accepts_connections() => {
-            Some("is running as a primary: stop it with pg.stop")
-        }
-        (PgRole::Primary, PgServerMode::ReadOnly) => Some("is a standby: promote it with pg.promote"),
-        (PgRole::Primary, PgServerMode::Down) if status.was_standby() => Some(
-            "last ran as a standby and may lack commits: start it with role: standby, then promote it with \
-             pg.promote",
-        ),
-        _ => None,
-    }
-}
-
-/// Returns the advice to show when [`start_blocker`] refuses a start. If the server cannot start as primary, the advice
-/// does not blame the runbook, because a host reboot can also leave a primary marked as a standby.
-fn start_blocker_remedy(role: PgRole) -> &'static str {
-    match role {
-        PgRole::Primary => {
-            "If this host is still meant to be the primary, run \"baton abort RUN\", then run the \"start\" \
-             runbook."
-        }
-        PgRole::Standby => "Correct the runbook, or stop the server first.",
-    }
-}
-
-fn state_timeout_failure(server: &LocalPgServer, status: &LocalPgServerStatus) -> ActionFailure {
+pub(super) fn state_timeout_failure(server: &LocalPgServer, status: &LocalPgServerStatus) -> ActionFailure {
     let message =
         format!("PostgreSQL server {} did not reach the requested state in time: {}", server.name, status.describe());
     let remedy =
@@ -554,30 +369,6 @@ fn state_timeout_failure(server: &LocalPgServer, status: &LocalPgServerStatus) -
 mod tests {
     use super::*;
     use crate::host::postmaster::tests::server_status;
-
-    #[test]
-    fn pg_start_refuses_to_promote_standby_or_demote_running_primary() {
-        type StartBlockerCase<'a> = (PgControlState, &'a [i32], &'a str, Option<&'a str>, Option<&'a str>);
-        let cases: [StartBlockerCase<'_>; 7] = [
-            (PgControlState::Stopped, &[], "", None, None),
-            (PgControlState::InProduction, &[], "", None, None),
-            (PgControlState::StoppedInRecovery, &[], "", Some("may lack commits"), None),
-            (PgControlState::InRecovery, &[], "", Some("may lack commits"), None),
-            (PgControlState::InRecovery, &[10], "starting", Some("is a standby"), None),
-            (PgControlState::InRecovery, &[10], "ready", Some("is a standby"), None),
-            (PgControlState::InProduction, &[10], "ready", None, Some("running as a primary")),
-        ];
-        for (state, pids, status, as_primary, as_standby) in cases {
-            let snapshot = server_status(state, pids, status, true);
-            for (role, reason) in [(PgRole::Primary, as_primary), (PgRole::Standby, as_standby)] {
-                let description = start_blocker(role, &snapshot);
-                let matches_expected = description.is_some() == reason.is_some()
-                    && reason.is_none_or(|reason| description.unwrap_or("").contains(reason));
-                assert!(matches_expected, "{role:?} {state:?} {status}: {description:?}");
-            }
-        }
-        assert!(start_blocker_remedy(PgRole::Primary).contains("\"start\" runbook"), "a reboot is not a runbook error");
-    }
 
     /// Regression test: a failover found the primary down in the middle of a restart. The primary came back and
     /// accepted writes, and the standby was promoted without those writes.
