@@ -104,11 +104,12 @@ pub async fn check(lab: &mut impl ProductLab, case: Case) -> Result<()> {
 
 async fn move_to(lab: &mut impl ProductLab, to: usize) -> Result<()> {
     run(lab, &["run", lab.group(), lab.planned_runbook(to), "--to", &member_name(lab, to)?, "--reason", "test"])?;
-    restore_protection(lab, to).await
+    ensure!(restore_protection(lab, to).await? == to, "status recommended a failover after a complete move");
+    Ok(())
 }
 
-/// Types the commands that status recommends, until it has no alert.
-async fn restore_protection(lab: &mut impl ProductLab, primary: usize) -> Result<()> {
+/// Types the commands that status recommends, until it has no alert. Returns the primary, which one of them may move.
+async fn restore_protection(lab: &mut impl ProductLab, mut primary: usize) -> Result<usize> {
     let mut typed = Vec::new();
     let to = member_name(lab, 1 - primary)?;
     let way_back = format!("baton plan {} {} --to {to}", lab.group(), lab.planned_runbook(1 - primary));
@@ -122,9 +123,13 @@ async fn restore_protection(lab: &mut impl ProductLab, primary: usize) -> Result
             _ => lab.cluster().json(&words).map(drop),
         };
         result.with_context(|| format!("status recommended {line} after {typed:?}"))?;
+        if words.contains(&"failover") && words.windows(2).any(|pair| pair == ["--to", &to]) {
+            primary = 1 - primary;
+        }
         typed.push(line);
     }
-    lab.check_replicates_from(primary).await.with_context(|| format!("status is clean after {typed:?}"))
+    lab.check_replicates_from(primary).await.with_context(|| format!("status is clean after {typed:?}"))?;
+    Ok(primary)
 }
 
 /// Returns the first recommended command that changes something, or `None` once the group is protected. A group
@@ -183,14 +188,14 @@ async fn abort_at_each_stage(lab: &mut impl ProductLab) -> Result<usize> {
             abort_at_stop(lab, runbook, to)?;
             fs::write(path, original)?;
             lab.cluster().json(&apply)?;
-            restore_protection(lab, to).await.with_context(|| format!("abort {stage} of {runbook}"))?;
+            primary = restore_protection(lab, to).await.with_context(|| format!("abort {stage} of {runbook}"))?;
         } else if lab.planned_runbook(primary) == runbook {
             break;
         } else {
             finished_directions += 1;
             move_to(lab, to).await?;
+            primary = to;
         }
-        primary = to;
     }
     ensure!(next_stage.values().all(|&stages| stages > 0), "a runbook has no stage after its role transfer");
     Ok(primary)

@@ -73,8 +73,9 @@ mod long {
     }
 
     #[test]
-    fn old_primary_with_roots_directory_rejoins_and_keeps_it() {
-        with_group(&HealingOptions::default(), |group| {
+    fn rewind_changes_nothing_while_a_directory_belongs_to_root() {
+        let only_rewind = "automatic: { repairs: { rejoin: { inputs: { at_worst: rewind } } } }";
+        with_group(&HealingOptions::with_overrides(only_rewind), |group| {
             let file = group.servers[0].data().join("conf.d/site.conf");
             fs::create_dir(group.servers[0].data().join("conf.d"))?;
             fs::write(&file, "# own")?;
@@ -83,6 +84,8 @@ mod long {
             group.power_off(0)?;
             group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
             group.end_faults()?;
+            group.wait_for_output("runs", "conf.d")?;
+            servers::chown_to_postgres(&group.servers[0].data().join("conf.d"))?;
             group.wait_until_healthy()?;
             ensure!(fs::read_to_string(file)? == "# own");
             Ok(())
