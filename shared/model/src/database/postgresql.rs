@@ -154,9 +154,9 @@ fn standby_status(host: &HostName, server: &PgServerState, primary: Option<&PgSe
         (None, Some(false)) => Some(ReplicationMode::Asynchronous),
         (None, None) => None,
     };
-    // A standby that pauses before its primary's promotion also stays on the old timeline.
+    // A standby that pauses before its primary's promotion also stays on the old timeline. It cannot resume.
     let (state, reason) = if let Some(setting) = &server.low_setting {
-        (ReplicationState::Paused, format!("WAL replay is paused: {setting}. Rejoin the standby, which restarts it"))
+        (ReplicationState::Broken, format!("WAL replay is paused: {setting}. Rejoin the standby, which restarts it"))
     } else if let Some(reason) = primary.and_then(|primary| divergence(server, primary)) {
         (ReplicationState::Broken, reason)
     } else if server.paused {

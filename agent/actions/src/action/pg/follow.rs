@@ -253,6 +253,11 @@ impl PgFollowContext<'_> {
         }
     }
 
+    async fn is_on_timeline(&self, upstream_identity: &UpstreamServerIdentity) -> Result<bool, Fault> {
+        let control = self.server.control(self.context.lookup_timeout()).await?;
+        Ok(self.server.timeline(&control) == upstream_identity.timeline)
+    }
+
     fn diverged(&self, replayed: Lsn, fork: Lsn) -> StandbyStartOutcome {
         let upstream = self.address();
         StandbyStartOutcome::Impossible(format!("it has local WAL up to {replayed}, but {upstream} diverged at {fork}"))
@@ -386,6 +391,12 @@ impl HostAction for PgFollowParams {
         while method <= self.at_worst {
             let obstacle = match method {
                 PgRejoinMethod::Follow => None,
+                // `pg_rewind` would find nothing to do, and WAL from the upstream may keep the server from starting.
+                PgRejoinMethod::Rewind
+                    if method < self.at_worst && target.is_on_timeline(&upstream_identity).await? =>
+                {
+                    Some(format!("{reason}, and pg_rewind needs different timelines"))
+                }
                 PgRejoinMethod::Rewind => match target.rewind().await {
                     // `pg_rewind` needs checksums or `wal_log_hints` and a server that starts, but a base backup needs
                     // neither.
