@@ -90,6 +90,11 @@ impl ProcessInfo {
         table::has_pending_kill(self.pid)
     }
 
+    /// Whether the process has yet to handle a signal, for example because it is stuck in I/O.
+    pub fn has_pending_signal(&self) -> bool {
+        table::has_pending_signal(self.pid)
+    }
+
     fn try_is_alive(&self) -> io::Result<bool> {
         is_process_alive(self.pid, self.started_ticks)
     }

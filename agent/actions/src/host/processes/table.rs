@@ -179,14 +179,19 @@ fn parse_effective_uid(status: &str) -> Option<u32> {
 
 /// Whether the process has SIGKILL pending. False if it cannot be read.
 pub fn has_pending_kill(pid: i32) -> bool {
-    read_file(format!("/proc/{pid}/status")).is_ok_and(|status| lists_pending_kill(&String::from_utf8_lossy(&status)))
+    pending_signals(pid) & (1 << (libc::SIGKILL - 1)) != 0
 }
 
-fn lists_pending_kill(status: &str) -> bool {
+/// Whether the process has not yet handled a signal. False if it cannot be read.
+pub fn has_pending_signal(pid: i32) -> bool {
+    pending_signals(pid) != 0
+}
+
+fn pending_signals(pid: i32) -> u128 {
+    let status = read_file(format!("/proc/{pid}/status")).unwrap_or_default();
+    let status = String::from_utf8_lossy(&status);
     let masks = status.lines().filter_map(|line| line.strip_prefix("SigPnd:").or(line.strip_prefix("ShdPnd:")));
-    masks
-        .filter_map(|mask| u128::from_str_radix(mask.trim(), 16).ok())
-        .any(|mask| mask & (1 << (libc::SIGKILL - 1)) != 0)
+    masks.filter_map(|mask| u128::from_str_radix(mask.trim(), 16).ok()).fold(0, |all, mask| all | mask)
 }
 
 /// Whether a process runs on the host itself instead of in a container. /proc lists both kinds.

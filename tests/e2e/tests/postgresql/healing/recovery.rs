@@ -6,7 +6,7 @@ use anyhow::ensure;
 use baton_lab::postgresql::NAME;
 use baton_test_kit::poll::poll_until;
 
-use super::fixture::{HOSTS, HealingOptions, RECOVERY_TIMEOUT, with_group};
+use super::fixture::{HOSTS, HealingOptions, NO_RESTART, RECOVERY_TIMEOUT, with_group};
 
 const TIMELINE: &str = "left(pg_walfile_name(pg_current_wal_lsn()), 8)";
 
@@ -63,6 +63,21 @@ mod long {
             group.power_off(0)?;
             ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 1, "a2 is not the primary");
             group.check_commits(1)
+        });
+    }
+
+    #[test]
+    fn new_primary_acknowledges_nothing_until_its_checkpointer_has_reloaded() {
+        with_group(&HealingOptions::with_overrides(NO_RESTART), |group| {
+            group.servers[1..].iter().for_each(|server| server.freeze_process("checkpointer"));
+            group.servers[0].kill()?;
+            poll_until(RECOVERY_TIMEOUT, "a promotion that waits", || {
+                let sql = "SELECT count(*) FROM pg_stat_activity WHERE query = 'CHECKPOINT' AND pg_is_in_recovery()";
+                ensure!(group.query(1, sql)? != "0" || group.query(2, sql)? != "0");
+                Ok(())
+            })?;
+            group.end_faults()?;
+            group.wait_until_healthy().map(drop)
         });
     }
 

@@ -30,6 +30,11 @@ const STANDBY_NAMES: &str = "synchronous_standby_names";
 pub(super) const RELOAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the standbys to flush the reported position. A failover cannot be proven until they have.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// A checkpoint can take much longer than waiting for the checkpointer's next sleep.
+const BUSY_CHECKPOINTER_TIMEOUT: Duration = Duration::from_secs(1);
+
+const SLEEPING_CHECKPOINTER_QUERY: &str =
+    "SELECT min(pid) FROM pg_stat_activity WHERE wait_event IN ('CheckpointerMain', 'CheckpointWriteDelay')";
 
 /// Writes and flushes a small WAL record without waiting for a standby.
 const HEARTBEAT_QUERY: &str = "SELECT pg_logical_emit_message(true, 'baton', ''::text)::text,
@@ -121,6 +126,9 @@ impl ConnectedServer<'_> {
         if !changed && before.is_opt_in() {
             return Ok(false);
         }
+        if quorum.required_acks > 0 && before.standby_names == blocking_standby_names() {
+            self.wait_for_checkpointer().await?;
+        }
         // The file may hold another value that has not been reloaded yet.
         if changed || self.server.auto_conf_value(STANDBY_NAMES).as_ref() != Some(&names) {
             let mut settings = vec![(STANDBY_NAMES, names.as_str())];
@@ -140,6 +148,22 @@ impl ConnectedServer<'_> {
             return Err(error.into());
         }
         Ok(changed)
+    }
+
+    /// Waits until the checkpointer has reloaded the value that `replica.stop_replication` wrote. Until then, no commit
+    /// waits for a standby. It reloads before it sleeps, and before a checkpoint.
+    async fn wait_for_checkpointer(&self) -> Result<(), Fault> {
+        let (started, mut backoff) = (Instant::now(), PollBackoff::up_to(POLL_INTERVAL_MAX));
+        while started.elapsed() < BUSY_CHECKPOINTER_TIMEOUT {
+            let pid: Option<i32> = self.session.row(SLEEPING_CHECKPOINTER_QUERY, &[]).await?.get(0);
+            if self.status.processes.iter().any(|process| Some(process.pid) == pid && !process.has_pending_signal()) {
+                return Ok(());
+            }
+            if !backoff.pause(self.context).await {
+                break;
+            }
+        }
+        Ok(self.session.batch("CHECKPOINT").await?)
     }
 
     /// Waits until this session has the setting, and no unlisted standby can confirm a commit any more.

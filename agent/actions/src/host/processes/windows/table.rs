@@ -307,3 +307,7 @@ pub fn has_working_directory(_: i32, _: &Path, _: PathAccessHook<'_>) -> bool {
 pub fn has_pending_kill(_: i32) -> bool {
     false
 }
+
+pub fn has_pending_signal(_: i32) -> bool {
+    false
+}
