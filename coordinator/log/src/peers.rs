@@ -10,7 +10,6 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::leader_contact::LeaderContact;
 use baton_proto::v1::raft_peer_client::RaftPeerClient;
 use baton_proto::v1::raft_snapshot_part::Part;
 use baton_proto::v1::{RaftReply, RaftRequest, RaftRoute, RaftSnapshotBegin, RaftSnapshotPart};
@@ -28,6 +27,7 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::commit_updates;
 use crate::encoding::{Encodable, decode, encode};
+use crate::leader_contact::LeaderContact;
 use crate::options::RaftOptions;
 use crate::peer_guard::RaftPeerValidator;
 use crate::quorum_freshness::{NEVER_MS, QuorumConfirmationTracker};

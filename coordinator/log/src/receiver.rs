@@ -6,7 +6,6 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use crate::leader_contact::LeaderContact;
 use baton_proto::v1::raft_peer_server::{RaftPeer, RaftPeerServer};
 use baton_proto::v1::raft_snapshot_part::Part;
 use baton_proto::v1::{RaftReply, RaftRequest, RaftRoute, RaftSnapshotPart};
@@ -20,6 +19,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::application::RaftApplication;
 use crate::dead_leader::LeaderLiveness;
 use crate::encoding::{Encodable, encode};
+use crate::leader_contact::LeaderContact;
 use crate::machine::StateMachine;
 use crate::node_id::member_number;
 use crate::options::RaftOptions;

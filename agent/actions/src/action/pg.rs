@@ -6,6 +6,7 @@
 
 mod archive;
 mod check_login;
+mod checkpoint;
 mod commit_monitor;
 mod discover;
 mod follow;

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
+    checkpoint::checkpoint,
     follow::WAL_RETRY_INTERVAL,
     server::{
         ConnectedServer, POLL_INTERVAL_MAX, find_and_inspect,
@@ -20,7 +21,7 @@ use super::{
         state::read_standby_state,
     },
     start::{is_running_as, start},
-    stop::{checkpoint, stop_standby},
+    stop::stop_standby,
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},

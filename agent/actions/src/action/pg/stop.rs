@@ -17,8 +17,9 @@ use baton_model::{
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
-use super::server::{
-    POLL_INTERVAL_MAX, archive::wait_for_archiver, find_and_inspect, open_session, wal_end::read_wal_end, wal_end_json,
+use super::{
+    checkpoint::{checkpoint_timeout, checkpoint_until_quick},
+    server::{POLL_INTERVAL_MAX, archive::wait_for_archiver, find_and_inspect, wal_end::read_wal_end, wal_end_json},
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
@@ -37,10 +38,6 @@ use crate::{
 const WALSENDER_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// During a shutdown, a walsender that may have nothing left to send is terminated after being idle for this long.
 const WALSENDER_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Clients change too little during such a checkpoint to make another one worthwhile.
-const QUICK_CHECKPOINT: Duration = Duration::from_millis(200);
-/// The part of a step's timeout reserved for the shutdown, so that the preceding checkpoint cannot use it up.
-const SHUTDOWN_TIME_RESERVE: Duration = Duration::from_secs(15);
 
 #[async_trait]
 impl HostAction for PgStopParams {
@@ -270,44 +267,6 @@ fn would_restart_as_primary(status: &LocalPgServerStatus) -> bool {
     status.mode() == PgServerMode::Down && !status.was_standby() && !status.has_standby_signal
 }
 
-pub(super) async fn checkpoint(
-    server: &LocalPgServer,
-    status: &LocalPgServerStatus,
-    context: &ActionContext,
-) -> Result<(), Fault> {
-    context.progress(format!("running a checkpoint on {}", server.name), None);
-    Ok(open_session(server, status, context).await?.batch("CHECKPOINT").await?)
-}
-
-/// The shutdown must write what clients changed during the last checkpoint. This repeats the checkpoint while that
-/// shrinks the remainder, and another one fits well into `time_limit`.
-async fn checkpoint_until_quick(
-    server: &LocalPgServer,
-    status: &LocalPgServerStatus,
-    time_limit: Duration,
-    context: &ActionContext,
-) -> Result<(), Fault> {
-    let started = Instant::now();
-    checkpoint(server, status, context).await?;
-    let mut took = started.elapsed();
-    while took >= QUICK_CHECKPOINT && started.elapsed() + took < time_limit / 2 {
-        let (begun, previous) = (Instant::now(), took);
-        // A repetition that fails or is no faster must not prevent the shutdown.
-        let repeated = timeout(previous, checkpoint(server, status, context)).await;
-        took = begun.elapsed();
-        if !matches!(repeated, Ok(Ok(()))) || took > previous / 2 {
-            break;
-        }
-    }
-    Ok(())
-}
-
-/// Returns the timeout for the checkpoint before a shutdown. `left` is the time available for the checkpoint and the
-/// shutdown together.
-fn checkpoint_timeout(left: Duration) -> Duration {
-    left.saturating_sub(SHUTDOWN_TIME_RESERVE).max(left / 2)
-}
-
 /// Tracks the progress of walsender processes to detect hung ones. For each pid, it stores the process title, which
 /// contains the last sent LSN, and the time when that title last changed.
 #[derive(Default)]
@@ -448,13 +407,6 @@ mod tests {
     fn shutdown_timeout_message_names_archive_command_when_archiving_blocks() {
         assert!(describe_shutdown_delay(PgControlState::Stopped, "it takes writes").contains("archive_command"));
         assert_eq!(describe_shutdown_delay(PgControlState::Stopping, "it takes writes"), "it takes writes");
-    }
-
-    #[test]
-    fn checkpoint_timeout_reserves_time_for_shutdown() {
-        for (left, time_limit) in [(60, 45), (20, 10), (0, 0)] {
-            assert_eq!(checkpoint_timeout(Duration::from_secs(left)), Duration::from_secs(time_limit));
-        }
     }
 
     /// Returns the pids of the stalled walsenders. `sent` holds the LSN that each of two walsenders has sent, and `ms`

@@ -156,7 +156,7 @@ impl ConnectedServer<'_> {
     async fn reload_checkpointer(&self) -> Result<(), Fault> {
         let pid: Option<i32> = self.session.row(CHECKPOINTER_QUERY, &[]).await?.get(0);
         let checkpointer = self.status.processes.iter().find(|process| Some(process.pid) == pid);
-        // Some minor versions miss a signal in the last delay of a checkpoint, until the next one wakes them.
+        // A signal that arrives at the end of a checkpoint may be handled only when the next one wakes the process.
         if let Some(checkpointer) = checkpointer
             && self.wake_checkpointer(checkpointer).await?
             && self.wake_checkpointer(checkpointer).await?
