@@ -66,7 +66,8 @@ impl HostOperation {
 pub fn list_operations(group: &Group, runbooks: &[(&RunbookName, Runbook)]) -> Result<GroupOperations, Fault> {
     let by_host = group.all_hosts().map(|host| (host.clone(), Vec::new())).collect();
     let mut operations = GroupOperations { by_host };
-    for primary in group.members.keys() {
+    let primaries = if monitoring::may_read_primary(group) { group.members.len() } else { 1 };
+    for primary in group.members.keys().take(primaries) {
         for (host, origin, operation) in monitoring::list_operations(group, &state_with_primary(primary)) {
             operations.add(&host, &origin, operation);
         }

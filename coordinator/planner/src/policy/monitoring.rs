@@ -11,9 +11,15 @@ use baton_model::{
     policy::{probe_action, systemd_services},
     time::TimeSpan,
 };
+use serde_json::json;
 
 use super::HostOperation;
 use crate::{GroupPlanningState, assign, sample};
+
+/// Whether the operations could differ with the primary. Expressions see it only through the variable `group`.
+pub(super) fn may_read_primary(group: &Group) -> bool {
+    json!([group.components, group.samples, group.alike, group.connections]).to_string().contains("group")
+}
 
 /// Returns each operation with its host and origin.
 pub(super) fn list_operations(group: &Group, state: &GroupPlanningState) -> Vec<(HostName, String, HostOperation)> {
