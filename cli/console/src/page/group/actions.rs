@@ -203,7 +203,7 @@ fn render_commands(view: &GroupView, context: &PageRenderContext) -> Markup {
         }
         @if !commands.is_empty() {
             details {
-                summary { (Icon::Chevron) "Change automation" }
+                summary { "Change automation" }
                 form.body method="post" action=(context.url(format_args!("group/{}/command", view.name))) {
                     (widgets::ignore_enter())
                     input type="hidden" name="scheduled" value=(scheduled_run_token(view));
