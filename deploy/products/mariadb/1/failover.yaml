@@ -30,12 +30,13 @@ steps:
     exec.run: { argv: [-e, START SLAVE SQL_THREAD; STOP SLAVE IO_THREAD] }
     undo: { exec.run: { argv: [-e, START SLAVE] } }
   # The applied GTID must equal the received one: "has read all relay log" appears while parallel workers still have transactions queued.
-  # If data loss is accepted, the wait also ends when the replica has failed or is delayed.
+  # If data loss is accepted, the wait also ends when the replica has failed or is delayed, or has no received GTID to compare.
   - name: Apply the relay log
     on: new.db
     wait.until:
       argv: [-e, 'SELECT @@gtid_slave_pos AS Gtid_IO_Pos\G SHOW SLAVE STATUS\G']
       expect: >-
         size(lines.filter(line, line.endsWith(lines[1]))) == 2
-        || ${accepted_data_loss} && (!output.contains('Slave_SQL_Running: Yes') || output.matches('SQL_Remaining_Delay: [0-9]'))
+        || ${accepted_data_loss} && (!output.contains('Slave_SQL_Running: Yes') || output.matches('SQL_Remaining_Delay: [0-9]')
+        || output.contains('Using_Gtid: No') && output.contains('has read all relay log'))
   - include: promote

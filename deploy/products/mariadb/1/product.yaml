@@ -21,6 +21,9 @@ let:
   system_schemas: "('information_schema', 'mysql', 'performance_schema', 'sys')"
   # From MariaDB 12, read_only is an enumeration with several values that refuse writes.
   is_writable: CONCAT(@@global.read_only) IN ('0', 'OFF')
+  # MariaDB 11.1 renamed this variable.
+  has_read_only_transactions: >-
+    EXISTS (SELECT 1 FROM information_schema.global_variables WHERE variable_name IN ('tx_read_only', 'transaction_read_only') AND variable_value = 'ON')
   # ALTER EVENT would make Baton's user the definer.
   alter_event: >-
     CONCAT('ALTER DEFINER = `', REPLACE(REGEXP_REPLACE(definer, '@[^@]*$', ''), '`', '``'), '`@`', SUBSTRING_INDEX(definer, '@', -1),
@@ -31,13 +34,15 @@ let:
     FOR own IN (SELECT ${alter_event} AS head FROM information_schema.events WHERE status = 'ENABLED')
     DO EXECUTE IMMEDIATE CONCAT(own.head, ' DISABLE ON SLAVE'); END FOR//
     DELIMITER ;
-  # The next three are plain text, because "expect", "stopped" and the rules of a sample resolve a name only inside ${…}.
+  # The next four are plain text, because "expect", "stopped" and the rules of a sample resolve a name only inside ${…}.
   # No server listens at this host's own address (111 or 115). For another host's address, the client also reports 115 if there is no route.
   is_server_down: stderr.matches('connect to .*[(]11[15][)]')
   has_replication_filter: >-
     output.matches('Replicate_[A-Za-z_]+: [^\n]')
   has_binlog_filter: >-
     output.matches('Binlog_(Do|Ignore)_DB: [^\n]')
+  is_unfit: >-
+    output.matches('Logging: No|Using_Gtid: No|Read_Only_Transactions: Yes')
 defaults:
   exec.*: "${client}"
   exec.run: { repeatable: true }
@@ -68,6 +73,9 @@ components:
           - baton
           - -Ne
           - >-
+            SELECT 'tx_read_only is on' FROM DUAL WHERE ${is_writable} AND ${has_read_only_transactions};
+            SELECT 'max_connections is reached' FROM information_schema.global_status
+            WHERE ${is_writable} AND variable_name = 'threads_connected' AND variable_value > @@max_connections;
             SET lock_wait_timeout = 2;
             EXECUTE IMMEDIATE IF(${is_writable}, 'SELECT 1 FROM mysql.gtid_slave_pos WHERE FALSE FOR UPDATE', 'DO 0');
             SELECT CONCAT('session ', id, ' cannot commit: ', state) FROM information_schema.processlist
@@ -130,6 +138,7 @@ samples:
           SHOW MASTER STATUS;
           SET @applied = @@gtid_slave_pos;
           SELECT IF(${is_writable}, 'Yes', 'No') AS Writable, IF(@@log_bin AND @@log_slave_updates, 'Yes', 'No') AS Logging,
+            IF(${has_read_only_transactions}, 'Yes', 'No') AS Read_Only_Transactions,
             CONCAT('0', SUBSTRING_INDEX(@@gtid_current_pos, '-', -1)) AS Position,
             IF(@@gtid_current_pos LIKE CONCAT('%-', @@server_id, '-%') AND @@gtid_current_pos != @applied, 'Yes', 'No') AS Errant;
           SHOW SLAVE STATUS;
@@ -142,7 +151,7 @@ samples:
     # While only the primary is down, Slave_IO_Running is Connecting.
     healthy: >-
       has(fields.Slave_SQL_Running) && fields.Slave_SQL_Running == 'Yes' && fields.Errant == 'No'
-      && fields.Slave_IO_Running != 'No' && !${has_replication_filter} && !${has_binlog_filter} && !output.contains('Logging: No')
+      && fields.Slave_IO_Running != 'No' && !${has_replication_filter} && !${has_binlog_filter} && !${is_unfit}
     connected: has(fields.Slave_IO_Running) && fields.Slave_IO_Running == 'Yes'
     reason: >-
       !has(fields.Slave_SQL_Running) ? 'replication is not configured; run the rejoin runbook, or the start runbook for a restarted primary'
@@ -151,7 +160,7 @@ samples:
       : fields.Slave_SQL_Running != 'Yes' ? 'the SQL thread is stopped; run START SLAVE'
       : ${has_replication_filter} ? 'it has a replication filter; remove it and run the rejoin runbook'
       : ${has_binlog_filter} ? 'it has a binary log filter; remove binlog-do-db and binlog-ignore-db'
-      : output.contains('Logging: No') ? 'it needs log-bin and log-slave-updates to become the primary'
+      : ${is_unfit} ? 'it needs log-bin, log-slave-updates, MASTER_USE_GTID=slave_pos and tx_read_only = 0 to become the primary'
       : fields.Last_IO_Errno != '0' ? 'the I/O thread is not connected: ' + fields.Last_IO_Error
       : 'the I/O thread is not running; run START SLAVE'
     lag: "has(fields.Seconds_Behind_Master) && fields.Seconds_Behind_Master != 'NULL' ? int(fields.Seconds_Behind_Master) : null"

@@ -10,6 +10,8 @@ let:
       WHERE table_schema NOT IN ${system_schemas};
   # The client of MariaDB 10.10 lacks this option, and ignores it with the prefix "loose".
   history_option: "--loose-dump-history=${tables.output.contains('history') ? 1 : 0}"
+  # It must be the first argument. The alternative is any option without an effect.
+  option_files: "${login.exit_code == 0 ? '--no-defaults' : '--quick'}"
 blocks:
   # An argv that begins with an absolute path takes none of the defaults.
   dump:
@@ -29,7 +31,7 @@ blocks:
         when: "!tables.output.contains('lock')"
         timeout: 4h
         exec.run:
-          argv: [/usr/bin/mariadb-dump, -h, "${address}", "--port=${vars.port}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys,
+          argv: [/usr/bin/mariadb-dump, "${option_files}", -h, "${address}", "--port=${vars.port}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys,
             --routines, --events, "${history_option}", --single-transaction, --max-allowed-packet=1G, "--master-data=${master_data}", --gtid, "--result-file=${file}"]
           environment: "${password_environment}"
           repeatable: true
@@ -37,18 +39,26 @@ blocks:
         when: tables.output.contains('lock')
         timeout: 4h
         exec.run:
-          argv: [/usr/bin/mariadb-dump, -h, "${address}", "--port=${vars.port}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys,
+          argv: [/usr/bin/mariadb-dump, "${option_files}", -h, "${address}", "--port=${vars.port}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys,
             --routines, --events, "${history_option}", --lock-all-tables, --max-allowed-packet=1G, "--master-data=${master_data}", --gtid, "--result-file=${file}"]
           environment: "${password_environment}"
           repeatable: true
 prechecks:
   - { include: check_password, on: input.member.db }
 steps:
+  # An option file that was written for another job can omit tables or rows. A login may need its client certificate, though.
+  - name: Find out whether the dumps can ignore the option files
+    on: input.member.db
+    exec.check:
+      argv: [/usr/bin/mariadb, --no-defaults, -h, "${old.db.address}", "--port=${vars.port}", -u, baton, -e, DO 0]
+      environment: "${password_environment}"
+      expect: exit_code >= 0
+    register: login
   # Directly before the data, because replication applies the changes after that dump began.
   - name: Dump the primary's accounts
     on: input.member.db
     exec.run:
-      argv: [/usr/bin/mariadb-dump, -h, "${old.db.address}", "--port=${vars.port}", -u, baton, "--result-file=${vars.dump}.accounts",
+      argv: [/usr/bin/mariadb-dump, "${option_files}", -h, "${old.db.address}", "--port=${vars.port}", -u, baton, "--result-file=${vars.dump}.accounts",
         mysql, global_priv, db, tables_priv, columns_priv, procs_priv, proxies_priv, roles_mapping]
       environment: "${password_environment}"
       repeatable: true
@@ -77,7 +87,7 @@ steps:
     overwrites_data: true
     saved_to: ${vars.dump}.saved-TIME
     exec.run:
-      argv: [--abort-source-on-error, --max-allowed-packet=1G]
+      argv: [--safe-updates=0, --abort-source-on-error, --max-allowed-packet=1G]
       stdin: |
         EXECUTE IMMEDIATE IF(@@event_scheduler = 'ON', 'SET GLOBAL event_scheduler = OFF', 'DO 0');
         STOP SLAVE; RESET SLAVE ALL; RESET MASTER;
@@ -97,7 +107,7 @@ steps:
   - name: Copy the primary's accounts
     on: input.member.db
     exec.run:
-      argv: [--abort-source-on-error]
+      argv: [--safe-updates=0, --abort-source-on-error]
       stdin: |
         SET sql_log_bin = 0, sql_mode = '';
         CREATE OR REPLACE DATABASE baton_accounts;

@@ -24,13 +24,15 @@ let:
   alter_event: >-
     CONCAT('ALTER DEFINER = `', REPLACE(REGEXP_REPLACE(definer, '@[^@]*$', ''), '`', '``'), '`@`', SUBSTRING_INDEX(definer, '@', -1),
     '` EVENT `', REPLACE(event_schema, '`', '``'), '`.`', REPLACE(event_name, '`', '``'), '`')
-  # The next five are plain text, because "expect", "stopped" and the rules of a sample resolve a name only inside ${…}.
+  # The next six are plain text, because "expect", "stopped" and the rules of a sample resolve a name only inside ${…}.
   is_server_down: stderr.matches('connect to .*[(]111[)]')
   is_replicating: "output.contains('Replica_IO_Running: Yes') && output.contains('Replica_SQL_Running: Yes')"
   has_replication_filter: >-
     output.matches('Replicate_[A-Za-z_]+: [^\n]')
   has_binlog_filter: >-
     output.matches('Binlog_(Do|Ignore)_DB: [^\n]')
+  is_unfit: >-
+    output.matches('Logging: No|Read_Only_Transactions: Yes')
   # A registered result is truncated at 8 KiB.
   fits_in_result: size(output) < 7500
 defaults:
@@ -64,6 +66,9 @@ components:
           - baton
           - -Ne
           - >-
+            SELECT 'transaction_read_only is on' FROM DUAL WHERE NOT @@read_only AND @@global.transaction_read_only;
+            SELECT 'max_connections is reached' FROM performance_schema.global_status
+            WHERE NOT @@read_only AND variable_name = 'threads_connected' AND variable_value > @@max_connections;
             SET lock_wait_timeout = 2, @probe = IF(@@read_only, 'DO 0', 'SELECT 1 FROM mysql.servers WHERE FALSE FOR UPDATE');
             PREPARE probe FROM @probe; EXECUTE probe;
             SELECT CONCAT('session ', id, ' cannot commit: ', state) FROM performance_schema.processlist
@@ -133,6 +138,7 @@ samples:
           SET @history = TRIM(',' FROM REGEXP_REPLACE(@@global.gtid_executed, CONCAT('[[:space:]]|', @primary, '[^,]*,?'), ''));
           SELECT IF(@@read_only, 'No', 'Yes') AS Writable, IF(${has_unfinished_clone}, 'No', 'Yes') AS Complete,
             IF(@@log_bin AND @@log_replica_updates, 'Yes', 'No') AS Logging,
+            IF(@@global.transaction_read_only, 'Yes', 'No') AS Read_Only_Transactions,
             CAST(IFNULL(SUM(SUBSTRING_INDEX(part, '-', -1) - SUBSTRING_INDEX(part, '-', 1) + 1), 0) AS UNSIGNED) AS Position,
             CONCAT('[', IF(LENGTH(@history) <= 200, @history, CONCAT('checksum ', CRC32(@history))), ']') AS History
             FROM JSON_TABLE(CONCAT('["', REGEXP_REPLACE(@@global.gtid_executed, '[:,[:space:]]+', '","'), '"]'),
@@ -148,7 +154,7 @@ samples:
     # While only the primary is down, Replica_IO_Running is Connecting.
     healthy: >-
       has(fields.Replica_SQL_Running) && fields.Replica_SQL_Running == 'Yes' && fields.Complete == 'Yes'
-      && fields.Replica_IO_Running != 'No' && !${has_replication_filter} && !${has_binlog_filter} && !output.contains('Logging: No')
+      && fields.Replica_IO_Running != 'No' && !${has_replication_filter} && !${has_binlog_filter} && !${is_unfit}
     connected: has(fields.Replica_IO_Running) && fields.Replica_IO_Running == 'Yes'
     reason: >-
       fields.Complete != 'Yes' ? 'a clone has not finished; run the rejoin runbook'
@@ -157,7 +163,7 @@ samples:
       : fields.Replica_SQL_Running != 'Yes' ? 'the SQL thread is stopped; run START REPLICA'
       : ${has_replication_filter} ? 'it has a replication filter; remove it and run the rejoin runbook'
       : ${has_binlog_filter} ? 'it has a binary log filter; remove binlog-do-db and binlog-ignore-db'
-      : output.contains('Logging: No') ? 'it needs log-bin and log-replica-updates to become the primary'
+      : ${is_unfit} ? 'it needs log-bin, log-replica-updates and transaction_read_only = 0 to become the primary'
       : fields.Last_IO_Errno != '0' ? 'the I/O thread is not connected: ' + fields.Last_IO_Error
       : 'the I/O thread is not running; run START REPLICA'
     lag: "has(fields.Seconds_Behind_Source) && fields.Seconds_Behind_Source != 'NULL' ? int(fields.Seconds_Behind_Source) : null"

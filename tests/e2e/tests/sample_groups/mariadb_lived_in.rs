@@ -122,6 +122,64 @@ mod long {
     }
 
     #[test]
+    fn mariadb_rejoin_ignores_option_files_of_other_jobs() {
+        let db = MariaDbPair::start();
+        db.group.world.write("my.cnf", "[mysqldump]\nignore-table-data=shop.orders\n[mysql]\nsafe-updates\n");
+        let environment = format!("{{ MYSQL_HOME: {}, MYSQL_PWD:", db.group.world.path("").display());
+        db.apply(&[("{ MYSQL_PWD:", &environment)]);
+        wait_for_replica(&db, 0, "before the rejoin");
+        assert_exit(&db.group.rejoin(1), 0);
+        assert_eq!(db.count(1, "before the rejoin"), "1");
+    }
+
+    #[test]
+    fn mariadb_replica_without_gtid_is_not_ready_and_can_be_forced() {
+        let mut db = MariaDbPair::start_product(Flavor::MariaDb);
+        wait_for_replica(&db, 0, "with GTID");
+        db.sql(1, "STOP SLAVE; CHANGE MASTER TO MASTER_USE_GTID = no; START SLAVE");
+        wait_for_replica(&db, 0, "without GTID");
+        db.group.wait_for_assessment(1, "not_ready", "MASTER_USE_GTID");
+        db.servers[0].kill();
+        assert_exit(&db.group.failover_accepting_loss(), 0);
+        assert!(db.insert_order(1, "after the failover"));
+    }
+
+    #[test]
+    fn mariadb_server_that_refuses_clients_raises_alert() {
+        check_refusals(Flavor::MariaDb, "tx_read_only");
+    }
+
+    #[test]
+    fn mysql_server_that_refuses_clients_raises_alert() {
+        check_refusals(Flavor::MySql("8.4"), "transaction_read_only");
+    }
+
+    fn check_refusals(flavor: Flavor, read_only: &str) {
+        if !mysql::is_installed(flavor) {
+            return;
+        }
+        let db = MariaDbPair::start_product(flavor);
+        db.sql(0, &format!("SET GLOBAL {read_only} = 1"));
+        assert!(!db.insert_order(0, "refused"));
+        db.group.wait_for_alert("serving/commits");
+        db.sql(0, &format!("SET GLOBAL {read_only} = 0"));
+        db.sql(1, &format!("SET GLOBAL {read_only} = 1"));
+        db.group.wait_for_assessment(1, "not_ready", read_only);
+        db.sql(1, &format!("SET GLOBAL {read_only} = 0"));
+        db.group.wait_until_healthy();
+
+        let hold_session = |_| db.servers[0].root_client().args(["-e", "DO SLEEP(600)"]).spawn().expect("it starts");
+        // With the replica's, they take all slots but the administrator's.
+        let sessions: Vec<_> = (0..9).map(hold_session).collect();
+        db.wait_for_result(0, "SELECT COUNT(*) FROM information_schema.processlist WHERE info = 'DO SLEEP(600)'", "9");
+        db.sql(0, "SET GLOBAL max_connections = 10");
+        db.group.wait_for_alert("serving/commits");
+        for mut session in sessions {
+            session.kill().and_then(|()| session.wait()).expect("the client ends");
+        }
+    }
+
+    #[test]
     fn mariadb_replica_with_many_databases_is_compared() {
         let db = MariaDbPair::start_product(Flavor::MariaDb);
         let create = |number| format!("CREATE DATABASE tenant_{number}; CREATE TABLE tenant_{number}.notes (id INT);");
