@@ -405,6 +405,13 @@ async fn route_fails_if_the_wildcard_is_not_reloaded() {
 }
 
 #[tokio::test]
+async fn misspelt_key_of_a_loaded_entry_fails_the_probe() {
+    let Some(pooler) = TestPooler::start(ENTRY).await else { return };
+    pooler.write("orders = host=OLD port=PORT pool_size=50 poolsize=50\n");
+    assert_unhealthy(&pooler.probe(&CrashableAgent::new(), OLD).await, "unknown key poolsize");
+}
+
+#[tokio::test]
 async fn probe_fails_if_clients_do_not_get_through() {
     let databases = "orders = host=OLD port=PORT user=app\nshop = host=OLD port=PORT\n";
     let Some(pooler) = TestPooler::start(databases).await else { return };

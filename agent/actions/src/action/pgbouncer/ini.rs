@@ -10,6 +10,10 @@ use baton_model::outcome::Fault;
 /// PgBouncer's own limit for nested `%include` lines.
 const INCLUDE_DEPTH_MAX: usize = 10;
 const DEFAULT_PORT: u16 = 5432;
+/// The keys of an entry besides `host` and `port`, up to PgBouncer 1.24. Any other one makes a reload fail.
+const OTHER_KEYS: &str = "application_name auth_dbname auth_query auth_user client_encoding connect_query datestyle dbname \
+    load_balance_hosts max_db_client_connections max_db_connections min_pool_size password pool_mode pool_size \
+    reserve_pool reserve_pool_size server_lifetime timezone user";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DatabaseEntry {
@@ -20,6 +24,7 @@ pub struct DatabaseEntry {
     pub file: String,
     /// The position of the host in the file, without its quotes.
     pub host_at: Range<usize>,
+    pub unknown_key: Option<String>,
 }
 
 /// The entries of a file and of those that it includes.
@@ -115,7 +120,14 @@ fn parse_entry(path: &str, line: &[u8], equals: usize, start: usize) -> Option<D
     let text = |range: Range<usize>| String::from_utf8_lossy(&line[range]).into_owned();
     let skip = |at: usize, is_skipped: fn(&u8) -> bool| at + line[at..].iter().take_while(|c| is_skipped(c)).count();
     let name = text(0..equals).trim().trim_matches(['\'', '"']).to_owned();
-    let mut entry = DatabaseEntry { name, host: String::new(), port: DEFAULT_PORT, file: path.into(), host_at: 0..0 };
+    let mut entry = DatabaseEntry {
+        name,
+        host: String::new(),
+        port: DEFAULT_PORT,
+        file: path.into(),
+        host_at: 0..0,
+        unknown_key: None,
+    };
     let mut at = skip(equals + 1, u8::is_ascii_whitespace);
     while at < line.len() {
         let key = at..skip(at, |byte| *byte != b'=' && !byte.is_ascii_whitespace());
@@ -137,10 +149,11 @@ fn parse_entry(path: &str, line: &[u8], equals: usize, start: usize) -> Option<D
             at = skip(at, |byte| !byte.is_ascii_whitespace());
             first..at
         };
-        match &line[key] {
+        match &line[key.clone()] {
             b"host" => (entry.host_at, entry.host) = (start + value.start..start + value.end, text(value)),
             b"port" => entry.port = text(value).parse().ok()?,
-            _ => {}
+            other if OTHER_KEYS.split(' ').any(|known| known.as_bytes() == other) => {}
+            _ => entry.unknown_key = Some(text(key)),
         }
         at = skip(at, u8::is_ascii_whitespace);
     }

@@ -141,6 +141,13 @@ pub async fn probe(params: &PgBouncerRouteParams, context: &ActionContext) -> Re
     }
     let observed = observe(params, &survey, context).await?;
     if let DryRunObservation::InPlace { .. } = observed {
+        // No step checks this, so that the key of a newer PgBouncer cannot block a move.
+        if let Some((entry, key)) = survey.config.entries.iter().find_map(|own| Some((own, own.unknown_key.as_ref()?)))
+        {
+            let message = format!("the entry {} in {} has the unknown key {key}", entry.name, entry.file);
+            let remedy = "Correct it: PgBouncer could not reload the file after a move.";
+            return Err(Fault::new(btn::PGBOUNCER_ENTRY_UNUSABLE, message, remedy));
+        }
         // A step cannot check this, because clients have waited for it.
         if let Some(database) = survey.routed().find(|own| own.is_stalled) {
             let message = format!("clients of {} wait, and PgBouncer has no connection to the primary", database.name);

@@ -65,6 +65,7 @@ server_login_retry = 1
 ; Detect a lost primary, so that clients do not hang.
 tcp_keepidle = 5
 tcp_keepintvl = 1
+tcp_user_timeout = 5000
 log_connections = 0
 log_disconnections = 0
 "
