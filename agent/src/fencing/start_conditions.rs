@@ -237,8 +237,8 @@ impl StartConditionReconciler<'_> {
         let mut signal_paths = BTreeMap::new();
         for bound in self.services {
             let Some(location) = &bound.server else { continue };
-            // Skip a PostgreSQL server that cannot be found, because it cannot be started either.
-            if let Ok(server) = LocalPgServer::find(location, blocking::io_timeout(SCRIPT_TIMEOUT)).await {
+            // An empty data directory counts, because a rebuild starts the server as soon as it has filled it.
+            if let Ok(server) = LocalPgServer::find_directory(location, blocking::io_timeout(SCRIPT_TIMEOUT)).await {
                 signal_paths.insert(bound.component.clone(), server.data.join(SIGNAL_FILE).display().to_string());
             }
         }

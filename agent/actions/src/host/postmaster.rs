@@ -365,6 +365,19 @@ impl LocalPgServer {
         blocking::run_blocking_call(io_timeout, write).await?
     }
 
+    /// Removes `postmaster.pid` if a process that does not work in the data directory has its pid, as can happen after
+    /// a power cut. PostgreSQL and Debian's tools may otherwise take that process for the server, and refuse to start.
+    pub fn remove_stale_lock_file(&self) -> Result<(), Fault> {
+        let path = self.data.join("postmaster.pid");
+        let pid = fs::read_to_string(&path).ok().and_then(|text| PostmasterPidFile::parse(&text).pid);
+        match pid.and_then(|pid| fs::read_link(format!("/proc/{pid}/cwd")).ok()) {
+            Some(directory) if directory != self.data => {
+                remove_if_found(&path).map_err(|error| self.file_access_fault(&error))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Writes a file owned by the server's OS user.
     pub fn write_file(&self, path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
         use baton_platform::atomic_file::{AtomicWriteOptions, write};
@@ -402,8 +415,16 @@ impl LocalPgServer {
 
     /// The server's current timeline. After a promotion `pg_control` shows the old one for a while, so the files in
     /// `pg_wal` are checked too.
+    ///
+    /// A standby that has replayed its own WAL past the fork point is not on the new timeline. It streams that timeline
+    /// all the same if the history file came from the archive.
     pub fn timeline(&self, control: &PgControlData) -> u32 {
-        history::newest(&self.wal_files()).unwrap_or(0).max(control.timeline)
+        let newest = history::newest(&self.wal_files()).unwrap_or(0);
+        let has_diverged = |&(replayed, timeline): &(Lsn, u32)| {
+            let history = fs::read_to_string(self.history_file(newest)).ok();
+            history.and_then(|history| history::switch_point(&history, timeline)).is_some_and(|fork| replayed > fork)
+        };
+        control.min_recovery_point.filter(has_diverged).map_or(newest, |(_, timeline)| timeline).max(control.timeline)
     }
 
     /// The newest timeline for which the server has a history file.

@@ -105,6 +105,10 @@ pub trait ServiceManager: Send + Sync {
     }
     /// Returns when the manager has finished the start.
     async fn start(&self, name: &str, context: &ActionContext) -> Result<ServiceStartOutcome, ActionFailure>;
+    /// Whether a start of this service would continue if the future of [`Self::start`] were dropped.
+    async fn starts_in_background(&self, _name: &str) -> Result<bool, Fault> {
+        Ok(false)
+    }
     /// Returns when the manager has finished the stop, with a note for the operator if there is one.
     async fn stop(&self, name: &str, context: &ActionContext) -> Result<Option<String>, ActionFailure>;
     /// The last messages that the service has logged, if the manager keeps them.

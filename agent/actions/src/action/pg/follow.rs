@@ -169,6 +169,10 @@ impl PgFollowContext<'_> {
         }
         self.upstream.conninfo.write_passfile(server)?;
         server.write_settings(&status, &settings)?;
+        if now.is_held_to_timeline {
+            context.output().line(format!("restarting {}, to apply recovery_target_timeline = latest", server.name));
+            stop_standby(server, context).await?;
+        }
         let status = match self.start_standby().await? {
             StandbyStart::Running(status) => *status,
             StandbyStart::RecoveryFailed(fault) => {

@@ -34,6 +34,15 @@ const NO_PROCESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// A postmaster terminates its children within 5 s of SIGQUIT. If it takes longer than this, it is hung.
 const IMMEDIATE_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Debian's unit finishes its start about two seconds after the server accepts connections.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StartUrgency {
+    /// Clients may be waiting, so only the server counts.
+    InOutage,
+    /// The caller may stop the server again at once, which would make an unfinished start fail.
+    Patient,
+}
+
 #[async_trait]
 impl HostAction for PgStartParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
@@ -47,7 +56,7 @@ impl HostAction for PgStartParams {
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
-        let status = start(&server, self.role, context).await?;
+        let status = start_with(&server, self.role, StartUrgency::InOutage, context).await?;
         let summary = format!("started {}: {}", server.name, status.describe());
         Ok(ActionSuccess { summary, data: build_start_result(&server, &status, context).await?, changed: None })
     }
@@ -86,10 +95,19 @@ pub(super) async fn start(
     role: PgRole,
     context: &ActionContext,
 ) -> Result<LocalPgServerStatus, ActionFailure> {
-    let mut started = start_as_configured(server, role, context).await;
+    start_with(server, role, StartUrgency::Patient, context).await
+}
+
+async fn start_with(
+    server: &LocalPgServer,
+    role: PgRole,
+    urgency: StartUrgency,
+    context: &ActionContext,
+) -> Result<LocalPgServerStatus, ActionFailure> {
+    let mut started = start_as_configured(server, role, urgency, context).await;
     // Checking the limits beforehand would prolong every switchover. Replay may also find several changes in a row.
     while role == PgRole::Standby && started.is_err() && raise_low_limits(server, context).await? {
-        started = start_as_configured(server, role, context).await;
+        started = start_as_configured(server, role, urgency, context).await;
     }
     let removed = server.remove_temporary_settings();
     started.and_then(|status| Ok(removed.map(|()| status)?))
@@ -112,6 +130,7 @@ async fn raise_low_limits(server: &LocalPgServer, context: &ActionContext) -> Re
 async fn start_as_configured(
     server: &LocalPgServer,
     role: PgRole,
+    urgency: StartUrgency,
     context: &ActionContext,
 ) -> Result<LocalPgServerStatus, ActionFailure> {
     let mut status = server.inspect(context.lookup_timeout()).await?;
@@ -164,8 +183,18 @@ async fn start_as_configured(
         status = server.inspect(context.lookup_timeout()).await?;
     }
     if status.mode() == PgServerMode::Down {
+        server.remove_stale_lock_file()?;
         context.progress(format!("starting {}", server.service), None);
-        services::manager(&ServiceManagerSpec::Auto, context).await?.start(&server.service, context).await?;
+        let manager = services::manager(&ServiceManagerSpec::Auto, context).await?;
+        if urgency == StartUrgency::InOutage && manager.starts_in_background(&server.service).await? {
+            tokio::select! {
+                biased;
+                started = manager.start(&server.service, context) => drop(started?),
+                Some(status) = wait_until_running(server, role, context) => return Ok(status),
+            }
+        } else {
+            manager.start(&server.service, context).await?;
+        }
     }
     let (mut backoff, mut last_alive) = (PollBackoff::up_to(POLL_INTERVAL_MAX), Instant::now());
     loop {
@@ -180,6 +209,22 @@ async fn start_as_configured(
             return Err(state_timeout_failure(server, &status));
         }
     }
+}
+
+/// Returns `None` if that cannot be determined in time. The service manager's result then decides.
+async fn wait_until_running(
+    server: &LocalPgServer,
+    role: PgRole,
+    context: &ActionContext,
+) -> Option<LocalPgServerStatus> {
+    let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
+    while backoff.pause(context).await {
+        let status = server.inspect(context.lookup_timeout()).await.ok()?;
+        if is_running_as(role, &status) {
+            return Some(status);
+        }
+    }
+    None
 }
 
 /// Returns the reason why the server cannot be started in `role`, if any.

@@ -426,7 +426,8 @@ mod tests {
         let sender =
             |pid: i32, sent: &str| process(pid, format!("walsender baton 10.0.0.{pid}(4000) streaming {sent}"));
         let all = [process(1, "checkpointer".to_owned()), sender(2, sent[0]), sender(3, sent[1])];
-        let control = PgControlData { system: 1, state, checkpoint: Lsn(0x200_0000), timeline: 1 };
+        let control =
+            PgControlData { system: 1, state, checkpoint: Lsn(0x200_0000), timeline: 1, min_recovery_point: None };
         let found = senders.find_stalled(&control, &all, started + Duration::from_millis(ms));
         found.iter().map(|seen| seen.pid.to_string()).collect()
     }

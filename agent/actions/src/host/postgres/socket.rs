@@ -74,7 +74,9 @@ impl PgSession {
         let mut config = Config::new();
         config.user(&login.user).dbname(database).application_name("baton");
         let statement_ms = (limits.time_left() + SERVER_GRACE).as_millis().min(i32::MAX as u128);
-        config.options(format!("-c statement_timeout={statement_ms}"));
+        // A standby refuses serializable transactions.
+        config
+            .options(format!(r"-c statement_timeout={statement_ms} -c default_transaction_isolation=read\ committed"));
         let connecting = async {
             config.connect_raw(stream, NoTls).await.map(|(client, connection)| (client, spawn_connection(connection)))
         };

@@ -1,5 +1,5 @@
 //! Parses `global/pg_control`, where a server records its state. It is readable even when logins fail or the server is
-//! stopped. Its first 52 bytes have the same layout in PostgreSQL 13 to 18.
+//! stopped. Its first 148 bytes have the same layout in PostgreSQL 13 to 18.
 
 use super::Lsn;
 
@@ -30,10 +30,14 @@ pub struct PgControlData {
     pub checkpoint: Lsn,
     /// The timeline of the last checkpoint. After a promotion this is the old one until the next checkpoint.
     pub timeline: u32,
+    /// A position that recovery has reached, and its timeline. `None` after a completed recovery.
+    pub min_recovery_point: Option<(Lsn, u32)>,
 }
 
 /// The supported values of `PG_CONTROL_VERSION`.
 const SUPPORTED_CONTROL_VERSIONS: std::ops::Range<u32> = 1300..10_000;
+/// The last `PG_CONTROL_VERSION` whose `minRecoveryPoint` is known to be at byte 136.
+const LAST_KNOWN_LAYOUT: u32 = 1800;
 
 impl PgControlData {
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
@@ -59,7 +63,9 @@ impl PgControlData {
             6 => PgControlState::InProduction,
             other => return Err(format!("unknown cluster state {other}")),
         };
-        Ok(Self { system, state, checkpoint: Lsn(checkpoint), timeline })
+        let min_recovery_point =
+            long(136).filter(|lsn| *lsn > 0 && version <= LAST_KNOWN_LAYOUT).map(Lsn).zip(word(144));
+        Ok(Self { system, state, checkpoint: Lsn(checkpoint), timeline, min_recovery_point })
     }
 }
 
@@ -85,7 +91,13 @@ pub(crate) mod tests {
             PgControlState::InRecovery,
             PgControlState::InProduction,
         ] {
-            let control = PgControlData { system: u64::MAX - 5, state, checkpoint: Lsn(0x300_0158), timeline: 7 };
+            let control = PgControlData {
+                system: u64::MAX - 5,
+                state,
+                checkpoint: Lsn(0x300_0158),
+                timeline: 7,
+                min_recovery_point: None,
+            };
             assert_eq!(PgControlData::parse(&encode_control(control, 1300)), Ok(control));
             assert!(PgControlData::parse(&encode_control(control, 1201)).is_err_and(|why| why.contains("1201")));
             assert!(PgControlData::parse(&encode_control(control, 1800)[..51]).is_err());

@@ -12,7 +12,7 @@ use super::{LocalPgServer, PgControlData};
 const PLACEHOLDER: &str = "# Reserved by Baton, because another server may have started this timeline.\n";
 
 impl LocalPgServer {
-    fn history_file(&self, timeline: u32) -> PathBuf {
+    pub(super) fn history_file(&self, timeline: u32) -> PathBuf {
         self.data.join(format!("pg_wal/{timeline:08X}.history"))
     }
 

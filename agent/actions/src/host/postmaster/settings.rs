@@ -1,7 +1,7 @@
 //! Reads and writes `postgresql.auto.conf`, which the server reads last, so that its values take precedence. `ALTER
 //! SYSTEM` writes the same file, but needs a responsive server.
 
-use std::{fs, io};
+use std::{fs, io, path::Path};
 
 use baton_model::outcome::Fault;
 
@@ -14,6 +14,9 @@ pub const AUTO_CONF_FILE: &str = "postgresql.auto.conf";
 /// replaying at the target or promote itself.
 const RECOVERY_TARGET_SETTINGS: [&str; 5] =
     ["recovery_target", "recovery_target_lsn", "recovery_target_name", "recovery_target_time", "recovery_target_xid"];
+
+/// PostgreSQL's own limit for nested includes.
+const INCLUDE_DEPTH_MAX: usize = 10;
 
 /// Ends each line of [`LocalPgServer::add_temporary_setting`].
 const TEMPORARY_SUFFIX: &str = " # Baton removes this line after the start";
@@ -69,12 +72,36 @@ pub(super) fn without_settings(text: &str, names: &[&str]) -> String {
     text.lines().filter(|line| !is_ours(line)).flat_map(|line| [line, "\n"]).collect()
 }
 
+/// Returns a configuration file with its includes in place. An unreadable file counts as empty: the server reports it.
+///
+/// `postgres -C` would take a process for each setting, during the outage.
+fn read_with_includes(path: &Path, depth: usize) -> String {
+    let text = String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
+    let expand = |line: &str| {
+        let named =
+            |key: &str| value_of(line, key).filter(|_| depth < INCLUDE_DEPTH_MAX).map(|name| path.with_file_name(name));
+        let mut files = Vec::from_iter(named("include").or_else(|| named("include_if_exists")));
+        let entries = named("include_dir").and_then(|directory| fs::read_dir(directory).ok()).into_iter().flatten();
+        files.extend(
+            entries
+                .flatten()
+                .map(|entry| entry.path())
+                .filter(|file| file.extension().is_some_and(|end| end == "conf")),
+        );
+        files.sort();
+        files.iter().fold(format!("{line}\n"), |text, file| text + &read_with_includes(file, depth + 1))
+    };
+    text.lines().map(expand).collect()
+}
+
 impl LocalPgServer {
-    /// Clears recovery targets left by a restore. Takes effect at the next start.
+    /// Overrides recovery targets left by a restore, in any file. Takes effect at the next start.
     pub(super) fn clear_recovery_targets(&self) -> io::Result<()> {
         let path = self.data.join(AUTO_CONF_FILE);
-        let Some(text) = if_found(fs::read_to_string(&path))? else { return Ok(()) };
-        let is_set = |name: &str| value_of(&text, name).is_some_and(|value| !value.is_empty());
+        let text = if_found(fs::read_to_string(&path))?.unwrap_or_default();
+        let main_file = self.configuration().unwrap_or_else(|| self.data.join("postgresql.conf"));
+        let all = read_with_includes(&main_file, 0) + &text;
+        let is_set = |name: &str| value_of(&all, name).is_some_and(|value| !value.is_empty());
         let cleared: Vec<PgSetting<'_>> =
             RECOVERY_TARGET_SETTINGS.into_iter().filter(|name| is_set(name)).map(|name| (name, "")).collect();
         if cleared.is_empty() {

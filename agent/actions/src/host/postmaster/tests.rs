@@ -11,7 +11,7 @@ fn process(pid: i32) -> ProcessInfo {
 
 /// Builds the status of a server whose postmaster has pid 10. `pids` are the live processes.
 pub(crate) fn server_status(state: PgControlState, pids: &[i32], status: &str, is_marked: bool) -> LocalPgServerStatus {
-    let control = PgControlData { system: 1, state, checkpoint: Lsn(1), timeline: 1 };
+    let control = PgControlData { system: 1, state, checkpoint: Lsn(1), timeline: 1, min_recovery_point: None };
     let lock = PostmasterPidFile { pid: Some(10), port: Some(5432), socket: None, status: status.to_owned() };
     LocalPgServerStatus {
         control,

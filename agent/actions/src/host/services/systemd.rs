@@ -358,6 +358,12 @@ impl ServiceManager for SystemdManager {
         self.verify_start(name, context).await
     }
 
+    /// For a unit that is already active, the agent may run the init script itself.
+    async fn starts_in_background(&self, name: &str) -> Result<bool, Fault> {
+        let unit = self.unit(name).await?;
+        Ok(call_systemd(&format!("report the state of {name}"), unit.active_state()).await? != "active")
+    }
+
     async fn stop(&self, name: &str, context: &ActionContext) -> Result<Option<String>, ActionFailure> {
         let unit = self.unit(name).await?;
         let active = call_systemd(&format!("report the state of {name}"), unit.active_state()).await?;

@@ -42,6 +42,8 @@ pub struct StandbyReplicationState {
     pub is_paused: bool,
     /// The standby's `recovery_min_apply_delay` setting, in milliseconds.
     pub delay_ms: i64,
+    /// Whether `recovery_target_timeline` keeps the standby from following a promotion until it restarts.
+    pub is_held_to_timeline: bool,
 }
 
 /// The time after a standby's login during which the upstream may still reject its replication request. The value
@@ -60,7 +62,8 @@ const STANDBY_STATE_QUERY: &str = "SELECT coalesce(pg_last_wal_receive_lsn(), '0
     CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() ELSE false END,
     (SELECT setting::int8 FROM pg_settings WHERE name = 'recovery_min_apply_delay'),
     CASE WHEN status = 'streaming' THEN sender_host || ':' || sender_port END,
-    CASE WHEN last_msg_receipt_time <> last_msg_send_time THEN latest_end_lsn::text END, pid, received_tli
+    CASE WHEN last_msg_receipt_time <> last_msg_send_time THEN latest_end_lsn::text END, pid, received_tli,
+    current_setting('recovery_target_timeline') <> 'latest'
     FROM coalesce(pg_last_wal_replay_lsn(), '0/0') AS replayed LEFT JOIN pg_stat_wal_receiver ON true";
 
 /// Reads the standby's current state. Use [`read_confirmed_standby_state`] for decisions that depend on `upstream`.
@@ -76,6 +79,7 @@ pub async fn read_standby_state(session: &PgSession) -> Result<StandbyReplicatio
         upstream_wal_end: row.get::<_, Option<String>>(5).map(parse_lsn),
         receiver_pid: row.get(6),
         timeline: row.get(7),
+        is_held_to_timeline: row.get(8),
     })
 }
 

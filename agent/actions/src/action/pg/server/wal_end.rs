@@ -118,6 +118,7 @@ mod tests {
         let range_for = |checkpoint: u64, length: u64, files: &[&str]| {
             let files: Vec<String> = files.iter().map(|name| (*name).to_owned()).collect();
             let control = PgControlData {
+                min_recovery_point: None,
                 system: 1,
                 state: PgControlState::InProduction,
                 checkpoint: Lsn(checkpoint),

@@ -1,0 +1,115 @@
+//! Starts PostgreSQL servers with what restores, crashes and administrators leave in their files.
+
+use std::{fs, os::unix::process::CommandExt as _, process::Command};
+
+use baton_lab::postgresql::{PostgresServer, servers};
+use baton_test_kit::poll::until;
+use serde_json::{Value, json};
+
+use super::pg::PostgresPairFixture;
+
+fn append(server: &PostgresServer, file: &str, lines: &str) {
+    let path = server.data().join(file);
+    fs::write(&path, fs::read_to_string(&path).unwrap_or_default() + lines + "\n").expect("written");
+}
+
+fn follow_params(server: &PostgresServer, upstream: &PostgresServer, at_worst: &str) -> Value {
+    let upstream = json!({ "host": upstream.address, "port": upstream.port, "user": "postgres" });
+    json!({ "server": server.location(), "name": server.name, "upstream": upstream, "at_worst": at_worst })
+}
+
+fn promote_params(server: &PostgresServer) -> Value {
+    json!({ "server": server.location(), "accept_data_loss": true })
+}
+
+/// Checks that the standby has exactly the primary's rows, including a new one.
+async fn assert_replicates(standby: &PostgresServer, primary: &PostgresServer) {
+    primary.run("INSERT INTO t VALUES (1000)").await.expect("it takes writes");
+    primary.wait_for_standbys(1).await.expect("the standby has caught up");
+    let sum = async |server: &PostgresServer| -> i64 {
+        let client = server.client().await.expect("the server responds");
+        client.query_one("SELECT sum(n) FROM t", &[]).await.expect("a row").get(0)
+    };
+    assert_eq!(sum(standby).await, sum(primary).await);
+}
+
+/// With the new history file from the archive, PostgreSQL replays its own WAL past the fork point, and then streams the
+/// new timeline.
+#[tokio::test]
+async fn diverged_server_that_streams_the_new_timeline_is_rewound() {
+    let pair = PostgresPairFixture::new().await;
+    let (agent, a, b) = (pair.agent(), &pair.a, &pair.b);
+    agent.prepare("pg.force_promote", &promote_params(b)).await;
+    a.run("INSERT INTO t SELECT generate_series(1, 1000)").await.expect("it takes writes");
+    a.kill().expect("it runs");
+    let history = fs::read(b.data().join("pg_wal/00000002.history")).expect("read");
+    fs::write(a.home.join("00000002.history"), history).expect("archived");
+    let upstream = format!("host={} port={} user=postgres", b.address, b.port);
+    let archive = a.home.display();
+    append(
+        a,
+        "postgresql.auto.conf",
+        &format!("restore_command = 'cp {archive}/%f %p'\nprimary_conninfo = '{upstream}'"),
+    );
+    agent.prepare("pg.start", &json!({ "server": a.location(), "role": "standby" })).await;
+    let segments = format!("{}/pg_wal/000000020*", a.data().display());
+    until("a segment of timeline 2", || glob::glob(&segments).expect("a pattern").next().is_some()).await;
+
+    agent.next_run();
+    let report = agent.perform("1", "pg.follow", &follow_params(a, b, "copy")).await;
+    assert_eq!(report.data["how"], "after a rewind", "{report:?}");
+    assert_replicates(a, b).await;
+}
+
+#[tokio::test]
+async fn old_primary_with_included_recovery_target_stays_a_standby() {
+    let pair = PostgresPairFixture::new().await;
+    let (agent, a, b) = (pair.agent(), &pair.a, &pair.b);
+    fs::create_dir(a.data().join("conf.d")).expect("made");
+    append(a, "conf.d/restore.conf", "recovery_target_time = '2020-01-01'\nrecovery_target_action = promote");
+    append(a, "postgresql.conf", "include_dir 'conf.d'");
+    agent.prepare("pg.stop", &json!({ "server": a.location() })).await;
+    agent.prepare("pg.force_promote", &promote_params(b)).await;
+    agent.prepare("pg.follow", &follow_params(a, b, "follow")).await;
+    assert_replicates(a, b).await;
+    assert!(!a.is_writable().await.expect("the server responds"));
+}
+
+#[tokio::test]
+async fn standby_that_is_held_to_its_timeline_follows_a_promotion() {
+    let pair = PostgresPairFixture::new().await;
+    let (agent, a, b) = (pair.agent(), &pair.a, &pair.b);
+    agent.prepare("pg.stop", &json!({ "server": a.location() })).await;
+    append(a, "postgresql.conf", "recovery_target_timeline = 'current'");
+    agent.prepare("pg.start", &json!({ "server": a.location(), "role": "standby" })).await;
+    agent.prepare("pg.force_promote", &promote_params(b)).await;
+    agent.prepare("pg.follow", &follow_params(a, b, "follow")).await;
+    assert_replicates(a, b).await;
+}
+
+#[tokio::test]
+async fn standby_with_serializable_default_is_sampled() {
+    let pair = PostgresPairFixture::new().await;
+    pair.b.run_init_script("stop").expect("it stops");
+    append(&pair.b, "postgresql.conf", "default_transaction_isolation = serializable");
+    pair.b.run_init_script("start").expect("it starts");
+    let report = pair.agent().perform("1", "pg.state", &json!({ "server": pair.b.location() })).await;
+    assert_eq!(report.data["role"], "standby", "{report:?}");
+}
+
+/// After a power cut, a process of another server may have the pid that is in the lock file.
+#[tokio::test]
+async fn server_starts_although_its_old_pid_is_in_use() {
+    let pair = PostgresPairFixture::new().await;
+    let lock_file = pair.b.data().join("postmaster.pid");
+    let lock = fs::read_to_string(&lock_file).expect("read");
+    pair.b.run_init_script("stop").expect("it stops");
+    let (uid, gid) = servers::account().expect("the servers' user");
+    let mut other = Command::new("sleep").arg("60").current_dir("/").uid(uid).gid(gid).spawn().expect("it starts");
+    fs::write(&lock_file, format!("{}\n{}", other.id(), lock.split_once('\n').expect("lines").1)).expect("written");
+    let params = json!({ "server": pair.b.location(), "role": "standby" });
+    let report = pair.agent().perform("1", "pg.start", &params).await;
+    other.kill().and_then(|()| other.wait()).expect("it ends");
+    assert!(report.outcome.is_success(), "{report:?}");
+    assert_replicates(&pair.b, &pair.a).await;
+}
