@@ -1,6 +1,8 @@
 //! Handles read-only queries from coordinators: dry runs, discovery, and requests to run a read-only action. The
 //! response is lost if the session closes first.
 
+use std::{fs, io, path::PathBuf};
+
 use baton_model::{
     action::Action,
     outcome::{DryRunObservation, Fault},
@@ -11,7 +13,35 @@ use baton_proto::v1::{self as pb, from_agent::Message as Up};
 use baton_wire::agent as wire;
 
 use super::TaskExecutor;
-use crate::{discovery, runner::ActionRunner, state::shared_state::SharedHostState};
+use crate::{
+    discovery,
+    host::{blocking, resources::DiskSpace},
+    runner::ActionRunner,
+    state::shared_state::SharedHostState,
+};
+
+/// The disk space that the journal and the files of a run need at least.
+const TASK_SPACE_BYTES: usize = 1 << 20;
+
+/// Fails if the disk of the agent's state directory is known to be full.
+async fn check_room_for_tasks(directory: PathBuf, timeout: TimeSpan) -> Result<(), Fault> {
+    let file = directory.join("space-check");
+    let message = format!("the agent has no free disk space in {}, so it can run no task", directory.display());
+    let checked = blocking::run_blocking_io(blocking::io_timeout(timeout.to_std()), move |call| {
+        if DiskSpace::of(&directory, call)?.free_bytes >= TASK_SPACE_BYTES as u64 {
+            return Ok(());
+        }
+        // Root may still use the reserved blocks.
+        let written = fs::write(&file, vec![0; TASK_SPACE_BYTES]);
+        written.and(fs::remove_file(&file))
+    });
+    match checked.await {
+        Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+            Err(Fault::new(btn::TASK_DIRECTORY_FAILED, message, "Free some space on that disk."))
+        }
+        _ => Ok(()),
+    }
+}
 
 /// The kind of read-only query that a coordinator sends about an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,8 +99,14 @@ impl TaskExecutor {
         timeout: TimeSpan,
     ) {
         let (performer, host_state) = (self.options.runner.clone(), self.options.host_state.clone());
+        let state_directory = self.options.state_directory.clone();
         self.spawn_query(&from, kind, request, async move {
-            match action {
+            // A host that can run no task must not look ready: a failover would rely on it.
+            let room = match kind == ReadOnlyQueryKind::Sample && performer.host.simulator.is_none() {
+                true => check_room_for_tasks(state_directory, timeout).await,
+                false => Ok(()),
+            };
+            match room.and(action) {
                 Ok(action) => kind.execute(request, &performer, &host_state, &action, timeout).await,
                 Err(fault) => kind.error_response(request, fault),
             }

@@ -115,8 +115,24 @@ fn status(host: &HostName, server: &PgServerState, primary: Option<&PgServerStat
         ),
         _ => format!("logical replication slot {:?} on {host} retains WAL. Drop it if it has no consumer", slot.name),
     });
-    status.warnings = logical_slots.chain(setting_warnings(host, server, primary)).collect();
+    status.warnings = logical_slots
+        .chain(unused_slot_warnings(host, server))
+        .chain(setting_warnings(host, server, primary))
+        .collect();
     status
+}
+
+/// Lists the slots that an old primary has kept for its former standbys. With permanent slots, Baton maintains these.
+fn unused_slot_warnings(host: &HostName, server: &PgServerState) -> impl Iterator<Item = String> {
+    let is_checked = server.role == "standby" && !server.slots.iter().any(|slot| slot.permanent);
+    let unused = server.slots.iter().filter(move |slot| is_checked && !slot.logical && !slot.active && slot.keeps > 0);
+    unused.map(move |slot| {
+        format!(
+            "unused replication slot {name} on {host} retains WAL, and may hold back VACUUM on the primary. Unless it \
+             is needed, run there: SELECT pg_drop_replication_slot('{name}')",
+            name = slot.name
+        )
+    })
 }
 
 fn setting_warnings(host: &HostName, server: &PgServerState, primary: Option<&PgServerState>) -> Vec<String> {
@@ -126,7 +142,14 @@ fn setting_warnings(host: &HostName, server: &PgServerState, primary: Option<&Pg
         let other = primary?.settings.get(name).filter(|other| *other != own)?;
         Some(format!("{name} is '{own}' on {host}, but '{other}' on the primary"))
     });
-    pending.into_iter().chain(different).collect()
+    let rules = server.client_rules.as_ref().zip(primary.and_then(|primary| primary.client_rules.as_ref()));
+    let missing = rules.and_then(|(own, wanted)| {
+        let (_, line) = wanted.iter().filter(|(rule, _)| !own.contains_key(*rule)).min_by_key(|(_, line)| **line)?;
+        Some(format!(
+            "pg_hba.conf on {host} lacks the primary's rule in line {line}, so it may refuse clients after a move"
+        ))
+    });
+    pending.into_iter().chain(different).chain(missing).collect()
 }
 
 fn positions(wal: Option<u64>) -> BTreeMap<String, u64> {

@@ -15,7 +15,7 @@ use super::server::{
     obstacles::{describe_full_disk, find_commit_obstacle, find_promotion_obstacles, with_disk_diagnosis},
     open_session,
     recovery_limits::describe_low_limit,
-    settings::read_settings,
+    settings::{read_client_rules, read_settings},
     slots,
     state::{
         ASYNCHRONOUS_OVERRIDES_QUERY, StandbyReplicationState, WalSenderState, is_name_shared, read_config_error,
@@ -96,6 +96,7 @@ async fn query_state(
     data["hot_standby"] = json!(hot_standby.get::<_, bool>(0));
     let settings = read_settings(&session).await?;
     (data["pending_restart"], data["settings"]) = (json!(settings.pending_restart), json!(settings.compared));
+    data["client_rules"] = json!(read_client_rules(&session).await?);
     let (end, summary, replication) = if row.get(0) {
         let conflict = lasting_conflict(&session).await?.map(|conflict| conflict.to_string());
         let replication = read_confirmed_standby_state(&session).await?;

@@ -37,6 +37,8 @@ pub(super) struct PgServerState {
     /// The settings that should be equal on all servers.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
+    /// The line of each `pg_hba.conf` rule that admits clients, by the rule's digest.
+    pub client_rules: Option<BTreeMap<String, u32>>,
     pub hot_standby: Option<bool>,
     /// Why a primary cannot commit, or why a server that is down could not start.
     pub cannot_commit: Option<String>,
@@ -80,6 +82,11 @@ pub(super) struct ReplicationSlot {
     pub logical: bool,
     #[serde(default)]
     pub permanent: bool,
+    #[serde(default)]
+    pub active: bool,
+    /// The bytes of WAL that the slot retains.
+    #[serde(default)]
+    pub keeps: i64,
 }
 
 impl PgServerState {

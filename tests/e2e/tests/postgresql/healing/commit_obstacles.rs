@@ -1,8 +1,9 @@
 //! Servers that respond, but cannot commit or could not after a promotion.
 
-use std::time::Instant;
+use std::{fs, time::Instant};
 
 use anyhow::{Result, ensure};
+use baton_system_tests::small_disk::{SizeLimitedTmpfs, can_mount};
 use baton_test_kit::poll::poll_until;
 
 use super::{
@@ -58,6 +59,70 @@ mod long {
             wait_for_obstacle(group, "\"typo\"")?;
             ensure!(group.query(0, "pg_postmaster_start_time()")? == started, "the primary was restarted");
             Ok(())
+        });
+    }
+
+    #[test]
+    fn failover_avoids_standby_without_free_connection_slots() {
+        with_group(&HealingOptions::with_overrides(NO_RESTART), |group| {
+            group.sql(0, &format!("CREATE ROLE {APPLICATION_ROLE} LOGIN"))?;
+            let sessions = exhaust_connections(group, 1, APPLICATION_ROLE);
+            group.wait_for_replication(1, "reason", "connection slots")?;
+            group.servers[0].power_off()?;
+            let primary = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
+            sessions.abort();
+            ensure!(primary == 2, "host {primary} was promoted");
+            group.check_commits(primary)
+        });
+    }
+
+    #[test]
+    fn failover_does_not_rely_on_standby_whose_agent_has_a_full_disk() {
+        with_group(&HealingOptions::with_overrides(NO_RESTART), |group| {
+            ensure!(can_mount());
+            group.cluster.kill_agent("pg3");
+            let disk = SizeLimitedTmpfs::over(&group.cluster.agent_directory("pg3").join("state"), 32);
+            group.cluster.start_agent(&group.registry, "pg3")?;
+            group.wait_until_healthy()?;
+            disk.fill();
+            group.wait_for_replication(2, "reason", "free disk space")?;
+            poll_until(RECOVERY_TIMEOUT, "commits that do not wait for pg3", || {
+                let names = group.query(0, "current_setting('synchronous_standby_names')")?;
+                ensure!(!names.contains("pg3"), "{names}");
+                Ok(())
+            })?;
+            group.servers[0].power_off()?;
+            group.check_commits(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?)
+        });
+    }
+
+    #[test]
+    fn standby_that_would_serve_differently_raises_alerts() {
+        let server_settings = "archive_mode = on\narchive_command = 'test -e %p'".to_owned();
+        with_group(&HealingOptions { server_settings, ..HealingOptions::default() }, |group| {
+            let rules = group.servers[0].data().join("pg_hba.conf");
+            let original = fs::read_to_string(&rules)?;
+            fs::write(&rules, format!("host shop app 10.1.0.0/16 scram-sha-256\n{original}"))?;
+            group.wait_for_output("status", "pg_hba.conf on pg2 lacks the primary's rule in line 1")?;
+            fs::write(&rules, original)?;
+
+            group.sql(1, "ALTER SYSTEM SET archive_command = '/bin/true'")?;
+            group.sql(1, "SELECT pg_reload_conf()")?;
+            group.wait_for_output("status", "archive_command is 'true' on pg2, but 'test' on the primary")?;
+            group.sql(1, "ALTER SYSTEM SET archive_command = 'HOST=pg2 /usr/bin/test -f %p'")?;
+            group.sql(1, "SELECT pg_reload_conf()")?;
+
+            group.sql(2, "SELECT pg_create_physical_replication_slot('left', true)")?;
+            group.wait_for_output("status", "unused replication slot left on pg3")?;
+            group.sql(2, "SELECT pg_drop_replication_slot('left')")?;
+            group.wait_for_clean_status()?;
+
+            let server = &group.servers[1];
+            let is_open = group.query(1, "current_setting('listen_addresses')")? == "*";
+            let addresses = if is_open { server.address.as_str() } else { "*" };
+            group.sql(1, &format!("ALTER SYSTEM SET listen_addresses = '{addresses}'"))?;
+            group.run("restart", &[])?;
+            group.wait_for_output("status", "listen_addresses is '")
         });
     }
 

@@ -98,8 +98,13 @@ pub async fn find_commit_obstacle(
     if let Some(full) = describe_full_disk(server, context).await? {
         return Ok(Some(full));
     }
+    Ok(describe_full_slots(&limits))
+}
+
+/// `limits` is the result of [`LIMITS_QUERY`].
+fn describe_full_slots(limits: &tokio_postgres::Row) -> Option<String> {
     let (slots, used): (i64, i64) = (limits.get(0), limits.get(1));
-    Ok((used >= slots).then(|| format!("all {slots} connection slots are in use. {SLOTS_REMEDY}")))
+    (used >= slots).then(|| format!("all {slots} connection slots are in use. {SLOTS_REMEDY}"))
 }
 
 /// Returns why a standby could not serve after its promotion, however well it replicates.
@@ -120,6 +125,7 @@ pub async fn find_promotion_obstacles(
     if is_read_only_server && read_only_databases.is_some() {
         obstacles.push("default_transaction_read_only is on, so it would refuse writes after a promotion".to_owned());
     }
+    obstacles.extend(describe_full_slots(&session.row(LIMITS_QUERY, &[]).await?));
     obstacles.extend(describe_short_disk(server, context).await?);
     obstacles.extend(describe_frozen_disk(server).await?);
     Ok(obstacles)

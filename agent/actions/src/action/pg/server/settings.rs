@@ -8,14 +8,27 @@ use super::recovery_limits::RECOVERY_LIMITS;
 use crate::host::postgres::PgSession;
 
 /// With another value, a standby would behave differently after its promotion.
-const COMPARED: [&str; 6] = [
+const COMPARED: [&str; 10] = [
+    "archive_command",
     "archive_mode",
+    "fsync",
+    "listen_addresses",
     "max_replication_slots",
     "shared_preload_libraries",
+    "ssl",
     "wal_keep_size",
     "wal_level",
     "wal_log_hints",
 ];
+
+/// Lists the `pg_hba.conf` rules that admit clients over the network, as a digest and a line number. Rules for
+/// replication roles are left out, because each server may name only the others.
+const CLIENT_RULES_QUERY: &str =
+    "SELECT left(encode(sha256(textsend(concat_ws(' ', database, user_name, address, netmask))), 'hex'), 8),
+    line_number FROM pg_hba_file_rules WHERE type <> 'local' AND auth_method <> 'reject' AND database <> '{replication}'
+    AND NOT user_name <@ ARRAY(SELECT rolname::text FROM pg_roles WHERE rolreplication)";
+/// More rules are not compared, because a sample's size is limited.
+const CLIENT_RULES_MAX: usize = 200;
 
 pub struct ServerSettings {
     pub pending_restart: Vec<String>,
@@ -31,6 +44,27 @@ pub async fn read_settings(session: &PgSession) -> Result<ServerSettings, Fault>
     let compared = rows.iter().filter(|row| names.contains(&row.get(0)));
     Ok(ServerSettings {
         pending_restart: rows.iter().filter(|row| row.get(2)).map(|row| row.get(0)).collect(),
-        compared: compared.map(|row| (row.get(0), row.get(1))).collect(),
+        compared: compared.map(|row| (row.get(0), comparable_value(row.get(0), row.get(1)).to_owned())).collect(),
     })
+}
+
+/// Drops the parts of a value that may differ between hosts, or hold a password.
+fn comparable_value<'a>(name: &str, value: &'a str) -> &'a str {
+    match name {
+        // After a quote, a word may be part of a variable's value.
+        "archive_command" => {
+            let value = value.split(['\'', '"']).next().unwrap_or_default();
+            let program = value.split_whitespace().find(|word| !word.contains('=')).unwrap_or_default();
+            program.rsplit('/').next().unwrap_or_default()
+        }
+        // A virtual IP needs a wildcard.
+        "listen_addresses" if value.split(',').any(|address| matches!(address.trim(), "*" | "0.0.0.0" | "::")) => "*",
+        "listen_addresses" => "specific addresses",
+        _ => value,
+    }
+}
+
+pub async fn read_client_rules(session: &PgSession) -> Result<Option<BTreeMap<String, i32>>, Fault> {
+    let rows = session.rows(CLIENT_RULES_QUERY, &[]).await?;
+    Ok((rows.len() <= CLIENT_RULES_MAX).then(|| rows.iter().map(|row| (row.get(0), row.get(1))).collect()))
 }
