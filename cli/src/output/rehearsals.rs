@@ -59,7 +59,7 @@ pub fn render_reports(reports: &[RehearsalReport], style: &OutputStyle) -> Strin
         if report.method == RehearsalMethod::DryRun {
             let result = if report.passed { "passed" } else { "failed" };
             let text = format!(
-                "only a dry run of the failover to {}, which {result}: the group cannot start a copy",
+                "only a dry run of the failover to {}, which {result}: the group cannot start a copy without rehearsal@1",
                 report.member
             );
             lines.push(TextLine::new(TextColor::Warn, text));
