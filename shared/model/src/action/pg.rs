@@ -144,6 +144,7 @@ params! {
     /// - `hot_standby`: the value that the setting will have at the next start.
     /// - `pending_restart`: the settings that await a restart.
     /// - `settings`: the values of the settings that should be equal on all servers.
+    /// - `client_rules`: the line numbers of up to 200 `pg_hba.conf` rules for clients, by digest.
     /// - `archive_failure`: why a primary's WAL is not being archived.
     /// - `taken_ms`: the time of the response.
     /// - `last_commit_ms`: the time of the last commit that the standby has replayed since it started.
