@@ -320,8 +320,8 @@ async fn pg_checks_and_synchronous_replication_are_idempotent(
     run_cycle(&agent, &ActionTestCase::checks(state, primary, SHORT, &pair)).await;
     let close = json!({ "server": pair.b.location(), "lag": "1MiB" });
     run_cycle(&agent, &ActionTestCase::checks(ready, close, SHORT, &pair)).await;
-    let upstream = json!({ "host": pair.b.address, "port": pair.b.port, "user": "postgres" });
-    let login = json!({ "server": pair.a.location(), "upstream": upstream });
+    let upstream = json!({ "host": pair.a.address, "port": pair.a.port, "user": "postgres" });
+    let login = json!({ "server": pair.b.location(), "upstream": upstream });
     run_cycle(&agent, &ActionTestCase::checks(check_login, login, SHORT, &pair)).await;
 
     // The standby is streaming, but nothing proves that it has all the WAL: the primary's agent is unreachable, and
