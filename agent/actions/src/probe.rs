@@ -171,12 +171,13 @@ impl HealthProbe {
     }
 
     /// Announces a virtual IP again if that is due. Call it only while this host is entitled to the address.
-    pub async fn announce(&mut self, context: &ActionContext) -> Result<(), Fault> {
+    /// Returns a description of the conflict if another machine has the address too.
+    pub async fn announce(&mut self, context: &ActionContext) -> Result<Option<String>, Fault> {
         match &mut self.kind {
             HealthProbeKind::VirtualIp(address) if context.host().simulator.is_none() => {
                 address.announce(context).await
             }
-            _ => Ok(()),
+            _ => Ok(None),
         }
     }
 

@@ -185,11 +185,12 @@ impl ComponentSupervisor {
     async fn probe_as_primary(&mut self) -> ProbeResult {
         let probe_result = self.run_probe().await;
         let is_running = self.watched.exclusive && matches!(probe_result, ProbeResult::Healthy(_));
-        if is_running
-            && let Ok(probe) = &mut self.probe
-            && let Err(fault) = probe.announce(&self.performer.context(self.watched.timeout.to_std())).await
-        {
-            tracing::warn!(component = %self.watched.component, "{fault}");
+        if is_running && let Ok(probe) = &mut self.probe {
+            match probe.announce(&self.performer.context(self.watched.timeout.to_std())).await {
+                Ok(Some(conflict)) => return ProbeResult::Unhealthy(conflict),
+                Ok(None) => {}
+                Err(fault) => tracing::warn!(component = %self.watched.component, "{fault}"),
+            }
         }
         let Some(server) = server_of(&self.watched).filter(|_| is_running) else { return probe_result };
         // A simulated host has no disk.

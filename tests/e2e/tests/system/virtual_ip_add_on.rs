@@ -98,3 +98,14 @@ fn neighbor_that_missed_the_announcement_gets_another() {
         }
     });
 }
+
+#[test]
+fn second_machine_with_the_address_raises_alert() {
+    with_assigned_address(|world, host, neighbor| {
+        ip(neighbor, &format!("address add {ADDRESS} dev eth0"));
+        wait_for_alert(world, "virtual-ip", "in use by another machine");
+        ip(neighbor, &format!("address del {ADDRESS} dev eth0"));
+        wait_for_no_alert(world, "virtual-ip");
+        wait_for_output(host, "address show eth0", ADDRESS);
+    });
+}
