@@ -3,6 +3,7 @@
 
 use std::{
     fs::{self, Permissions},
+    io::Write as _,
     net::TcpListener,
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
@@ -421,6 +422,25 @@ async fn probe_fails_if_clients_do_not_get_through() {
     pooler.admin("ENABLE shop");
     let _client = pooler.connect_client().await;
     assert_unhealthy(&pooler.probe(&agent, OLD).await, "clients of orders wait");
+}
+
+#[tokio::test]
+async fn probe_fails_if_connections_to_a_lost_primary_fill_the_pool() {
+    /// AuthenticationOk, ParameterStatus and ReadyForQuery.
+    const LOGGED_IN: &[u8] = b"R\0\0\0\x08\0\0\0\0S\0\0\0\x18server_version\x0015.0\0Z\0\0\0\x05I";
+    let databases = "orders = host=OLD port=PORT user=app pool_size=1\n[pgbouncer]\nserver_tls_sslmode = disable\n";
+    let Some(pooler) = TestPooler::start(databases).await else { return };
+    let agent = CrashableAgent::new();
+    let _hanging = pooler.connect_client().await;
+    let (mut lost, _) = pooler.servers[0].accept().expect("PgBouncer's connection");
+    lost.write_all(LOGGED_IN).expect("sent");
+    until("the query has been sent", || pooler.admin("SHOW SERVERS").contains("|active|")).await;
+    let _waiting = pooler.connect_client().await;
+    until("the second client waits", || pooler.admin("SHOW CLIENTS").contains("|waiting|")).await;
+    let busy = pooler.probe(&agent, OLD).await;
+    assert!(matches!(busy, ProbeResult::Healthy(_)), "{busy:?}");
+    pooler.move_entries(&agent, OLD, NEW).await;
+    assert_unhealthy(&pooler.probe(&agent, NEW).await, "clients of orders wait");
 }
 
 #[tokio::test]

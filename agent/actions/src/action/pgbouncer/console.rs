@@ -19,6 +19,8 @@ const FIELD_SEPARATOR: &str = "\u{1f}";
 const NO_CONNECTION: i32 = 2;
 /// A name without an entry, for which PgBouncer creates a database from the entry `*`.
 const WILDCARD_SAMPLE: &str = "baton_wildcard_check";
+/// The columns of `SHOW POOLS` that count the server connections that have logged in.
+const LOGGED_IN_COLUMNS: [&str; 4] = ["sv_active", "sv_idle", "sv_used", "sv_tested"];
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Row<'a> = BTreeMap<&'a str, &'a str>;
@@ -41,7 +43,8 @@ pub struct LoadedDatabase {
     pub is_disabled: bool,
     /// Whether it has a connection to its server, and no client waits.
     pub is_serving: bool,
-    /// Whether a client waits, and no server connection has logged in.
+    /// Whether a client waits, and every server connection that has logged in leads to an earlier host. After a failover,
+    /// these can hang and fill the pool.
     pub is_stalled: bool,
     /// The addresses of its server connections, except those that are about to be closed.
     pub connected_to: Vec<String>,
@@ -57,7 +60,11 @@ impl LoadedDatabase {
         let (name, host) = (*row.get("name")?, *row.get("host")?);
         let is_own = |row: &&Row<'_>| row.get("database") == Some(&name);
         let in_any_pool = |column: &str| pools.iter().filter(is_own).any(|pool| is_set(pool, column));
-        let servers = servers.iter().filter(is_own).filter(|server| !is_set(server, "close_needed"));
+        let (outdated, servers): (Vec<_>, Vec<_>) =
+            servers.iter().filter(is_own).partition(|server| is_set(server, "close_needed"));
+        // From the pools, because the list of servers may be cut off.
+        let counts = pools.iter().filter(is_own).flat_map(|pool| LOGGED_IN_COLUMNS.map(|column| pool.get(column)));
+        let logged_in: usize = counts.filter_map(|count| count?.parse::<usize>().ok()).sum();
         let cache = names.iter().find(|row| row.get("hostname") == Some(&host));
         // Each has the form `ADDRESS:0`.
         let cached = cache.and_then(|row| row.get("addrs")).into_iter().flat_map(|list| list.split(','));
@@ -68,9 +75,8 @@ impl LoadedDatabase {
             is_paused: is_set(row, "paused"),
             is_disabled: is_set(row, "disabled"),
             is_serving: is_set(row, "current_connections") && !in_any_pool("cl_waiting"),
-            is_stalled: in_any_pool("cl_waiting")
-                && !["sv_active", "sv_idle", "sv_used", "sv_tested"].into_iter().any(in_any_pool),
-            connected_to: servers.filter_map(|server| Some((*server.get("addr")?).to_owned())).collect(),
+            is_stalled: in_any_pool("cl_waiting") && logged_in <= outdated.len(),
+            connected_to: servers.iter().filter_map(|server| Some((*server.get("addr")?).to_owned())).collect(),
             cached: cached.filter_map(|own| Some(own.rsplit_once(':')?.0.trim_matches(['[', ']']).into())).collect(),
             is_cache_valid: cache.is_some_and(|row| is_set(row, "ttl")),
         })

@@ -151,7 +151,8 @@ pub async fn probe(params: &PgBouncerRouteParams, context: &ActionContext) -> Re
         // A step cannot check this, because clients have waited for it.
         if let Some(database) = survey.routed().find(|own| own.is_stalled) {
             let message = format!("clients of {} wait, and PgBouncer has no connection to the primary", database.name);
-            return Err(Fault::new(btn::PGBOUNCER_UNAVAILABLE, message, "Check PgBouncer's log."));
+            let remedy = "Check PgBouncer's log. If SHOW SERVERS lists a lost host, run KILL and RESUME there.";
+            return Err(Fault::new(btn::PGBOUNCER_UNAVAILABLE, message, remedy));
         }
         if let Some(login) = &params.pooler.login {
             console.check_login(login).await?;
