@@ -84,6 +84,9 @@ struct AgentArgs {
     /// Exits with 0 if so. Intended for package scripts.
     #[arg(long, conflicts_with = "check_config")]
     may_restart: bool,
+    /// Like --may-restart, but also fails on a primary that has no lease.
+    #[arg(long, conflicts_with_all = ["check_config", "check_policy", "may_restart"])]
+    may_reboot: bool,
     #[command(subcommand)]
     command: Option<AgentCommand>,
 }
@@ -123,7 +126,8 @@ fn main() -> ExitCode {
     let is_one_shot = arguments.command.is_some()
         || arguments.check_config
         || arguments.check_policy.is_some()
-        || arguments.may_restart;
+        || arguments.may_restart
+        || arguments.may_reboot;
     let result =
         if is_one_shot { run_on_runtime(arguments) } else { os_service::serve(move || run_on_runtime(arguments)) };
     match result {
@@ -197,6 +201,9 @@ async fn run(arguments: AgentArgs, executor_runtime: &tokio::runtime::Handle) ->
     // unsafe, because the agent would not start again.
     if arguments.may_restart {
         return restart_check::may_restart(&configuration.state).map_err(anyhow::Error::new);
+    }
+    if arguments.may_reboot {
+        return restart_check::may_reboot(&configuration.state).map_err(anyhow::Error::new);
     }
     init_log(&configuration)?;
 

@@ -1,5 +1,5 @@
-//! Maintains the status file for `baton-agent --may-restart`. The file lists the groups in which this host is a primary
-//! with a lease, and says whether a task is running.
+//! Maintains the status file for `baton-agent --may-restart` and `--may-reboot`. The file lists the groups in which this
+//! host is a primary, and says whether a task is running.
 //!
 //! Restarting the agent stops the services of those groups, and kills the commands of running tasks. Package upgrades
 //! restart the agent automatically, so they call `--may-restart` first. That command needs this file because it is a
@@ -11,9 +11,14 @@ use std::{
     fs,
     io::{self, Write as _},
     path::{Path, PathBuf},
+    sync::OnceLock,
 };
 
-use baton_model::{assignment::RoleAssignment, ids::GroupName, outcome::Fault};
+use baton_model::{
+    assignment::{HostRole, RoleAssignment},
+    ids::GroupName,
+    outcome::Fault,
+};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
@@ -35,13 +40,25 @@ struct RestartSafetyStatus {
     /// Whether a task is running on this host.
     #[serde(default)]
     works: bool,
+    /// The groups in which this host is a primary, with or without a lease. Older agents omit them.
+    primary_of: Option<Vec<GroupName>>,
 }
 
 impl RestartSafetyStatus {
     /// Builds the status for the current process.
-    fn for_current_process(groups: Vec<GroupName>, task_running: bool) -> Self {
+    fn for_current_process(assigned: &[RoleAssignment], task_running: bool) -> Self {
+        static STARTED_TICKS: OnceLock<u64> = OnceLock::new();
         let pid = std::process::id().cast_signed();
-        Self { pid, started_ticks: processes::start_ticks(pid).unwrap_or_default(), groups, works: task_running }
+        let groups_where = |is_listed: fn(&RoleAssignment) -> bool| {
+            assigned.iter().filter(|own| is_listed(own)).map(|own| own.group.clone()).collect()
+        };
+        Self {
+            pid,
+            started_ticks: *STARTED_TICKS.get_or_init(|| processes::start_ticks(pid).unwrap_or_default()),
+            groups: groups_where(is_leased),
+            works: task_running,
+            primary_of: Some(groups_where(|own| own.part == HostRole::Primary && own.member.is_some())),
+        }
     }
 
     /// Overwrites the file in place and without fsync, because this happens twice in every task. The contents do not
@@ -64,12 +81,12 @@ impl RestartSafetyStatus {
 /// Updates the status file until the token is cancelled. `state` is the agent's state directory.
 pub async fn maintain_status_file(host_state: SharedHostState, state: PathBuf, stop: CancellationToken) {
     let (mut changes, mut task_running) = (host_state.watch_changes(), host_state.watch_task_running());
-    let mut last_written: Option<(Vec<GroupName>, bool)> = None;
+    let mut last_written: Option<RestartSafetyStatus> = None;
     loop {
         let is_busy = *task_running.borrow_and_update();
-        let now = (host_state.read(|state, _| leased_groups(&state.assigned().list)), is_busy);
+        let now = host_state.read(|state, _| RestartSafetyStatus::for_current_process(&state.assigned().list, is_busy));
         if last_written.as_ref() != Some(&now) {
-            let (status, directory) = (RestartSafetyStatus::for_current_process(now.0.clone(), now.1), state.clone());
+            let (status, directory) = (now.clone(), state.clone());
             // A stalled disk must not block the thread that sends heartbeats.
             let written = tokio::task::spawn_blocking(move || status.write(&directory)).await;
             if let Err(error) = written.map_err(io::Error::other).flatten() {
@@ -96,9 +113,23 @@ pub async fn maintain_status_file(host_state: SharedHostState, state: PathBuf, s
     }
 }
 
-fn leased_groups(assigned: &[RoleAssignment]) -> Vec<GroupName> {
-    let leased = assigned.iter().filter(|assignment| is_leased(assignment));
-    leased.map(|assignment| assignment.group.clone()).collect()
+/// Checks whether the host can be rebooted safely. Unlike a restart of the agent, that also stops a primary that has
+/// no lease.
+pub fn may_reboot(state: &Path) -> Result<(), Fault> {
+    let Some(groups) = RestartSafetyStatus::read(state).and_then(|status| status.primary_of) else {
+        let message = "cannot determine whether a reboot is safe: the agent is not running, has just started, or is too old to report this";
+        return Err(Fault::new(
+            btn::RESTART_SAFETY_UNKNOWN,
+            message,
+            "Look up this host's role with \"baton status\".",
+        ));
+    };
+    if groups.is_empty() {
+        return may_restart(state);
+    }
+    let groups = groups.iter().map(GroupName::as_str).collect::<Vec<_>>().join(", ");
+    let message = format!("this host is primary of {groups}: a reboot would stop the service");
+    Err(Fault::new(btn::RESTART_INTERRUPTS_SERVICE, message, "Move the primary role to another member, then reboot."))
 }
 
 /// Checks whether the agent with this state directory can be restarted safely. The error says what would be
@@ -148,7 +179,7 @@ mod tests {
         assert_eq!(code(), None, "no agent has ever run");
         let journal = Journal::open(&state.join(journal::FILE)).expect("a journal");
         assert_eq!(code().as_deref(), Some("BTN-0486"), "an older version");
-        let idle = RestartSafetyStatus::for_current_process(Vec::new(), false);
+        let idle = RestartSafetyStatus::for_current_process(&[], false);
         idle.write(state).expect("written");
         assert_eq!(code(), None);
         RestartSafetyStatus { works: true, ..idle.clone() }.write(state).expect("written");

@@ -120,6 +120,18 @@ async fn restarted_agent_stops_component_when_no_coordinator_responds() {
 }
 
 #[tokio::test]
+async fn primary_without_lease_may_restart_its_agent_but_not_reboot() {
+    let mut env = AgentTestEnv::new();
+    let mut coordinator = env.coordinator("c1").await;
+    let peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    peer.assign((1, 10), &[assignment(HostRole::Primary, 10, None, Vec::new())]).await;
+    until("its refusal", || env.run_with_flag("--may-reboot").1.contains("BTN-0485 this host is primary of g")).await;
+    assert!(env.run_with_flag("--may-restart").0);
+    peer.assign((1, 11), &[assignment(HostRole::Standby, 11, None, Vec::new())]).await;
+    until("its consent", || env.run_with_flag("--may-reboot").0).await;
+}
+
+#[tokio::test]
 async fn agent_stops_primary_only_components_before_shutting_down() {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
