@@ -390,7 +390,8 @@ fn check_runbook_references(
         }
     }
     let moves = |step: &StepDefinition| step.on.iter().any(|selector| matches!(selector, HostSelector::New(_)));
-    if !runbook.has_transfer() && group.members.len() < 2 && runbook.all_steps().any(moves) {
+    // A pair must be able to drop a lost member without giving up its add-ons.
+    if !runbook.has_transfer() && !runbook.is_rehearsal() && group.members.len() < 2 && runbook.all_steps().any(moves) {
         let first = uses.selectors.iter().find(|(selector, _)| matches!(selector, HostSelector::New(_)));
         if let Some((_, at)) = first {
             let message = format!("group {:?} has only one member, so \"new\" selects no hosts", group.name.as_str());

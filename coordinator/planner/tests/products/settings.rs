@@ -71,6 +71,13 @@ fn group_file_overrides_and_removes_parts_of_a_product() {
 }
 
 #[test]
+fn pair_with_rehearsals_can_drop_a_lost_member() {
+    let example = baton_test_kit::repository::read("deploy/products/rehearsal/1/example.yaml");
+    let group = String::from_iter(example.split_inclusive('\n').filter(|line| !line.contains("pg2")));
+    expand(&[("orders.yaml", &group)]).expect("a valid group");
+}
+
+#[test]
 fn timing_presets_yield_to_the_groups_own_settings() {
     for (rest, expected) in [
         ("vars: { version: 15 }", json!([null, "2s", "5s"])),
