@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use baton_model::{action::pg::PgServer, outcome::Fault};
+use baton_model::outcome::Fault;
 
 use super::{
     blocking::{self, BlockingCallHandle},
@@ -19,12 +19,12 @@ use super::{
     ownership,
     postgres::PgSocketLogin,
     processes::{self, ProcessHandle, ProcessInfo, Signal},
-    users,
 };
 
 mod control;
 mod history;
 mod incarnation;
+mod installation;
 mod lsn;
 mod settings;
 mod reserved_timelines;
@@ -41,18 +41,11 @@ pub use slot_files::SlotFiles;
 pub const DEBIAN_CONFIG_ROOT: &str = "/etc/postgresql";
 /// Server executable names: PostgreSQL's current and former name, and those of EDB Postgres Advanced Server.
 pub const SERVER_PROGRAM_NAMES: [&str; 4] = ["postgres", "postmaster", "edb-postgres", "edb-postmaster"];
-/// Directories where packages install the programs of a specific version.
-const VERSIONED_BIN_DIRECTORIES: [&str; 3] = ["/usr/lib/postgresql/{}/bin", "/usr/pgsql-{}/bin", "/usr/edb/as{}/bin"];
-/// Program directories of hosts with a single PostgreSQL version.
-const DEFAULT_BIN_DIRECTORIES: [&str; 2] = ["/usr/local/pgsql/bin", "/usr/bin"];
 /// A server with this file in its data directory starts as a standby.
 pub const SIGNAL_FILE: &str = "standby.signal";
 /// The name of a marker file that Baton writes to record which postmaster process was asked to promote. PostgreSQL's
 /// own `promote` file cannot show this, because the server deletes it immediately and may then replay WAL for minutes.
 const PROMOTION_MARKER_FILE: &str = "baton.promoted";
-/// The oldest supported PostgreSQL major version. It is the first in which a standby can change its upstream without a
-/// restart.
-const MIN_SUPPORTED_VERSION: u32 = 13;
 /// Default names of host-specific files that may be in the data directory: configuration, certificate and key. A base
 /// backup of another server would overwrite them.
 const HOST_SPECIFIC_FILES: [&str; 9] = [
@@ -258,42 +251,6 @@ impl LocalPgServerStatus {
 }
 
 impl LocalPgServer {
-    /// Finds the server by its files.
-    pub async fn find(server_spec: &PgServer, io_timeout: Duration) -> Result<Self, Fault> {
-        let wanted = server_spec.clone();
-        let found =
-            blocking::run_blocking_call(io_timeout, move |call: &BlockingCallHandle| find(&wanted, call)).await?;
-        let server = found.map_err(|reason| {
-            let message = format!("PostgreSQL server {} was not found on this host: {reason}", server_spec.name());
-            Fault::new(
-                btn::PG_SERVER_MISSING,
-                message,
-                "Set server to a cluster name as pg_lsclusters shows it (such as 15/main), or to a map with \
-                 the keys \"data\" (the data directory) and \"service\". If a standby's data directory is empty, \
-                 fill it with \"pg_basebackup -R\".",
-            )
-        })?;
-        if server.version < MIN_SUPPORTED_VERSION {
-            let Self { name, version, .. } = &server;
-            let message = format!(
-                "server {name} runs PostgreSQL {version}, but pg.* actions require {MIN_SUPPORTED_VERSION} or later"
-            );
-            let remedy = "Upgrade it with pg_upgrade. Until then, use a runbook with your own commands (exec.run).";
-            return Err(Fault::new(btn::PG_SERVER_MISSING, message, remedy));
-        }
-        Ok(server)
-    }
-
-    /// Finds a server whose data directory may be empty. Its `version` is 0.
-    pub async fn find_directory(server_spec: &PgServer, io_timeout: Duration) -> Result<Self, Fault> {
-        let wanted = server_spec.clone();
-        let found = blocking::run_blocking_call(io_timeout, move |call| find_directory(&wanted, call)).await?;
-        found.map_err(|reason| {
-            let message = format!("PostgreSQL server {} has no data directory: {reason}", server_spec.name());
-            Fault::new(btn::PG_SERVER_MISSING, message, "Create it for the server's user, with mode 0700.")
-        })
-    }
-
     /// Reads the server's state from its files and processes.
     pub async fn inspect(&self, io_timeout: Duration) -> Result<LocalPgServerStatus, Fault> {
         let own = ownership::effective_uid();
@@ -498,26 +455,6 @@ impl LocalPgServer {
         self.data.join(PASSFILE)
     }
 
-    /// The path of one of the server's programs. If `bin_dir` lacks it, it is in a usual directory of the server's
-    /// version, or on the agent's `PATH`.
-    pub fn program(&self, name: &str) -> Result<String, Fault> {
-        let version = self.version.to_string();
-        let versioned = VERSIONED_BIN_DIRECTORIES.iter().map(|pattern| pattern.replace("{}", &version));
-        let search_path = std::env::var("PATH").unwrap_or_default();
-        let searched = search_path.split(':').filter(|directory| directory.starts_with('/'));
-        let mut others: Vec<String> = DEFAULT_BIN_DIRECTORIES.into_iter().chain(searched).map(str::to_owned).collect();
-        // A directory with a server comes first: Debian's /usr/bin has only wrappers for the packaged versions.
-        others.sort_by_key(|directory| !Path::new(directory).join("postgres").is_file());
-        let own = self.bin_dir.iter().map(|directory| directory.display().to_string());
-        let mut paths = own.chain(versioned).chain(others).map(|directory| format!("{directory}/{name}"));
-        paths.find(|path| Path::new(path).is_file()).ok_or_else(|| {
-            let message = format!("program {name} of PostgreSQL {version} was not found on this host");
-            let remedy = "Install the package that provides it, such as postgresql-client, or add its directory to \
-                          the agent's PATH.";
-            Fault::new(btn::PG_SERVER_MISSING, message, remedy)
-        })
-    }
-
     /// Restores this server's own configuration files, certificate and key after it was cloned from another server.
     /// `from` is the previous data directory, and `to` is the cloned one.
     ///
@@ -537,52 +474,6 @@ impl LocalPgServer {
 /// Returns a process's pid and start time as text, which identifies the process even if its pid is reused later.
 fn identity(process: &ProcessInfo) -> String {
     format!("{} {}", process.pid, process.started_ticks)
-}
-
-fn describe_error(path: &Path, error: io::Error) -> String {
-    format!("{}: {error}", path.display())
-}
-
-fn find(server_spec: &PgServer, call: &BlockingCallHandle) -> Result<LocalPgServer, String> {
-    let server = find_directory(server_spec, call)?;
-    let file = server.data.join("PG_VERSION");
-    let text = fs::read_to_string(&file).map_err(|error| describe_error(&file, error))?;
-    let version = text.trim().split('.').next().and_then(|major| major.parse().ok());
-    let version = version.ok_or_else(|| format!("{} contains an invalid version: {text:?}", file.display()))?;
-    Ok(LocalPgServer { version, ..server })
-}
-
-fn find_directory(server_spec: &PgServer, call: &BlockingCallHandle) -> Result<LocalPgServer, String> {
-    let (name, data) = match server_spec {
-        PgServer::Installation(own) => (own.data.clone(), PathBuf::from(&own.data)),
-        PgServer::Cluster(name) => {
-            let (version, cluster) =
-                name.split_once('/').ok_or("the name is not in the form VERSION/CLUSTER, such as 15/main")?;
-            if [version, cluster].iter().any(|part| part.is_empty() || part.starts_with('.') || part.contains('/')) {
-                return Err("the name is not in the form VERSION/CLUSTER, such as 15/main".to_owned());
-            }
-            let file = Path::new(DEBIAN_CONFIG_ROOT).join(name).join("postgresql.conf");
-            call.enter(&file).map_err(|error| describe_error(&file, error))?;
-            let text = fs::read_to_string(&file).map_err(|error| describe_error(&file, error))?;
-            let data = settings::value_of(&text, "data_directory");
-            let data = data.unwrap_or_else(|| format!("/var/lib/postgresql/{name}"));
-            (name.clone(), PathBuf::from(data))
-        }
-    };
-    if !data.is_absolute() {
-        return Err(format!("{} is not an absolute path", data.display()));
-    }
-    let file = data.join("PG_VERSION");
-    call.enter(&file).map_err(|error| describe_error(&file, error))?;
-    let data = data.canonicalize().map_err(|error| describe_error(&data, error))?;
-    let metadata = data.metadata().map_err(|error| describe_error(&data, error))?;
-    let (uid, gid) = ownership::of(&metadata);
-    // The file has the program's path, and then each argument in quotes.
-    let command_line = fs::read_to_string(data.join(OPTIONS_FILE)).unwrap_or_default();
-    let program = command_line.split(" \"").next().map(Path::new).filter(|program| program.is_absolute());
-    let bin_dir = program.and_then(Path::parent).map(Path::to_owned);
-    let (service, owner) = (server_spec.service(), users::display_name(uid));
-    Ok(LocalPgServer { name, data, service, version: 0, owner, bin_dir, uid, gid })
 }
 
 /// Reads `pg_control` until two reads match, because the server may be writing it.

@@ -40,7 +40,7 @@ enum StartUrgency {
     /// Clients may be waiting, so only the server counts.
     InOutage,
     /// The caller may stop the server again at once, which would make an unfinished start fail.
-    Patient,
+    OutsideOutage,
 }
 
 #[async_trait]
@@ -95,7 +95,7 @@ pub(super) async fn start(
     role: PgRole,
     context: &ActionContext,
 ) -> Result<LocalPgServerStatus, ActionFailure> {
-    start_with(server, role, StartUrgency::Patient, context).await
+    start_with(server, role, StartUrgency::OutsideOutage, context).await
 }
 
 async fn start_with(

@@ -1,6 +1,6 @@
 //! Tests that a PostgreSQL server's state is derived from its files and processes alone.
 
-use baton_model::action::pg::PgInstallation;
+use baton_model::action::pg::{PgInstallation, PgServer};
 
 use super::*;
 
