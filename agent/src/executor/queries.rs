@@ -23,10 +23,10 @@ use crate::{
 /// The disk space that the journal and the files of a run need at least.
 const TASK_SPACE_BYTES: usize = 1 << 20;
 
-/// Fails if the disk of the agent's state directory is known to be full.
+/// Fails if the disk of the agent's state directory is full, hangs or fails.
 async fn check_room_for_tasks(directory: PathBuf, timeout: TimeSpan) -> Result<(), Fault> {
     let file = directory.join("space-check");
-    let message = format!("the agent has no free disk space in {}, so it can run no task", directory.display());
+    let place = directory.display().to_string();
     let checked = blocking::run_blocking_io(blocking::io_timeout(timeout.to_std()), move |call| {
         if DiskSpace::of(&directory, call)?.free_bytes >= TASK_SPACE_BYTES as u64 {
             return Ok(());
@@ -35,12 +35,15 @@ async fn check_room_for_tasks(directory: PathBuf, timeout: TimeSpan) -> Result<(
         let written = fs::write(&file, vec![0; TASK_SPACE_BYTES]);
         written.and(fs::remove_file(&file))
     });
-    match checked.await {
-        Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-            Err(Fault::new(btn::TASK_DIRECTORY_FAILED, message, "Free some space on that disk."))
-        }
-        _ => Ok(()),
-    }
+    checked.await.map_err(|error| {
+        let (problem, remedy) = match error.kind() {
+            io::ErrorKind::StorageFull => {
+                (format!("has no free disk space in {place}"), "Free some space on that disk.")
+            }
+            _ => (format!("cannot use {place} ({error})"), "Check that disk."),
+        };
+        Fault::new(btn::TASK_DIRECTORY_FAILED, format!("the agent {problem}, so it can run no task"), remedy)
+    })
 }
 
 /// The kind of read-only query that a coordinator sends about an action.

@@ -22,11 +22,12 @@ const COMPARED: [&str; 10] = [
 ];
 
 /// Lists the `pg_hba.conf` rules that admit clients over the network, as a digest and a line number. Rules for
-/// replication roles are left out, because each server may name only the others.
+/// replication roles are left out, because each server may name only the others. A missing file has no rules.
 const CLIENT_RULES_QUERY: &str =
     "SELECT left(encode(sha256(textsend(concat_ws(' ', database, user_name, address, netmask))), 'hex'), 8),
     line_number FROM pg_hba_file_rules WHERE type <> 'local' AND auth_method <> 'reject' AND database <> '{replication}'
-    AND NOT user_name <@ ARRAY(SELECT rolname::text FROM pg_roles WHERE rolreplication)";
+    AND NOT user_name <@ ARRAY(SELECT rolname::text FROM pg_roles WHERE rolreplication)
+    AND (SELECT (pg_stat_file(current_setting('hba_file'), true)).size IS NOT NULL)";
 /// More rules are not compared, because a sample's size is limited.
 const CLIENT_RULES_MAX: usize = 200;
 
