@@ -42,7 +42,8 @@ impl CommandProbeRunner {
     }
 
     fn evaluate(&self, output: &ProgramOutput, context: &ActionContext) -> ProbeResult {
-        let program = line::short(&self.command.argv);
+        // An alert quotes only the start of the description, which must include the output.
+        let program = line::brief(&self.command.argv);
         let description = format!("{program}: {}{}", output.format_status(), output.quoted_last_line(context));
         let is_proven =
             self.stopped.as_ref().zip(output.code()).map(|(stopped, code)| stopped.evaluate(output, code, context));

@@ -76,7 +76,7 @@ components:
             SELECT 'tx_read_only is on' FROM DUAL WHERE ${is_writable} AND ${has_read_only_transactions};
             SELECT 'max_connections is reached' FROM information_schema.global_status
             WHERE ${is_writable} AND variable_name = 'threads_connected' AND variable_value > @@max_connections;
-            SET lock_wait_timeout = 2;
+            SET lock_wait_timeout = 2; SET SESSION TRANSACTION READ WRITE;
             EXECUTE IMMEDIATE IF(${is_writable}, 'SELECT 1 FROM mysql.gtid_slave_pos WHERE FALSE FOR UPDATE', 'DO 0');
             SELECT CONCAT('session ', id, ' cannot commit: ', state) FROM information_schema.processlist
             WHERE ${is_writable} AND command IN ('Query', 'Execute') AND time >= 5
@@ -134,6 +134,7 @@ samples:
         # Errant: the last transaction was written on this server, and not received from a primary.
         # The binary log status comes first, because it also has a Position, and the last field of a name counts.
         # The output must fit in 8 KiB, so a checksum replaces a long list.
+        # The last statement fails under a global read lock, which would block a promotion.
         stdin: |
           SHOW MASTER STATUS;
           SET @applied = @@gtid_slave_pos;
@@ -147,6 +148,8 @@ samples:
               CONCAT('exactly ', COUNT(*), ' databases with ', SUM(size), ' table(s), checksum ', SUM(CRC32(line)))) AS `Database`
             FROM (SELECT CONCAT(table_schema, ' with ', COUNT(*), ' table(s)') AS line, COUNT(*) AS size FROM information_schema.tables
                   WHERE table_schema NOT IN ${system_schemas} AND table_type != 'TEMPORARY' GROUP BY table_schema) AS listed HAVING COUNT(*) > 0;
+          SET lock_wait_timeout = 2; SET SESSION TRANSACTION READ WRITE;
+          EXECUTE IMMEDIATE IF(${is_writable}, 'DO 0', 'SELECT 1 FROM mysql.gtid_slave_pos WHERE FALSE FOR UPDATE');
     primary: fields.Writable == 'Yes'
     # While only the primary is down, Slave_IO_Running is Connecting.
     healthy: >-

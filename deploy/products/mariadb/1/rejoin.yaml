@@ -11,7 +11,7 @@ let:
   # The client of MariaDB 10.10 lacks this option, and ignores it with the prefix "loose".
   history_option: "--loose-dump-history=${tables.output.contains('history') ? 1 : 0}"
   # It must be the first argument. The alternative is any option without an effect.
-  option_files: "${login.exit_code == 0 ? '--no-defaults' : '--quick'}"
+  option_files: "${login != null && login.exit_code == 0 ? '--no-defaults' : '--quick'}"
 blocks:
   # An argv that begins with an absolute path takes none of the defaults.
   dump:
@@ -46,8 +46,20 @@ blocks:
 prechecks:
   - { include: check_password, on: input.member.db }
 steps:
-  # An option file that was written for another job can omit tables or rows. A login may need its client certificate, though.
-  - name: Find out whether the dumps can ignore the option files
+  # An option file that was written for another job can omit tables or rows, so the dumps ignore it if they safely can.
+  # --print-defaults would show passwords. From MariaDB 11.4, the client verifies the server by default.
+  - name: Check that no option file configures certificates, or else the dumps obey all of its options
+    on: input.member.db
+    on_failure: continue
+    exec.check:
+      argv: [/usr/bin/mariadb-dump, --help]
+      environment: "${password_environment}"
+      expect: >-
+        !output.matches('\nssl-(ca|capath|cert) +[^ (]')
+        && !(output.contains('Distrib 10.') && output.matches('\nssl-verify-server-cert +TRUE'))
+    register: no_certificates
+  - name: Find out whether the login works without the option files
+    when: no_certificates != null
     on: input.member.db
     exec.check:
       argv: [/usr/bin/mariadb, --no-defaults, -h, "${old.db.address}", "--port=${vars.port}", -u, baton, -e, DO 0]

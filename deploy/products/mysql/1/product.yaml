@@ -69,6 +69,7 @@ components:
             SELECT 'transaction_read_only is on' FROM DUAL WHERE NOT @@read_only AND @@global.transaction_read_only;
             SELECT 'max_connections is reached' FROM performance_schema.global_status
             WHERE NOT @@read_only AND variable_name = 'threads_connected' AND variable_value > @@max_connections;
+            SET SESSION TRANSACTION READ WRITE;
             SET lock_wait_timeout = 2, @probe = IF(@@read_only, 'DO 0', 'SELECT 1 FROM mysql.servers WHERE FALSE FOR UPDATE');
             PREPARE probe FROM @probe; EXECUTE probe;
             SELECT CONCAT('session ', id, ' cannot commit: ', state) FROM performance_schema.processlist

@@ -12,6 +12,21 @@ let:
     FROM information_schema.columns WHERE table_schema NOT IN ${system_schemas})
   read_gtids: { argv: [-Ne, SELECT @@global.gtid_executed], expect: "${fits_in_result}" }
   needs_clone: ${method.output != 'follow'}
+  login_option: --(loose.)?(ssl|tls|server.public|get.server|plugin|default.auth)
+  filter_option: --(loose.)?(ignore.[tvd]|no.(data|create)|where|skip.(trig|gtid)|database|start|stop|offset|include|server.id|short|base64)
+  # It must be the first argument. The alternative is any option without an effect.
+  option_files: "${from_files.output.matches(login_option) ? '--protocol=TCP' : '--no-defaults'}"
+blocks:
+  # An option file that was written for another job can omit tables or rows, so it is ignored unless it configures the login.
+  # The client masks passwords.
+  read_option_files:
+    params: [program]
+    steps:
+      - name: Check that the option files of ${program} omit no data, or can be ignored
+        exec.check:
+          argv: "${[vars.bin_dir + '/' + program, '--print-defaults']}"
+          expect: "!(output.matches('${login_option}') && output.matches('${filter_option}'))"
+        register: from_files
 prechecks:
   - name: Check that the primary is up and has the clone plugin
     on: old.db
@@ -49,20 +64,22 @@ steps:
     on: input.member.db
     exec.check: { argv: [-Ne, "SELECT DATE_FORMAT(UTC_TIMESTAMP(6), '%Y%m%dT%H%i%s.%fZ')"] }
     register: time
+  - { include: read_option_files, on: input.member.db, when: method.output == 'save and clone', with: { program: mysqlbinlog } }
   # The empty name means the oldest binary log.
   - name: Save the errant transactions
     on: input.member.db
     when: method.output == 'save and clone'
     timeout: 4h
     exec.run:
-      argv: ["${vars.bin_dir}/mysqlbinlog", --read-from-remote-server, -h, "${host.address}", "--port=${vars.port}", -u, baton, --verbose,
+      argv: ["${vars.bin_dir}/mysqlbinlog", "${option_files}", --read-from-remote-server, -h, "${host.address}", "--port=${vars.port}", -u, baton, --verbose,
         --to-last-log, "--exclude-gtids=${executed.output}", "--result-file=${vars.save_dir}/errant-${time.output}.sql", ""]
+  - { include: read_option_files, on: input.member.db, when: method.output == 'dump and clone', with: { program: mysqldump } }
   - name: Save the data that the binary logs lack
     on: input.member.db
     when: method.output == 'dump and clone'
     timeout: 4h
     exec.run:
-      argv: ["${vars.bin_dir}/mysqldump", -h, "${host.address}", "--port=${vars.port}", -u, baton, --all-databases, --routines, --events,
+      argv: ["${vars.bin_dir}/mysqldump", "${option_files}", -h, "${host.address}", "--port=${vars.port}", -u, baton, --all-databases, --routines, --events,
         --single-transaction, --max-allowed-packet=1G, --set-gtid-purged=OFF, "--result-file=${vars.save_dir}/dump-${time.output}.sql"]
   # The server then exits. Error 3707 means that the clone is complete, but that no supervisor restarts the server.
   - name: Replace the member's data with a clone of the primary

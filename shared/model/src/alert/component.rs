@@ -10,6 +10,7 @@ use super::{
 use crate::{
     assignment::ComponentHealth,
     ids::MemberName,
+    replication::ReplicationRole,
     time::TimeSpan,
     verdict::probes::{
         all_exclusive_are_up, by_component, exclusive_is_up, is_failing_over, is_of_primary, is_unexpectedly_down,
@@ -103,7 +104,8 @@ fn failed(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
             let fencing = down.iter().find_map(|view| find_fencing(group, view));
             let cause = fencing.map(|fencing| format!("; its agent reported{}", output_suffix(&fencing.what)));
             let message = format!("service is down: {detail}{}", cause.unwrap_or_default());
-            let start = start_command(group).filter(|_| fencing.is_some() || lacks_only_virtual_ip(group));
+            let can_start = fencing.is_some() || lacks_only_virtual_ip(group) || is_primary_read_only(group);
+            let start = start_command(group).filter(|_| can_start);
             let start = restore_command(group, &down).filter(|_| lacks_only_virtual_ip(group)).or(start);
             Alert::for_group(group, &key, AlertSeverity::Critical, message)
                 .with_command(start.unwrap_or_else(|| recovery_command(group)))
@@ -123,6 +125,12 @@ fn find_fencing<'a>(group: &'a GroupView, down: &ComponentView) -> Option<&'a Ag
     let latest = group.alerts.iter().rfind(|action| action.host == down.host)?;
     let is_cause = latest.at >= group.primary_since && down.since?.since(latest.at) <= FENCING_REPORT_WINDOW;
     (is_cause && !latest.failed && is_of_primary(group, down)).then_some(latest)
+}
+
+/// Whether the primary's server responds but does not accept writes, as MariaDB does after a reboot.
+fn is_primary_read_only(group: &GroupView) -> bool {
+    let primary = group.members.iter().find(|member| member.primary).and_then(|member| member.replication.as_ref());
+    primary.is_some_and(|own| own.status.role == ReplicationRole::Standby && own.status.upstream.is_none())
 }
 
 /// Whether the primary itself is healthy. Another route may have failed too.

@@ -8,6 +8,7 @@ mod long {
     };
 
     use baton_lab::mariadb::Flavor;
+    use baton_system_tests::eventually;
     use baton_test_kit::repository;
 
     use crate::{mariadb_pair::MariaDbPair, mysql, sample_group::assert_exit};
@@ -130,6 +131,54 @@ mod long {
         wait_for_replica(&db, 0, "before the rejoin");
         assert_exit(&db.group.rejoin(1), 0);
         assert_eq!(db.count(1, "before the rejoin"), "1");
+    }
+
+    #[test]
+    fn mariadb_rejoin_keeps_certificate_checks_of_option_files() {
+        let db = MariaDbPair::start();
+        db.group.world.write("my.cnf", "[mysqldump]\nssl-verify-server-cert\n");
+        let environment = format!("{{ MYSQL_HOME: {}, MYSQL_PWD:", db.group.world.path("").display());
+        db.apply(&[("{ MYSQL_PWD:", &environment)]);
+        // The servers have no certificate.
+        let refused = db.group.rejoin(1);
+        assert!(format!("{refused:?}").contains("SSL is required"), "{refused:?}");
+        db.group.world.write("my.cnf", "");
+        assert_exit(&db.group.world.baton(&["retry", "shopdb-1", "-r", "no TLS", "--watch"]), 0);
+    }
+
+    #[test]
+    fn mariadb_replica_that_could_not_commit_after_a_failover_raises_alert() {
+        let mut db = MariaDbPair::start_product(Flavor::MariaDb);
+        let session = db.lock(1, "FLUSH TABLES WITH READ LOCK");
+        db.group.wait_for_assessment(1, "unknown", "");
+        db.unlock(1, session);
+        db.group.wait_until_healthy();
+
+        db.sql(1, "SET GLOBAL rpl_semi_sync_master_enabled = ON, GLOBAL rpl_semi_sync_master_timeout = 3600000");
+        db.servers[0].kill();
+        let refused = db.group.failover_accepting_loss();
+        assert!(format!("{refused:?}").contains("rpl_semi_sync_master_wait_no_slave"), "{refused:?}");
+        db.sql(1, "SET GLOBAL rpl_semi_sync_master_wait_no_slave = OFF");
+        assert_exit(&db.group.failover_accepting_loss(), 0);
+        assert!(db.insert_order(1, "after the failover"));
+    }
+
+    #[test]
+    fn mariadb_alerts_name_the_cause_and_a_working_remedy() {
+        let mut db = MariaDbPair::start_product(Flavor::MariaDb);
+        let wait_for = |db: &MariaDbPair, text: &str| {
+            eventually(text, || {
+                let alerts = db.group.status()["matters"].to_string();
+                if alerts.contains(text) { Ok(()) } else { Err(alerts) }
+            });
+        };
+        db.sql(0, "SET GLOBAL tx_read_only = 1");
+        wait_for(&db, "tx_read_only is on\\\"");
+        db.servers[0].kill();
+        db.restart(0);
+        wait_for(&db, "baton plan shopdb start");
+        assert_exit(&db.group.world.baton(&["run", "shopdb", "start", "--reason", "a reboot", "--yes"]), 0);
+        assert!(db.insert_order(0, "after the reboot"));
     }
 
     #[test]

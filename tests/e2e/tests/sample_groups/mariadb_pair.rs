@@ -2,6 +2,8 @@
 
 use std::{
     fs,
+    os::unix::fs::PermissionsExt as _,
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
 };
 
@@ -43,7 +45,11 @@ impl MariaDbPair {
 
     /// Like [`Self::start`], but uses the built-in product and another port, and Baton's user must use TLS.
     pub fn start_product(flavor: Flavor) -> Self {
-        let (files, product, bin_dir) = (tempfile::tempdir().expect("a directory"), flavor.name(), flavor.bin_dir());
+        let (files, product) = (tempfile::tempdir().expect("a directory"), flavor.name());
+        let bin_dir = match flavor {
+            Flavor::MariaDb => flavor.bin_dir(),
+            Flavor::MySql(_) => wrap_clients(&flavor.bin_dir(), files.path()),
+        };
         let [directory, bin_dir] = [files.path(), &bin_dir].map(|path| path.display().to_string());
         let policy = repository::read(format!("deploy/products/{product}/policy.toml")).replace("/usr/bin", &bin_dir);
         let vars = match flavor {
@@ -123,6 +129,18 @@ impl MariaDbPair {
         self.sql(member, &format!("KILL {id}"));
         session.wait().expect("the client ends");
     }
+}
+
+/// Returns a directory of MySQL's clients that read `my.cnf` in `home`, because the host's own file is shared.
+fn wrap_clients(bin_dir: &Path, home: &Path) -> PathBuf {
+    let wrappers = home.join("bin");
+    fs::create_dir(&wrappers).expect("a new directory");
+    for name in ["mysql", "mysqldump", "mysqlbinlog"] {
+        let script = format!("#!/bin/sh\nMYSQL_HOME={} exec {}/{name} \"$@\"\n", home.display(), bin_dir.display());
+        fs::write(wrappers.join(name), script).expect("a new file");
+        fs::set_permissions(wrappers.join(name), fs::Permissions::from_mode(0o755)).expect("made executable");
+    }
+    wrappers
 }
 
 /// Returns the paths of a new self-signed certificate for both servers, and of its key.

@@ -62,6 +62,27 @@ mod long {
     }
 
     #[test]
+    fn mysql_rejoin_saves_data_despite_option_files_of_other_jobs() {
+        let Some(db) = start("8.4") else { return };
+        let write_options = |text: &str| std::fs::write(db.files.path().join("my.cnf"), text).expect("written");
+        let filters = "[mysqldump]\nignore-table=shop.orders\n[mysqlbinlog]\ndatabase=other\n";
+        write_options(filters);
+        write_on_replica(&db, 1, "INSERT INTO shop.orders VALUES (1000000, 'errant')");
+        assert!(rejoin(&db, 1));
+        assert_eq!(count_saved_files(&db, "errant-", "'errant'"), 1);
+
+        write_on_replica(&db, 1, "INSERT INTO shop.orders VALUES (1000000, 'purged')");
+        purge_binary_logs(&db, 1);
+        write_options(&format!("{filters}[client]\nssl-mode=REQUIRED\n"));
+        assert_exit(&db.group.rejoin(1), 3);
+        assert_eq!(db.count(1, "purged"), "1");
+        db.group.world.baton(&["abort", "shopdb-2", "-r", "to edit the file", "--watch"]);
+        write_options(filters);
+        assert!(rejoin(&db, 1));
+        assert_eq!(count_saved_files(&db, "dump-", "'purged'"), 1);
+    }
+
+    #[test]
     fn mysql_8_replica_rejoins_from_any_state() {
         check_rejoins("8.4");
     }
