@@ -12,6 +12,8 @@ let:
     FROM information_schema.columns WHERE table_schema NOT IN ${system_schemas})
   read_gtids: { argv: [-Ne, SELECT @@global.gtid_executed], expect: "${fits_in_result}" }
   needs_clone: ${method.output != 'follow'}
+  needs_binlog_copy: ${method.output == 'save and clone'}
+  needs_dump: ${method.output == 'dump and clone'}
   login_option: --(loose.)?(ssl|tls|server.public|get.server|plugin|default.auth)
   filter_option: --(loose.)?(ignore.[tvd]|no.(data|create)|where|skip.(trig|gtid)|database|start|stop|offset|include|server.id|short|base64)
   # It must be the first argument. The alternative is any option without an effect.
@@ -64,19 +66,19 @@ steps:
     on: input.member.db
     exec.check: { argv: [-Ne, "SELECT DATE_FORMAT(UTC_TIMESTAMP(6), '%Y%m%dT%H%i%s.%fZ')"] }
     register: time
-  - { include: read_option_files, on: input.member.db, when: method.output == 'save and clone', with: { program: mysqlbinlog } }
+  - { include: read_option_files, on: input.member.db, when: needs_binlog_copy, with: { program: mysqlbinlog } }
   # The empty name means the oldest binary log.
   - name: Save the errant transactions
     on: input.member.db
-    when: method.output == 'save and clone'
+    when: needs_binlog_copy
     timeout: 4h
     exec.run:
       argv: ["${vars.bin_dir}/mysqlbinlog", "${option_files}", --read-from-remote-server, -h, "${host.address}", "--port=${vars.port}", -u, baton, --verbose,
         --to-last-log, "--exclude-gtids=${executed.output}", "--result-file=${vars.save_dir}/errant-${time.output}.sql", ""]
-  - { include: read_option_files, on: input.member.db, when: method.output == 'dump and clone', with: { program: mysqldump } }
+  - { include: read_option_files, on: input.member.db, when: needs_dump, with: { program: mysqldump } }
   - name: Save the data that the binary logs lack
     on: input.member.db
-    when: method.output == 'dump and clone'
+    when: needs_dump
     timeout: 4h
     exec.run:
       argv: ["${vars.bin_dir}/mysqldump", "${option_files}", -h, "${host.address}", "--port=${vars.port}", -u, baton, --all-databases, --routines, --events,
