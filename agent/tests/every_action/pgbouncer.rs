@@ -440,7 +440,12 @@ async fn probe_fails_if_connections_to_a_lost_primary_fill_the_pool() {
     let busy = pooler.probe(&agent, OLD).await;
     assert!(matches!(busy, ProbeResult::Healthy(_)), "{busy:?}");
     pooler.move_entries(&agent, OLD, NEW).await;
-    assert_unhealthy(&pooler.probe(&agent, NEW).await, "clients of orders wait");
+    let stalled = pooler.probe(&agent, NEW).await;
+    for remedy in ["KILL orders", "RESUME orders"] {
+        assert_unhealthy(&stalled, remedy);
+        assert!(!pooler.admin(remedy).contains("ERROR"), "{remedy}");
+    }
+    assert_eq!(pooler.connect_client().await.1, NEW);
 }
 
 #[tokio::test]

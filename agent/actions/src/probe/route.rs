@@ -13,6 +13,6 @@ pub(super) fn judge(observed: Result<DryRunObservation, Fault>, is_repairable: &
         Ok(DryRunObservation::CannotTell { why }) => ProbeResult::Unknown(why),
         // The host's policy or a missing secret says nothing about the route.
         Err(fault) if fault.is_refusal() => ProbeResult::Unknown(fault.to_string()),
-        Err(fault) => ProbeResult::Unhealthy(fault.message),
+        Err(fault) => ProbeResult::Unhealthy(fault.to_string()),
     }
 }

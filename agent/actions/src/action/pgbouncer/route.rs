@@ -151,7 +151,9 @@ pub async fn probe(params: &PgBouncerRouteParams, context: &ActionContext) -> Re
         // A step cannot check this, because clients have waited for it.
         if let Some(database) = survey.routed().find(|own| own.is_stalled) {
             let message = format!("clients of {} wait, and PgBouncer has no connection to the primary", database.name);
-            let remedy = "Check PgBouncer's log. If SHOW SERVERS lists a lost host, run KILL and RESUME there.";
+            let name = &database.name;
+            let remedy =
+                format!("Check its log. If SHOW SERVERS lists a lost host, run KILL {name} and RESUME {name}.");
             return Err(Fault::new(btn::PGBOUNCER_UNAVAILABLE, message, remedy));
         }
         if let Some(login) = &params.pooler.login {
