@@ -147,7 +147,11 @@ impl HealthProbe {
             (Ok(()), HealthProbeKind::Program(program)) => program.check(context).await,
             (Ok(()), HealthProbeKind::Endpoint(endpoint)) => endpoint.check(context).await,
             (Ok(()), HealthProbeKind::Query(query)) => query::check(query, context).await,
-            (Ok(()), HealthProbeKind::VirtualIp(address)) => address.check(context).await,
+            (Ok(()), HealthProbeKind::VirtualIp(address)) => {
+                let result = address.check(context).await;
+                self.is_repairable = matches!(result, ProbeResult::Stopped(_) | ProbeResult::Unhealthy(_));
+                result
+            }
             (Ok(()), HealthProbeKind::DnsRecord(record)) => {
                 route::judge(record.observe(context).await, &mut self.is_repairable)
             }

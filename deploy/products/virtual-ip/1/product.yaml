@@ -42,4 +42,4 @@ cases:
           priority: 5
           for: 2s
           rate_limit: 10/1m
-          when: member.is_primary && group.primary_is_up && 'virtual-ip' in member.failed_components
+          when: member.is_primary && group.primary_is_up && 'virtual-ip' in group.repairable_components

@@ -143,7 +143,7 @@ fn lacks_only_virtual_ip(group: &GroupView) -> bool {
 fn restore_command(group: &GroupView, down: &[&ComponentView]) -> Option<String> {
     let name = down.first()?.route.as_ref()?;
     let runbook = group.runbooks.iter().find(|runbook| runbook.name == *name)?;
-    Some(match down.iter().any(|view| view.repairable || view.virtual_ip) {
+    Some(match down.iter().any(|view| view.repairable) {
         true => format!("baton run {} {name}", group.name),
         false => plan_command(group, runbook, None),
     })

@@ -107,5 +107,6 @@ fn second_machine_with_the_address_raises_alert() {
         ip(neighbor, &format!("address del {ADDRESS} dev eth0"));
         wait_for_no_alert(world, "virtual-ip");
         wait_for_output(host, "address show eth0", ADDRESS);
+        assert_eq!(world.json(&["runs", "orders"]), serde_json::json!([]), "no repair can remove a duplicate");
     });
 }
