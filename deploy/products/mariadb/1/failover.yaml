@@ -15,17 +15,6 @@ prechecks:
       argv: [--connect-timeout=3, -Ne, "SELECT state FROM information_schema.processlist WHERE user = 'system user' AND state LIKE 'Waiting for % lock'"]
       expect: ${no_output}
     refuse: Find the session that holds the lock with SHOW PROCESSLIST on ${new.name}, and end it with KILL
-  - name: Check that commits will not wait for a semi-synchronous replica
-    on: new.db
-    exec.check:
-      argv: [--connect-timeout=3, -N]
-      stdin: |
-        SELECT COUNT(*) FROM information_schema.global_variables
-          WHERE variable_name IN ('rpl_semi_sync_master_enabled', 'rpl_semi_sync_master_wait_no_slave') AND variable_value = 'ON'
-          OR variable_name = 'rpl_semi_sync_master_timeout' AND variable_value + 0 > 30000;
-      expect: output != '3'
-    refuse: After a failover, ${new.name} has no replica. There, set rpl_semi_sync_master_wait_no_slave = OFF, or rpl_semi_sync_master_timeout to at most 30000
-    guard: semi-sync
 steps:
   - { include: save_options, on: new.db, on_failure: continue }
   - name: Make the old primary read-only, unless it is down

@@ -76,6 +76,10 @@ components:
             SELECT 'tx_read_only is on' FROM DUAL WHERE ${is_writable} AND ${has_read_only_transactions};
             SELECT 'max_connections is reached' FROM information_schema.global_status
             WHERE ${is_writable} AND variable_name = 'threads_connected' AND variable_value > @@max_connections;
+            SELECT 'no semi-synchronous replica is connected' FROM information_schema.global_status
+            WHERE ${is_writable} AND @@rpl_semi_sync_master_wait_no_slave AND @@rpl_semi_sync_master_timeout > 30000
+            AND (variable_name, variable_value) IN (('rpl_semi_sync_master_status', 'ON'), ('rpl_semi_sync_master_clients', '0'))
+            HAVING COUNT(*) = 2;
             SET lock_wait_timeout = 2; SET SESSION TRANSACTION READ WRITE;
             EXECUTE IMMEDIATE IF(${is_writable}, 'SELECT 1 FROM mysql.gtid_slave_pos WHERE FALSE FOR UPDATE', 'DO 0');
             SELECT CONCAT('session ', id, ' cannot commit: ', state) FROM information_schema.processlist
@@ -134,7 +138,7 @@ samples:
         # Errant: the last transaction was written on this server, and not received from a primary.
         # The binary log status comes first, because it also has a Position, and the last field of a name counts.
         # The output must fit in 8 KiB, so a checksum replaces a long list.
-        # The last statement fails under a global read lock, which would block a promotion.
+        # The last statement times out under a global read lock.
         stdin: |
           SHOW MASTER STATUS;
           SET @applied = @@gtid_slave_pos;
@@ -149,21 +153,24 @@ samples:
             FROM (SELECT CONCAT(table_schema, ' with ', COUNT(*), ' table(s)') AS line, COUNT(*) AS size FROM information_schema.tables
                   WHERE table_schema NOT IN ${system_schemas} AND table_type != 'TEMPORARY' GROUP BY table_schema) AS listed HAVING COUNT(*) > 0;
           SET lock_wait_timeout = 2; SET SESSION TRANSACTION READ WRITE;
-          EXECUTE IMMEDIATE IF(${is_writable}, 'DO 0', 'SELECT 1 FROM mysql.gtid_slave_pos WHERE FALSE FOR UPDATE');
+          DELIMITER //
+          BEGIN NOT ATOMIC DECLARE EXIT HANDLER FOR 1205 SELECT 'Yes' AS Locked;
+            IF NOT ${is_writable} THEN SELECT 1 FROM mysql.gtid_slave_pos WHERE FALSE FOR UPDATE; END IF; END//
     primary: fields.Writable == 'Yes'
     # While only the primary is down, Slave_IO_Running is Connecting.
     healthy: >-
-      has(fields.Slave_SQL_Running) && fields.Slave_SQL_Running == 'Yes' && fields.Errant == 'No'
+      has(fields.Slave_SQL_Running) && fields.Slave_SQL_Running == 'Yes' && fields.Errant == 'No' && !has(fields.Locked)
       && fields.Slave_IO_Running != 'No' && !${has_replication_filter} && !${has_binlog_filter} && !${is_unfit}
     connected: has(fields.Slave_IO_Running) && fields.Slave_IO_Running == 'Yes'
     reason: >-
       !has(fields.Slave_SQL_Running) ? 'replication is not configured; run the rejoin runbook, or the start runbook for a restarted primary'
       : fields.Errant == 'Yes' ? 'it has an errant transaction that the primary lacks; run the rejoin runbook'
-      : fields.Last_SQL_Errno != '0' ? 'the SQL thread has failed: ' + fields.Last_SQL_Error
-      : fields.Slave_SQL_Running != 'Yes' ? 'the SQL thread is stopped; run START SLAVE'
+      : fields.Slave_SQL_Running != 'Yes'
+      ? (fields.Last_SQL_Errno != '0' ? 'the SQL thread has failed: ' + fields.Last_SQL_Error : 'the SQL thread is stopped; run START SLAVE')
       : ${has_replication_filter} ? 'it has a replication filter; remove it and run the rejoin runbook'
       : ${has_binlog_filter} ? 'it has a binary log filter; remove binlog-do-db and binlog-ignore-db'
       : ${is_unfit} ? 'it needs log-bin, log-slave-updates, MASTER_USE_GTID=slave_pos and tx_read_only = 0 to become the primary'
+      : has(fields.Locked) ? 'a global read lock would block its promotion; wait for the backup, or end that session'
       : fields.Last_IO_Errno != '0' ? 'the I/O thread is not connected: ' + fields.Last_IO_Error
       : 'the I/O thread is not running; run START SLAVE'
     lag: "has(fields.Seconds_Behind_Master) && fields.Seconds_Behind_Master != 'NULL' ? int(fields.Seconds_Behind_Master) : null"

@@ -69,6 +69,11 @@ components:
             SELECT 'transaction_read_only is on' FROM DUAL WHERE NOT @@read_only AND @@global.transaction_read_only;
             SELECT 'max_connections is reached' FROM performance_schema.global_status
             WHERE NOT @@read_only AND variable_name = 'threads_connected' AND variable_value > @@max_connections;
+            SELECT 'no semi-synchronous replica is connected'
+            FROM (TABLE performance_schema.global_status UNION ALL TABLE performance_schema.global_variables) AS known
+            WHERE NOT @@read_only AND variable_name LIKE 'rpl_semi_sync_%' AND CASE REGEXP_REPLACE(variable_name, '.*_(source|master)_', '')
+            WHEN 'status' THEN variable_value = 'ON' WHEN 'clients' THEN variable_value = '0' WHEN 'timeout' THEN variable_value + 0 > 30000 END
+            HAVING COUNT(*) = 3;
             SET SESSION TRANSACTION READ WRITE;
             SET lock_wait_timeout = 2, @probe = IF(@@read_only, 'DO 0', 'SELECT 1 FROM mysql.servers WHERE FALSE FOR UPDATE');
             PREPARE probe FROM @probe; EXECUTE probe;
@@ -146,6 +151,8 @@ samples:
               '$[*]' COLUMNS (part VARCHAR(64) PATH '$')) AS parts
             WHERE part RLIKE '^[0-9]+(-[0-9]+)?$';
           SHOW REPLICA STATUS;
+          SELECT DISTINCT 'Yes' AS Locked FROM performance_schema.metadata_locks
+            WHERE object_type = 'COMMIT' AND lock_type = 'SHARED' AND lock_status = 'GRANTED';
           SET sql_mode = '', group_concat_max_len = 4096;
           SELECT IF(SUM(LENGTH(line) + 11) <= 3500, GROUP_CONCAT(line SEPARATOR '\nDatabase: '),
               CONCAT('exactly ', COUNT(*), ' databases with ', SUM(size), ' table(s), checksum ', SUM(CRC32(line)))) AS `Database`
@@ -154,17 +161,18 @@ samples:
     primary: fields.Writable == 'Yes'
     # While only the primary is down, Replica_IO_Running is Connecting.
     healthy: >-
-      has(fields.Replica_SQL_Running) && fields.Replica_SQL_Running == 'Yes' && fields.Complete == 'Yes'
+      has(fields.Replica_SQL_Running) && fields.Replica_SQL_Running == 'Yes' && fields.Complete == 'Yes' && !has(fields.Locked)
       && fields.Replica_IO_Running != 'No' && !${has_replication_filter} && !${has_binlog_filter} && !${is_unfit}
     connected: has(fields.Replica_IO_Running) && fields.Replica_IO_Running == 'Yes'
     reason: >-
       fields.Complete != 'Yes' ? 'a clone has not finished; run the rejoin runbook'
       : !has(fields.Replica_SQL_Running) ? 'replication is not configured; run the rejoin runbook, or the start runbook for a restarted primary'
-      : fields.Last_SQL_Errno != '0' ? 'the SQL thread has failed: ' + fields.Last_SQL_Error
-      : fields.Replica_SQL_Running != 'Yes' ? 'the SQL thread is stopped; run START REPLICA'
+      : fields.Replica_SQL_Running != 'Yes'
+      ? (fields.Last_SQL_Errno != '0' ? 'the SQL thread has failed: ' + fields.Last_SQL_Error : 'the SQL thread is stopped; run START REPLICA')
       : ${has_replication_filter} ? 'it has a replication filter; remove it and run the rejoin runbook'
       : ${has_binlog_filter} ? 'it has a binary log filter; remove binlog-do-db and binlog-ignore-db'
       : ${is_unfit} ? 'it needs log-bin, log-replica-updates and transaction_read_only = 0 to become the primary'
+      : has(fields.Locked) ? 'a global read lock would block its promotion; wait for the backup, or end that session'
       : fields.Last_IO_Errno != '0' ? 'the I/O thread is not connected: ' + fields.Last_IO_Error
       : 'the I/O thread is not running; run START REPLICA'
     lag: "has(fields.Seconds_Behind_Source) && fields.Seconds_Behind_Source != 'NULL' ? int(fields.Seconds_Behind_Source) : null"

@@ -122,12 +122,24 @@ mod long {
         assert!(db.insert_order(0, "after the refusals"));
     }
 
-    #[test]
-    fn mariadb_rejoin_ignores_option_files_of_other_jobs() {
+    fn start_with_option_file(options: &str) -> MariaDbPair {
         let db = MariaDbPair::start();
-        db.group.world.write("my.cnf", "[mysqldump]\nignore-table-data=shop.orders\n[mysql]\nsafe-updates\n");
+        db.group.world.write("my.cnf", options);
         let environment = format!("{{ MYSQL_HOME: {}, MYSQL_PWD:", db.group.world.path("").display());
         db.apply(&[("{ MYSQL_PWD:", &environment)]);
+        db
+    }
+
+    fn wait_for_alert_text(db: &MariaDbPair, text: &str) {
+        eventually(text, || {
+            let alerts = db.group.status()["matters"].to_string();
+            if alerts.contains(text) { Ok(()) } else { Err(alerts) }
+        });
+    }
+
+    #[test]
+    fn mariadb_rejoin_ignores_option_files_of_other_jobs() {
+        let db = start_with_option_file("[mysqldump]\nignore-table-data=shop.orders\n[mysql]\nsafe-updates\n");
         wait_for_replica(&db, 0, "before the rejoin");
         assert_exit(&db.group.rejoin(1), 0);
         assert_eq!(db.count(1, "before the rejoin"), "1");
@@ -135,10 +147,7 @@ mod long {
 
     #[test]
     fn mariadb_rejoin_keeps_certificate_checks_of_option_files() {
-        let db = MariaDbPair::start();
-        db.group.world.write("my.cnf", "[mysqldump]\nssl-verify-server-cert\n");
-        let environment = format!("{{ MYSQL_HOME: {}, MYSQL_PWD:", db.group.world.path("").display());
-        db.apply(&[("{ MYSQL_PWD:", &environment)]);
+        let db = start_with_option_file("[mysqldump]\nssl-verify-server-cert\n");
         // The servers have no certificate.
         let refused = db.group.rejoin(1);
         assert!(format!("{refused:?}").contains("SSL is required"), "{refused:?}");
@@ -147,36 +156,69 @@ mod long {
     }
 
     #[test]
-    fn mariadb_replica_that_could_not_commit_after_a_failover_raises_alert() {
-        let mut db = MariaDbPair::start_product(Flavor::MariaDb);
-        let session = db.lock(1, "FLUSH TABLES WITH READ LOCK");
-        db.group.wait_for_assessment(1, "unknown", "");
-        db.unlock(1, session);
-        db.group.wait_until_healthy();
+    fn mariadb_replica_under_global_read_lock_is_not_ready() {
+        check_global_read_lock(Flavor::MariaDb);
+    }
 
-        db.sql(1, "SET GLOBAL rpl_semi_sync_master_enabled = ON, GLOBAL rpl_semi_sync_master_timeout = 3600000");
+    #[test]
+    fn mysql_replica_under_global_read_lock_is_not_ready() {
+        check_global_read_lock(Flavor::MySql("8.4"));
+    }
+
+    fn check_global_read_lock(flavor: Flavor) {
+        if !mysql::is_installed(flavor) {
+            return;
+        }
+        let mut db = MariaDbPair::start_product(flavor);
+        let session = db.lock(1, "FLUSH TABLES WITH READ LOCK");
+        db.group.wait_for_assessment(1, "not_ready", "global read lock");
+        assert_exit(&db.group.switchover(), 5);
         db.servers[0].kill();
-        let refused = db.group.failover_accepting_loss();
-        assert!(format!("{refused:?}").contains("rpl_semi_sync_master_wait_no_slave"), "{refused:?}");
-        db.sql(1, "SET GLOBAL rpl_semi_sync_master_wait_no_slave = OFF");
+        assert_exit(&db.group.failover(), 5);
+        db.unlock(1, session);
         assert_exit(&db.group.failover_accepting_loss(), 0);
         assert!(db.insert_order(1, "after the failover"));
     }
 
     #[test]
+    fn mariadb_primary_without_semi_synchronous_replica_raises_alert() {
+        check_semi_synchronous_wait(Flavor::MariaDb, "rpl_semi_sync_master");
+    }
+
+    #[test]
+    fn mysql_primary_without_semi_synchronous_replica_raises_alert() {
+        check_semi_synchronous_wait(Flavor::MySql("8.4"), "rpl_semi_sync_source");
+    }
+
+    fn check_semi_synchronous_wait(flavor: Flavor, prefix: &str) {
+        if !mysql::is_installed(flavor) {
+            return;
+        }
+        let mut db = MariaDbPair::start_product(flavor);
+        if flavor != Flavor::MariaDb {
+            restart_with(&mut db, 1, "--plugin-load-add=semisync_source.so");
+        }
+        db.sql(1, &format!("SET GLOBAL {prefix}_enabled = ON, GLOBAL {prefix}_timeout = 3600000"));
+        db.group.wait_until_healthy();
+        db.servers[0].kill();
+        assert_exit(&db.group.failover_accepting_loss(), 0);
+        // No client has tried to commit.
+        wait_for_alert_text(&db, "no semi-synchronous replica is connected\\\"");
+        db.sql(1, &format!("SET GLOBAL {prefix}_enabled = OFF"));
+        assert!(db.insert_order(1, "after the failover"));
+        db.restart(0);
+        assert_exit(&db.group.rejoin(0), 0);
+        db.group.wait_until_healthy();
+    }
+
+    #[test]
     fn mariadb_alerts_name_the_cause_and_a_working_remedy() {
         let mut db = MariaDbPair::start_product(Flavor::MariaDb);
-        let wait_for = |db: &MariaDbPair, text: &str| {
-            eventually(text, || {
-                let alerts = db.group.status()["matters"].to_string();
-                if alerts.contains(text) { Ok(()) } else { Err(alerts) }
-            });
-        };
         db.sql(0, "SET GLOBAL tx_read_only = 1");
-        wait_for(&db, "tx_read_only is on\\\"");
+        wait_for_alert_text(&db, "tx_read_only is on\\\"");
         db.servers[0].kill();
         db.restart(0);
-        wait_for(&db, "baton plan shopdb start");
+        wait_for_alert_text(&db, "baton plan shopdb start");
         assert_exit(&db.group.world.baton(&["run", "shopdb", "start", "--reason", "a reboot", "--yes"]), 0);
         assert!(db.insert_order(0, "after the reboot"));
     }
