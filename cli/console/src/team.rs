@@ -13,8 +13,9 @@ use std::{
 
 use axum::{
     Router,
+    body::{Body, Bytes},
     extract::{Request, State},
-    http::{HeaderMap, HeaderName, StatusCode, Uri, header, uri::Authority},
+    http::{HeaderMap, HeaderName, StatusCode, Uri, header, request::Parts, uri::Authority},
     response::{IntoResponse, Response},
 };
 use baton_model::outcome::Fault;
@@ -155,7 +156,10 @@ fn refuse(status: StatusCode, fault: &Fault) -> Response {
     response
 }
 
-async fn handle(State(team): State<Arc<TeamConsole>>, mut request: Request) -> Response {
+/// Reads the body even of a refused request. Otherwise the connection may close while the proxy still sends it, and the
+/// proxy reports 502 instead of the refusal.
+async fn handle(State(team): State<Arc<TeamConsole>>, head: Parts, body: Bytes) -> Response {
+    let mut request = Request::from_parts(head, Body::from(body));
     if let Err(fault) = team.check_host(request.headers()) {
         return refuse(StatusCode::MISDIRECTED_REQUEST, &fault);
     }

@@ -1,6 +1,6 @@
 //! Tests how the team console identifies people. `tests/e2e/browser/team.test.mjs` uses a real proxy.
 
-use std::fs;
+use std::{fs, io, sync::mpsc};
 
 use axum::{
     body::Body,
@@ -13,6 +13,7 @@ use baton_console::{
 use baton_model::time::Moment;
 use baton_platform::{identity::OperatorRole, random::RandomSource};
 use tempfile::TempDir;
+use tokio_stream::StreamExt as _;
 
 use crate::browser::{TestBrowser, TestHttpResponse, page_context};
 
@@ -101,6 +102,17 @@ async fn plan_starts_only_for_its_person_and_origin() {
     start_plan(&browser, "ana", &format!("http://{HOST}"), &plan).await.expect(StatusCode::FORBIDDEN);
     assert!(browser.backend.0.lock().unwrap().starts.is_empty());
     start_plan(&browser, "ana", &origin, &plan).await.expect(StatusCode::SEE_OTHER);
+}
+
+#[tokio::test]
+async fn refused_form_is_read_to_its_end() {
+    let (browser, _people) = start(&[]);
+    let (sender, read) = mpsc::channel();
+    let chunks = tokio_stream::iter(["plan=", "1"])
+        .map(move |chunk| sender.send(chunk).map(|()| chunk).map_err(io::Error::other));
+    let request = Request::post("/start").header("host", HOST).header(USER, "eve");
+    browser.request(request.body(Body::from_stream(chunks)).unwrap()).await.expect(StatusCode::FORBIDDEN);
+    assert_eq!(String::from_iter(read.try_iter()), "plan=1");
 }
 
 #[test]
