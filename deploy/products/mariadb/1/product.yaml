@@ -170,7 +170,7 @@ samples:
       : ${has_replication_filter} ? 'it has a replication filter; remove it and run the rejoin runbook'
       : ${has_binlog_filter} ? 'it has a binary log filter; remove binlog-do-db and binlog-ignore-db'
       : ${is_unfit} ? 'it needs log-bin, log-slave-updates, MASTER_USE_GTID=slave_pos and tx_read_only = 0 to become the primary'
-      : has(fields.Locked) ? 'a global read lock would block its promotion; wait for the backup, or end that session'
+      : has(fields.Locked) ? 'a global read lock blocks all commits; wait for the backup, or end that session'
       : fields.Last_IO_Errno != '0' ? 'the I/O thread is not connected: ' + fields.Last_IO_Error
       : 'the I/O thread is not running; run START SLAVE'
     lag: "has(fields.Seconds_Behind_Master) && fields.Seconds_Behind_Master != 'NULL' ? int(fields.Seconds_Behind_Master) : null"

@@ -172,7 +172,7 @@ samples:
       : ${has_replication_filter} ? 'it has a replication filter; remove it and run the rejoin runbook'
       : ${has_binlog_filter} ? 'it has a binary log filter; remove binlog-do-db and binlog-ignore-db'
       : ${is_unfit} ? 'it needs log-bin, log-replica-updates and transaction_read_only = 0 to become the primary'
-      : has(fields.Locked) ? 'a global read lock would block its promotion; wait for the backup, or end that session'
+      : has(fields.Locked) ? 'a global read lock blocks all commits; wait for the backup, or end that session'
       : fields.Last_IO_Errno != '0' ? 'the I/O thread is not connected: ' + fields.Last_IO_Error
       : 'the I/O thread is not running; run START REPLICA'
     lag: "has(fields.Seconds_Behind_Source) && fields.Seconds_Behind_Source != 'NULL' ? int(fields.Seconds_Behind_Source) : null"
