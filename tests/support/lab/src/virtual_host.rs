@@ -162,6 +162,8 @@ impl VirtualHost {
     pub fn run(&self, seconds: u32, args: &[&str]) -> Result<String> {
         let mut command = Command::new("timeout");
         command.arg(seconds.to_string()).args(self.command(args)).stdin(Stdio::null());
+        // The virtual host lacks this machine's temporary directory.
+        command.env_remove("TMPDIR");
         let output = command.env("PATH", PATH).env("LC_ALL", "C.UTF-8").output().context("run timeout")?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let (out, err) = (text(&output.stdout), text(&output.stderr));
