@@ -83,7 +83,7 @@ impl BatonBenchmarkDriver {
         let mut cluster = TestBatonCluster::start_on(network, &world.registry, &directory.join("baton"), binaries()?)?;
         world.add_agents(&mut cluster)?;
         let group_file = LabGroupFile::new(directory.join("files/group.yaml"));
-        group_file.write(&world.minimal_group_text("postgresql@2"))?;
+        group_file.write(&world.minimal_group_text())?;
         let description = format!("vars: {{ timing: {} }}", timing.name());
         group_file.merge(&description)?;
         group_file.merge(

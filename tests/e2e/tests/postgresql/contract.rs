@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use baton_lab::{
     cluster::{BatonBinaries, TestBatonCluster},
     packages,
-    postgresql::{NAME, PostgresServersWithBaton, PostgresTestServers},
+    postgresql::{NAME, PRODUCT_VERSION, PostgresServersWithBaton, PostgresTestServers},
 };
 use baton_system_tests::contract::{self, Case, Loss, ProductLab};
 
@@ -31,13 +31,13 @@ macro_rules! product_tests {
 product_tests! {
     version_1: (1, false),
     version_1_self_healing: (1, true),
-    version_2: (2, false),
-    version_2_synchronous: (2, true),
+    newest: (super::PRODUCT_VERSION, false),
+    newest_synchronous: (super::PRODUCT_VERSION, true),
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn protection_is_restored_after_losing_the_server() {
-    check_contract((2, false), Case::Failover(Loss::Server)).await.expect("the contract holds");
+    check_contract((PRODUCT_VERSION, false), Case::Failover(Loss::Server)).await.expect("the contract holds");
 }
 
 async fn check_contract((version, self_healing): (u32, bool), case: Case) -> Result<()> {
@@ -45,12 +45,11 @@ async fn check_contract((version, self_healing): (u32, bool), case: Case) -> Res
     let programs = packages::ensure(&packages::POSTGRESQL, |line| println!("{line}")).await?;
     // The postgres user needs access to the directory.
     let directory = tempfile::Builder::new().permissions(Permissions::from_mode(0o755)).tempdir()?;
-    let servers = PostgresTestServers::build(directory.path(), &programs).await?;
+    let mut servers = PostgresTestServers::build(directory.path(), &programs).await?;
+    servers.product_version = version;
     servers.servers[0].run("CREATE TABLE commits (number bigint)").await?;
     let pair = PostgresServersWithBaton::take_over(servers, directory.path(), BatonBinaries::locate()?, |_| {})?;
-    let settings = format!(
-        "{{ use: postgresql@{version}, vars: {{ self_healing: {self_healing} }}, automatic: {{ mode: off }} }}"
-    );
+    let settings = format!("{{ vars: {{ self_healing: {self_healing} }}, automatic: {{ mode: off }} }}");
     pair.group_file.apply_overrides(&pair.cluster, &settings)?;
     contract::check(&mut Lab { pair, self_healing, commits: 0 }, case).await
 }

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use baton_lab::{
     cluster::BatonBinaries,
     packages,
-    postgresql::{NAME, PostgresServer, PostgresServersWithBaton, PostgresTestServers},
+    postgresql::{NAME, PRODUCT_VERSION, PostgresServer, PostgresServersWithBaton, PostgresTestServers},
     story::command,
 };
 use baton_test_kit::poll::poll_until;
@@ -57,12 +57,22 @@ fn member(server: usize) -> String {
 
 /// Runs a test on a new cluster, and prints the cluster's state if it fails.
 fn with_cluster(standbys: u8, test: impl FnOnce(&mut PostgresTestCluster) -> Result<()>) {
+    run_on_cluster(PRODUCT_VERSION, standbys, test);
+}
+
+/// Like [`with_cluster`], for what only `postgresql@1` has: a stored proof, the runbook `force`, and automatic failover
+/// without repairs.
+fn with_version_1_cluster(standbys: u8, test: impl FnOnce(&mut PostgresTestCluster) -> Result<()>) {
+    run_on_cluster(1, standbys, test);
+}
+
+fn run_on_cluster(product_version: u32, standbys: u8, test: impl FnOnce(&mut PostgresTestCluster) -> Result<()>) {
     if !rustix::process::geteuid().is_root() {
         assert!(std::env::var_os("CI").is_none(), "starting PostgreSQL as the user postgres needs root");
         eprintln!("NOT TRIED: starting PostgreSQL as the user postgres needs root");
         return;
     }
-    let mut cluster = PostgresTestCluster::start(standbys).unwrap_or_else(|error| panic!("{error:#}"));
+    let mut cluster = PostgresTestCluster::start(product_version, standbys).unwrap_or_else(|error| panic!("{error:#}"));
     if let Err(error) = test(&mut cluster) {
         eprintln!("{}", cluster.lab.world.log_tails());
         let run = cluster.newest_run().ok().flatten().unwrap_or_default();
@@ -74,16 +84,17 @@ fn with_cluster(standbys: u8, test: impl FnOnce(&mut PostgresTestCluster) -> Res
 }
 
 impl PostgresTestCluster {
-    fn start(standbys: u8) -> Result<Self> {
+    fn start(product_version: u32, standbys: u8) -> Result<Self> {
         baton_platform::tls::install_crypto_provider();
         let runtime = Runtime::new()?;
         // The postgres user needs access to the directory.
         let open = fs::Permissions::from_mode(0o755);
         let directory = tempfile::Builder::new().prefix("baton-pg-").permissions(open).tempdir()?;
-        let world = runtime.block_on(async {
+        let mut world = runtime.block_on(async {
             let programs = packages::ensure(&packages::POSTGRESQL, |line| println!("{line}")).await?;
             PostgresTestServers::build_with_standbys(directory.path(), &programs, standbys).await
         })?;
+        world.product_version = product_version;
         let lab = PostgresServersWithBaton::take_over(world, directory.path(), BatonBinaries::locate()?, |_| {})?;
         let cluster = Self { lab, runtime, directory };
         cluster.apply("observe")?;

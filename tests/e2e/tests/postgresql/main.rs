@@ -1,5 +1,5 @@
-//! PostgreSQL streaming replication on real servers. `health` tests the plain product, and `healing` the self-healing
-//! one.
+//! PostgreSQL streaming replication on real servers. `health` tests groups that an operator attends, and `healing`
+//! self-healing ones. A test uses the newest version of the product unless it asks for another.
 //!
 //! `long` has soak tests, with separate disks, continuously writing clients, and an injected fault in every round. Run
 //! them with `tests/long postgresql`. `BATON_MOVES` and `BATON_FAILOVERS` set the number of rounds, and `BATON_SEED`

@@ -16,7 +16,8 @@ use baton_lab::{
     cluster::BatonBinaries,
     packages::{self, DatabaseBinaries},
     postgresql::{
-        HOSTS, MEMBERS, NAME, PostgresServer, PostgresServersWithBaton, PostgresTestServers, PostgresWriteClients,
+        HOSTS, MEMBERS, NAME, PRODUCT_VERSION, PostgresServer, PostgresServersWithBaton, PostgresTestServers,
+        PostgresWriteClients,
     },
     story::command,
 };
@@ -65,13 +66,21 @@ pub struct PrimaryChangeRound {
     pub begun: Instant,
 }
 
-/// Reads the number of rounds from an environment variable. Defaults to 3.
-pub fn round_count(variable: &str) -> usize {
-    env::var(variable).map_or(3, |text| text.parse().expect("a number"))
+/// Reads the number of rounds from an environment variable.
+pub fn round_count(variable: &str, default: usize) -> usize {
+    env::var(variable).map_or(default, |text| text.parse().expect("a number"))
 }
 
 /// Runs a scenario on a new pair, and prints diagnostics if it fails. Does nothing without root.
 pub fn run_scenario(scenario: impl AsyncFnOnce(&mut PostgresPairFixture) -> Result<()>) {
+    run_scenario_on_version(PRODUCT_VERSION, scenario);
+}
+
+/// Like [`run_scenario`], with this version of the product.
+pub fn run_scenario_on_version(
+    product_version: u32,
+    scenario: impl AsyncFnOnce(&mut PostgresPairFixture) -> Result<()>,
+) {
     if !small_disk::can_mount() {
         return;
     }
@@ -80,7 +89,8 @@ pub fn run_scenario(scenario: impl AsyncFnOnce(&mut PostgresPairFixture) -> Resu
     runtime.block_on(async {
         let programs = packages::ensure(&packages::POSTGRESQL, |line| println!("{line}")).await;
         let programs = programs.unwrap_or_else(|error| panic!("{error:#}"));
-        let mut pair = PostgresPairFixture::build(&programs).await.unwrap_or_else(|error| panic!("{error:#}"));
+        let mut pair =
+            PostgresPairFixture::build(&programs, product_version).await.unwrap_or_else(|error| panic!("{error:#}"));
         let mut result = scenario(&mut pair).await;
         if result.is_ok() {
             result = pair.verify_all_writes().await;
@@ -94,7 +104,7 @@ pub fn run_scenario(scenario: impl AsyncFnOnce(&mut PostgresPairFixture) -> Resu
 
 impl PostgresPairFixture {
     /// Builds a pair of PostgreSQL servers from these binaries, and installs Baton.
-    pub async fn build(programs: &DatabaseBinaries) -> Result<Self> {
+    pub async fn build(programs: &DatabaseBinaries, product_version: u32) -> Result<Self> {
         baton_platform::tls::install_crypto_provider();
         // The postgres user needs access to the directory.
         let open = fs::Permissions::from_mode(0o755);
@@ -103,7 +113,8 @@ impl PostgresPairFixture {
         fs::create_dir(&one)?;
         fs::create_dir(&other)?;
         let disks = [SizeLimitedTmpfs::over(&one, DISK_SIZE_MIB), SizeLimitedTmpfs::over(&other, DISK_SIZE_MIB)];
-        let world = PostgresTestServers::build(directory.path(), programs).await?;
+        let mut world = PostgresTestServers::build(directory.path(), programs).await?;
+        world.product_version = product_version;
         let print_line = |line: &str| println!("{line}");
         let lab = PostgresServersWithBaton::take_over(world, directory.path(), BatonBinaries::locate()?, print_line)?;
         let seed = seed::seed();

@@ -50,8 +50,8 @@ enum DemoLabSubcommand {
     PersistentChat(LabScenarioOptions),
     /// Teradata Data Mover: automatic failover from the primary to the secondary servers, and switchback.
     TeradataDataMover(LabScenarioOptions),
-    /// PostgreSQL streaming replication: compares switchovers by Baton and by a plain script, then fails over after a
-    /// server crash and after a host failure.
+    /// PostgreSQL streaming replication: compares switchovers by Baton and by a plain script, then the group heals
+    /// itself after a server crash and after a host failure.
     Postgresql(LabScenarioOptions),
     /// Two sites with PostgreSQL, an application that depends on it, Genesys Framework, Persistent Chat and Data Mover:
     /// planned site moves, the loss of a site, a forced site failover, and the way back.
@@ -114,7 +114,7 @@ fn main() -> ExitCode {
                  Lync / Skype Persistent Chat: log shipping between data centres; installs nothing\n  \
                  teradata-data-mover   Teradata Data Mover: real PostgreSQL repositories; automatic \
                  failover and switchback\n  postgresql            real PostgreSQL with streaming \
-                 replication; switchover, server crash, host loss, rejoin\n  site                  four groups at two \
+                 replication; switchover, server crash, host loss, self-healing\n  site                  four groups at two \
                  sites; site switchover, site loss, site failover and back\n  sqlserver --real      the \
                  conformance kit, for your own SQL Server instances or containers\n  bare                  an empty \
                  cluster with agents, for your own group files\n\nRun one with \"{program_name} NAME\". For its \

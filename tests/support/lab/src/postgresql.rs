@@ -26,6 +26,8 @@ pub mod writer;
 pub use servers::{PostgresServer, PostgresServerOptions};
 pub use writer::{ObservedOutage, PostgresWriteClients};
 
+/// The newest version of the product `postgresql`. Labs, tests and benchmarks use it unless they ask for another.
+pub const PRODUCT_VERSION: u32 = 2;
 /// The name of the Baton group that manages the PostgreSQL servers.
 pub const NAME: &str = "orders";
 /// The host names, in the same order as their group members.
@@ -43,6 +45,8 @@ pub struct PostgresTestServers {
     pub network: LoopbackAddressRange,
     /// The directory with `pg_isready`.
     pub client_programs: PathBuf,
+    /// The version of the product that the group file uses.
+    pub product_version: u32,
     version: u32,
 }
 
@@ -71,7 +75,8 @@ impl PostgresTestServers {
         // Some builds of old versions have only the server's programs.
         let has_clients = programs.postgres_binary("pg_isready").is_file();
         let client_programs = if has_clients { programs.postgres.clone() } else { find_programs()? };
-        Ok(Self { servers, registry, network, client_programs, version: major_version(&programs.postgres)? })
+        let version = major_version(&programs.postgres)?;
+        Ok(Self { servers, registry, network, client_programs, product_version: PRODUCT_VERSION, version })
     }
 
     /// Performs a switchover as a hand-written script would: stops the old primary, promotes the standby, and restarts
@@ -121,8 +126,8 @@ impl PostgresTestServers {
         cluster.wait_for_agents(&hosts, AGENT_CONNECT_TIMEOUT)
     }
 
-    /// Returns a group file that only describes the servers, and leaves every timeout to `product`.
-    pub fn minimal_group_text(&self, product: &str) -> String {
+    /// Returns a group file that only describes the servers, and leaves every timeout to the product.
+    pub fn minimal_group_text(&self) -> String {
         let (mut members, mut hosts) = (String::new(), String::new());
         for (server, number) in self.servers.iter().zip(1..) {
             let (name, site) = (&server.name, if number == 1 { "east" } else { "west" });
@@ -140,7 +145,7 @@ impl PostgresTestServers {
         }
         format!(
             r#"group: {NAME}
-use: {product}
+use: postgresql@{product_version}
 primary: a1
 members:{members}
 hosts:{hosts}
@@ -149,6 +154,7 @@ components:
   writes:
     probe: {{ process: {{ arguments_contain: "${{host.vars.local_server.data}}" }} }}
 "#,
+            product_version = self.product_version,
             version = self.version,
             bin_dir = self.client_programs,
             port = self.servers[0].port,
@@ -166,7 +172,7 @@ lease: {{ lasts: {}s, stop_within: 100ms }}
 \
              automatic: {{ mode: {mode}, grace: 3s, cooldown: 1s{target} }}
 ",
-            self.minimal_group_text("postgresql@1"),
+            self.minimal_group_text(),
             LEASE.as_secs(),
         )
     }
@@ -219,7 +225,7 @@ impl PostgresServersWithBaton {
             TestBatonCluster::start(&world.registry, &directory.join("baton"), [range[1], range[2]], binaries)?;
         world.add_agents(&mut cluster)?;
         let installation = Self { cluster, world, group_file: LabGroupFile::new(directory.join("files/group.yaml")) };
-        progress("applying the group, which uses postgresql@1");
+        progress(&format!("applying the group, which uses postgresql@{}", installation.world.product_version));
         installation.apply("observe", "the lab's first day")?;
         let after: Vec<Option<i32>> = installation.world.servers.iter().map(PostgresServer::postmaster).collect();
         ensure!(
@@ -261,5 +267,19 @@ impl PostgresServersWithBaton {
         let host = self.world.servers[server].name.clone();
         self.cluster.start_agent(&self.world.registry, &host)?;
         self.cluster.wait_for_agents(&[&host], AGENT_CONNECT_TIMEOUT)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use baton_test_kit::products;
+
+    use super::*;
+
+    #[test]
+    fn default_product_version_is_the_newest() {
+        let versions = products::versions();
+        let newest = versions.iter().filter_map(|(id, _)| id.strip_prefix("postgresql@")?.parse::<u32>().ok()).max();
+        assert_eq!(newest, Some(PRODUCT_VERSION));
     }
 }

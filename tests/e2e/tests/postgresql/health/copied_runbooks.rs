@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use baton_lab::group_file::LabGroupFile;
 use baton_test_kit::products;
 
-use super::{PostgresTestCluster, with_cluster};
+use super::{PostgresTestCluster, with_version_1_cluster};
 
 fn apply_copies(cluster: &PostgresTestCluster) -> Result<()> {
     let directory = cluster.directory.path().join("copies");
@@ -33,7 +33,7 @@ fn apply_copies(cluster: &PostgresTestCluster) -> Result<()> {
 
 #[test]
 fn product_replaces_copied_runbooks_and_keeps_primary_and_facts() {
-    with_cluster(1, |cluster| {
+    with_version_1_cluster(1, |cluster| {
         apply_copies(cluster)?;
         cluster.run("synchronous", &[])?.expect(0, &[])?;
         cluster.wait_until_ready(1)?;

@@ -7,16 +7,16 @@ use baton_lab::{postgresql::NAME, story::command};
 use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
-use super::{PostgresTestCluster, TIMEOUT, with_cluster};
+use super::{PostgresTestCluster, TIMEOUT, with_cluster, with_version_1_cluster};
 
 fn replace_hung_primary(cluster: &PostgresTestCluster, old: usize, new: usize) -> Result<()> {
     cluster.wait_until_ready(new)?;
     cluster.insert(old)?;
-    let (rows, previous) = (cluster.count_rows(old)?, cluster.newest_run()?);
+    let rows = cluster.count_rows(old)?;
+    let hung = cluster.server(old).postmaster();
     cluster.server(old).freeze_postmaster()?;
-    let run = cluster.wait_for_run_after(previous.as_deref())?;
-    ensure!(run["phase"] == "succeeded", "the failover is {}: {}", run["phase"], run["why"]);
-    ensure!(cluster.server(old).postmaster().is_none(), "the hung postmaster is still there");
+    cluster.wait_until_primary(new)?;
+    ensure!(cluster.server(old).postmaster() != hung, "the hung postmaster is still there");
     ensure!(cluster.count_rows(new)? == rows, "commits were lost");
     cluster.insert(new)?;
     cluster.rejoin(old, &[])
@@ -29,6 +29,8 @@ fn hung_primary_is_killed_and_replaced() {
         cluster.write_group("on")?;
         // An override would replace the whole command, and the product's own probe would not be tested.
         file.edit_product(baton, "product.yaml", r#"-t, "3""#, r#"-t, "2""#)?;
+        // During the grace period after a run, this repair would compete with the failover.
+        file.merge("automatic: { repairs: { start: null } }")?;
         file.apply_overrides(baton, "components: { answers: { every: 200ms } }")?;
         replace_hung_primary(cluster, 0, 1)?;
         cluster.run("synchronous", &[])?.expect(0, &[])?;
@@ -38,7 +40,7 @@ fn hung_primary_is_killed_and_replaced() {
 
 #[test]
 fn failover_refuses_promotion_after_synchronous_replication_was_disabled() {
-    with_cluster(1, |cluster| {
+    with_version_1_cluster(1, |cluster| {
         cluster.run("synchronous", &[])?.expect(0, &[])?;
         cluster.server(1).run_init_script("stop")?;
         cluster.wait_for_alert("commits-blocked", true)?;

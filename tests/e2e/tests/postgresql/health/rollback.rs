@@ -4,23 +4,15 @@
 use anyhow::{Context as _, Result, ensure};
 use baton_test_kit::poll::poll_until;
 
-use super::{PostgresTestCluster, TIMEOUT, with_cluster};
+use super::{PostgresTestCluster, TIMEOUT, with_cluster, with_version_1_cluster};
 
 /// Applies the runbooks with an added `confirm` step as a breakpoint, so that a test can inject its fault after all
-/// checks have passed.
-fn apply_with_breakpoints(cluster: &PostgresTestCluster) -> Result<()> {
+/// checks have passed. Each breakpoint is a file, and the start of the step before which the run waits.
+fn apply_with_breakpoints(cluster: &PostgresTestCluster, breakpoints: &[(&str, &str)]) -> Result<()> {
     let (file, baton) = (&cluster.lab.group_file, &cluster.lab.cluster);
-    cluster.write_group("observe")?;
-    // The `before_stop` hook would be too late in `patch`.
-    for (runbook, step) in [
-        ("switchover.yaml", "  - include: switch_over"),
-        ("failover.yaml", "  - name: Stop the old primary"),
-        ("patch.yaml", "  - name: Read the WAL position"),
-    ] {
+    for (runbook, step) in breakpoints {
         file.edit_product(baton, runbook, step, &format!("  - confirm: Continue\n{step}"))?;
     }
-    file.edit_product(baton, "product.yaml", "timeout: 10s, pg.ready", "timeout: 3s, pg.ready")?;
-    file.edit_product(baton, "patch.yaml", "timeout: 30s", "timeout: 3s")?;
     // Remove the `automatic` section, because an automatic failover cannot use a runbook that waits for a confirmation.
     file.apply_overrides(
         baton,
@@ -62,7 +54,14 @@ fn expect_rollback(
 #[test]
 fn switchover_rolls_back_when_wal_replay_is_blocked() {
     with_cluster(1, |cluster| {
-        apply_with_breakpoints(cluster)?;
+        let (file, baton) = (&cluster.lab.group_file, &cluster.lab.cluster);
+        file.edit_product(baton, "product.yaml", "timeout: 10s, replica.catch_up", "timeout: 3s, replica.catch_up")?;
+        file.edit_product(baton, "patch.yaml", "timeout: 30s", "timeout: 3s")?;
+        // The `before_stop` hook would be too late in `patch`.
+        let breakpoints =
+            [("switchover.yaml", "  - include: switch_over"), ("patch.yaml", "  - name: Read the WAL position")];
+        apply_with_breakpoints(cluster, &breakpoints)?;
+
         expect_rollback(cluster, "switchover", "long_report", || cluster.block_replay(0, 1).map(drop))?;
         cluster.sql(1, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'")?;
 
@@ -75,8 +74,8 @@ fn switchover_rolls_back_when_wal_replay_is_blocked() {
 
 #[test]
 fn failover_that_could_lose_data_rolls_back_to_old_primary() {
-    with_cluster(1, |cluster| {
-        apply_with_breakpoints(cluster)?;
+    with_version_1_cluster(1, |cluster| {
+        apply_with_breakpoints(cluster, &[("failover.yaml", "  - name: Stop the old primary")])?;
         expect_rollback(cluster, "failover", "BTN-0835", || cluster.server(1).run_init_script("stop"))?;
         cluster.server(1).boot()?;
         cluster.wait_for_replay(0, 1)?;

@@ -2,12 +2,12 @@
 
 use anyhow::ensure;
 
-use super::with_cluster;
+use super::with_version_1_cluster;
 use crate::stray_copy::StandbyCopy;
 
 #[test]
 fn shared_standby_name_invalidates_proof_of_synchronous_replication() {
-    with_cluster(1, |cluster| {
+    with_version_1_cluster(1, |cluster| {
         cluster.run("synchronous", &[])?.expect(0, &[])?;
         let copy = StandbyCopy::take(cluster.server(1), &cluster.lab.world.registry)?;
         copy.start()?;
@@ -24,7 +24,7 @@ fn shared_standby_name_invalidates_proof_of_synchronous_replication() {
 
 #[test]
 fn standby_that_a_copy_stood_in_for_is_not_promoted() {
-    with_cluster(1, |cluster| {
+    with_version_1_cluster(1, |cluster| {
         cluster.run("synchronous", &[])?.expect(0, &[])?;
         let copy = StandbyCopy::take(cluster.server(1), &cluster.lab.world.registry)?;
         cluster.server(1).run_init_script("stop")?;

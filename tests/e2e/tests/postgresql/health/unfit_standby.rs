@@ -6,7 +6,7 @@ use std::fs;
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::postgresql::NAME;
 
-use super::{ACCEPT_DATA_LOSS, PostgresTestCluster, with_cluster};
+use super::{ACCEPT_DATA_LOSS, PostgresTestCluster, with_version_1_cluster};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum InjectedStandbyFault {
@@ -139,7 +139,7 @@ mod long {
 
     #[test]
     fn unhealthy_standby_is_reported_and_causes_no_outage() {
-        with_cluster(1, |cluster| {
+        with_version_1_cluster(1, |cluster| {
             cluster.apply("on")?;
             let mut primary = 0;
             for case in CASES {

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use baton_lab::postgresql::{HOSTS, NAME};
 use rand::RngExt as _;
 
-use crate::pair::{PostgresPairFixture, PrimaryChangeRound, round_count, run_scenario};
+use crate::pair::{PostgresPairFixture, PrimaryChangeRound, round_count, run_scenario, run_scenario_on_version};
 
 /// How long to wait after a run before injecting a failure. Automatic failover in the test group ignores failures for 3
 /// s after a run.
@@ -165,15 +165,22 @@ async fn run_round(pair: &mut PostgresPairFixture, fault: PrimaryFaultWithSyncRe
     Ok(format!("{} ms of downtime", took.as_millis()))
 }
 
+async fn run_rounds(pair: &mut PostgresPairFixture) -> Result<()> {
+    pair.set_synchronous(true)?;
+    pair.lab.apply("on", "the long test")?;
+    for (index, fault) in pair.choose_faults(ALL, round_count("BATON_FAILOVERS", ALL.len())).into_iter().enumerate() {
+        let summary = run_round(pair, fault).await.with_context(|| format!("failover {}: {fault:?}", index + 1))?;
+        println!("failover {}: {fault:?}: {summary}", index + 1);
+    }
+    Ok(())
+}
+
 #[test]
 fn synchronous_failover_loses_no_commits() {
-    run_scenario(async |pair: &mut PostgresPairFixture| {
-        pair.set_synchronous(true)?;
-        pair.lab.apply("on", "the long test")?;
-        for (index, fault) in pair.choose_faults(ALL, round_count("BATON_FAILOVERS")).into_iter().enumerate() {
-            let summary = run_round(pair, fault).await.with_context(|| format!("failover {}: {fault:?}", index + 1))?;
-            println!("failover {}: {fault:?}: {summary}", index + 1);
-        }
-        anyhow::Ok(())
-    });
+    run_scenario(run_rounds);
+}
+
+#[test]
+fn failover_with_stored_proof_loses_no_commits() {
+    run_scenario_on_version(1, run_rounds);
 }

@@ -22,7 +22,7 @@ use baton_test_kit::poll::poll_until;
 
 use crate::{
     long::failovers::GRACE,
-    pair::{PostgresPairFixture, PrimaryChangeRound, round_count, run_scenario},
+    pair::{PostgresPairFixture, PrimaryChangeRound, round_count, run_scenario, run_scenario_on_version},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +70,7 @@ fn parse_lsn(position: &str) -> Result<u64> {
 /// Makes the coordinators poll the servers' replication status now. It does so by requesting a plan for a forced
 /// failover, which needs that status to estimate the data loss.
 fn refresh_samples(pair: &PostgresPairFixture) -> Result<()> {
-    pair.lab.cluster.json(&["plan", NAME, "force"]).map(drop)
+    pair.lab.cluster.json(&["plan", NAME, "failover"]).map(drop)
 }
 
 /// Crashes the old primary's host and forces a failover, accepting the data loss that the plan estimates. Fails if more
@@ -85,7 +85,7 @@ async fn lose_host(
     }
     let received = parse_lsn(&query_text(&pair.servers()[new], REPLAY_LSN_SQL).await?)?;
     pair.lab.crash(old)?;
-    let view = pair.lab.cluster.json(&["plan", NAME, "force"])?;
+    let view = pair.lab.cluster.json(&["plan", NAME, "failover"])?;
     let estimate: DataLossEstimate =
         serde_json::from_value(view["bill"].clone()).context("the plan has no data-loss estimate")?;
     let at_most = estimate
@@ -99,7 +99,7 @@ async fn lose_host(
     let shown = u64::try_from(line.target.log.value().context("the data-loss estimate has no LSN for the target")?.0)?;
     ensure!(shown >= received, "{} has WAL up to {received}, but the estimate shows {shown}", HOSTS[new]);
     let accepted = format!("--accept-data-loss={NAME}");
-    let force = ["run", NAME, "force", "--yes", &accepted, "--reason", "the host is lost"];
+    let force = ["failover", NAME, "--yes", &accepted, "--reason", "the host is lost"];
     pair.wait_for_primary(new, Some(&force))?;
     let history = query_text(&pair.servers()[new], TIMELINE_HISTORY_SQL).await?;
     let end = history.lines().rev().find_map(|line| line.split_whitespace().nth(1));
@@ -154,7 +154,7 @@ fn asynchronous_failover_loses_only_unreplicated_writes() {
             PrimaryFaultWithAsyncReplication::HostLost { was_sampled: true },
             PrimaryFaultWithAsyncReplication::HostLost { was_sampled: false },
         ];
-        let rounds = pair.choose_faults(all, round_count("BATON_FAILOVERS").div_ceil(4).max(all.len()));
+        let rounds = pair.choose_faults(all, round_count("BATON_FAILOVERS", all.len()).div_ceil(4).max(all.len()));
         for (index, fault) in rounds.into_iter().enumerate() {
             let summary = run_round(pair, fault).await.with_context(|| format!("failover {}: {fault:?}", index + 1))?;
             println!("failover {}: {fault:?}: {summary}", index + 1);
@@ -212,5 +212,7 @@ async fn lose_both_hosts(pair: &mut PostgresPairFixture) -> Result<()> {
 
 #[test]
 fn failover_ignores_synchronous_replication_status_recorded_before_last_promotion() {
-    run_scenario(async |pair: &mut PostgresPairFixture| lose_both_hosts(pair).await.context("both hosts lost power"));
+    run_scenario_on_version(1, async |pair: &mut PostgresPairFixture| {
+        lose_both_hosts(pair).await.context("both hosts lost power")
+    });
 }

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, env, fs, os::unix::fs::PermissionsExt as _, pat
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::{
     packages::DatabaseBinaries,
-    postgresql::{MEMBERS, NAME},
+    postgresql::{MEMBERS, NAME, PRODUCT_VERSION},
     story::command,
 };
 use baton_system_tests::small_disk::{self, BindMount};
@@ -23,7 +23,7 @@ const INSTALL_ROOT: &str = "/usr/lib/postgresql";
 const MIN_VERSION: u32 = 13;
 const VERSIONS: [u32; 6] = [10, 12, MIN_VERSION, 15, 17, 18];
 const COLUMNS: &str =
-    "| version | switchover | synchronous replication | failover | force | rejoin of a diverged primary |
+    "| version | switchover | synchronous replication | killed server | lost host | rejoin of a diverged primary |
 | --- | --- | --- | --- | --- | --- |";
 const UNSUPPORTED_VERSION_CODE: &str = "BTN-0830";
 const REMEDY: &str = "pg_upgrade";
@@ -53,7 +53,7 @@ async fn run_all_operations(pair: &mut PostgresPairFixture, cells: &mut Vec<Stri
     let PrimaryChangeRound { old, new, .. } = round;
     pair.lab.crash(old)?;
     let accepted = format!("--accept-data-loss={NAME}");
-    pair.wait_for_primary(new, Some(&["run", NAME, "force", "--yes", &accepted, "--reason", "a test"]))?;
+    pair.wait_for_primary(new, Some(&["failover", NAME, "--yes", &accepted, "--reason", "a test"]))?;
     cells.push("yes".to_owned());
 
     let server = &pair.servers()[old];
@@ -99,7 +99,7 @@ async fn test_version(version: u32) -> Result<String, (String, anyhow::Error)> {
         slonik: "/usr/bin/slonik".into(),
     };
     let mut cells = Vec::new();
-    let built = PostgresPairFixture::build(&programs).await;
+    let built = PostgresPairFixture::build(&programs, PRODUCT_VERSION).await;
     let result = match built {
         Err(error) => Err(error.context("build a pair")),
         Ok(pair) if version < MIN_VERSION => {

@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use baton_model::view::SiteMoveView;
+use baton_model::view::{RunPhaseView, SiteMoveView};
 use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
@@ -130,7 +130,7 @@ fn follow_site_move(
             let Some(summary) = group.summary.as_ref().filter(|summary| !summary.over) else { continue };
             let (run, progress) = (group.run.to_string(), format!("{} {}: {}", group.run, group.state, group.detail));
             ensure!(
-                summary.phase != "halted" && started.elapsed() < SITE_MOVE_TIMEOUT,
+                summary.phase != RunPhaseView::Halted && started.elapsed() < SITE_MOVE_TIMEOUT,
                 "{id} did not finish: {progress}"
             );
             if show != RunOutputVerbosity::Quiet && printed.insert(progress.clone()) {
@@ -161,6 +161,16 @@ pub fn wait_for_automatic_run(
         Some(id) if Some(id.as_str()) != before => Ok(id),
         newest => bail!("the newest run is {newest:?}"),
     })?;
+    follow_automatic_run(cluster, reporter, show, id)
+}
+
+/// Prints the progress of a run that Baton has started, and fails unless the run succeeds. Returns the run's ID.
+pub fn follow_automatic_run(
+    cluster: &TestBatonCluster,
+    reporter: &mut ScenarioReporter,
+    show: RunOutputVerbosity,
+    id: String,
+) -> Result<String> {
     reporter.log(&format!("{id} started automatically"));
     let mut printed = BTreeSet::new();
     let view = loop {

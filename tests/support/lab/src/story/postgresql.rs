@@ -1,23 +1,28 @@
-//! The PostgreSQL scenario: the same switchover by a plain script and by Baton, a killed server, a lost host
-//! and a rehearsal.
+//! The PostgreSQL scenario: the same switchover by a plain script and by Baton, a group that heals itself after a
+//! killed server and a lost host, and a rehearsal.
 //! The clients measure each outage, and all acknowledged writes are verified afterwards.
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
+use baton_test_kit::poll::poll_until;
+use serde_json::Value;
 
 use super::{
     ScenarioReporter,
     command::{self, RunOutputVerbosity},
 };
 use crate::postgresql::{
-    HOSTS, MEMBERS, NAME, ObservedOutage, PostgresServersWithBaton, PostgresTestServers, PostgresWriteClients,
+    HOSTS, NAME, ObservedOutage, PostgresServersWithBaton, PostgresTestServers, PostgresWriteClients,
 };
 
 /// Timeout for a switchover or failover.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the clients write before a switchover starts.
 const WARM_UP: Duration = Duration::from_millis(500);
+/// Longer than the group's grace period after a run, in which Baton restarts a failed primary instead of replacing it.
+const AFTER_GRACE: Duration = Duration::from_secs(5);
+const SELF_HEALING: [&str; 2] = ["replication: { synchronous: { count: 1 } }", "automatic: { mode: on }"];
 
 /// Switches over and back without Baton.
 pub async fn run_script_baseline(world: &PostgresTestServers, reporter: &mut ScenarioReporter) -> Result<()> {
@@ -99,12 +104,18 @@ async fn run_chapters(
         lab.world.servers[new].wait_for_standbys(1).await?;
     }
 
-    reporter.chapter("PostgreSQL is killed while its host stays up");
-    lab.apply("on", "the lab has watched it")?;
+    reporter.chapter("Two lines in the group file turn self-healing on");
+    for line in SELF_HEALING {
+        reporter.log(line);
+        lab.group_file.merge(line)?;
+    }
+    lab.group_file.apply(&lab.cluster, "turn self-healing on")?;
+    wait_until_protected(lab, reporter, 0).await?;
+
+    reporter.chapter("PostgreSQL is killed, and the group heals without an operator");
     run_failover(lab, reporter, show, (0, 1), false).await?;
 
-    reporter.chapter("A host is lost with synchronous replication enabled");
-    command::run(&lab.cluster, reporter, show, &["run", NAME, "synchronous", "--reason", "a host may be lost"])?;
+    reporter.chapter("The primary's host is lost, and the group heals without an operator");
     run_failover(lab, reporter, show, (1, 0), true).await?;
 
     reporter.chapter("A failover is rehearsed on a copy of the standby, without an outage");
@@ -122,8 +133,8 @@ async fn run_chapters(
     command::run_and_print(&lab.cluster, reporter, show, &["report", "--evidence"]).map(drop)
 }
 
-/// Kills the primary PostgreSQL server, and optionally its whole host. Baton fails over automatically, and the old
-/// primary rejoins as a standby.
+/// Kills the primary PostgreSQL server, and optionally its whole host. Baton must fail over and rejoin the old
+/// primary by itself: the lab runs only commands that read.
 async fn run_failover(
     lab: &mut PostgresServersWithBaton,
     reporter: &mut ScenarioReporter,
@@ -132,26 +143,72 @@ async fn run_failover(
     crash_host: bool,
 ) -> Result<()> {
     let writer = PostgresWriteClients::start(&lab.world.servers, old).await?;
-    // Baton ignores failures for a grace period after each runbook run. Wait for that period to end before injecting
-    // the fault.
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    let before = command::newest_run(&lab.cluster, NAME)?;
+    tokio::time::sleep(AFTER_GRACE).await;
+    let earlier = list_runs(lab)?;
+
     let started = Instant::now();
     if crash_host {
         lab.crash(old)?;
     } else {
         lab.world.servers[old].kill()?;
     }
-    command::wait_for_automatic_run(&lab.cluster, reporter, show, NAME, before.as_deref(), FAILOVER_TIMEOUT)?;
+    let failover = wait_for_new_run(lab, &earlier, |run| run["runbook"] == "failover").context("no failover")?;
+    command::follow_automatic_run(&lab.cluster, reporter, show, failover)?;
     writer.wait_for_ack(new, started, FAILOVER_TIMEOUT).await?;
-    check_outage(reporter, &writer, if crash_host { "host lost" } else { "killed" }, (old, new), started).await?;
+
     if crash_host {
+        reporter.log(&format!("{} boots, and its server stays down", HOSTS[old]));
         lab.boot(old)?;
     }
-    let member = format!("member={}", MEMBERS[old]);
-    command::run(&lab.cluster, reporter, show, &["run", NAME, "rejoin", "-i", &member, "--reason", "it is back"])?;
-    lab.world.servers[new].wait_for_standbys(1).await?;
+    // Another repair may preempt a rejoin, which then starts again.
+    let has_rejoined = |run: &Value| run["runbook"] == "rejoin" && run["phase"] == "succeeded";
+    let rejoin = wait_for_new_run(lab, &earlier, has_rejoined).context("no rejoin")?;
+    command::follow_automatic_run(&lab.cluster, reporter, show, rejoin)?;
+    wait_until_protected(lab, reporter, new).await?;
+
+    writer.wait_for_ack(new, Instant::now(), FAILOVER_TIMEOUT).await?;
+    check_outage(reporter, &writer, if crash_host { "host lost" } else { "killed" }, (old, new), started).await?;
     let follows = !lab.world.servers[old].is_writable().await?;
     reporter.check("the old primary is a standby", follows, format!("{} accepts writes: {}", HOSTS[old], !follows));
     Ok(())
+}
+
+fn list_runs(lab: &PostgresServersWithBaton) -> Result<Vec<Value>> {
+    serde_json::from_value(lab.cluster.json(&["runs", NAME])?).context("a list of runs")
+}
+
+/// Waits for a matching run that is not among the `earlier` ones, and returns its ID.
+fn wait_for_new_run(lab: &PostgresServersWithBaton, earlier: &[Value], matches: fn(&Value) -> bool) -> Result<String> {
+    let is_new = |run: &Value| earlier.iter().all(|known| known["id"] != run["id"]);
+    poll_until(FAILOVER_TIMEOUT, "automatically started run", || {
+        let run = list_runs(lab)?.into_iter().find(|run| is_new(run) && matches(run)).context("there is none")?;
+        run["id"].as_str().map(str::to_owned).context("the run has no ID")
+    })
+}
+
+/// Waits until the primary itself reports a synchronous standby, and automatic failover is armed.
+async fn wait_until_protected(
+    lab: &PostgresServersWithBaton,
+    reporter: &mut ScenarioReporter,
+    primary: usize,
+) -> Result<()> {
+    let sql = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' AND sync_state = 'quorum'";
+    let client = lab.world.servers[primary].client().await?;
+    let deadline = Instant::now() + FAILOVER_TIMEOUT;
+    let standby: String = loop {
+        if let Some(row) = client.query_opt(sql, &[]).await? {
+            break row.get(0);
+        }
+        ensure!(Instant::now() < deadline, "{} has no synchronous standby", HOSTS[primary]);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    };
+    let observed = format!("{standby} confirms the commits of {}", HOSTS[primary]);
+    reporter.check("replication is synchronous", standby == HOSTS[1 - primary], observed);
+
+    poll_until(FAILOVER_TIMEOUT, "end of the repairs", || {
+        let group = command::group(&lab.cluster, NAME)?;
+        ensure!(group["open_run"].is_null(), "{} is open", group["open_run"]["id"]);
+        ensure!(group["automatic"]["limited"].is_null(), "automatic failover is disarmed");
+        Ok(())
+    })
 }

@@ -90,9 +90,8 @@ impl SiteScenario<'_> {
         self.reporter.log(&format!("acknowledged writes that west lacks: {}", format_counts(&self.unreplicated)));
 
         self.reporter.chapter("Forced site failover to west");
-        let line =
-            format!("failover --from east --to west --runbook {ORDERS}=force --accept-data-loss=east --reason fire");
-        self.move_site(&line, &ExpectedMove { label: "loss of east", to: West, since }).await?;
+        let line = "failover --from east --to west --accept-data-loss=east --reason fire";
+        self.move_site(line, &ExpectedMove { label: "loss of east", to: West, since }).await?;
         Ok(lost)
     }
 

@@ -4,7 +4,7 @@
 use anyhow::{Result, ensure};
 use baton_lab::postgresql::NAME;
 
-use crate::health::{PostgresTestCluster, with_cluster};
+use crate::health::{PostgresTestCluster, with_cluster, with_version_1_cluster};
 
 fn synchronous_standbys(cluster: &PostgresTestCluster, primary: usize) -> Result<String> {
     cluster.query(primary, "current_setting('synchronous_standby_names')")
@@ -12,7 +12,7 @@ fn synchronous_standbys(cluster: &PostgresTestCluster, primary: usize) -> Result
 
 #[test]
 fn delayed_standby_keeps_its_delay_across_a_switchover() {
-    with_cluster(2, |cluster| {
+    with_version_1_cluster(2, |cluster| {
         cluster.set(2, "recovery_min_apply_delay", "1h")?;
         let (rows, postmaster) = (cluster.count_rows(2)?, cluster.server(2).postmaster());
         cluster.insert(0)?;
@@ -45,7 +45,7 @@ fn switchover_plan_lists_logical_replication_slots() {
 
 #[test]
 fn plan_warns_when_another_standby_is_ahead_of_target() {
-    with_cluster(2, |cluster| {
+    with_version_1_cluster(2, |cluster| {
         cluster.set(1, "primary_conninfo", "")?;
         cluster.wait_for_sql(1, "NOT EXISTS (SELECT FROM pg_stat_wal_receiver)")?;
         cluster.insert(0)?;
@@ -80,6 +80,8 @@ fn automatic_failover_without_targets_skips_stopped_standby() {
         cluster.server(1).run_init_script("stop")?;
         cluster.wait_for_member(1, "stopped standby", |replication| replication["role"] == "down")?;
         cluster.lab.group_file.write(&cluster.lab.world.group_text("on").replace(", to: a2", ""))?;
+        // These repairs would start the stopped servers again.
+        cluster.lab.group_file.merge("automatic: { repairs: { start: null, rejoin: null } }")?;
         cluster.lab.group_file.apply_overrides(&cluster.lab.cluster, "lease: { lasts: 10s }")?;
         cluster.wait_until_ready(2)?;
         cluster.insert(0)?;
