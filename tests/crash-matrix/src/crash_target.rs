@@ -70,6 +70,11 @@ impl ProcessToCrash {
         matches!(self, Self::Leader | Self::Follower | Self::CommandLine)
     }
 
+    /// Whether this kind of process neither dispatches nor performs a step, so that its crash affects all runbooks alike.
+    pub fn is_passive(self) -> bool {
+        matches!(self, Self::Follower | Self::CommandLine)
+    }
+
     /// Whether a run continues while this kind of process is down. If so, a single run can test all [`CrashTiming`]
     /// values, by starting a separate copy of the process for each.
     pub fn has_no_dependents(self) -> bool {

@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// The maximum number of attempts for a crash test case whose kills keep missing the intended moment.
-const MAX_ATTEMPTS: usize = 3;
+pub const MAX_ATTEMPTS: usize = 3;
 
 /// The result of a run, plus its test environment if that ended in the expected state and can be reused.
 pub struct CompletedRunWithEnvironment<T> {
@@ -95,9 +95,10 @@ pub async fn execute(
     programs: &CrashTestBinaries,
     wanted: impl Fn() -> Result<CrashFreeBaselineRun>,
     logs: Option<&Path>,
+    max_attempts: usize,
 ) -> CompletedRunWithEnvironment<Vec<CrashTestVerdict>> {
     let mut left = None;
-    let outcome = retry_mistimed_kills(&test_run.moments, async |number, moments| {
+    let outcome = retry_mistimed_kills(&test_run.moments, max_attempts, async |number, moments| {
         let test_run = CrashTestRun { moments, ..*test_run };
         let logs = logs.map(|logs| logs.join(format!("{}-try{number}", test_run.id().replace(['/', ' '], "-"))));
         let tried = attempt(&test_run, world.take(), programs, &wanted, logs.as_deref()).await;
@@ -108,15 +109,16 @@ pub async fn execute(
     CompletedRunWithEnvironment { outcome, world: left }
 }
 
-/// Repeats the run until the kills happen at the intended moments, at most `MAX_ATTEMPTS` times. Only test cases with
+/// Repeats the run until the kills happen at the intended moments, at most `max_attempts` times. Only test cases with
 /// mistimed kills are retried. A failed run is never retried.
 async fn retry_mistimed_kills(
     moments: &[CrashTiming],
+    max_attempts: usize,
     mut attempt: impl AsyncFnMut(usize, Vec<CrashTiming>) -> Vec<CrashTestVerdict>,
 ) -> Vec<CrashTestVerdict> {
     let mut verdicts: BTreeMap<CrashTiming, CrashTestVerdict> = BTreeMap::new();
     let mut open = moments.to_vec();
-    for number in 1..=MAX_ATTEMPTS {
+    for number in 1..=max_attempts {
         let tried = attempt(number, open.clone()).await;
         for (moment, verdict) in open.iter().zip(tried) {
             let known = verdicts.remove(moment).unwrap_or_default();
@@ -373,7 +375,7 @@ mod tests {
         ];
         for (ends, tries, fine) in cases {
             let attempt = async |number: usize, _: Vec<CrashTiming>| vec![ends[number - 1].clone()];
-            let verdict = retry_mistimed_kills(&[CrashTiming::During], attempt).await.remove(0);
+            let verdict = retry_mistimed_kills(&[CrashTiming::During], MAX_ATTEMPTS, attempt).await.remove(0);
             assert_eq!((verdict.tries, verdict.is_green()), (tries, fine), "{ends:?}");
             let before: Vec<_> = (1..tries).map(|number| format!("try {number}: {}", missed.missed[0])).collect();
             assert_eq!(verdict.before, before);
@@ -382,9 +384,16 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn mistimed_kill_fails_if_one_attempt_is_allowed() {
+        let ends = [mistimed_verdict(), CrashTestVerdict::default()];
+        let attempt = async |number: usize, _: Vec<CrashTiming>| vec![ends[number - 1].clone()];
+        assert!(!retry_mistimed_kills(&[CrashTiming::During], 1, attempt).await[0].is_green());
+    }
+
+    #[tokio::test]
     async fn only_mistimed_kills_are_retried_when_tests_share_a_run() {
         let mut tried = Vec::new();
-        let verdicts = retry_mistimed_kills(&CrashTiming::ALL, async |number, moments| {
+        let verdicts = retry_mistimed_kills(&CrashTiming::ALL, MAX_ATTEMPTS, async |number, moments| {
             tried.push(moments.clone());
             // Simulate a mistimed kill, so that the test case for the `During` moment needs two attempts.
             let of = |moment: &CrashTiming| {

@@ -1,19 +1,25 @@
 //! `baton-crashes`: runs all or part of the crash matrix. It continues after a failed test case, and lists all failures
 //! at the end with a command to reproduce each.
 //!
-//! Exit codes: 0 if every test case that ran passed, 1 if any failed, 2 if the matrix could not be run.
+//! Exit codes: 0 if every test case that ran passed, 1 if any failed, 2 if the matrix could not be run. With
+//! `--sample`, a test case that did not run counts as failed.
 
-use std::{path::PathBuf, process::ExitCode, time::Instant};
+use std::{
+    path::PathBuf,
+    process::ExitCode,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, Result, ensure};
 use baton_crashes::{
     concurrency::TestEnvironmentLimiter,
     crash_target::{CrashTiming, ProcessToCrash},
+    execution::MAX_ATTEMPTS,
     matrix::{self, CrashMatrixShard, CrashTestCaseFilter},
     procedure::CrashTestBinaries,
     results::CrashTestResultStore,
-    table::{self, CrashTestResultRow},
-    work_directory, workers,
+    table, work_directory,
+    workers::{self, CrashMatrixOptions},
 };
 use clap::{Parser, ValueEnum};
 use serde_json::json;
@@ -39,18 +45,19 @@ struct CrashMatrixCliArgs {
     /// Run only shard K of N of the selection, to split it across machines or sessions
     #[arg(long, visible_alias = "part", value_name = "K/N")]
     slice: Option<CrashMatrixShard>,
-    /// Run only the shard that CI would run. The CRASHES_SLICE environment variable selects the shard. If it is unset,
-    /// the number of git commits does
-    #[arg(long, conflicts_with_all = ["only", "parties", "moments", "slice"])]
-    turn: bool,
+    /// Run one fixed test case of each runbook. Each must pass at its first attempt
+    #[arg(long)]
+    sample: bool,
+    /// Start no test case after this many minutes
+    #[arg(long, value_name = "N")]
+    minutes: Option<u32>,
     /// Number of concurrent test environments (default: based on machine load)
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
     /// Save each result to this file as soon as it is known
     #[arg(long, value_name = "FILE")]
     results: Option<PathBuf>,
-    /// Skip test cases that already passed or failed with the same commit and binaries, according to the --results
-    /// file. Skipped failures are still reported as failures
+    /// Skip test cases that already passed with the same binaries, according to the --results file
     #[arg(long, requires = "results")]
     resume: bool,
     /// Save the logs of each attempt that did not pass to this directory
@@ -80,20 +87,14 @@ fn main() -> ExitCode {
 
 /// Runs the selected crash test cases. Returns whether none of them failed.
 fn run(arguments: &CrashMatrixCliArgs) -> Result<bool> {
-    let (description, cells) = if arguments.turn {
-        let (number, from) = matrix::rotation_number()?;
-        let (part, cells) = matrix::rotation_shard(number);
-        (format!("part {part}, by {from}"), cells)
-    } else {
-        let selection = CrashTestCaseFilter {
-            only: arguments.only.clone(),
-            parties: arguments.parties.clone(),
-            moments: arguments.moments.clone(),
-            shard: arguments.slice,
-        };
-        let part = arguments.slice.map_or("all that is selected".to_owned(), |part| format!("part {part}"));
-        (part, selection.cells()?)
+    let selection = CrashTestCaseFilter {
+        only: arguments.only.clone(),
+        parties: arguments.parties.clone(),
+        moments: arguments.moments.clone(),
+        is_sample: arguments.sample,
+        shard: arguments.slice,
     };
+    let cells = selection.cells()?;
     ensure!(!cells.is_empty(), "no crash matrix cell matches the selection");
     if arguments.list {
         for cell in &cells {
@@ -101,24 +102,31 @@ fn run(arguments: &CrashMatrixCliArgs) -> Result<bool> {
         }
         return Ok(true);
     }
+
     let this = std::env::current_exe().context("locate the current executable")?;
-    let commit = matrix::commit()?;
-    ensure!(
-        !(arguments.resume && commit.ends_with("-dirty")),
-        "cannot use --resume: the work tree has uncommitted changes ({commit}). Commit them, or omit --resume"
-    );
     let programs = CrashTestBinaries::find(work_directory::create_work_directory()?)?;
-    let tried = format!("{commit}, programs {}", programs.digest(&this)?);
-    eprintln!("{description}: {} cells of {}, commit {tried}", cells.len(), matrix::all().len());
+    let build = programs.digest(&this)?;
+    eprintln!("{} cells of {}, build {build}", cells.len(), matrix::all().len());
     eprintln!("test environments in {}", programs.work_directory.display());
-    let results = CrashTestResultStore::open(arguments.results.as_deref(), &tried, arguments.resume)?;
+    let results = CrashTestResultStore::open(arguments.results.as_deref(), &build, arguments.resume)?;
+
     let begun = Instant::now();
     let say = |line: &str| eprintln!("[{:>7.1}s] {line}", begun.elapsed().as_secs_f64());
     let gate = TestEnvironmentLimiter::new(arguments.jobs);
-    let rows = workers::run(&cells, &gate, &programs, &results, arguments.logs.as_deref(), say)?;
+    let options = CrashMatrixOptions {
+        logs: arguments.logs.as_deref(),
+        max_attempts: if arguments.sample { 1 } else { MAX_ATTEMPTS },
+        deadline: arguments.minutes.map(|minutes| begun + Duration::from_secs(60) * minutes),
+    };
+    let rows = workers::run(&cells, &gate, &programs, &results, options, say)?;
+
     match arguments.output {
         OutputFormat::Table => print!("{}", table::table(&rows)),
-        OutputFormat::Json => println!("{}", json!({ "commit": tried, "part": description, "cells": rows })),
+        OutputFormat::Json => println!("{}", json!({ "build": build, "cells": rows })),
     }
-    Ok(rows.iter().all(|row: &CrashTestResultRow| row.result != table::RED))
+    if rows.len() < cells.len() {
+        eprintln!("the time is up: {} cells have not started", cells.len() - rows.len());
+    }
+    let count = |result: &str| rows.iter().filter(|row| row.result == result).count();
+    Ok(if arguments.sample { count(table::GREEN) == cells.len() } else { count(table::RED) == 0 })
 }

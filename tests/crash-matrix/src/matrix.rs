@@ -1,10 +1,6 @@
 //! Enumerates the crash test cases and selects them by runbook, process to kill, crash moment or shard.
-//!
-//! CI runs a different shard on each commit, rotating through all of them.
 
-use std::process::Command;
-
-use anyhow::{Context as _, Result, ensure};
+use anyhow::Result;
 
 use crate::{
     cell::CrashTestCase,
@@ -12,20 +8,12 @@ use crate::{
     procedure::RUNBOOKS,
 };
 
-/// The environment variable that overrides which crash-matrix shard runs. By default, the commit count selects the
-/// shard.
-pub const SLICE_VARIABLE: &str = "CRASHES_SLICE";
-/// CI runs one shard of the crash matrix per commit. This is how far the shard number advances with each commit. A
-/// large step makes consecutive commits test different products. The step is coprime with the number of shards, so
-/// every shard is eventually run.
-const STRIDE: u64 = 37;
-
 /// Returns all crash test cases, ordered by runbook, process to kill and crash moment. Cases that have no process to
 /// kill are included.
 pub fn all() -> Vec<CrashTestCase> {
     let mut cells = Vec::new();
     for runbook in RUNBOOKS {
-        for party in ProcessToCrash::ALL {
+        for party in ProcessToCrash::ALL.into_iter().filter(|party| runbook.has_passive_cells || !party.is_passive()) {
             let in_statement = party == ProcessToCrash::Database && runbook.has_statement_crashes();
             let moments = CrashTiming::ALL.into_iter().chain(in_statement.then_some(CrashTiming::Statement));
             cells.extend(moments.map(|moment| CrashTestCase { runbook, party, moment }));
@@ -41,6 +29,8 @@ pub struct CrashTestCaseFilter {
     pub only: Vec<String>,
     pub parties: Vec<ProcessToCrash>,
     pub moments: Vec<CrashTiming>,
+    /// Selects only the fixed cell of each runbook.
+    pub is_sample: bool,
     pub shard: Option<CrashMatrixShard>,
 }
 
@@ -95,6 +85,7 @@ impl CrashTestCaseFilter {
             (self.only.is_empty() || self.only.iter().any(|name| cell.runbook.id().starts_with(name.as_str())))
                 && (self.parties.is_empty() || self.parties.contains(&cell.party))
                 && (self.moments.is_empty() || self.moments.contains(&cell.moment))
+                && (!self.is_sample || cell.runbook.sample == (cell.party, cell.moment))
         });
         Ok(match self.shard {
             Some(shard) => shard.select_cells(&cells),
@@ -103,58 +94,11 @@ impl CrashTestCaseFilter {
     }
 }
 
-/// Returns the number of shards that CI rotates through, one per commit. There is one shard for each combination of
-/// runbook, process to kill and crash moment.
-pub fn rotation_length() -> usize {
-    all().len()
-}
-
-/// Returns the shard that CI runs for the rotation counter `number`, and the shard's test cases. Shards in which no
-/// test case has a process to kill are skipped.
-pub fn rotation_shard(number: u64) -> (CrashMatrixShard, Vec<CrashTestCase>) {
-    let (cells, total) = (all(), rotation_length());
-    let first = (number.wrapping_mul(STRIDE) % total as u64) as usize;
-    (0..total)
-        .map(|offset| CrashMatrixShard { number: 1 + (first + offset) % total, total })
-        .map(|shard| (shard, shard.select_cells(&cells)))
-        .find(|(_, cells)| cells.iter().any(|cell| cell.no_victim_reason().is_none()))
-        .expect("some cell has a process to kill")
-}
-
-/// Returns the number that selects this commit's crash-matrix shard, and a description of where the number came from.
-pub fn rotation_number() -> Result<(u64, String)> {
-    if let Ok(text) = std::env::var(SLICE_VARIABLE) {
-        let number = text.parse().with_context(|| format!("{SLICE_VARIABLE}={text:?} is not a number"))?;
-        return Ok((number, format!("{SLICE_VARIABLE}={number}")));
-    }
-    if git(&["rev-parse", "--is-shallow-repository"])? == "true" {
-        // Fall back to the commit hash, because the commits of a shallow clone cannot be counted.
-        let commit = git(&["rev-parse", "--short=12", "HEAD"])?;
-        let number = u64::from_str_radix(&commit, 16).with_context(|| format!("invalid commit hash {commit:?}"))?;
-        return Ok((number, format!("commit {commit}, since this clone is shallow")));
-    }
-    let count = git(&["rev-list", "--count", "HEAD"])?;
-    let number = count.parse().with_context(|| format!("invalid commit count {count:?}"))?;
-    Ok((number, format!("commit number {number}")))
-}
-
-/// Returns the commit hash, with `-dirty` if the work tree has changes.
-pub fn commit() -> Result<String> {
-    git(&["describe", "--always", "--abbrev=12", "--dirty", "--exclude=*"])
-}
-
-fn git(arguments: &[&str]) -> Result<String> {
-    let command_line = || format!("git {}", arguments.join(" "));
-    let output = Command::new("git").args(arguments).current_dir(env!("CARGO_MANIFEST_DIR")).output();
-    let output = output.with_context(command_line)?;
-    ensure!(output.status.success(), "{}: {}", command_line(), String::from_utf8_lossy(&output.stderr).trim());
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
 
+    use baton_lab::postgresql::PRODUCT_VERSION;
     use baton_test_kit::{products, repository};
 
     use super::*;
@@ -176,33 +120,36 @@ mod tests {
         ("persistent-chat@1/start", "its changes are the steps of failover that follow the role transfer"),
         ("persistent-chat@1/switchover", "its actions are those of failover and failback"),
         ("pgbouncer@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
-        ("postgresql@1/adjust-synchronous", "a repair with the same steps as healing-synchronous"),
-        ("postgresql@1/copy-slots", "a repair with the first steps of slots"),
-        ("postgresql@1/detach", "a repair that sends no task to a host, so no kill has a step to interrupt"),
-        ("postgresql@1/rearm", "a repair that sends no task to a host, so no kill has a step to interrupt"),
-        ("postgresql@2/adjust-synchronous", "the steps of healing-synchronous in version 1"),
-        ("postgresql@2/copy-slots", "a repair with the first steps of slots"),
-        ("postgresql@2/detach", "a repair that sends no task to a host, so no kill has a step to interrupt"),
-        ("postgresql@2/failover", "the steps of healing-failover and healing-force in version 1"),
-        ("postgresql@2/patch", "the steps of patch and healing-switchover in version 1"),
-        ("postgresql@2/rearm", "a repair that sends no task to a host, so no kill has a step to interrupt"),
-        ("postgresql@2/rejoin", "the steps of healing-rejoin in version 1"),
-        ("postgresql@2/restart", "one action, which is killed at every point in every_action"),
-        ("postgresql@2/rotate-password", "one repeatable statement, and the action of rejoin"),
-        ("postgresql@2/slots", "the steps of slots in version 1"),
-        ("postgresql@2/start", "the steps of healing-start in version 1"),
-        ("postgresql@2/switchover", "the steps of healing-switchover in version 1"),
-        ("postgresql@2/synchronous", "the steps of healing-synchronous in version 1"),
+        ("postgresql@1/adjust-synchronous", SELF_HEALING),
+        ("postgresql@1/copy-slots", SELF_HEALING),
+        ("postgresql@1/detach", NO_TASK),
+        ("postgresql@1/healing-failover", SELF_HEALING),
+        ("postgresql@1/healing-force", SELF_HEALING),
+        ("postgresql@1/healing-start", SELF_HEALING),
+        ("postgresql@1/healing-synchronous", SELF_HEALING),
+        ("postgresql@1/rearm", NO_TASK),
+        ("postgresql@1/slots", SELF_HEALING),
+        ("postgresql@2/detach", NO_TASK),
+        ("postgresql@2/rearm", NO_TASK),
         ("rehearsal@1/rehearse", "one action without a lasting effect, whose agent the healing tests kill"),
         ("teradata-data-mover@1/force", "its changes are the blocks of failover, and a step of start"),
         ("virtual-ip@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
     ];
-    /// The runbooks that have no file of their own, because `self_healing` replaces the blocks that they include.
-    const VARIANTS: [&str; 2] = ["postgresql@1/healing-switchover", "postgresql@1/healing-rejoin"];
+    const NO_TASK: &str = "a repair that sends no task to a host, so no kill has a step to interrupt";
+    const SELF_HEALING: &str = "a runbook of self_healing, whose actions are killed in the cells of the newest version";
+
+    fn versioned(product: &str) -> String {
+        match product {
+            "postgresql" => format!("{product}@{PRODUCT_VERSION}"),
+            _ if product.contains('@') => product.to_owned(),
+            _ => format!("{product}@1"),
+        }
+    }
 
     #[test]
     fn crash_matrix_covers_every_shipped_runbook() {
-        let mut shipped = BTreeSet::from(VARIANTS.map(str::to_owned));
+        // This variant of failover has no file of its own.
+        let mut shipped = BTreeSet::from([format!("postgresql@{PRODUCT_VERSION}/force")]);
         for (product, directory) in products::versions() {
             for (file, path) in products::list(&directory) {
                 if repository::read(path).lines().any(|line| line.starts_with("runbook:")) {
@@ -213,9 +160,8 @@ mod tests {
         for &(runbook, reason) in EXEMPT {
             assert!(shipped.remove(runbook), "{runbook} is exempt as {reason}, but is not shipped");
         }
-        // Every fixture uses version 1 of its product.
         let covered: BTreeSet<String> =
-            RUNBOOKS.iter().map(|runbook| format!("{}@1/{}", runbook.product, runbook.name)).collect();
+            RUNBOOKS.iter().map(|runbook| format!("{}/{}", versioned(runbook.product), runbook.name)).collect();
         let different: Vec<&String> = shipped.symmetric_difference(&covered).collect();
         assert!(different.is_empty(), "RUNBOOKS in procedure.rs and deploy/products differ in {different:?}");
     }
@@ -223,7 +169,7 @@ mod tests {
     #[test]
     fn shards_cover_every_crash_test_case_exactly_once() {
         let cells = all();
-        for total in [1, 2, 7, rotation_length(), cells.len(), cells.len() + 3] {
+        for total in [1, 2, 7, cells.len(), cells.len() + 3] {
             let mut parts: Vec<CrashTestCase> =
                 (1..=total).flat_map(|number| CrashMatrixShard { number, total }.select_cells(&cells)).collect();
             let mut all = cells.clone();
@@ -244,23 +190,22 @@ mod tests {
     }
 
     #[test]
-    fn rotating_through_all_shards_runs_every_crash_test_case() {
-        let total = rotation_length() as u64;
-        let run: BTreeSet<CrashTestCase> = (1000..1000 + total).flat_map(|number| rotation_shard(number).1).collect();
-        let missed: Vec<String> = all()
-            .iter()
-            .filter(|cell| cell.no_victim_reason().is_none() && !run.contains(cell))
-            .map(CrashTestCase::id)
-            .collect();
-        assert_eq!(missed, [""; 0]);
+    fn sample_covers_every_runbook_party_and_moment() {
+        let sample = CrashTestCaseFilter { is_sample: true, ..CrashTestCaseFilter::default() }.cells().unwrap();
+        assert_eq!(Vec::from_iter(sample.iter().map(|cell| cell.runbook)), RUNBOOKS);
+        assert_eq!(sample.iter().find(|cell| cell.no_victim_reason().is_some()), None);
+        for cell in all() {
+            assert!(sample.iter().any(|sampled| sampled.party == cell.party), "{}", cell.party);
+            assert!(sample.iter().any(|sampled| sampled.moment == cell.moment), "{}", cell.moment);
+        }
     }
 
     #[test]
-    fn shard_chosen_for_each_git_commit_has_exactly_one_test_case() {
-        for number in 0..rotation_length() as u64 {
-            let (_, cells) = rotation_shard(number);
-            let runbooks: BTreeSet<_> = cells.iter().map(|cell| cell.runbook).collect();
-            assert_eq!((cells.len(), runbooks.len()), (1, 1), "{cells:?}");
+    fn one_runbook_of_each_product_kills_passive_processes() {
+        for cells in all().chunk_by(|one, other| one.runbook.product == other.runbook.product) {
+            let passive = cells.iter().filter(|cell| cell.party.is_passive());
+            let runbooks: BTreeSet<&str> = passive.map(|cell| cell.runbook.name).collect();
+            assert_eq!(runbooks.len(), 1, "{}: {runbooks:?}", cells[0].runbook.product);
         }
     }
 

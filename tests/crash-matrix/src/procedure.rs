@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use baton_lab::{
     cluster::{BatonBinaries, TestBatonCluster},
     horizon,
+    postgresql::PRODUCT_VERSION,
     processes::TestProcessRegistry,
     story::command,
 };
@@ -22,7 +23,10 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use crate::{
-    crash_target::ProcessToCrash,
+    crash_target::{
+        CrashTiming::{self, After, Again, Before, During, Statement},
+        ProcessToCrash::{self, Agent, CommandLine, Database, Everything, Follower, Leader},
+    },
     drive::{ClusterEnvironment, RunExecutionTrace, start_run},
     end_state::{AllowedEndStateDifference, ObservedEndState},
     limits::SHORT_TIMEOUT,
@@ -144,74 +148,88 @@ pub type DynRunbookFixture = dyn RunbookFixture;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShippedRunbook {
     pub product: &'static str,
-    /// The runbook's file name, without `.yaml`. If `self_healing` changes the steps of a file, its variant has the
-    /// prefix `healing-`.
+    /// The runbook's file name, without `.yaml`. `postgresql/force` is `failover` with accepted data loss, which takes
+    /// other steps.
     pub name: &'static str,
     /// The reason why no step of this runbook uses a database server, or `None` if a step does.
     pub no_database: Option<&'static str>,
     /// The name of a runbook that this one can follow in the same test environment. It belongs to the same product, and
     /// its final state is a valid initial state for this one.
     after: Option<&'static str>,
+    /// The cell that `--sample` runs.
+    pub sample: (ProcessToCrash, CrashTiming),
+    /// Whether passive processes are killed too. One runbook of each product has these cells.
+    pub has_passive_cells: bool,
 }
 
-/// The shipped runbooks, grouped by product.
-pub const RUNBOOKS: [ShippedRunbook; 43] = [
-    runbook(AVAYA_POM, "start").after("stop"),
-    ShippedRunbook { no_database: Some("no step uses a database"), ..runbook(AVAYA_POM, "stop") },
-    runbook(AVAYA_POM, "switchover").after("start"),
-    runbook(AVAYA_POM, "resume-data-movement").after("switchover"),
-    runbook(GENESYS_FRAMEWORK, "start"),
-    runbook(GENESYS_FRAMEWORK, "failover").after("start"),
-    runbook(GENESYS_FRAMEWORK, "switchback").after("failover"),
-    runbook(GENESYS_FRAMEWORK, "reseed"),
-    runbook(GENESYS_FRAMEWORK, "add-database"),
-    runbook(HORIZON_DAAS, "enable-writes"),
-    runbook(HORIZON_DAAS, "promote-provider").after("enable-writes"),
-    runbook(HORIZON_DAAS, "promote-tenant"),
-    runbook(HORIZON_DAAS, "rejoin").after("promote-provider"),
-    runbook(HORIZON_DAAS, "switchover"),
-    runbook(HORIZON_DAAS, "start").after("switchover"),
-    runbook(MARIADB, "start"),
-    runbook(MARIADB, "switchover").after("start"),
-    runbook(MARIADB, "failover").after("switchover"),
-    runbook(MARIADB, "rejoin").after("failover"),
-    runbook(PERSISTENT_CHAT, "failover"),
-    runbook(PERSISTENT_CHAT, "failback").after("failover"),
-    runbook(POSTGRESQL, "synchronous"),
-    runbook(POSTGRESQL, "switchover").after("synchronous"),
-    runbook(POSTGRESQL, "switch-site").after("switchover"),
-    runbook(POSTGRESQL, "patch").after("switch-site"),
-    runbook(POSTGRESQL, "start").after("patch"),
-    runbook(POSTGRESQL, "failover").after("start"),
-    runbook(POSTGRESQL, "force").after("failover"),
-    runbook(POSTGRESQL, "rejoin").after("force"),
-    runbook(POSTGRESQL, "return"),
-    runbook(POSTGRESQL, "healing-synchronous"),
-    runbook(POSTGRESQL, "healing-switchover").after("healing-synchronous"),
-    runbook(POSTGRESQL, "healing-start").after("healing-switchover"),
-    runbook(POSTGRESQL, "healing-failover").after("healing-start"),
-    runbook(POSTGRESQL, "healing-force").after("healing-failover"),
-    runbook(POSTGRESQL, "healing-rejoin").after("healing-force"),
-    runbook(POSTGRESQL, "slots"),
-    runbook(DATA_MOVER, "configure"),
-    runbook(DATA_MOVER, "failover").after("configure"),
-    runbook(DATA_MOVER, "switchback").after("failover"),
-    runbook(DATA_MOVER, "rejoin"),
-    runbook(DATA_MOVER, "start"),
-    runbook(DATA_MOVER, "switchover"),
+/// The shipped runbooks, grouped by product, each with its cell of the sample.
+///
+/// A runbook that has the same cell as its predecessor reuses that environment. The sample allows no second attempt, so
+/// choose `During` and `Again` only for a runbook with a slow step.
+pub const RUNBOOKS: [ShippedRunbook; 48] = [
+    runbook(AVAYA_POM, "start", (Agent, After)).after("stop"),
+    ShippedRunbook { no_database: Some("no step uses a database"), ..runbook(AVAYA_POM, "stop", (Agent, After)) },
+    runbook(AVAYA_POM, "switchover", (Leader, During)).after("start").with_passive_cells(),
+    runbook(AVAYA_POM, "resume-data-movement", (Database, Before)).after("switchover"),
+    runbook(GENESYS_FRAMEWORK, "start", (Leader, Before)),
+    runbook(GENESYS_FRAMEWORK, "failover", (Leader, Before)).after("start").with_passive_cells(),
+    runbook(GENESYS_FRAMEWORK, "switchback", (Leader, Before)).after("failover"),
+    runbook(GENESYS_FRAMEWORK, "reseed", (Database, After)),
+    runbook(GENESYS_FRAMEWORK, "add-database", (Everything, Before)),
+    runbook(HORIZON_DAAS, "enable-writes", (Agent, During)),
+    runbook(HORIZON_DAAS, "promote-provider", (Agent, During)).after("enable-writes"),
+    runbook(HORIZON_DAAS, "promote-tenant", (Leader, After)),
+    runbook(HORIZON_DAAS, "rejoin", (Agent, During)).after("promote-provider"),
+    runbook(HORIZON_DAAS, "switchover", (Follower, Before)).with_passive_cells(),
+    runbook(HORIZON_DAAS, "start", (Everything, After)).after("switchover"),
+    runbook(MARIADB, "start", (Agent, After)),
+    runbook(MARIADB, "switchover", (Agent, After)).after("start").with_passive_cells(),
+    runbook(MARIADB, "failover", (Agent, After)).after("switchover"),
+    runbook(MARIADB, "rejoin", (Agent, After)).after("failover"),
+    runbook(PERSISTENT_CHAT, "failover", (Agent, Again)).with_passive_cells(),
+    runbook(PERSISTENT_CHAT, "failback", (Database, Statement)).after("failover"),
+    runbook(POSTGRESQL, "synchronous", (Everything, After)),
+    runbook(POSTGRESQL, "switchover", (Everything, After)).after("synchronous").with_passive_cells(),
+    runbook(POSTGRESQL, "patch", (Everything, After)).after("switchover"),
+    runbook(POSTGRESQL, "start", (Agent, During)).after("patch"),
+    runbook(POSTGRESQL, "failover", (Agent, During)).after("start"),
+    runbook(POSTGRESQL, "force", (Agent, During)).after("failover"),
+    runbook(POSTGRESQL, "rejoin", (Agent, During)).after("force"),
+    runbook(POSTGRESQL, "adjust-synchronous", (Leader, Before)),
+    runbook(POSTGRESQL, "restart", (Agent, Again)).after("adjust-synchronous"),
+    runbook(POSTGRESQL, "rotate-password", (Database, Before)).after("restart"),
+    runbook(POSTGRESQL, "copy-slots", (Agent, After)),
+    runbook(POSTGRESQL, "slots", (Agent, After)).after("copy-slots"),
+    runbook(POSTGRESQL_1, "synchronous", (Agent, After)),
+    runbook(POSTGRESQL_1, "switchover", (Agent, After)).after("synchronous").with_passive_cells(),
+    runbook(POSTGRESQL_1, "switch-site", (Agent, After)).after("switchover"),
+    runbook(POSTGRESQL_1, "patch", (Agent, After)).after("switch-site"),
+    runbook(POSTGRESQL_1, "start", (Agent, After)).after("patch"),
+    runbook(POSTGRESQL_1, "failover", (Agent, After)).after("start"),
+    runbook(POSTGRESQL_1, "force", (Agent, After)).after("failover"),
+    runbook(POSTGRESQL_1, "rejoin", (Agent, After)).after("force"),
+    runbook(POSTGRESQL_1, "return", (Leader, After)),
+    runbook(DATA_MOVER, "configure", (Agent, After)),
+    runbook(DATA_MOVER, "failover", (Agent, After)).after("configure"),
+    runbook(DATA_MOVER, "switchback", (Agent, After)).after("failover"),
+    runbook(DATA_MOVER, "rejoin", (Agent, Before)),
+    runbook(DATA_MOVER, "start", (Leader, Before)),
+    runbook(DATA_MOVER, "switchover", (CommandLine, After)).with_passive_cells(),
 ];
 
-// The product names, which are also the directory names in `deploy/products`.
+// The product names, which are also the directory names in `deploy/products`. A name without a version stands for the
+// newest one.
 const AVAYA_POM: &str = "avaya-pom";
 const GENESYS_FRAMEWORK: &str = "genesys-framework";
 const HORIZON_DAAS: &str = "horizon-daas";
 const MARIADB: &str = "mariadb";
 const PERSISTENT_CHAT: &str = "persistent-chat";
 const POSTGRESQL: &str = "postgresql";
+const POSTGRESQL_1: &str = "postgresql@1";
 const DATA_MOVER: &str = "teradata-data-mover";
 
-const fn runbook(product: &'static str, name: &'static str) -> ShippedRunbook {
-    ShippedRunbook { product, name, no_database: None, after: None }
+const fn runbook(product: &'static str, name: &'static str, sample: (ProcessToCrash, CrashTiming)) -> ShippedRunbook {
+    ShippedRunbook { product, name, no_database: None, after: None, sample, has_passive_cells: false }
 }
 
 /// The binaries and the directory from which test environments are built.
@@ -249,6 +267,10 @@ impl ShippedRunbook {
         Self { after: Some(name), ..self }
     }
 
+    const fn with_passive_cells(self) -> Self {
+        Self { has_passive_cells: true, ..self }
+    }
+
     /// Whether this runbook can start in the test environment that the runbook `other` leaves behind after a successful
     /// run.
     pub fn follows(&self, other: &Self) -> bool {
@@ -273,7 +295,8 @@ impl ShippedRunbook {
             HORIZON_DAAS => horizon_daas::build(self.name, directory, programs).await,
             PERSISTENT_CHAT => persistent_chat::build(self.name, directory, programs).await,
             MARIADB => mariadb::build(self.name, directory, programs).await,
-            POSTGRESQL => postgresql::build(self.name, directory, programs).await,
+            POSTGRESQL => postgresql::build(PRODUCT_VERSION, self.name, directory, programs).await,
+            POSTGRESQL_1 => postgresql::build(1, self.name, directory, programs).await,
             DATA_MOVER => data_mover::build(self.name, directory, programs).await,
             other => unreachable!("unknown product {other}"),
         };

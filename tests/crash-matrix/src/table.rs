@@ -174,7 +174,7 @@ mod tests {
                 only: vec![after("--only").to_owned()],
                 parties: vec![after("--party").parse().unwrap()],
                 moments: vec![after("--moment").parse().unwrap()],
-                shard: None,
+                ..matrix::CrashTestCaseFilter::default()
             };
             assert_eq!(selection.cells().unwrap(), [*cell], "{output}");
         }

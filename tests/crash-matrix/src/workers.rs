@@ -27,6 +27,23 @@ use crate::{
     table::{CrashTestResultRow, RED},
 };
 
+/// The settings of one invocation of the matrix.
+#[derive(Debug, Clone, Copy)]
+pub struct CrashMatrixOptions<'a> {
+    /// The directory for the logs of attempts that did not pass.
+    pub logs: Option<&'a Path>,
+    /// How often a test case may be attempted if its kills are mistimed.
+    pub max_attempts: usize,
+    /// No test case starts after this time.
+    pub deadline: Option<Instant>,
+}
+
+impl CrashMatrixOptions<'_> {
+    fn is_past_deadline(&self) -> bool {
+        self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
+    }
+}
+
 /// A worker's unit of work: a series of runs that execute one after another, in one test environment where possible.
 enum CrashTestWorkItem {
     /// Runs without faults, which crash tests are compared with. They are queued before the crash tests of the same
@@ -71,7 +88,7 @@ fn baseline_error(error: &str) -> anyhow::Error {
 struct CrashTestWorkerContext<'a> {
     programs: &'a CrashTestBinaries,
     results: &'a CrashTestResultStore,
-    logs: Option<&'a Path>,
+    options: CrashMatrixOptions<'a>,
     report: &'a (dyn Fn(&str) + Sync),
     begun: Instant,
     baselines: BaselineRunStore,
@@ -82,22 +99,24 @@ struct CrashTestWorkerContext<'a> {
 }
 
 /// Runs all crash test cases, and calls `report` as each finishes. Returns the result rows in the order of the test
-/// cases.
+/// cases. A test case that has not started by the deadline has no row.
 pub fn run(
     cells: &[CrashTestCase],
     limiter: &TestEnvironmentLimiter,
     programs: &CrashTestBinaries,
     results: &CrashTestResultStore,
-    logs: Option<&Path>,
+    options: CrashMatrixOptions<'_>,
     report: impl Fn(&str) + Sync,
 ) -> Result<Vec<CrashTestResultRow>> {
-    let is_open = |cell: &&CrashTestCase| cell.no_victim_reason().is_none() && results.verdict(cell).is_none();
+    let has_passed =
+        |cell: &CrashTestCase| results.verdict(cell).is_some_and(|verdict| verdict.tries <= options.max_attempts);
+    let is_open = |cell: &&CrashTestCase| cell.no_victim_reason().is_none() && !has_passed(cell);
     let open: Vec<CrashTestCase> = cells.iter().filter(is_open).copied().collect();
     let known = cells.iter().filter(|cell| !is_open(cell));
     let context = CrashTestWorkerContext {
         programs,
         results,
-        logs,
+        options,
         report: &report,
         begun: Instant::now(),
         baselines: BaselineRunStore::default(),
@@ -109,7 +128,7 @@ pub fn run(
     };
     let queue = Mutex::new(queue(&open, results, &context.baselines));
     let work = || {
-        while let Some(_permit) = limiter.acquire(|| lock(&queue).is_empty()) {
+        while let Some(_permit) = limiter.acquire(|| options.is_past_deadline() || lock(&queue).is_empty()) {
             // The queue may be empty by now, if another worker took the last item.
             let Some(work) = next(&queue) else { return };
             match work {
@@ -129,13 +148,13 @@ pub fn run(
 }
 
 /// Queues the crash test cases that have no result yet. For each product, the fault-free runs come first, because the
-/// crash tests are compared with them.
+/// crash tests are compared with them. The products take turns, so that a search with a deadline reaches all of them.
 fn queue(
     cells: &[CrashTestCase],
     results: &CrashTestResultStore,
     baselines: &BaselineRunStore,
 ) -> VecDeque<CrashTestWorkItem> {
-    let mut queue = VecDeque::new();
+    let mut queue = Vec::new();
     for cells in cells.chunk_by(|one, other| one.runbook.product == other.runbook.product) {
         let mut runbooks: Vec<ShippedRunbook> = cells.iter().map(|cell| cell.runbook).collect();
         runbooks.dedup();
@@ -146,10 +165,13 @@ fn queue(
             }
             None => true,
         });
-        queue.extend(series::of_runbooks(runbooks).into_iter().map(CrashTestWorkItem::Baselines));
-        queue.extend(series::of_cells(cells).into_iter().map(CrashTestWorkItem::CrashRuns));
+        let baseline_runs = series::of_runbooks(runbooks).into_iter().map(CrashTestWorkItem::Baselines);
+        let crash_runs = series::of_cells(cells).into_iter().map(CrashTestWorkItem::CrashRuns);
+        queue.extend(baseline_runs.chain(crash_runs).enumerate());
     }
-    queue
+
+    queue.sort_by_key(|(turn, _)| *turn);
+    queue.into_iter().map(|(_, work)| work).collect()
 }
 
 fn next(queue: &Mutex<VecDeque<CrashTestWorkItem>>) -> Option<CrashTestWorkItem> {
@@ -184,7 +206,8 @@ impl CrashTestWorkerContext<'_> {
 
     fn run_crash_series(&self, trials: &[CrashTestRun]) {
         let (runtime, mut world) = (runtime(), None);
-        for (number, trial) in trials.iter().enumerate() {
+        let CrashMatrixOptions { logs, max_attempts, .. } = self.options;
+        for (number, trial) in trials.iter().enumerate().take_while(|_| !self.options.is_past_deadline()) {
             let baseline = || self.baselines.wait(&trial.runbook);
             let ended = if let Some(error) = self.baselines.failure(&trial.runbook) {
                 // Skip this crash test, because the fault-free run that it would be compared with has failed. Running
@@ -194,7 +217,8 @@ impl CrashTestWorkerContext<'_> {
                 Err(error)
             } else {
                 block_on_catching_panics(&runtime, async {
-                    let ended = execution::execute(trial, world.take(), self.programs, baseline, self.logs).await;
+                    let ended =
+                        execution::execute(trial, world.take(), self.programs, baseline, logs, max_attempts).await;
                     anyhow::Ok(prepare_next(ended, trials.get(number + 1).map(|next| &next.runbook)).await)
                 })
             };
@@ -208,13 +232,8 @@ impl CrashTestWorkerContext<'_> {
                     vec![broken; trial.moments.len()]
                 }
             };
-            // Do not save the result if the fault-free run failed. The test case had nothing to be compared with, so
-            // `--resume` must run it again.
-            let compared = baseline().is_ok();
             for (cell, verdict) in trial.cells().zip(verdicts) {
-                if compared {
-                    self.record_save_error(self.results.add_cell(&cell, &verdict));
-                }
+                self.record_save_error(self.results.add_cell(&cell, &verdict));
                 let row = CrashTestResultRow::of(&cell, Some(verdict));
                 let progress = {
                     let mut progress = lock(&self.progress);

@@ -1,9 +1,8 @@
-//! Crash test fixture for `postgresql@1`: a real primary, two synchronous standbys, and clients that write to all three.
+//! Crash test fixture for PostgreSQL: a real primary, two synchronous standbys, and clients that write to all three.
 //!
-//! The runbooks named `healing-*` and `slots` run in a group with `self_healing`. Automatic failovers and repairs only
-//! observe, because they would cancel the run under test.
+//! Automatic failovers and repairs only observe, because they would cancel the run under test.
 
-use std::{collections::BTreeSet, path::Path, time::Instant};
+use std::{collections::BTreeSet, fs, path::Path, time::Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use async_trait::async_trait;
@@ -33,7 +32,10 @@ const MEMBERS: [&str; 3] = ["a1", "a2", "a3"];
 const ACCEPT_DATA_LOSS: &str = "--accept-data-loss=orders";
 const SLOT: &str = "barman";
 const SYNCHRONOUS_STANDBYS: &str = "synchronous standbys";
-const SERVERS_WITH_SLOT: &str = "servers with the permanent slot";
+const RAISED_CONNECTION_LIMIT: u32 = 60;
+const NEW_PASSWORD: &str = "rotated-password";
+/// The servers that have the slot, the setting or the password that the runbook distributes.
+const UPDATED_SERVERS: &str = "updated servers";
 /// The allowed differences if a server is killed during `failover` or `force`.
 const AFTER_DATABASE_CRASH: [AllowedEndStateDifference; 2] = [
     AllowedEndStateDifference {
@@ -52,8 +54,6 @@ struct PostgresFixture {
     // This field is declared first so that the clients stop before the servers do.
     clients: PostgresWriteClients,
     lab: PostgresServersWithBaton,
-    is_self_healing: bool,
-    /// The runbook's name in the group, which has no `healing-` prefix.
     runbook: &'static str,
     before: InitialRoles,
     /// When the initial state was ready.
@@ -67,25 +67,23 @@ impl ClusterEnvironment for PostgresFixture {
 }
 
 pub async fn build(
-    name: &'static str,
+    product_version: u32,
+    runbook: &'static str,
     directory: &Path,
     programs: &CrashTestBinaries,
 ) -> Result<Box<DynRunbookFixture>> {
     let installed = packages::ensure(&packages::POSTGRESQL, |line| eprintln!("{line}")).await?;
-    let world = PostgresTestServers::build_with_standbys(directory, &installed, 2).await?;
+    let mut world = PostgresTestServers::build_with_standbys(directory, &installed, 2).await?;
+    world.product_version = product_version;
     let [_, x, y, _] = world.network.address(1).octets();
     let mut cluster =
         TestBatonCluster::start(&world.registry, &directory.join("baton"), [x, y], programs.binaries.clone())?;
     world.add_agents(&mut cluster)?;
     let lab =
         PostgresServersWithBaton { cluster, world, group_file: LabGroupFile::new(directory.join("files/group.yaml")) };
-    let runbook = name.trim_start_matches("healing-");
-    let is_self_healing = runbook != name || runbook == "slots";
-    let mut vars = json!({
-        "self_healing": is_self_healing,
-        "patch": [installed.postgres_binary("pg_isready"), "--version"],
-    });
-    if runbook == "slots" {
+
+    let mut vars = json!({ "patch": [installed.postgres_binary("pg_isready"), "--version"] });
+    if matches!(runbook, "slots" | "copy-slots") {
         vars["permanent_slots"] = json!([SLOT]);
         lab.world.servers[0].run(&format!("SELECT pg_create_physical_replication_slot('{SLOT}', true)")).await?;
     }
@@ -93,18 +91,22 @@ pub async fn build(
     // The machine's load would then decide the result of a cell.
     let overrides = json!({ "vars": vars, "lease": null, "samples": { "replication": { "every": "1s" } } });
     lab.write_group("observe")?;
+    if product_version > 1 {
+        lab.group_file.merge("replication: { synchronous: { count: 1 } }")?;
+    }
     lab.group_file.apply_overrides(&lab.cluster, &overrides.to_string())?;
+
     let clients = PostgresWriteClients::start(&lab.world.servers, 0).await?;
     let (before, since) = (InitialRoles::default(), Instant::now());
-    let mut fixture = PostgresFixture { clients, lab, is_self_healing, runbook, before, since };
-    if runbook != "synchronous" {
+    let mut fixture = PostgresFixture { clients, lab, runbook, before, since };
+    if !matches!(runbook, "synchronous" | "adjust-synchronous") {
         fixture.run(&["run", NAME, "synchronous"]).await?;
     }
     if runbook == "rejoin" {
         fixture.prepare_next("force").await?;
         fixture.run(&fixture.start_args()).await?;
     }
-    fixture.prepare_next(name).await?;
+    fixture.prepare_next(runbook).await?;
     Ok(Box::new(fixture))
 }
 
@@ -120,6 +122,10 @@ async fn count_rows(server: &PostgresServer, source: &str) -> Result<i64> {
 }
 
 impl PostgresFixture {
+    fn is_version_1(&self) -> bool {
+        self.lab.world.product_version == 1
+    }
+
     fn servers(&self) -> &[PostgresServer] {
         &self.lab.world.servers
     }
@@ -142,12 +148,12 @@ impl PostgresFixture {
         if self.former_primary().is_some() { self.before.standby() } else { self.before.primary }
     }
 
-    /// Returns the number of synchronous standbys after the run. Without `self_healing`, a promotion turns synchronous
+    /// Returns the number of synchronous standbys after the run. In version 1, a promotion turns synchronous
     /// replication off, and only some runbooks turn it on again.
     fn final_synchronous_standbys(&self) -> usize {
         match self.runbook {
-            "failover" if self.is_self_healing => 1,
-            "failover" | "force" => 0,
+            "failover" | "force" if self.is_version_1() => 0,
+            "failover" | "force" => 1,
             _ => 2,
         }
     }
@@ -191,7 +197,7 @@ impl PostgresFixture {
     fn restart_primary_as_standby(&self) -> Result<()> {
         let primary = &self.servers()[self.before.primary];
         primary.run_init_script("stop")?;
-        std::fs::write(primary.data().join("standby.signal"), "")?;
+        fs::write(primary.data().join("standby.signal"), "")?;
         primary.run_init_script("start")
     }
 
@@ -213,6 +219,44 @@ impl PostgresFixture {
             ensure!(cluster.json(&["show", &run])?["over"] == true, "{run} is still open");
             Ok(())
         })
+    }
+
+    /// Changes a setting that needs a restart, and that the standbys need before the primary.
+    async fn raise_connection_limit(&self) -> Result<()> {
+        for server in self.servers() {
+            server.run(&format!("ALTER SYSTEM SET max_connections = {RAISED_CONNECTION_LIMIT}")).await?;
+            server.run("SELECT pg_reload_conf()").await?;
+        }
+        Ok(())
+    }
+
+    /// Changes the secret on all hosts. The database `template1` then asks for the password, so that it can be tested.
+    async fn store_new_password(&self) -> Result<()> {
+        for server in self.servers() {
+            fs::write(self.lab.cluster.agent_directory(&server.name).join("secrets/replication"), NEW_PASSWORD)?;
+            let rules = server.data().join("pg_hba.conf");
+            fs::write(&rules, format!("host template1 all 127.0.0.0/8 md5\n{}", fs::read_to_string(&rules)?))?;
+            server.run("SELECT pg_reload_conf()").await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a running server counts for [`UPDATED_SERVERS`].
+    async fn is_updated(&self, server: &PostgresServer) -> Result<bool> {
+        match self.runbook {
+            "restart" => {
+                let raised =
+                    format!("pg_settings WHERE name = 'max_connections' AND setting = '{RAISED_CONNECTION_LIMIT}'");
+                Ok(count_rows(server, &raised).await? == 1)
+            }
+            "rotate-password" => {
+                let url = format!("postgresql://postgres:{NEW_PASSWORD}@{}:{}/template1", server.address, server.port);
+                let is_accepted = server.postgres("psql", &["-Xwc", "SELECT", &url]).is_ok();
+                let stored = fs::read_to_string(server.data().join("baton.pgpass")).unwrap_or_default();
+                Ok(is_accepted && (stored.contains(NEW_PASSWORD) || server.is_writable().await?))
+            }
+            _ => Ok(count_rows(server, &format!("pg_replication_slots WHERE slot_name = '{SLOT}'")).await? == 1),
+        }
     }
 
     async fn is_streaming(&self, standby: usize, primary: usize) -> Result<bool> {
@@ -247,7 +291,9 @@ impl RunbookFixture for PostgresFixture {
         match self.runbook {
             "switchover" | "failover" => args(&[self.runbook, NAME, "--to", standby]),
             "switch-site" | "patch" | "return" => args(&["run", NAME, self.runbook, "--to", standby]),
-            "force" => args(&["run", NAME, "force", "--to", standby, ACCEPT_DATA_LOSS]),
+            "force" if self.is_version_1() => args(&["run", NAME, "force", "--to", standby, ACCEPT_DATA_LOSS]),
+            "force" => args(&["failover", NAME, "--to", standby, ACCEPT_DATA_LOSS]),
+            "copy-slots" => args(&["run", NAME, "copy-slots", "-i", &format!("member={standby}")]),
             "rejoin" => args(&["run", NAME, "rejoin", "-i", &format!("member={standby}"), ACCEPT_DATA_LOSS]),
             other => args(&["run", NAME, other]),
         }
@@ -307,9 +353,9 @@ impl RunbookFixture for PostgresFixture {
         true
     }
 
-    /// A planned move needs a primary. If it has restarted as a standby, the rollback halts and says to run `start`.
+    /// Planned work needs a primary. If it has restarted as a standby, the rollback halts and says to run `start`.
     async fn prepare_repeated_run(&mut self) -> Result<()> {
-        if matches!(self.runbook, "switchover" | "switch-site" | "patch") {
+        if matches!(self.runbook, "switchover" | "switch-site" | "patch" | "restart" | "rotate-password") {
             if !self.servers()[self.before.primary].is_writable().await? {
                 self.run(&["run", NAME, "start"]).await?;
             }
@@ -329,7 +375,7 @@ impl RunbookFixture for PostgresFixture {
             }
         }
         // A self-healing group silently leaves out a standby that is down, and expects a repair to add it again.
-        if self.final_synchronous_standbys() == 2 && (self.is_self_healing || !faults.is_empty()) {
+        if self.final_synchronous_standbys() == 2 && (!self.is_version_1() || !faults.is_empty()) {
             self.servers()[primary].wait_for_standbys(2).await?;
             self.run(&["run", NAME, "synchronous"]).await?;
         }
@@ -338,7 +384,7 @@ impl RunbookFixture for PostgresFixture {
 
     async fn prepare_next(&mut self, next: &'static str) -> Result<()> {
         self.before = InitialRoles::read(&self.lab.cluster, NAME)?;
-        let previous = std::mem::replace(&mut self.runbook, next.trim_start_matches("healing-"));
+        let previous = std::mem::replace(&mut self.runbook, next);
         if (previous, self.runbook) == ("failover", "force") {
             self.repoint(self.before.standby()).await?;
         }
@@ -348,6 +394,8 @@ impl RunbookFixture for PostgresFixture {
         match self.runbook {
             "failover" | "force" => self.kill_primary(self.runbook == "force").await?,
             "start" => self.restart_primary_as_standby()?,
+            "restart" => self.raise_connection_limit().await?,
+            "rotate-password" => self.store_new_password().await?,
             "return" => self.abort_switchover_before_promotion()?,
             _ => {}
         }
@@ -368,26 +416,31 @@ impl RunbookFixture for PostgresFixture {
         let others = (0..MEMBERS.len()).filter(|server| *server != primary);
         let stray = others.filter_map(|server| self.clients.first_ack_since(server, took_over));
         state.record(STRAY_WRITES, stray.count());
-        let mut with_slot = 0;
+        let mut updated = 0;
         for (index, server) in self.servers().iter().enumerate() {
             let role = self.observe_role(index, &acknowledged).await?;
             state.record(self.before.fact(index), role);
-            if role != DETACHED {
-                with_slot += count_rows(server, &format!("pg_replication_slots WHERE slot_name = '{SLOT}'")).await?;
+            if role != DETACHED && self.is_updated(server).await? {
+                updated += 1;
             }
         }
-        state.record(SERVERS_WITH_SLOT, with_slot);
+        state.record(UPDATED_SERVERS, updated);
         let synchronous = "pg_stat_replication WHERE sync_state IN ('sync', 'quorum')";
         state.record(SYNCHRONOUS_STANDBYS, count_rows(&self.servers()[primary], synchronous).await?);
         Ok(state)
     }
 
     fn expected(&self) -> Vec<(&'static str, String)> {
+        let updated = match self.runbook {
+            "slots" | "restart" | "rotate-password" => MEMBERS.len(),
+            "copy-slots" => 2,
+            _ => 0,
+        };
         let mut expected = database_group::expected(self.former_primary());
         expected.extend([
             (self.before.fact(2), REPLICATING.to_owned()),
             (SYNCHRONOUS_STANDBYS, self.final_synchronous_standbys().to_string()),
-            (SERVERS_WITH_SLOT, if self.runbook == "slots" { MEMBERS.len() } else { 0 }.to_string()),
+            (UPDATED_SERVERS, updated.to_string()),
         ]);
         expected
     }
