@@ -3,6 +3,7 @@
 
 use std::sync::{Arc, PoisonError, RwLock};
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
@@ -19,21 +20,15 @@ struct SecretToRedact {
     placeholder: String,
 }
 
-/// Encodes text as most web servers do when they quote a request in a URL or an error page.
-fn percent_encode(text: &str) -> String {
-    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    text.bytes().map(encode).collect()
-}
+/// The characters that most web servers encode when they quote a request in a URL or an error page.
+const ENCODED_IN_URLS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 impl SecretRedactor {
     /// Registers a secret value, so that it is replaced by `[secret NAME]` from now on. Its JSON-escaped and
     /// percent-encoded forms are replaced too. An empty value is ignored.
     pub fn remember(&self, name: &str, value: &Secret) {
         let escaped = Zeroizing::new(Value::String(value.expose().to_owned()).to_string());
-        let encoded = Zeroizing::new(percent_encode(value.expose()));
+        let encoded = Zeroizing::new(utf8_percent_encode(value.expose(), ENCODED_IN_URLS).to_string());
         let forms = [value.expose(), &escaped[1..escaped.len() - 1], &encoded];
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         for form in forms {

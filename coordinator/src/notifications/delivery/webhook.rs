@@ -27,6 +27,7 @@ use baton_platform::{
     system_roots,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header, uri::Scheme};
+use percent_encoding::percent_decode_str;
 use rustls::{
     ClientConfig, RootCertStore,
     pki_types::{CertificateDer, ServerName, pem::PemObject as _},
@@ -96,8 +97,8 @@ impl WebhookTarget {
         let uri = if is_absolute { format!("http://{host}{path}") } else { path.to_owned() };
         let mut request = Request::builder().method(method).uri(uri).header(header::HOST, host);
         if let Some(login) = login {
-            request =
-                request.header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(percent_decode(login))));
+            let login: Vec<u8> = percent_decode_str(login).collect();
+            request = request.header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(login)));
         }
         request.header(header::USER_AGENT, "baton").body(body.into_bytes())
     }
@@ -291,22 +292,6 @@ fn quote_response(body: &[u8], target: &WebhookTarget, secrets: &DeliverySecrets
     let text = target.redact(secrets.redact(String::from_utf8_lossy(body).into_owned()));
     let text: String = text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_QUOTED_CHARS).collect();
     if text.is_empty() { text } else { format!(": {text}") }
-}
-
-/// Percent-decodes a part of a URL.
-fn percent_decode(text: &str) -> Vec<u8> {
-    let mut parts = text.split('%');
-    let mut decoded = parts.next().unwrap_or_default().as_bytes().to_vec();
-    for part in parts {
-        match part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => {
-                decoded.push(byte);
-                decoded.extend(part[2..].bytes());
-            }
-            None => decoded.extend([b'%'].into_iter().chain(part.bytes())),
-        }
-    }
-    decoded
 }
 
 fn root_cause(error: impl std::error::Error) -> String {

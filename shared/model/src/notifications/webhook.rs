@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -189,7 +190,7 @@ fn pagerduty(notification: &AlertNotification, key: &str) -> Value {
 fn opsgenie(notification: &AlertNotification, key: &str, id: String) -> WebhookRequest {
     let (alias, headers) = (dedup_key(notification), vec![("authorization", format!("GenieKey {key}"))]);
     if notification.state == NotificationState::Ended {
-        let path = format!("/{}/close?identifierType=alias", percent_encode(&alias));
+        let path = format!("/{}/close?identifierType=alias", utf8_percent_encode(&alias, NON_ALPHANUMERIC));
         return WebhookRequest {
             id,
             path,
@@ -225,13 +226,4 @@ pub(super) fn truncate_text(text: &str, characters_max: usize) -> String {
         true => text.to_owned(),
         false => text.chars().take(characters_max - 1).chain(['…']).collect(),
     }
-}
-
-/// Percent-encodes a URL path segment.
-fn percent_encode(text: &str) -> String {
-    let byte = |byte: u8| match byte.is_ascii_alphanumeric() {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    text.bytes().map(byte).collect()
 }

@@ -93,19 +93,7 @@ impl ParsedHttpUrl {
 
 /// Removes percent-encoding, including nested encoding such as `%252e`.
 pub fn percent_decode(text: &str) -> String {
-    let decode_once = |text: Vec<u8>| {
-        let digit = |at: usize| text.get(at).and_then(|byte| char::from(*byte).to_digit(16));
-        let (mut decoded, mut at) = (Vec::with_capacity(text.len()), 0);
-        while at < text.len() {
-            let (byte, length) = match (text[at], digit(at + 1), digit(at + 2)) {
-                (b'%', Some(high), Some(low)) => ((high * 16 + low) as u8, 3),
-                (byte, _, _) => (byte, 1),
-            };
-            decoded.push(byte);
-            at += length;
-        }
-        decoded
-    };
+    let decode_once = |text: Vec<u8>| percent_encoding::percent_decode(&text).collect::<Vec<u8>>();
     let decoded = (0..ENCODING_LAYERS_MAX).fold(text.as_bytes().to_vec(), |text, _| decode_once(text));
     String::from_utf8_lossy(&decoded).into_owned()
 }

@@ -7,6 +7,7 @@
 use std::{fs, path::PathBuf};
 
 use baton_model::{action::pg::PgUpstream, outcome::Fault};
+use percent_encoding::percent_decode_str;
 
 use super::{program::read_configured_value, saved_files_directory};
 use crate::{action::ActionContext, host::postmaster::LocalPgServer, secrets::Secret};
@@ -264,17 +265,15 @@ fn parse_uri_form(text: &str) -> Option<Vec<ConninfoParameter>> {
         found.push(if part == "ssl=true" { ("sslmode", "require") } else { part.split_once('=')? });
     }
     let explicit = found.into_iter().filter(|(_, value)| !value.is_empty());
-    explicit.map(|(name, value)| Some((percent_decode(name)?, percent_decode(value)?))).collect()
+    explicit.map(|(name, value)| Some((decode_uri_part(name)?, decode_uri_part(value)?))).collect()
 }
 
-/// Decodes percent-encoded text.
-fn percent_decode(text: &str) -> Option<String> {
-    let (mut bytes, mut chars) = (Vec::with_capacity(text.len()), text.bytes());
-    while let Some(byte) = chars.next() {
-        let mut digit = || char::from(chars.next()?).to_digit(16);
-        bytes.push(if byte == b'%' { u8::try_from(digit()? * 16 + digit()?).ok()? } else { byte });
-    }
-    String::from_utf8(bytes).ok()
+/// Decodes a part of a URI. Like libpq, it refuses a `%` without two hexadecimal digits.
+fn decode_uri_part(text: &str) -> Option<String> {
+    let decoded = percent_decode_str(text).decode_utf8().ok()?;
+    // Each valid escape shortens the text by two bytes, and an invalid one is kept.
+    let is_valid = decoded.len() + 2 * text.matches('%').count() == text.len();
+    is_valid.then(|| decoded.into_owned())
 }
 
 #[cfg(test)]
@@ -289,6 +288,14 @@ mod tests {
         let upstream = PgUpstream { user: "repl".to_owned(), ..upstream() };
         UpstreamConninfo::new(&upstream, None, parse_conninfo(existing).expect("a connection string"), "/p".into())
             .format_primary_conninfo("pg1")
+    }
+
+    #[test]
+    fn uri_part_with_invalid_escape_is_refused() {
+        assert_eq!(decode_uri_part("a+%2540%c3%A9é").as_deref(), Some("a+%40éé"));
+        for text in ["%", "a%4", "%zz", "%+1", "%%41", "%ff"] {
+            assert_eq!(decode_uri_part(text), None, "{text}");
+        }
     }
 
     #[test]
