@@ -1,7 +1,13 @@
 //! The commands of the group page: pausing automatic failover, and cancelling or postponing what is scheduled.
 
-use baton_model::{ids::GroupName, view::GroupView};
-use baton_proto::v1::ActRequest;
+use baton_model::{
+    ids::GroupName,
+    view::{AutoFailoverMode, GroupView},
+};
+use baton_proto::{
+    act::{ActCommand, AutoAction, DrillAction},
+    v1::ActRequest,
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GroupCommand {
@@ -20,7 +26,7 @@ impl GroupCommand {
         let (automatic, has_drills) = (group.automatic.as_ref(), group.tests.drill_schedule.is_some());
         let is_paused = automatic.is_some_and(|own| own.paused.is_some());
         Self::ALL.into_iter().filter(move |command| match command {
-            Self::Pause => !is_paused && automatic.is_some_and(|own| own.mode == "on"),
+            Self::Pause => !is_paused && automatic.is_some_and(|own| own.mode == AutoFailoverMode::On),
             Self::Resume => is_paused,
             Self::Rearm => automatic.is_some_and(|own| own.limited.is_some()),
             Self::CancelScheduledRun => group.booking.is_some(),
@@ -54,21 +60,15 @@ impl GroupCommand {
     }
 
     pub fn build_request(self, group: &GroupName, request_id: String, reason: &str) -> ActRequest {
-        let (verb, guard) = match self {
-            Self::Pause => ("auto", "pause"),
-            Self::Resume => ("auto", "resume"),
-            Self::Rearm => ("auto", "rearm"),
-            Self::CancelScheduledRun => ("unbook", ""),
-            Self::PostponeDrills => ("drill", "put-off"),
+        let group = group.as_str();
+        let command = match self {
+            Self::Pause => ActCommand::AutoFailover { group, action: AutoAction::Pause },
+            Self::Resume => ActCommand::AutoFailover { group, action: AutoAction::Resume },
+            Self::Rearm => ActCommand::AutoFailover { group, action: AutoAction::Rearm },
+            Self::CancelScheduledRun => ActCommand::CancelScheduledRun { group },
+            Self::PostponeDrills => ActCommand::Drill { group, action: DrillAction::Postpone },
         };
-        ActRequest {
-            request_id,
-            verb: verb.to_owned(),
-            guard: guard.to_owned(),
-            group: group.to_string(),
-            reason: reason.trim().to_owned(),
-            ..ActRequest::default()
-        }
+        command.into_request(request_id, reason.trim())
     }
 }
 

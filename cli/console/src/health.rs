@@ -7,7 +7,7 @@ use baton_model::{
     replication::{ReplicationMode, ReplicationRole, ReplicationState, StandbyPromotionReadiness},
     time::TimeSpan,
     verdict::{GroupVerdict, ServiceState},
-    view::{ComponentView, GroupView, HostView, MemberView},
+    view::{ComponentView, GroupView, HostView, MemberStanding, MemberView},
 };
 
 use crate::{
@@ -47,9 +47,9 @@ pub fn is_primary_healthy(group: &GroupView) -> bool {
 }
 
 pub fn standby(member: &MemberView) -> Status {
-    match (member.standing.as_str(), member.replication.as_ref().and_then(|own| own.assessment)) {
-        ("lost", _) => Status::critical("Lost"),
-        ("detached", _) => Status::warning("Detached"),
+    match (&member.standing, member.replication.as_ref().and_then(|own| own.assessment)) {
+        (MemberStanding::Lost, _) => Status::critical("Lost"),
+        (MemberStanding::Detached, _) => Status::warning("Detached"),
         (_, Some(StandbyPromotionReadiness::Ready)) => Status::ok("Ready"),
         (_, Some(StandbyPromotionReadiness::Lagging)) => Status::warning("Lagging"),
         (_, Some(StandbyPromotionReadiness::NotReady)) => Status::critical("Not ready"),

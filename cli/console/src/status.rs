@@ -2,7 +2,7 @@
 
 use baton_model::{
     alert::AlertSeverity,
-    view::{RunSummary, SiteMovePhase, StatusGlyph, StepView, TaskDisplayState, TextColor},
+    view::{RunPhaseView, RunSummary, SiteMovePhase, StatusGlyph, StepView, TaskDisplayState, TextColor},
 };
 use maud::{Markup, Render, html};
 
@@ -178,14 +178,15 @@ impl Status {
 
     pub fn of_run(run: &RunSummary) -> Self {
         let label = capitalize(run.state());
-        match run.state() {
-            "succeeded" => Self::ok(label),
-            "rolled back" => Self::new(Tone::Warning, Icon::Skipped, label),
+        let is_active = run.is_running() || run.gate.is_some();
+        match run.phase {
+            RunPhaseView::Succeeded => Self::ok(label),
+            RunPhaseView::RolledBack => Self::new(Tone::Warning, Icon::Skipped, label),
             _ if run.over => Self::critical(label),
             _ if run.is_halted() => Self::new(Tone::Critical, Icon::Pause, label),
-            "paused" => Self::new(Tone::Warning, Icon::Pause, label),
+            _ if run.is_paused() => Self::new(Tone::Warning, Icon::Pause, label),
             _ if run.waiting => Self::warning("Needs an operator"),
-            "running" | "waiting" if !run.why.is_empty() => Self::new(Tone::Info, Icon::Pending, "Waiting"),
+            _ if is_active && !run.why.is_empty() => Self::new(Tone::Info, Icon::Pending, "Waiting"),
             _ => Self::running(label),
         }
     }

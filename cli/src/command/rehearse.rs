@@ -6,7 +6,7 @@ use baton_model::{
     ids::{GroupName, MemberName, RunId, SiteName},
     outcome::Fault,
     readiness::RunbookReadiness,
-    view::{GroupView, MemberView, RehearsalView, RunView, SystemStatusView},
+    view::{GroupView, MemberStanding, MemberView, RehearsalView, RunView, SystemStatusView},
 };
 use baton_proto::v1::PlanRequest;
 use clap::Args;
@@ -141,7 +141,11 @@ fn choose_standby<'a>(group: &'a GroupView, site: Option<&str>) -> Option<&'a Me
     let home = &group.members.iter().find(|member| member.primary)?.site;
     let is_candidate =
         |member: &&MemberView| !member.primary && site.is_none_or(|site| member.site.as_deref() == Some(site));
-    group.members.iter().filter(is_candidate).min_by_key(|member| (member.standing != "standby", member.site == *home))
+    group
+        .members
+        .iter()
+        .filter(is_candidate)
+        .min_by_key(|member| (member.standing != MemberStanding::Standby, member.site == *home))
 }
 
 /// The inner error says why the run has ended without a result.

@@ -50,7 +50,7 @@ pub fn between(before: Option<&RunView>, after: &RunView, style: &OutputStyle) -
     }
     // If the run is waiting for an operator to answer a prompt, the step already logs that prompt. Do not repeat it in
     // the log line for the run's status.
-    let is_prompting = after.summary.waiting && after.summary.state() == "running";
+    let is_prompting = after.summary.waiting && after.summary.is_running();
     let changed = |view: &RunView| {
         view.summary.phase != after.summary.phase || (view.summary.why != after.summary.why && !is_prompting)
     };

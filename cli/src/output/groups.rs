@@ -6,7 +6,10 @@ use baton_encoding::truncate_list;
 use baton_model::{
     alert::Alert,
     ids::{GroupName, HostRole},
-    view::{ApplyResultView, GroupView, HostResources, HostView, MemberView, RunSummary, SystemStatusView},
+    view::{
+        ApplyResultView, GroupView, HostResources, HostView, MemberStanding, MemberView, RunPhaseView, RunSummary,
+        SystemStatusView,
+    },
 };
 
 use super::{
@@ -70,9 +73,9 @@ pub fn status(view: &SystemStatusView, style: &OutputStyle) -> String {
 /// Formats the number and phase of a group's unfinished run. The run's ID is shortened to its number: `pom-17` becomes
 /// `17`.
 fn open_run(run: &RunSummary) -> (TextColor, String) {
-    let waits = run.phase == "running" && (run.waiting || !run.why.is_empty());
-    let phase = if waits { "waiting" } else { &run.phase };
-    (tree::phase_paint(&run.phase, run.over, run.waiting), format!("{} {phase}", run.id.number))
+    let waits = run.phase == RunPhaseView::Running && (run.waiting || !run.why.is_empty());
+    let phase = if waits { "waiting" } else { run.phase.as_str() };
+    (tree::phase_paint(run.phase.as_str(), run.over, run.waiting), format!("{} {phase}", run.id.number))
 }
 
 /// Renders the output of `baton status GROUP`.
@@ -102,7 +105,7 @@ pub fn group(view: &GroupView, style: &OutputStyle) -> String {
     let active_run = view.open_run.as_ref().filter(|run| run.gate.is_some() || (!run.waiting && run.why.is_empty()));
     if let Some(run) = active_run {
         let message = format!("{} ({}) is {}", run.id, run.runbook, run.state());
-        output.push_str(&style.paint(tree::phase_paint(&run.phase, run.over, run.waiting), &message));
+        output.push_str(&style.paint(tree::phase_paint(run.phase.as_str(), run.over, run.waiting), &message));
         output.push('\n');
     }
     output.extend(view.tests.open_rehearsal.iter().map(|run| format!("{run} (a rehearsal) is running\n")));
@@ -151,9 +154,9 @@ fn role_row(role: &HostRole, host: &HostView) -> [(TextColor, String); 7] {
 }
 
 fn member_row(member: &MemberView, host: &HostView, first: bool) -> [(TextColor, String); 7] {
-    let paint = match member.standing.as_str() {
-        "primary" => TextColor::Good,
-        "standby" => TextColor::Plain,
+    let paint = match member.standing {
+        MemberStanding::Primary => TextColor::Good,
+        MemberStanding::Standby => TextColor::Plain,
         _ => TextColor::Warn,
     };
     let once = |text: String| if first { text } else { String::new() };
@@ -161,7 +164,7 @@ fn member_row(member: &MemberView, host: &HostView, first: bool) -> [(TextColor,
     [
         (TextColor::Bold, once(member.name.to_string())),
         (TextColor::Plain, once(member.site.clone().unwrap_or_default())),
-        (paint, once(member.standing.clone())),
+        (paint, once(member.standing.to_string())),
         (TextColor::Plain, host.name.to_string()),
         (TextColor::Plain, host.address.clone().unwrap_or_default()),
         (reach_paint, reach),

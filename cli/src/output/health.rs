@@ -4,7 +4,7 @@
 use baton_model::{
     assignment::ComponentHealth,
     group::FencingMode,
-    view::{AutoFailoverView, ComponentView, GroupView},
+    view::{AutoFailoverMode, AutoFailoverView, ComponentView, GroupView},
 };
 
 use super::{
@@ -53,7 +53,7 @@ pub fn lines(view: &GroupView, style: &OutputStyle) -> String {
         }
         // Show the latest automatic failover decision only if it concerns the current primary.
         // A group that repairs itself and has no alert has overcome the problem.
-        let has_healed = !view.repairs.is_empty() && automatic.mode == "on" && view.matters.is_empty();
+        let has_healed = !view.repairs.is_empty() && automatic.mode == AutoFailoverMode::On && view.matters.is_empty();
         if let Some(judged) = automatic.judged.last().filter(|judged| judged.at > view.primary_since && !has_healed) {
             let message = format!("{} {}", time::format_datetime(judged.at, &style.zone), text::one_line(&judged.what));
             line(TextColor::Dim, format!("last evaluation: {message}"));

@@ -108,14 +108,14 @@ pub fn list(runs: &[RunSummary], style: &OutputStyle) -> String {
     let mut table = TextTable::new(&["RUN", "RUNBOOK", "STARTED", "BY", "TOOK", "STATE", "DETAILS"]);
     for run in runs {
         let took = run.ended.map_or_else(String::new, |ended| time::format_duration(ended.since(run.started.when)));
-        let waits = if run.waiting && run.state() == "running" { ", waiting for an operator" } else { "" };
+        let waits = if run.waiting && run.is_running() { ", waiting for an operator" } else { "" };
         table.row([
             (TextColor::Bold, run.id.to_string()),
             (TextColor::Plain, run.runbook.to_string()),
             (TextColor::Plain, time::format_datetime(run.started.when, &style.zone)),
             (TextColor::Plain, run.started.who.to_string()),
             (TextColor::Dim, took),
-            (tree::phase_paint(&run.phase, run.over, run.waiting), format!("{}{waits}", run.state())),
+            (tree::phase_paint(run.phase.as_str(), run.over, run.waiting), format!("{}{waits}", run.state())),
             (TextColor::Plain, run.why.clone()),
         ]);
     }

@@ -134,7 +134,7 @@ fn list_notes(view: &SiteMoveView) -> Vec<String> {
     if view.is_paused() {
         notes.push(format!("End the pause with \"baton resume {}\".", view.id));
     }
-    for run in view.open_runs().filter(|run| run.waiting && run.state() != "paused").take(LISTED_NAMES_MAX) {
+    for run in view.open_runs().filter(|run| run.waiting && !run.is_paused()).take(LISTED_NAMES_MAX) {
         notes.push(format!("{} needs an operator: \"baton show {}\" lists the commands.", run.group, run.id));
     }
     if view.aborted.is_some() && !view.phase.is_finished() && view.moved_groups() > 0 {

@@ -68,7 +68,7 @@ pub(super) fn heading(view: &RunView, now: Moment, style: &OutputStyle) -> Vec<S
         None => String::new(),
     };
     let lasted = summary.ended.unwrap_or(now).since(summary.started.when);
-    let paint = phase_paint(&summary.phase, summary.over, summary.waiting);
+    let paint = phase_paint(summary.phase.as_str(), summary.over, summary.waiting);
     let title = StyledLine::new(0)
         .with(TextColor::Bold, summary.id.to_string())
         .with(TextColor::Plain, format!("  {} of {}{direction}", summary.runbook, summary.group))

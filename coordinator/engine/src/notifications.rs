@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use baton_model::{
     alert::{Alert, reminder_interval},
     author::ChangeActor,
-    ids::{ChannelName, GroupName, WatchName},
+    ids::{ChannelName, GroupName, RunId, WatchName},
     notifications::{AlertEscalation, AlertNotification, NotificationChannel, NotificationSeverity, NotificationState},
     time::{Moment, TimeSpan},
 };
@@ -171,6 +171,7 @@ pub fn pending_notifications(
             since,
             until,
             message: says,
+            run: command.as_deref().and_then(RunId::from_show_command),
             command,
             link: None,
         };

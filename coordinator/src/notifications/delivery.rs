@@ -169,6 +169,7 @@ fn test_notification(
         until: None,
         message: format!("test of channel {channel} from coordinator {local_name}: no action is required"),
         command: None,
+        run: None,
         link: file.console.clone(),
     }
 }

@@ -15,8 +15,8 @@ use baton_model::{
     runbook::{HostSelector, Runbook},
     time::{Moment, TimeSpan},
     view::{
-        AutoFailoverView, FailoverDisarmedView, GroupView, HostView, LastPrimaryChangeView, MemberView, OwedStepsView,
-        RunbookView, SkippedHostView,
+        AutoFailoverView, FailoverDisarmedView, GroupView, HostView, LastPrimaryChangeView, MemberStanding, MemberView,
+        OwedStepsView, RunbookView, SkippedHostView,
     },
 };
 
@@ -69,10 +69,11 @@ pub fn view(
                 name: member_name.clone(),
                 site: definition.site_of(member_name).map(ToString::to_string),
                 primary: *member_name == group.primary,
-                standing: if *member_name == group.primary {
-                    "primary".to_owned()
-                } else {
-                    condition.map_or("standby".to_owned(), |condition| condition_label(condition).to_owned())
+                standing: match condition {
+                    _ if *member_name == group.primary => MemberStanding::Primary,
+                    None => MemberStanding::Standby,
+                    Some(MemberUnavailability::Detached { .. }) => MemberStanding::Detached,
+                    Some(MemberUnavailability::Lost { .. }) => MemberStanding::Lost,
                 },
                 because,
                 since,
@@ -184,7 +185,8 @@ pub fn view(
 pub fn mark_runbooks_without_target(view: &mut GroupView, group: &Group) {
     let is_usable = |member: &MemberView| {
         let problem = member.replication.as_ref().and_then(|standby| standby.problem);
-        member.standing == "standby" && problem.is_none_or(|problem| problem == StandbyProblem::NotSampled)
+        member.standing == MemberStanding::Standby
+            && problem.is_none_or(|problem| problem == StandbyProblem::NotSampled)
     };
     if view.open_run.is_some() || view.members.iter().any(is_usable) {
         return;
@@ -319,14 +321,6 @@ fn describe_restriction(group: &Group, member: &MemberName, condition: &MemberUn
         MemberUnavailability::Lost { why: reason, since } => {
             format!("{member} was declared lost at {}: {reason}", since.utc())
         }
-    }
-}
-
-/// A one-word label for a member's condition.
-pub fn condition_label(condition: &MemberUnavailability) -> &'static str {
-    match condition {
-        MemberUnavailability::Detached { .. } => "detached",
-        MemberUnavailability::Lost { .. } => "lost",
     }
 }
 

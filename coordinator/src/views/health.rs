@@ -12,7 +12,8 @@ use baton_model::{
     ids::{ComponentName, GroupName, HostName, MemberName},
     time::TimeSpan,
     view::{
-        AgentInterventionView, AutoFailoverView, ComponentView, FailoverDecisionView, FailoverDisarmedView, LeaseView,
+        AgentInterventionView, AutoFailoverMode, AutoFailoverView, ComponentView, FailoverDecisionView,
+        FailoverDisarmedView, LeaseView,
     },
 };
 
@@ -145,17 +146,19 @@ pub fn automatic(state: &ReplicatedState, group: &state::Group, definition: &Gro
     let stored = &group.automatic;
     let (mode, description, watches) = match &definition.automatic {
         None if stored.is_default() => return None,
-        None => ("off".to_owned(), String::new(), Vec::new()),
-        Some(AutomaticFailoverSetting::ManualOnly(reason)) => ("manual only".to_owned(), reason.clone(), Vec::new()),
+        None => (AutoFailoverMode::Off, String::new(), Vec::new()),
+        Some(AutomaticFailoverSetting::ManualOnly(reason)) => {
+            (AutoFailoverMode::ManualOnly, reason.clone(), Vec::new())
+        }
         Some(AutomaticFailoverSetting::Policy(policy)) => {
             let mode = match policy.mode {
-                FailoverPolicyMode::Off => "off",
-                FailoverPolicyMode::Observe => "observe",
-                FailoverPolicyMode::On => "on",
+                FailoverPolicyMode::Off => AutoFailoverMode::Off,
+                FailoverPolicyMode::Observe => AutoFailoverMode::Observe,
+                FailoverPolicyMode::On => AutoFailoverMode::On,
             };
             let condition = format_condition(&policy.condition);
             let watches = policy.condition.any.iter().chain(&policy.condition.all).cloned().collect();
-            (mode.to_owned(), format!("{} when {condition} for {}", policy.runbook, policy.holds_for), watches)
+            (mode, format!("{} when {condition} for {}", policy.runbook, policy.holds_for), watches)
         }
     };
     let watches_any = match &definition.automatic {

@@ -15,7 +15,8 @@ use baton_model::{
     plan::{PlanStep, PlannedCommandStdin, StepOperation},
     time::{Moment, TimeSpan},
     view::{
-        ChangeHistoryEntry, RunSummary, RunTriggerKind, RunView, StepDisplayState, StepView, TaskDisplayState, TaskView,
+        ChangeHistoryEntry, RunPhaseView, RunSummary, RunTriggerKind, RunView, StepDisplayState, StepView,
+        TaskDisplayState, TaskView,
     },
 };
 
@@ -44,7 +45,7 @@ pub fn summary(run: &Run, now: Moment) -> RunSummary {
         group: run.plan.group.clone(),
         runbook: run.plan.runbook.clone(),
         kind: run.plan.kind,
-        phase: run.phase.as_str().to_owned(),
+        phase: phase_view(&run.phase),
         why: reason,
         started: run.started.clone(),
         ended: run.ended,
@@ -59,6 +60,19 @@ pub fn summary(run: &Run, now: Moment) -> RunSummary {
         trigger: Some(trigger(run)),
         repaired_member: run.repair.as_ref().map(|repair| repair.member.clone()),
         transfer: transfer::view(run),
+    }
+}
+
+fn phase_view(phase: &RunPhase) -> RunPhaseView {
+    match phase {
+        RunPhase::Checking => RunPhaseView::Checking,
+        RunPhase::Running => RunPhaseView::Running,
+        RunPhase::Halted { .. } => RunPhaseView::Halted,
+        RunPhase::Aborting => RunPhaseView::Aborting,
+        RunPhase::AbortHalted { .. } => RunPhaseView::AbortHalted,
+        RunPhase::Succeeded => RunPhaseView::Succeeded,
+        RunPhase::Aborted { .. } => RunPhaseView::Aborted,
+        RunPhase::RolledBack => RunPhaseView::RolledBack,
     }
 }
 

@@ -13,8 +13,8 @@ use crate::{
     ids::{GroupName, RunId},
     time::{Moment, TimeSpan},
     view::{
-        ClusterView, ComponentView, FailoverDecisionView, GateKind, GroupView, MemberView, QuarantineReason,
-        RollbackRecord, SystemStatusView,
+        ClusterView, ComponentView, FailoverDecisionView, GateKind, GroupView, MemberStanding, MemberView,
+        QuarantineReason, RollbackRecord, RunPhaseView, SystemStatusView,
     },
 };
 
@@ -237,7 +237,7 @@ fn blocked_run(group: &GroupView) -> Option<Alert> {
     let run = group.open_run.as_ref()?;
     let needs_attention = match run.gate {
         Some(gate) => gate.kind == GateKind::Blocked || group.now.since(gate.since) >= GATE_ALERT_DELAY,
-        None => run.waiting || (run.phase == "running" && !run.why.is_empty()),
+        None => run.waiting || (run.phase == RunPhaseView::Running && !run.why.is_empty()),
     };
     let reason = if run.why.is_empty() { String::new() } else { format!(": {}", run.why) };
     // A partly completed run may have left the service down, so the alert is critical. It is only a warning if the run
@@ -247,7 +247,7 @@ fn blocked_run(group: &GroupView) -> Option<Alert> {
     needs_attention.then(|| {
         Alert::for_group(group, "run", severity, message)
             .with_since(run.gate.map(|gate| gate.since).or(run.since))
-            .with_command(format!("baton show {}", run.id))
+            .with_command(run.id.show_command())
     })
 }
 
@@ -270,7 +270,7 @@ fn rollback(group: &GroupView) -> Option<Alert> {
     Some(
         Alert::for_group(group, "rollback", AlertSeverity::Warning, message)
             .with_since(Some(*at))
-            .with_command(format!("baton show {run}")),
+            .with_command(run.show_command()),
     )
 }
 
@@ -329,7 +329,7 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
 /// Alerts about members that cannot take over.
 fn member_alerts(group: &GroupView) -> Vec<Alert> {
     let others: Vec<&MemberView> = group.members.iter().filter(|member| !member.primary).collect();
-    let detached = others.iter().filter(|member| member.standing == "detached").map(|member| {
+    let detached = others.iter().filter(|member| member.standing == MemberStanding::Detached).map(|member| {
         let because = if member.because.is_empty() { String::new() } else { format!("{}: ", member.because) };
         let by = member.by.as_ref().map_or_else(String::new, |by| format!(" ({by})"));
         let moves = if member.way_back_moves { "; the runbook that rejoins it also moves the role to it" } else { "" };
@@ -366,7 +366,7 @@ fn member_alerts(group: &GroupView) -> Vec<Alert> {
             .with_command(rejoin_command)
     });
     let mut found: Vec<Alert> = detached.collect();
-    if !others.is_empty() && others.iter().all(|member| member.standing == "lost") {
+    if !others.is_empty() && others.iter().all(|member| member.standing == MemberStanding::Lost) {
         let message = format!("no standby can take over from {}: all other members were declared lost", group.primary);
         found.push(
             Alert::for_group(group, "standby", AlertSeverity::Warning, message).with_command(status_command(group)),

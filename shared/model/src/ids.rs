@@ -133,6 +133,21 @@ pub struct RunId {
     pub number: u64,
 }
 
+impl RunId {
+    /// A stored alert names its run only by this command, so the text is a storage format and must not be reworded.
+    const SHOW_COMMAND: &str = "baton show ";
+
+    /// The command of an alert about this run.
+    pub fn show_command(&self) -> String {
+        format!("{}{self}", Self::SHOW_COMMAND)
+    }
+
+    /// The inverse of [`Self::show_command`].
+    pub fn from_show_command(command: &str) -> Option<Self> {
+        command.strip_prefix(Self::SHOW_COMMAND)?.parse().ok()
+    }
+}
+
 impl fmt::Display for RunId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&format!("{}-{}", self.group, self.number))

@@ -23,6 +23,7 @@ pub mod group;
 pub mod history;
 pub mod ids;
 pub mod config_drift;
+mod open_enum;
 pub mod order;
 pub mod outage;
 pub mod outcome;

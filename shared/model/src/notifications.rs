@@ -13,7 +13,7 @@ use crate::{
     alert::AlertSeverity,
     expression::StringTemplate,
     group::MaintenanceWindow,
-    ids::{ChannelName, GroupName, RunId, WatchName},
+    ids::{ChannelName, GroupName, WatchName},
     text::TextWithSecrets,
     time::TimeSpan,
 };
@@ -52,8 +52,7 @@ impl NotificationConfig {
     /// Returns the console's page for a notification, if there is a console.
     pub fn link_to(&self, notification: &AlertNotification) -> Option<String> {
         let console = self.console.as_ref()?.trim_end_matches('/');
-        let run = notification.command.as_ref().and_then(|command| command.strip_prefix("baton show "));
-        Some(match (run.and_then(|run| run.parse::<RunId>().ok()), &notification.group) {
+        Some(match (&notification.run, &notification.group) {
             (Some(run), _) => format!("{console}/run/{run}"),
             (None, Some(group)) => format!("{console}/group/{group}"),
             (None, None) => format!("{console}/"),

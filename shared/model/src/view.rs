@@ -30,6 +30,7 @@ mod self_healing;
 mod site;
 mod site_estimate;
 mod stale;
+mod states;
 mod endpoint;
 mod evidence;
 mod rehearsal;
@@ -66,6 +67,7 @@ pub use site::{
 };
 pub use site_estimate::{GroupPhases, SiteMoveEstimate};
 pub use stale::StaleStateView;
+pub use states::{AutoFailoverMode, MemberStanding, RunPhaseView};
 
 /// A plan together with the dry-run results from its hosts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -120,8 +122,7 @@ pub struct RunSummary {
     pub group: GroupName,
     pub runbook: RunbookName,
     pub kind: RunbookKind,
-    /// One of: running, halted, aborting, abort halted, succeeded, aborted, rolled back.
-    pub phase: String,
+    pub phase: RunPhaseView,
     /// Why the run is halted, what it waits for, or how it ended.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub why: String,

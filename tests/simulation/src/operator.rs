@@ -420,8 +420,7 @@ impl SimulatedOperator {
         for step in view.steps.iter().filter(|step| step.state == StepDisplayState::Waiting) {
             self.act_on_run(&run, "confirm", &step.id.0).await?;
         }
-        let phase = view.summary.phase.as_str();
-        if phase.ends_with("halted") {
+        if view.summary.is_halted() {
             // Retry first, then skip steps that keep failing, and finally abort the run.
             let verb = match attempts % 8 {
                 0..=3 => "retry",

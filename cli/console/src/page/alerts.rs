@@ -112,10 +112,7 @@ pub fn title(alert: &Alert, groups: &[GroupView]) -> String {
             let run = group.and_then(|group| group.open_run.as_ref());
             run.map_or_else(
                 || "a run is waiting".to_owned(),
-                |run| match run.state() {
-                    "running" => format!("{} is waiting", run.id),
-                    phase => format!("{} is {phase}", run.id),
-                },
+                |run| format!("{} is {}", run.id, if run.is_running() { "waiting" } else { run.state() }),
             )
         }
         "unfinished" => "an aborted run is unresolved".to_owned(),

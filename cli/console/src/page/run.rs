@@ -42,9 +42,9 @@ pub fn render(view: &RunView, group: Option<&GroupView>, query: &PageQuery, cont
 
 pub fn title(view: &RunView) -> String {
     let summary = &view.summary;
-    match summary.state() {
-        "running" if summary.waiting => format!("{} is waiting for an operator", summary.id),
-        "running" if !summary.why.is_empty() => format!("{} is waiting", summary.id),
+    match summary.is_running() {
+        true if summary.waiting => format!("{} is waiting for an operator", summary.id),
+        true if !summary.why.is_empty() => format!("{} is waiting", summary.id),
         _ => summary.describe_state(),
     }
 }

@@ -2,7 +2,7 @@
 
 use baton_model::{
     author::ChangeActor,
-    view::{AvailableRunCommandView, RunView},
+    view::{AvailableRunCommandView, RunPhaseView, RunView},
 };
 use baton_platform::identity::OperatorRole;
 use maud::{Markup, html};
@@ -13,7 +13,7 @@ use crate::{format::capitalize, run_commands::RunControlCommand};
 /// Renders each button with its CLI equivalent. Buttons that the user may not use are disabled and show the reason.
 pub fn render_buttons(view: &RunView, context: &PageRenderContext) -> Markup {
     let run = &view.summary;
-    if run.over || (run.phase == "aborting" && view.words.is_empty()) {
+    if run.over || (run.phase == RunPhaseView::Aborting && view.words.is_empty()) {
         return Markup::default();
     }
     if view.words.is_empty() {
@@ -36,7 +36,8 @@ pub fn render_buttons(view: &RunView, context: &PageRenderContext) -> Markup {
 /// The coordinators do not list `pause`. It needs the same rights as `abort`, and coordinators that report a trigger.
 fn offer_pause(view: &RunView) -> Option<AvailableRunCommandView> {
     let run = &view.summary;
-    let can_pause = run.trigger.is_some() && run.phase == "running" && !run.waiting && run.pause_before.is_none();
+    let can_pause =
+        run.trigger.is_some() && run.phase == RunPhaseView::Running && !run.waiting && run.pause_before.is_none();
     let abort = view.words.iter().find(|offered| can_pause && offered.verb == "abort")?;
     Some(AvailableRunCommandView {
         verb: "pause".to_owned(),

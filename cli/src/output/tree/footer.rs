@@ -50,7 +50,7 @@ fn outcome_lines(view: &RunView, now: Moment, style: &OutputStyle) -> Vec<Styled
     let summary = &view.summary;
     let lasted = time::format_duration(summary.ended.unwrap_or(now).since(summary.started.when));
     let reason = if summary.why.is_empty() { String::new() } else { format!(": {}", summary.why) };
-    let paint = phase_paint(&summary.phase, summary.over, summary.waiting);
+    let paint = phase_paint(summary.phase.as_str(), summary.over, summary.waiting);
     paragraph(&format!("{} {} after {lasted}{reason}", summary.id, summary.phase), 0, paint, style)
 }
 

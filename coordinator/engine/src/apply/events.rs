@@ -75,7 +75,7 @@ pub(super) fn record(
     let Some(notifications) = &mut state.notices else { return };
     for (number, (message, run)) in events.into_iter().enumerate() {
         let key = format!("{}/event/{}.{number}", before.group, context.index);
-        let command = run.map(|run| format!("baton show {run}"));
+        let command = run.map(|run| run.show_command());
         let (group, since) = (Some(before.group.clone()), context.author.when);
         let event =
             RaisedAlert { key: key.clone(), grade: NotificationSeverity::Info, group, since, says: message, command };

@@ -75,6 +75,17 @@ fn deliver(fixture: &mut EngineFixture, channel: &NotificationChannel) -> String
 }
 
 #[test]
+fn notification_names_the_run_of_its_stored_alert() {
+    let mut fixture = EngineFixture::at_level(5);
+    fixture.propose(LogCommand::DefineNotices { source: source(), events: true });
+    let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
+
+    let event = pending(&fixture, &channel(json!({ "from": "info" }))).remove(0).notification;
+    assert_eq!(event.command.as_deref(), Some("baton show pom-1"), "released versions have stored this text");
+    assert_eq!(event.run, Some(run));
+}
+
+#[test]
 fn persistent_alert_is_notified_once_after_debounce() {
     let (mut fixture, mut tracker, pager) =
         (fixture_with_notification_file(), AlertTracker::default(), channel(json!({})));

@@ -10,7 +10,7 @@ use baton_model::{
     readiness::RunbookReadiness,
     replication::StandbyPromotionReadiness,
     verdict::{GroupVerdict, ServiceState, is_primary_unreachable, probes_show_service},
-    view::{GroupView, SystemStatusView},
+    view::{GroupView, MemberStanding, SystemStatusView},
 };
 use baton_web::metrics::{MetricDefinition, MetricsWriter};
 
@@ -174,7 +174,8 @@ pub(super) fn write_metrics(page: &mut MetricsWriter, status: &SystemStatusView)
         }),
     );
     // Omit hosts that belong only to group members marked as lost, because those hosts are not expected to connect.
-    let members = status.groups.iter().flat_map(|group| &group.members).filter(|member| member.standing != "lost");
+    let members =
+        status.groups.iter().flat_map(|group| &group.members).filter(|member| member.standing != MemberStanding::Lost);
     let shared = status.groups.iter().flat_map(|group| group.roles.values().flatten());
     let hosts = members.flat_map(|member| &member.hosts).chain(shared);
     let hosts: BTreeMap<&str, usize> = hosts.map(|host| (host.name.as_str(), host.reached_by.len())).collect();

@@ -31,6 +31,7 @@ mod webhooks;
 fn notification() -> AlertNotification {
     AlertNotification {
         watch: "shop".parse().expect("a name"),
+        run: None,
         link: None,
         key: "orders/serving/db".to_owned(),
         number: 7,

@@ -16,7 +16,7 @@ use crate::{
         all_exclusive_are_up, by_component, exclusive_is_up, is_failing_over, is_of_primary, is_unexpectedly_down,
         is_up, output_suffix, primary_has_failed,
     },
-    view::{AgentInterventionView, ComponentView, ExpectedDowntimeReason, GroupView},
+    view::{AgentInterventionView, AutoFailoverMode, ComponentView, ExpectedDowntimeReason, GroupView},
 };
 
 /// How long a state must be unknown before it is reported. Shorter periods may be a restart or a newly started agent.
@@ -166,7 +166,7 @@ fn start_command(group: &GroupView) -> Option<String> {
 /// Alerts when a component's state has been unknown for a while. Unknown is not failed, so it does not trigger
 /// automatic failover.
 fn unknown_state(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
-    let automatic = group.automatic.as_ref().filter(|automatic| automatic.mode == "on");
+    let automatic = group.automatic.as_ref().filter(|automatic| automatic.mode == AutoFailoverMode::On);
     let is_trigger = |view: &ComponentView| {
         is_of_primary(group, view) && automatic.is_some_and(|automatic| automatic.watches.contains(&view.component))
     };

@@ -6,12 +6,13 @@ use super::{Alert, AlertSeverity, format_names, remedy::recovery_command};
 use crate::{
     ids::HostName,
     verdict::is_primary_unreachable,
-    view::{GroupView, HostView},
+    view::{GroupView, HostView, MemberStanding},
 };
 
 /// Returns all hosts of the group, except those that belong only to members that were declared lost.
 pub(super) fn expected_hosts(group: &GroupView) -> BTreeMap<&HostName, &HostView> {
-    let of_members = group.members.iter().filter(|member| member.standing != "lost").flat_map(|member| &member.hosts);
+    let of_members =
+        group.members.iter().filter(|member| member.standing != MemberStanding::Lost).flat_map(|member| &member.hosts);
     of_members.chain(group.roles.values().flatten()).map(|host| (&host.name, host)).collect()
 }
 

@@ -1,12 +1,12 @@
 //! Alerts about rehearsals that have failed or are overdue.
 
 use super::{Alert, AlertSeverity};
-use crate::view::{GroupView, RehearsalView};
+use crate::view::{GroupView, MemberStanding, RehearsalView};
 
 /// A failure is reported until the same runbook passes on the same member, or that member is no standby.
 pub(super) fn failed(group: &GroupView) -> impl Iterator<Item = Alert> {
     group.tests.rehearsals.iter().filter_map(|RehearsalView { run, runbook, member, at, failure, .. }| {
-        let is_standby = group.members.iter().any(|own| own.name == *member && own.standing == "standby");
+        let is_standby = group.members.iter().any(|own| own.name == *member && own.standing == MemberStanding::Standby);
         let failure = failure.as_ref().filter(|_| is_standby && group.tests.rehearsal_runbooks.contains(runbook))?;
         let message = format!("rehearsal {run} failed on {member}: {}", failure.trim_end_matches('.'));
         let alert = Alert::for_group(group, &format!("rehearsal/{runbook}/{member}"), AlertSeverity::Warning, message);

@@ -5,7 +5,7 @@ use crate::{
     ids::MemberName,
     plan::RunbookKind,
     verdict::{GroupVerdict, ServiceState},
-    view::{GroupView, HostView, RunbookView},
+    view::{GroupView, HostView, MemberStanding, RunbookView},
 };
 
 /// The command that shows the group's full status.
@@ -76,7 +76,7 @@ pub(super) fn can_run_on<'a>(group: &GroupView, hosts: impl IntoIterator<Item = 
 pub(super) fn synchronous_command(group: &GroupView, arguments: &str) -> String {
     // No other run can start until a switchover or failover has ended.
     if let Some(run) = group.open_run.as_ref().filter(|run| run.kind != RunbookKind::Maintenance) {
-        return format!("baton show {}", run.id);
+        return run.id.show_command();
     }
     match group.runbooks.iter().any(|runbook| runbook.name.as_str() == "synchronous") {
         true => format!("baton run {} synchronous{arguments}", group.name),
@@ -85,5 +85,5 @@ pub(super) fn synchronous_command(group: &GroupView, arguments: &str) -> String 
 }
 
 fn standby_count(group: &GroupView) -> usize {
-    group.members.iter().filter(|member| member.standing == "standby").count()
+    group.members.iter().filter(|member| member.standing == MemberStanding::Standby).count()
 }

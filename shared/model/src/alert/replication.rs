@@ -10,7 +10,7 @@ use crate::{
         MemberReplicationStatus, ReplicationMode, ReplicationRole, ReplicationState, StandbyProblem,
         StandbyPromotionReadiness,
     },
-    view::{GroupView, MemberView, RunSummary},
+    view::{GroupView, MemberStanding, MemberView, RunSummary},
 };
 
 const LOG_TRUNCATION_KEY: &str = "log-truncation";
@@ -84,7 +84,7 @@ fn label(standby: &MemberReplicationStatus) -> Option<&'static str> {
 /// excluded, because they have their own alerts.
 fn unready_standbys(group: &GroupView) -> impl Iterator<Item = (&MemberView, &MemberReplicationStatus)> {
     let standbys = || {
-        let standbys = group.members.iter().filter(|member| member.standing == "standby");
+        let standbys = group.members.iter().filter(|member| member.standing == MemberStanding::Standby);
         standbys.filter_map(|member| Some((member, member.replication.as_ref()?)))
     };
     // An intentionally delayed standby raises no alert, unless no other standby could take over.
@@ -183,7 +183,8 @@ fn unprotected_commits(group: &GroupView) -> Option<&str> {
 /// Turning synchronous replication on needs a primary whose commits would wait, and a standby that replicates.
 fn enable_synchronous_command(group: &GroupView) -> String {
     let replicates = |member: &&MemberView| {
-        member.standing == "standby" && member.replication.as_ref().is_none_or(|standby| standby.problem.is_none())
+        member.standing == MemberStanding::Standby
+            && member.replication.as_ref().is_none_or(|standby| standby.problem.is_none())
     };
     let standby = group.members.iter().find(replicates);
     match unprotected_commits(group).is_none() && standby.is_some_and(|standby| can_run_on(group, &standby.hosts)) {

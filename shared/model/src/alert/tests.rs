@@ -597,7 +597,7 @@ fn detached_member_alert_suggests_rejoin_only_if_no_repair_will() {
             "replication": replication(json!({ "possibly_diverged": diverged })),
             "repairs": rejoin_repair(json!({ "failures": failures })),
         }));
-        (view.members[1].standing, view.members[1].way_back) = ("detached".to_owned(), Some("rejoin".to_owned()));
+        (view.members[1].standing, view.members[1].way_back) = ("detached".into(), Some("rejoin".to_owned()));
         let alert = group_alerts(&view).into_iter().find(|alert| alert.key == "shop/member/b").expect("an alert");
         assert!(alert.says.contains(text), "{}", alert.says);
         assert_eq!(alert.command.as_deref(), Some(command));
@@ -622,7 +622,7 @@ fn detached_member_alert_says_why_no_repair_starts() {
         (status["sample"], status["host"]) = (json!("replication"), json!("db2"));
         (status["problem"], status["has_own_writes"]) = (json!(problem), json!(has_own_writes));
         let member = &mut view.members[1];
-        (member.standing, member.since) = ("detached".to_owned(), Some(Moment(2000)));
+        (member.standing, member.since) = ("detached".into(), Some(Moment(2000)));
         member.replication = Some(serde_json::from_value(status).expect("a valid status"));
         let alert = group_alerts(&view).into_iter().find(|alert| alert.key == "shop/member/b").expect("an alert");
         assert!(alert.says.contains(text), "{}", alert.says);

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::NotificationSeverity;
 use crate::{
     digest::Digest,
-    ids::{GroupName, WatchName},
+    ids::{GroupName, RunId, WatchName},
     time::Moment,
 };
 
@@ -68,6 +68,8 @@ pub struct AlertNotification {
     pub message: String,
     /// A suggested command; `…` marks values that the operator must fill in.
     pub command: Option<String>,
+    /// The run that the operator should look at.
+    pub run: Option<RunId>,
     /// The page of the team console.
     pub link: Option<String>,
 }

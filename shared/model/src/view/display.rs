@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::{
-    ChangeHistoryEntry, RunSummary, StatusGlyph, StepDisplayState, StepView, TaskDisplayState, TaskView, condition,
+    ChangeHistoryEntry, RunPhaseView, RunSummary, StatusGlyph, StepDisplayState, StepView, TaskDisplayState, TaskView,
+    condition,
 };
 use crate::{
     history::{self, HistoryLineKind},
@@ -42,11 +43,11 @@ fn format_note(note: &str) -> String {
 
 impl RunSummary {
     pub fn is_halted(&self) -> bool {
-        matches!(self.phase.as_str(), "halted" | "abort halted")
+        matches!(self.phase, RunPhaseView::Halted | RunPhaseView::AbortHalted)
     }
 
     pub fn has_succeeded(&self) -> bool {
-        self.phase == "succeeded"
+        self.phase == RunPhaseView::Succeeded
     }
 
     /// Such as `pom-17 is halted` or `pom-17 was aborted`.

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ChangeHistoryEntry, ClientEndpointView, GroupReplicationView, RepairView, RunSummary, StaleStateView};
+use super::{
+    AutoFailoverMode, ChangeHistoryEntry, ClientEndpointView, GroupReplicationView, MemberStanding, RepairView,
+    RunSummary, StaleStateView,
+};
 use crate::{
     alert::Alert,
     assignment::ComponentHealth,
@@ -303,8 +306,7 @@ pub struct LeaseView {
 /// The automatic failover status of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutoFailoverView {
-    /// One of: off, observe, on, manual only.
-    pub mode: String,
+    pub mode: AutoFailoverMode,
     /// A description of the failover policy: why failover is manual only, or which runbook starts automatically and
     /// when.
     pub what: String,
@@ -435,8 +437,7 @@ pub struct MemberView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<String>,
     pub primary: bool,
-    /// One of: standby, primary, detached (must rejoin replication), lost (declared permanently gone by an operator).
-    pub standing: String,
+    pub standing: MemberStanding,
     /// Why the member is detached or lost, as stated by the runbook step or the operator.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub because: String,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use baton_encoding::{count, join_truncated};
 use serde::{Deserialize, Serialize};
 
-use super::{GroupPhases, PlanView, RunSummary};
+use super::{GroupPhases, PlanView, RunPhaseView, RunSummary};
 use crate::{
     author::ChangeAuthor,
     ids::{GroupName, MemberName, RunId, RunbookName, SiteMoveId, SiteName},
@@ -224,10 +224,19 @@ pub enum GateKind {
 }
 
 impl RunSummary {
+    /// Whether the run is in its running phase, and no gate holds it.
+    pub fn is_running(&self) -> bool {
+        self.gate.is_none() && self.phase == RunPhaseView::Running
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.gate.is_some_and(|gate| gate.kind == GateKind::Pause)
+    }
+
     /// The run's phase, or `paused` or `waiting` while a gate holds it.
     pub fn state(&self) -> &str {
         match self.gate.map(|gate| gate.kind) {
-            None => &self.phase,
+            None => self.phase.as_str(),
             Some(GateKind::Pause) => "paused",
             Some(GateKind::OtherGroups | GateKind::Blocked) => "waiting",
         }

@@ -172,6 +172,7 @@ fn cluster_accepts_only_one_notification_config_file() {
 fn notice(state: NotificationState) -> AlertNotification {
     AlertNotification {
         watch: "watch-room".parse().expect("a name"),
+        run: None,
         link: None,
         key: "orders/serving/db".to_owned(),
         number: 41,
@@ -307,8 +308,7 @@ fn console_adds_a_link_to_every_format() {
     };
     assert!(parse("https://baton.example.org/<!channel>").is_err() && parse("baton.example.org").is_err());
     let (file, link) = (parse("https://baton.example.org/").unwrap(), "https://baton.example.org/run/orders-7");
-    let mut alert =
-        AlertNotification { command: Some("baton show orders-7".to_owned()), ..notice(NotificationState::Open) };
+    let mut alert = AlertNotification { run: "orders-7".parse().ok(), ..notice(NotificationState::Open) };
     alert.link = file.link_to(&alert);
     for form in ["plain", "slack", "teams", "pagerduty, secret: key", "opsgenie, secret: key"] {
         let channel = parse_channel(&format!("form: {form}"));

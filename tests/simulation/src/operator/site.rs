@@ -3,7 +3,7 @@
 use baton_cli::{client::CoordinatorClient, exit::CliExitStatus, failure::CliError};
 use baton_model::{
     ids::{RunId, SiteMoveId},
-    view::{GateKind, SiteMovePhase, SiteMoveView, SitePlanView},
+    view::{GateKind, RunPhaseView, SiteMovePhase, SiteMoveView, SitePlanView},
 };
 use baton_platform::random::RandomSource;
 use baton_proto::v1::{ActRequest, SitePlanRequest};
@@ -149,7 +149,7 @@ impl SimulatedOperator {
             for group in &view.groups {
                 // If an application is aborted alone and its database moves, its rollback waits for a second abort.
                 let is_rollback_blocked = group.summary.as_ref().is_some_and(|run| {
-                    run.phase == "aborting" && run.gate.is_some_and(|gate| gate.kind == GateKind::Blocked)
+                    run.phase == RunPhaseView::Aborting && run.gate.is_some_and(|gate| gate.kind == GateKind::Blocked)
                 });
                 if is_rollback_blocked && !self.log.aborted_runs().is_empty() {
                     self.act_on_run(&group.run, "abort", "").await?;

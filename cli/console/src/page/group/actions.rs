@@ -5,7 +5,7 @@ use baton_model::{
     plan::RunbookKind,
     readiness::RunbookReadiness,
     runbook::ADOPT,
-    view::{GroupView, RunbookView},
+    view::{AutoFailoverMode, GroupView, RunbookView},
 };
 use baton_platform::identity::OperatorRole;
 use baton_proto::v1::PlanRequest;
@@ -163,8 +163,12 @@ pub fn render_protection(view: &GroupView, context: &PageRenderContext) -> Marku
     let automatic = match &view.automatic {
         Some(own) if own.paused.is_some() => Status::warning("Paused"),
         Some(own) if own.limited.is_some() => Status::warning("Disarmed"),
-        Some(own) if own.mode == "on" => Status::ok("On"),
-        own => Status::new(Tone::Idle, Icon::Standby, format::capitalize(own.as_ref().map_or("off", |own| &own.mode))),
+        Some(own) if own.mode == AutoFailoverMode::On => Status::ok("On"),
+        own => Status::new(
+            Tone::Idle,
+            Icon::Standby,
+            format::capitalize(own.as_ref().map_or("off", |own| own.mode.as_str())),
+        ),
     };
     let objectives = view.objective.iter().flat_map(|own| [("RTO", own.back_within), ("RPO", own.lose_at_most)]);
     let objectives: Vec<_> =

@@ -4,7 +4,10 @@ use std::cmp::Reverse;
 
 use baton_model::{
     outcome::Fault,
-    view::{RunView, StepDisplayState, StepView, TaskDisplayState, TaskView, UNKNOWN_OUTCOME_ADVICE, describe_stdin},
+    view::{
+        RunPhaseView, RunView, StepDisplayState, StepView, TaskDisplayState, TaskView, UNKNOWN_OUTCOME_ADVICE,
+        describe_stdin,
+    },
 };
 use maud::{Markup, html};
 
@@ -53,7 +56,7 @@ impl<'a> Selection<'a> {
         let status = self.step.map_or_else(|| Status::of_run(summary), Status::of_step);
         // The run's own reason would repeat the cause that a step shows.
         let is_explained = has_step_level_wait(run)
-            || (summary.phase != "aborted" && summary.gate.is_none() && failed_step(run).is_some());
+            || (summary.phase != RunPhaseView::Aborted && summary.gate.is_none() && failed_step(run).is_some());
         html! {
             section #selected .card.step-detail.danger[status.tone == Tone::Critical] {
                 header {
@@ -151,7 +154,7 @@ fn has_step_level_wait(view: &RunView) -> bool {
     let waits = |step: &StepView| {
         step.state == StepDisplayState::Waiting || !step.waits_for.is_empty() || !step.holders.is_empty()
     };
-    view.summary.phase == "running" && view.steps.iter().any(waits)
+    view.summary.phase == RunPhaseView::Running && view.steps.iter().any(waits)
 }
 
 fn render_waits(view: &RunView, context: &PageRenderContext) -> Markup {
