@@ -31,6 +31,7 @@ pub use availability_group::AvailabilityGroup;
 pub use expressions::output_scope;
 pub use postgresql::{
     PostgreSql,
+    state::{AsynchronousOverride, PgServerRole, PgServerState, ReplicationSlot, WalSender},
     stored_proof::{has_stored_proof, void_contradicted_proof, void_proof, voided_proof_time},
 };
 pub use reported::Reported;

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use baton_model::outcome::Fault;
+use baton_model::{database::PgServerRole, outcome::Fault};
 
 use super::{
     blocking::{self, BlockingCallHandle},
@@ -184,19 +184,19 @@ impl LocalPgServerStatus {
 
     /// Returns the server's role as one word. For a server that is down, this is `stopped` (a cleanly shut down
     /// primary), `ended` (a former standby) or `dead` (a crashed primary).
-    pub fn role(&self) -> &'static str {
+    pub fn role(&self) -> PgServerRole {
         match (self.mode(), self.control.state) {
-            (PgServerMode::Writable, _) => "primary",
-            (PgServerMode::ReadOnly, _) => "standby",
-            (PgServerMode::Down, PgControlState::Stopped) => "stopped",
-            (PgServerMode::Down, _) if self.was_standby() => "ended",
-            (PgServerMode::Down, _) => "dead",
+            (PgServerMode::Writable, _) => PgServerRole::Primary,
+            (PgServerMode::ReadOnly, _) => PgServerRole::Standby,
+            (PgServerMode::Down, PgControlState::Stopped) => PgServerRole::StoppedPrimary,
+            (PgServerMode::Down, _) if self.was_standby() => PgServerRole::StoppedStandby,
+            (PgServerMode::Down, _) => PgServerRole::CrashedPrimary,
         }
     }
 
     /// Whether the server is a primary that crashed and has no processes left.
     pub fn has_crashed(&self) -> bool {
-        self.role() == "dead"
+        self.role() == PgServerRole::CrashedPrimary
     }
 
     /// Whether the server last ran as a standby. It may then lack transactions that other servers have.

@@ -16,10 +16,10 @@ use crate::{
 };
 
 mod loss;
-mod state;
+pub(super) mod state;
 pub(super) mod stored_proof;
 
-use state::{PgServerState, WalSender};
+use state::{PgServerRole, PgServerState, WalSender};
 
 const WAL_PAGE_BYTES: u64 = 8192;
 /// If the primary's flush LSN is on a WAL page boundary, a standby that is at most this many bytes behind counts as
@@ -75,7 +75,9 @@ impl Database for PostgreSql {
     }
 
     fn carry_over(&self, data: &mut Value, previous: Option<&Value>) {
-        let Some(primary) = PgServerState::parse(data).filter(|server| server.role == "primary") else { return };
+        let Some(primary) = PgServerState::parse(data).filter(|server| server.role == PgServerRole::Primary) else {
+            return;
+        };
         let previous = previous.and_then(PgServerState::parse);
         let previous = previous.filter(|old| old.system == primary.system && old.timeline == primary.timeline);
         let highest = |name: &str| {
@@ -93,9 +95,9 @@ impl Database for PostgreSql {
 }
 
 fn status(host: &HostName, server: &PgServerState, primary: Option<&PgServerState>) -> ReplicationStatus {
-    let mut status = match server.role.as_str() {
-        "primary" => primary_status(server),
-        "standby" => standby_status(host, server, primary),
+    let mut status = match server.role {
+        PgServerRole::Primary => primary_status(server),
+        PgServerRole::Standby => standby_status(host, server, primary),
         _ => {
             let advice = match primary.filter(|primary| server.timeline > primary.timeline) {
                 Some(_) => format!("It was promoted to timeline {}, so it must be rejoined", server.timeline),
@@ -124,7 +126,7 @@ fn status(host: &HostName, server: &PgServerState, primary: Option<&PgServerStat
 
 /// Lists the slots that an old primary has kept for its former standbys. With permanent slots, Baton maintains these.
 fn unused_slot_warnings(host: &HostName, server: &PgServerState) -> impl Iterator<Item = String> {
-    let is_checked = server.role == "standby" && !server.slots.iter().any(|slot| slot.permanent);
+    let is_checked = server.role == PgServerRole::Standby && !server.slots.iter().any(|slot| slot.permanent);
     let unused = server.slots.iter().filter(move |slot| is_checked && !slot.logical && !slot.active && slot.keeps > 0);
     unused.map(move |slot| {
         format!(
@@ -136,13 +138,14 @@ fn unused_slot_warnings(host: &HostName, server: &PgServerState) -> impl Iterato
 }
 
 fn setting_warnings(host: &HostName, server: &PgServerState, primary: Option<&PgServerState>) -> Vec<String> {
-    let pending = server.pending_restart.join(", ");
+    let pending = server.pending_restart.as_deref().unwrap_or_default().join(", ");
     let pending = (!pending.is_empty()).then(|| format!("PostgreSQL on {host} must be restarted to apply {pending}"));
-    let different = server.settings.iter().filter_map(|(name, own)| {
-        let other = primary?.settings.get(name).filter(|other| *other != own)?;
+    let different = server.settings.iter().flatten().filter_map(|(name, own)| {
+        let other = primary?.settings.as_ref()?.get(name).filter(|other| *other != own)?;
         Some(format!("{name} is '{own}' on {host}, but '{other}' on the primary"))
     });
-    let rules = server.client_rules.as_ref().zip(primary.and_then(|primary| primary.client_rules.as_ref()));
+    let rules =
+        primary.and_then(|primary| server.client_rules.as_ref()?.as_ref().zip(primary.client_rules.as_ref()?.as_ref()));
     let missing = rules.and_then(|(own, wanted)| {
         let (_, line) = wanted.iter().filter(|(rule, _)| !own.contains_key(*rule)).min_by_key(|(_, line)| **line)?;
         Some(format!(
@@ -256,7 +259,7 @@ fn divergence(standby: &PgServerState, primary: &PgServerState) -> Option<String
 fn blocked_commits(primary: &PgServerState) -> Option<String> {
     let confirms = |sender: &&WalSender| sender.state == "streaming" && matches!(&*sender.sync, "sync" | "quorum");
     let (required, connected) = (primary.synchronous_standbys().0, primary.standbys.iter().filter(confirms).count());
-    let missing = (primary.role == "primary" && connected < required).then(|| {
+    let missing = (primary.role == PgServerRole::Primary && connected < required).then(|| {
         let setting = &primary.synchronous;
         format!(
             "synchronous_standby_names is '{setting}', and {connected} of {required} required standbys are streaming"
@@ -276,9 +279,9 @@ fn unprotected_commits(primary: &PgServerState) -> Option<UnprotectedCommits> {
 
 /// Returns why this server, if it has the primary role, responds but cannot commit.
 fn cannot_commit(server: &PgServerState, peers: &[&HostName]) -> Option<String> {
-    match server.role.as_str() {
-        "primary" => server.cannot_commit.clone().or_else(|| unknown_synchronous_standby(server, peers)),
-        "standby" => Some("PostgreSQL is in recovery. Run the start runbook to promote it".to_owned()),
+    match server.role {
+        PgServerRole::Primary => server.cannot_commit.clone().or_else(|| unknown_synchronous_standby(server, peers)),
+        PgServerRole::Standby => Some("PostgreSQL is in recovery. Run the start runbook to promote it".to_owned()),
         _ => None,
     }
 }

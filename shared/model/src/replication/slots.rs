@@ -1,7 +1,8 @@
 //! Names PostgreSQL replication slots, and compares a standby's copies of permanent slots with the primary's.
 
-use serde::Deserialize;
 use serde_json::Value;
+
+use crate::database::{PgServerState, ReplicationSlot, WalSender};
 
 /// The guard that refuses a switchover to a standby without a copy of every permanent slot.
 pub const SLOTS_GUARD: &str = "slots";
@@ -42,51 +43,23 @@ pub fn member_slot_name(standby: &str) -> String {
 }
 
 /// The replication slots in a `pg.state` or `replica.status` result.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone)]
 pub struct SlotsSample {
     wal: u64,
-    slots: Vec<SampledSlot>,
+    slots: Vec<ReplicationSlot>,
     name: Option<String>,
-    #[serde(default)]
     delay_ms: u64,
-    #[serde(default)]
-    standbys: Vec<SampledStandby>,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-struct SampledStandby {
-    name: String,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-struct SampledSlot {
-    name: String,
-    active: bool,
-    /// `wal_status`, which is empty if the slot was never used.
-    status: String,
-    keeps: i64,
-    logical: bool,
-    /// Whether the slot was listed as permanent when `pg.sync_slots` last ran on this server.
-    #[serde(default)]
-    permanent: bool,
-    /// Whether this is a copy of a logical slot whose catalog rows the primary may not be keeping.
-    #[serde(default)]
-    unverified: bool,
-}
-
-impl SampledSlot {
-    fn is_lost(&self) -> bool {
-        self.status == "lost"
-    }
+    standbys: Vec<WalSender>,
 }
 
 impl SlotsSample {
     /// Returns `None` if the server is down.
     pub fn from_result(data: &Value) -> Option<Self> {
-        Self::deserialize(data).ok()
+        let PgServerState { wal, slots, name, delay_ms, standbys, .. } = PgServerState::parse(data)?;
+        Some(Self { wal: wal?, slots, name, delay_ms: delay_ms.unwrap_or(0), standbys })
     }
 
-    fn usable(&self, name: &str) -> Option<&SampledSlot> {
+    fn usable(&self, name: &str) -> Option<&ReplicationSlot> {
         self.slots.iter().find(|slot| slot.name == name && !slot.is_lost())
     }
 
@@ -99,7 +72,11 @@ impl SlotsSample {
 
 /// Returns the permanent slots that a server lacks, or that are invalidated or unverified there.
 pub fn unusable_slots<'a>(permanent: &'a [String], server: &SlotsSample) -> Vec<&'a str> {
-    permanent.iter().map(String::as_str).filter(|name| server.usable(name).is_none_or(|slot| slot.unverified)).collect()
+    permanent
+        .iter()
+        .map(String::as_str)
+        .filter(|name| server.usable(name).is_none_or(|slot| slot.is_unverified()))
+        .collect()
 }
 
 /// Returns the permanent slots that the primary has, and that could be lost if `standby` were promoted.
@@ -107,36 +84,38 @@ pub fn missing_copies<'a>(permanent: &'a [String], primary: &SlotsSample, standb
     let is_missing = |name: &&str| {
         let Some(slot) = primary.usable(name) else { return false };
         let has_position = primary.position(name).is_none() || standby.position(name).is_some();
-        !standby.usable(name).is_some_and(|copy| copy.logical == slot.logical && has_position && !copy.unverified)
+        !standby.usable(name).is_some_and(|copy| copy.logical == slot.logical && has_position && !copy.is_unverified())
     };
     permanent.iter().map(String::as_str).filter(is_missing).collect()
 }
 
 /// Whether `pg.sync_slots` has work to do for `standby`. If the last run `is_old`, any lag of a copy counts.
 pub fn needs_sync(permanent: &[String], primary: &SlotsSample, standby: &SlotsSample, is_old: bool) -> bool {
-    let is_list_changed = |slot: &SampledSlot| slot.permanent != permanent.contains(&slot.name);
-    let is_unused = |slot: &&SampledSlot| !slot.active;
-    let is_managed = |slot: &SampledSlot| slot.name.starts_with(MANAGED_PREFIX);
-    let is_abandoned = |slot: &SampledSlot| is_managed(slot) && (slot.is_lost() || slot.keeps >= LAG_BYTES_MAX as i64);
+    let is_list_changed = |slot: &ReplicationSlot| slot.permanent != permanent.contains(&slot.name);
+    let is_unused = |slot: &&ReplicationSlot| !slot.active;
+    let is_managed = |slot: &ReplicationSlot| slot.name.starts_with(MANAGED_PREFIX);
+    let is_abandoned =
+        |slot: &ReplicationSlot| is_managed(slot) && (slot.is_lost() || slot.keeps >= LAG_BYTES_MAX as i64);
     if primary.slots.iter().chain(&standby.slots).any(is_list_changed)
         || primary.slots.iter().filter(is_unused).any(is_abandoned)
     {
         return true;
     }
     let is_delayed = standby.delay_ms > 0;
-    let is_leftover =
-        |slot: &SampledSlot| is_managed(slot) || slot.permanent && (is_delayed || primary.usable(&slot.name).is_none());
+    let is_leftover = |slot: &ReplicationSlot| {
+        is_managed(slot) || slot.permanent && (is_delayed || primary.usable(&slot.name).is_none())
+    };
     if standby.slots.iter().filter(is_unused).any(is_leftover) {
         return true;
     }
     let lag_max = if is_old { 1 } else { LAG_BYTES_MAX };
-    let is_behind = |copy: &SampledSlot| {
+    let is_behind = |copy: &ReplicationSlot| {
         let positions = primary.position(&copy.name).zip(standby.position(&copy.name));
         copy.permanent && positions.is_some_and(|(own, copied)| own.saturating_sub(copied) >= lag_max)
     };
     // A cascading standby has no slot on the primary, so its copies of logical slots stay unverified.
     let is_direct = primary.standbys.iter().any(|direct| Some(&direct.name) == standby.name.as_ref());
-    let is_repairable = |name: &&str| is_direct || !standby.usable(name).is_some_and(|copy| copy.unverified);
+    let is_repairable = |name: &&str| is_direct || !standby.usable(name).is_some_and(|copy| copy.is_unverified());
     !is_delayed
         && (missing_copies(permanent, primary, standby).iter().any(is_repairable)
             || standby.slots.iter().filter(is_unused).any(is_behind))
@@ -156,7 +135,10 @@ mod tests {
                 "permanent": *name == "barman",
             })
         };
-        let data = json!({ "wal": 4 * LAG_BYTES_MAX, "slots": slots.iter().map(slot).collect::<Vec<_>>() });
+        let data = json!({
+            "role": "standby", "system": "7", "timeline": 1, "wal": 4 * LAG_BYTES_MAX,
+            "slots": slots.iter().map(slot).collect::<Vec<_>>(),
+        });
         SlotsSample::from_result(&data).expect("a sample")
     }
 
@@ -184,7 +166,10 @@ mod tests {
                 "name": "cdc", "active": false, "status": "reserved", "keeps": 0, "logical": true, "permanent": true,
                 "unverified": unverified,
             });
-            let data = json!({ "wal": 100, "name": name, "slots": [slot], "standbys": [{ "name": "direct" }] });
+            let data = json!({
+                "role": "standby", "system": "7", "timeline": 1, "wal": 100, "name": name, "slots": [slot],
+                "standbys": [{ "name": "direct", "state": "streaming", "sync": "async" }],
+            });
             SlotsSample::from_result(&data).expect("a sample")
         };
         let (permanent, primary) = (["cdc".to_owned()], server("primary", false));

@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use baton_model::{
     action::pg::{EXPECT_FIELDS, PgStateParams},
+    database::{AsynchronousOverride, PgServerRole, PgServerState, ReplicationSlot, WalSender},
     outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
@@ -58,13 +59,13 @@ pub(super) enum ServerReplication {
     Primary { flushed: Lsn, senders: Vec<WalSenderState> },
 }
 
-/// Returns the server's state as JSON, a human-readable summary, warnings about unused and logical replication slots,
+/// Returns the server's state, a human-readable summary, warnings about unused and logical replication slots,
 /// and the query results.
 pub(super) async fn collect_state(
     server: &LocalPgServer,
     snapshot: &LocalPgServerStatus,
     context: &ActionContext,
-) -> Result<(Value, String, String, ServerReplication), Fault> {
+) -> Result<(PgServerState, String, String, ServerReplication), Fault> {
     with_disk_diagnosis(server, context, Box::pin(query_state(server, snapshot, context))).await
 }
 
@@ -72,55 +73,56 @@ async fn query_state(
     server: &LocalPgServer,
     snapshot: &LocalPgServerStatus,
     context: &ActionContext,
-) -> Result<(Value, String, String, ServerReplication), Fault> {
-    let mut data = json!({
-        "role": snapshot.role(), "system": snapshot.control.system.to_string(),
-        "version": server.version, "timeline": server.timeline(&snapshot.control), "wal": null, "replayed": null,
-        "upstream": null, "streaming": false, "synchronous": "", "standbys": [], "slots": [],
-        "taken_ms": jiff::Timestamp::now().as_millisecond(), "last_commit_ms": null, "paused": false,
-        "name": null, "delay_ms": 0, "replay_blocked_by": null, "synchronous_commit": null, "hot_standby": null,
-    });
+) -> Result<(PgServerState, String, String, ServerReplication), Fault> {
+    let mut state = PgServerState {
+        role: snapshot.role(),
+        system: snapshot.control.system.to_string(),
+        version: Some(server.version),
+        timeline: server.timeline(&snapshot.control),
+        taken_ms: Some(jiff::Timestamp::now().as_millisecond()),
+        delay_ms: Some(0),
+        ..PgServerState::default()
+    };
     if snapshot.mode() == PgServerMode::Down {
-        if let Some(full) = describe_full_disk(server, context).await? {
-            data["cannot_commit"] = json!(full);
-        }
-        return Ok((data, format!("{}: {}", server.name, snapshot.describe()), String::new(), ServerReplication::Down));
+        state.cannot_commit = describe_full_disk(server, context).await?;
+        let summary = format!("{}: {}", server.name, snapshot.describe());
+        return Ok((state, summary, String::new(), ServerReplication::Down));
     }
+
     let session = open_session(server, snapshot, context).await?;
     let row = session.row(ROLE_QUERY, &[]).await?;
-    data["synchronous"] = json!(row.get::<_, String>(1));
-    data["synchronous_commit"] = json!(read_synchronous_commit(&session).await?);
-    data["name"] = json!(standby_name(row.get(3), row.get(4)));
-    data["delay_ms"] = json!(row.get::<_, i64>(5));
-    let hot_standby = session.row(HOT_STANDBY_QUERY, &[]).await?;
-    data["hot_standby"] = json!(hot_standby.get::<_, bool>(0));
+    state.synchronous = row.get(1);
+    state.synchronous_commit = Some(read_synchronous_commit(&session).await?);
+    state.name = Some(standby_name(row.get(3), row.get(4)));
+    state.delay_ms = u64::try_from(row.get::<_, i64>(5)).ok();
+    state.hot_standby = Some(session.row(HOT_STANDBY_QUERY, &[]).await?.get(0));
+
     let settings = read_settings(&session).await?;
-    (data["pending_restart"], data["settings"]) = (json!(settings.pending_restart), json!(settings.compared));
-    data["client_rules"] = json!(read_client_rules(&session).await?);
+    let is_archiving = settings.compared.get("archive_mode").is_none_or(|mode| mode != "off");
+    state.pending_restart = Some(settings.pending_restart);
+    state.settings = Some(settings.compared);
+    state.client_rules = Some(read_client_rules(&session).await?);
+
     let (end, summary, replication) = if row.get(0) {
         let conflict = lasting_conflict(&session).await?.map(|conflict| conflict.to_string());
         let replication = read_confirmed_standby_state(&session).await?;
-        let end = replication.received.max(replication.replayed);
-        let upstream = replication.upstream.as_deref().unwrap_or("no upstream");
-        data["role"] = json!("standby");
-        data["last_commit_ms"] = json!(row.get::<_, Option<i64>>(2));
-        data["paused"] = json!(replication.is_paused);
-        if let Some(error) = read_config_error(&session).await? {
-            data["config_error"] = json!(error);
-        }
-        if replication.is_paused
-            && let Some(limit) = describe_low_limit(server, &session, context).await
-        {
-            data["low_setting"] = json!(limit);
+        state.role = PgServerRole::Standby;
+        state.last_commit_ms = row.get(2);
+        state.paused = replication.is_paused;
+        state.replayed = Some(replication.replayed.0);
+        state.streaming = replication.upstream.is_some();
+        state.upstream = replication.upstream.clone();
+        state.replay_blocked_by = conflict.clone();
+
+        state.config_error = read_config_error(&session).await?;
+        if replication.is_paused {
+            state.low_setting = describe_low_limit(server, &session, context).await;
         }
         let obstacles = find_promotion_obstacles(server, &session, context).await?;
-        if !obstacles.is_empty() {
-            data["cannot_take_over"] = json!(obstacles.join("; "));
-        }
-        data["replayed"] = json!(replication.replayed.0);
-        data["streaming"] = json!(replication.upstream.is_some());
-        data["upstream"] = json!(replication.upstream);
-        data["replay_blocked_by"] = json!(conflict);
+        state.cannot_take_over = (!obstacles.is_empty()).then(|| obstacles.join("; "));
+
+        let end = replication.received.max(replication.replayed);
+        let upstream = replication.upstream.as_deref().unwrap_or("no upstream");
         let blocked = conflict.map(|conflict| format!("; replay is blocked by {conflict}")).unwrap_or_default();
         let replayed = replication.replayed;
         let summary =
@@ -134,60 +136,65 @@ async fn query_state(
         });
         let summary =
             format!("{} is primary at {end}; standbys: {}", server.name, descriptions.collect::<Vec<_>>().join(", "));
-        data["role"] = json!("primary");
-        if let Some(obstacle) = find_commit_obstacle(server, &session, context).await? {
-            data["cannot_commit"] = json!(obstacle);
-        }
+
+        state.role = PgServerRole::Primary;
+        state.cannot_commit = find_commit_obstacle(server, &session, context).await?;
         if let Some(row) = session.rows(ASYNCHRONOUS_OVERRIDES_QUERY, &[]).await?.first() {
-            data["asynchronous_override"] =
-                json!({ "scope": row.get::<_, String>(0), "is_off": row.get::<_, bool>(1) });
+            state.asynchronous_override = Some(AsynchronousOverride { scope: row.get(0), is_off: row.get(1) });
         }
-        if data["settings"]["archive_mode"] != "off"
-            && let Some(failure) = describe_archive_failure(&session).await?
-        {
-            data["archive_failure"] = json!(failure);
+        if is_archiving {
+            state.archive_failure = describe_archive_failure(&session).await?;
         }
-        if session.row(STALLED_COMMITS_QUERY, &[]).await?.get(0) {
-            data["commits_stalled"] = json!(true);
-        }
-        data["standbys"] = standbys
-            .iter()
-            .map(|standby| {
-                json!({
-                    "name": standby.name, "address": standby.address, "state": standby.state, "sync": standby.sync,
-                    "behind": lag_bytes(standby), "replayed": standby.replayed.0,
-                    "name_is_shared": is_name_shared(&standby.name, &standbys),
-                })
-            })
-            .collect();
+        state.commits_stalled = session.row(STALLED_COMMITS_QUERY, &[]).await?.get(0);
+
+        let sender = |standby: &WalSenderState| WalSender {
+            name: standby.name.clone(),
+            address: standby.address.clone(),
+            state: standby.state.clone(),
+            sync: standby.sync.clone(),
+            behind: lag_bytes(standby),
+            replayed: standby.replayed.0,
+            name_is_shared: is_name_shared(&standby.name, &standbys),
+        };
+        state.standbys = standbys.iter().map(sender).collect();
         (end, summary, ServerReplication::Primary { flushed: end, senders: standbys })
     };
-    data["wal"] = json!(end.0);
-    let rows = session.rows(SLOTS_QUERY, &[&end.to_string()]).await?;
-    let slot = |row: &tokio_postgres::Row| {
-        let (name, active, status): (String, bool, String) = (row.get(0), row.get(1), row.get(2));
-        let (retained_bytes, logical): (i64, bool) = (row.get(3), row.get(4));
-        let mut slot =
-            json!({ "name": name, "active": active, "status": status, "keeps": retained_bytes, "logical": logical });
-        if row.get(5) {
-            slot["permanent"] = json!(true);
-            slot["unverified"] = json!(row.get::<_, bool>(6));
-        }
-        slot
-    };
-    data["slots"] = rows.iter().map(slot).collect();
-    let warnings = rows.iter().filter(|row| !row.get::<_, bool>(5)).filter_map(|row| match (row.get(1), row.get(4)) {
-        (_, true) => Some(slots::logical_warning(&server.name, row.get(0), row.get(3))),
-        (false, false) => slots::unused_slot_warning(&server.name, row.get(0), row.get(3)),
-        (true, false) => None,
-    });
-    Ok((data, summary, warnings.map(|warning| format!("; {warning}")).collect(), replication))
+
+    state.wal = Some(end.0);
+    state.slots = session.rows(SLOTS_QUERY, &[&end.to_string()]).await?.iter().map(parse_slot).collect();
+    let warnings = state.slots.iter().filter_map(|slot| slot_warning(&server.name, slot));
+    let warnings = warnings.map(|warning| format!("; {warning}")).collect();
+    Ok((state, summary, warnings, replication))
+}
+
+/// Parses a row of [`SLOTS_QUERY`].
+fn parse_slot(row: &tokio_postgres::Row) -> ReplicationSlot {
+    let permanent: bool = row.get(5);
+    ReplicationSlot {
+        name: row.get(0),
+        active: row.get(1),
+        status: row.get(2),
+        keeps: row.get(3),
+        logical: row.get(4),
+        permanent,
+        unverified: permanent.then(|| row.get(6)),
+    }
+}
+
+fn slot_warning(server: &str, slot: &ReplicationSlot) -> Option<String> {
+    match slot {
+        ReplicationSlot { permanent: true, .. } => None,
+        ReplicationSlot { logical: true, .. } => Some(slots::logical_warning(server, &slot.name, slot.keeps)),
+        ReplicationSlot { active: true, .. } => None,
+        _ => slots::unused_slot_warning(server, &slot.name, slot.keeps),
+    }
 }
 
 /// Returns the server's state as JSON, a summary, and whether the state satisfies the step's `expect` expression.
 async fn check_state(state: &PgStateParams, context: &ActionContext) -> Result<(Value, String, bool), Fault> {
     let (server, status) = find_and_inspect(&state.server, context).await?;
     let (data, summary, slot_warnings, _) = collect_state(&server, &status, context).await?;
+    let data = json!(data);
     let Some(expect) = &state.expect else { return Ok((data, summary + &slot_warnings, true)) };
     let scope = EXPECT_FIELDS.iter().map(|name| ((*name).to_owned(), data[*name].clone())).collect();
     let holds = evaluate_expect(expect, &scope)?;

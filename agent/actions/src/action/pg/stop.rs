@@ -258,7 +258,7 @@ async fn build_stop_result(
         None if read_wal && status.has_crashed() => read_wal_end(server, context).await,
         end => end,
     };
-    wal_end_json(server, status, status.role(), end)
+    wal_end_json(server, status, status.role().as_str(), end)
 }
 
 /// Whether the server is down and would start as a primary. Its end-of-WAL LSN then cannot be relied on, because the

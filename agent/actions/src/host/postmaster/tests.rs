@@ -103,7 +103,7 @@ fn wal_end_is_known_only_for_cleanly_stopped_primary() {
     ];
     for (state, role, end) in cases {
         let snapshot = server_status(state, &[], "", true);
-        assert_eq!((snapshot.role(), snapshot.wal_end()), (role, end), "{state:?}");
+        assert_eq!((snapshot.role().as_str(), snapshot.wal_end()), (role, end), "{state:?}");
     }
     assert_eq!(
         server_status(PgControlState::Stopped, &[10], "starting", false).wal_end(),

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use super::state::PgServerState;
+use super::state::{PgServerRole, PgServerState};
 use crate::{
     data_loss::{
         DatabaseLossEstimate, EstimatedLoss, FailoverTargetEligibility, Lsn, ObservedOrUnknown, ReplicaPosition,
@@ -36,14 +36,14 @@ impl<'a> PgReplicationSample<'a> {
 
     /// Returns the server's end-of-WAL position, but only if the server had the expected `role` when it was sampled.
     /// Otherwise the position is useless for the estimate.
-    fn wal_end_as(&self, role: &str) -> Option<u64> {
+    fn wal_end_as(&self, role: PgServerRole) -> Option<u64> {
         // A standby paused at a recovery target discards its remaining WAL on promotion.
         let end = if self.state.paused { self.state.replayed } else { self.state.wal };
         end.filter(|_| self.state.role == role)
     }
 
-    fn side(&self, role: &str) -> ReplicaPosition {
-        let commit = self.state.last_commit_ms.filter(|_| role == "standby");
+    fn side(&self, role: PgServerRole) -> ReplicaPosition {
+        let commit = self.state.last_commit_ms.filter(|_| role == PgServerRole::Standby);
         let commit = commit.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
         ReplicaPosition {
             replica: None,
@@ -55,9 +55,9 @@ impl<'a> PgReplicationSample<'a> {
     }
 
     fn eligibility(&self) -> FailoverTargetEligibility {
-        match self.state.role.as_str() {
-            "standby" => FailoverTargetEligibility::Fit,
-            "primary" => FailoverTargetEligibility::Unknown,
+        match self.state.role {
+            PgServerRole::Standby => FailoverTargetEligibility::Fit,
+            PgServerRole::Primary => FailoverTargetEligibility::Unknown,
             _ => FailoverTargetEligibility::Unfit("down".to_owned()),
         }
     }
@@ -85,7 +85,7 @@ fn estimate_loss(
 ) -> DatabaseLossEstimate {
     let (loss, unsent_kb) = match check_comparable(old, target) {
         Ok((old, target)) => {
-            let ends = old.wal_end_as("primary").zip(target.wal_end_as("standby"));
+            let ends = old.wal_end_as(PgServerRole::Primary).zip(target.wal_end_as(PgServerRole::Standby));
             let unsent = ends.map(|(end, has)| end.saturating_sub(has));
             (
                 loss(old, target, unsent, now),
@@ -97,8 +97,8 @@ fn estimate_loss(
     DatabaseLossEstimate {
         sample: sample.clone(),
         name: NAME.to_owned(),
-        old: old.map_or(ReplicaPosition::NEVER_SEEN, |old| old.side("primary")),
-        target: target.map_or(ReplicaPosition::NEVER_SEEN, |target| target.side("standby")),
+        old: old.map_or(ReplicaPosition::NEVER_SEEN, |old| old.side(PgServerRole::Primary)),
+        target: target.map_or(ReplicaPosition::NEVER_SEEN, |target| target.side(PgServerRole::Standby)),
         failover_ready: ObservedOrUnknown::Unknown,
         fitness: target.map_or(FailoverTargetEligibility::Unknown, PgReplicationSample::eligibility),
         unsent_kb,
@@ -117,9 +117,9 @@ fn check_comparable<'a>(
     let (old_state, target_state) = (&old.state, &target.state);
     if target_state.system != old_state.system {
         Err(format!("{} is not a replica of {} (different system identifier)", target.host, old.host))
-    } else if target_state.role == "primary" {
+    } else if target_state.role == PgServerRole::Primary {
         Err(format!("{} reports that it is already primary", target.host))
-    } else if old_state.role != "primary" {
+    } else if old_state.role != PgServerRole::Primary {
         Err(format!("{} was not primary when last sampled and did not report its WAL position", old.host))
     } else if target_state.timeline != old_state.timeline {
         Err(format!(

@@ -1,24 +1,45 @@
-//! The result of `pg.state` and `replica.status`. Older agents omit the optional fields.
+//! The result of `pg.state` and `replica.status`. The agent writes these types, and the coordinators read them.
+//!
+//! Older agents omit the optional fields. Runbooks can tell a null from an absent key, so each field keeps its form.
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::replication::ReplicaState;
+use crate::{open_enum::open_enum, replication::ReplicaState};
 
-#[derive(Deserialize)]
-pub(super) struct PgServerState {
-    pub role: String,
+open_enum! {
+    #[derive(Default)]
+    pub enum PgServerRole {
+        Primary = "primary",
+        Standby = "standby",
+        /// A primary that was shut down cleanly.
+        StoppedPrimary = "stopped",
+        /// A standby that is not running.
+        StoppedStandby = "ended",
+        #[default]
+        CrashedPrimary = "dead",
+    }
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct PgServerState {
+    pub role: PgServerRole,
     pub system: String,
+    /// The major version.
+    pub version: Option<u32>,
     pub timeline: u32,
     pub wal: Option<u64>,
     pub replayed: Option<u64>,
     pub upstream: Option<String>,
+    #[serde(default)]
+    pub streaming: bool,
     pub name: Option<String>,
     #[serde(default)]
     pub paused: bool,
     /// Describes the setting that is too low for replay to continue.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub low_setting: Option<String>,
     pub delay_ms: Option<u64>,
     pub replay_blocked_by: Option<String>,
@@ -26,23 +47,32 @@ pub(super) struct PgServerState {
     #[serde(default)]
     pub synchronous: String,
     pub synchronous_commit: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub asynchronous_override: Option<AsynchronousOverride>,
     /// Whether a commit has waited for a synchronous standby for many seconds.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub commits_stalled: bool,
     /// Why a primary's WAL does not reach the archive.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub archive_failure: Option<String>,
-    #[serde(default)]
-    pub pending_restart: Vec<String>,
+    /// Why a standby cannot reload its configuration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub config_error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pending_restart: Option<Vec<String>>,
     /// The settings that should be equal on all servers.
-    #[serde(default)]
-    pub settings: BTreeMap<String, String>,
-    /// The line of each `pg_hba.conf` rule that admits clients, by the rule's digest.
-    pub client_rules: Option<BTreeMap<String, u32>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub settings: Option<BTreeMap<String, String>>,
+    /// The line of each `pg_hba.conf` rule that admits clients, by the rule's digest. Absent if the server is down,
+    /// and null if it has too many rules.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_rules: Option<Option<BTreeMap<String, i32>>>,
     pub hot_standby: Option<bool>,
     /// Why a primary cannot commit, or why a server that is down could not start.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub cannot_commit: Option<String>,
     /// Why a standby could not serve after its promotion.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub cannot_take_over: Option<String>,
     #[serde(default)]
     pub standbys: Vec<WalSender>,
@@ -50,43 +80,67 @@ pub(super) struct PgServerState {
     pub slots: Vec<ReplicationSlot>,
     /// The highest replay position that was ever sampled under each synchronous standby's name. Baton adds it, because
     /// the server forgets a standby's position when it disconnects.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub confirmed: BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub replica: Option<ReplicaState>,
     pub taken_ms: Option<i64>,
     pub last_commit_ms: Option<i64>,
 }
 
 /// A role or database whose `synchronous_commit` is `off` or `local`.
-#[derive(Deserialize)]
-pub(super) struct AsynchronousOverride {
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct AsynchronousOverride {
     pub scope: String,
     pub is_off: bool,
 }
 
-#[derive(Deserialize)]
-pub(super) struct WalSender {
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct WalSender {
     pub name: String,
+    #[serde(default)]
+    pub address: String,
     pub state: String,
     pub sync: String,
+    /// The bytes of WAL that the standby has not flushed yet.
+    #[serde(default)]
+    pub behind: u64,
     #[serde(default)]
     pub replayed: u64,
     #[serde(default)]
     pub name_is_shared: bool,
 }
 
-#[derive(Deserialize)]
-pub(super) struct ReplicationSlot {
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ReplicationSlot {
     pub name: String,
     #[serde(default)]
     pub logical: bool,
-    #[serde(default)]
+    /// Whether the slot was listed as permanent when `pg.sync_slots` last ran on this server.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub permanent: bool,
+    /// Whether this is a copy of a logical slot whose catalog rows the primary may not be keeping. Only permanent slots
+    /// report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unverified: Option<bool>,
+    /// `wal_status`, which is empty if the slot was never used.
+    #[serde(default)]
+    pub status: String,
     #[serde(default)]
     pub active: bool,
     /// The bytes of WAL that the slot retains.
     #[serde(default)]
     pub keeps: i64,
+}
+
+impl ReplicationSlot {
+    pub fn is_lost(&self) -> bool {
+        self.status == "lost"
+    }
+
+    pub fn is_unverified(&self) -> bool {
+        self.unverified == Some(true)
+    }
 }
 
 impl PgServerState {
@@ -132,5 +186,52 @@ impl PgServerState {
         }
         let is_chosen = |sender: &WalSender| sender.name == standby && sender.sync == "sync";
         self.always_waits_for(standby) || (self.synchronous_standbys().0 > 0 && self.standbys.iter().any(is_chosen))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn unset_fields_stay_null_or_absent_as_released() {
+        let mut released = json!({
+            "role": "dead", "system": "", "version": 15, "timeline": 0, "wal": null, "replayed": null,
+            "upstream": null, "streaming": false, "synchronous": "", "standbys": [], "slots": [], "taken_ms": 1,
+            "last_commit_ms": null, "paused": false, "name": null, "delay_ms": 0, "replay_blocked_by": null,
+            "synchronous_commit": null, "hot_standby": null,
+        });
+        let state = PgServerState { version: Some(15), taken_ms: Some(1), delay_ms: Some(0), ..Default::default() };
+        assert_eq!(json!(state), released);
+
+        released["client_rules"] = Value::Null;
+        assert_eq!(json!(PgServerState { client_rules: Some(None), ..state }), released);
+    }
+
+    #[test]
+    fn every_released_key_is_read_and_written() {
+        let sender = json!({
+            "name": "pg2", "address": "::1", "state": "streaming", "sync": "sync", "behind": 1, "replayed": 8,
+            "name_is_shared": false,
+        });
+        let slots = json!([
+            { "name": "a", "active": true, "status": "reserved", "keeps": 1, "logical": false },
+            {
+                "name": "b", "active": false, "status": "", "keeps": 0, "logical": true, "permanent": true,
+                "unverified": false,
+            },
+        ]);
+        let released = json!({
+            "role": "primary", "system": "7", "version": 15, "timeline": 2, "wal": 9, "replayed": 8,
+            "upstream": "pg1:5432", "streaming": true, "synchronous": "pg2", "standbys": [sender], "slots": slots,
+            "taken_ms": 2, "last_commit_ms": 1, "paused": true, "name": "pg1", "delay_ms": 3, "replay_blocked_by": "a",
+            "synchronous_commit": "on", "hot_standby": true, "pending_restart": [], "settings": {},
+            "client_rules": { "digest": 4 }, "config_error": "b", "low_setting": "c", "cannot_take_over": "d",
+            "cannot_commit": "e", "asynchronous_override": { "scope": "f", "is_off": false }, "archive_failure": "g",
+            "commits_stalled": true, "confirmed": { "pg2": 8 },
+        });
+        assert_eq!(json!(PgServerState::parse(&released)), released);
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::state::PgServerState;
+use super::state::{PgServerRole, PgServerState};
 use crate::{ids::HostName, time::Moment};
 
 /// The JSON key that Baton adds to a stored `pg.synchronous` result when it notices that synchronous replication is
@@ -61,7 +61,7 @@ pub fn void_contradicted_proof(
     counts_senders: bool,
 ) -> bool {
     let Some((proof, server)) = valid_proof(fact).zip(PgServerState::parse(data)) else { return false };
-    let is_same_primary = server.role == "primary"
+    let is_same_primary = server.role == PgServerRole::Primary
         && server.system == proof.system
         && proof.host.as_ref().map_or(server.timeline == proof.timeline, |proven| proven == host.as_str())
         && server.timeline >= proof.timeline;

@@ -3,11 +3,13 @@
 use async_trait::async_trait;
 use baton_model::{
     action::replica::ReplicaStatusParams,
+    database::PgServerState,
     outcome::{DryRunObservation, Fault},
     replication::ReplicaState,
 };
+use serde_json::json;
 
-use super::{position, quorum, read_incarnation, replay_position, streaming_standbys, with_state};
+use super::{position, quorum, read_incarnation, replay_position, streaming_standbys};
 use crate::action::{
     ActionContext, ActionFailure, ActionSuccess, HostAction,
     pg::{
@@ -38,7 +40,7 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
     let (server, status) = find_and_inspect(&params.server, context).await?;
     let (data, summary, warnings, replication) = collect_state(&server, &status, context).await?;
     // A failover changes this standby's settings by a reload, so it must not rely on the standby.
-    if let Some(error) = data["config_error"].as_str() {
+    if let Some(error) = &data.config_error {
         let message = format!("{} cannot reload its configuration: {error}. Correct the file", server.name);
         return Err(Fault::new(btn::PG_NOT_SYNCHRONOUS, message, ""));
     }
@@ -62,8 +64,8 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
             ..Default::default()
         },
         ServerReplication::Primary { flushed, senders } => {
-            let text = |key: &str| data[key].as_str().unwrap_or_default();
-            let setting = quorum::SynchronousSetting::new(text("synchronous").to_owned(), text("synchronous_commit"));
+            let synchronous_commit = data.synchronous_commit.as_deref().unwrap_or_default();
+            let setting = quorum::SynchronousSetting::new(data.synchronous.clone(), synchronous_commit);
             ReplicaState {
                 is_primary: true,
                 position: Some(own_position(flushed)),
@@ -74,7 +76,7 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
         }
     };
     let state = ReplicaState { incarnation: read_incarnation(&server, &status)?, ..state };
-    Ok(ActionSuccess::unchanged(summary + &warnings, with_state(data, &state)))
+    Ok(ActionSuccess::unchanged(summary + &warnings, json!(PgServerState { replica: Some(state), ..data })))
 }
 
 #[async_trait]
