@@ -1,4 +1,6 @@
-//! The gRPC types generated from `baton/v1/*.proto`. This crate contains no logic.
+//! The gRPC types generated from `baton/v1/*.proto`, and a typed form of the operator commands in them.
+
+pub mod act;
 
 /// Messages and services of `baton.v1`.
 pub mod v1 {

@@ -11,7 +11,10 @@ use baton_model::{
     runbook::{ADOPT, RunbookInputType},
     view::{GroupView, PlanView, RunbookView},
 };
-use baton_proto::v1::{ActRequest, PlanRequest, StartRequest};
+use baton_proto::{
+    act::{ActCommand, DrillAction},
+    v1::{ActRequest, PlanRequest, StartRequest},
+};
 use jiff::tz::TimeZone;
 use serde_json::Value;
 
@@ -133,21 +136,17 @@ impl DisplayedPlan {
 
     /// Builds the command that schedules this plan or starts it as a drill. `None` if it is to start as it is, now.
     pub fn group_command(&self, id: &str) -> Option<ActRequest> {
-        let (verb, guard) = match (self.is_drill, self.request.at_unix_ms) {
-            (true, _) => ("drill", "start"),
+        let group = &self.request.group;
+        let start = self.clone().start_request(id, "");
+        let command = match (self.is_drill, self.request.at_unix_ms) {
+            (true, _) => ActCommand::Drill { group, action: DrillAction::Start { shown: Some(&start) } },
             (false, 0) => return None,
             // Unless the operator has seen that the run would halt after the move, it must not start if it would.
-            (false, _) => ("book", if self.view.fails_after_move.is_empty() { "end" } else { "" }),
+            (false, _) => {
+                ActCommand::ScheduleRun { start: Some(&start), must_complete: self.view.fails_after_move.is_empty() }
+            }
         };
-        Some(ActRequest {
-            request_id: id.to_owned(),
-            verb: verb.to_owned(),
-            guard: guard.to_owned(),
-            group: self.request.group.clone(),
-            reason: self.request.reason.clone(),
-            start: Some(self.clone().start_request(id, "")),
-            ..ActRequest::default()
-        })
+        Some(ActRequest { group: group.clone(), ..command.into_request(id.to_owned(), &self.request.reason) })
     }
 
     /// Builds the request that starts this plan. Requests with the same `id` start only one run. `typed` is the group

@@ -1,7 +1,7 @@
 //! `baton auto`: pauses, resumes or rearms the automatic failover of a group.
 
 use baton_model::ids::GroupName;
-use baton_proto::v1::ActRequest;
+use baton_proto::act::{ActCommand, AutoAction};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
@@ -47,22 +47,20 @@ impl AutoFailoverArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         // The message describes the resulting state, such as "automatic failover is armed", because the command may
         // have changed nothing. `resume` and `rearm` succeed even if the group is already in that state.
-        let (guard, group, reason, state) = match &self.word {
-            AutoFailoverCommand::Pause(args) => ("pause", &args.group, &args.reason, "automatic failover is paused"),
-            AutoFailoverCommand::Resume(args) => {
-                ("resume", &args.group, &args.reason, "automatic failover is not paused")
+        let (action, group, reason, state) = match &self.word {
+            AutoFailoverCommand::Pause(args) => {
+                (AutoAction::Pause, &args.group, &args.reason, "automatic failover is paused")
             }
-            AutoFailoverCommand::Rearm(args) => ("rearm", &args.group, &args.reason, "automatic failover is armed"),
+            AutoFailoverCommand::Resume(args) => {
+                (AutoAction::Resume, &args.group, &args.reason, "automatic failover is not paused")
+            }
+            AutoFailoverCommand::Rearm(args) => {
+                (AutoAction::Rearm, &args.group, &args.reason, "automatic failover is armed")
+            }
         };
         let mut client = session.client()?;
-        let request = ActRequest {
-            request_id: client.request_id(),
-            verb: "auto".to_owned(),
-            reason: reason.clone(),
-            group: group.to_string(),
-            guard: guard.to_owned(),
-            ..ActRequest::default()
-        };
+        let command = ActCommand::AutoFailover { group: group.as_str(), action };
+        let request = command.into_request(client.request_id(), reason);
         let response: Value = client.act(request).await?;
         session.print_result(&response, || {
             let settled = response["settled"].as_str();

@@ -7,7 +7,10 @@ use baton_model::{
     time::TimeSpan,
     view::{GroupView, PlanView, SystemStatusView},
 };
-use baton_proto::v1::{ActRequest, PlanRequest, SiteGroupOptions, SitePlanRequest, StartRequest};
+use baton_proto::{
+    act::{ActCommand, DrillAction},
+    v1::{PlanRequest, SiteGroupOptions, SitePlanRequest, StartRequest},
+};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use serde_json::Value;
@@ -93,7 +96,8 @@ impl FailoverDrillArgs {
         match &self.verb {
             Some(FailoverDrillCommand::Start(args)) => args.perform(session, &mut client).await,
             Some(FailoverDrillCommand::PutOff(PostponeDrillArgs { group, reason })) => {
-                let request = ActRequest { guard: "put-off".to_owned(), ..drill_request(&client, group, reason) };
+                let command = ActCommand::Drill { group: group.as_str(), action: DrillAction::Postpone };
+                let request = command.into_request(client.request_id(), reason);
                 let response: Value = client.act(request).await?;
                 session.print_result(&response, || format!("{group}: automatic drills are postponed for a week\n"))?;
                 Ok(CliExitStatus::Done)
@@ -108,17 +112,6 @@ impl FailoverDrillArgs {
     }
 }
 
-fn drill_request(client: &CoordinatorClient, group: &GroupName, reason: &str) -> ActRequest {
-    ActRequest {
-        request_id: client.request_id(),
-        verb: "drill".to_owned(),
-        guard: "start".to_owned(),
-        group: group.to_string(),
-        reason: reason.to_owned(),
-        ..ActRequest::default()
-    }
-}
-
 impl StartDrillArgs {
     async fn perform(&self, session: &CliSession, client: &mut CoordinatorClient) -> Result<CliExitStatus, CliError> {
         let Some(group) = &self.group else { return self.drill_site(session, client).await };
@@ -127,7 +120,8 @@ impl StartDrillArgs {
             true => self.confirm_plan(session, client, group).await?,
             false => None,
         };
-        let request = ActRequest { start, ..drill_request(client, group, &self.reason) };
+        let command = ActCommand::Drill { group: group.as_str(), action: DrillAction::Start { shown: start.as_ref() } };
+        let request = command.into_request(client.request_id(), &self.reason);
         let response: Value = client.act(request).await?;
         session.print_result(&response, || format!("{group}: the drill is starting; see \"baton runs\"\n"))?;
         Ok(CliExitStatus::Done)

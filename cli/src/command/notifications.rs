@@ -4,7 +4,7 @@ use baton_model::{
     ids::ChannelName,
     view::{NotificationTestResultView, NotificationsView},
 };
-use baton_proto::v1::ActRequest;
+use baton_proto::act::ActCommand;
 use clap::{Args, Subcommand};
 
 use super::CliSession;
@@ -38,12 +38,8 @@ impl NotificationsArgs {
 
 async fn test_channel(session: &CliSession, channel: &ChannelName) -> Result<CliExitStatus, CliError> {
     let mut client = session.client()?;
-    let request = ActRequest {
-        request_id: client.request_id(),
-        verb: "notify".to_owned(),
-        guard: channel.to_string(),
-        ..ActRequest::default()
-    };
+    let command = ActCommand::TestChannel { channel: channel.as_str() };
+    let request = command.into_request(client.request_id(), "");
     let results: Vec<NotificationTestResultView> = client.act(request).await?;
     session.print_result(&results, || notifications::test_results(&results, &session.style))?;
     Ok(if results.iter().all(|result| result.fault.is_none()) { CliExitStatus::Done } else { CliExitStatus::Failed })

@@ -1,7 +1,7 @@
 //! `baton remove`: stops managing a group.
 
 use baton_model::{ids::GroupName, view::GroupView};
-use baton_proto::v1::ActRequest;
+use baton_proto::act::ActCommand;
 use clap::Args;
 use serde_json::Value;
 
@@ -34,13 +34,8 @@ impl RemoveGroupArgs {
             ))?;
             terminal::confirm("Type yes to remove it: ")?;
         }
-        let request = ActRequest {
-            request_id: client.request_id(),
-            verb: "remove".to_owned(),
-            reason: self.reason.clone(),
-            group: self.group.to_string(),
-            ..ActRequest::default()
-        };
+        let command = ActCommand::RemoveGroup { group: self.group.as_str() };
+        let request = command.into_request(client.request_id(), &self.reason);
         let done: Value = client.act(request).await?;
         session.print_result(&done, || format!("{} is removed\n", self.group))?;
         Ok(CliExitStatus::Done)

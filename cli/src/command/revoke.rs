@@ -4,7 +4,7 @@ use baton_platform::{
     identity::{CertificateSubject, RevocationId},
     random::RandomSource,
 };
-use baton_proto::v1::ActRequest;
+use baton_proto::act::{ActCommand, Revocation};
 use clap::Args;
 use serde_json::Value;
 
@@ -33,15 +33,9 @@ pub struct RevokeCertificatesArgs {
 impl RevokeCertificatesArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
-        let request = ActRequest {
-            request_id: client.request_id(),
-            verb: "revoke".to_owned(),
-            reason: self.reason.clone(),
-            member: self.whom.to_string(),
-            revocation_id: self.id.unwrap_or_else(|| RevocationId::generate(&RandomSource::from_system())).to_string(),
-            guard: if self.anyway { "anyway".to_owned() } else { String::new() },
-            ..ActRequest::default()
-        };
+        let id = self.id.unwrap_or_else(|| RevocationId::generate(&RandomSource::from_system())).to_string();
+        let command = ActCommand::Revoke(Revocation { subject: self.whom.as_str(), id: &id, anyway: self.anyway });
+        let request = command.into_request(client.request_id(), &self.reason);
         let response: Value = client.act(request).await?;
         let identity = &self.whom;
         session.print_result(&response, || match response["id"].as_str() {

@@ -7,7 +7,7 @@ use baton_model::{
     ids::HostName,
     view::{RunView, SiteMoveView},
 };
-use baton_proto::v1::ActRequest;
+use baton_proto::act::{ActCommand, RunAction};
 use clap::Args;
 
 use super::{CliSession, site_move, watch};
@@ -127,13 +127,14 @@ pub struct OverrideSafetyCheckArgs {
 
 impl OverrideSafetyCheckArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
-        self.on.send_request(session, ActRequest { guard: self.guard.clone(), ..self.on.request("override") }).await
+        self.on.send(session, RunAction::Override { guard: &self.guard }).await
     }
 }
 
 impl PauseRunArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
-        let exit = self.on.send(session, "pause", self.before.as_deref().unwrap_or_default(), "").await?;
+        let exit =
+            self.on.send(session, RunAction::Pause { before: self.before.as_deref().unwrap_or_default() }).await?;
         session.print_message(format!(
             "Services that a run has stopped stay down until \"baton resume {}\".",
             self.on.run
@@ -144,70 +145,66 @@ impl PauseRunArgs {
 
 impl ResumeRunArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
-        self.on.send(session, "resume", "", "").await
+        self.on.send(session, RunAction::Resume).await
     }
 }
 
 impl RetryTasksArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
-        self.on.send(session, "retry").await
+        self.on.send(session, |step, host| RunAction::Retry { step, host }).await
     }
 }
 
 impl SkipStepArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
-        self.on.send(session, "skip").await
+        self.on.send(session, |step, host| RunAction::Skip { step, host }).await
     }
 }
 
 impl AbortRunArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
-        self.on.send(session, "abort", "", "").await
+        self.on.send(session, RunAction::Abort).await
     }
 }
 
 impl ConfirmStepArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
-        self.on.send(session, "confirm", "").await
+        self.on.send(session, |step| RunAction::Confirm { step }).await
     }
 }
 
 impl ApproveStepArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
-        self.on.send(session, "approve", "").await
+        self.on.send(session, |step| RunAction::Approve { step }).await
     }
 }
 
 impl TaskControlArgs {
-    async fn send(&self, session: &CliSession, verb: &str) -> Result<CliExitStatus, CliError> {
-        self.on.send(session, verb, self.host.as_ref().map(HostName::as_str).unwrap_or_default()).await
+    async fn send<'a>(
+        &'a self,
+        session: &CliSession,
+        action: impl FnOnce(&'a str, &'a str) -> RunAction<'a>,
+    ) -> Result<CliExitStatus, CliError> {
+        let host = self.host.as_ref().map(HostName::as_str).unwrap_or_default();
+        self.on.send(session, |step| action(step, host)).await
     }
 }
 
 impl StepControlArgs {
-    async fn send(&self, session: &CliSession, verb: &str, host: &str) -> Result<CliExitStatus, CliError> {
-        self.on.send(session, verb, self.step.as_deref().unwrap_or_default(), host).await
+    async fn send<'a>(
+        &'a self,
+        session: &CliSession,
+        action: impl FnOnce(&'a str) -> RunAction<'a>,
+    ) -> Result<CliExitStatus, CliError> {
+        self.on.send(session, action(self.step.as_deref().unwrap_or_default())).await
     }
 }
 
 impl RunControlArgs {
-    async fn send(&self, session: &CliSession, verb: &str, step: &str, host: &str) -> Result<CliExitStatus, CliError> {
-        let request = ActRequest { step: step.to_owned(), host: host.to_owned(), ..self.request(verb) };
-        self.send_request(session, request).await
-    }
-
-    fn request(&self, verb: &str) -> ActRequest {
-        ActRequest {
-            run: self.run.to_string(),
-            verb: verb.to_owned(),
-            reason: self.reason.clone(),
-            ..ActRequest::default()
-        }
-    }
-
-    async fn send_request(&self, session: &CliSession, request: ActRequest) -> Result<CliExitStatus, CliError> {
+    async fn send(&self, session: &CliSession, action: RunAction<'_>) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
-        let request = ActRequest { request_id: client.request_id(), ..request };
+        let command = ActCommand::ControlRun { run: &self.run.to_string(), action };
+        let request = command.into_request(client.request_id(), &self.reason);
         let RunOrSiteMove::Run(run) = &self.run else {
             let view: SiteMoveView = client.act(request).await?;
             if self.watch {

@@ -5,7 +5,7 @@ use baton_model::{
     time::Moment,
     view::{ScheduledRunView, SystemStatusView},
 };
-use baton_proto::v1::ActRequest;
+use baton_proto::act::ActCommand;
 use clap::{Args, Subcommand};
 use jiff::{
     SignedDuration, Timestamp, Zoned,
@@ -135,13 +135,8 @@ pub struct CancelScheduledRunArgs {
 impl CancelScheduledRunArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
-        let request = ActRequest {
-            request_id: client.request_id(),
-            verb: "unbook".to_owned(),
-            reason: self.reason.clone(),
-            group: self.group.to_string(),
-            ..ActRequest::default()
-        };
+        let command = ActCommand::CancelScheduledRun { group: self.group.as_str() };
+        let request = command.into_request(client.request_id(), &self.reason);
         let response: Value = client.act(request).await?;
         session.print_result(&response, || format!("{}: no run is scheduled\n", self.group))?;
         Ok(CliExitStatus::Done)

@@ -7,7 +7,10 @@ use baton_model::{
     plan::RunbookKind,
     view::{PlanView, ScheduledRunView},
 };
-use baton_proto::v1::{ActRequest, PlanRequest, StartRequest};
+use baton_proto::{
+    act::ActCommand,
+    v1::{PlanRequest, StartRequest},
+};
 use clap::Args;
 use jiff::Timestamp;
 use serde_json::json;
@@ -129,13 +132,9 @@ impl StartRunArgs {
         // moved. Allow it to start in that case only if the operator has accepted the risk. That is so if `--anyway`
         // was given, or if the displayed plan already showed such a halt.
         let may_halt = self.anyway || !view.fails_after_move.is_empty();
-        let request = ActRequest {
-            request_id: client.request_id(),
-            verb: "book".to_owned(),
-            guard: if may_halt { String::new() } else { "end".to_owned() },
-            start: Some(start_request(request, &view)),
-            ..ActRequest::default()
-        };
+        let start = start_request(request, &view);
+        let command = ActCommand::ScheduleRun { start: Some(&start), must_complete: !may_halt };
+        let request = command.into_request(client.request_id(), "");
         let scheduled: ScheduledRunView = client.act(request).await?;
         session.print_result(&scheduled, || scheduled_runs::format_scheduled(&scheduled, &session.style))?;
         Ok(CliExitStatus::Done)

@@ -18,7 +18,7 @@ use tonic::{Request, Status};
 use super::{
     errors::{error_status, parse_name},
     operator::OperatorApi,
-    permissions::call_of_verb,
+    permissions::call_of_command,
     queries::{ClusterVerb, DocumentQuery, ListQuery},
 };
 use crate::authorization::{AuthorizationTarget, OperatorApiCall};
@@ -171,7 +171,7 @@ permissions! {
     StartRequest => |request| (OperatorApiCall::Start, RequestScope::Start(request)),
     SitePlanRequest => |_| (OperatorApiCall::Plan, RequestScope::SeveralGroups),
     SiteStartRequest => |_| (OperatorApiCall::Start, RequestScope::SeveralGroups),
-    ActRequest => |request| (call_of_verb(&request.verb), RequestScope::Command(request)),
+    ActRequest => |request| (call_of_command(request.into()), RequestScope::Command(request)),
     WatchRequest => |request| (OperatorApiCall::View, RequestScope::Run(parse_name(&request.run)?)),
     ReadTaskFileRequest => |request| (OperatorApiCall::View, RequestScope::Run(parse_name(&request.run)?)),
     BackupRequest => |_| (OperatorApiCall::Backup, RequestScope::Cluster),

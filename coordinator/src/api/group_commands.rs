@@ -15,7 +15,7 @@ use baton_model::{
     time::TimeSpan,
     view::ComponentView,
 };
-use baton_proto::v1::ActRequest;
+use baton_proto::act::{ActCommand, AutoAction};
 use serde_json::{Value, json};
 use tonic::Status;
 
@@ -25,10 +25,6 @@ use crate::{
     state::definitions,
     views::health,
 };
-
-/// The value in a request that stands for the `--anyway` flag. The flag lets an operator declare a connected member
-/// lost, or confirm a member as primary while another is serving clients.
-pub(super) const ANYWAY_GUARD: &str = "anyway";
 
 impl OperatorApi {
     /// Refuses to declare a standby lost while its agents are connected. The operator has probably mistyped the name,
@@ -145,10 +141,10 @@ impl OperatorApi {
     ///
     /// If the command enables automatic failover but the group still cannot fail over, the response says why. If an
     /// aborted run no longer blocks failover as a result of the command, the response names that run.
-    pub(super) fn group_command_response(&self, request: &ActRequest) -> Value {
-        let enables = request.verb == "auto" && request.guard != AutomaticFailoverAction::Pause.as_str();
+    pub(super) fn group_command_response(&self, command: ActCommand<'_>) -> Value {
         let mut response = json!({ "done": true });
-        let Some(group) = GroupName::new(&*request.group).ok().filter(|_| enables) else { return response };
+        let ActCommand::AutoFailover { group, action } = command else { return response };
+        let Some(group) = GroupName::new(group).ok().filter(|_| action != AutoAction::Pause) else { return response };
         let reason = || {
             let state = self.log.with(|replica| replica.group_with_dependencies(&group));
             let stored = state.groups.get(&group)?;
@@ -161,7 +157,7 @@ impl OperatorApi {
         if let Some(reason) = reason() {
             response["cannot_act"] = reason.into();
         }
-        if request.guard == AutomaticFailoverAction::Rearm.as_str() {
+        if action == AutoAction::Rearm {
             let last = |state: &ReplicatedState| {
                 Some(state.last_significant_run(&group).filter(|run| run.settled)?.id.to_string())
             };
@@ -202,16 +198,17 @@ fn running_on_other_member<'c>(components: &'c [ComponentView], member: &MemberN
 }
 
 /// Parses the subcommand of `baton auto`.
-pub(super) fn parse_auto_command(command: &str) -> Result<AutomaticFailoverAction, Status> {
-    let commands = [AutomaticFailoverAction::Pause, AutomaticFailoverAction::Resume, AutomaticFailoverAction::Rearm];
-    let known = commands.into_iter().find(|known| known.as_str() == command);
-    known.ok_or_else(|| {
-        error_status(
+pub(super) fn parse_auto_command(action: AutoAction<'_>) -> Result<AutomaticFailoverAction, Status> {
+    match action {
+        AutoAction::Pause => Ok(AutomaticFailoverAction::Pause),
+        AutoAction::Resume => Ok(AutomaticFailoverAction::Resume),
+        AutoAction::Rearm => Ok(AutomaticFailoverAction::Rearm),
+        AutoAction::Unknown(command) => Err(error_status(
             btn::UNKNOWN_REQUEST,
             format!("unknown automatic failover command {command:?}."),
             "Use \"pause\", \"resume\" or \"rearm\".",
-        )
-    })
+        )),
+    }
 }
 
 /// Returns a warning if a new group's name resembles that of an existing group. The operator probably meant the

@@ -17,7 +17,10 @@ use baton_model::{
     time::TimeSpan,
     view::{AppliedGroupChange, ApplyResultView, ClusterView},
 };
-use baton_proto::v1::{ActRequest, ApplyRequest};
+use baton_proto::{
+    act::{ActCommand, RunAction, VERBS},
+    v1::{ActRequest, ApplyRequest},
+};
 use baton_wire::fault::to_status;
 use bytes::Bytes;
 use tonic::Status;
@@ -30,7 +33,7 @@ use crate::{
         errors::{error_status, invalid_files, parse_name, status_of, status_of_read},
         gate::StateFreshness,
         group_commands::{
-            ANYWAY_GUARD, parse_auto_command, predates_recovery_warning, primary_mismatch_warning, similar_name_warning,
+            parse_auto_command, predates_recovery_warning, primary_mismatch_warning, similar_name_warning,
         },
         notifications,
         views::json,
@@ -264,60 +267,59 @@ impl OperatorApi {
         if request.run.starts_with(SiteMoveId::PREFIX) {
             return self.control_site_move(&actor, request).await;
         }
-        if request.verb == "notify" {
-            return self.test_channel(&request.guard).await;
-        }
-        if request.verb == "book" {
-            return self.schedule_run(actor, request).await;
-        }
-        if request.verb == "revoke" {
-            return self.revoke(actor, request).await;
-        }
-        let run = || parse_name::<RunId>(&request.run);
-        let target = || -> Result<TaskSelector, Status> {
-            let host = if request.host.is_empty() { None } else { Some(parse_name::<HostName>(&request.host)?) };
-            let step = (!request.step.is_empty()).then(|| StepId(request.step.clone()));
-            Ok(TaskSelector { step, host })
-        };
-        let command = match request.verb.as_str() {
-            "retry" => LogCommand::RetryTasks { run: run()?, target: target()? },
-            "skip" => LogCommand::SkipTasks { run: run()?, target: target()? },
-            "pause" => LogCommand::PauseRun { run: run()?, before: target()?.step },
-            "resume" => LogCommand::ResumeRun { run: run()? },
-            "abort" => LogCommand::AbortRun { run: run()? },
-            "override" => LogCommand::OverrideGuard { run: run()?, guard: request.guard.clone() },
-            "confirm" | "approve" => self.confirm_command(&run()?, &request.step, request.verb == "approve")?,
-            "auto" => LogCommand::SetAutomatic {
-                group: parse_name(&request.group)?,
-                word: parse_auto_command(&request.guard)?,
-            },
-            "lost" => {
-                let (group, member) = (parse_name(&request.group)?, parse_name(&request.member)?);
-                if request.guard != ANYWAY_GUARD {
+        let command = match ActCommand::from(&request) {
+            ActCommand::TestChannel { channel } => return self.test_channel(channel).await,
+            ActCommand::ScheduleRun { start, must_complete } => {
+                let start = start.cloned().unwrap_or_default();
+                return self.schedule_run(actor, &request.request_id, start, must_complete).await;
+            }
+            ActCommand::Revoke(revocation) => {
+                return self.revoke(actor, &request.request_id, &request.reason, revocation).await;
+            }
+            ActCommand::ControlRun { run, action } => {
+                let run: RunId = parse_name(run)?;
+                match action {
+                    RunAction::Retry { step, host } => LogCommand::RetryTasks { run, target: parse_tasks(step, host)? },
+                    RunAction::Skip { step, host } => LogCommand::SkipTasks { run, target: parse_tasks(step, host)? },
+                    RunAction::Pause { before } => {
+                        LogCommand::PauseRun { run, before: parse_tasks(before, &request.host)?.step }
+                    }
+                    RunAction::Resume => LogCommand::ResumeRun { run },
+                    RunAction::Abort => LogCommand::AbortRun { run },
+                    RunAction::Override { guard } => LogCommand::OverrideGuard { run, guard: guard.to_owned() },
+                    RunAction::Confirm { step } => self.confirm_command(&run, step, false)?,
+                    RunAction::Approve { step } => self.confirm_command(&run, step, true)?,
+                }
+            }
+            ActCommand::AutoFailover { group, action } => {
+                LogCommand::SetAutomatic { group: parse_name(group)?, word: parse_auto_command(action)? }
+            }
+            ActCommand::DeclareLost { group, member, anyway } => {
+                let (group, member) = (parse_name(group)?, parse_name(member)?);
+                if !anyway {
                     self.check_declare_lost(&group, &member)?;
                 }
                 LogCommand::DeclareLost { group, member }
             }
-            "primary" => {
-                let (group, member) = (parse_name(&request.group)?, parse_name(&request.member)?);
-                self.check_recovered(&actor, &request.reason, &group, request.guard == ANYWAY_GUARD).await?;
-                if request.guard != ANYWAY_GUARD {
+            ActCommand::ConfirmPrimary { group, member, anyway } => {
+                let (group, member) = (parse_name(group)?, parse_name(member)?);
+                self.check_recovered(&actor, &request.reason, &group, anyway).await?;
+                if !anyway {
                     self.check_confirm_primary(&group, &member)?;
                 }
                 LogCommand::ConfirmPrimary { group, member }
             }
-            "drill" => self.drill_command(&actor, &request).await?,
-            "unbook" => LogCommand::Unbook { group: parse_name(&request.group)? },
-            "remove" => LogCommand::RemoveGroup { group: parse_name(&request.group)? },
-            other => {
-                return Err(error_status(
-                    btn::UNKNOWN_REQUEST,
-                    format!("unknown command {other:?}."),
-                    "Valid commands: retry, skip, pause, resume, abort, confirm, approve, override, lost, primary, \
-                     auto, remove, revoke, notify, book, unbook, drill.",
-                ));
+            ActCommand::Drill { group, action } => {
+                self.drill_command(&actor, &request.request_id, group, action).await?
+            }
+            ActCommand::CancelScheduledRun { group } => LogCommand::Unbook { group: parse_name(group)? },
+            ActCommand::RemoveGroup { group } => LogCommand::RemoveGroup { group: parse_name(group)? },
+            ActCommand::Unknown { verb } => {
+                let remedy = format!("Valid commands: {VERBS}.");
+                return Err(error_status(btn::UNKNOWN_REQUEST, format!("unknown command {verb:?}."), &remedy));
             }
         };
+
         if let LogCommand::ResumeRun { run } | LogCommand::PauseRun { run, before: Some(_) } = &command {
             self.admission().check_resume(run).map_err(|fault| to_status(&fault))?;
         }
@@ -333,8 +335,14 @@ impl OperatorApi {
         let response =
             || match parse_name::<RunId>(&request.run).and_then(|id| self.truncated_run_view(&actor, &id, None)) {
                 Ok(view) => json(&view),
-                Err(_) => json(&self.group_command_response(&request)),
+                Err(_) => json(&self.group_command_response(ActCommand::from(&request))),
             };
         Ok(blocking::run_now(response))
     }
+}
+
+fn parse_tasks(step: &str, host: &str) -> Result<TaskSelector, Status> {
+    let host = if host.is_empty() { None } else { Some(parse_name::<HostName>(host)?) };
+    let step = (!step.is_empty()).then(|| StepId(step.to_owned()));
+    Ok(TaskSelector { step, host })
 }

@@ -15,7 +15,10 @@ use baton_model::{
     outcome::Fault,
     view::{PlanView, RunView, SiteMoveView},
 };
-use baton_proto::v1::{ActRequest, PlanRequest};
+use baton_proto::{
+    act::{ActCommand, AutoAction, DrillAction, RunAction},
+    v1::{ActRequest, PlanRequest},
+};
 use baton_wire::fault::{from_status, to_status};
 use tonic::Status;
 
@@ -37,23 +40,30 @@ fn name_of(actor: &ChangeActor) -> &str {
 
 /// Whether the command can cause work on hosts. This is false for commands that only stop, pause or postpone something.
 fn reaches_hosts(request: &ActRequest) -> bool {
-    let command = (request.verb.as_str(), request.guard.as_str());
-    !matches!(command, ("remove" | "unbook", _) | ("auto", "pause") | ("drill", "put-off"))
+    !matches!(
+        ActCommand::from(request),
+        ActCommand::RemoveGroup { .. }
+            | ActCommand::CancelScheduledRun { .. }
+            | ActCommand::AutoFailover { action: AutoAction::Pause, .. }
+            | ActCommand::Drill { action: DrillAction::Postpone, .. }
+    )
 }
 
 /// The API call whose permissions a command requires at least.
-pub(super) fn call_of_verb(verb: &str) -> OperatorApiCall {
-    match verb {
-        "confirm" => OperatorApiCall::Confirm,
-        "approve" => OperatorApiCall::Approve,
-        "lost" => OperatorApiCall::Lost,
-        "primary" => OperatorApiCall::Primary,
-        "remove" => OperatorApiCall::Remove,
-        "revoke" => OperatorApiCall::Revoke,
-        "notify" => OperatorApiCall::Notify,
-        "auto" => OperatorApiCall::Automatic,
-        "book" | "unbook" | "drill" => OperatorApiCall::Schedule,
-        _ => OperatorApiCall::ControlRun,
+pub(super) fn call_of_command(command: ActCommand<'_>) -> OperatorApiCall {
+    match command {
+        ActCommand::ControlRun { action: RunAction::Confirm { .. }, .. } => OperatorApiCall::Confirm,
+        ActCommand::ControlRun { action: RunAction::Approve { .. }, .. } => OperatorApiCall::Approve,
+        ActCommand::ControlRun { .. } | ActCommand::Unknown { .. } => OperatorApiCall::ControlRun,
+        ActCommand::DeclareLost { .. } => OperatorApiCall::Lost,
+        ActCommand::ConfirmPrimary { .. } => OperatorApiCall::Primary,
+        ActCommand::RemoveGroup { .. } => OperatorApiCall::Remove,
+        ActCommand::Revoke(_) => OperatorApiCall::Revoke,
+        ActCommand::TestChannel { .. } => OperatorApiCall::Notify,
+        ActCommand::AutoFailover { .. } => OperatorApiCall::Automatic,
+        ActCommand::ScheduleRun { .. } | ActCommand::CancelScheduledRun { .. } | ActCommand::Drill { .. } => {
+            OperatorApiCall::Schedule
+        }
     }
 }
 
@@ -176,9 +186,9 @@ impl OperatorApi {
 
     /// Maps an operator command to the API call whose permissions it requires.
     pub(super) fn call_of(&self, request: &ActRequest) -> OperatorApiCall {
-        match request.verb.as_str() {
-            "skip" => self.call_for_skip(request),
-            verb => call_of_verb(verb),
+        match ActCommand::from(request) {
+            ActCommand::ControlRun { action: RunAction::Skip { .. }, .. } => self.call_for_skip(request),
+            command => call_of_command(command),
         }
     }
 
@@ -211,12 +221,14 @@ impl OperatorApi {
                 self.authorize_hosts(actor, &group)?;
             }
         } else {
+            let command = ActCommand::from(request);
             let plan_request = request.start.as_ref().and_then(|start| start.plan.as_ref());
-            let plan_request = plan_request.filter(|_| request.verb == "book");
+            let plan_request = plan_request.filter(|_| matches!(command, ActCommand::ScheduleRun { .. }));
             let group =
                 GroupName::new(plan_request.map_or(request.group.as_str(), |plan_request| plan_request.group.as_str()))
                     .ok();
-            let drills = group.as_ref().filter(|_| request.verb == "drill").and_then(|group| self.drills(group).ok());
+            let is_drill = matches!(command, ActCommand::Drill { .. });
+            let drills = group.as_ref().filter(|_| is_drill).and_then(|group| self.drills(group).ok());
             let runbooks: Vec<RunbookName> = match (plan_request, drills) {
                 (Some(plan_request), _) => RunbookName::new(&*plan_request.runbook).into_iter().collect(),
                 // A drill moves the primary away with one runbook and back with another, and the operator needs

@@ -16,13 +16,12 @@ use baton_platform::{
     identity::{CertificateSubject, RevocationId},
     random::RandomSource,
 };
-use baton_proto::v1::ActRequest;
+use baton_proto::act::Revocation;
 use bytes::Bytes;
 use tonic::Status;
 
 use super::{
     errors::{error_status, parse_name, status_of},
-    group_commands::ANYWAY_GUARD,
     members::records_removal_of,
     operator::OperatorApi,
     views::json,
@@ -38,10 +37,16 @@ const RECENT_RECOVERY: TimeSpan = TimeSpan::from_secs(30 * 86_400);
 impl OperatorApi {
     /// Revokes all certificates of an identity. An unknown identity is not an error, but the response points it out,
     /// because a misspelled name would leave the stolen key valid.
-    pub(super) async fn revoke(&self, actor: ChangeActor, request: ActRequest) -> Result<Bytes, Status> {
-        let subject = parse_revocation_target(&request.member, &actor)?;
-        let revocation = self.revocation_id(&subject, &request).await?;
-        if request.guard != ANYWAY_GUARD {
+    pub(super) async fn revoke(
+        &self,
+        actor: ChangeActor,
+        request_id: &str,
+        reason: &str,
+        request: Revocation<'_>,
+    ) -> Result<Bytes, Status> {
+        let subject = parse_revocation_target(request.subject, &actor)?;
+        let revocation = self.revocation_id(&subject, request.id).await?;
+        if !request.anyway {
             self.check_replacement(&subject, revocation)?;
         }
         let command = LogCommand::Revoke {
@@ -50,11 +55,11 @@ impl OperatorApi {
             replaced_until: self.replaced_until(&subject),
         };
         // Check whether the identity is known before revoking it, because revoking an agent closes its session.
-        let is_current = self.is_known_identity(&request.member);
-        let id = Some(request.request_id).filter(|id| !id.is_empty());
-        self.proposer.propose(actor, &request.reason, id, command).await.map_err(status_of)?;
+        let is_current = self.is_known_identity(request.subject);
+        let id = Some(request_id.to_owned()).filter(|id| !id.is_empty());
+        self.proposer.propose(actor, reason, id, command).await.map_err(status_of)?;
         // Search the audit trail only afterwards: it may be long, and must not delay the revocation.
-        let is_known = is_current || self.is_in_audit_trail(&request.member).await;
+        let is_known = is_current || self.is_in_audit_trail(request.subject).await;
         let mut response = serde_json::json!({ "done": true });
         if !is_known {
             response["unknown"] = true.into();
@@ -90,16 +95,16 @@ impl OperatorApi {
     async fn revocation_id(
         &self,
         subject: &CertificateSubject,
-        request: &ActRequest,
+        requested: &str,
     ) -> Result<Option<RevocationId>, Status> {
-        if request.revocation_id.is_empty() {
+        if requested.is_empty() {
             // The request has no revocation ID. Generate one anyway if an earlier revocation of this identity used an
             // ID. Going back to revoking by issue time could make a revoked certificate valid again.
             return Ok(self
                 .stored_revocation_id(subject)
                 .map(|_| RevocationId::generate(&RandomSource::from_system())));
         }
-        let id: RevocationId = parse_name(&request.revocation_id)?;
+        let id: RevocationId = parse_name(requested)?;
         match self.proposer.require_level(REVOCATION_IDS).await {
             Ok(()) => Ok(Some(id)),
             Err(ProposalError::Refused(_)) => Ok(None),
@@ -229,10 +234,11 @@ mod tests {
             ("ben", "agent/bd1", false),
             ("ben", "operator/ana", false),
         ] {
-            let request =
-                ActRequest { member: identity.to_owned(), reason: "stolen".to_owned(), ..ActRequest::default() };
-            let response =
-                api.revoke(ChangeActor::Operator(actor.to_owned()), request).await.expect("the revocation succeeds");
+            let request = Revocation { subject: identity, id: "", anyway: false };
+            let response = api
+                .revoke(ChangeActor::Operator(actor.to_owned()), "", "stolen", request)
+                .await
+                .expect("the revocation succeeds");
             let response: Value = serde_json::from_slice(&response).expect("a document");
             assert_eq!(response["unknown"] == true, is_unknown, "{identity}");
         }

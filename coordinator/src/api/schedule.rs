@@ -16,7 +16,10 @@ use baton_model::{
     plan::ExecutionPlan,
     time::Moment,
 };
-use baton_proto::v1::{ActRequest, PlanRequest, StartRequest};
+use baton_proto::{
+    act::DrillAction,
+    v1::{PlanRequest, StartRequest},
+};
 use baton_wire::fault::{from_status, to_status};
 use bytes::Bytes;
 use tonic::Status;
@@ -39,9 +42,6 @@ use crate::{
     views,
 };
 
-/// The value of a request's `guard` field that makes a scheduled run start only if it is predicted to complete.
-const MUST_COMPLETE_GUARD: &str = "end";
-
 impl OperatorApi {
     pub fn scheduler(&self) -> RunScheduler {
         let Self { log, proposer, reachability, sampler, sessions, .. } = self.clone();
@@ -50,21 +50,26 @@ impl OperatorApi {
 
     /// Schedules a run. A retry with the same request id has no further effect.
     ///
-    /// If the request's `guard` field is [`MUST_COMPLETE_GUARD`], the run gets an extra start condition: no step after
-    /// the change of primary may be predicted to fail.
-    pub(super) async fn schedule_run(&self, actor: ChangeActor, request: ActRequest) -> Result<Bytes, Status> {
-        let start = request.start.unwrap_or_default();
+    /// With `must_complete`, the run gets an extra start condition: no step after the change of primary may be
+    /// predicted to fail.
+    pub(super) async fn schedule_run(
+        &self,
+        actor: ChangeActor,
+        request_id: &str,
+        start: StartRequest,
+        must_complete: bool,
+    ) -> Result<Bytes, Status> {
         let plan_request = start
             .plan
             .ok_or_else(|| error_status(btn::PLAN_MISSING, "the request to schedule a run has no plan.", ""))?;
-        let id = Some(request.request_id).filter(|id| !id.is_empty());
-        if !self.is_already_done(&actor, id.as_deref().unwrap_or_default()) {
+        let id = Some(request_id.to_owned()).filter(|id| !id.is_empty());
+        if !self.is_already_done(&actor, request_id) {
             let mut plan = blocking::run_now(|| self.make_plan(&plan_request))?;
             if plan.digest().0 != start.digest {
                 let shown = serde_json::from_slice::<ExecutionPlan>(&start.shown).ok();
                 return Err(to_status(&out_of_date(shown.as_ref(), &plan)));
             }
-            if request.guard == MUST_COMPLETE_GUARD {
+            if must_complete {
                 require_completion(&mut plan);
             }
             let inputs = plan_request.inputs.into_iter().collect();
@@ -105,13 +110,19 @@ impl OperatorApi {
 
     /// Builds the Raft log command for `baton drill`. A manually started drill begins immediately, even outside its
     /// maintenance window.
-    pub(super) async fn drill_command(&self, actor: &ChangeActor, request: &ActRequest) -> Result<LogCommand, Status> {
-        let group: GroupName = parse_name(&request.group)?;
-        match request.guard.as_str() {
-            "start" => {
+    pub(super) async fn drill_command(
+        &self,
+        actor: &ChangeActor,
+        request_id: &str,
+        group: &str,
+        action: DrillAction<'_>,
+    ) -> Result<LogCommand, Status> {
+        let group: GroupName = parse_name(group)?;
+        match action {
+            DrillAction::Start { shown } => {
                 let drills = self.drills(&group)?;
-                if !self.is_already_done(actor, &request.request_id) {
-                    self.check_drill_can_start(actor, &group, &drills, request.start.as_ref()).await?;
+                if !self.is_already_done(actor, request_id) {
+                    self.check_drill_can_start(actor, &group, &drills, shown).await?;
                 }
                 // Schedule the drill for the earlier of two times: the local time, and the time according to a majority
                 // of coordinators. The scheduler uses the majority's time, so a local clock that is ahead would
@@ -119,13 +130,13 @@ impl OperatorApi {
                 let (now, time) = (self.proposer.now(), self.reachability.quick_snapshot().await.time());
                 Ok(schedule_drill_command(&group, &drills, time.map_or(now, |time| time.min(now))))
             }
-            "put-off" => {
+            DrillAction::Postpone => {
                 // Check that the group exists and has drills. Otherwise the command would report success for a mistyped
                 // group name.
                 self.drills(&group)?;
                 Ok(LogCommand::PutOffDrill { group })
             }
-            other => Err(error_status(
+            DrillAction::Unknown(other) => Err(error_status(
                 btn::UNKNOWN_REQUEST,
                 format!("unknown drill command {other:?}."),
                 "Use \"start\" or \"put-off\".",
@@ -231,6 +242,8 @@ mod tests {
         state::definitions::tests::{UNFENCED, stored},
     };
 
+    const START: DrillAction<'_> = DrillAction::Start { shown: None };
+
     #[tokio::test]
     async fn only_previewed_plan_can_be_scheduled() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -243,11 +256,10 @@ mod tests {
             ..PlanRequest::default()
         };
         let plan = api.make_plan(&plan_request).expect("a plan");
-        let schedule = |digest: &str| {
+        let schedule = async |digest: &str| {
             let start =
                 StartRequest { plan: Some(plan_request.clone()), digest: digest.to_owned(), ..StartRequest::default() };
-            let request = ActRequest { request_id: format!("r{digest}"), start: Some(start), ..ActRequest::default() };
-            api.schedule_run(ChangeActor::Operator("ana".to_owned()), request)
+            api.schedule_run(ChangeActor::Operator("ana".to_owned()), &format!("r{digest}"), start, false).await
         };
         let refused = schedule("another").await.expect_err("the plan was not previewed");
         assert!(refused.message().starts_with("BTN-0102 "), "{refused}");
@@ -336,19 +348,18 @@ mod tests {
         let drills = "drills: { there: failover, back: failover, every: 90d, window: noon }\n";
         let api = api(directory.path(), &format!("{UNFENCED}{drills}")).await;
         let (shop, ana): (GroupName, _) = ("shop".parse().expect("a name"), ChangeActor::Operator("ana".to_owned()));
-        let request = ActRequest { group: shop.to_string(), guard: "start".to_owned(), ..ActRequest::default() };
-        let error = api.drill_command(&ana, &request).await.expect_err("the primary is unreachable");
+        let error = api.drill_command(&ana, "", "shop", START).await.expect_err("the primary is unreachable");
         let expected_message = "BTN-0354 cannot start a drill of shop now: a critical alert must be resolved first: no coordinator can reach db1";
         assert!(error.message().starts_with(expected_message), "{error}");
         for host in ["db1", "db2"] {
             api.sessions.open(&host.parse().expect("a name"), Hello::default());
         }
-        assert!(matches!(api.drill_command(&ana, &request).await, Ok(LogCommand::BookDrill { .. })));
+        assert!(matches!(api.drill_command(&ana, "", "shop", START).await, Ok(LogCommand::BookDrill { .. })));
         let pause = LogCommand::SetAutomatic { group: shop.clone(), word: AutomaticFailoverAction::Pause };
         let lost = LogCommand::DeclareLost { group: shop, member: "b".parse().expect("a name") };
         for (change, expected) in [(pause, "BTN-0182"), (lost, "BTN-0134")] {
             api.proposer.propose(ana.clone(), "new disk", None, change).await.expect("the change is committed");
-            let refused = api.drill_command(&ana, &request).await.expect_err("the drill is blocked");
+            let refused = api.drill_command(&ana, "", "shop", START).await.expect_err("the drill is blocked");
             assert_eq!(from_status(&refused).expect("a fault").code, expected);
         }
     }
@@ -367,19 +378,17 @@ mod tests {
         let (clock, probes) = (Arc::new(ManualClock::at_unix_ms(time.0)), TcpProber::new(Arc::new(TcpDialer)));
         api.reachability =
             ReachabilityPoller::new(api.log.clone(), api.sessions.clone(), "c1".to_owned(), clock, probes);
-        let request = ActRequest { group: "shop".to_owned(), guard: "start".to_owned(), ..ActRequest::default() };
-        let begins = api.drill_command(&ChangeActor::Operator("ana".to_owned()), &request).await;
+        let begins = api.drill_command(&ChangeActor::Operator("ana".to_owned()), "", "shop", START).await;
         assert!(matches!(begins, Ok(LogCommand::BookDrill { at, .. }) if at == time), "{begins:?}");
     }
 
     /// Defines a second group, `bank`, on the same hosts, with drills and the given failover runbook.
-    async fn define_bank_group(api: &OperatorApi, failover: &str) -> ActRequest {
+    async fn define_bank_group(api: &OperatorApi, failover: &str) {
         let drills = "drills: { there: failover, back: failover, every: 90d, window: noon }\n";
         let (bank, stored) = stored(&format!("{}{drills}", UNFENCED.replace("shop", "bank")), failover);
         let definition = (*stored.definition).clone();
         let define = LogCommand::DefineGroup { group: bank.name, definition, as_before: None };
         api.proposer.propose(api.proposer.local_actor(), "", None, define).await.expect("the group is defined");
-        ActRequest { group: "bank".to_owned(), guard: "start".to_owned(), ..ActRequest::default() }
     }
 
     #[tokio::test]
@@ -387,12 +396,11 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let api = api(directory.path(), UNFENCED).await;
         let starts = "  - { on: new.database, service.start: { name: db } }\n";
-        let request =
-            define_bank_group(&api, &format!("runbook: failover\nsteps:\n  - role.transfer: {{}}\n{starts}")).await;
+        define_bank_group(&api, &format!("runbook: failover\nsteps:\n  - role.transfer: {{}}\n{starts}")).await;
         // Connect only the agent of `db1`, so that the new primary's host is unreachable.
         api.sessions.open(&"db1".parse().expect("a name"), Hello::default());
         let refused = api
-            .drill_command(&ChangeActor::Operator("ana".to_owned()), &request)
+            .drill_command(&ChangeActor::Operator("ana".to_owned()), "", "bank", START)
             .await
             .expect_err("the run would halt");
         let expected_message =
@@ -407,24 +415,22 @@ mod tests {
         api.proposer.raise_level().await.expect("the feature level is raised");
         // The new primary's host is unreachable.
         let starts = "  - { on: new.database, service.start: { name: db } }\n";
-        let group = define_bank_group(&api, &format!("runbook: failover\nsteps:\n  - role.transfer: {{}}\n{starts}"))
-            .await
-            .group;
+        define_bank_group(&api, &format!("runbook: failover\nsteps:\n  - role.transfer: {{}}\n{starts}")).await;
+        let group = "bank".to_owned();
         let name: GroupName = group.parse().expect("a name");
         let scheduler = api.scheduler();
         let (ana, at_unix_ms) =
             (ChangeActor::Operator("ana".to_owned()), api.proposer.now().plus(TimeSpan::from_secs(3600)).0);
-        for guard in [MUST_COMPLETE_GUARD, ""] {
+        for must_complete in [true, false] {
             let (group, runbook) = (group.clone(), "failover".to_owned());
             let plan_request = PlanRequest { group, runbook, at_unix_ms, ..PlanRequest::default() };
             let digest = api.make_plan(&plan_request).expect("a plan").digest().0;
-            let start = Some(StartRequest { plan: Some(plan_request), digest, ..StartRequest::default() });
-            let request = ActRequest { guard: guard.to_owned(), start, ..ActRequest::default() };
-            api.schedule_run(ana.clone(), request).await.expect("the run is scheduled");
+            let start = StartRequest { plan: Some(plan_request), digest, ..StartRequest::default() };
+            api.schedule_run(ana.clone(), "", start, must_complete).await.expect("the run is scheduled");
             let booking = api.with_scheduled_run(name.as_str(), ScheduledRun::clone).expect("a scheduled run");
             let blocked = scheduler.start_all(&[(name.clone(), booking)], &[]).await;
             let has_begun = api.log.with(|replica| replica.state.open_run(&name).is_some());
-            if guard.is_empty() {
+            if !must_complete {
                 assert!(blocked.is_empty() && has_begun, "{blocked:?}");
                 continue;
             }
@@ -453,10 +459,11 @@ mod tests {
     async fn drill_commands_are_refused_for_group_without_drills() {
         let directory = tempfile::tempdir().expect("a directory");
         let api = api(directory.path(), UNFENCED).await;
-        for operation in ["start", "put-off"] {
-            let request = ActRequest { group: "shop".to_owned(), guard: operation.to_owned(), ..ActRequest::default() };
-            let refused =
-                api.drill_command(&ChangeActor::Operator("ana".to_owned()), &request).await.expect_err(operation);
+        for action in [START, DrillAction::Postpone] {
+            let refused = api
+                .drill_command(&ChangeActor::Operator("ana".to_owned()), "", "shop", action)
+                .await
+                .expect_err("there are no drills");
             assert_eq!(from_status(&refused).expect("a fault").code, "BTN-0354");
         }
     }

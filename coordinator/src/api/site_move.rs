@@ -15,7 +15,10 @@ use baton_model::{
     time::{Moment, TimeSpan},
     view::{GroupPhases, PlanView, SitePlanGroupView, SitePlanView, site_blocked_error},
 };
-use baton_proto::v1::{ActRequest, PlanRequest, SitePlanRequest, SiteStartRequest};
+use baton_proto::{
+    act::{ActCommand, RunAction},
+    v1::{ActRequest, PlanRequest, SitePlanRequest, SiteStartRequest},
+};
 use baton_wire::fault::{from_status, to_status};
 use bytes::Bytes;
 use futures::future::join_all;
@@ -244,9 +247,13 @@ impl OperatorApi {
 
     pub(super) async fn control_site_move(&self, actor: &ChangeActor, request: ActRequest) -> Result<Bytes, Status> {
         let id: SiteMoveId = parse_name(&request.run)?;
-        let action =
-            SiteMoveAction::ALL.into_iter().find(|action| action.as_str() == request.verb && request.step.is_empty());
-        let action = action.ok_or_else(|| {
+        let action = match ActCommand::from(&request) {
+            ActCommand::ControlRun { action: RunAction::Pause { .. }, .. } => Some(SiteMoveAction::Pause),
+            ActCommand::ControlRun { action: RunAction::Resume, .. } => Some(SiteMoveAction::Resume),
+            ActCommand::ControlRun { action: RunAction::Abort, .. } => Some(SiteMoveAction::Abort),
+            _ => None,
+        };
+        let action = action.filter(|_| request.step.is_empty()).ok_or_else(|| {
             let message = format!("{id} is a site move, which accepts only pause, resume and abort, without a step.");
             error_status(
                 btn::UNKNOWN_REQUEST,

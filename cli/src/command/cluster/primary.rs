@@ -1,7 +1,7 @@
 //! `baton cluster confirm-primary`: confirms a group's primary after disaster recovery.
 
 use baton_model::ids::{GroupName, MemberName};
-use baton_proto::v1::ActRequest;
+use baton_proto::act::ActCommand;
 use clap::Args;
 use serde_json::Value;
 
@@ -24,15 +24,12 @@ pub struct ConfirmPrimaryArgs {
 impl ConfirmPrimaryArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
-        let request = ActRequest {
-            request_id: client.request_id(),
-            verb: "primary".to_owned(),
-            reason: self.reason.clone(),
-            group: self.group.to_string(),
-            member: self.member.to_string(),
-            guard: if self.anyway { "anyway".to_owned() } else { String::new() },
-            ..ActRequest::default()
+        let command = ActCommand::ConfirmPrimary {
+            group: self.group.as_str(),
+            member: self.member.as_str(),
+            anyway: self.anyway,
         };
+        let request = command.into_request(client.request_id(), &self.reason);
         let done: Value = client.act(request).await?;
         session.print_result(&done, || format!("{} is primary of {}\n", self.member, self.group))?;
         Ok(CliExitStatus::Done)

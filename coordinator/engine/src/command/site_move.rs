@@ -51,8 +51,6 @@ pub enum SiteMoveAction {
 }
 
 impl SiteMoveAction {
-    pub const ALL: [Self; 3] = [Self::Pause, Self::Resume, Self::Abort];
-
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Pause => "pause",
