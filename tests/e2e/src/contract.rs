@@ -70,13 +70,20 @@ pub enum Case {
 }
 
 /// Declares the contract's cases as long tests. The argument is an async function that checks a [`Case`].
+/// `except lost_database` is for a lab that has this case among its short tests.
 #[macro_export]
 macro_rules! contract_tests {
     ($check:ident) => {
+        $crate::contract_tests!($check; lost_database: $crate::contract::Case::Failover($crate::contract::Loss::Server),);
+    };
+    ($check:ident, except lost_database) => {
+        $crate::contract_tests!($check;);
+    };
+    ($check:ident; $($rows:tt)*) => {
         $crate::table_tests! {
             mod cases => $check;
             there_and_back: $crate::contract::Case::ThereAndBack,
-            lost_database: $crate::contract::Case::Failover($crate::contract::Loss::Server),
+            $($rows)*
             lost_host: $crate::contract::Case::Failover($crate::contract::Loss::Host),
             aborts_after_transfer: $crate::contract::Case::AbortsAfterTransfer,
         }

@@ -27,7 +27,7 @@ const GENESYS_DATABASE: &str = "logs1";
 mod of_genesys {
     use super::*;
 
-    contract_tests!(check_genesys);
+    contract_tests!(check_genesys, except lost_database);
 }
 
 // POM has no failover.

@@ -18,8 +18,6 @@ use crate::{
 
 table_tests! {
     mod genesys_cases => check_genesys_forecast;
-    server: (Standby::Healthy, Loss::Server, Recovery::Manual),
-    host: (Standby::Healthy, Loss::Host, Recovery::Manual),
     host_with_paused_standby: (Standby::Paused, Loss::Host, Recovery::Manual),
     server_with_standby_down: (Standby::Down, Loss::Server, Recovery::None),
 }

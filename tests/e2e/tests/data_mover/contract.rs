@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 mod long {
     use super::check_contract;
 
-    baton_system_tests::contract_tests!(check_contract);
+    baton_system_tests::contract_tests!(check_contract, except lost_database);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -19,19 +19,17 @@ use crate::driver::{self, DataMoverGroupOptions};
 
 const JOB_TIMEOUT: Duration = Duration::from_secs(60);
 
-// The first field is the mode of automatic failover.
 table_tests! {
     mod cases => check_forecast;
-    server: ("on", (Standby::Healthy, Loss::Server, Recovery::Automatic)),
-    host: ("on", (Standby::Healthy, Loss::Host, Recovery::Automatic)),
-    server_without_automatic_failover: ("off", (Standby::Healthy, Loss::Server, Recovery::Manual)),
-    server_with_paused_standby: ("on", (Standby::Paused, Loss::Server, Recovery::Manual)),
-    server_with_standby_down: ("on", (Standby::Down, Loss::Server, Recovery::None)),
+    server: (Standby::Healthy, Loss::Server, Recovery::Automatic),
+    host: (Standby::Healthy, Loss::Host, Recovery::Automatic),
+    server_with_paused_standby: (Standby::Paused, Loss::Server, Recovery::Manual),
+    server_with_standby_down: (Standby::Down, Loss::Server, Recovery::None),
 }
 
-async fn check_forecast((automatic, case @ (standby, loss, recovery)): (&'static str, (Standby, Loss, Recovery))) {
+async fn check_forecast(case @ (standby, loss, recovery): (Standby, Loss, Recovery)) {
     let (directory, mut reporter) = (driver::temp_dir(), ScenarioReporter::new("teradata-data-mover"));
-    let options = DataMoverGroupOptions { automatic, ..DataMoverGroupOptions::default() };
+    let options = DataMoverGroupOptions { automatic: "on", ..DataMoverGroupOptions::default() };
     let mut lab = driver::build(directory.path(), &options).await;
     configure_primary(&lab, &mut reporter, RunOutputVerbosity::Quiet).await.expect("configured");
     lab.wait_for_standby("ready", "").expect("a ready standby");

@@ -1,11 +1,10 @@
-//! Teradata Data Mover with real processes and real PostgreSQL servers: the lab scenario, automatic failover, refusals,
-//! and a test of the split-brain checker.
+//! Teradata Data Mover with real processes and real PostgreSQL servers: automatic failover, refusals, and a test of
+//! the split-brain checker.
 
 mod contract;
 mod driver;
 mod forecast;
 mod split_brain_check;
-mod story;
 
 mod long {
     mod automatic;

@@ -17,7 +17,7 @@ mod long {
     use super::*;
     use crate::lab::WAIT_TIMEOUT;
 
-    baton_system_tests::contract_tests!(check_contract);
+    baton_system_tests::contract_tests!(check_contract, except lost_database);
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn start_brings_up_standby_but_not_former_primary() {

@@ -104,4 +104,4 @@ async fn lost_database_is_protected_again_and_moved_back() {
     check_contract(Case::Failover(Loss::Server)).await;
 }
 
-contract_tests!(check_contract);
+contract_tests!(check_contract, except lost_database);

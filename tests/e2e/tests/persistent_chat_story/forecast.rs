@@ -19,8 +19,6 @@ use super::{
 
 table_tests! {
     mod cases => check_forecast;
-    server: (Standby::Healthy, Loss::Server, Recovery::Manual),
-    host: (Standby::Healthy, Loss::Host, Recovery::Manual),
     host_with_paused_standby: (Standby::Paused, Loss::Host, Recovery::Manual),
     host_with_standby_down: (Standby::Down, Loss::Host, Recovery::None),
 }

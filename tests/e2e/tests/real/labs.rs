@@ -160,7 +160,8 @@ find /etc/postgresql /var/lib/postgresql -name '*.conf' -type f -exec cksum {} +
 ls -A /var/run/postgresql
 "#;
 
-    fn run_as_root_beside_postgresql(lab: &str) -> Result<()> {
+    /// `runs` is the number of runs that the lab must list at its end, if that is fixed.
+    fn run_as_root_beside_postgresql(lab: &str, runs: Option<usize>) -> Result<()> {
         if !virtual_host::is_supported() {
             return Ok(());
         }
@@ -170,42 +171,48 @@ ls -A /var/run/postgresql
         machine.shell("mkdir '/var/tmp/lab files'")?;
         let environment = [&ENVIRONMENT[..], &["TMPDIR=/var/tmp/lab files"]].concat();
         let snapshot = format!("{SNAPSHOT}{CLUSTER_SNAPSHOT}ls -A '/var/tmp/lab files'");
-        machine.check_untouched(&snapshot, || machine.run_lab("root", "077", &environment, &[lab]))
+        machine.check_untouched(&snapshot, || {
+            let output = machine.run_lab("root", "077", &environment, &[lab])?;
+            let table = output.lines().skip_while(|line| !line.ends_with("took  result")).skip(1);
+            let listed = table.take_while(|line| !line.is_empty()).count();
+            ensure!(runs.is_none_or(|runs| runs == listed), "{listed} runs instead of {runs:?}:\n{output}");
+            Ok(output)
+        })
     }
 
     #[test]
     fn avaya_pom_lab_leaves_running_postgresql_untouched() -> Result<()> {
-        run_as_root_beside_postgresql("avaya-pom")
+        run_as_root_beside_postgresql("avaya-pom", None)
     }
 
     #[test]
     fn horizon_lab_leaves_running_postgresql_untouched() -> Result<()> {
-        run_as_root_beside_postgresql("horizon-daas")
+        run_as_root_beside_postgresql("horizon-daas", None)
     }
 
     #[test]
     fn genesys_lab_leaves_running_postgresql_untouched() -> Result<()> {
-        run_as_root_beside_postgresql("genesys-framework")
+        run_as_root_beside_postgresql("genesys-framework", Some(8))
     }
 
     #[test]
     fn persistent_chat_lab_leaves_running_postgresql_untouched() -> Result<()> {
-        run_as_root_beside_postgresql("persistent-chat")
+        run_as_root_beside_postgresql("persistent-chat", None)
     }
 
     #[test]
     fn data_mover_lab_leaves_running_postgresql_untouched() -> Result<()> {
-        run_as_root_beside_postgresql("teradata-data-mover")
+        run_as_root_beside_postgresql("teradata-data-mover", Some(4))
     }
 
     #[test]
     fn postgresql_lab_leaves_running_postgresql_untouched() -> Result<()> {
-        run_as_root_beside_postgresql("postgresql")
+        run_as_root_beside_postgresql("postgresql", None)
     }
 
     #[test]
     fn site_lab_leaves_running_postgresql_untouched() -> Result<()> {
-        run_as_root_beside_postgresql("site")
+        run_as_root_beside_postgresql("site", Some(24))
     }
 
     #[test]

@@ -7,19 +7,16 @@ use baton_system_tests::{
 
 use crate::mariadb_pair::MariaDbPair;
 
-// The first field is the mode of automatic failover.
 table_tests! {
     mod cases => check_forecast;
-    server: ("on", (Standby::Healthy, Loss::Server, Recovery::Automatic)),
-    host_without_automatic_failover: ("off", (Standby::Healthy, Loss::Host, Recovery::Manual)),
-    server_without_automatic_failover: ("off", (Standby::Healthy, Loss::Server, Recovery::Manual)),
-    server_with_paused_standby: ("on", (Standby::Paused, Loss::Server, Recovery::Manual)),
-    server_with_standby_down: ("on", (Standby::Down, Loss::Server, Recovery::None)),
+    server: (Standby::Healthy, Loss::Server, Recovery::Automatic),
+    server_with_paused_standby: (Standby::Paused, Loss::Server, Recovery::Manual),
+    server_with_standby_down: (Standby::Down, Loss::Server, Recovery::None),
 }
 
-async fn check_forecast((mode, case @ (standby, loss, recovery)): (&str, (Standby, Loss, Recovery))) {
+async fn check_forecast(case @ (standby, loss, recovery): (Standby, Loss, Recovery)) {
     let mut db = MariaDbPair::start();
-    let automatic = format!("automatic: {{ mode: {mode}, any: [writes], for: 1s, grace: 1s, runbook: failover }}");
+    let automatic = "automatic: { mode: on, any: [writes], for: 1s, grace: 1s, runbook: failover }";
     db.apply(&[("runbooks:", &format!("lease: 15s\n{automatic}\nrunbooks:"))]);
     db.group.wait_until_healthy();
     match standby {

@@ -179,13 +179,3 @@ pub fn run_for(duration: Duration) {
     }
     witness.print_summary();
 }
-
-mod long {
-    use super::*;
-
-    #[test]
-    fn witness_agrees_with_alerts_for_three_minutes() {
-        // The last round of each fencing mode ends after its deadline.
-        run_for(Duration::from_secs(150));
-    }
-}

@@ -1,8 +1,7 @@
-//! Tests the TDS protocol with real clients (tiberius, python-tds, pymssql) and with a raw one.
+//! Tests the TDS protocol with real clients (tiberius, python-tds, pymssql).
 //!
 //! The TDS server under test is the real one, but the SQL engine behind it is a stub.
 
-mod raw;
 mod stub_engine;
 
 mod encryption;

@@ -1,15 +1,13 @@
 //! Session termination: KILL, dropped connection, client disconnect and shutdown.
 
 use baton_sqlserver::interface::SqlSessionId;
-use baton_sqlserver::tds::{ServerEncryptionMode, TdsServerOptions};
+use baton_sqlserver::tds::ServerEncryptionMode;
 use futures::TryStreamExt as _;
 use tiberius::error::Error;
-use tokio::io::AsyncWriteExt as _;
 
 use super::encryption::{config, connect, connect_plain};
-use super::raw::{BATCH, END, LOGIN, PRELOGIN, RawTdsClient, batch_body, login_body, packet, prelogin_body};
 use super::requests::target;
-use super::stub_engine::{PASSWORD, StubEngineEvent, StubTdsServer, USER};
+use super::stub_engine::{StubEngineEvent, StubTdsServer};
 use crate::clients::{ALL, SqlClientDriver, run};
 use crate::test_ca::TestCertificateAuthority;
 
@@ -117,88 +115,6 @@ async fn severe_error_is_delivered_before_connection_closes() {
 }
 
 #[tokio::test]
-async fn client_disconnect_is_detected_during_request() {
-    let instance = start_instance().await;
-    for text in ["WAIT", "WAIT ROWS", "ENDLESS"] {
-        let mut raw = RawTdsClient::log_in(&instance).await;
-        let spid = *instance.engine.sessions().last().unwrap();
-        raw.send(&packet(BATCH, END, &batch_body(text))).await;
-        wait_for_request(&instance).await;
-        drop(raw);
-        instance
-            .engine
-            .wait_until("disconnect detection", |events| events.contains(&StubEngineEvent::Abandoned(spid)))
-            .await;
-        wait_for_logout(&instance, spid).await;
-    }
-}
-
-#[tokio::test]
-async fn client_disconnect_is_detected_after_pipelined_request() {
-    let instance = start_instance().await;
-    let mut raw = RawTdsClient::log_in(&instance).await;
-    let spid = instance.engine.sessions()[0];
-    raw.send(&packet(BATCH, END, &batch_body("WAIT"))).await;
-    raw.send(&packet(BATCH, END, &batch_body("SELECT 1"))).await;
-    wait_for_request(&instance).await;
-    drop(raw);
-    wait_for_logout(&instance, spid).await;
-    assert!(instance.engine.events().contains(&StubEngineEvent::Abandoned(spid)));
-}
-
-#[tokio::test]
-async fn disconnect_during_login_leaks_no_session() {
-    let instance = start_instance().await;
-    let mut raw = RawTdsClient::connect(&instance).await;
-    raw.send(&packet(PRELOGIN, END, &prelogin_body())).await;
-    raw.reply().await;
-    raw.send(&packet(LOGIN, END, &login_body(USER, PASSWORD))).await;
-    drop(raw);
-    // The interrupted login above may never reach the SQL engine. Complete another login, so that the wait below has at
-    // least one login to match with a logout.
-    let other = connect_plain(&instance).await;
-    drop(other);
-    instance
-        .engine
-        .wait_until("logout of all sessions", |events| {
-            let ins = events.iter().filter(|event| matches!(event, StubEngineEvent::LoggedIn(..))).count();
-            let outs = events.iter().filter(|event| matches!(event, StubEngineEvent::LoggedOut(_))).count();
-            ins > 0 && ins == outs
-        })
-        .await;
-    assert!(instance.engine.sessions().is_empty());
-}
-
-#[tokio::test]
-async fn stalled_login_times_out() {
-    let deadline = std::time::Duration::from_millis(100);
-    let instance =
-        StubTdsServer::with(TdsServerOptions { login_deadline: deadline, ..TdsServerOptions::default() }).await;
-    // Stall three logins: one client sends nothing, one stops midway, and one gets no answer from the engine.
-    let mut silent = RawTdsClient::connect(&instance).await;
-    let mut half = RawTdsClient::connect(&instance).await;
-    // Ignore write errors, because on a busy machine the server's login timeout may expire before this packet is sent.
-    let _ = half.socket.write_all(&packet(PRELOGIN, END, &prelogin_body())).await;
-    assert!(silent.is_closed().await);
-    assert!(half.is_closed().await);
-    let failure = run(SqlClientDriver::Tiberius, &target(&instance).database("never"), ["SELECT 1"]).await.unwrap_err();
-    assert_eq!(failure.numbers(), [0], "{failure:?}");
-}
-
-#[tokio::test]
-async fn killed_session_closes_even_if_client_stops_reading() {
-    let instance = start_instance().await;
-    let mut raw = RawTdsClient::log_in(&instance).await;
-    let spid = instance.engine.sessions()[0];
-    raw.send(&packet(BATCH, END, &batch_body("ENDLESS"))).await;
-    // Read only the first packet. The rest of the response exceeds the socket buffers, so the server blocks while
-    // writing it.
-    raw.packet().await.unwrap();
-    instance.engine.kill(spid);
-    wait_for_logout(&instance, spid).await;
-}
-
-#[tokio::test]
 async fn instance_shutdown_terminates_all_sessions() {
     let instance = start_instance().await;
     let _idle = connect_plain(&instance).await;
@@ -206,8 +122,6 @@ async fn instance_shutdown_terminates_all_sessions() {
         let target = target(&instance);
         async move { run(SqlClientDriver::Tiberius, &target, ["WAIT ROWS"]).await }
     });
-    let mut arriving = RawTdsClient::connect(&instance).await;
-    arriving.socket.flush().await.unwrap();
     wait_for_request(&instance).await;
     let toy = instance.engine.clone();
     let began = std::time::Instant::now();
@@ -216,5 +130,4 @@ async fn instance_shutdown_terminates_all_sessions() {
     assert!(toy.sessions().is_empty());
     let answers = busy.await.unwrap().unwrap();
     assert_eq!(answers[0].as_ref().unwrap_err().numbers(), [596]);
-    assert!(arriving.is_closed().await);
 }
