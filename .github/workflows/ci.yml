@@ -8,7 +8,7 @@ on:
   pull_request:
   workflow_dispatch:
   schedule:
-    - cron: "0 3 * * 0"
+    - cron: "0 3 * * *"
 
 permissions:
   contents: read
@@ -26,7 +26,7 @@ jobs:
   debian:
     name: Tests on Debian 12
     runs-on: ubuntu-24.04
-    timeout-minutes: 240
+    timeout-minutes: 360
     container:
       image: rust:1.95.0-bookworm
       # The tests boot systemd in their own namespaces, leave orphaned processes to init, and write to /dev/shm.
@@ -45,7 +45,8 @@ jobs:
         with:
           init-shell: none
       - run: .ci/run
-      - run: tests/long upgrade systems fleet windows mutations
+        if: github.event_name != 'schedule'
+      - run: tests/long release
         if: github.event_name == 'schedule'
 
   sqlserver:

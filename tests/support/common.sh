@@ -11,16 +11,28 @@ as_root=
 # Runs cargo with the settings that all tiers share, so that none rebuilds what another has built.
 # - clippy-driver lints during the build; a separate clippy run would compile every library again. Its binaries lack the
 #   null and unaligned pointer checks of ordinary builds.
-# - Incremental compilation slows down a clean build, and takes tens of gigabytes.
-# - MALLOC_CONF lets rustc's allocator use huge pages.
-test_cargo() {
-    RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__ \
-        CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}" MALLOC_CONF=thp:always,metadata_thp:always cargo "$@"
+test_cargo() { RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__ cargo "$@"; }
+
+# Lets rustc's allocator use huge pages.
+cargo() { MALLOC_CONF=thp:always,metadata_thp:always command cargo "$@"; }
+
+# Cargo never deletes the incremental caches of other versions, features or settings.
+limit_incremental_cache() {
+    cache=${CARGO_TARGET_DIR:-target}/debug/incremental
+    [ -d "$cache" ] && [ "$(du -sm "$cache" | cut -f1)" -gt 25600 ] || return 0
+    echo "deleting $cache, which exceeds 25 GiB"
+    rm -rf "$cache"
 }
+
+lab_programs='--bin baton --bin baton-agent --bin baton-coordinator --bin baton-lab --bin baton-pwsh --bin baton-sqlserver'
 
 # Builds the binaries that tests start. Without a test target, cargo would select other features and build most crates
 # twice.
-build_programs() { test_cargo build --locked --workspace --bins --test wire "$@"; }
+build_programs() {
+    limit_incremental_cache
+    # shellcheck disable=SC2086
+    test_cargo build --locked --workspace $lab_programs --test wire "$@"
+}
 
 install_nextest() {
     cargo nextest --version >/dev/null 2>&1 || {

@@ -9,7 +9,9 @@ import { join, resolve } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as pause } from "node:timers/promises";
 
-const PROGRAMS = resolve(import.meta.dirname ?? new URL(".", import.meta.url).pathname, "../../../target/debug");
+const PROGRAMS =
+  process.env.BATON_TEST_PROGRAMS ??
+  resolve(import.meta.dirname ?? new URL(".", import.meta.url).pathname, "../../../target/debug");
 const TIMEOUT_MS = 90_000;
 const HOSTS = ["h1", "h2", "h3"];
 export const MARKUP = "</title></text></svg><img src=x><script>window.said = 1</script>";

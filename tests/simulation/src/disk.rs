@@ -158,32 +158,32 @@ impl SimulatedDiskFile {
 }
 
 impl StorageBackend for SimulatedDiskFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, redb::BackendError> {
         Ok(self.lock_state()?.live.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         let state = self.lock_state()?;
         let range = offset as usize..offset as usize + out.len();
-        out.copy_from_slice(state.live.get(range).ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(state.live.get(range).ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.write(UnsyncedDiskWrite::Length(len as usize))
+    fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
+        Ok(self.write(UnsyncedDiskWrite::Length(len as usize))?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.write(UnsyncedDiskWrite::Data(offset as usize, data.to_vec()))
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
+        Ok(self.write(UnsyncedDiskWrite::Data(offset as usize, data.to_vec()))?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
         let mut state = self.lock_state()?;
         state.syncs += 1;
         if state.die_at_sync == Some(state.syncs) {
             drop(state);
             self.life.kill();
-            return Err(io::Error::other("simulated power loss"));
+            return Err(io::Error::other("simulated power loss").into());
         }
         self.life.stall(state.slow_ms);
         for write in std::mem::take(&mut state.unsynced) {

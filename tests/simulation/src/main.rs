@@ -18,7 +18,7 @@ use clap::Parser;
 
 /// Run the real coordinators and agents in a deterministic simulation and check invariants
 #[derive(Debug, Parser)]
-#[command(name = "cargo sim")]
+#[command(name = "cargo sim", bin_name = "cargo sim")]
 struct SimulationArgs {
     /// Number of seeds to run (default: 100)
     #[arg(long, value_name = "N")]

@@ -232,7 +232,16 @@ fn build() -> Result<PathBuf> {
     }
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     run(Command::new(cargo)
-        .args(["build", "--quiet", "--profile", "simulation", "-p", "baton-simulation", "--target-dir"])
+        .args([
+            "build",
+            "--quiet",
+            "--profile",
+            "simulation",
+            "--workspace",
+            "--bin",
+            "baton-simulation",
+            "--target-dir",
+        ])
         .arg(&target)
         .current_dir(&tree))
     .context("build the mutated tree")?;

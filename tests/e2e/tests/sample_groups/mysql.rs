@@ -14,7 +14,7 @@ const LAST_CLONE: &str = "SELECT begin_time FROM performance_schema.clone_status
 pub fn is_installed(flavor: Flavor) -> bool {
     let is_installed = flavor == Flavor::MariaDb || flavor.bin_dir().exists();
     if !is_installed {
-        eprintln!("skipped: {} is missing. tests/setup installs it from conda-forge.", flavor.bin_dir().display());
+        eprintln!("NOT TRIED: {} is missing. tests/setup installs it from conda-forge.", flavor.bin_dir().display());
     }
     is_installed
 }

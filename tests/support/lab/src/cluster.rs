@@ -48,16 +48,24 @@ pub struct BatonBinaries {
     pub baton: PathBuf,
 }
 
+/// Where to look for Baton's and the lab's programs: in `BATON_TEST_PROGRAMS` if it is set. Otherwise next to the
+/// current executable, or in its parent directory for a test binary.
+pub(crate) fn program_directories() -> Result<Vec<PathBuf>> {
+    if let Some(directory) = std::env::var_os("BATON_TEST_PROGRAMS") {
+        return Ok(vec![directory.into()]);
+    }
+    let current_exe = std::env::current_exe().context("cannot find the current executable")?;
+    Ok(current_exe.ancestors().skip(1).take(2).map(Path::to_owned).collect())
+}
+
 impl BatonBinaries {
-    /// Finds the binaries next to the current executable, or in its parent directory for a test binary.
+    /// Finds the binaries under test.
     pub fn locate() -> Result<Self> {
-        let current_exe = std::env::current_exe().context("cannot find the current executable")?;
-        let mut directories = current_exe.ancestors().skip(1).take(2);
-        directories.find_map(Self::in_directory).with_context(|| {
+        let directories = program_directories()?;
+        directories.iter().find_map(|directory| Self::in_directory(directory)).with_context(|| {
             format!(
-                "cannot find baton-coordinator, baton-agent and baton next to {}: run \"cargo build \
-                 --workspace --bins\" first",
-                current_exe.display()
+                "cannot find baton-coordinator, baton-agent and baton in {directories:?}: run \"cargo build \
+                 --workspace --bins\" first"
             )
         })
     }

@@ -126,17 +126,13 @@ pub fn run_hidden_subcommand(arguments: &[String]) -> Option<ExitCode> {
     }
 }
 
-/// Finds the `baton-lab` binary. It is either the current executable or one that cargo built in the same target
-/// directory. If this returns `None`, build it with `cargo build -p baton-lab`.
+/// Finds the `baton-lab` binary. It is either the current executable or one next to the binaries under
+/// test. If this returns `None`, build it with `cargo build -p baton-lab`.
 pub fn find_lab_binary() -> Option<PathBuf> {
     let current_exe = std::env::current_exe().ok()?;
     if current_exe.file_name()? == "baton-lab" {
         return Some(current_exe);
     }
-    current_exe
-        .ancestors()
-        .skip(1)
-        .take(2)
-        .map(|directory| directory.join("baton-lab"))
-        .find(|program| program.is_file())
+    let directories = crate::cluster::program_directories().ok()?;
+    directories.iter().map(|directory| directory.join("baton-lab")).find(|program| program.is_file())
 }

@@ -1,4 +1,4 @@
-//! Launcher for `cargo lab`, `cargo crashes` and `cargo bench-all`: builds all required binaries in one build with
+//! Launcher for `cargo lab` and the other cargo aliases: builds all required binaries in one build with
 //! visible progress, then execs the requested program.
 //!
 //! It has no dependencies, so it builds in a second and cargo's progress appears at once.
@@ -13,6 +13,8 @@ use std::{
 
 /// Binaries that test environments need, in addition to the requested program.
 const PROGRAMS: [&str; 5] = ["baton", "baton-agent", "baton-coordinator", "baton-lab", "baton-pwsh"];
+/// Programs that start none of those.
+const SELF_CONTAINED: [&str; 2] = ["baton-simulation", "baton-exploration"];
 
 fn main() -> ExitCode {
     match start() {
@@ -36,7 +38,7 @@ fn start() -> Result<ExitCode, String> {
     }
     // This name becomes the program's `argv[0]`, so that its help text shows the command that the user typed.
     let command_name = format!("cargo {}", program.to_string_lossy().trim_start_matches("baton-"));
-    let mut build = build_command(&profile);
+    let mut build = build_command(&profile, &program);
     let status = build.arg("--bin").arg(program).status().map_err(|error| format!("start {build:?}: {error}"))?;
     if !status.success() {
         // Cargo has printed the error.
@@ -46,7 +48,7 @@ fn start() -> Result<ExitCode, String> {
     Err(format!("start {}: {error}", path.display()))
 }
 
-fn build_command(profile: &OsString) -> Command {
+fn build_command(profile: &OsString, program: &OsString) -> Command {
     if profile == "dist" {
         let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../deploy/package/compile"));
         script.stdout(Stdio::null());
@@ -62,7 +64,9 @@ fn build_command(profile: &OsString) -> Command {
     }
     // Let rustc's allocator use huge pages.
     cargo.env("MALLOC_CONF", "thp:always,metadata_thp:always");
-    cargo.args(PROGRAMS.iter().flat_map(|name| ["--bin", name]));
+    if !SELF_CONTAINED.iter().any(|name| program == name) {
+        cargo.args(PROGRAMS.iter().flat_map(|name| ["--bin", name]));
+    }
     cargo
 }
 

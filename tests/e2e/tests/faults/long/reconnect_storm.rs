@@ -2,8 +2,7 @@
 //! agents reconnect at once, and must not block each other.
 //!
 //! The agents are fakes, each with its own certificate and connection. The default test uses five hundred. The test
-//! with five thousand takes minutes and 3 GB of memory: `tests/run --test faults --ignore-default-filter
-//! --run-ignored only`.
+//! with five thousand takes minutes and 3 GB of memory: `tests/long storm`.
 
 use std::{
     fs,

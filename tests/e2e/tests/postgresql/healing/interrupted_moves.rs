@@ -1,9 +1,7 @@
 //! Cuts the power of the old primary's host, or of the target's, at each step of a switchover and of a site move.
-//!
-//! `BATON_STEPS` selects some steps by their position, as in `0,4`.
 
 use std::{
-    env, fs,
+    fs,
     net::TcpListener,
     time::{Duration, Instant},
 };
@@ -48,6 +46,15 @@ enum Mode {
     Manual,
     /// Without `self_healing`.
     Classic,
+}
+
+/// The step before which the host is lost.
+#[derive(Debug, Clone, Copy)]
+enum Position {
+    Step(usize),
+    /// The database's role transfer.
+    Transfer,
+    AfterTransfer,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -130,9 +137,15 @@ impl Scenario {
     }
 
     /// Returns false if the move has no step at this position.
-    fn interrupt(self, group: &mut HealingGroup, position: usize, lost: usize) -> Result<bool> {
+    fn interrupt(self, group: &mut HealingGroup, position: Position, lost: usize) -> Result<bool> {
         let steps = self.start_move(group)?;
-        let Some((run, step)) = steps.get(position) else { return Ok(false) };
+        let transfer = steps.iter().position(|(_, step)| step["name"] == "role.transfer").context("no transfer")?;
+        let index = match position {
+            Position::Step(index) => index,
+            Position::Transfer => transfer,
+            Position::AfterTransfer => transfer + 1,
+        };
+        let Some((run, step)) = steps.get(index) else { return Ok(false) };
         group.command(&["pause", run, "--before", step["id"].as_str().context("no id")?])?;
         let _release = TcpListener::bind((network::address(OUTSIDE), RELEASE_PORT))?;
         poll_until(RECOVERY_TIMEOUT, "pause", || {
@@ -165,25 +178,19 @@ impl Scenario {
         Ok(true)
     }
 
-    fn interrupt_at(self, position: usize, lost: usize) -> bool {
+    fn interrupt_at(self, position: Position, lost: usize) -> bool {
         let mut has_step = false;
         with_group(&self.options(), |group| {
             let result = self.interrupt(group, position, lost);
-            has_step = result.with_context(|| format!("{self:?}, {} lost at position {position}", HOSTS[lost]))?;
+            has_step = result.with_context(|| format!("{self:?}, {} lost at {position:?}", HOSTS[lost]))?;
             Ok(())
         });
         has_step
     }
 
-    fn interrupt_at_each_step(self) {
-        let selected: Option<Vec<usize>> = env::var("BATON_STEPS")
-            .ok()
-            .map(|list| list.split(',').map(|own| own.parse().expect("a position")).collect());
-        for position in selected.unwrap_or_else(|| (0..100).collect()) {
-            if !(self.interrupt_at(position, OLD) && self.interrupt_at(position, TARGET)) {
-                return;
-            }
-        }
+    /// Returns false if the move has no step at this position.
+    fn lose_either_host_at(self, position: Position) -> bool {
+        self.interrupt_at(position, OLD) && self.interrupt_at(position, TARGET)
     }
 }
 
@@ -221,40 +228,73 @@ const SELF_HEALING: Scenario = Scenario { mode: Mode::SelfHealing, servers: 3, i
 
 #[test]
 fn self_healing_group_survives_loss_of_old_primary_during_switchover() {
-    SELF_HEALING.interrupt_at(1, OLD);
+    SELF_HEALING.interrupt_at(Position::Step(1), OLD);
 }
 
 mod long {
     use super::*;
 
-    #[test]
-    fn self_healing_switchover_survives_power_loss_at_each_step() {
-        SELF_HEALING.interrupt_at_each_step();
+    const PAIR: Scenario = Scenario { servers: 2, ..SELF_HEALING };
+    const SITE_MOVE: Scenario = Scenario { is_site_move: true, ..SELF_HEALING };
+    const MANUAL_SITE_MOVE: Scenario = Scenario { mode: Mode::Manual, ..SITE_MOVE };
+    const CLASSIC: Scenario = Scenario { mode: Mode::Classic, ..SELF_HEALING };
+
+    macro_rules! position_tests {
+        ($($name:ident: $scenario:expr, $position:expr;)*) => {$(
+            #[test]
+            fn $name() {
+                assert!($scenario.lose_either_host_at($position), "the move has no such step");
+            }
+        )*};
+    }
+
+    position_tests! {
+        switchover_survives_loss_at_step_0: SELF_HEALING, Position::Step(0);
+        switchover_survives_loss_at_step_1: SELF_HEALING, Position::Step(1);
+        switchover_survives_loss_at_step_2: SELF_HEALING, Position::Step(2);
+        switchover_survives_loss_at_step_3: SELF_HEALING, Position::Step(3);
+        switchover_survives_loss_at_step_4: SELF_HEALING, Position::Step(4);
+        switchover_survives_loss_at_step_5: SELF_HEALING, Position::Step(5);
+        switchover_survives_loss_at_step_6: SELF_HEALING, Position::Step(6);
+        switchover_survives_loss_at_step_7: SELF_HEALING, Position::Step(7);
+        switchover_survives_loss_at_step_8: SELF_HEALING, Position::Step(8);
+        switchover_survives_loss_at_step_9: SELF_HEALING, Position::Step(9);
+        switchover_survives_loss_at_step_10: SELF_HEALING, Position::Step(10);
+        switchover_survives_loss_at_step_11: SELF_HEALING, Position::Step(11);
+        pair_survives_loss_before_transfer: PAIR, Position::Transfer;
+        pair_survives_loss_after_transfer: PAIR, Position::AfterTransfer;
+        site_move_survives_loss_before_transfer: SITE_MOVE, Position::Transfer;
+        site_move_survives_loss_after_transfer: SITE_MOVE, Position::AfterTransfer;
+        manual_site_move_needs_one_command_before_transfer: MANUAL_SITE_MOVE, Position::Transfer;
+        manual_site_move_needs_one_command_after_transfer: MANUAL_SITE_MOVE, Position::AfterTransfer;
+        classic_switchover_needs_one_command_before_transfer: CLASSIC, Position::Transfer;
+        classic_switchover_needs_one_command_after_transfer: CLASSIC, Position::AfterTransfer;
+    }
+
+    fn interrupt_from(scenario: Scenario, mut index: usize) {
+        while scenario.lose_either_host_at(Position::Step(index)) {
+            index += 1;
+        }
     }
 
     #[test]
-    fn self_healing_pair_survives_power_loss_at_each_step() {
-        Scenario { servers: 2, ..SELF_HEALING }.interrupt_at_each_step();
+    fn switchover_survives_loss_at_later_steps() {
+        interrupt_from(SELF_HEALING, 12);
     }
 
     #[test]
-    fn self_healing_site_move_survives_power_loss_at_each_step() {
-        Scenario { is_site_move: true, ..SELF_HEALING }.interrupt_at_each_step();
-    }
-
-    #[test]
-    fn manual_site_move_needs_one_command_at_each_step() {
-        Scenario { mode: Mode::Manual, is_site_move: true, ..SELF_HEALING }.interrupt_at_each_step();
-    }
-
-    #[test]
-    fn classic_switchover_needs_one_command_at_each_step() {
-        Scenario { mode: Mode::Classic, ..SELF_HEALING }.interrupt_at_each_step();
+    #[ignore = "builds about 100 installations: tests/long positions"]
+    fn other_moves_survive_loss_at_each_step() {
+        std::thread::scope(|scope| {
+            for scenario in [PAIR, SITE_MOVE, MANUAL_SITE_MOVE, CLASSIC] {
+                scope.spawn(move || interrupt_from(scenario, 0));
+            }
+        });
     }
 
     #[test]
     fn classic_pair_returns_to_stopped_primary_after_loss_of_target() {
-        Scenario { mode: Mode::Classic, servers: 2, is_site_move: false }.interrupt_at(4, TARGET);
+        Scenario { mode: Mode::Classic, servers: 2, is_site_move: false }.interrupt_at(Position::Step(4), TARGET);
     }
 
     #[test]

@@ -89,7 +89,7 @@ async fn run_round(pair: &mut PostgresPairFixture, fault: SwitchoverTargetFault)
 #[test]
 fn switchover_to_faulty_standby_loses_no_commits() {
     run_scenario(async |pair: &mut PostgresPairFixture| {
-        for (index, fault) in pair.choose_faults(ALL, round_count("BATON_MOVES")).into_iter().enumerate() {
+        for (index, fault) in pair.choose_faults(ALL, round_count("BATON_MOVES", ALL.len())).into_iter().enumerate() {
             let summary = run_round(pair, fault).await.with_context(|| format!("move {}: {fault:?}", index + 1))?;
             println!("move {}: {fault:?}: {summary}", index + 1);
         }

@@ -40,7 +40,7 @@ impl RealPowerShell {
         let search_path = std::env::var_os("PATH").unwrap_or_default();
         let Some(pwsh) = std::env::split_paths(&search_path).map(|path| path.join("pwsh")).find(|path| path.is_file())
         else {
-            eprintln!("skipped: pwsh is not on PATH. tests/run installs it from conda-forge.");
+            eprintln!("NOT TRIED: pwsh is not on PATH. tests/run installs it from conda-forge.");
             return None;
         };
         let shell = Self { directory: tempfile::tempdir().expect("a directory"), script: None };

@@ -9,7 +9,7 @@ use crate::healing::{
     witness::read_alerts,
 };
 
-/// `tests/long` sets `BATON_MINUTES` for the much longer unattended test.
+/// `BATON_MINUTES` also applies to the much longer unattended test.
 const DURATION_MAX: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

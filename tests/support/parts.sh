@@ -1,0 +1,251 @@
+# The parts of tests/long, one function each. Each runs in a subshell.
+
+released='af1a27f 8625b53a cb1120f4 23d87247'
+
+long='test(/(^|::)long::/)'
+# These raise their priority, which would starve any other test.
+healed='binary(postgresql) & test(/^healing::/)'
+
+export BATON_TEST_PROGRAMS="$PWD/target/simulation"
+
+# Builds the test executables, and optimized programs for them to start.
+programs() {
+    # shellcheck disable=SC2086
+    tests/setup && build_programs --all-targets && cargo build --locked --profile simulation --workspace $lab_programs
+}
+
+# Runs the tests that match a filter. Further arguments are passed to the test runner.
+run_tests() {
+    programs || return
+    set -- test_cargo nextest run --locked --workspace -E "$@"
+    if [ -n "$progress" ]; then resume_tests "$progress.log" "$@"; else "$@" --ignore-default-filter --retries 0; fi
+}
+
+run() { cargo fmt --all --check && run_tests "not $long"; }
+
+stories() { run_tests "$long & not ($healed | test(/::endurance::/))"; }
+
+# Builds a released commit's binaries from git history. The builds share their libraries, so the sources need fresh
+# timestamps.
+build_release() {
+    folder=target/released/$1
+    [ ! -x "$folder/programs/baton-agent" ] || [ ! -d "$folder/source" ] || return 0
+    git cat-file -e "$1^{commit}" 2>/dev/null || {
+        echo "commit $1 is not in this clone: run \"git fetch --unshallow\" first"
+        return 1
+    }
+    rm -rf "$folder" && mkdir -p "$folder/source" "$folder/programs" || return
+    git archive "$1" | tar -x --touch -C "$folder/source" || return
+    (cd "$folder/source" && CARGO_INCREMENTAL=0 CARGO_TARGET_DIR=../../build cargo build --locked --workspace \
+        --bin baton --bin baton-agent --bin baton-coordinator) || return
+    for program in baton baton-coordinator baton-agent; do
+        cp "target/released/build/debug/$program" "$folder/programs/" || return
+    done
+}
+
+upgrade() {
+    for commit in $released; do
+        build_release "$commit" || return
+        (
+            progress=${progress:+$progress.$commit}
+            export BATON_OTHER_PROGRAMS="$PWD/target/released/$commit/programs"
+            run_tests 'binary(system) & test(/(^|::)(rolling|mixed)::/)' --run-ignored all
+        ) || return
+    done
+}
+
+# Packages the binaries in $2 as target/fleet/$1, with the script and options that follow.
+package_for_fleet() {
+    to=$PWD/target/fleet/$1 from=$2
+    shift 2
+    rm -rf "$to" target/fleet/programs && mkdir -p target/fleet/programs || return
+    for program in "$from/baton" "$from/baton-agent" "$from/baton-coordinator" target/debug/baton-lab target/debug/baton-pwsh; do
+        strip -o "target/fleet/programs/${program##*/}" "$program" || return
+    done
+    DPKG_DEB_COMPRESSOR_LEVEL=0 "$@" --programs target/fleet/programs --to "$to"
+}
+
+fleet() {
+    install_for_this 'ansible-core python3-apt openssh-server openssh-client fence-agents ipmitool openipmi' \
+        'Ansible, fence agents and a simulated BMC' || return
+    lint=$PWD/target/ansible-lint
+    [ -x "$lint/bin/ansible-lint" ] || micromamba create --yes --quiet --prefix "$lint" --channel conda-forge ansible-lint || return
+    (cd deploy/ansible && PATH=$lint/bin:$PATH ANSIBLE_HOME=$lint/home ansible-lint --offline) || return
+    last=target/released/${released##* }
+    programs && build_release "${released##* }" && package_for_fleet current "$BATON_TEST_PROGRAMS" deploy/package/build --debian || return
+    package_for_fleet released "$last/programs" "$last/source/deploy/package/build" || return
+    BATON_PACKAGES=$PWD/target/fleet run_tests 'binary(real) & test(/::(ansible|power_fencing)::/)' --run-ignored all
+}
+
+life() { run_tests 'binary(life) & not test(/::endurance::/)'; }
+
+# Print the measurements even if the test passes.
+endurance() { BATON_MINUTES=${BATON_MINUTES:-60} run_tests 'test(/::endurance::/)' --success-output final; }
+
+moves() { BATON_MOVES=50 run_tests 'binary(real) & test(/^long::postgresql::/)'; }
+
+pgbouncer() { run_tests 'binary(real) & test(/^pgbouncer::long::/)' --success-output final; }
+
+# Prints each round as it finishes. BATON_SEED=NUMBER replays the faults of an earlier one. An extra 25% of failovers
+# run without synchronous replication. All of it takes hours: set BATON_FAILOVERS=0 for switchovers only, or
+# BATON_MOVES=0 for failovers only.
+postgresql() {
+    BATON_MOVES=${BATON_MOVES:-200} BATON_FAILOVERS=${BATON_FAILOVERS:-200} \
+        run_tests 'binary(postgresql) & test(/^long::/)' --no-capture
+}
+
+healing() { run_tests "$long & $healed"; }
+
+faults() { BATON_MINUTES=${BATON_MINUTES:-60} run_tests 'test(/^healing::long::(faults|saturation)::/)' --no-capture; }
+
+positions() { run_tests 'test(/::interrupted_moves::/)' --run-ignored only --no-capture; }
+
+partitions() { BATON_RUNS=50 BATON_FAULTS=50 run_tests 'binary(partitions)'; }
+
+storm() { run_tests 'test(/::reconnect_storm::/)' --run-ignored only; }
+
+forecast() { BATON_CASES=${BATON_CASES:-100} run_tests 'test(/::forecast_matches_event/)' --no-capture; }
+
+# Installs versions of PostgreSQL from conda-forge. They work only where a test mounts their directory: at $1.
+install_postgresql() {
+    root=$1
+    shift
+    for version in "$@"; do
+        prefix=$PWD/target/postgresql-versions$root/$version
+        [ ! -x "$prefix/bin/postgres" ] || continue
+        echo "installing from conda-forge into $prefix: PostgreSQL $version"
+        micromamba create --yes --quiet --always-copy --prefix "$prefix" --relocate-prefix "$root/$version" \
+            --channel conda-forge "postgresql=$version" || return
+    done
+}
+
+servers() {
+    install_postgresql /usr/lib/postgresql 10 12 13 17 18 && install_postgresql /opt 13 18 &&
+        BATON_POSTGRESQL=$PWD/target/postgresql-versions NEXTEST_SUCCESS_OUTPUT=final \
+            run_tests 'binary(postgresql) & not test(/::interrupted_moves::/)' --run-ignored only
+}
+
+packages() { run_tests 'binary(real) & test(/::packages::/)'; }
+
+# The binaries are linked against a glibc that the oldest system has, and packaged twice, the second time as a newer
+# revision.
+systems() {
+    command -v debootstrap >/dev/null || install_for_this debootstrap 'fresh systems' || return
+    python3 -c 'import ensurepip, venv' 2>/dev/null || install_for_this python3-venv 'a virtual environment for zig, which links the binaries' || return
+    for release in bookworm bullseye; do
+        root=target/systems/$release
+        [ -d "$root" ] || {
+            # Build in a temporary directory, so that a partial system is never used. unshare drops debootstrap's mounts
+            # even if it is killed.
+            made=target/$release.part
+            rm -rf --one-file-system "$made" && mkdir -p target/systems &&
+                unshare --mount debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus "$release" "$made" \
+                    >target/debootstrap.log || {
+                tail -n 5 target/debootstrap.log
+                return 1
+            }
+            mv "$made" "$root"
+        }
+    done
+    rm -rf target/packages/1 target/packages/2
+    deploy/package/build --glibc 2.17 --to target/packages/1 &&
+        deploy/package/build --glibc 2.17 --programs "${CARGO_TARGET_DIR:-target}/$(uname -m)-unknown-linux-gnu/dist" \
+            --revision 2 --to target/packages/2 &&
+        BATON_SYSTEMS=$PWD/target/systems BATON_PACKAGES=$PWD/target/packages \
+            run_tests 'binary(real) & test(/::systems::/)' --run-ignored all
+}
+
+# Installs Debian packages. Arguments: package names, and their purpose.
+install_for_this() {
+    echo "installing $1: $2"
+    # shellcheck disable=SC2086
+    install_debian $1
+}
+
+windows() {
+    missing=$(deploy/windows/cargo --needs)
+    is_installed wine64 || missing="$missing wine64"
+    [ -z "$missing" ] || install_for_this "$missing" 'a compiler for Windows, and Wine' || return
+    /usr/bin/rustc -V
+    export CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER="$PWD/tests/e2e/wine/wine"
+    built=${CARGO_TARGET_DIR:-$PWD/target}/windows/x86_64-pc-windows-gnu/debug
+    # For this target, clippy asks for a const initializer even where a thread_local has one.
+    lints=-Dwarnings__CLIPPY_HACKERY__-Aclippy::missing_const_for_thread_local__CLIPPY_HACKERY__
+    echo 'types and lints' &&
+        RUSTC_WORKSPACE_WRAPPER=/usr/bin/clippy-driver CLIPPY_ARGS=$lints \
+            deploy/windows/cargo check -p baton-agent -p baton-cli -p baton-pwsh --lib --bins &&
+        echo 'tests under Wine' &&
+        deploy/windows/cargo test --lib -p baton-encoding -p baton-platform -p baton-cli -- \
+            --skip open_reader_keeps_old_content_after_atomic_write &&
+        # One thread: Wine loses service handles when several threads of a process call the service manager.
+        deploy/windows/cargo test -p baton-agent-actions --test windows -- --test-threads 1 &&
+        deploy/windows/cargo build -p baton-agent -p baton-cli -p baton-pwsh --bins &&
+        programs &&
+        tests/e2e/wine/service "$built/baton-agent.exe" &&
+        tests/e2e/wine/fencing "$built" &&
+        tests/e2e/wine/sql-login &&
+        export BATON_WINDOWS="$built" &&
+        run_tests 'test(=persistent_chat_scenario_passes_all_checks)' &&
+        cargo crashes --only persistent-chat --party agent --moment before --jobs 1 || return
+    cat <<'LEFT_OUT'
+skipped: the agent's other tests, which start bash, servers and Linux programs; and replacing a file that is
+open for reading, which Wine refuses.
+In the scenario, coordinators and the simulated SQL Server run on Linux; agents and the simulated PowerShell are Windows builds.
+Wine does not verify permissions, service restarts, stored events or the installer: run tests/windows-server.ps1 on Windows Server.
+LEFT_OUT
+}
+
+workflow() {
+    install_conda actionlint:actionlint pwsh:powershell || return
+    actionlint .github/workflows/*.yml && pwsh -NoProfile -NonInteractive -File tests/e2e/windows/installer.ps1
+}
+
+properties() {
+    # The compiler is needed too: Java runs a source file, so no prebuilt class file has to be trusted.
+    java --list-modules 2>/dev/null | grep -q '^jdk.compiler' || {
+        install_for_this default-jdk-headless 'Java, and its compiler' || return
+    }
+    run_tests 'test(/::properties::tests::java::/)' --run-ignored all
+}
+
+# Extract promtool from the package, because installing it would start a server.
+monitoring() {
+    PROMTOOL=$(command -v promtool) || {
+        folder=$PWD/target/prometheus
+        PROMTOOL=$folder/usr/bin/promtool
+        [ -x "$PROMTOOL" ] || {
+            echo 'extracting promtool from the prometheus package'
+            mkdir -p "$folder" && (cd "$folder" && apt-get download -qq prometheus && dpkg-deb -x prometheus_*.deb .) || return
+        }
+    }
+    export PROMTOOL
+    "$PROMTOOL" check rules deploy/monitoring/baton-rules.yaml && "$PROMTOOL" test rules tests/e2e/alerts/alarms.yaml || return
+    run_tests 'test(/^http::metrics::/)' --run-ignored only
+}
+
+# Saves screenshots to BATON_PICTURES if set. BATON_PICTURES=docs/images regenerates those of the README and the manual.
+web() {
+    missing=
+    command -v chromium >/dev/null || missing=chromium
+    command -v node >/dev/null || missing="$missing nodejs"
+    command -v npm >/dev/null || missing="$missing npm"
+    [ -z "$missing" ] || install_for_this "$missing" 'a browser and its test driver' || return
+    install_conda oauth2-proxy:oauth2-proxy || return
+    programs && (cd tests/e2e/browser && npm ci --ignore-scripts --no-audit --no-fund --silent) &&
+        node --test --test-concurrency=1 tests/e2e/browser/*.test.mjs || return
+    [ -z "${BATON_PICTURES:-}" ] || node tests/e2e/browser/screenshots.mjs "$BATON_PICTURES"
+}
+
+seeds() { cargo sim --from "${BATON_SEED:-1}" --seeds 300; }
+sequences() { cargo sim --from $((1000000 + ${BATON_SEED:-0})) --seeds 50; }
+sites() { cargo sim --from $((2000000 + ${BATON_SEED:-0})) --seeds 60; }
+entries() { cargo sim --entries; }
+mutations() { cargo sim --mutations; }
+model() { cargo model; }
+bounded() { cargo model --bounded; }
+crashes() { tests/setup && cargo crashes --sample ${progress:+--results "$progress.cells" --resume}; }
+
+matrix() {
+    tests/setup && mkdir -p "$evidence" &&
+        cargo crashes --results "$evidence/matrix.$(source_digest matrix).cells" --resume --minutes 30
+}
