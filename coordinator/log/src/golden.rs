@@ -12,11 +12,12 @@ use openraft::Membership;
 use openraft::StoredMembership;
 use openraft::entry::RaftEntry;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
+    VoteResponse,
 };
 
 use crate::encoding::{Encodable, decode, encode};
+use crate::messages::{AppendResponse, CandidateRequest};
 use crate::raft::{
     CommittedLeaderId, EntryPayload, LogId, ProposalBytes, RaftLogEntry, RaftNode, RaftRuntime, RaftTypes,
     SnapshotMeta, Vote,
@@ -90,18 +91,17 @@ fn messages_between_coordinators_match_golden_file() {
         entries,
         leader_commit,
     };
-    let vote_request =
-        |last_log_id, leadership_transfer| VoteRequest::<Types> { vote: candidate, last_log_id, leadership_transfer };
+    let vote_request = |last_log_id, is_transfer| CandidateRequest { vote: candidate, last_log_id, is_transfer };
     let vote_response = |vote, vote_granted, last_log_id| VoteResponse::<Types> { vote, vote_granted, last_log_id };
     let transferred = |response: TransferLeaderResponse<Types>| response;
     let snapshot = SnapshotMeta { last_log_id: later, last_membership: StoredMembership::new(earlier, membership()) };
     let lines = [
         golden_line("heartbeat", &append(None, Vec::new(), None)),
         golden_line("append", &append(earlier, entries.collect(), Some(log_id(5, 298)))),
-        golden_line("append accepted", &AppendEntriesResponse::<Types>::Success),
-        golden_line("append accepted in part", &AppendEntriesResponse::<Types>::PartialSuccess(later)),
-        golden_line("append in conflict", &AppendEntriesResponse::<Types>::Conflict),
-        golden_line("append of a deposed leader", &AppendEntriesResponse::<Types>::HigherVote(candidate)),
+        golden_line("append accepted", &AppendResponse::Accepted),
+        golden_line("append accepted in part", &AppendResponse::AcceptedUpTo(later)),
+        golden_line("append in conflict", &AppendResponse::Conflict),
+        golden_line("append of a deposed leader", &AppendResponse::HigherVote(candidate)),
         golden_line("vote request", &vote_request(None, false)),
         golden_line("vote request after a transfer", &vote_request(later, true)),
         golden_line("vote granted", &vote_response(candidate, true, None)),

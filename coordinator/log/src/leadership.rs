@@ -38,6 +38,9 @@ pub(crate) async fn watch<A: RaftApplication, R: AsyncRuntime>(
         let leadership = {
             // Clone the metrics and release the borrow at once, because holding it blocks openraft's core task.
             let current_metrics = metrics.borrow_and_update().clone();
+            if current_metrics.state == ServerState::Shutdown {
+                break;
+            }
             let term = current_metrics.vote.leader_id.term;
             let is_self = current_metrics.state == ServerState::Leader;
             let leader =

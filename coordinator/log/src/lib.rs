@@ -40,6 +40,7 @@ mod log;
 mod machine;
 mod quorum_freshness;
 mod members;
+mod messages;
 pub mod node_id;
 mod options;
 mod peer_guard;

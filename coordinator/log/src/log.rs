@@ -191,7 +191,9 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         saved.map_err(|error| RaftLogError::Storage(error.to_string()))?;
         self.inner.raft.initialize(members).await.map_err(|e| match e {
             RaftError::APIError(InitializeError::NotAllowed(_)) => RaftLogError::AlreadyInitialized,
-            RaftError::APIError(InitializeError::NotInMembers(e)) => RaftLogError::Refused(e.to_string()),
+            RaftError::APIError(e @ (InitializeError::NotInMembers(_) | InitializeError::InvalidMembership(_))) => {
+                RaftLogError::Refused(e.to_string())
+            }
             RaftError::Fatal(fatal) => RaftLogError::from_fatal(fatal),
         })?;
         // openraft returns shortly before its metrics include the members. Wait, so that [`RaftLog::status`] does not

@@ -1,6 +1,6 @@
 //! Cluster membership changes: members, voters and their addresses.
 //!
-//! Each change is a log entry, and may be incomplete when the leader dies. Changing the voters takes two entries, and
+//! Each change is a log entry, and may be incomplete when the leader dies. Replacing a voter takes two entries, and
 //! in between (joint consensus) a majority of both sets is required. openraft does not finish an interrupted change
 //! automatically.
 

@@ -87,11 +87,11 @@ impl RaftOptions {
             // can vote for another node. The pause must cover the leader lease, one election timeout and the election
             // itself.
             quorum_loss_probe_interval: Some(self.election_max_ms.saturating_mul(3)),
-            // A restarted leader must win a new election instead of resuming its term. Otherwise the old and the new
-            // process would share a term, and agents would still accept tasks that the old process had sent.
+            // A restarted leader starts as a follower. An immediate campaign, which has no pre-vote, could depose its
+            // successor.
             enable_leader_restore: Some(false),
             // Reconnect to a recovered peer within half a second, about as fast as an election.
-            backoff: "50ms 100ms 200ms ...500ms".to_owned(),
+            backoff: Some("50ms 100ms 200ms ...500ms".to_owned()),
             ..openraft::Config::default()
         };
         config.validate().map_err(|e| RaftLogError::Options(e.to_string()))

@@ -18,8 +18,8 @@ use futures::{Stream, future::BoxFuture, stream::BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::{AsyncRuntime, Instant, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use tonic::transport::Channel;
@@ -28,6 +28,7 @@ use tonic::{Code, Request, Response, Status};
 use crate::commit_updates;
 use crate::encoding::{Encodable, decode, encode};
 use crate::leader_contact::LeaderContact;
+use crate::messages::{AppendResponse, CandidateRequest};
 use crate::options::RaftOptions;
 use crate::peer_guard::RaftPeerValidator;
 use crate::quorum_freshness::{NEVER_MS, QuorumConfirmationTracker};
@@ -205,7 +206,8 @@ impl<R: AsyncRuntime> RaftClient<R> {
     /// Fetches the term and index of the peer's last log entry, or `None` if it is unreachable. This sends a pre-vote
     /// request, because a pre-vote has no side effects and every Baton version includes the position in its reply.
     pub(crate) async fn fetch_log_position(&mut self, deadline: Duration) -> Option<(u64, u64)> {
-        let request = VoteRequest::<RaftTypes<R>>::new(Vote::new(0, self.peers.node_id), None);
+        let request =
+            CandidateRequest { vote: Vote::new(0, self.peers.node_id), last_log_id: None, is_transfer: false };
         let response: Result<VoteResponse<RaftTypes<R>>, _> =
             self.call(RPCTypes::Vote, &request, deadline, |mut c, r| async move { c.pre_vote(r).await }).await;
         Some(response.ok()?.last_log_id.map_or((0, 0), |last| (**last.committed_leader_id(), last.index)))
@@ -251,7 +253,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
         &mut self,
         request: AppendEntriesRequest<RaftTypes<R>>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
+    ) -> Result<AppendResult<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
         // Use a short deadline for heartbeats, and a longer one for entries, which must wait for the follower's fsync.
         let deadline = match request.entries.is_empty() {
             true => option.soft_ttl(),
@@ -260,25 +262,26 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
         self.peers.contact.record_append();
         let term = request.vote.leader_id.term;
         let before = self.peers.guard.acknowledged(self.target, term);
-        let response: AppendEntriesResponse<RaftTypes<R>> =
+        let response: AppendResponse =
             self.call(RPCTypes::AppendEntries, &request, deadline, |mut c, r| async move { c.append(r).await }).await?;
         match (&response, request.entries.last(), &request.prev_log_id) {
-            (AppendEntriesResponse::Success, Some(last), _) => {
+            (AppendResponse::Accepted, Some(last), _) => {
                 self.peers.guard.acknowledge(self.target, term, last.log_id.index);
             }
-            (AppendEntriesResponse::Conflict, _, Some(missing)) => {
+            (AppendResponse::Conflict, _, Some(missing)) => {
                 self.peers.guard.on_missing_entry(self.target, missing.index, before).map_err(|e| unreachable(&e))?;
             }
             _ => {}
         }
-        Ok(response)
+        let invalid = || unreachable(&Status::internal("the peer reports a conflict before the first log entry"));
+        Ok(response.into_result(&request).ok_or_else(invalid)?)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<StreamAppendResult<RaftTypes<R>>, R>>, R>>
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<AppendResult<RaftTypes<R>>, R>>, R>>
     where
         S: Stream<Item = AppendEntriesRequest<RaftTypes<R>>> + Send + Unpin + 'static,
     {
@@ -291,6 +294,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
         request: VoteRequest<RaftTypes<R>>,
         option: RPCOption,
     ) -> Result<VoteResponse<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
+        let request = CandidateRequest::new(request);
         let deadline = option.soft_ttl();
         // Read before the call, because this node sends appends of its own as soon as it has won.
         let (sent, own_silence) = (R::Instant::now(), self.peers.contact.silent_for());
@@ -306,6 +310,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
         request: VoteRequest<RaftTypes<R>>,
         option: RPCOption,
     ) -> Result<VoteResponse<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
+        let request = CandidateRequest::new(request);
         let deadline = option.soft_ttl();
         self.call(RPCTypes::Vote, &request, deadline, |mut c, r| async move { c.pre_vote(r).await }).await
     }

@@ -90,15 +90,16 @@ pub type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
 pub type LogId = openraft::LogId<CommittedLeaderId>;
 /// The candidate that this node voted for, and whether a majority granted the vote.
 pub type Vote = openraft::impls::Vote<LeaderId>;
+pub type Membership = openraft::Membership<u64, RaftNode>;
 /// The contents of a log entry: blank, a proposal ([`ProposalBytes`]), or a membership change.
-pub type EntryPayload = openraft::EntryPayload<ProposalBytes, u64, RaftNode>;
+pub type EntryPayload = openraft::EntryPayload<ProposalBytes, Membership>;
 pub type RaftLogEntry = openraft::Entry<CommittedLeaderId, EntryPayload>;
 /// A Raft membership, with the id of the log entry that set it.
-pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, RaftNode>;
+pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
 /// The last log id and the membership that a snapshot covers.
-pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, RaftNode>;
+pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership>;
 /// A snapshot's metadata together with its serialized data.
-pub type Snapshot = openraft::Snapshot<CommittedLeaderId, u64, RaftNode, Bytes>;
+pub type Snapshot = openraft::Snapshot<CommittedLeaderId, Membership, Bytes>;
 
 /// openraft's type configuration over runtime `R`.
 pub struct RaftTypes<R>(PhantomData<fn() -> R>);
@@ -111,6 +112,8 @@ impl<R: AsyncRuntime> openraft::RaftTypeConfig for RaftTypes<R> {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, RaftNode>;
     type Payload = EntryPayload;
     type Entry = RaftLogEntry;
     type AsyncRuntime = R;

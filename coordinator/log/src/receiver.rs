@@ -12,7 +12,7 @@ use baton_proto::v1::{RaftReply, RaftRequest, RaftRoute, RaftSnapshotPart};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::{AsyncRuntime, Raft};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -21,6 +21,7 @@ use crate::dead_leader::LeaderLiveness;
 use crate::encoding::{Encodable, encode};
 use crate::leader_contact::LeaderContact;
 use crate::machine::StateMachine;
+use crate::messages::{AppendResponse, CandidateRequest, last_log_id};
 use crate::node_id::member_number;
 use crate::options::RaftOptions;
 use crate::peer_guard::{RaftCallerRole, RaftPeerValidator};
@@ -87,7 +88,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
     /// that, an empty log may mean that the node has lost acknowledged entries. Its vote could then elect a candidate
     /// that also lacks them.
     async fn accept_vote(&self, request: Request<RaftRequest>) -> Result<VoteRequest<RaftTypes<R>>, Status> {
-        let vote_request: VoteRequest<RaftTypes<R>> = self.accept(request, RaftCallerRole::Other).await?;
+        let vote_request: CandidateRequest = self.accept(request, RaftCallerRole::Other).await?;
         // A candidate that was removed from the cluster would not get the vote anyway. Reject its request explicitly,
         // so that it learns of its removal.
         let members = self.raft.metrics().borrow_watched().membership_config.clone();
@@ -98,7 +99,8 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
         if self.store.is_empty() && vote_request.last_log_id.is_some_and(|last| last.index() > 0) {
             return Err(Status::failed_precondition("a node with an empty log cannot vote in an existing cluster"));
         }
-        Ok(vote_request)
+        let own = self.raft.metrics().borrow_watched().vote;
+        Ok(vote_request.for_voter(own))
     }
 
     fn authorized<T>(&self, request: Request<T>) -> Result<T, Status> {
@@ -145,10 +147,11 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeer for RaftPeerService<A, R> {
         let request: AppendEntriesRequest<RaftTypes<R>> = self.accept(request, RaftCallerRole::Leader).await?;
         let committed = request.leader_commit.map_or(0, |last| last.index());
         self.contact.record_append();
-        let response = self.raft.append_entries(request).await.map_err(unavailable)?;
+        let last = last_log_id(&request);
+        let response = AppendResponse::from_result(self.raft.append_entries(request).await.map_err(unavailable)?, last);
         // A `HigherVote` response means that the sender is a deposed leader. Ignore its quorum confirmation, which is
         // stale.
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(response, AppendResponse::HigherVote(_)) {
             self.liveness.record_append();
             self.quorum.record_from_leader(committed, majority_ago_ms, answered_ms);
         }

@@ -344,24 +344,24 @@ fn journal_format_matches_golden_file() {
 struct SimulatedDisk(std::sync::Arc<std::sync::Mutex<(Vec<u8>, Vec<u8>)>>);
 
 impl StorageBackend for SimulatedDisk {
-    fn len(&self) -> Result<u64, std::io::Error> {
+    fn len(&self) -> Result<u64, redb::BackendError> {
         Ok(self.0.lock().expect("the lock is not poisoned").0.len() as u64)
     }
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), std::io::Error> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         let disk = self.0.lock().expect("the lock is not poisoned");
         out.copy_from_slice(&disk.0[offset as usize..offset as usize + out.len()]);
         Ok(())
     }
-    fn set_len(&self, length: u64) -> Result<(), std::io::Error> {
+    fn set_len(&self, length: u64) -> Result<(), redb::BackendError> {
         self.0.lock().expect("the lock is not poisoned").0.resize(length as usize, 0);
         Ok(())
     }
-    fn sync_data(&self) -> Result<(), std::io::Error> {
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
         let mut disk = self.0.lock().expect("the lock is not poisoned");
         disk.1 = disk.0.clone();
         Ok(())
     }
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), std::io::Error> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
         let mut disk = self.0.lock().expect("the lock is not poisoned");
         disk.0[offset as usize..offset as usize + data.len()].copy_from_slice(data);
         Ok(())

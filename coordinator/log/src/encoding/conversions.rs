@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::io;
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
+    VoteResponse,
 };
 use openraft::{AsyncRuntime, Membership};
 
 use super::{Encodable, invalid, layout};
+use crate::messages::{AppendResponse, CandidateRequest};
 use crate::raft::{
     CommittedLeaderId, EntryPayload, LogId, RaftLogEntry, RaftNode, RaftTypes, SnapshotMeta, StoredMembership, Vote,
 };
@@ -194,13 +195,13 @@ impl<R: AsyncRuntime> Encodable for AppendEntriesRequest<RaftTypes<R>> {
     }
 }
 
-impl<R: AsyncRuntime> Encodable for AppendEntriesResponse<RaftTypes<R>> {
+impl Encodable for AppendResponse {
     type Layout = layout::AppendResponse;
 
     fn to_layout(&self) -> Self::Layout {
         match self {
-            Self::Success => layout::AppendResponse::Accepted,
-            Self::PartialSuccess(last) => layout::AppendResponse::AcceptedUpTo(last.to_layout()),
+            Self::Accepted => layout::AppendResponse::Accepted,
+            Self::AcceptedUpTo(last) => layout::AppendResponse::AcceptedUpTo(last.to_layout()),
             Self::Conflict => layout::AppendResponse::Conflict,
             Self::HigherVote(vote) => layout::AppendResponse::HigherVote(vote.to_layout()),
         }
@@ -208,24 +209,24 @@ impl<R: AsyncRuntime> Encodable for AppendEntriesResponse<RaftTypes<R>> {
 
     fn from_layout(response: Self::Layout) -> io::Result<Self> {
         Ok(match response {
-            layout::AppendResponse::Accepted => Self::Success,
-            layout::AppendResponse::AcceptedUpTo(last) => Self::PartialSuccess(read(last)?),
+            layout::AppendResponse::Accepted => Self::Accepted,
+            layout::AppendResponse::AcceptedUpTo(last) => Self::AcceptedUpTo(read(last)?),
             layout::AppendResponse::Conflict => Self::Conflict,
             layout::AppendResponse::HigherVote(vote) => Self::HigherVote(read(vote)?),
         })
     }
 }
 
-impl<R: AsyncRuntime> Encodable for VoteRequest<RaftTypes<R>> {
+impl Encodable for CandidateRequest {
     type Layout = layout::VoteRequest;
 
     fn to_layout(&self) -> Self::Layout {
-        let is_transfer = self.leadership_transfer;
+        let is_transfer = self.is_transfer;
         layout::VoteRequest { vote: self.vote.to_layout(), last: self.last_log_id.to_layout(), is_transfer }
     }
 
     fn from_layout(layout::VoteRequest { vote, last, is_transfer }: Self::Layout) -> io::Result<Self> {
-        Ok(Self { vote: read(vote)?, last_log_id: read(last)?, leadership_transfer: is_transfer })
+        Ok(Self { vote: read(vote)?, last_log_id: read(last)?, is_transfer })
     }
 }
 

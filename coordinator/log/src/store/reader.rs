@@ -6,7 +6,7 @@ use std::ops::{Bound, Range, RangeBounds};
 
 use openraft::entry::RaftEntry;
 use openraft::{AsyncRuntime, LogIdOptionExt, RaftLogReader};
-use redb::ReadableDatabase;
+use redb::{ReadableDatabase, ReadableTable as _};
 
 use super::tail::approximate_size;
 use super::{ENTRIES, LogStore};

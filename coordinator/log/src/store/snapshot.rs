@@ -7,7 +7,7 @@
 use std::io;
 
 use bytes::Bytes;
-use redb::ReadableDatabase;
+use redb::{ReadableDatabase, ReadableTable as _};
 
 use super::committer::LogStoreChange;
 use super::{LogStore, SNAPSHOT_PARTS};

@@ -137,26 +137,26 @@ impl SimulatedDiskFile {
 }
 
 impl StorageBackend for SimulatedDiskFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, redb::BackendError> {
         Ok(self.lock_state()?.live.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         let state = self.lock_state()?;
         let range = offset as usize..offset as usize + out.len();
-        out.copy_from_slice(state.live.get(range).ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(state.live.get(range).ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.write(UnsyncedWrite::Length(len as usize))
+    fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
+        Ok(self.write(UnsyncedWrite::Length(len as usize))?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.write(UnsyncedWrite::Data(offset as usize, data.to_vec()))
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
+        Ok(self.write(UnsyncedWrite::Data(offset as usize, data.to_vec()))?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
         let latency = self.lock_state()?.sync_latency;
         if !latency.is_zero() {
             std::thread::sleep(latency);
@@ -165,7 +165,7 @@ impl StorageBackend for SimulatedDiskFile {
         state.syncs += 1;
         if state.cut_at_sync == Some(state.syncs) {
             state.cut_power(|| false);
-            return Err(io::Error::other("the power is gone"));
+            return Err(io::Error::other("the power is gone").into());
         }
         for write in std::mem::take(&mut state.unsynced) {
             write.apply_to(&mut state.durable);

@@ -33,6 +33,13 @@ fn expression_results_keep_their_json_types() {
     }
 }
 
+/// Every release halts a run here. A newer CEL library that evaluates it would make coordinators diverge.
+#[test]
+fn ordering_a_nan_is_an_error() {
+    let result = evaluate("double(lag) > 5.0", json!({ "lag": "NaN" }));
+    assert!(matches!(result, Err(ExpressionError::Evaluation { .. })), "{result:?}");
+}
+
 #[test]
 fn map_iteration_follows_key_order() {
     let many: serde_json::Map<String, Value> = (0..200).map(|n| (format!("k{n:03}"), json!(n))).collect();
