@@ -26,17 +26,18 @@ pub struct ModelCheckResult {
     pub unreached: Vec<&'static str>,
 }
 
-/// Explores all states of the model, or stops at the first violation.
+/// Explores all states of the model, or stops at the first violation or after `states_max` visited states.
 ///
 /// It uses one thread. With two, lock contention outweighs the gain, and counterexamples may not be the shortest.
-pub fn explore<M>(model: M) -> ModelCheckResult
+pub fn explore<M>(model: M, states_max: usize) -> ModelCheckResult
 where
     M: Model + Send + Sync + 'static,
     M::State: Clone + PartialEq + Hash + Debug + Send + Sync + 'static,
     M::Action: Clone + PartialEq + Debug,
 {
     let began = Instant::now();
-    let checker = model.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+    let checker =
+        model.checker().target_state_count(states_max).finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     let took = began.elapsed();
     let mut found = checker.discoveries();
     let properties = checker.model().properties();
@@ -50,8 +51,8 @@ where
         }
     }
     ModelCheckResult {
-        // If no property was violated, the model checker finishes only after it has visited every state.
-        complete: violations.is_empty() && checker.is_done(),
+        // If no property was violated, the model checker finishes only at the limit or after every state.
+        complete: violations.is_empty() && checker.state_count() < states_max,
         states: checker.state_count(),
         unique_states: checker.unique_state_count(),
         depth: checker.max_depth(),
@@ -61,10 +62,21 @@ where
     }
 }
 
+impl ModelCheckResult {
+    /// Whether every state was visited, no property is violated, and every expected state was reached.
+    pub fn is_proof(&self) -> bool {
+        self.complete && self.unreached.is_empty()
+    }
+}
+
 impl fmt::Display for ModelCheckResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = self.duration.as_secs_f64();
-        let how = if self.complete { "complete" } else { "stopped early" };
+        let how = match (self.complete, self.violations.is_empty()) {
+            (true, _) => "complete",
+            (false, true) => "stopped at the state limit",
+            (false, false) => "stopped early",
+        };
         write!(
             f,
             "{how}: {} states, {} unique, depth {}, {seconds:.1} s",

@@ -1,6 +1,7 @@
 //! Defines the named model-checking configurations. The small configurations run as tests, and the full ones take
 //! minutes.
 
+use self::ModelSize::{Bounded, Full, Small};
 use crate::{
     exploration::{ModelCheckResult, explore},
     lease::{self, LeaseModel},
@@ -13,8 +14,27 @@ use crate::{
 pub struct NamedModelCheckConfig {
     pub name: &'static str,
     pub extent: ModelCheckBounds,
-    /// Whether this model check is too large to run as part of the test suite.
-    pub full: bool,
+    pub size: ModelSize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ModelSize {
+    /// Runs as a test.
+    Small,
+    /// Runs in the release suite.
+    Full,
+    /// Too large to finish. The soak searches it up to the state limit.
+    Bounded,
+}
+
+impl ModelSize {
+    /// The limit of visited states, including duplicates.
+    pub fn states_max(self) -> usize {
+        match self {
+            Small => 20_000_000,
+            Full | Bounded => 150_000_000,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -25,11 +45,11 @@ pub enum ModelCheckBounds {
 }
 
 impl ModelCheckBounds {
-    pub fn explore(self) -> ModelCheckResult {
+    pub fn explore(self, states_max: usize) -> ModelCheckResult {
         match self {
-            ModelCheckBounds::Orders(extent) => explore(TaskDispatchModel::new(extent)),
-            ModelCheckBounds::Lease(extent) => explore(LeaseModel::new(extent)),
-            ModelCheckBounds::StandbySet(extent) => explore(StandbySetModel::new(extent)),
+            ModelCheckBounds::Orders(extent) => explore(TaskDispatchModel::new(extent), states_max),
+            ModelCheckBounds::Lease(extent) => explore(LeaseModel::new(extent), states_max),
+            ModelCheckBounds::StandbySet(extent) => explore(StandbySetModel::new(extent), states_max),
         }
     }
 }
@@ -79,13 +99,12 @@ pub const STANDBY_SET: StandbySetModelBounds = StandbySetModelBounds {
 /// Returns all named model-checking configurations.
 pub fn all() -> Vec<NamedModelCheckConfig> {
     let budget = ORDERS.budget;
-    let small = |name, extent| NamedModelCheckConfig { name, extent: ModelCheckBounds::Orders(extent), full: false };
-    let full = |name, extent| NamedModelCheckConfig { name, extent: ModelCheckBounds::Orders(extent), full: true };
+    let small = |name, extent| NamedModelCheckConfig { name, extent: ModelCheckBounds::Orders(extent), size: Small };
+    let full = |name, extent| NamedModelCheckConfig { name, extent: ModelCheckBounds::Orders(extent), size: Full };
     let blind = orders::DispatchModelBounds { actions: ActionEffectDetectability::Blind, ..ORDERS };
-    let with_lease = |name, extent, full| NamedModelCheckConfig { name, extent: ModelCheckBounds::Lease(extent), full };
+    let with_lease = |name, extent, size| NamedModelCheckConfig { name, extent: ModelCheckBounds::Lease(extent), size };
     let with_set =
-        |name, extent, full| NamedModelCheckConfig { name, extent: ModelCheckBounds::StandbySet(extent), full };
-    // Two failovers with changes of the set, a restore and a call-off all at once need several gigabytes of memory.
+        |name, extent, size| NamedModelCheckConfig { name, extent: ModelCheckBounds::StandbySet(extent), size };
     let two_failovers = |set_changes, restores, call_offs| StandbySetModelBounds {
         budget: StandbySetEventLimits { commits: 2, set_changes, restores, failovers: 2, call_offs },
         ..STANDBY_SET
@@ -132,7 +151,7 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
         full("orders-superseded-election", orders::DispatchModelBounds { terms: 2, ..SUPERSEDED }),
         small("orders-twin", orders::DispatchModelBounds { twin: true, ..ORDERS }),
         small("orders-leaders", orders::DispatchModelBounds { terms: 3, ..ORDERS }),
-        with_lease("lease-silence", LEASE, false),
+        with_lease("lease-silence", LEASE, Small),
         with_lease(
             "lease-death",
             lease::LeaseModelBounds {
@@ -140,7 +159,7 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
                 budget: lease::LeaseModelEventLimits { crashes: 1, ..LEASE.budget },
                 ..LEASE
             },
-            false,
+            Small,
         ),
         with_lease(
             "lease-hang",
@@ -149,10 +168,10 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
                 budget: lease::LeaseModelEventLimits { hangs: 1, retries: 1, ..LEASE.budget },
                 ..LEASE
             },
-            false,
+            Small,
         ),
-        with_lease("lease-file", lease::LeaseModelBounds { terms: 1, lenient: true, ..LEASE }, false),
-        with_lease("lease-overridden", lease::LeaseModelBounds { terms: 1, overridden: true, ..LEASE }, false),
+        with_lease("lease-file", lease::LeaseModelBounds { terms: 1, lenient: true, ..LEASE }, Small),
+        with_lease("lease-overridden", lease::LeaseModelBounds { terms: 1, overridden: true, ..LEASE }, Small),
         full(
             "orders-word-fault",
             orders::DispatchModelBounds {
@@ -185,13 +204,14 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
         with_lease(
             "lease-silence-death",
             lease::LeaseModelBounds { budget: lease::LeaseModelEventLimits { crashes: 1, ..LEASE.budget }, ..LEASE },
-            true,
+            Full,
         ),
-        with_lease("lease-late-questions", lease::LeaseModelBounds { late_heartbeats: true, ..LEASE }, true),
-        with_set("standby-set-change", STANDBY_SET, false),
-        with_set("standby-set-rejoin", StandbySetModelBounds { after_failover: true, ..STANDBY_SET }, false),
-        with_set("standby-set-two-acks", StandbySetModelBounds { count: 2, ..STANDBY_SET }, true),
-        with_set("standby-set-failovers-change", two_failovers(1, 0, 0), true),
-        with_set("standby-set-failovers-restore", two_failovers(0, 1, 1), true),
+        with_lease("lease-late-questions", lease::LeaseModelBounds { late_heartbeats: true, ..LEASE }, Full),
+        with_set("standby-set-change", STANDBY_SET, Small),
+        with_set("standby-set-rejoin", StandbySetModelBounds { after_failover: true, ..STANDBY_SET }, Small),
+        with_set("standby-set-two-acks", StandbySetModelBounds { count: 2, ..STANDBY_SET }, Full),
+        with_set("standby-set-failovers-change", two_failovers(1, 0, 0), Full),
+        with_set("standby-set-failovers-restore", two_failovers(0, 1, 1), Full),
+        with_set("standby-set-failovers-all", two_failovers(1, 1, 1), Bounded),
     ]
 }

@@ -408,6 +408,10 @@ impl Model for TaskDispatchModel {
             Property::sometimes(
                 "a deposed leader's order is in flight to a host with a newer leader",
                 |model: &Self, state: &DispatchModelState| {
+                    if model.extent.terms == 1 {
+                        // These bounds have no deposed leader.
+                        return true;
+                    }
                     state.sent.iter().any(|message| match &*model.messages.get(*message) {
                         ModelNetworkMessage::ToAgent {
                             leader: leader_id,
@@ -423,7 +427,8 @@ impl Model for TaskDispatchModel {
             ),
             Property::sometimes("an aborted run is fully rolled back", |model: &Self, state: &DispatchModelState| {
                 let record = model.records.get(state.committed);
-                record.state.runs.values().any(|run| run.phase == RunPhase::RolledBack)
+                let can_abort = model.extent.budget.commands > 0;
+                !can_abort || record.state.runs.values().any(|run| run.phase == RunPhase::RolledBack)
             }),
         ]
     }

@@ -3,37 +3,39 @@
 
 use baton_exploration::{
     exploration::ModelCheckResult,
-    extents::{self, LEASE, ModelCheckBounds, ORDERS, STANDBY_SET},
+    extents::{self, LEASE, ModelCheckBounds, ModelSize, ORDERS, STANDBY_SET},
     lease, orders,
     orders::ActionEffectDetectability,
     standby_set::{InjectedStandbySetBug, NO_COMMIT_IS_LOST, StandbySetEventLimits, StandbySetModelBounds},
 };
 
 /// Runs the named model check, and asserts that it visits every state and finds no violation. Also asserts that the
-/// model reaches every expected condition except those listed in `unreached`.
-fn assert_holds(name: &str, unreached: &[&str]) {
+/// model reaches every expected condition.
+fn assert_holds(name: &str) {
     let named = extents::all().into_iter().find(|entry| entry.name == name).expect("the exploration exists");
-    let exploration = named.extent.explore();
+    let exploration = named.extent.explore(named.size.states_max());
     println!("{name}: {exploration}");
     assert!(exploration.violations.is_empty(), "{exploration}");
-    assert!(exploration.complete && exploration.states > exploration.unique_states, "{exploration}");
-    assert_eq!(exploration.unreached, unreached, "{exploration}");
+    assert!(exploration.is_proof() && exploration.states > exploration.unique_states, "{exploration}");
 }
 
 fn assert_violates(extent: ModelCheckBounds, rules: &[&str]) {
-    let exploration: ModelCheckResult = extent.explore();
+    let exploration: ModelCheckResult = extent.explore(ModelSize::Small.states_max());
     println!("{exploration}");
     assert!(!exploration.complete, "no violation was found: {exploration}");
     let broken: Vec<&str> = exploration.violations.keys().copied().collect();
     assert!(broken.iter().any(|rule| rules.contains(rule)), "{exploration}");
 }
 
-const NO_ABORT: &str = "an aborted run is fully rolled back";
-const NO_DEPOSED: &str = "a deposed leader's order is in flight to a host with a newer leader";
+#[test]
+fn model_that_exceeds_its_state_limit_proves_nothing() {
+    let result = ModelCheckBounds::Lease(LEASE).explore(100);
+    assert!(result.violations.is_empty() && !result.complete && !result.is_proof(), "{result}");
+}
 
 #[test]
 fn tasks_from_deposed_leader_are_rejected() {
-    assert_holds("orders-word", &[]);
+    assert_holds("orders-word");
 }
 
 #[test]
@@ -45,22 +47,22 @@ fn not_waiting_for_earlier_run_lets_superseded_task_act() {
 
 #[test]
 fn host_obeys_only_one_leader_per_term() {
-    assert_holds("orders-twin", &[NO_ABORT]);
+    assert_holds("orders-twin");
 }
 
 #[test]
 fn fencing_holds_with_two_deposed_leaders() {
-    assert_holds("orders-leaders", &[NO_ABORT]);
+    assert_holds("orders-leaders");
 }
 
 #[test]
 fn agent_restart_does_not_extend_primary_lease() {
-    assert_holds("lease-death", &[]);
+    assert_holds("lease-death");
 }
 
 #[test]
 fn overriding_lease_wait_applies_only_to_unreachable_hosts() {
-    assert_holds("lease-overridden", &[]);
+    assert_holds("lease-overridden");
 }
 
 const FENCE_RESPECTED: &str = "no task acts below an acknowledged fence";
@@ -157,7 +159,7 @@ fn skipped_task_can_still_run_if_its_dispatch_is_not_logged() {
 
 #[test]
 fn failover_during_standby_set_change_loses_no_commit() {
-    assert_holds("standby-set-change", &[]);
+    assert_holds("standby-set-change");
 }
 
 /// Asserts that the bug loses a commit in one failover, with this many changes of the set and restores before it.
@@ -212,32 +214,32 @@ mod long {
 
     #[test]
     fn task_runs_at_most_once_despite_crash_or_timeout() {
-        assert_holds("orders-doubt", &[NO_ABORT]);
+        assert_holds("orders-doubt");
     }
 
     #[test]
     fn timed_out_task_never_overlaps_its_retry() {
-        assert_holds("orders-retry", &[NO_DEPOSED]);
+        assert_holds("orders-retry");
     }
 
     #[test]
     fn delayed_tasks_from_previous_runbook_run_have_no_effect() {
-        assert_holds("orders-twice", &[NO_ABORT]);
+        assert_holds("orders-twice");
     }
 
     #[test]
     fn failover_waits_until_unreachable_primary_has_stopped() {
-        assert_holds("lease-silence", &[]);
+        assert_holds("lease-silence");
     }
 
     #[test]
     fn retried_failover_keeps_waiting_until_old_primary_has_stopped() {
-        assert_holds("lease-hang", &[]);
+        assert_holds("lease-hang");
     }
 
     #[test]
     fn host_with_outdated_group_config_is_not_assumed_fenced() {
-        assert_holds("lease-file", &[]);
+        assert_holds("lease-file");
     }
 
     #[test]
@@ -282,16 +284,16 @@ mod long {
 
     #[test]
     fn second_failover_after_rejoin_loses_no_commit() {
-        assert_holds("standby-set-rejoin", &[]);
+        assert_holds("standby-set-rejoin");
     }
 
     #[test]
     fn superseded_run_cannot_act_after_failover_has_moved_role() {
-        assert_holds("orders-superseded", &[NO_DEPOSED, NO_ABORT]);
+        assert_holds("orders-superseded");
     }
 
     #[test]
     fn task_skipped_for_unreachable_host_never_executes_later() {
-        assert_holds("orders-left-out", &[NO_ABORT]);
+        assert_holds("orders-left-out");
     }
 }
