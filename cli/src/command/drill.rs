@@ -7,6 +7,7 @@ use baton_model::{
     time::TimeSpan,
     view::{GroupView, PlanView, SystemStatusView},
 };
+use baton_platform::os;
 use baton_proto::{
     act::{ActCommand, DrillAction},
     v1::{PlanRequest, SiteGroupOptions, SitePlanRequest, StartRequest},
@@ -45,7 +46,7 @@ pub struct FailoverDrillArgs {
 enum FailoverDrillCommand {
     /// Start a drill of a group or a site
     ///
-    /// Moves the primary role, and later moves it back. On a terminal, shows the plan and asks first.
+    /// Moves the primary role, and later moves it back. At a shell prompt, shows the plan and asks first.
     Start(StartDrillArgs),
     /// Postpone automatic drills for a week
     #[command(name = "postpone", alias = "put-off")]
@@ -115,8 +116,8 @@ impl FailoverDrillArgs {
 impl StartDrillArgs {
     async fn perform(&self, session: &CliSession, client: &mut CoordinatorClient) -> Result<CliExitStatus, CliError> {
         let Some(group) = &self.group else { return self.drill_site(session, client).await };
-        // Scripts that were written before there was a prompt have no --yes.
-        let start = match terminal::is_interactive() && !self.yes {
+        // A script needs no --yes, even if it has inherited a terminal.
+        let start = match terminal::is_interactive() && os::is_shell_job() && !self.yes {
             true => self.confirm_plan(session, client, group).await?,
             false => None,
         };

@@ -10,5 +10,5 @@ pub(crate) use own::file_of;
 pub use own::limit_retained_memory;
 pub use own::{
     AGENT_CONFIGURATION, AGENT_STATE, HAS_LOCALES, LocalSocketListener, PERSONAL_CONFIGURATION, RELOAD_HINT,
-    bind_group_socket, boot_id, boot_ms, browser, hardware_ms, has_display, stderr, supports_ansi,
+    bind_group_socket, boot_id, boot_ms, browser, hardware_ms, has_display, is_shell_job, stderr, supports_ansi,
 };

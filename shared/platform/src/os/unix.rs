@@ -84,6 +84,12 @@ pub fn supports_ansi() -> bool {
     true
 }
 
+/// Whether this command was typed at a prompt. An interactive shell gives each job its own process group, whereas the
+/// commands of a script stay in the script's.
+pub fn is_shell_job() -> bool {
+    rustix::process::getpgrp() == rustix::process::getpid()
+}
+
 /// Whether a graphical display is available for a browser.
 pub fn has_display() -> bool {
     let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());

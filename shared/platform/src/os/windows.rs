@@ -85,6 +85,11 @@ pub fn supports_ansi() -> bool {
     enable_ansi(STD_OUTPUT_HANDLE) && enable_ansi(STD_ERROR_HANDLE)
 }
 
+/// Whether this command is known to have been typed at a prompt. Windows shells start a script's commands the same way.
+pub fn is_shell_job() -> bool {
+    false
+}
+
 /// Whether a graphical display is available for a browser.
 pub fn has_display() -> bool {
     std::env::var_os("SSH_CONNECTION").is_none()

@@ -259,12 +259,28 @@ fn wait_for_failback(world: &TestInstallation) {
 }
 
 #[test]
+fn drill_does_not_prompt_in_script_with_terminal() {
+    let world = start();
+    write_group(&world, "orders", DRILLS);
+    world.apply("orders");
+    let drill = format!("{:?} drill start orders -r audit\n", world.cluster.command(&[]).get_program());
+    let script = world.write("drill.sh", &drill);
+
+    let terminal = format!("echo no | script -qec 'sh {}' /dev/null", script.display());
+    let output =
+        Command::new("sh").args(["-c", &terminal]).envs(world.cluster.environment()).output().expect("sh runs");
+
+    let shown = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && shown.contains("the drill is starting"), "{shown}");
+}
+
+#[test]
 fn drill_of_database_moves_its_dependents_there_and_back() {
     let world = start();
     write_group(&world, "orders", DRILLS);
     world.apply("orders");
     let terminal = format!(
-        "echo no | script -qec '{:?} drill start orders -r audit' /dev/null",
+        "echo no | script -qec 'exec {:?} drill start orders -r audit' /dev/null",
         world.cluster.command(&[]).get_program()
     );
     let declined =
