@@ -164,8 +164,8 @@ impl HealthProbe {
             result => result,
         };
         result.map_text(|text| {
-            let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
-            context.redact(&line).chars().take(RESULT_CHARS_MAX).collect()
+            let line = context.redact(text).split_whitespace().collect::<Vec<_>>().join(" ");
+            line.chars().take(RESULT_CHARS_MAX).collect()
         })
     }
 

@@ -8,7 +8,11 @@ use serde_json::Value;
 use tonic::Status;
 
 use super::{gate::Caller, operator::OperatorApi, views::json};
-use crate::{authorization::OperatorApiCall, blocking, state::passwords::StoredPasswords};
+use crate::{
+    authorization::{AuthorizationTarget, OperatorApiCall},
+    blocking,
+    state::passwords::StoredPasswords,
+};
 
 /// What a response can contain.
 #[derive(Default)]
@@ -40,13 +44,14 @@ impl MaskScope {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct ResponseMasker(StoredPasswords);
 
 impl ResponseMasker {
-    /// The mask is empty for a caller who may read the files anyway.
+    /// The mask is empty for a caller whose certificate and entry in the access file both allow reading the files.
     pub async fn mask_for(&self, api: &OperatorApi, caller: &Caller, scope: &MaskScope) -> PasswordMask {
-        if caller.has_role_for(OperatorApiCall::Files) {
+        let call = OperatorApiCall::Files;
+        if caller.has_role_for(call) && api.authorize(&caller.actor, call, AuthorizationTarget::default()).is_ok() {
             return PasswordMask::default();
         }
         blocking::run_queued(|| {

@@ -6,10 +6,11 @@
 use std::{borrow::Cow, sync::LazyLock};
 
 use regex::Regex;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 mod literals;
 mod mask;
+mod remnants;
 
 pub use literals::LiteralPasswords;
 pub use mask::PasswordMask;
@@ -81,7 +82,10 @@ pub fn mask_value(key: &str, value: &Value) -> Value {
         Value::String(text) => mask_script(text).into(),
         // In a plan, a text with secrets is a list of pieces, and the piece `{ secret: NAME }` holds only a name.
         Value::Object(entries) if key == "pieces" && entries.contains_key("secret") => value.clone(),
-        Value::Object(entries) => entries.iter().map(|(key, inner)| (key.clone(), mask_value(key, inner))).collect(),
+        Value::Object(entries) => {
+            let mask_field = |name: &str, field: &Value| mask_value(effective_key(key, entries, name), field);
+            entries.iter().map(|(name, field)| (name.clone(), mask_field(name, field))).collect()
+        }
         Value::Array(items) => {
             let arguments: Option<Vec<String>> = items.iter().map(|item| item.as_str().map(str::to_owned)).collect();
             match arguments.filter(|_| !names_credential(key)) {
@@ -92,6 +96,19 @@ pub fn mask_value(key: &str, value: &Value) -> Value {
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
     }
+}
+
+/// Returns the key that decides whether the field `name` of the mapping `parent` is a password. In
+/// `passwords: { app: … }` every field is one, but in `credentials: { user: …, password: … }` only one is.
+pub fn effective_key<'a>(parent: &str, fields: &Map<String, Value>, name: &'a str) -> &'a str {
+    let is_collection = parent.ends_with(['s', 'S']) && names_credential(parent);
+    let describes_parent = matches!(name, "type" | "description" | "pieces" | "file" | "path");
+    if !is_collection || describes_parent {
+        return name;
+    }
+
+    let has_only_passwords = parent.to_ascii_lowercase().ends_with("passwords");
+    if has_only_passwords || !fields.keys().any(|key| names_credential(key)) { "credentials" } else { name }
 }
 
 /// Whether a key is an HTTP header that carries credentials, or names a password in any part of a `file.edit` key path.

@@ -7,14 +7,16 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{HIDDEN, PasswordMask, mask_file_content, mask_shown_arguments, mask_shown_script, names_credential};
+use super::{
+    HIDDEN, PasswordMask, effective_key, mask_file_content, mask_shown_arguments, mask_shown_script, names_credential,
+};
 use crate::{
     expression::{StringTemplate, TemplatePart},
     plan::ExecutionPlan,
 };
 
 /// A shorter value would match all over a document.
-const CHARS_MIN: usize = 4;
+pub(super) const CHARS_MIN: usize = 4;
 /// The keys of prose and of bare expressions, in which the word "password" introduces none.
 const SKIPPED_KEYS: [&str; 9] =
     ["description", "name", "because", "refuse", "confirm", "approval", "when", "expect", "for"];
@@ -116,7 +118,12 @@ impl LiteralPasswords {
                 let is_variable = is_variable || matches!(key, "vars" | "inputs");
                 let is_name = |field: &Value| !is_variable && NAME_SECTIONS.contains(&key) && !field.is_object();
                 for (name, field) in fields.iter().filter(|(_, field)| !is_name(field)) {
-                    self.search(if name == "default" { key } else { name }, field, is_variable);
+                    let field_key = match name.as_str() {
+                        "default" => key,
+                        _ if is_variable => effective_key(key, fields, name),
+                        name => name,
+                    };
+                    self.search(field_key, field, is_variable);
                 }
             }
             Value::Array(items) => {
@@ -242,6 +249,10 @@ mod tests {
     fn literal_is_found_wherever_a_password_belongs() {
         for file in [
             json!({ "vars": { "db_password": "hunter2" } }),
+            json!({ "vars": { "passwords": { "app": "hunter2" } } }),
+            json!({ "vars": { "api_tokens": { "east": { "app": "hunter2" } } } }),
+            json!({ "vars": { "credentials": { "user": "orders", "password": "hunter2" } } }),
+            json!({ "inputs": { "passwords": { "type": "list", "default": ["hunter2"] } } }),
             json!({ "inputs": { "api_token": { "type": "string", "default": "hunter2" } } }),
             json!({ "url": "https://app:hunter2@${host.address}/" }),
             json!({ "url": "https://db1/health?token=hunter2" }),

@@ -5,34 +5,47 @@ use std::collections::BTreeSet;
 use aho_corasick::{AhoCorasick, MatchKind};
 use serde_json::Value;
 
-use super::HIDDEN;
+use super::{HIDDEN, remnants::RemnantMask};
 
 #[derive(Debug, Clone, Default)]
-pub struct PasswordMask(Option<AhoCorasick>);
+pub struct PasswordMask {
+    whole: Option<AhoCorasick>,
+    remnants: Option<RemnantMask>,
+}
 
 impl PasswordMask {
     pub(crate) fn new<'a>(passwords: impl Iterator<Item = &'a str>) -> Self {
-        let forms: BTreeSet<String> = passwords.flat_map(quoted_forms).collect();
-        let build = || AhoCorasick::builder().match_kind(MatchKind::LeftmostLongest).build(&forms);
-        Self((!forms.is_empty()).then(|| build().expect("the limits on files and inputs keep the automaton small")))
+        let forms: BTreeSet<String> = passwords.flat_map(written_forms).collect();
+        if forms.is_empty() {
+            return Self::default();
+        }
+
+        let whole = AhoCorasick::builder()
+            .match_kind(MatchKind::LeftmostLongest)
+            .build(&forms)
+            .expect("the limits on files and inputs keep the automaton small");
+        Self { whole: Some(whole), remnants: Some(RemnantMask::new(&forms)) }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_none()
+        self.whole.is_none()
     }
 
     /// The length of the longest text that is masked, in bytes.
     pub fn longest(&self) -> usize {
-        self.0.as_ref().map_or(0, AhoCorasick::max_pattern_len)
+        self.whole.as_ref().map_or(0, AhoCorasick::max_pattern_len)
     }
 
     pub fn matches(&self, bytes: &[u8]) -> bool {
-        self.0.as_ref().is_some_and(|finder| finder.is_match(bytes))
+        self.whole.as_ref().is_some_and(|finder| finder.is_match(bytes))
     }
 
     pub fn mask_text(&self, text: &mut String) {
-        if let Some(finder) = self.0.as_ref().filter(|finder| finder.is_match(text.as_str())) {
+        if let Some(finder) = self.whole.as_ref().filter(|finder| finder.is_match(text.as_str())) {
             *text = finder.replace_all(text, &vec![HIDDEN; finder.patterns_len()]);
+        }
+        if let Some(remnants) = &self.remnants {
+            remnants.mask_text(text);
         }
     }
 
@@ -64,7 +77,7 @@ impl PasswordMask {
     }
 
     fn is_password(&self, text: &str) -> bool {
-        self.0.as_ref().and_then(|finder| finder.find(text)).is_some_and(|found| found.len() == text.len())
+        self.whole.as_ref().and_then(|finder| finder.find(text)).is_some_and(|found| found.len() == text.len())
     }
 }
 
@@ -111,10 +124,19 @@ fn is_word(text: &str) -> bool {
     text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c))
 }
 
-/// A password as messages, SQL and shell commands quote it.
-fn quoted_forms(password: &str) -> [String; 4] {
+/// A password as messages, SQL and shell commands quote it, and as it is joined into one line.
+fn written_forms(password: &str) -> [String; 6] {
     let escaped = password.replace('\\', r"\\").replace('"', "\\\"");
-    [password.to_owned(), escaped, password.replace('\'', "''"), password.replace('\'', r"'\''")]
+    let with_escaped_whitespace = escaped.replace('\n', r"\n").replace('\r', r"\r").replace('\t', r"\t");
+    let joined = password.split_whitespace().collect::<Vec<_>>().join(" ");
+    [
+        password.to_owned(),
+        escaped,
+        with_escaped_whitespace,
+        joined,
+        password.replace('\'', "''"),
+        password.replace('\'', r"'\''"),
+    ]
 }
 
 #[cfg(test)]

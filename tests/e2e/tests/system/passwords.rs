@@ -9,7 +9,13 @@ use std::{
 };
 
 use baton_platform::identity::OperatorRole;
-use baton_system_tests::{TestInstallation, eventually, procedure::HOSTS, search::find_encoding, seed::seed};
+use baton_system_tests::{
+    TestInstallation, eventually,
+    procedure::{HOSTS, gate, write},
+    search::find_encoding,
+    seed::seed,
+    world::in_background,
+};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 
 use crate::notifications::webhook_server;
@@ -206,4 +212,87 @@ fn planted_passwords_are_hidden_from_viewers_and_operators() {
     let shown = world.baton_as("vera", OperatorRole::Viewer, &["show", "shop-1", "-o", "json"]).stdout;
     assert!(shown.contains("[hidden]"), "{shown}");
     group.assert_hidden("an earlier run", &shown);
+}
+
+const TOKEN: &str = "q7Zr2mXw9KpL4vBn8TcY6hJd3GsF5aEu1NiO0xRb";
+
+/// Applies a group with more variables, and a runbook `work` that has the input `note`.
+fn define_with_variables(world: &TestInstallation, variables: &str, steps: &str) {
+    write(world, "", &[("work", &format!("runbook: work\ninputs: {{ note: {{ default: x }} }}\nsteps:\n{steps}"))]);
+    world.write("shop.yaml", &world.read("shop.yaml").replace("vars: {", &format!("vars: {{ {variables},")));
+    world.apply("shop");
+}
+
+fn failing_step(script: &str, arguments: &str) -> String {
+    format!("  - {{ on: app, exec.run: {{ argv: [/bin/sh, -c, '{script}; exit 1', {arguments}] }} }}\n")
+}
+
+#[track_caller]
+fn assert_no_part_shown(password: &str, text: &str) {
+    for part in (6..=password.len()).map(|end| &password[end - 6..end]) {
+        assert_eq!(text.lines().find(|line| line.contains(part)), None, "{part} is shown");
+    }
+    assert!(text.contains("[hidden]"), "{text}");
+}
+
+#[test]
+fn password_is_hidden_once_access_file_lowers_role() {
+    let world = TestInstallation::start(&HOSTS);
+    let steps = format!("  - {}{}", gate("app", "first"), failing_step("echo $0", "'${vars.api_token}'"));
+    define_with_variables(&world, &format!("api_token: {TOKEN}"), &steps);
+    assert_eq!(world.baton(&["run", "shop", "work", "--yes", "--detach"]).code, 0);
+    let mut watch = world.cluster.command(&["watch", "shop-1", "-o", "json"]);
+    watch.env("BATON_IDENTITY", world.cluster.operator("former", OperatorRole::Admin).unwrap());
+    let mut watch = in_background(watch, &world.path("watched"));
+    eventually("the first update", || if world.lines("watched") > 0 { Ok(()) } else { Err(String::new()) });
+
+    world.write("access.yaml", "access: { former: { role: viewer } }\n");
+    world.apply("access");
+    world.release("first");
+    assert_eq!(watch.wait().unwrap().code(), Some(3));
+
+    let watched = world.read("watched");
+    assert_no_part_shown(TOKEN, watched.lines().rfind(|line| line.starts_with('{')).unwrap());
+    assert_no_part_shown(TOKEN, &read_commands(&world, "former", OperatorRole::Admin, "note=x"));
+}
+
+#[test]
+fn password_is_hidden_in_shortened_and_joined_text() {
+    let world = TestInstallation::start(&HOSTS);
+    let received = Arc::new(Mutex::new(Vec::new()));
+    let port = webhook_server(received.clone(), Arc::new(AtomicBool::new(true)));
+    let channel = format!("webhook: 'http://127.0.0.1:{port}/', from: info");
+    world.write("notices.yaml", &format!("notices: test\nchannels: {{ all: {{ {channel} }} }}\n"));
+    world.apply("notices");
+
+    // Both the command line and the last line of output are cut within a token.
+    let key = ["MIIEvQIBADANBg", "kqhkiG9w0BAQEF"];
+    let variables = format!("api_token: {TOKEN}, private_key: {:?}", key.join("\n"));
+    let arguments = format!("'${{vars.private_key}}'{}", ", '${vars.api_token}'".repeat(12));
+    let steps = format!("  - confirm: Go?\n{}", failing_step("echo \"$0\" $*", &arguments));
+    define_with_variables(&world, &variables, &steps);
+    assert_eq!(world.baton(&["run", "shop", "work", "--yes"]).code, 3);
+    assert_eq!(world.baton(&["confirm", "shop-1", "--watch"]).code, 3);
+
+    let notifications = eventually("the notification of the halt", || {
+        let text = serde_json::to_string(&*received.lock().unwrap()).unwrap();
+        if text.contains("/bin/sh -c") { Ok(text) } else { Err(text) }
+    });
+    let commands = read_commands(&world, "vera", OperatorRole::Viewer, "note=x");
+    let console = read_console(&world, "vera", OperatorRole::Viewer, "note=x");
+    for text in [notifications, commands, console] {
+        [TOKEN, key[0], key[1]].iter().for_each(|password| assert_no_part_shown(password, &text));
+    }
+}
+
+#[test]
+fn password_in_nested_variable_is_hidden_and_reported() {
+    let world = TestInstallation::start(&HOSTS);
+    let step = failing_step("true", "'${vars.passwords.app}'");
+    define_with_variables(&world, &format!("passwords: {{ app: {TOKEN} }}"), &step);
+
+    let plan = world.baton_as("vera", OperatorRole::Viewer, &["plan", "shop", "work", "-o", "json"]);
+    assert_no_part_shown(TOKEN, &plan.stdout);
+    let check = world.baton(&["check", &world.path("shop.yaml").display().to_string()]);
+    assert!(check.stderr.contains("BTN-0029"), "{check:?}");
 }

@@ -42,6 +42,10 @@ fn elide_middle(text: &str, characters_max: usize) -> String {
     let tail = characters_max / 3;
     let begin: String = line.chars().take(characters_max - tail).collect();
     let end: String = line.chars().skip(count - tail).collect();
+
+    // Any argument may be a password, and the coordinators cannot recognize a short part of one.
+    let begin = begin.rsplit_once(' ').map_or(begin.as_str(), |(words, _)| words);
+    let end = end.split_once(' ').map_or(end.as_str(), |(_, words)| words);
     format!("{begin} … {end}")
 }
 
@@ -56,7 +60,7 @@ mod tests {
         arguments.push("com.example.Server".to_owned());
         let shown = short(&arguments);
         assert!(shown.starts_with("/usr/bin/java -Ddb.password=[hidden] ") && shown.ends_with(" com.example.Server"));
-        assert_eq!(shown.chars().count(), SHORT_CHARS_MAX + 3);
+        assert!(shown.chars().count() <= SHORT_CHARS_MAX + 3 && shown.contains("=1 … -Dä"), "{shown}");
         assert!(!long(&arguments).contains(['\n']) && !long(&arguments).contains("hunter2"));
         assert_eq!(short(&["/bin/true".to_owned()]), "/bin/true");
     }
