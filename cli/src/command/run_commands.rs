@@ -219,7 +219,9 @@ impl RunControlArgs {
         }
         let frame = RunTreeRenderInput { view: &view, now: view.now, height: None, notice: None };
         session.print_result(&view, || tree::render(&frame, &session.style))?;
-        if !view.summary.over {
+        if let Some(message) = watch::describe_catch_up(&view) {
+            session.print_message(message)?;
+        } else if !view.summary.over {
             session.print_message(format!("Watch it with \"baton watch {}\".", self.run))?;
         }
         Ok(CliExitStatus::Done)

@@ -8,7 +8,7 @@ use std::time::Duration;
 use baton_model::{
     ids::RunId,
     time::TimeSpan,
-    view::{RunView, TaskDisplayState},
+    view::{CatchUpProgress, RunView, TaskDisplayState},
 };
 use clap::Args;
 use tokio::time::Instant;
@@ -84,9 +84,14 @@ pub async fn follow(
                     Ok(Some(reply)) => {
                         let view: RunView = parse_document(&reply.document)?;
                         let exit = exit_of(&view);
+                        let catch_up = describe_catch_up(&view);
                         display.show(view)?;
                         if let Some(exit) = exit {
                             display.finish()?;
+                            if let Some(message) = catch_up {
+                                session.print_message(message)?;
+                                return Ok(exit);
+                            }
                             // Print this hint only without the live view, because the live view already lists the
                             // available commands.
                             if exit == CliExitStatus::Waiting && !display.live {
@@ -113,12 +118,28 @@ pub async fn follow(
 fn exit_of(view: &RunView) -> Option<CliExitStatus> {
     let summary = &view.summary;
     if summary.over {
-        return Some(if summary.has_succeeded() { CliExitStatus::Done } else { CliExitStatus::Failed });
+        return match view.catch_up {
+            Some(CatchUpProgress::Running) => None,
+            Some(CatchUpProgress::Waiting) => Some(CliExitStatus::Waiting),
+            Some(CatchUpProgress::Complete) => Some(CliExitStatus::Done),
+            None if summary.has_succeeded() => Some(CliExitStatus::Done),
+            None => Some(CliExitStatus::Failed),
+        };
     }
     let is_active =
         |state| matches!(state, TaskDisplayState::Dispatched | TaskDisplayState::Running | TaskDisplayState::Fencing);
     let any_active = view.steps.iter().flat_map(|step| &step.tasks).any(|task| is_active(task.state));
     (summary.waiting && !any_active).then_some(CliExitStatus::Waiting)
+}
+
+/// Says what has become of the steps that a finished run has handed over.
+pub fn describe_catch_up(view: &RunView) -> Option<String> {
+    let run = &view.summary.id;
+    Some(match view.catch_up? {
+        CatchUpProgress::Waiting => format!("{run} still owes steps. Run \"baton status {}\" to see why.", run.group),
+        CatchUpProgress::Running => format!("The owed steps are running. Wait for them with \"baton watch {run}\"."),
+        CatchUpProgress::Complete => format!("The remaining steps of {run} have since been performed or waived."),
+    })
 }
 
 fn detached(session: &CliSession, mut display: RunWatchDisplay<'_>, run: &RunId) -> Result<CliExitStatus, CliError> {

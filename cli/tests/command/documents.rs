@@ -115,6 +115,7 @@ pub fn view(phase: &str, steps: Vec<StepView>) -> RunView {
         stages: 4,
         outage: None,
         accepted_loss: None,
+        catch_up: None,
         steps,
         words: vec![offered_command("abort", "", "undo what was done, and end")],
         history: vec![ChangeHistoryEntry { author: ana(0, "patching"), what: "started switchover of pom".into() }],

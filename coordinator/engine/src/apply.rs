@@ -53,6 +53,7 @@ mod repair;
 mod report_connection_checks;
 mod report_task;
 mod resume_run;
+mod retry_owed_steps;
 mod retry_tasks;
 mod revoke;
 mod site_move;
@@ -253,6 +254,9 @@ fn dispatch(
             report_connection_checks::report(state, context, run, step, &options)
         }
         LogCommand::OverrideGuard { run, guard } => override_guard::override_guard(state, context, run, guard),
+        LogCommand::RetryTasks { run, target } if retry_owed_steps::applies_to(state, run) => {
+            retry_owed_steps::retry(state, context, run, target)
+        }
         LogCommand::RetryTasks { run, target } => retry_tasks::retry(state, context, run, target),
         LogCommand::SkipTasks { run, target } if owed_steps::is_owed_by(state, run) => {
             owed_steps::waive(state, context, run, target)

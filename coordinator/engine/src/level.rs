@@ -26,7 +26,7 @@ impl FeatureLevel {
     /// The feature level of Baton's first release, which did not yet store a feature level.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest feature level that this binary supports.
-    pub const SUPPORTED: FeatureLevel = FeatureLevel(8);
+    pub const SUPPORTED: FeatureLevel = FeatureLevel(9);
 
     /// Returns whether `feature` is enabled in a cluster at this feature level.
     pub fn has(self, feature: GatedClusterFeature) -> bool {
@@ -145,6 +145,10 @@ pub enum GatedClusterFeature {
     OwedSteps,
     /// The notification file can name the team console.
     NotificationLinks,
+    /// A retry of a finished run performs the steps that it owes.
+    RetryOwedSteps,
+    /// The author of a run cannot approve its owed steps in another run.
+    OwedApprovals,
 }
 
 impl GatedClusterFeature {
@@ -198,6 +202,7 @@ impl GatedClusterFeature {
             | Self::UnreachableHostDecision
             | Self::OwedSteps
             | Self::NotificationLinks => FeatureLevel(8),
+            Self::RetryOwedSteps | Self::OwedApprovals => FeatureLevel(9),
         }
     }
 }
@@ -350,6 +355,8 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(8), "command[command=start_site_move].start.scheduled"),
     (FeatureLevel(8), "command[command=start_site_move].start.runs.*.drill"),
     (FeatureLevel(8), "state.groups.*.booking.site_move"),
+    (FeatureLevel(9), "state.runs.*.handover"),
+    (FeatureLevel(9), "state.runs.*.retry_of"),
 ];
 
 /// Returns the feature level required to apply this proposal.

@@ -51,7 +51,7 @@ pub use notifications::NotificationState;
 pub use rehearsal::{RehearsalHistory, RehearsalRecord};
 pub use repair::{RepairHistory, RepairRule, RepairTarget};
 pub use replication::{PromotionProof, ReplicationRule, ReplicationState, RunReplicationState, SynchronousSet};
-pub use run::{HistoryEvent, PostponedSequences, Run, RunPhase, StepState, TaskState, TaskStatus};
+pub use run::{HistoryEvent, PostponedSequences, Run, RunPhase, StepHandover, StepState, TaskState, TaskStatus};
 pub use scheduled_run::{DrillFailback, DrillRun, ScheduledRun, ScheduledSiteMove};
 pub use site_move::{SiteMove, SiteMoveGroup};
 
@@ -377,6 +377,17 @@ impl ReplicatedState {
     /// Returns the group's unfinished run, unless it is a repair or a rehearsal. Other runs preempt those.
     pub fn blocking_run(&self, group: &GroupName) -> Option<&Run> {
         self.active_run(group).filter(|run| run.repair.is_none())
+    }
+
+    /// Returns the finished run that owes steps.
+    pub fn owing_run(&self, group: &GroupName) -> Option<&Run> {
+        self.runs.get(&self.groups.get(group)?.owed.as_ref()?.run)
+    }
+
+    /// Returns the run whose owed steps the unfinished `run` performs, however many others have attempted them.
+    pub fn origin_of(&self, run: &Run) -> Option<&Run> {
+        let owed = self.groups.get(&run.id.group)?.owed.as_ref()?;
+        self.runs.get(&owed.run).filter(|_| !run.phase.is_finished() && owed.is_performed_by(&run.plan))
     }
 
     /// Returns the group's runs, ordered by number.

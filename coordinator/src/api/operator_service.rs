@@ -111,8 +111,9 @@ impl Operator for OperatorService {
             return Err(api.run_not_found(&id));
         }
         let (sender, receiver) = tokio::sync::mpsc::channel(4);
-        let (mask, api) = (self.masker.mask_for(api, &caller, &MaskScope::of_group(&id.group)).await, api.clone());
-        tokio::spawn(async move { api.stream_run(&caller.actor, &id, &mask, sender).await });
+        let masker = self.masker.clone();
+        let api = api.clone();
+        tokio::spawn(async move { api.stream_run(&caller, &id, &masker, sender).await });
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 

@@ -15,6 +15,7 @@ use baton_model::{
     outcome::Fault,
     view::{PlanView, RunView, SiteMoveView},
 };
+use baton_planner::alias::RunbookAlias;
 use baton_proto::{
     act::{ActCommand, AutoAction, DrillAction, RunAction},
     v1::{ActRequest, PlanRequest},
@@ -25,7 +26,7 @@ use tonic::Status;
 use super::operator::OperatorApi;
 use crate::{
     authorization::{AuthorizationTarget, OperatorApiCall, VisibleGroups, access_denial, host_access},
-    state::replica::StateReplica,
+    state::{definitions, replica::StateReplica},
 };
 
 #[cfg(test)]
@@ -107,12 +108,9 @@ impl OperatorApi {
         refused.map_or(Ok(()), |fault| Err(to_status(&fault)))
     }
 
-    /// In a run's status, marks the commands that the access file denies to this operator. `baton web` disables the
+    /// In a run's status, marks the commands that this operator is not allowed to give. `baton web` disables the
     /// buttons for those commands.
     pub(super) fn mark_refused_commands(&self, actor: &ChangeActor, view: &mut RunView) {
-        if self.access().is_none() {
-            return;
-        }
         for offered in &mut view.words {
             let request = ActRequest {
                 run: view.summary.id.to_string(),
@@ -150,7 +148,12 @@ impl OperatorApi {
 
     /// Checks the access file for a call that concerns a run. The run does not need to exist any more.
     pub(super) fn authorize_run(&self, actor: &ChangeActor, call: OperatorApiCall, run: &RunId) -> Result<(), Status> {
-        let runbook = self.log.with(|replica| replica.state.runs.get(run).map(|run| run.plan.runbook.clone()));
+        let runbook = self.log.with(|replica| {
+            let run = replica.state.runs.get(run)?;
+            // An operator who may retry a run may also control that retry.
+            let retried = run.retry_of.as_ref().and_then(|id| replica.state.runs.get(id));
+            Some(retried.unwrap_or(run).plan.runbook.clone())
+        });
         self.authorize(actor, call, AuthorizationTarget { group: Some(&run.group), runbook: runbook.as_ref() })
     }
 
@@ -161,10 +164,19 @@ impl OperatorApi {
         self.authorize(actor, OperatorApiCall::Plan, AuthorizationTarget::group(&group))
     }
 
+    /// Returns the runbook that the request would run, which for an alias is its target.
+    fn requested_runbook(&self, plan_request: &PlanRequest) -> Option<RunbookName> {
+        let name = RunbookName::new(&*plan_request.runbook).ok()?;
+        let group = GroupName::new(&*plan_request.group).ok();
+        let definition = group.and_then(|group| self.with_group(&group, definitions::group_of).ok());
+        let alias = definition.and_then(|definition| RunbookAlias::find(&definition, &name));
+        Some(alias.map_or(name, RunbookAlias::target))
+    }
+
     /// Whether the access file lets the operator query hosts for a dry run.
     pub(super) fn may_query_hosts(&self, actor: &ChangeActor, plan_request: &PlanRequest) -> bool {
         let Ok(group) = GroupName::new(&*plan_request.group) else { return false };
-        let runbook = RunbookName::new(&*plan_request.runbook).ok();
+        let runbook = self.requested_runbook(plan_request);
         let target = AuthorizationTarget { group: Some(&group), runbook: runbook.as_ref() };
         self.authorize(actor, OperatorApiCall::QueryHosts, target).is_ok()
             && self.authorize_hosts(actor, &group).is_ok()
@@ -177,7 +189,7 @@ impl OperatorApi {
         accepts_loss: bool,
     ) -> Result<(), Status> {
         let Ok(group) = GroupName::new(&*plan_request.group) else { return Ok(()) };
-        let runbook = RunbookName::new(&*plan_request.runbook).ok();
+        let runbook = self.requested_runbook(plan_request);
         let target = AuthorizationTarget { group: Some(&group), runbook: runbook.as_ref() };
         self.authorize(actor, OperatorApiCall::Start, target)?;
         self.authorize_hosts(actor, &group)?;
@@ -230,7 +242,7 @@ impl OperatorApi {
             let is_drill = matches!(command, ActCommand::Drill { .. });
             let drills = group.as_ref().filter(|_| is_drill).and_then(|group| self.drills(group).ok());
             let runbooks: Vec<RunbookName> = match (plan_request, drills) {
-                (Some(plan_request), _) => RunbookName::new(&*plan_request.runbook).into_iter().collect(),
+                (Some(plan_request), _) => self.requested_runbook(plan_request).into_iter().collect(),
                 // A drill moves the primary away with one runbook and back with another, and the operator needs
                 // permission for both. An operator who may not move the primary back must not move it away.
                 (None, Some(drills)) => vec![drills.there, drills.back],
@@ -253,20 +265,35 @@ impl OperatorApi {
         if call == OperatorApiCall::Approve { self.check_second_person(actor, &run) } else { Ok(()) }
     }
 
-    /// Refuses an approval by the person who started the run, even under a different operator name. The access file
-    /// says which names belong to the same person. The engine compares only names, so it cannot detect this.
+    /// Refuses an approval by the person who started the run, or the run that owes the step, even under a different
+    /// operator name. The access file says which names belong to the same person. The engine compares only names.
     fn check_second_person(&self, actor: &ChangeActor, run: &RunId) -> Result<(), Status> {
-        let started = self.log.with(|replica| replica.state.runs.get(run).map(|run| run.started.who.clone()));
-        let (Some(access), Some(ChangeActor::Operator(started))) = (self.access(), started) else { return Ok(()) };
+        let authors: Vec<(RunId, ChangeActor)> = self.log.with(|replica| {
+            let own = replica.state.runs.get(run);
+            let origin = own.and_then(|own| replica.state.origin_of(own));
+            own.into_iter().chain(origin).map(|run| (run.id.clone(), run.started.who.clone())).collect()
+        });
+        let access = self.access();
         let actor = name_of(actor);
-        if actor == started || access.person(actor) != access.person(&started) {
-            return Ok(());
+
+        for (started, author) in authors {
+            let ChangeActor::Operator(author) = author else { continue };
+            let what = if started == *run { "it".to_owned() } else { format!("{started}, which owes the step") };
+            let is_same_person = access.as_ref().is_some_and(|access| access.person(actor) == access.person(&author));
+            let alias = match actor == author {
+                // The engine refuses this at every feature level.
+                true if started == *run => continue,
+                true => String::new(),
+                false if is_same_person => {
+                    format!(", and the access file lists that operator and {actor} as the same person")
+                }
+                false => continue,
+            };
+
+            let message = format!("{run} needs approval by a second person: {author} started {what}{alias}.");
+            let remedy = "Ask someone else with the role approver or admin to approve it.";
+            return Err(to_status(&Fault::new(btn::NEEDS_SECOND_PERSON, message, remedy)));
         }
-        let message = format!(
-            "{run} needs approval by a second person: {started} started it, and the access file lists that \
-             operator and {actor} as the same person."
-        );
-        let remedy = "Ask someone else with the role approver or admin to approve it.";
-        Err(to_status(&Fault::new(btn::NEEDS_SECOND_PERSON, message, remedy)))
+        Ok(())
     }
 }

@@ -8,11 +8,10 @@ use std::{
 };
 
 use baton_model::{
-    author::ChangeActor,
     ids::{HostName, RunId},
     outcome::Fault,
     passwords::PasswordMask,
-    view::RunView,
+    view::{CatchUpProgress, RunView},
 };
 use baton_proto::v1::{FileChunk, ReadTaskFileRequest, TaskId, WatchReply};
 use baton_wire::fault::{not_leader, to_status};
@@ -20,7 +19,13 @@ use bytes::Bytes;
 use tokio::{sync::mpsc, time::Instant};
 use tonic::Status;
 
-use super::{errors::error_status, masking::mask_document, operator::OperatorApi, views::json};
+use super::{
+    errors::error_status,
+    gate::Caller,
+    masking::{MaskScope, ResponseMasker, mask_document},
+    operator::OperatorApi,
+    views::json,
+};
 use crate::{agents::sessions::FilePart, authorization::OperatorApiCall, blocking};
 
 /// Minimum interval between two status updates sent to a client that watches a run.
@@ -37,11 +42,12 @@ impl OperatorApi {
     /// node loses leadership, because a follower's view is stale.
     pub(super) async fn stream_run(
         &self,
-        actor: &ChangeActor,
+        caller: &Caller,
         id: &RunId,
-        mask: &PasswordMask,
+        masker: &ResponseMasker,
         sender: StreamSender<WatchReply>,
     ) {
+        let actor = &caller.actor;
         let mut applied = self.log.applied();
         let mut changes = self.sessions.changes();
         let mut leadership = self.log.leadership();
@@ -65,8 +71,10 @@ impl OperatorApi {
             // groups cannot change the run's status.
             let now = (self.log.with(|replica| replica.last_change_index(&id.group)), session_version);
             if sent_version != Some(now) {
+                // The access file may have lowered the caller's role since the last update.
+                let mask = masker.mask_for(self, caller, &MaskScope::of_group(&id.group)).await;
                 let update = blocking::run_queued(|| {
-                    self.truncated_run_view(actor, id, None).map(|view| build_update(view, mask, &mut last))
+                    self.truncated_run_view(actor, id, None).map(|view| build_update(view, &mask, &mut last))
                 })
                 .await;
                 let update = match update {
@@ -121,7 +129,7 @@ struct RunWatchUpdate {
 
 /// Builds the next update for a client that watches a run. `last` is a digest of the last view that was sent.
 fn build_update(mut view: RunView, mask: &PasswordMask, last: &mut Option<u64>) -> RunWatchUpdate {
-    let is_finished = view.summary.over;
+    let is_finished = view.summary.over && view.catch_up != Some(CatchUpProgress::Running);
     let counts_down = view.steps.iter().any(|step| !step.holders.is_empty());
     // Exclude the view's current timestamp from the comparison, because it changes on every update.
     let now = std::mem::take(&mut view.now);

@@ -81,6 +81,9 @@ impl OperatorApi {
         let state = self.log.with(|replica| replica.run(id)).ok_or_else(|| self.run_not_found(id))?;
         let run = &state.runs[id];
         let mut view = views::run::view(run, state.level, &self.sessions, now);
+        if view.summary.over {
+            view.catch_up = self.log.with(|replica| views::run::catch_up_progress(&replica.state, id, now));
+        }
         if let Some(awaited) = views::fencing_waits::pending_transfer(&state, run) {
             let term = self.log.leadership().borrow().term;
             awaited.add_to_view(&mut view, &self.sessions, |group, host| {

@@ -5,18 +5,20 @@ use std::collections::BTreeMap;
 use baton_engine::{
     level::FeatureLevel,
     progress::may_have_changed,
-    state::{HistoryEvent, Run, RunPhase, StepState, TaskState, TaskStatus, run::StepStatus},
+    state::{
+        HistoryEvent, ReplicatedState, Run, RunPhase, StepHandover, StepState, TaskState, TaskStatus, run::StepStatus,
+    },
 };
 use baton_model::{
     author::ChangeActor,
     history::{self, HistoryLineKind},
-    ids::{HostName, StepId},
+    ids::{HostName, RunId, StepId},
     outcome::TaskOutcome,
     plan::{PlanStep, PlannedCommandStdin, StepOperation},
     time::{Moment, TimeSpan},
     view::{
-        ChangeHistoryEntry, RunPhaseView, RunSummary, RunTriggerKind, RunView, StepDisplayState, StepView,
-        TaskDisplayState, TaskView,
+        CatchUpProgress, ChangeHistoryEntry, RunPhaseView, RunSummary, RunTriggerKind, RunView, StepDisplayState,
+        StepView, TaskDisplayState, TaskView,
     },
 };
 
@@ -74,6 +76,18 @@ fn phase_view(phase: &RunPhase) -> RunPhaseView {
         RunPhase::Aborted { .. } => RunPhaseView::Aborted,
         RunPhase::RolledBack => RunPhaseView::RolledBack,
     }
+}
+
+/// Returns `None` if the run has handed over no steps, or if a later role transfer has dropped them.
+pub fn catch_up_progress(state: &ReplicatedState, id: &RunId, now: Moment) -> Option<CatchUpProgress> {
+    if state.runs.get(id)?.handover? == StepHandover::Complete {
+        return Some(CatchUpProgress::Complete);
+    }
+    state.owing_run(&id.group).filter(|owing| owing.id == *id)?;
+
+    let attempt = state.open_run(&id.group).filter(|open| state.origin_of(open).is_some());
+    let is_running = attempt.is_some_and(|attempt| !summary(attempt, now).waiting);
+    Some(if is_running { CatchUpProgress::Running } else { CatchUpProgress::Waiting })
 }
 
 fn trigger(run: &Run) -> RunTriggerKind {
@@ -155,6 +169,7 @@ pub fn view(run: &Run, level: FeatureLevel, sessions: &AgentSessionRegistry, now
         stages: run.plan.stages.len(),
         outage: run.outage,
         accepted_loss: run.accepted_loss.clone(),
+        catch_up: None,
         steps,
         words: available_commands(run, level),
         history: run.history.iter().map(history_line).collect(),

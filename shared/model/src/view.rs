@@ -193,6 +193,9 @@ pub struct RunView {
     /// The data loss that the operator accepted when starting the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accepted_loss: Option<DataLossAcceptance>,
+    /// Set if this finished run's result depends on steps that it has handed over to `catch-up`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub catch_up: Option<CatchUpProgress>,
     pub steps: Vec<StepView>,
     /// The operator commands, such as `resume` or `abort`, that the run currently accepts. Older coordinators omit this
     /// field.
@@ -201,6 +204,17 @@ pub struct RunView {
     pub history: Vec<ChangeHistoryEntry>,
     /// The coordinator's time when this view was generated.
     pub now: Moment,
+}
+
+/// The progress of the steps that a finished run has handed over to `catch-up`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CatchUpProgress {
+    /// The steps wait for an operator, or for a repair's next attempt.
+    Waiting,
+    Running,
+    /// Each step was performed or waived.
+    Complete,
 }
 
 /// An operator command that a run accepts, and its effect.

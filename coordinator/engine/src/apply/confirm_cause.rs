@@ -5,8 +5,9 @@ use baton_model::{ids::RunId, outcome::Fault};
 
 use crate::{
     command::ProposalResult,
+    level::GatedClusterFeature,
     progress,
-    state::{AutomaticFailoverLockout, ReplicatedState, Run, RunPhase, automatic::TEXT_BYTES_MAX},
+    state::{AutomaticFailoverLockout, ReplicatedState, Run, RunPhase, StepHandover, automatic::TEXT_BYTES_MAX},
 };
 
 use super::{LogApplyContext, with_run};
@@ -63,7 +64,11 @@ pub(super) fn cancel(
             RunPhase::Running | RunPhase::Aborting if progress::is_unattended(state, run) => {
                 progress::abandon(state, run, context.author, truncate_text(reason));
             }
-            _ if progress::can_leave_rest_to_repairs(state, run) || progress::can_end_for_lost_host(state, run) => {
+            _ if progress::can_leave_rest_to_repairs(state, run) => {
+                run.handover = state.level.has(GatedClusterFeature::RetryOwedSteps).then_some(StepHandover::Incomplete);
+                progress::abandon(state, run, context.author, truncate_text(reason));
+            }
+            _ if progress::can_end_for_lost_host(state, run) => {
                 progress::abandon(state, run, context.author, truncate_text(reason));
             }
             _ if progress::can_roll_back_for_lost_target(state, run) => {

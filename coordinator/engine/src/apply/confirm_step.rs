@@ -52,7 +52,7 @@ pub(super) fn confirm(
             | StepOperation::ProveUnreachable { .. } => return Err(not_waiting()),
         };
         if approval {
-            require_second_operator(run, step, context)?;
+            require_second_operator(state, run, step, context)?;
         }
         let prompt = match &planned.work {
             StepOperation::Confirm { text } | StepOperation::Approval { text }
@@ -88,16 +88,23 @@ fn adds_information(before: &ChangeAuthor, now: &ChangeAuthor) -> bool {
     !now.why.trim().is_empty() && (&before.who, &before.why) != (&now.who, &now.why)
 }
 
-/// Returns an error if the operator who started the run tries to approve or skip one of its approval steps.
-pub(super) fn require_second_operator(run: &Run, step: &StepId, context: &LogApplyContext<'_>) -> Result<(), Fault> {
-    if run.started.who != context.author.who {
+/// Returns an error if the operator who started the run tries to approve or skip one of its approval steps. An owed
+/// step also keeps its original author.
+pub(super) fn require_second_operator(
+    state: &ReplicatedState,
+    run: &Run,
+    step: &StepId,
+    context: &LogApplyContext<'_>,
+) -> Result<(), Fault> {
+    let origin = state.origin_of(run).filter(|_| context.level.has(GatedClusterFeature::OwedApprovals));
+    let Some(own) = [run].into_iter().chain(origin).find(|run| run.started.who == context.author.who) else {
         return Ok(());
-    }
+    };
     Err(Fault::new(
         btn::NEEDS_SECOND_PERSON,
         format!(
             "step {step} of {} needs the approval of a second person, and {} started the run.",
-            run.id, context.author.who
+            own.id, context.author.who
         ),
         text!(
             context.level,

@@ -15,7 +15,7 @@ use super::{LogApplyContext, confirm_cause::truncate_text, define_group::group_b
 use crate::{
     command::{ProposalResult, TaskSelector},
     service_starts::ServiceStart,
-    state::{Group, ReplicatedState, Run, RunPhase},
+    state::{Group, ReplicatedState, Run, RunPhase, StepHandover},
     supersession::inherited_starts,
 };
 
@@ -115,8 +115,7 @@ fn describe_cause(run: &Run, note: &str) -> String {
 }
 
 fn after_catch_up(mut owed: OwedSteps, run: &Run) -> OwedSteps {
-    // A catch-up for a single host has none of the owed steps.
-    if !owed.stages.iter().any(|stage| run.plan.stages.iter().any(|own| own.steps[0].id == stage.steps[0].id)) {
+    if !owed.is_performed_by(&run.plan) {
         return owed;
     }
     owed.stages = unfinished_part(owed.stages.iter(), run);
@@ -182,6 +181,7 @@ fn retain_steps(stages: &mut Vec<PlanStage>, is_kept: impl Fn(&PlanStep) -> bool
 fn settle(state: &mut ReplicatedState, run: Option<&RunId>) {
     if let Some(run) = run.and_then(|id| state.runs.get_mut(id)) {
         run.settled = true;
+        run.handover = run.handover.and(Some(StepHandover::Complete));
     }
 }
 

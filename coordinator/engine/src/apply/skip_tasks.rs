@@ -75,7 +75,9 @@ pub(super) fn skip(
             }
             match run.planned_step(step).map(|planned| &planned.work) {
                 Some(StepOperation::Transfer { .. }) => return Err(transfer_not_skippable_error(run, context.level)),
-                Some(StepOperation::Approval { .. }) => confirm_step::require_second_operator(run, step, context)?,
+                Some(StepOperation::Approval { .. }) => {
+                    confirm_step::require_second_operator(state, run, step, context)?
+                }
                 _ => {}
             }
         }

@@ -43,6 +43,7 @@ pub(super) struct RunStartOptions<'a> {
     pub repair: Option<&'a crate::state::RepairTarget>,
     pub site_move: Option<&'a SiteMoveId>,
     pub gates: &'a [Gate],
+    pub retry_of: Option<&'a RunId>,
 }
 
 /// Checks that the run can start. Changes nothing.
@@ -184,6 +185,8 @@ pub(super) fn begin(
         site_move: options.site_move.cloned(),
         gates: options.gates.to_vec(),
         postponed: None,
+        handover: None,
+        retry_of: options.retry_of.cloned(),
         undo: None,
         mark: context.index,
         history: VecDeque::new(),

@@ -24,7 +24,9 @@ pub fn is_unattended(state: &ReplicatedState, run: &Run) -> bool {
         let definition = &group.definition;
         definition.replication.is_some() && definition.automatic.as_ref().is_some_and(|rule| !rule.repairs.is_empty())
     });
-    run.repair.is_some() || run.plan.is_rehearsal() || (run.cause.is_some() && repairs_itself)
+    let is_retried_by_repairs =
+        run.retry_of.is_some() && state.groups.get(&run.id.group).is_some_and(Group::has_active_repairs);
+    run.repair.is_some() || run.plan.is_rehearsal() || is_retried_by_repairs || (run.cause.is_some() && repairs_itself)
 }
 
 /// Whether an operator's run may end because it has halted at a postponed step, which the `catch-up` repair will retry.

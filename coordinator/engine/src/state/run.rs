@@ -87,12 +87,29 @@ pub struct Run {
     /// Set once a step of an independent sequence has failed. Since feature level 8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub postponed: Option<PostponedSequences>,
+    /// Set if this finished run's result depends on its owed steps: it has left them to a repair, or an operator has
+    /// retried them. Since feature level 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handover: Option<StepHandover>,
+    /// The finished run whose retry has started this one. Since feature level 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry_of: Option<RunId>,
     /// The undo steps that remain; the last in the list runs next. Set during an abort, once all hosts have confirmed
     /// that their tasks have stopped.
     pub undo: Option<Vec<StepId>>,
     /// The run's fencing token: the Raft log index of the last entry that issued or cancelled any of its tasks.
     pub mark: u64,
     pub history: VecDeque<HistoryEvent>,
+}
+
+/// The state of the steps that a run has handed over to `catch-up`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum StepHandover {
+    /// The steps are owed, unless the role has moved again.
+    Incomplete,
+    /// Each step was performed or waived.
+    Complete,
 }
 
 /// The independent sequences in which a step has failed. The run first performs all other stages, and then returns to

@@ -2,9 +2,9 @@
 
 use baton_engine::command::{AutomaticFailoverAction, LogCommand};
 use baton_model::{
-    ids::RunId,
+    ids::{RunId, StepId},
     outcome::TaskOutcome::{Changed, Failed},
-    plan::{ExecutionPlan, PlanStep, StepOperation},
+    plan::{DataOverwriteDeclaration, ExecutionPlan, PlanStep, StepOperation},
 };
 
 use crate::{
@@ -18,7 +18,11 @@ fn of(sequence: &str, id: &str, hosts: &[&str]) -> Vec<PlanStep> {
 
 /// Moves the role, fails in the first of two `dns` steps, and completes the other steps.
 fn move_with_failed_dns(has_repairs: bool) -> (EngineFixture, RunId) {
-    let mut fixture = EngineFixture::at_level(8);
+    move_with_failed_dns_at(8, has_repairs)
+}
+
+fn move_with_failed_dns_at(level: u32, has_repairs: bool) -> (EngineFixture, RunId) {
+    let mut fixture = EngineFixture::at_level(level);
     if has_repairs {
         let definition = with_repairs(definition(&["db1", "db2"]));
         fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
@@ -50,7 +54,7 @@ pub fn owed(fixture: &EngineFixture) -> String {
 }
 
 fn start_catch_up(fixture: &mut EngineFixture) -> RunId {
-    let stages = fixture.state.groups[&group()].owed.as_ref().expect("steps are owed").stages.clone();
+    let stages = fixture.state.groups[&group()].retriable_steps().expect("steps are owed").stages;
     let plan = ExecutionPlan { runbook: name("catch-up"), new: None, stages, ..fixture.plan(Vec::new()) };
     started(fixture.propose_as(coordinator(), "", None, repair_command(plan, "catch-up", "db2")))
 }
@@ -150,4 +154,65 @@ fn repair_performs_owed_steps_that_no_confirmation_guards() {
     fixture.abort(&run);
     let retriable = fixture.state.groups[&group()].retriable_steps().expect("steps");
     assert_eq!(Vec::from_iter(retriable.stages.iter().map(|stage| stage.steps[0].id.0.as_str())), ["2", "5"]);
+}
+
+#[test]
+fn retry_does_not_repeat_steps_of_preempted_repair() {
+    let (mut fixture, run) = move_with_failed_dns_at(9, true);
+    let repair = start_catch_up(&mut fixture);
+    fixture.report(&repair, "2@h2#1", Changed);
+
+    let retry = started(fixture.retry(&run, None, None));
+    assert_eq!(fixture.orders(), "3@h2#1");
+    assert_eq!(code(&fixture.retry(&run, None, None)), "already");
+    fixture.report(&retry, "3@h2#1", Changed);
+    assert_eq!(owed(&fixture), "");
+    assert_eq!(code(&fixture.retry(&run, None, None)), "already");
+}
+
+#[test]
+fn failed_retry_does_not_suspend_repairs() {
+    let (mut fixture, run) = move_with_failed_dns_at(9, true);
+    let retry = started(fixture.retry(&run, None, None));
+    fixture.report(&retry, "2@h2#1", Failed);
+    assert!(!fixture.state.suspends_automation(&group()));
+    assert_eq!(owed(&fixture), "2@h2 3@h2");
+}
+
+#[test]
+fn retry_of_owed_steps_needs_level_and_known_step() {
+    for (level, step, refusal) in [(8, None, "BTN-0118"), (9, Some("7"), "BTN-0119")] {
+        let (mut fixture, run) = move_with_failed_dns_at(level, true);
+        assert_eq!(code(&fixture.retry(&run, step, None)), refusal);
+    }
+}
+
+#[test]
+fn retry_refuses_owed_step_that_overwrites_data() {
+    let mut fixture = EngineFixture::at_level(9);
+    let overwrite = Some(DataOverwriteDeclaration { saved_to: None });
+    let run =
+        fixture.start(vec![vec![transfer("1", false)], vec![PlanStep { overwrite, ..action_step("2", &["h2"]) }]]);
+    fixture.report(&run, "2@h2#1", Failed);
+    fixture.abort(&run);
+    assert_eq!(code(&fixture.retry(&run, None, None)), btn::LOSS_NOT_ACCEPTED);
+}
+
+#[test]
+fn owed_approval_keeps_its_author_across_repair_and_retry() {
+    let mut fixture = EngineFixture::at_level(9);
+    let definition = with_repairs(definition(&["db1", "db2"]));
+    fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+    let approval = step_with("3", StepOperation::Approval { text: String::new() });
+    let run = fixture.start(vec![vec![transfer("1", false)], vec![action_step("2", &["h2"])], vec![approval]]);
+    fixture.report(&run, "2@h2#1", Failed);
+    fixture.abort(&run);
+    let repair = start_catch_up(&mut fixture);
+    fixture.report(&repair, "2@h2#1", Changed);
+
+    let retry = LogCommand::RetryTasks { run, target: EngineFixture::target(None, None) };
+    let retry = started(fixture.propose_as(operator("robot"), "", None, retry));
+    let approve = LogCommand::ConfirmStep { run: retry, step: StepId("3".to_owned()) };
+    assert_eq!(code(&fixture.propose(approve.clone())), "BTN-0117");
+    assert_eq!(code(&fixture.propose_as(operator("ben"), "", None, approve)), "done");
 }

@@ -6,9 +6,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::PlanStage;
+use super::{ExecutionPlan, PlanStage};
 use crate::{
     ids::{MemberName, RunId},
+    runbook::CATCH_UP,
     time::{Moment, TimeSpan},
 };
 
@@ -22,6 +23,14 @@ pub struct OwedSteps {
     /// The variables of the run's plan, and the results of its steps.
     pub scope: BTreeMap<String, Value>,
     pub stages: Vec<PlanStage>,
+}
+
+impl OwedSteps {
+    /// Whether `plan` is a catch-up of these steps. One for a single host has none of them.
+    pub fn is_performed_by(&self, plan: &ExecutionPlan) -> bool {
+        let mut owed = self.stages.iter().flat_map(|stage| &stage.steps);
+        plan.runbook.as_str() == CATCH_UP && owed.any(|step| plan.steps().any(|own| own.id == step.id))
+    }
 }
 
 /// The tasks that a run skipped on one unreachable host.
