@@ -2,7 +2,14 @@
 runbook: switchover
 on_failure: rollback
 let:
-  restore_events: { argv: [--binary-mode], stdin: "SET sql_log_bin = 0; ${events.output}" }
+  has_events: ${events.output != '0'}
+  # An event can end, or be dropped, after it was listed.
+  restore_events:
+    stdin: |
+      SET sql_log_bin = 0;
+      DELIMITER //
+      BEGIN NOT ATOMIC DECLARE CONTINUE HANDLER FOR 1539 DO 0;
+        FOR saved IN (SELECT change_event FROM mysql.baton_events) DO EXECUTE IMMEDIATE saved.change_event; END FOR; END//
 prechecks:
   - name: Check that the replica is replicating
     on: new.db
@@ -13,15 +20,24 @@ prechecks:
   - { include: check_password, on: old.db }
 steps:
   - { include: save_options, on: new.db }
-  # A registered result is truncated at 8 KiB.
-  - name: Read which scheduled events are enabled
+  - name: Count the scheduled events
     on: old.db
-    exec.check:
-      argv: [--raw, -Ne, "SELECT CONCAT(${alter_event}, ' ', TRIM(TRAILING 'D' FROM status), ';') FROM information_schema.events WHERE status IN ('ENABLED', 'DISABLED')"]
-      expect: size(output) < 7500
+    exec.check: { argv: [-Ne, "SELECT COUNT(*) FROM information_schema.events WHERE status IN ('ENABLED', 'DISABLED')"] }
     register: events
+  # A registered result holds only 8 KiB, so replication carries the list. As a statement, it would list the replica's events.
+  - name: Save which scheduled events are enabled
+    when: has_events
+    on: old.db
+    timeout: 1m
+    exec.run:
+      stdin: |
+        SET binlog_format = 'ROW', lock_wait_timeout = 5;
+        CREATE OR REPLACE TABLE mysql.baton_events (id INT AUTO_INCREMENT PRIMARY KEY, change_event TEXT CHARACTER SET utf8mb4) ENGINE = InnoDB;
+        INSERT INTO mysql.baton_events (change_event) SELECT CONCAT(${alter_event}, ' ', TRIM(TRAILING 'D' FROM status))
+          FROM information_schema.events WHERE status IN ('ENABLED', 'DISABLED');
   - { name: Read whether the event scheduler is on, on: old.db, exec.check: "${read_scheduler}", register: scheduler }
   - name: Disable the scheduled events
+    when: has_events
     on: old.db
     exec.run:
       stdin: |
@@ -50,7 +66,13 @@ steps:
     on: new.db
     exec.run:
       stdin: EXECUTE IMMEDIATE IF(@@event_scheduler = 'DISABLED', 'DO 0', 'SET GLOBAL event_scheduler = ${scheduler.output}')
-  - { name: Enable the scheduled events on the new primary, on: new.db, exec.run: "${restore_events}" }
+  - { name: Enable the scheduled events on the new primary, when: has_events, on: new.db, exec.run: "${restore_events}" }
   - include: replicate_from
     on: old.db
     with: { title: Make the old primary a replica, primary: "${new}", extra_options: ", MASTER_DEMOTE_TO_SLAVE=1" }
+  - name: Drop the list of scheduled events
+    when: has_events
+    on: [old.db, new.db]
+    unreachable: skip
+    on_failure: continue
+    exec.run: { argv: [-e, "SET sql_log_bin = 0, lock_wait_timeout = 5; DROP TABLE IF EXISTS mysql.baton_events"] }

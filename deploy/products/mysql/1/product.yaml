@@ -24,6 +24,12 @@ let:
   alter_event: >-
     CONCAT('ALTER DEFINER = `', REPLACE(REGEXP_REPLACE(definer, '@[^@]*$', ''), '`', '``'), '`@`', SUBSTRING_INDEX(definer, '@', -1),
     '` EVENT `', REPLACE(event_schema, '`', '``'), '`.`', REPLACE(event_name, '`', '``'), '`')
+  # The statements need super_read_only off, so the scheduler is paused meanwhile: an event of a privileged user ignores read_only.
+  disabling_query: >-
+    SELECT CONCAT(IF(@@event_scheduler = 'ON', 'SET GLOBAL event_scheduler = OFF; ', ''), 'SET GLOBAL super_read_only = 0; ',
+    GROUP_CONCAT(${alter_event}, ' DISABLE ON REPLICA;' SEPARATOR ' '), ' SET GLOBAL super_read_only = ', @@super_read_only, ';',
+    IF(@@event_scheduler = 'ON', ' SET GLOBAL event_scheduler = ON;', ''))
+    FROM information_schema.events WHERE status = 'ENABLED' HAVING COUNT(*) > 0
   # The next six are plain text, because "expect", "stopped" and the rules of a sample resolve a name only inside ${…}.
   is_server_down: stderr.matches('connect to .*[(]111[)]')
   is_replicating: "output.contains('Replica_IO_Running: Yes') && output.contains('Replica_SQL_Running: Yes')"
@@ -35,6 +41,8 @@ let:
     output.matches('Logging: No|Read_Only_Transactions: Yes')
   # A registered result is truncated at 8 KiB.
   fits_in_result: size(output) < 7500
+  # Allows "tee" and "source", which are needed only for a script that does not fit in a result.
+  file_options: [--binary-mode=0, --loose-commands=1, --loose-system-command=0]
 defaults:
   exec.check: { argv: "${client}", environment: "${password_environment}" }
   wait.until: { argv: "${client}", environment: "${password_environment}" }
@@ -224,27 +232,44 @@ blocks:
             SELECT IFNULL(@options, "${has(facts.replica_options) ? facts.replica_options.output : ', SOURCE_SSL=1, SOURCE_CONNECT_RETRY=2, SOURCE_RETRY_COUNT=1000000'}");
         register: options
         keep: replica_options
-  # MySQL has no loop outside stored programs, so one step writes the statements and the next runs them. They need
-  # super_read_only off, so the scheduler is paused meanwhile: an event of a privileged user ignores read_only.
-  disable_events:
-    optional: { undo: null }
+  # MySQL has no loop outside stored programs, so one step writes the statements and another runs them. The result is the
+  # script itself or, if that is too long, the name of the file for save_script.
+  read_script:
+    params: [title, query, result]
     steps:
-      - name: List the enabled events
+      - name: "${title}"
         exec.check:
           argv: [-N]
           stdin: |
-            SET group_concat_max_len = 65536;
-            SELECT CONCAT(IF(@@event_scheduler = 'ON', 'SET GLOBAL event_scheduler = OFF; ', ''), 'SET GLOBAL super_read_only = 0; ',
-                GROUP_CONCAT(${alter_event}, ' DISABLE ON REPLICA;' SEPARATOR ' '), ' SET GLOBAL super_read_only = ', @@super_read_only, ';',
-                IF(@@event_scheduler = 'ON', ' SET GLOBAL event_scheduler = ON;', ''))
-              FROM information_schema.events WHERE status = 'ENABLED' HAVING COUNT(*) > 0;
-          expect: ${fits_in_result}
-        register: disabling
+            SET group_concat_max_len = 1 << 30;
+            SELECT IF(LENGTH(script) < 7500, script, DATE_FORMAT(UTC_TIMESTAMP(6), 'events-%Y%m%dT%H%i%s.%fZ.sql')) FROM (${query}) AS listed (script);
+        register: "${result}"
+  # "tee" appends, so this is not repeatable. It exits with 0 if it cannot create the file.
+  save_script:
+    params: [query, file, address]
+    steps:
+      - name: Save the long list of events to a file
+        when: file.endsWith('.sql')
+        exec.run:
+          argv: "${client + file_options + ['-N', '--max-allowed-packet=1G', '-h', address]}"
+          repeatable: false
+          stdin: |
+            SET group_concat_max_len = 1 << 30;
+            tee ${vars.save_dir}/${host.name}-${file}
+            ${query};
+          expect: "!stderr.contains('OS errno')"
+  disable_events:
+    optional: { undo: null }
+    steps:
+      - { include: read_script, with: { title: List the enabled events, query: "${disabling_query}", result: disabling } }
+      - { include: save_script, with: { query: "${disabling_query}", file: "${disabling.output}", address: "${host.address}" } }
       # With --force, an event that has ended since the list does not leave the scheduler off.
       - name: Disable the scheduled events
         exec.run:
-          argv: "${client + ['--force']}"
-          stdin: SET sql_log_bin = 0; ${disabling.output}
+          argv: "${client + file_options + ['--force']}"
+          stdin: |
+            SET sql_log_bin = 0;
+            ${disabling.output.endsWith('.sql') ? 'source ' + vars.save_dir + '/' + host.name + '-' : ''}${disabling.output}
           expect: "!stderr.contains('ERROR')"
         undo: "${undo}"
   promote:

@@ -3,7 +3,14 @@ runbook: switchover
 description: Move the primary role and the scheduled events to the replica without data loss
 on_failure: rollback
 let:
-  restore_events: { argv: "${client}", stdin: "SET sql_log_bin = 0; ${events.output}" }
+  restoring_query: >-
+    SELECT GROUP_CONCAT(${alter_event}, ' ', TRIM(TRAILING 'D' FROM status), ';' SEPARATOR ' ')
+    FROM information_schema.events WHERE status IN ('ENABLED', 'DISABLED') HAVING COUNT(*) > 0
+  restore_events:
+    argv: "${client + file_options}"
+    stdin: |
+      SET sql_log_bin = 0;
+      ${events.output.endsWith('.sql') ? 'source ' + vars.save_dir + '/' + host.name + '-' : ''}${events.output}
 prechecks:
   - name: Check that the replica is replicating
     on: new.db
@@ -12,12 +19,8 @@ prechecks:
   - { include: check_password, on: old.db }
 steps:
   - { include: save_options, on: new.db }
-  - name: Read which scheduled events are enabled
-    on: old.db
-    exec.check:
-      argv: [-Ne, "SELECT CONCAT(${alter_event}, ' ', TRIM(TRAILING 'D' FROM status), ';') FROM information_schema.events WHERE status IN ('ENABLED', 'DISABLED')"]
-      expect: ${fits_in_result}
-    register: events
+  - { include: read_script, on: old.db, with: { title: Read which scheduled events are enabled, query: "${restoring_query}", result: events } }
+  - { include: save_script, on: [old.db, new.db], with: { query: "${restoring_query}", file: "${events.output}", address: "${old.db.address}" } }
   - name: Read whether the event scheduler is on
     on: old.db
     exec.check: { argv: [-Ne, "SELECT IF(@@event_scheduler = 'ON', 'ON', 'OFF')"] }

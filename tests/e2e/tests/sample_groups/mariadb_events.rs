@@ -1,8 +1,9 @@
 //! Tests that MariaDB's scheduled events run only on the primary.
 
+use baton_lab::mariadb::Flavor;
 use baton_system_tests::eventually;
 
-use crate::{mariadb_pair::MariaDbPair, sample_group::assert_exit};
+use crate::{mariadb_pair::MariaDbPair, mysql::is_installed, sample_group::assert_exit};
 
 const STATES: &str = "SELECT event_name, status, definer FROM information_schema.events ORDER BY 1";
 
@@ -22,14 +23,52 @@ fn assert_event_runs_on_primary(db: &MariaDbPair) {
 mod long {
     use super::*;
 
+    /// Checks 110 disabled events, and then ten times as many in both states.
+    fn switch_over_with_many_events(flavor: Flavor) {
+        if !is_installed(flavor) {
+            return;
+        }
+        let db = MariaDbPair::start_product(flavor);
+        let create = |member, batch: usize, state: &str| {
+            let head = |number| format!("CREATE EVENT shop.`nightly cleanup's é\\ {batch}_{number}`");
+            let statements = (0..110)
+                .map(|number| format!("{} ON SCHEDULE AT NOW() + INTERVAL 1 DAY {state} DO DO 0;", head(number)));
+            db.sql(member, &String::from_iter(statements));
+        };
+        let switch_over = |exit| {
+            let before = db.sql(db.group.primary(), STATES);
+            assert_exit(&db.group.switchover(), exit);
+            let primary = db.group.primary();
+            assert_eq!(db.sql(primary, STATES), before);
+            assert!(!db.sql(1 - primary, STATES).contains("ENABLED"));
+        };
+
+        create(0, 0, "DISABLE");
+        db.group.wait_until_healthy();
+        switch_over(0);
+
+        for batch in 1..10 {
+            create(1, batch, ["DISABLE", "ENABLE"][batch % 2]);
+        }
+        db.wait_for_result(0, "SELECT COUNT(*) FROM information_schema.events", "1100");
+        db.group.wait_until_healthy();
+        let session = db.lock(1, "CREATE TABLE shop.busy (id INT); LOCK TABLES shop.busy WRITE");
+        switch_over(1);
+        db.unlock(1, session);
+        switch_over(0);
+
+        assert_eq!([0, 1].map(|member| db.sql(member, "SHOW TABLES FROM mysql LIKE 'baton%'")), ["", ""]);
+        db.group.wait_until_healthy();
+    }
+
     #[test]
-    fn mariadb_switchover_rolls_back_if_event_list_is_truncated() {
-        let db = MariaDbPair::start();
-        let create = |number| format!("CREATE EVENT shop.event_{number} ON SCHEDULE EVERY 1 DAY DO DO 0;");
-        db.sql(0, &String::from_iter((0..150).map(create)));
-        assert_exit(&db.group.switchover(), 1);
-        assert_eq!(db.sql(0, "SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED'"), "150");
-        assert!(db.insert_order(0, "after the rollback"));
+    fn mariadb_switchover_moves_many_events() {
+        switch_over_with_many_events(Flavor::MariaDb);
+    }
+
+    #[test]
+    fn mysql_switchover_moves_many_events() {
+        switch_over_with_many_events(Flavor::MySql("8.4"));
     }
 
     #[test]
