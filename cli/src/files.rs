@@ -83,11 +83,11 @@ impl LoadedConfigFiles {
 
 /// Reads and validates the files, including each group's runbooks (resolved relative to the group file).
 pub fn load_files(paths: &[PathBuf]) -> Result<LoadedConfigFiles, CliError> {
-    load_files_for(paths, NEWEST_LEVEL)
+    load_files_for(paths, NEWEST_LEVEL, &[])
 }
 
-/// Like [`load_files`], for a cluster at this feature level.
-pub fn load_files_for(paths: &[PathBuf], level: u32) -> Result<LoadedConfigFiles, CliError> {
+/// Like [`load_files`], for a cluster at this feature level that stores these group files.
+pub fn load_files_for(paths: &[PathBuf], level: u32, stored: &[&str]) -> Result<LoadedConfigFiles, CliError> {
     let mut groups = ConfigFileContents::new();
     let mut others = ConfigFileContents::new();
     let mut diagnostics = Vec::new();
@@ -116,7 +116,7 @@ pub fn load_files_for(paths: &[PathBuf], level: u32) -> Result<LoadedConfigFiles
     let read_file = |path: &str| {
         read_referenced_file(path).inspect(|text| originals.borrow_mut().push((path.to_owned(), text.clone())))
     };
-    let inputs = ExpansionFileSources { read_file: &read_file, built_in: products::BUILT_IN, level };
+    let inputs = ExpansionFileSources { read_file: &read_file, built_in: products::BUILT_IN, level, stored };
     let (mut files, mut plain_groups, mut expansions) = (ConfigFileContents::new(), Vec::new(), Vec::new());
     let mut has_unexpanded_group = false;
     for (path, text) in groups {

@@ -77,20 +77,30 @@ type SentGroupFiles<'a> = BTreeMap<GroupName, SentGroupFile<'a>>;
 
 impl ApplyArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
-        let load = |level| check::load_with_warnings(session, &self.files, level, "nothing was applied");
+        let load = |level, stored: &[&str]| {
+            check::load_with_warnings(session, &self.files, level, stored, "nothing was applied")
+        };
         // Errors in the files are reported even without a cluster.
-        let (mut loaded, mut warnings) = load(NEWEST_LEVEL)?;
+        let (mut loaded, mut warnings) = load(NEWEST_LEVEL, &[])?;
         let mut client = session.client()?;
         let level = if loaded.has_expansions() { fetch_expansion_level(&mut client).await? } else { NEWEST_LEVEL };
         if level < NEWEST_LEVEL {
             let newest = std::mem::take(&mut loaded.files);
-            (loaded, warnings) = load(level)?;
+            (loaded, warnings) = load(level, &[])?;
             if loaded.files != newest && session.format == OutputFormat::Table {
                 session.print_message(format!(
                     "The cluster is at feature level {level}. Apply again after upgrading the coordinators and agents."
                 ))?;
             }
         }
+
+        let stored = fetch_existing_groups(&mut client, &find_group_files(&loaded)).await?;
+        // Only an ambiguous variable depends on the stored files, and each causes a warning.
+        if !loaded.expansion_warnings().is_empty() {
+            let texts: Vec<&str> = stored.values().map(|files| files.group_file.text.as_str()).collect();
+            (loaded, warnings) = load(level, &texts)?;
+        }
+
         let request = ApplyRequest {
             request_id: client.request_id(),
             files: loaded.files.iter().cloned().map(|(path, text)| SourceFile { path, text }).collect(),
@@ -98,7 +108,6 @@ impl ApplyArgs {
             dry_run: self.dry_run,
         };
         let sent = find_group_files(&loaded);
-        let stored = fetch_existing_groups(&mut client, &sent).await?;
         let mut view: ApplyResultView = client.apply(request).await.map_err(|mut failure| {
             // The coordinators report positions in the expanded files.
             let lines: Vec<String> = failure.fault.message.lines().map(str::to_owned).collect();

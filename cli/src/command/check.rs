@@ -99,7 +99,9 @@ pub fn load_valid_files(
     paths: &[PathBuf],
     consequence: &str,
 ) -> Result<files::LoadedConfigFiles, CliError> {
-    load_with_warnings(session, paths, NEWEST_LEVEL, consequence).map(|(loaded, _)| loaded)
+    let (loaded, _) = load_with_warnings(session, paths, NEWEST_LEVEL, &[], consequence)?;
+    print_warnings(session, &loaded.expansion_warnings(), &[])?;
+    Ok(loaded)
 }
 
 /// Like [`load_valid_files`], but also returns the warnings, to be passed to [`complete_warnings`].
@@ -107,9 +109,10 @@ pub fn load_with_warnings(
     session: &CliSession,
     paths: &[PathBuf],
     level: u32,
+    stored: &[&str],
     consequence: &str,
 ) -> Result<(files::LoadedConfigFiles, Vec<ConfigDiagnostic>), CliError> {
-    let mut loaded = files::load_files_for(paths, level)?;
+    let mut loaded = files::load_files_for(paths, level, stored)?;
     let (mut errors, mut warnings) = plan_runbooks(&loaded);
     // Reject generated (expanded) files here, so that errors point to the lines that the user wrote. Plain files are
     // left to the coordinators, which tolerate an error that the stored group already has.

@@ -124,8 +124,12 @@ fn recover_original(stored: &GroupFilesView, level: u32) -> (ConfigFileContents,
     let Some(original) = extract_original(&stored.group_file.text) else {
         return (vec![(name, stored.group_file.text.clone())], Vec::new());
     };
-    let sources =
-        ExpansionFileSources { read_file: &|_| Err("it is not stored".to_owned()), built_in: BUILT_IN, level };
+    let sources = ExpansionFileSources {
+        read_file: &|_| Err("it is not stored".to_owned()),
+        built_in: BUILT_IN,
+        level,
+        stored: &[&stored.group_file.text],
+    };
     let stored_texts: BTreeSet<&String> =
         stored.runbooks.values().chain([&stored.group_file]).map(|file| &file.text).collect();
     let is_complete = matches!(

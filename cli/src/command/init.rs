@@ -245,7 +245,7 @@ fn compute_policies(name: &str, text: &str) -> Result<BTreeMap<String, String>, 
     let expanded = expand_group(
         name,
         text,
-        ExpansionFileSources { read_file: &read_file, built_in: BUILT_IN, level: NEWEST_LEVEL },
+        ExpansionFileSources { read_file: &read_file, built_in: BUILT_IN, level: NEWEST_LEVEL, stored: &[] },
     );
     let files = expanded.map_err(invalid)?.map_or_else(|| vec![(name.to_owned(), text.to_owned())], |all| all.files);
     let errors = check_files(&files);

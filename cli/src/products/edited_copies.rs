@@ -35,6 +35,7 @@ pub fn check_edits(product: &str, runbooks: &[(&str, &str)]) -> Option<UpgradeWa
 /// Returns the [`content_digest`] of each file that the packages generate from the product's examples.
 fn expand_examples(product: &BuiltInProduct) -> impl Iterator<Item = Digest> {
     let sources = ExpansionFileSources {
+        stored: &[],
         read_file: &|_| Err("it is not built in".to_owned()),
         built_in: BUILT_IN,
         level: NEWEST_LEVEL,

@@ -10,6 +10,7 @@ use baton_model::{
     yaml::{self, YamlNode},
 };
 
+mod added_settings;
 mod cause;
 mod changelog;
 mod defaults;
@@ -28,6 +29,7 @@ mod substitute;
 mod tree;
 mod variables;
 
+pub(crate) use added_settings::qualified_name;
 pub use changelog::{ChangelogEntry, ProductHistory, ProductLabel, ProductVersion};
 pub use editor_schema::{group_editor_schema, runbook_editor_schema};
 pub use output::{ExpandedFiles, extract_original, locate_all};
@@ -47,10 +49,14 @@ pub struct ExpansionFileSources<'a> {
     pub built_in: &'a [BuiltInProduct],
     /// The feature level of the cluster that must read the result. A `when` can read it as `feature_level`.
     pub level: u32,
+    /// The group files that the cluster stores, as far as they are known. An ambiguous variable keeps its meaning in them.
+    pub stored: &'a [&'a str],
 }
 
 /// The feature level to expand for if there is no cluster to ask.
-pub const NEWEST_LEVEL: u32 = 8;
+pub const NEWEST_LEVEL: u32 = 9;
+/// The lowest feature level at which the built-in products expand as they do at [`NEWEST_LEVEL`].
+pub const COMPLETE_EXPANSION_LEVEL: u32 = 8;
 
 /// Expands a group file and all of its runbooks. Returns `None` if the group file needs no expansion. Also returns
 /// `None` if it is not valid YAML, because validation reports that later.

@@ -209,7 +209,8 @@ fn expected_databases(group: &Group, sample: &HostSampleDefinition) -> Vec<Strin
     let lists =
         |own: &&HostSampleDefinition| own.built_in_database().is_some_and(|database| database.rules().lists_databases);
     let is_only = lists(&sample) && group.samples.values().filter(lists).count() == 1;
-    let listed = group.vars.get("databases").filter(|_| is_only).and_then(Value::as_array);
+    let setting = group.vars.get(&crate::expand::qualified_name("databases")).or(group.vars.get("databases"));
+    let listed = setting.filter(|_| is_only).and_then(Value::as_array);
     let names = listed.into_iter().flatten().filter_map(Value::as_str);
     names.filter(|name| !name.contains("${")).map(str::to_owned).collect()
 }

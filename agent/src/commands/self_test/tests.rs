@@ -14,7 +14,7 @@ fn group_files(product: &str) -> Vec<NamedTempFile> {
     let examples = products::examples().into_iter().filter(|(id, _)| id.split('@').next() == Some(product));
     let expand = |(id, path): (String, PathBuf)| {
         let text = fs::read_to_string(&path).expect("an example").replace(&format!("use: {id}"), "use: ./.");
-        let sources = ExpansionFileSources { read_file: &read_file, built_in: &[], level: NEWEST_LEVEL };
+        let sources = ExpansionFileSources { read_file: &read_file, built_in: &[], level: NEWEST_LEVEL, stored: &[] };
         let expansion = expand_group(&path.display().to_string(), &text, sources).expect("a valid example");
         let file = NamedTempFile::new().expect("a file");
         fs::write(&file, &expansion.expect("the example uses a product").files[0].1).expect("written");

@@ -9,7 +9,7 @@ use baton_model::{
 use serde_json::json;
 
 use super::{
-    ExpansionFileSources,
+    ExpansionFileSources, added_settings,
     cause::SettingIndex,
     hooks::{HookSteps, SITE_OWNER},
     output::{ExpandedFiles, format_header},
@@ -66,11 +66,13 @@ pub fn expand(
     for own in tree::entries_of(site, "runbooks")?.iter().filter(|entry| !entry.node.is_null()) {
         reads.add(&beside_site.parse(tree::text_of(&own.node, "a runbook path")?, own.node.at, sources, inputs)?);
     }
+    let (products, mut warnings) = added_settings::avoid_collisions(products, site, &reads, inputs.stored);
     let mut expansion = ExpandedFiles::new(site.at);
     expansion.products = products.iter().map(|product| product.history.clone()).collect();
     expansion.record_settings(SettingIndex::new(site, &products));
     let site = if products.is_empty() { site.clone() } else { settings::resolve(site, &products, &reads)? };
-    expansion.warnings = sources.diagnostics(settings::upstream_warnings(&site, &products)?);
+    warnings.extend(settings::upstream_warnings(&site, &products)?);
+    expansion.warnings = sources.diagnostics(warnings);
     let vars = site.get("vars").map_or_else(|| json!({}), |vars| settings::unescape(&vars.to_json()));
     let variables = [("vars".to_owned(), vars), ("feature_level".to_owned(), json!(inputs.level))];
     let outer = FileScope::with_variables(ExpressionScope::from(variables));
@@ -97,12 +99,15 @@ pub fn expand(
 
     let (mut paths, mut runbooks) = (Vec::new(), Vec::new());
     for listed in tree::entries_of(&group, "runbooks")? {
-        let lists_it = |part: &&GroupDefinitionSource| {
+        let lists_it = |part: &GroupDefinitionSource| {
             part.definition.get("runbooks").is_some_and(|all| all.get(&listed.key).is_some_and(|file| !file.is_null()))
         };
-        let Some(owner) = parts.iter().rev().find(lists_it) else { continue };
+        let Some(index) = parts.iter().rposition(lists_it) else { continue };
+        let owner = &parts[index];
         let root =
             owner.directory.parse(tree::text_of(&listed.node, "a runbook path")?, listed.node.at, sources, inputs)?;
+        let renamed = products.get(index).map_or(&[][..], |product| &product.renamed);
+        let root = renamed.iter().fold(root, |root, setting| added_settings::rename_reads(&root, setting));
         let group_name = site.get("group").and_then(YamlNode::scalar).map_or("", |name| &name.raw);
         let file = format!("{}.runbooks/{}.yaml", file_name(group_name), file_name(&listed.key));
         runbooks.push((resolve_runbook_path(&path, &file), runbook::expand(&root, &owner.scope, &hooks)?));

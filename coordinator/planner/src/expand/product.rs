@@ -10,7 +10,7 @@ use baton_model::{
     expression::StringTemplate,
     lint::resolve_runbook_path,
     schema,
-    yaml::{SourcePosition, YamlContent, YamlNode},
+    yaml::{SourcePosition, YamlContent, YamlEntry, YamlNode},
 };
 use serde_json::{Value, json};
 
@@ -85,6 +85,8 @@ pub struct LoadedProduct {
     pub manifest: YamlNode,
     pub directory: SourceDirectory,
     pub history: ProductHistory,
+    /// The settings that have left their name to a variable of the site.
+    pub renamed: Vec<YamlEntry>,
 }
 
 /// Loads the products under the `use` key of the group file at `path`.
@@ -157,7 +159,7 @@ fn load_product(
     let known: Vec<&str> = PRODUCT_KEYS.into_iter().chain(EXPANSION_KEYS).chain(group_keys).collect();
     tree::check_keys(&manifest, &known, MANIFEST)?;
     let (name, id) = (history.label.product.name.clone(), history.label.product.to_string());
-    Ok(LoadedProduct { name, id, manifest, directory, history })
+    Ok(LoadedProduct { name, id, manifest, directory, history, renamed: Vec::new() })
 }
 
 fn find_built_in(written: &str, at: SourcePosition, built_in: &[BuiltInProduct]) -> ExpandResult<BuiltInProduct> {

@@ -19,12 +19,13 @@ use super::{
     variables::ReferencedVariables,
 };
 
-const DECLARATION_KEYS: [&str; 8] = ["type", "required", "default", "choices", "description", "fields", "map_of", "on"];
+const DECLARATION_KEYS: [&str; 9] =
+    ["type", "required", "default", "choices", "description", "fields", "map_of", "since", "on"];
 const TYPES: [&str; 7] = ["string", "integer", "boolean", "list", "choice", "any", UPSTREAM];
 /// The type of a host's setting that is empty or names another host with the same role, without forming a cycle.
 pub const UPSTREAM: &str = "upstream";
 /// A setting declared with `on: members` is set separately for each member. Any other value of `on` names a host role.
-const ON_MEMBERS: &str = "members";
+pub const ON_MEMBERS: &str = "members";
 /// In the list of a product's settings, this stands for each key of a `map_of` setting.
 pub const ANY_KEY: &str = "NAME";
 
@@ -173,6 +174,9 @@ fn check_declaration(setting: &YamlEntry, is_top_level: bool) -> ExpandResult<()
     if let Some(required) = declaration.get("required").filter(|required| !required.to_json().is_boolean()) {
         return Err(error(required.at, btn::WRONG_VALUE, "\"required\" must be true or false", ""));
     }
+    if let Some(since) = declaration.get("since").filter(|since| !since.to_json().is_u64()) {
+        return Err(error(since.at, btn::WRONG_VALUE, "\"since\" must be a revision number", ""));
+    }
     declaration.get("on").map(|on| tree::text_of(on, "\"on\"")).transpose()?;
     if tree::items_of(declaration, "choices")?.is_empty() == (type_of(declaration) == "choice") {
         let remedy = "use type: choice together with a list of choices";
@@ -320,7 +324,7 @@ impl SettingResolver {
 }
 
 /// Returns a description of the declared type if the value does not match it, or `None` if the value is valid.
-fn expected_type(value: &YamlNode, declaration: &YamlNode) -> Option<String> {
+pub fn expected_type(value: &YamlNode, declaration: &YamlNode) -> Option<String> {
     let json = value.to_json();
     let (is_valid, expected) = match type_of(declaration) {
         "string" | UPSTREAM => (json.is_string(), "a string".to_owned()),

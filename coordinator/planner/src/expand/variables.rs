@@ -14,18 +14,23 @@ use super::tree;
 /// variable's name.
 const ANY_NAME: &str = "*";
 
+pub fn is_word(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
+}
+
 /// The names of the variables that some files read.
 #[derive(Debug, Default)]
 pub struct ReferencedVariables {
     group: BTreeSet<String>,
     host_or_member: BTreeSet<String>,
+    /// The variables that are tested with `has()`.
+    optional: BTreeSet<String>,
 }
 
 impl ReferencedVariables {
     /// Adds the variables that a file reads. This searches the text of its strings, because expressions appear both
     /// inside and outside `${…}`. A mention in a message therefore counts as a read.
     pub fn add(&mut self, file: &YamlNode) {
-        let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
         for (text, _) in tree::strings(file) {
             for (start, word) in text.match_indices("vars") {
                 let (before, after) = (&text[..start], &text[start + word.len()..]);
@@ -43,8 +48,15 @@ impl ReferencedVariables {
                 };
                 let reads = if before.ends_with('.') { &mut self.host_or_member } else { &mut self.group };
                 reads.insert(name.unwrap_or(ANY_NAME).to_owned());
+                if before.trim_end_matches(|c| is_word(c) || c == '.').ends_with("has(") {
+                    self.optional.extend(name.map(str::to_owned));
+                }
             }
         }
+    }
+
+    pub fn is_optional(&self, name: &str) -> bool {
+        self.optional.contains(name)
     }
 
     pub fn of_group(&self, name: &str) -> bool {

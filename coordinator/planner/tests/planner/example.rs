@@ -43,7 +43,7 @@ impl ProductExample {
     /// Returns the expanded group, and its runbook with this name.
     pub fn expand(&self, runbook: &str) -> (Group, Runbook) {
         let read_file = |path: &str| fs::read_to_string(path).map_err(|error| error.to_string());
-        let sources = ExpansionFileSources { read_file: &read_file, built_in: &[], level: NEWEST_LEVEL };
+        let sources = ExpansionFileSources { read_file: &read_file, built_in: &[], level: NEWEST_LEVEL, stored: &[] };
         let expansion = expand_group(&self.path, &self.text, sources).unwrap_or_else(|faults| panic!("{faults:#?}"));
         let files = expansion.expect("the example uses a product").files;
         let group = parse_group(&files[0].0, &files[0].1).unwrap_or_else(|faults| panic!("{faults:#?}"));

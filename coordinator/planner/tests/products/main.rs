@@ -7,6 +7,7 @@ use baton_planner::{
 };
 use baton_test_kit::{products, repository};
 
+mod added_settings;
 mod dependencies;
 mod examples;
 mod hooks;
@@ -46,7 +47,7 @@ fn expand_for(files: &[(&str, &str)], level: u32) -> Result<ExpandedFiles, Strin
             .ok_or("no such file".to_owned())
     };
     let format = |errors: Vec<ConfigDiagnostic>| errors.iter().map(|error| format!("{error}\n")).collect::<String>();
-    let inputs = ExpansionFileSources { read_file: &read_file, built_in: shipped_products(), level };
+    let inputs = ExpansionFileSources { read_file: &read_file, built_in: shipped_products(), level, stored: &[] };
     let expansion = expand_group(files[0].0, files[0].1, inputs).map_err(format)?.expect("the file needs expansion");
     let mut errors = check_files(&expansion.files);
     if errors.is_empty() {

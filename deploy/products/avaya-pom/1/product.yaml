@@ -3,8 +3,8 @@ version: 1
 description: Avaya POM with an AlwaysOn availability group in one data centre
 settings:
   ag: { required: true, description: the availability group }
-  databases: { type: list, description: "POM's databases; no secondary is ready while the availability group lacks one" }
-  share: { description: "a directory that all instances can access, with a trailing separator; with databases, lets rejoin recreate lost ones" }
+  databases: { since: 2, type: list, description: "POM's databases; no secondary is ready while the availability group lacks one" }
+  share: { since: 2, description: "a directory that all instances can access, with a trailing separator; with databases, lets rejoin recreate lost ones" }
   replicas: { type: list, default: "${roles.database}", description: the connections of all replicas }
   listener:
     description: the listener that POM connects to

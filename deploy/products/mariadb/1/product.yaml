@@ -4,7 +4,7 @@ version: 1
 description: MariaDB 10.10 or later with one primary, one replica and GTID replication
 settings:
   dump: { required: true, description: "the file for the primary's dump in a rejoin; the member's own data is saved next to it, so leave room for two dumps" }
-  port: { type: integer, default: 3306, description: the port of both servers }
+  port: { since: 10, type: integer, default: 3306, description: the port of both servers }
 let:
   db_password: ${secret('mariadb')}
   no_output: output == ''

@@ -16,7 +16,7 @@ settings:
       psql: { default: "${vars.bin_dir}/psql", description: psql on the PgBouncer hosts }
       login_user: { default: "", description: "a user who must reach the primary through the entry, with the secret pgbouncer_password" }
       login_host: { default: 127.0.0.1, description: the address at which that user connects to PgBouncer }
-  pgbouncer_host: { on: database, default: "${host.address}", description: the entries' host while this host is primary }
+  pgbouncer_host: { since: 2, on: database, default: "${host.address}", description: the entries' host while this host is primary }
 let:
   virtual_ips: ${[]}
   dns_names: ${[]}
