@@ -18,7 +18,10 @@ use baton_model::{
     time::{Moment, TimeSpan},
     view::PlanView,
 };
-use baton_planner::{DependencyPrimaries, PlanRequest as PlannerRequest};
+use baton_planner::{
+    DependencyPrimaries, PlanRequest as PlannerRequest,
+    alias::{LossyPlanChoice, RunbookAlias},
+};
 use baton_proto::v1::{PlanRequest, StartReply, StartRequest};
 use baton_wire::fault::to_status;
 use bytes::Bytes;
@@ -88,14 +91,17 @@ impl OperatorApi {
                     &request,
                 );
             }
+            let alias = RunbookAlias::find(&definition, &request.runbook);
             let observed_roles = || self.observed_roles(&group_name);
             let (runbook, request) = role_drift::resolve_request(group, &definition, request, observed_roles)?;
             let mut plan = baton_planner::plan(&definition, &runbook, &planning_state, &request)?;
             // If the runbook can do without the missing proof, show that plan, with its estimate of the loss.
-            if plan.kind == RunbookKind::Forced
-                && !plan.loses_data
-                && self.admission().observe(&group_name).missing_proof(group, &plan).is_some()
-            {
+            let prefers_lossy = || match alias.map(|alias| alias.lossy_plan) {
+                Some(LossyPlanChoice::Always) => true,
+                Some(LossyPlanChoice::Never) => false,
+                None => self.admission().observe(&group_name).missing_proof(group, &plan).is_some(),
+            };
+            if plan.kind == RunbookKind::Forced && !plan.loses_data && prefers_lossy() {
                 let accepting = PlannerRequest { accepted_data_loss: true, ..request };
                 let lossy = baton_planner::plan(&definition, &runbook, &planning_state, &accepting)?;
                 plan = if lossy.loses_data { lossy } else { plan };

@@ -28,6 +28,7 @@ mod unattended;
 mod witness;
 
 mod long {
+    mod aliases;
     mod faults;
     mod routing;
     mod saturation;
