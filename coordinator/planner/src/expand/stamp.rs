@@ -10,7 +10,7 @@ use baton_model::{
 };
 
 use super::{
-    NEWEST_LEVEL,
+    COMPLETE_EXPANSION_LEVEL,
     output::extract_original,
     product::{LoadedProduct, SourceDirectory, is_directory, product_references},
 };
@@ -19,10 +19,10 @@ const REVISION_PREFIX: &str = "# Product revision: ";
 
 /// Returns the lines that follow the header. Revision 0 is left out, so that an unchanged product keeps the text that
 /// release cb1120f4 gave it. An expansion for an older cluster counts as revision 0, because it lacks the fixes that need
-/// the newest feature level.
+/// [`COMPLETE_EXPANSION_LEVEL`].
 pub(super) fn format_stamp(products: &[LoadedProduct], level: u32) -> String {
     let lines = products.iter().filter_map(|product| match product.directory {
-        SourceDirectory::BuiltIn(built_in) if built_in.revision > 0 && level >= NEWEST_LEVEL => {
+        SourceDirectory::BuiltIn(built_in) if built_in.revision > 0 && level >= COMPLETE_EXPANSION_LEVEL => {
             Some(format!("{REVISION_PREFIX}{} {}\n", built_in.id, built_in.revision))
         }
         SourceDirectory::BuiltIn(_) | SourceDirectory::Beside(_) => None,

@@ -6,9 +6,12 @@ use baton_model::{
     group::{AutomaticFailoverSetting, FailoverPolicyMode, Group},
     parse::parse_group,
 };
+use baton_planner::expand::{
+    BuiltInProduct, COMPLETE_EXPANSION_LEVEL, ExpansionFileSources, NEWEST_LEVEL, expand_group,
+};
 use baton_test_kit::{products, repository};
 
-use crate::expand;
+use crate::{expand, shipped_products};
 
 /// The maximum number of lines in a product's example group file, not counting comments.
 const EXAMPLE_LINES_MAX: usize = 30;
@@ -38,6 +41,22 @@ fn shipped_groups() -> Vec<(String, Group)> {
 
 mod slow {
     use super::*;
+
+    /// A newer `baton` must not make a group look outdated unless its expansion lacks something.
+    #[test]
+    fn complete_expansion_keeps_its_revision_on_an_older_cluster() {
+        let revised =
+            Vec::from_iter(shipped_products().iter().map(|product| BuiltInProduct { revision: 1, ..*product }));
+        for (id, path) in products::examples() {
+            let [older, newest] = [COMPLETE_EXPANSION_LEVEL, NEWEST_LEVEL].map(|level| {
+                let sources =
+                    ExpansionFileSources { read_file: &|_| Err(String::new()), built_in: &revised, level, stored: &[] };
+                let expansion = expand_group("example.yaml", &repository::read(&path), sources);
+                expansion.expect("a valid example").expect("the file needs expansion").files
+            });
+            assert!(older == newest, "{id} needs a higher COMPLETE_EXPANSION_LEVEL");
+        }
+    }
 
     /// Users must test their health probes before they enable automatic failover: a wrong URL looks like a failed
     /// service. The manual promises that `mode: on` is then enough, so fencing must already be configured.
