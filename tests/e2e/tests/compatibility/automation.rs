@@ -29,7 +29,8 @@ impl LedgerServers {
         let owned = Command::new("chown").arg("postgres").arg(servers.0.path()).status();
         assert!(owned.expect("chown runs").success(), "recording a release needs root and PostgreSQL");
         servers.run(
-            r#"initdb --auth=trust db1
+            r#"mkdir copies
+            initdb --auth=trust db1
             echo "host replication all 127.0.0.0/8 trust" >>db1/pg_hba.conf
             echo "port = 5455" >>db1/postgresql.conf
             start() { mkdir "$1.socket"; pg_ctl start -D "$PWD/$1" -l "$1.log" -o "-h $2 -k $PWD/$1.socket"; }

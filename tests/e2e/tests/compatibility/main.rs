@@ -7,7 +7,7 @@
 //! `record.tar.gz` holds an installation whose agents were killed in the middle of a task. It contains the
 //! certificates, the configurations, the files that shipped with the release, and the data of the agents and three
 //! coordinators. Since commit 8625b53a, it also contains a backup, a cluster restored from that backup, and an audit
-//! trail export.
+//! trail export. Since commit 23d87247, it contains the schemas of group and runbook files.
 //!
 //! `commands.txt` lists command lines that users' scripts may contain. `answers.json` holds the responses that the
 //! release's own binaries gave for this data, and `descriptors.bin` holds their protobuf descriptors.
@@ -19,6 +19,7 @@ mod automation;
 mod calls;
 mod commands;
 mod comparison;
+mod file_keys;
 mod files;
 mod installation;
 mod journals;
@@ -29,6 +30,7 @@ mod products;
 mod record;
 mod recovery;
 mod replay;
+mod unattended;
 
 use std::{
     fs,

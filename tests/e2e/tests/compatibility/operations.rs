@@ -16,10 +16,11 @@ use crate::{
     comparison::ResponseComparisonMode,
     installation::{HOSTS, RecordedInstallation},
     replay::{ResponseComparisonCallback, check_command},
+    unattended,
 };
 
-/// The time at which the scheduled run of the group `kiosk` is due, as UTC text and as Unix time.
-const DUE: (&str, u64) = ("2100-01-01 00:00", 4_102_444_800);
+/// The time at which the scheduled runs of the groups `kiosk` and `farm` are due, as UTC text and as Unix time.
+pub const DUE: (&str, u64) = ("2100-01-01 00:00", 4_102_444_800);
 /// The key of the alert that reports a missed scheduled run in the test group named `stall`.
 const MISSED_RUN_ALERT: &str = "stall/booking";
 /// The timeout for waits that take minutes. A runbook's readiness is known only after two checks a minute apart, and
@@ -236,5 +237,10 @@ fn run_scheduled_by_earlier_release_starts_when_due() {
             }
         });
         assert_eq!(fs::read_to_string(installation.file("db1", "kiosk")).expect("the run's effect"), "scheduled\n");
+
+        if unattended::is_recorded(&installation) {
+            wait_for(&installation, &["show", "farm-3"], "the site has moved", |run| run["phase"] == "succeeded");
+            assert_eq!(installation.lines("db2", "farm"), 1);
+        }
     }
 }

@@ -18,9 +18,11 @@ use crate::{
     calls,
     commands::{self, RecordedCommandLine},
     comparison::ResponseComparisonMode,
+    file_keys,
     installation::{HEALTH_PORT, HOSTS, NETWORK, RecordedInstallation},
     operations, recovery,
     replay::{ResponseComparisonCallback, replay_requests},
+    unattended,
 };
 
 /// Two validity periods in days: first the CA's, then that of the certificates it issues. Both must last as long as the
@@ -62,7 +64,12 @@ fn record_release_for_compatibility_tests() {
         fs::write(installation.cluster.agent_directory(host).join("secrets/folder"), "").expect("written");
     }
     let packed = release.archive();
-    archive::pack(installation.root(), &["installation", "groups", "deploy"], &["log"], &packed);
+    archive::pack(
+        installation.root(),
+        &["installation", "groups", "deploy", file_keys::SCHEMAS_FILE],
+        &["log"],
+        &packed,
+    );
     drop(installation);
 
     // Unpack the new archive, send the fixed sequence of requests, and save this release's responses. Later releases
@@ -140,6 +147,7 @@ fn set_up(root: &Path, programs: &BatonBinaries, ledger: &str) {
                 ("c1.example.org:7400", format!("{}:7400", address(201))),
                 ("c2.example.org:7400", format!("{}:7400", address(202))),
                 ("c3.example.org:7400", format!("{}:7400", address(203))),
+                ("# site = \"east\"", format!("site = \"{}\"", ["east", "west", "town"][number - 1])),
                 ("# [notices]", "[notices]".to_owned()),
                 ("# programs = [\"/usr/local/bin/notify\"]", "programs = [\"/bin/sh\"]".to_owned()),
                 ("snapshot_every = 2000", format!("snapshot_every = {snapshot_every}")),
@@ -171,6 +179,10 @@ fn set_up(root: &Path, programs: &BatonBinaries, ledger: &str) {
         let server = format!("postgres = [\"{ledger}/{host}\"]\nservices = [\"ledger-{host}\"]");
         let policy = format!("{programs}\nsecrets = [\"folder\"]\n{server}\n");
         fs::write(node_dir.join("policy.toml"), policy).expect("written");
+
+        let rehearsal = format!("programs = [\"/usr/bin/psql\"]\npaths = [\"{ledger}/copies\"]\n");
+        fs::create_dir(node_dir.join("policy.d")).expect("a folder");
+        fs::write(node_dir.join("policy.d/ledger.toml"), rehearsal).expect("written");
     }
     for host in SERVERS {
         ca(&["agent", host, "--out", &format!("{host}/identity"), "--days", days]);
@@ -226,7 +238,9 @@ fn run_scenario(installation: &mut RecordedInstallation) {
     assert_exit_code(installation, 3, &["retry", "books-2", "-r", "perhaps there is paper now", "--watch"]);
 
     automation::record(installation);
+    unattended::record(installation);
     operations::record(installation);
+    file_keys::record(installation);
 
     // Record a run that is aborted while one of its tasks is running.
     assert_exit_code(installation, 0, &["apply", "../groups/yard.yaml", "-r", "a pond"]);

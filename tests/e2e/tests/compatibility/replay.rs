@@ -15,7 +15,7 @@ use crate::{
     automation,
     comparison::ResponseComparisonMode,
     installation::{HOSTS, RecordedInstallation},
-    operations, products, recovery,
+    operations, products, recovery, unattended,
 };
 
 /// A callback that records a response or compares it with the recording. It receives the comparison mode, the request's
@@ -43,6 +43,9 @@ pub fn replay_requests(
     if automation::is_recorded(installation) {
         automation::check_stored(installation, observe);
     }
+    if unattended::is_recorded(installation) {
+        unattended::check_stored(installation, observe);
+    }
     check_open_tasks_resume(installation, observe);
     check_cli_commands(installation, observe);
     check_http_and_grpc(installation, pool, observe);
@@ -50,6 +53,9 @@ pub fn replay_requests(
     check_switchover(installation, observe);
     if automation::is_recorded(installation) {
         automation::check_changes(installation, observe);
+    }
+    if unattended::is_recorded(installation) {
+        unattended::check_changes(installation, observe);
     }
     products::check(installation, observe);
     check_shipped_runbooks_plan(installation, shipped, observe);

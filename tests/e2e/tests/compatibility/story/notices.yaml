@@ -1,5 +1,6 @@
 # A channel's program runs in its coordinator's folder.
 notices: recorded
+console: https://baton.example.org
 channels:
   # Receives everything.
   journal:
