@@ -23,6 +23,8 @@ pub(super) fn applies_to(state: &ReplicatedState, id: &RunId) -> bool {
     // After disaster recovery, an operator may have confirmed another primary.
     let planned_primary = run.plan.new.as_ref().filter(|_| run.transferred).unwrap_or(&run.plan.old);
     state.level.has(GatedClusterFeature::RetryOwedSteps)
+        // A site's own runbook of that name replaces the built-in one.
+        && !group.definition.runbooks.keys().any(|name| name.as_str() == CATCH_UP)
         && *planned_primary == group.primary
         && (owed_steps::is_owed_by(state, id) || run.handover == Some(StepHandover::Complete))
 }
@@ -46,8 +48,13 @@ pub(super) fn retry(
         Ok(())
     })?;
 
-    // An open repair may have begun before the cause was fixed. Plan again without the steps that it has completed.
+    // Preempting a repair that performs these steps would kill its task, and then repeat it.
+    if state.open_run(&id.group).is_some_and(|open| state.origin_of(open).is_some()) {
+        return Ok(ProposalResult::Done);
+    }
+
     repair::preempt(state, context, &plan, None)?;
+    // The preempted repair may have completed a step that was owed.
     let Some(plan) = plan_catch_up(state, context, id) else { return Ok(ProposalResult::Done) };
     let digest = plan.digest();
     start_run::begin(state, context, plan, &digest, &RunStartOptions { retry_of: Some(id), ..Default::default() })

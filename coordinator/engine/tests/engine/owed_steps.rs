@@ -157,15 +157,14 @@ fn repair_performs_owed_steps_that_no_confirmation_guards() {
 }
 
 #[test]
-fn retry_does_not_repeat_steps_of_preempted_repair() {
+fn retry_lets_open_repair_finish_its_step() {
     let (mut fixture, run) = move_with_failed_dns_at(9, true);
     let repair = start_catch_up(&mut fixture);
     fixture.report(&repair, "2@h2#1", Changed);
 
-    let retry = started(fixture.retry(&run, None, None));
-    assert_eq!(fixture.orders(), "3@h2#1");
-    assert_eq!(code(&fixture.retry(&run, None, None)), "already");
-    fixture.report(&retry, "3@h2#1", Changed);
+    assert_eq!(code(&fixture.retry(&run, None, None)), "done");
+    assert_eq!(fixture.state.open_run(&group()).map(|open| &open.id), Some(&repair));
+    fixture.report(&repair, "3@h2#1", Changed);
     assert_eq!(owed(&fixture), "");
     assert_eq!(code(&fixture.retry(&run, None, None)), "already");
 }

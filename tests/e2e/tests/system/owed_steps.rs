@@ -52,6 +52,11 @@ fn retry_performs_hook_that_was_left_to_repairs() {
     expect(&world, "ana", 3, "watch shop-1");
 
     world.write("fixed", "");
+    // A repair that began before the fix can still fail.
+    let earlier = world.json(&["status", "shop"])["open_run"]["id"].take();
+    if let Some(run) = earlier.as_str() {
+        world.baton(&["watch", run]);
+    }
     expect(&world, "ana", 0, "retry shop-1 2 --host app1");
     expect(&world, "ana", 0, "watch shop-1");
     assert_eq!(world.effects("hook"), 1);
