@@ -31,7 +31,7 @@ steps:
     timeout: 1m
     exec.run:
       stdin: |
-        SET binlog_format = 'ROW', lock_wait_timeout = 5;
+        SET autocommit = 1, binlog_format = 'ROW', lock_wait_timeout = 5;
         CREATE OR REPLACE TABLE mysql.baton_events (id INT AUTO_INCREMENT PRIMARY KEY, change_event TEXT CHARACTER SET utf8mb4) ENGINE = InnoDB;
         INSERT INTO mysql.baton_events (change_event) SELECT CONCAT(${alter_event}, ' ', TRIM(TRAILING 'D' FROM status))
           FROM information_schema.events WHERE status IN ('ENABLED', 'DISABLED');

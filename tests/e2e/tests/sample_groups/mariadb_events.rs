@@ -45,7 +45,9 @@ mod long {
 
         create(0, 0, "DISABLE");
         db.group.wait_until_healthy();
+        db.sql(0, "SET GLOBAL autocommit = 0");
         switch_over(0);
+        db.sql(0, "SET GLOBAL autocommit = 1");
 
         for batch in 1..10 {
             create(1, batch, ["DISABLE", "ENABLE"][batch % 2]);
