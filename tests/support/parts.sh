@@ -149,7 +149,7 @@ systems() {
     done
     rm -rf target/packages/1 target/packages/2
     deploy/package/build --glibc 2.17 --to target/packages/1 &&
-        deploy/package/build --glibc 2.17 --programs "${CARGO_TARGET_DIR:-target}/$(uname -m)-unknown-linux-gnu/dist" \
+        deploy/package/build --glibc 2.17 --programs "target/$(uname -m)-unknown-linux-gnu/dist" \
             --revision 2 --to target/packages/2 &&
         BATON_SYSTEMS=$PWD/target/systems BATON_PACKAGES=$PWD/target/packages \
             run_tests 'binary(real) & test(/::systems::/)' --run-ignored all
@@ -168,7 +168,7 @@ windows() {
     [ -z "$missing" ] || install_for_this "$missing" 'a compiler for Windows, and Wine' || return
     /usr/bin/rustc -V
     export CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER="$PWD/tests/e2e/wine/wine"
-    built=${CARGO_TARGET_DIR:-$PWD/target}/windows/x86_64-pc-windows-gnu/debug
+    built=$PWD/target/windows/x86_64-pc-windows-gnu/debug
     # For this target, clippy asks for a const initializer even where a thread_local has one.
     lints=-Dwarnings__CLIPPY_HACKERY__-Aclippy::missing_const_for_thread_local__CLIPPY_HACKERY__
     echo 'types and lints' &&

@@ -21,15 +21,19 @@ has_passed() { grep -q "^$1 passed [0-9]* $(source_digest "$1")\$" "$results"; }
 failed_last_time() { grep "^$1 " "$results" | tail -n 1 | grep -q ' FAILED '; }
 
 # Reads the test runner's logs, and prints the last result of each test: status, seconds, binary and name. A test's
-# output follows its status line.
+# output follows its status line. A test that passes after a failure is FLAKY.
 test_results() {
     awk '
-        /^ *(PASS|LEAK|FAIL|TIMEOUT|SIG[A-Z]+) \[ *[0-9.]+s\] / {
+        /^ *Starting [0-9]+ tests? across / { is_interrupted = 0 }
+        /^ *Cancell?ing due to (interrupt|signal)/ { is_interrupted = 1 }
+        !is_interrupted && /^ *(PASS|LEAK|FAIL|TIMEOUT|SIG[A-Z]+) \[ *[0-9.]+s\] / {
             test = $(NF - 1) " " $NF
             status[test] = $1 == "LEAK" ? "PASS" : $1
+            if (status[test] != "PASS") has_failed[test] = 1
+            else if (test in has_failed) status[test] = "FLAKY"
             seconds[test] = substr($0, index($0, "[") + 1) + 0
         }
-        /NOT TRIED/ && status[test] == "PASS" { status[test] = "UNTRIED" }
+        !is_interrupted && /NOT TRIED/ && status[test] == "PASS" { status[test] = "UNTRIED" }
         END { for (test in status) print status[test], seconds[test], test }
     ' "$@" </dev/null
 }
@@ -62,7 +66,8 @@ resume_tests() {
 # Runs those of the parts that have not passed on the current sources, starting with those that failed last time. A
 # part keeps its own progress in files whose names start with $progress.
 release() {
-    mkdir -p "$evidence" && touch "$results" || return
+    # Without git, every tree would have the same digest.
+    git rev-parse --git-dir >/dev/null && mkdir -p "$evidence" && touch "$results" || return
     failed=
     others=
     for part; do

@@ -41,7 +41,7 @@ fn edit_during_the_suite_fails_it() {
 
 /// Uses the real test runner, whose output and configuration the script depends on.
 #[test]
-fn failed_and_untried_tests_fail_the_part_and_run_again() {
+fn untried_tests_and_passes_on_retry_fail_the_part() {
     let output = run_script(
         r#"
 unset CARGO_TARGET_DIR RUSTC_WORKSPACE_WRAPPER
@@ -52,12 +52,15 @@ fn has(file: &str) -> bool { std::fs::exists(file).unwrap() }
 #[test] fn needs_fix() { assert!(has("fix")) }
 #[test] fn needs_tool() { if !has("tool") { eprintln!("NOT TRIED") } }
 END
-for file in nothing fix tool nothing; do
-    touch "$file"
+for change in 'touch fix' 'touch tool' true 'rm -r log ran fix' 'touch fix'; do
+    $change
     resume_tests "$PWD/log" cargo nextest run --offline >&2
     echo "$?" $(test_results log | cut -d' ' -f1 | sort)
 done
 "#,
     );
-    assert_eq!(output, "1 FAIL PASS UNTRIED\n1 PASS PASS UNTRIED\n0 PASS PASS PASS\n0 PASS PASS PASS\n");
+    assert_eq!(
+        output,
+        "1 PASS PASS UNTRIED\n0 PASS PASS PASS\n0 PASS PASS PASS\n1 FAIL PASS PASS\n1 FLAKY PASS PASS\n"
+    );
 }
