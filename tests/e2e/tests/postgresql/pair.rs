@@ -29,7 +29,7 @@ use baton_test_kit::poll::poll_until;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::Value;
 
-/// The timeout for every wait. For comparison, a failover from a lost host takes ten seconds, and a base backup takes
+/// The timeout for every wait. For comparison, a failover from a lost host takes 15 seconds, and a base backup takes
 /// less.
 const TIMEOUT: Duration = Duration::from_secs(240);
 const REASON: &str = "the long test";
@@ -120,7 +120,16 @@ impl PostgresPairFixture {
         let seed = seed::seed();
         println!("BATON_SEED={seed}");
         let rng = StdRng::seed_from_u64(seed);
-        Ok(Self { lab, disks, _directory: directory, acknowledged: BTreeSet::new(), rng, retried: Cell::new(0) })
+        let pair =
+            Self { lab, disks, _directory: directory, acknowledged: BTreeSet::new(), rng, retried: Cell::new(0) };
+        pair.set_automatic_mode("observe")?;
+        Ok(pair)
+    }
+
+    /// Applies the group with this mode, and with a lease that does not expire while other tests share the machine.
+    pub fn set_automatic_mode(&self, mode: &str) -> Result<()> {
+        let overrides = format!("{{ automatic: {{ mode: {mode} }}, lease: {{ lasts: 10s }} }}");
+        self.lab.group_file.apply_overrides(&self.lab.cluster, &overrides)
     }
 
     /// Chooses the faults for `count` rounds: each fault once, then random ones.

@@ -167,7 +167,7 @@ async fn run_round(pair: &mut PostgresPairFixture, fault: PrimaryFaultWithSyncRe
 
 async fn run_rounds(pair: &mut PostgresPairFixture) -> Result<()> {
     pair.set_synchronous(true)?;
-    pair.lab.apply("on", "the long test")?;
+    pair.set_automatic_mode("on")?;
     for (index, fault) in pair.choose_faults(ALL, round_count("BATON_FAILOVERS", ALL.len())).into_iter().enumerate() {
         let summary = run_round(pair, fault).await.with_context(|| format!("failover {}: {fault:?}", index + 1))?;
         println!("failover {}: {fault:?}: {summary}", index + 1);

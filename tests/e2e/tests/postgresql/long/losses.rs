@@ -111,8 +111,7 @@ async fn lose_host(
 async fn run_round(pair: &mut PostgresPairFixture, fault: PrimaryFaultWithAsyncReplication) -> Result<String> {
     // Disable automatic failover in rounds where the primary's host is lost. An automatic failover would start, but
     // could not prove that no data is lost. It would then block the operator's forced failover.
-    pair.lab
-        .apply(if fault == PrimaryFaultWithAsyncReplication::Killed { "on" } else { "observe" }, "the long test")?;
+    pair.set_automatic_mode(if fault == PrimaryFaultWithAsyncReplication::Killed { "on" } else { "observe" })?;
     let (round, writer) = pair.begin_round().await?;
     let PrimaryChangeRound { old, new, .. } = round;
     tokio::time::sleep(GRACE).await;
