@@ -52,10 +52,19 @@ fn expect_rollback(
 }
 
 #[test]
-fn switchover_rolls_back_when_wal_replay_is_blocked() {
+fn switchover_rolls_back_when_target_stops() {
     with_cluster(1, |cluster| {
+        apply_with_breakpoints(cluster, &[("switchover.yaml", "  - include: switch_over")])?;
+        expect_rollback(cluster, "switchover", "not running", || cluster.server(1).run_init_script("stop"))
+    });
+}
+
+/// Later versions terminate the query instead.
+#[test]
+fn switchover_rolls_back_when_wal_replay_is_blocked() {
+    with_version_1_cluster(1, |cluster| {
         let (file, baton) = (&cluster.lab.group_file, &cluster.lab.cluster);
-        file.edit_product(baton, "product.yaml", "timeout: 10s, replica.catch_up", "timeout: 3s, replica.catch_up")?;
+        file.edit_product(baton, "product.yaml", "timeout: 10s, pg.ready", "timeout: 3s, pg.ready")?;
         file.edit_product(baton, "patch.yaml", "timeout: 30s", "timeout: 3s")?;
         // The `before_stop` hook would be too late in `patch`.
         let breakpoints =
