@@ -51,6 +51,9 @@ const TEXT_KEYS: [&str; 14] = [
     "limits",
     "consequence",
 ];
+/// The objects in which further keys hold such text. Elsewhere, these keys hold stored data.
+const NESTED_TEXT_KEYS: [(&str, &str); 3] =
+    [(".verdict", "cause"), (".forecast[", "reason"), (".forecast[", "assumes")];
 /// JSON keys that hold exit codes, HTTP statuses and gRPC codes. Clients rely on these values, so they must never
 /// change.
 const CODES: [&str; 3] = ["exit", "status", "code"];
@@ -110,11 +113,15 @@ fn list(kinds: &BTreeSet<&str>) -> String {
     if kinds.is_empty() { "null".to_owned() } else { kinds.iter().copied().collect::<Vec<_>>().join(" or ") }
 }
 
+fn is_text(path: &str, key: &str) -> bool {
+    TEXT_KEYS.contains(&key) || NESTED_TEXT_KEYS.iter().any(|(parent, own)| path.contains(parent) && key == *own)
+}
+
 fn compare_values(path: &str, then: &Value, now: &Value, lines: &mut Vec<String>) {
     match (then, now) {
         (Value::Object(then), Value::Object(now)) => {
             for (key, then) in then {
-                if !VOLATILE_KEYS.contains(&key.as_str()) && !TEXT_KEYS.contains(&key.as_str()) {
+                if !VOLATILE_KEYS.contains(&key.as_str()) && !is_text(path, key) {
                     compare_values(&format!("{path}.{key}"), then, now.get(key).unwrap_or(&Value::Null), lines);
                 }
             }
@@ -142,6 +149,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn forecast_may_be_reworded_but_stored_reason_may_not() {
+        let [then, now] = ["a", "b"].map(|text| json!({ "reason": text, "forecast": [{ "reason": text }] }));
+        assert_eq!(incompatibilities(ResponseComparisonMode::Value, &then, &now), [r#".reason: "a" then, "b" now"#]);
+    }
 
     #[test]
     fn response_comparison_rejects_removed_alerts() {
