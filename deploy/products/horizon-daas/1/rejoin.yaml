@@ -36,7 +36,8 @@ steps:
   - name: List the rows that only the rejoining appliance has
     on: input.member.appliance
     when: has_failed_over && !is_subscriber
-    slony.lost_rows: { evidence: "${facts.evidence}" }
+    # The plan evaluates this even if the step will be skipped.
+    slony.lost_rows: { evidence: "${has_failed_over && !is_subscriber ? facts.evidence : null}" }
     register: lost
   - name: Confirm the list of lost rows
     when: has_lost_list && lost.rows > 0

@@ -2,6 +2,7 @@
 
 use baton_platform::identity::OperatorRole;
 use baton_system_tests::{CommandOutput, TestInstallation};
+use baton_test_kit::repository;
 use serde_json::{Value, json};
 
 const ORDERS: &str = "group: orders
@@ -95,4 +96,12 @@ fn ambiguous_variable_is_the_sites_unless_stored_as_setting() {
         assert!(plan.contains(&format!("--port={port}")) && plan.contains("hook-6032"), "{group} lacks port {port}");
         assert!(applied.stderr.contains("product__port"), "{applied:?}");
     }
+}
+
+#[test]
+fn horizon_rejoin_is_planned_without_an_earlier_failover() {
+    let world = TestInstallation::start(&[]);
+    world.write("horizon.yaml", &repository::read("deploy/products/horizon-daas/1/example-provider.yaml"));
+    world.apply("horizon");
+    assert_eq!(plan(&world, "desktone-provider rejoin -i member=b")["runbook"], "rejoin");
 }
