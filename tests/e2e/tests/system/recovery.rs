@@ -229,6 +229,10 @@ fn coordinator_with_diverged_raft_log_raises_alert() {
     site.snapshot(&["c2"]);
     site.kill(&["c1"]);
     site.start_coordinators(&["c1", "c2"]);
+    // With its assertions on, openraft panics in a former leader that meets a second leader of the same term.
+    if site.operator("baton -o json cluster members").document()["leader"] != "c2" {
+        site.operator("baton cluster transfer --to c2");
+    }
     site.switch_over();
     let lost_term = term(&site).as_u64();
     site.kill(&["c1"]);
@@ -245,11 +249,6 @@ fn coordinator_with_diverged_raft_log_raises_alert() {
     site.wait_for_alert("shop/unsettled");
     site.start_coordinators(&["c1"]);
     let status = eventually("a diverged coordinator", || {
-        // A debug build of openraft panics if it meets a second leader of its own term. Restart it as systemd would.
-        if site.world.cluster.coordinator_exit_status(0).is_some() {
-            site.kill(&["c1"]);
-            site.start_coordinators(&["c1"]);
-        }
         let status = site.world.cluster.json(&["status"]).map_err(|error| format!("{error:#}"))?;
         if status["matters"].to_string().contains("/diverged") { Ok(status) } else { Err(status.to_string()) }
     });
