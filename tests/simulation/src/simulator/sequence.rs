@@ -20,7 +20,8 @@ use crate::{
 };
 
 /// Timeout for one command or condition, in ticks.
-const TIMEOUT: u64 = 15_000;
+/// It must outlast an undo that hangs, which has the default timeout of its action.
+const TIMEOUT: u64 = super::RECOVERY_TICKS;
 /// Ticks that a machine stays off while its disk is replaced.
 const POWER_OFF_TICKS: u64 = 50;
 /// The number of ticks within which agents reconnect to a restarted coordinator and send a heartbeat.
