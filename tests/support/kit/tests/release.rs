@@ -23,7 +23,7 @@ fn run_script(script: &str) -> String {
 }
 
 #[test]
-fn repeated_suite_runs_only_what_has_not_passed() {
+fn repeated_suite_skips_passed_parts() {
     let output = run_script("touch target/broken; suite; rm target/broken; suite; echo text >page.md; suite");
     assert_eq!(output, "steady fragile 1\nfragile 0\n0\n");
 }
