@@ -7,12 +7,13 @@
 use std::{
     fs::{self, Permissions},
     os::unix::fs::PermissionsExt as _,
-    path::Path,
     process::Command,
 };
 
+use baton_lab::cluster::BatonBinaries;
+
 /// The binaries that a test environment needs, other than the agent.
-const PROGRAMS: [&str; 5] = ["baton-crashes", "baton-coordinator", "baton", "baton-lab", "baton-pwsh"];
+const PROGRAMS: [&str; 4] = ["baton-coordinator", "baton", "baton-lab", "baton-pwsh"];
 
 /// A wrapper script for the agent that contains the planted bug. When the agent restarts, the script also restarts the
 /// Avaya POM service if it is running.
@@ -31,8 +32,8 @@ mod long {
 
     #[test]
     fn crash_matrix_detects_agent_repeating_action_after_restart() {
-        let crashes = Path::new(env!("CARGO_BIN_EXE_baton-crashes"));
-        let built = crashes.parent().expect("the binary has a parent directory");
+        let binaries = BatonBinaries::locate().expect("the programs are built");
+        let built = binaries.agent.parent().expect("the binary has a parent directory");
         // Create the directory on the same file system as the binaries, so that they can be hard-linked into it.
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
         let link = |program: &str, name: &str| {
@@ -46,8 +47,9 @@ mod long {
         fs::set_permissions(&faulty, Permissions::from_mode(0o755)).expect("a program");
 
         let selected = ["--only", "avaya-pom/start", "--party", "agent", "--moment", "after"];
-        let run = Command::new(directory.path().join("baton-crashes")).args(selected).args(["--jobs", "1"]).output();
-        let run = run.expect("baton-crashes starts");
+        let mut crashes = Command::new(env!("CARGO_BIN_EXE_baton-crashes"));
+        crashes.env("BATON_TEST_PROGRAMS", directory.path()).args(selected).args(["--jobs", "1"]);
+        let run = crashes.output().expect("baton-crashes starts");
         let (stderr, table) = (String::from_utf8_lossy(&run.stderr), String::from_utf8_lossy(&run.stdout));
         assert_eq!(run.status.code(), Some(1), "{stderr}\n{table}");
         assert!(stderr.contains("avaya-pom/start baseline: ") && !stderr.contains("baseline: RED"), "{stderr}");
