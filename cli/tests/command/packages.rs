@@ -44,7 +44,9 @@ impl PackageBuildFixture {
     /// instead calls the real CLI, because the packages include files that the CLI generates.
     pub fn new() -> Self {
         let fixture = Self(tempfile::tempdir().expect("a temporary directory is created"));
-        fixture.script("programs/baton", &format!("exec {} \"$@\"", env!("CARGO_BIN_EXE_baton")));
+        let optimized = std::env::var("BATON_TEST_PROGRAMS").map(|directory| format!("{directory}/baton"));
+        let baton = optimized.as_deref().unwrap_or(env!("CARGO_BIN_EXE_baton"));
+        fixture.script("programs/baton", &format!("exec {baton} \"$@\""));
         for program in ["baton-agent", "baton-coordinator", "baton-lab", "baton-pwsh"] {
             let text = format!("echo {program} \"$@\" >>\"$DPKG_ROOT/said\"; [ ! -e \"$DPKG_ROOT/refuses\" ]");
             fixture.script(&format!("programs/{program}"), &text);
