@@ -72,6 +72,8 @@ mod long {
                 ensure!(run["waiting"] == true, "{run}");
                 Ok(run["id"].as_str().context("no run")?.to_owned())
             })?;
+            // Otherwise the run rolls back before the operator can try to resume it.
+            group.command(&["auto", "pause", NAME])?;
             group.command(&["pause", &run])?;
             group.command(&["confirm", &run])?;
             group.power_off(1)?;
@@ -85,7 +87,8 @@ mod long {
             })?;
             let refusal = group.command(&["resume", &run]).err().context("the run was resumed")?;
             ensure!(refusal.to_string().contains("its target pg2 is unreachable"), "{refusal}");
-            group.command(&["abort", &run])?;
+
+            group.command(&["auto", "resume", NAME])?;
             ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 0, "a1 is not the primary");
             group.boot(1)?;
             group.wait_until_healthy().map(drop)

@@ -139,8 +139,14 @@ mod long {
                 ensure!(group.query(0, backups)? == "1");
                 Ok(())
             })?;
+            let rejoin = group.status()?["open_run"]["id"].as_str().context("the rejoin has ended")?.to_owned();
+
             group.servers[1].stop_immediately()?;
-            group.wait_for_output("runs", "preempted by detach")?;
+            poll_until(RECOVERY_TIMEOUT, "a repair with a higher priority", || {
+                let why = &group.cluster.json(&["show", &rejoin])?["why"];
+                ensure!(why == "preempted by detach" || why == "preempted by adjust-synchronous", "{why}");
+                Ok(())
+            })?;
             group.end_faults()?;
             group.wait_until_healthy().map(drop)
         });

@@ -332,8 +332,10 @@ mod long {
                     ended["why"]
                 );
                 wait_until_discarded(group)?;
-                poll_until(RECOVERY_TIMEOUT, "the end of the failover", || {
-                    ensure!(group.status()?["open_run"].is_null());
+                // The repair `rearm` would cancel the rejoin.
+                poll_until(RECOVERY_TIMEOUT, "the repairs after the failover", || {
+                    let status = group.status()?;
+                    ensure!(status["open_run"].is_null() && status["automatic"]["limited"].is_null());
                     Ok(())
                 })?;
                 group.run(

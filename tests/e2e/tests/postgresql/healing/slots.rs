@@ -120,7 +120,16 @@ impl SlotConsumers {
         for (number, file) in segments.iter().filter(|(number, _)| !before.contains_key(number)) {
             ensure!(originals.get(number) == Some(file), "segment {} differs from the primary's", file.0);
         }
-        Ok(())
+
+        // pg_receivewal reports its position when it starts, but not always when it ends.
+        let segment_of = |position: &str| format!("div({position} - '0/0'::pg_lsn, 16 * 1024 * 1024)");
+        let is_current = format!("{} >= {}", segment_of("restart_lsn"), segment_of(&format!("'{end}'::pg_lsn")));
+        let is_current = format!("SELECT {is_current} FROM pg_replication_slots WHERE slot_name = 'barman'");
+        poll_until(RECOVERY_TIMEOUT, "the archive's confirmation", || {
+            self.subscriber.postgres("pg_receivewal", &arguments)?;
+            ensure!(group.query(primary, &is_current)? == "true", "the slot is a segment behind {end}");
+            Ok(())
+        })
     }
 
     /// Runs both consumers until they have everything that the primary has now, and stops them again.
