@@ -21,6 +21,19 @@ run_tests() {
     if [ -n "$progress" ]; then resume_tests "$progress.log" "$@"; else "$@" --ignore-default-filter --retries 0; fi
 }
 
+# Runs self-healing tests. Linux may divide the CPU between sessions, whatever the priority of their processes. Each
+# PostgreSQL backend is a session, so the coordinators of all labs together would get the share of one backend.
+run_healing_tests() (
+    programs || exit
+    if [ -z "$as_root" ] && [ -e /proc/self/autogroup ]; then
+        niceness=$(awk '{ print $NF }' /proc/self/autogroup)
+        trap 'echo "$niceness" >/proc/self/autogroup' EXIT
+        trap 'exit 1' HUP INT TERM
+        echo -10 >/proc/self/autogroup
+    fi
+    run_tests "$@"
+)
+
 run() { cargo fmt --all --check && run_tests "not $long"; }
 
 stories() { run_tests "$long & not ($healed | test(/::endurance::/))"; }
@@ -54,15 +67,14 @@ upgrade() {
     done
 }
 
-# Packages the binaries in $2 as target/fleet/$1, with the script and options that follow.
+# Packages the binaries in $2 as target/fleet/$1, with the script $3.
 package_for_fleet() {
     to=$PWD/target/fleet/$1 from=$2
-    shift 2
     rm -rf "$to" target/fleet/programs && mkdir -p target/fleet/programs || return
     for program in "$from/baton" "$from/baton-agent" "$from/baton-coordinator" target/debug/baton-lab target/debug/baton-pwsh; do
         strip -o "target/fleet/programs/${program##*/}" "$program" || return
     done
-    DPKG_DEB_COMPRESSOR_LEVEL=0 "$@" --programs target/fleet/programs --to "$to"
+    DPKG_DEB_COMPRESSOR_LEVEL=0 "$3" --debian --programs target/fleet/programs --to "$to"
 }
 
 fleet() {
@@ -72,7 +84,7 @@ fleet() {
     [ -x "$lint/bin/ansible-lint" ] || micromamba create --yes --quiet --prefix "$lint" --channel conda-forge ansible-lint || return
     (cd deploy/ansible && PATH=$lint/bin:$PATH ANSIBLE_HOME=$lint/home ansible-lint --offline) || return
     last=target/released/${released##* }
-    programs && build_release "${released##* }" && package_for_fleet current "$BATON_TEST_PROGRAMS" deploy/package/build --debian || return
+    programs && build_release "${released##* }" && package_for_fleet current "$BATON_TEST_PROGRAMS" deploy/package/build || return
     package_for_fleet released "$last/programs" "$last/source/deploy/package/build" || return
     BATON_PACKAGES=$PWD/target/fleet run_tests 'binary(real) & test(/::(ansible|power_fencing)::/)' --run-ignored all
 }
@@ -94,17 +106,19 @@ postgresql() {
         run_tests 'binary(postgresql) & test(/^long::/)' --no-capture
 }
 
-healing() { run_tests "$long & $healed"; }
+healing() { run_healing_tests "$long & $healed"; }
 
-faults() { BATON_MINUTES=${BATON_MINUTES:-60} run_tests 'test(/^healing::long::(faults|saturation)::/)' --no-capture; }
+faults() { BATON_MINUTES=${BATON_MINUTES:-60} run_healing_tests 'test(/^healing::long::(faults|saturation)::/)' --no-capture; }
 
-positions() { run_tests 'test(/::interrupted_moves::/)' --run-ignored only --no-capture; }
+archives() { BATON_MOVES=${BATON_MOVES:-20} run_healing_tests 'test(/::archive::long::.*_random_moves$/)'; }
+
+positions() { run_healing_tests 'test(/::interrupted_moves::/)' --run-ignored only --no-capture; }
 
 partitions() { BATON_RUNS=50 BATON_FAULTS=50 run_tests 'binary(partitions)'; }
 
 storm() { run_tests 'test(/::reconnect_storm::/)' --run-ignored only; }
 
-forecast() { BATON_CASES=${BATON_CASES:-100} run_tests 'test(/::forecast_matches_event/)' --no-capture; }
+forecast() { BATON_CASES=${BATON_CASES:-100} run_healing_tests 'test(/::forecast_matches_event/)' --no-capture; }
 
 # Installs versions of PostgreSQL from conda-forge. They work only where a test mounts their directory: at $1.
 install_postgresql() {
@@ -122,7 +136,7 @@ install_postgresql() {
 servers() {
     install_postgresql /usr/lib/postgresql 10 12 13 17 18 && install_postgresql /opt 13 18 &&
         BATON_POSTGRESQL=$PWD/target/postgresql-versions NEXTEST_SUCCESS_OUTPUT=final \
-            run_tests 'binary(postgresql) & not test(/::interrupted_moves::/)' --run-ignored only
+            run_healing_tests 'binary(postgresql) & not test(/::interrupted_moves::/)' --run-ignored only
 }
 
 packages() { run_tests 'binary(real) & test(/::packages::/)'; }

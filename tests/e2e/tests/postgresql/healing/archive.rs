@@ -161,16 +161,17 @@ fn archive_is_complete_although_old_primary_never_returns() {
 mod long {
     use super::*;
 
-    const ROUNDS: usize = 20;
+    const DEFAULT_MOVES: usize = 5;
 
     fn check_random_moves(tool: Tool) {
         let (archive, seed) = (Archive::new(tool).expect("an archive"), seed::seed());
-        println!("BATON_SEED={seed}");
+        let moves = std::env::var("BATON_MOVES").map_or(DEFAULT_MOVES, |text| text.parse().expect("a number"));
+        println!("BATON_SEED={seed} BATON_MOVES={moves}");
         let mut rng = StdRng::seed_from_u64(seed);
         with_group(&archive.options(), |group| {
             archive.take_backup(group)?;
             let mut primary = 0;
-            for round in 0..ROUNDS {
+            for round in 0..moves {
                 // A standby's fault takes effect if it is promoted.
                 let faults = [(); SERVERS].map(|()| FAULTS.get(rng.random_range(0..4)).copied());
                 group.servers.iter().zip(faults).try_for_each(|(server, fault)| set_fault(&server.home, fault))?;
