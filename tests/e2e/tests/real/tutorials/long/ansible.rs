@@ -208,9 +208,6 @@ fn install_release(site: &TutorialSite) -> Result<()> {
             "install -m 0600 /dev/stdin /etc/baton/secrets/replication && systemctl restart baton-agent",
         )?;
     }
-    for name in ["db1", "db2", "witness"] {
-        site.run_on(name, "printf '[secrets]\\ndirectory = \"/etc/baton/notices\"\\n' >> /etc/baton/coordinator.toml")?;
-    }
     site.run(&format!("{baton} apply orders.yaml --reason test"))?;
     poll_until(TIMEOUT, "synchronous replication", || {
         ensure!(!query(site, "db1", "SHOW synchronous_standby_names")?.is_empty());
