@@ -54,7 +54,7 @@ fn has(file: &str) -> bool { std::fs::exists(file).unwrap() }
 END
 for change in 'touch fix' 'touch tool' true 'rm -r log ran fix' 'touch fix'; do
     $change
-    resume_tests "$PWD/log" cargo nextest run --offline >&2
+    resume_tests "$PWD/log" cargo nextest run --offline --no-fail-fast >&2
     echo "$?" $(test_results log | cut -d' ' -f1 | sort)
 done
 "#,
