@@ -89,6 +89,10 @@ mod long {
             ensure!(refusal.to_string().contains("its target pg2 is unreachable"), "{refusal}");
 
             group.command(&["auto", "resume", NAME])?;
+            poll_until(RECOVERY_TIMEOUT, "the rollback", || {
+                ensure!(group.cluster.json(&["show", &run])?["over"] == true);
+                Ok(())
+            })?;
             ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 0, "a1 is not the primary");
             group.boot(1)?;
             group.wait_until_healthy().map(drop)
