@@ -387,7 +387,8 @@ impl Model for LeaseModel {
         };
         let record = LeaseModelCommittedState::initial(level, self.extent.lenient);
         let leader_id = LeaderIdentity { coordinator: NAMES[1], term: 1 };
-        let mut coordinator = LeaseModelCoordinator::new(leader_id, 0, record.max_lease_validity().0);
+        let lease_end_ms = host::ms(0) + record.max_lease_validity().0;
+        let mut coordinator = LeaseModelCoordinator::new(leader_id, 0, lease_end_ms);
         let hosts = [0, 1].map(|host| {
             coordinator.connections[host].acknowledged = true;
             let assignment =

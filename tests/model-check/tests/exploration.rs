@@ -55,6 +55,12 @@ fn fencing_holds_with_two_deposed_leaders() {
     assert_holds("orders-leaders");
 }
 
+/// If this model failed, so would its variants without a safeguard, and their tests would prove nothing.
+#[test]
+fn failover_waits_until_unreachable_primary_has_stopped() {
+    assert_holds("lease-silence");
+}
+
 #[test]
 fn agent_restart_does_not_extend_primary_lease() {
     assert_holds("lease-death");
@@ -225,11 +231,6 @@ mod long {
     #[test]
     fn delayed_tasks_from_previous_runbook_run_have_no_effect() {
         assert_holds("orders-twice");
-    }
-
-    #[test]
-    fn failover_waits_until_unreachable_primary_has_stopped() {
-        assert_holds("lease-silence");
     }
 
     #[test]
