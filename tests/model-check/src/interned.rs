@@ -5,10 +5,12 @@
 //! `Debug` shows all their fields.
 
 use std::{
-    collections::{BTreeMap, HashMap},
     fmt::Debug,
+    hash::Hash,
     sync::{Arc, Mutex, MutexGuard},
 };
+
+use ahash::HashMap;
 
 /// Assigns ids to values of one type.
 #[derive(Debug)]
@@ -22,7 +24,7 @@ struct InternedValues<T> {
 
 impl<T> Default for InternTable<T> {
     fn default() -> Self {
-        Self(Mutex::new(InternedValues { numbers: HashMap::new(), contents: Vec::new() }))
+        Self(Mutex::new(InternedValues { numbers: HashMap::default(), contents: Vec::new() }))
     }
 }
 
@@ -50,15 +52,15 @@ impl<T: Debug> InternTable<T> {
 
 /// Caches the results of a computation by its input.
 #[derive(Debug)]
-pub struct MemoCache<K, V>(Mutex<BTreeMap<K, V>>);
+pub struct MemoCache<K, V>(Mutex<HashMap<K, V>>);
 
 impl<K, V> Default for MemoCache<K, V> {
     fn default() -> Self {
-        Self(Mutex::new(BTreeMap::new()))
+        Self(Mutex::new(HashMap::default()))
     }
 }
 
-impl<K: Ord + Clone, V: Clone> MemoCache<K, V> {
+impl<K: Eq + Hash + Clone, V: Clone> MemoCache<K, V> {
     pub fn get_or_compute(&self, key: &K, work: impl FnOnce() -> V) -> V {
         if let Some(known) = self.lock().get(key) {
             return known.clone();
@@ -68,7 +70,7 @@ impl<K: Ord + Clone, V: Clone> MemoCache<K, V> {
         value
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<K, V>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<K, V>> {
         self.0.lock().expect("the cache lock is not poisoned")
     }
 }

@@ -15,7 +15,7 @@
 //! actions that continue after their agent dies, and torn writes. An already dispatched task is never skipped because a
 //! lease expired.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use baton_engine::state::{Run, RunPhase};
 use baton_model::plan::UnreachableHostPolicy;
@@ -26,16 +26,16 @@ use crate::{
     procedure::host_name,
 };
 
+mod actions;
 pub mod extent;
 pub mod host;
 pub mod invariants;
 pub mod leader;
 pub mod message;
-mod proposals;
 pub mod record;
 
 pub use extent::{ActionEffectDetectability, DisabledDispatchSafeguard, DispatchModelBounds, DispatchModelEventLimits};
-use host::{DispatchModelHost, ModelHostOutput, ModelHostSettings};
+use host::{DispatchModelHost, DispatchModelHostAction, ModelHostOutput, ModelHostSettings};
 use invariants::FencingViolations;
 use leader::{DispatchModelHostConnection, DispatchModelLeader, SentTaskOrders};
 use message::{CoordinatorMessage, LeaderIdentity, ModelNetworkMessage};
@@ -57,10 +57,12 @@ pub struct DispatchModelState {
     violations: FencingViolations,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DispatchModelAction {
-    Host(usize, host::DispatchModelHostAction),
-    Propose(DispatchModelLogEntry),
+    /// The host takes the step with this interned id.
+    Host(usize, u32),
+    /// The leader proposes the log entry with this interned id.
+    Propose(u32),
     Commit,
     /// Elects a leader for the next term. If `survives` is set, the previous leader's uncommitted entry is committed;
     /// otherwise it is lost.
@@ -69,6 +71,17 @@ pub enum DispatchModelAction {
     },
     /// The host's sessions are dropped and re-established.
     Reconnect(usize),
+}
+
+/// The result of one step of a host.
+#[derive(Debug)]
+struct HostTransition {
+    after: u32,
+    is_fault: bool,
+    /// The interned ids of the messages that the host sends.
+    sent: Vec<u32>,
+    /// Its other outputs.
+    events: Vec<ModelHostOutput>,
 }
 
 /// The inputs that determine which tasks a leader sends to a host: the leader's identity, its applied state, the host,
@@ -85,8 +98,11 @@ pub struct TaskDispatchModel {
     hosts: InternTable<DispatchModelHost>,
     messages: InternTable<ModelNetworkMessage>,
     sent_orders: InternTable<SentTaskOrders>,
-    committing: MemoCache<(u32, DispatchModelLogEntry), Option<u32>>,
-    acting: MemoCache<(u32, host::DispatchModelHostAction), (u32, Vec<ModelHostOutput>)>,
+    steps: InternTable<DispatchModelHostAction>,
+    enabled: actions::ActionCaches,
+    committing: MemoCache<(u32, u32), Option<u32>>,
+    forgetting: MemoCache<(LeaderIdentity, u32), Option<u32>>,
+    acting: MemoCache<(u32, u32), Arc<HostTransition>>,
     dispatching: MemoCache<DispatchCacheKey, (Vec<u32>, u32)>,
 }
 
@@ -99,7 +115,10 @@ impl TaskDispatchModel {
             hosts: InternTable::default(),
             messages: InternTable::default(),
             sent_orders: InternTable::default(),
+            steps: InternTable::default(),
+            enabled: actions::ActionCaches::default(),
             committing: MemoCache::default(),
+            forgetting: MemoCache::default(),
             acting: MemoCache::default(),
             dispatching: MemoCache::default(),
         }
@@ -114,9 +133,9 @@ impl TaskDispatchModel {
     }
 
     /// Returns the interned id of the state after applying this log entry, or `None` if the entry changes nothing.
-    fn after(&self, record: u32, entry: &DispatchModelLogEntry) -> Option<u32> {
-        let compute = || self.records.get(record).after(entry).map(|next| self.records.intern(next));
-        self.committing.get_or_compute(&(record, entry.clone()), compute)
+    fn after(&self, record: u32, entry: u32) -> Option<u32> {
+        let compute = || self.records.get(record).after(&self.entries.get(entry)).map(|next| self.records.intern(next));
+        self.committing.get_or_compute(&(record, entry), compute)
     }
 
     /// Sends the agents the tasks that are ready to run, according to the state that this leader has applied.
@@ -182,7 +201,7 @@ impl TaskDispatchModel {
         !self.extent.supersedes || self.records.get(state.committed).state.runs.values().any(is_waiting)
     }
 
-    fn commit(&self, state: &mut DispatchModelState, entry: &DispatchModelLogEntry) -> Option<()> {
+    fn commit(&self, state: &mut DispatchModelState, entry: u32) -> Option<()> {
         state.committed = self.after(state.committed, entry)?;
         Some(())
     }
@@ -191,40 +210,61 @@ impl TaskDispatchModel {
         state.leaders.last().expect("there is always a leader")
     }
 
-    /// Lets the agent forget a task whose outcome has been committed to the Raft log.
-    fn forget(&self, state: &mut DispatchModelState, entry: &DispatchModelLogEntry) -> bool {
-        let DispatchModelLogEntry::Report(task, _) = entry else { return false };
-        let leader_id = Self::current(state).id;
-        let what = CoordinatorMessage::Forget(task.clone());
-        state.sent.insert(self.messages.intern(ModelNetworkMessage::ToAgent {
-            leader: leader_id,
-            host: task.host.clone(),
-            body: what,
-        }))
+    /// If the entry reports a task's outcome, returns the message that lets the agent forget the task.
+    fn forget_message(&self, state: &DispatchModelState, entry: u32) -> Option<u32> {
+        let leader = Self::current(state).id;
+        self.forgetting.get_or_compute(&(leader, entry), || {
+            let DispatchModelLogEntry::Report(task, _) = &*self.entries.get(entry) else { return None };
+            let body = CoordinatorMessage::Forget(task.clone());
+            Some(self.messages.intern(ModelNetworkMessage::ToAgent { leader, host: task.host.clone(), body }))
+        })
     }
 
-    fn act(&self, state: &mut DispatchModelState, host: usize, step: &host::DispatchModelHostAction) -> Option<()> {
-        let before = state.hosts[host];
-        let compute = || {
-            let (next, outputs) = self.hosts.get(before).after(step, self.rules());
-            (self.hosts.intern(next), outputs)
-        };
-        let (after, outputs) = self.acting.get_or_compute(&(before, step.clone()), compute);
-        if self.hosts.get(before).is_fault(step) {
+    fn transition(&self, before: u32, step: u32) -> Arc<HostTransition> {
+        self.acting.get_or_compute(&(before, step), || {
+            let host = self.hosts.get(before);
+            let step = self.steps.get(step);
+            let (next, outputs) = host.after(&step, self.rules());
+
+            let mut sent = Vec::new();
+            let mut events = Vec::new();
+            for output in outputs {
+                match output {
+                    ModelHostOutput::Up(message) => sent.push(self.messages.intern(message)),
+                    event => events.push(event),
+                }
+            }
+            Arc::new(HostTransition { after: self.hosts.intern(next), is_fault: host.is_fault(&step), sent, events })
+        })
+    }
+
+    /// Most actions deliver a message once more. This recognizes them without copying the state.
+    fn changes_nothing(&self, state: &DispatchModelState, action: DispatchModelAction) -> bool {
+        let is_sent = |message: &u32| state.sent.contains(message);
+        match action {
+            DispatchModelAction::Host(host, step) => {
+                let own = self.transition(state.hosts[host], step);
+                own.after == state.hosts[host] && own.events.is_empty() && own.sent.iter().all(is_sent)
+            }
+            DispatchModelAction::Propose(entry) => {
+                self.after(state.committed, entry).is_none() && self.forget_message(state, entry).iter().all(is_sent)
+            }
+            _ => false,
+        }
+    }
+
+    fn act(&self, state: &mut DispatchModelState, host: usize, step: u32) -> Option<()> {
+        let transition = self.transition(state.hosts[host], step);
+        if transition.is_fault {
             state.budget.faults = state.budget.faults.checked_sub(1)?;
         }
-        let has_no_new_output = outputs.iter().all(|outputs| match outputs {
-            ModelHostOutput::Up(message) => state.sent.contains(&self.messages.intern(message.clone())),
-            _ => false,
-        });
-        if after == before && has_no_new_output {
-            return None;
+
+        state.hosts[host] = transition.after;
+        state.sent.extend(&transition.sent);
+        for event in &transition.events {
+            self.handle_output(state, host, event.clone());
         }
-        state.hosts[host] = after;
-        for outputs in outputs {
-            self.handle_output(state, host, outputs);
-        }
-        if *step == host::DispatchModelHostAction::Crash {
+        if *self.steps.get(step) == DispatchModelHostAction::Crash {
             (0..state.leaders.len()).for_each(|at| self.reopen(state, at, host));
         }
         Some(())
@@ -232,9 +272,7 @@ impl TaskDispatchModel {
 
     fn handle_output(&self, state: &mut DispatchModelState, host: usize, output: ModelHostOutput) {
         match output {
-            ModelHostOutput::Up(message) => {
-                state.sent.insert(self.messages.intern(message));
-            }
+            ModelHostOutput::Up(_) => unreachable!("messages are not events"),
             ModelHostOutput::Acknowledged { leader: leader_id, request } => {
                 let Some(at) = state.leaders.iter().position(|leader| leader.id == leader_id) else { return };
                 if state.leaders[at].connections[host].request == request {
@@ -252,13 +290,13 @@ impl TaskDispatchModel {
         }
     }
 
-    fn propose(&self, state: &mut DispatchModelState, entry: &DispatchModelLogEntry) -> Option<()> {
+    fn propose(&self, state: &mut DispatchModelState, entry: u32) -> Option<()> {
         let Some(after) = self.after(state.committed, entry) else {
             // The entry changes nothing. If it is an agent's repeated report of a committed outcome, acknowledge it
             // again so that the agent can forget the task.
-            return self.forget(state, entry).then_some(());
+            return state.sent.insert(self.forget_message(state, entry)?).then_some(());
         };
-        match entry {
+        match *self.entries.get(entry) {
             DispatchModelLogEntry::Abort(_)
             | DispatchModelLogEntry::Skip(..)
             | DispatchModelLogEntry::Retry(_)
@@ -274,7 +312,7 @@ impl TaskDispatchModel {
             | DispatchModelLogEntry::Dispatch(_)
             | DispatchModelLogEntry::Fenced { .. } => {}
         }
-        state.proposed = Some(self.entries.intern(entry.clone()));
+        state.proposed = Some(entry);
         if self.extent.switch == DisabledDispatchSafeguard::DispatchBeforeCommit {
             let at = state.leaders.len() - 1;
             self.dispatch(state, at, after);
@@ -308,27 +346,15 @@ impl Model for TaskDispatchModel {
     }
 
     fn actions(&self, state: &DispatchModelState, steps: &mut Vec<DispatchModelAction>) {
-        for (number, id) in state.hosts.iter().enumerate() {
-            let host = self.hosts.get(*id);
-            steps.extend(host.own_steps().into_iter().map(|step| DispatchModelAction::Host(number, step)));
-            for message in &state.sent {
-                let message = self.messages.get(*message);
-                if matches!(&*message, ModelNetworkMessage::ToAgent { host: to, .. } if *to == host.name) {
-                    steps.push(DispatchModelAction::Host(
-                        number,
-                        host::DispatchModelHostAction::Receive((*message).clone()),
-                    ));
-                }
-            }
-            if state.budget.faults > 0 && host.has_volatile_state() {
-                steps.push(DispatchModelAction::Host(number, host::DispatchModelHostAction::Crash));
-            }
+        steps.extend(state.sent.iter().filter_map(|message| self.delivery(state, *message)));
+        for (number, host) in state.hosts.iter().enumerate() {
+            steps.extend(self.own_steps(*host).iter().map(|step| DispatchModelAction::Host(number, *step)));
             if state.budget.cuts > 0 {
                 steps.push(DispatchModelAction::Reconnect(number));
             }
         }
         match state.proposed {
-            None => steps.extend(self.proposals(state).into_iter().map(DispatchModelAction::Propose)),
+            None => steps.extend(self.own_proposals(state).iter().copied().map(DispatchModelAction::Propose)),
             Some(_) => steps.push(DispatchModelAction::Commit),
         }
         if Self::current(state).id.term < self.extent.terms && self.may_elect(state) {
@@ -340,23 +366,27 @@ impl Model for TaskDispatchModel {
     }
 
     fn next_state(&self, state: &DispatchModelState, step: DispatchModelAction) -> Option<DispatchModelState> {
+        if self.changes_nothing(state, step) {
+            return None;
+        }
+
         let mut next = state.clone();
         match step {
-            DispatchModelAction::Host(host, step) => self.act(&mut next, host, &step)?,
-            DispatchModelAction::Propose(entry) => self.propose(&mut next, &entry)?,
+            DispatchModelAction::Host(host, step) => self.act(&mut next, host, step)?,
+            DispatchModelAction::Propose(entry) => self.propose(&mut next, entry)?,
             DispatchModelAction::Commit => {
-                let entry = self.entries.get(next.proposed.take()?);
-                self.commit(&mut next, &entry)?;
+                let entry = next.proposed.take()?;
+                self.commit(&mut next, entry)?;
                 let at = next.leaders.len() - 1;
                 next.leaders[at].view = next.committed;
-                self.forget(&mut next, &entry);
+                next.sent.extend(self.forget_message(&next, entry));
                 let view = next.committed;
                 self.dispatch(&mut next, at, view);
             }
             DispatchModelAction::Elect { survives } => {
                 let proposed = next.proposed.take();
                 if let Some(entry) = proposed.filter(|_| survives) {
-                    self.commit(&mut next, &self.entries.get(entry))?;
+                    self.commit(&mut next, entry)?;
                 }
                 self.elect(&mut next);
             }
@@ -366,6 +396,14 @@ impl Model for TaskDispatchModel {
             }
         }
         Some(next)
+    }
+
+    fn format_action(&self, action: &DispatchModelAction) -> String {
+        match *action {
+            DispatchModelAction::Host(host, step) => format!("Host({host}, {:?})", self.steps.get(step)),
+            DispatchModelAction::Propose(entry) => format!("Propose({:?})", self.entries.get(entry)),
+            _ => format!("{action:?}"),
+        }
     }
 
     fn properties(&self) -> Vec<Property<Self>> {

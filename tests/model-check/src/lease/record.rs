@@ -41,7 +41,7 @@ pub enum ModelHostRole {
     Standby,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum LeaseModelLogEntry {
     /// Starts a run that transfers the primary role. If `overridden` is set, the operator declares that unreachable
     /// hosts have stopped serving.

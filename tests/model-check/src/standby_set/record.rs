@@ -32,7 +32,7 @@ const FOLLOW: &str = "pg.follow";
 const REPAIR: &str = "synchronous";
 const STREAM: &str = "wal";
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum StandbySetLogEntry {
     /// Starts the repair that updates the set.
     StartSetChange,
