@@ -149,6 +149,8 @@ pub enum GatedClusterFeature {
     RetryOwedSteps,
     /// The author of a run cannot approve its owed steps in another run.
     OwedApprovals,
+    /// A repair that was proposed while an operator started a rejoin does not preempt it at once.
+    OperatorHeadStart,
 }
 
 impl GatedClusterFeature {
@@ -202,7 +204,7 @@ impl GatedClusterFeature {
             | Self::UnreachableHostDecision
             | Self::OwedSteps
             | Self::NotificationLinks => FeatureLevel(8),
-            Self::RetryOwedSteps | Self::OwedApprovals => FeatureLevel(9),
+            Self::RetryOwedSteps | Self::OwedApprovals | Self::OperatorHeadStart => FeatureLevel(9),
         }
     }
 }

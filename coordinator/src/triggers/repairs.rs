@@ -32,7 +32,6 @@ use baton_model::{
     plan::ExecutionPlan,
     replication::ReplicationRole,
     runbook::CATCH_UP,
-    time::TimeSpan,
     view::FailoverDecisionView,
 };
 use baton_planner::PlanRequest;
@@ -60,8 +59,6 @@ const EVALUATION_INTERVAL: Duration = Duration::from_millis(200);
 const REFUSAL_DELAY: Duration = Duration::from_secs(5);
 /// How long a run waits for a host that a majority cannot reach. An agent that restarts is back sooner.
 const LOST_HOST_TIMEOUT: Duration = Duration::from_secs(5);
-/// No repair preempts an operator's rejoin this soon. Its first steps do the repairs that its member's failure needs.
-const OPERATOR_HEAD_START: TimeSpan = TimeSpan::from_secs(3);
 
 #[derive(Clone)]
 pub struct RepairMonitor {
@@ -216,9 +213,7 @@ impl RepairMonitor {
         let priority = |repair: &RepairTarget| rule_of(repair).map(|rule| rule.priority);
         let can_preempt = |repair| {
             self.log.with(|replica| {
-                let operator_run = replica.state.open_run(name).filter(|run| run.repair.is_none());
-                operator_run.is_none_or(|run| now.since(run.started.when) >= OPERATOR_HEAD_START)
-                    && replica.state.can_repair_preempt(name, repair, now)
+                !replica.state.has_operator_head_start(name, now) && replica.state.can_repair_preempt(name, repair, now)
             })
         };
         let due = memory.holding.iter().filter(|(repair, since)| {

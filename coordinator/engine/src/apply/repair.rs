@@ -30,7 +30,12 @@ pub(super) fn can_preempt(
     options: &RunStartOptions<'_>,
 ) -> bool {
     match options.repair {
-        Some(repair) => state.can_repair_preempt(&plan.group, repair, context.author.when),
+        Some(repair) => {
+            let now = context.author.when;
+            let is_too_soon = context.level.has(GatedClusterFeature::OperatorHeadStart)
+                && state.has_operator_head_start(&plan.group, now);
+            !is_too_soon && state.can_repair_preempt(&plan.group, repair, now)
+        }
         None if options.cause.is_some() => automatic_blocking_run(state, plan).is_none(),
         None => blocking_run(state, plan).is_none(),
     }

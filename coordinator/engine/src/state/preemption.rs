@@ -13,6 +13,8 @@ use crate::level::GatedClusterFeature;
 
 /// A repair that takes longer than this is probably copying data, which can take hours.
 const SLOW_REPAIR: TimeSpan = TimeSpan::from_secs(30);
+/// No repair preempts an operator's rejoin this soon. Its first steps do the repairs that its member's failure needs.
+const OPERATOR_HEAD_START: TimeSpan = TimeSpan::from_secs(3);
 
 impl ReplicatedState {
     /// Returns the repair that the group's unfinished run performs. A failover or a repair with a higher priority
@@ -75,6 +77,12 @@ impl ReplicatedState {
         };
         self.groups.get(&run.id.group).is_some_and(|group| group.definition.replication.is_some())
             || run.steps.values().flat_map(|step| &step.tasks).any(is_promotion)
+    }
+
+    /// Whether the group's unfinished run is a rejoin that an operator has only just started.
+    pub fn has_operator_head_start(&self, name: &GroupName, now: Moment) -> bool {
+        let is_new = |run: &Run| run.repair.is_none() && now.since(run.started.when) < OPERATOR_HEAD_START;
+        self.open_run(name).is_some_and(is_new) && self.open_repair(name).is_some()
     }
 
     /// Whether `repair` may end the group's unfinished run.

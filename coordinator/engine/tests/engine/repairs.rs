@@ -274,9 +274,8 @@ fn rejoin_by_operator_resets_rate_limit() {
     complete_repair(&mut fixture, "limited");
 }
 
-#[test]
-fn rejoin_by_operator_yields_only_to_failover_and_higher_repair() {
-    let mut fixture = repairing();
+/// Starts an operator's rejoin in a group whose repair `urgent` has another runbook.
+fn start_operator_rejoin(fixture: &mut EngineFixture) -> RunId {
     let mut definition = with_repairs(definition(&["db1", "db2"]));
     let rule = serde_json::json!({ "hosts": { "db1": "h1", "db2": "h2" }, "synchronous": {}, "fencing": "lease" });
     definition.replication = Some(serde_json::from_value(rule).expect("a valid rule"));
@@ -284,7 +283,28 @@ fn rejoin_by_operator_yields_only_to_failover_and_higher_repair() {
     repairs.get_mut(&name::<RunbookName>("urgent")).expect("a repair").runbook = name("other");
     definition.runbooks.insert(name("other"), definition.runbooks[&name::<RunbookName>("move")].clone());
     fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
-    let rejoin = fixture.start(vec![vec![action_step("1", &["h2"])], rejoin_step("2")]);
+    fixture.start(vec![vec![action_step("1", &["h2"])], rejoin_step("2")])
+}
+
+#[test]
+fn repair_that_races_with_rejoin_by_operator_does_not_preempt_it() {
+    let mut fixture = EngineFixture::at_level(9);
+    let rejoin = start_operator_rejoin(&mut fixture);
+    let plan = ExecutionPlan { runbook: name("other"), ..fixture.plan(one_step()) };
+    let repair = repair_command(plan, "urgent", "db2");
+
+    assert_eq!(code(&fixture.propose_as(coordinator(), "", None, repair.clone())), "BTN-0101");
+    assert_eq!(fixture.phase(&rejoin), "running");
+
+    fixture.advance_clock(3);
+    started(fixture.propose_as(coordinator(), "", None, repair));
+    assert_eq!(fixture.halt_reason(&rejoin), "preempted by other");
+}
+
+#[test]
+fn rejoin_by_operator_yields_only_to_failover_and_higher_repair() {
+    let mut fixture = repairing();
+    let rejoin = start_operator_rejoin(&mut fixture);
     for phase in ["running", "halted"] {
         assert_eq!(fixture.phase(&rejoin), phase);
         assert_eq!(code(&try_repair(&mut fixture, "routine", "db2")), "BTN-0101");
