@@ -55,6 +55,7 @@ mod http;
 mod agent_process;
 mod logical;
 mod pg;
+mod pg_commits;
 mod pg_leftovers;
 mod pg_rehearse;
 mod pgbouncer;

@@ -19,8 +19,8 @@ use super::server::{
     settings::{read_client_rules, read_settings},
     slots,
     state::{
-        ASYNCHRONOUS_OVERRIDES_QUERY, StandbyReplicationState, WalSenderState, is_name_shared, read_config_error,
-        read_confirmed_standby_state, read_flush_lsn, read_synchronous_commit, read_wal_senders,
+        ASYNCHRONOUS_OVERRIDES_QUERY, StandbyReplicationState, WalSenderState, has_stalled_commit, is_name_shared,
+        read_config_error, read_confirmed_standby_state, read_flush_lsn, read_synchronous_commit, read_wal_senders,
     },
 };
 use crate::{
@@ -39,10 +39,6 @@ const ROLE_QUERY: &str = "SELECT pg_is_in_recovery(), current_setting('synchrono
 const HOT_STANDBY_QUERY: &str = "SELECT CASE WHEN source = 'command line' THEN setting ELSE coalesce(
     (SELECT setting FROM pg_file_settings WHERE lower(name) = 'hot_standby' ORDER BY seqno DESC LIMIT 1), boot_val)
     END !~* '^(off?|f|fa|fal|fals|false|no?|0)$' FROM pg_settings WHERE name = 'hot_standby'";
-
-/// A standby that has stalled counts as streaming until `wal_sender_timeout`, so only the waiting commits show it.
-const STALLED_COMMITS_QUERY: &str = "SELECT EXISTS (SELECT FROM pg_stat_activity
-    WHERE wait_event = 'SyncRep' AND query_start < clock_timestamp() - interval '10 s')";
 
 const SLOTS_QUERY: &str = "SELECT slot_name::text, active, coalesce(wal_status, ''), coalesce(pg_wal_lsn_diff($1::text::pg_lsn, restart_lsn), 0)::int8,
     slot_type = 'logical',
@@ -145,7 +141,7 @@ async fn query_state(
         if is_archiving {
             state.archive_failure = describe_archive_failure(&session).await?;
         }
-        state.commits_stalled = session.row(STALLED_COMMITS_QUERY, &[]).await?.get(0);
+        state.commits_stalled = has_stalled_commit(&session).await?;
 
         let sender = |standby: &WalSenderState| WalSender {
             name: standby.name.clone(),

@@ -24,6 +24,12 @@ pub const ASYNCHRONOUS_OVERRIDES_QUERY: &str =
     FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase,
     unnest(setconfig) AS one WHERE one ~* '^synchronous_commit=(off|local|false|no|0)$' ORDER BY 2 DESC, 1";
 
+/// Identifies the commits that wait for a synchronous standby in a statement that is over ten seconds old.
+const WAITING_COMMITS_QUERY: &str = "SELECT ARRAY(SELECT concat_ws(' ', pid, backend_xid, query_start)
+    FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query_start < now() - interval '10 s')";
+/// How long such a commit is watched before it counts as stalled.
+const STALL_THRESHOLD: Duration = Duration::from_millis(500);
+
 /// Replication state as reported by a standby.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StandbyReplicationState {
@@ -102,6 +108,19 @@ pub async fn read_confirmed_standby_state(session: &PgSession) -> Result<Standby
         }
     }
     Ok(replication)
+}
+
+/// A standby that has stalled counts as streaming until `wal_sender_timeout`, so only the waiting commits show it.
+/// PostgreSQL does not record when a wait began, and a long statement may have only just reached its commit.
+pub async fn has_stalled_commit(session: &PgSession) -> Result<bool, Fault> {
+    let mut waiting: Vec<String> = session.row(WAITING_COMMITS_QUERY, &[]).await?.get(0);
+    let until = Instant::now() + STALL_THRESHOLD;
+    while !waiting.is_empty() && Instant::now() < until {
+        tokio::time::sleep(POLL_INTERVAL_MAX).await;
+        let current: Vec<String> = session.row(WAITING_COMMITS_QUERY, &[]).await?.get(0);
+        waiting.retain(|commit| current.contains(commit));
+    }
+    Ok(!waiting.is_empty())
 }
 
 /// Reads only the standby's replay LSN. The query is kept small because it runs during the outage, and a larger one
