@@ -45,6 +45,7 @@ mod diverged_wal;
 mod forecast;
 mod host_files;
 mod in_place;
+mod missing_wal;
 mod resume;
 mod rewind;
 mod stalled_replay;
@@ -175,8 +176,8 @@ impl PgFollowContext<'_> {
         }
         let status = match self.start_standby().await? {
             StandbyStart::Running(status) => *status,
-            StandbyStart::RecoveryFailed(fault) => {
-                return Ok(Some(StandbyStartOutcome::Impossible(format!("its recovery fails: {}", fault.message))));
+            StandbyStart::RecoveryFailed(cause) => {
+                return Ok(Some(StandbyStartOutcome::Impossible(format!("its recovery fails: {cause}"))));
             }
         };
         let session = open_session(server, &status, context).await?;

@@ -34,7 +34,7 @@ const WAL_SOURCES_ROUND: Duration = Duration::from_secs(30);
 
 pub(super) enum StandbyStart {
     Running(Box<LocalPgServerStatus>),
-    RecoveryFailed(Fault),
+    RecoveryFailed(String),
 }
 
 impl PgFollowContext<'_> {
@@ -43,11 +43,20 @@ impl PgFollowContext<'_> {
         let mut attempts = 0;
         loop {
             let last_start = self.last_start();
-            let failure = match start(self.server, PgRole::Standby, self.context).await {
+            let mut lacks_wal = false;
+            let started = tokio::select! {
+                started = start(self.server, PgRole::Standby, self.context) => started,
+                Err(failure) = self.stop_whenever_wal_is_missing(&mut lacks_wal) => Err(failure),
+            };
+            let failure = match started {
                 Ok(status) => return Ok(StandbyStart::Running(Box::new(status))),
                 Err(ActionFailure::Failed(fault)) if !self.context.is_cancelled() => fault,
                 Err(failure) => return Err(failure),
             };
+
+            if lacks_wal {
+                return self.diagnose_missing_wal().await;
+            }
             if let Some(cause) = self.diagnose_start_failure(&failure, last_start).await? {
                 return Err(self
                     .host_fault(&format!("cannot start {} as a standby: {cause}", self.server.name))
@@ -55,9 +64,18 @@ impl PgFollowContext<'_> {
             }
             attempts += 1;
             if attempts == START_ATTEMPTS {
-                return Ok(StandbyStart::RecoveryFailed(failure));
+                return Ok(StandbyStart::RecoveryFailed(failure.message));
             }
         }
+    }
+
+    /// Fails if the server could not get its WAL because of the connection or its own disk.
+    async fn diagnose_missing_wal(&self) -> Result<StandbyStart, ActionFailure> {
+        self.upstream.identify_system().await?;
+        if let Some(disk) = describe_short_disk(self.server, self.context).await? {
+            return Err(self.host_fault(&format!("cannot start {} as a standby: {disk}", self.server.name)).into());
+        }
+        Ok(StandbyStart::RecoveryFailed(format!("it needs WAL that {} no longer has", self.address())))
     }
 
     /// Fails unless a standby that does not stream waits for WAL, which a working upstream does not send.
