@@ -49,6 +49,9 @@ build_release() {
     }
     rm -rf "$folder" && mkdir -p "$folder/source" "$folder/programs" || return
     git archive "$1" | tar -x --touch -C "$folder/source" || return
+    # With its own profile and flags, each release would build the libraries again.
+    rm -r "$folder/source/.cargo" && sed -i '/^\[profile/,$d' "$folder/source/Cargo.toml" &&
+        sed -n '/^\[profile/,$p' Cargo.toml >>"$folder/source/Cargo.toml" || return
     (cd "$folder/source" && CARGO_INCREMENTAL=0 CARGO_TARGET_DIR=../../build cargo build --locked --workspace \
         --bin baton --bin baton-agent --bin baton-coordinator) || return
     for program in baton baton-coordinator baton-agent; do
