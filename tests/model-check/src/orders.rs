@@ -463,10 +463,16 @@ impl Model for TaskDispatchModel {
                     })
                 },
             ),
-            Property::sometimes("an aborted run is fully rolled back", |model: &Self, state: &DispatchModelState| {
+            Property::sometimes("an aborted run undoes all that it can", |model: &Self, state: &DispatchModelState| {
                 let record = model.records.get(state.committed);
                 let can_abort = model.extent.budget.commands > 0;
-                !can_abort || record.state.runs.values().any(|run| run.phase == RunPhase::RolledBack)
+                let is_undone = |run: &Run| match &run.phase {
+                    RunPhase::RolledBack => true,
+                    // The step that prepares the new primary has no undo.
+                    RunPhase::Aborted { note } => model.extent.supersedes && note.starts_with("undone: 1;"),
+                    _ => false,
+                };
+                !can_abort || record.state.runs.values().any(is_undone)
             }),
         ]
     }
