@@ -148,6 +148,7 @@ impl ComponentSupervisor {
             self.refresh_shared_units();
             self.check_probe_against_policy();
             let started = Instant::now();
+            let task_running = self.host_state.watch_task_running();
             let pause = match input.duty {
                 ComponentSupervisorAction::Probe(_) => {
                     let pause = tokio::select! {
@@ -163,7 +164,13 @@ impl ComponentSupervisor {
                 }
                 ComponentSupervisorAction::Stop(stopping) => self.enforce_stop(&stopping, &inputs).await,
             };
+
+            // A task may have repaired the component, and status recommends a failover until a probe shows that. Before
+            // the component has failed, more probes would only make it fail sooner.
+            let awaits_repair =
+                matches!(input.duty, ComponentSupervisorAction::Probe(_)) && self.health_counter.has_failed();
             tokio::select! {
+                () = tasks_ended(task_running), if awaits_repair => {}
                 changed = inputs.changed() => match changed {
                     Err(_) => return,
                     Ok(()) if self.watched.exclusive || self.health_counter.has_failures() => {}
@@ -522,6 +529,11 @@ impl ComponentSupervisor {
 async fn duty_changed(inputs: &watch::Receiver<ComponentSupervisorInput>) {
     // A closed channel also counts as a change, so ignore the error.
     let _ = inputs.clone().changed().await;
+}
+
+/// Completes when the host has run a task since the subscription, and runs none now.
+async fn tasks_ended(mut task_running: watch::Receiver<bool>) {
+    while task_running.changed().await.is_ok() && *task_running.borrow_and_update() {}
 }
 
 fn is_changed(inputs: &watch::Receiver<ComponentSupervisorInput>) -> bool {

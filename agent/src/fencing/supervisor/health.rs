@@ -22,6 +22,10 @@ impl ProbeFailureCounter {
         self.failures > 0
     }
 
+    pub fn has_failed(&self) -> bool {
+        self.failures >= self.checks
+    }
+
     /// Records a probe result and returns the component's health. If the process has died, the component counts as
     /// failed at once, without waiting for further probes.
     pub fn record(&mut self, result: &ProbeResult) -> ComponentHealth {

@@ -157,6 +157,22 @@ fn postgres() -> ComponentProbe {
 }
 
 #[tokio::test]
+async fn failed_component_is_probed_as_soon_as_a_task_ends() {
+    let component = MockComponent::new(true, ProbeResult::Died("postgres[7] has exited".to_owned()));
+    let (mut supervisor, host_state, _) = component.supervisor(HostRole::Primary, postgres());
+    supervisor.watched.every = TimeSpan::from_secs(3600);
+    let (_sender, duties) = watch::channel(ComponentSupervisorInput::new(ComponentSupervisorAction::Probe(10)));
+    tokio::spawn(supervisor.run(duties));
+    let health = || host_state.health_since(0).0[0].health;
+    wait_for(|| health() == ComponentHealth::Failed).await;
+
+    host_state.set_task_running(true);
+    component.state().answer = Some(healthy_probe_result());
+    host_state.set_task_running(false);
+    wait_for(|| health() == ComponentHealth::Healthy).await;
+}
+
+#[tokio::test]
 async fn probe_timeout_does_not_prove_component_stopped() {
     let component = MockComponent::new(false, healthy_probe_result());
     let (mut supervisor, _, _) = component.supervisor(HostRole::Standby, postgres());
