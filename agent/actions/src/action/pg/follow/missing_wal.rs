@@ -1,72 +1,109 @@
 //! Recognizes a standby that cannot finish its start, because no source has the WAL that it needs to become consistent.
 //!
 //! `pg_rewind` leaves such a server if the upstream has removed WAL since the fork point. The server refuses sessions
-//! and waits for ever, so only its process titles tell.
+//! and waits for ever, so only its processes tell. Recovery starts a WAL receiver only when the archive and `pg_wal`
+//! have nothing more, and another one only if that has failed.
 
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
-use baton_model::outcome::Fault;
 use tokio::time::Instant;
 
 use super::{STREAMING_TIMEOUT, context::PgFollowContext};
-use crate::{
-    action::{ActionFailure, pg::stop::stop_standby},
-    host::processes::{self, ProcessInfo},
-};
+use crate::action::{ActionFailure, pg::stop::stop_standby};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A WAL receiver that the upstream refuses lives for milliseconds.
+const STALLED_POLL_INTERVAL: Duration = Duration::from_millis(30);
+/// If this many WAL receivers bring no progress, the WAL is missing.
+const RECEIVERS_MAX: usize = 3;
 
-/// One observation of a startup process that waits for a WAL segment.
-struct SegmentWait {
-    /// The segment's name without the timeline, because recovery tries several timelines in turn.
-    segment: String,
-    /// The pids of the WAL receiver and of `restore_command`.
-    fetchers: BTreeSet<i32>,
-    at: Instant,
+#[derive(Default)]
+struct RecoveryProgress {
+    /// The WAL files that recovery has read or awaited. It goes back from the checkpoint to the redo point, and tries
+    /// several timelines, so any new one is progress.
+    files: BTreeSet<String>,
+    last_progress: Option<Instant>,
+    /// The pids of the WAL receivers since recovery has stalled.
+    receivers: BTreeSet<i32>,
+}
+
+impl RecoveryProgress {
+    /// Takes a title such as `postgres: 15/main: startup waiting for 000000020000000000000008`.
+    fn observe(&mut self, pid: i32, title: &str, now: Instant) {
+        let startup = title.split_once(": startup waiting for ").or_else(|| title.split_once(": startup recovering "));
+        if startup.is_some_and(|(_, file)| self.files.insert(file.trim().to_owned())) {
+            self.last_progress = Some(now);
+            self.receivers.clear();
+        } else if title.contains(": walreceiver") && self.is_stalled(now) {
+            self.receivers.insert(pid);
+        }
+    }
+
+    fn is_stalled(&self, now: Instant) -> bool {
+        self.last_progress.is_some_and(|last| now - last >= STREAMING_TIMEOUT)
+    }
+
+    fn lacks_wal(&self) -> bool {
+        self.receivers.len() >= RECEIVERS_MAX
+    }
 }
 
 impl PgFollowContext<'_> {
     /// Runs beside the server's start, and makes that fail. Cancelling the start instead would kill the server, and
     /// leave its lock files behind.
     pub(super) async fn stop_whenever_wal_is_missing(&self, lacks_wal: &mut bool) -> Result<Infallible, ActionFailure> {
+        let mut progress = RecoveryProgress::default();
         loop {
-            self.wait_until_wal_is_missing().await?;
-            *lacks_wal = true;
-            stop_standby(self.server, self.context).await?;
-        }
-    }
+            let pause = if progress.is_stalled(Instant::now()) { STALLED_POLL_INTERVAL } else { POLL_INTERVAL };
+            tokio::time::sleep(pause).await;
+            let status = self.server.inspect(self.context.lookup_timeout()).await?;
+            for process in &status.processes {
+                progress.observe(process.pid, &process.command_line(), Instant::now());
+            }
 
-    /// Returns only once the server has tried in vain to get one segment for [`STREAMING_TIMEOUT`].
-    async fn wait_until_wal_is_missing(&self) -> Result<(), Fault> {
-        let mut earlier: Option<SegmentWait> = None;
-        loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let Some(wait) = self.read_segment_wait().await? else { continue };
-            match earlier.as_ref().filter(|earlier| wait.segment <= earlier.segment) {
-                Some(earlier) if earlier.at.elapsed() < STREAMING_TIMEOUT => {}
-                // A fetcher that has run all the time is slow, and may still succeed.
-                Some(earlier) if earlier.fetchers.is_disjoint(&wait.fetchers) => return Ok(()),
-                _ => earlier = Some(wait),
+            if status.is_starting() && progress.lacks_wal() {
+                *lacks_wal = true;
+                progress = RecoveryProgress::default();
+                stop_standby(self.server, self.context).await?;
             }
         }
     }
-
-    async fn read_segment_wait(&self) -> Result<Option<SegmentWait>, Fault> {
-        let status = self.server.inspect(self.context.lookup_timeout()).await?;
-        let waiting = status.processes.iter().find_map(|process| Some((process.pid, awaited_segment(process)?)));
-        let Some((startup, segment)) = waiting.filter(|_| status.is_starting()) else { return Ok(None) };
-
-        let all = processes::all().await?;
-        let commands = all.iter().filter(|process| process.parent == startup);
-        let receivers = status.processes.iter().filter(|process| process.command_line().contains(": walreceiver"));
-        let fetchers = commands.chain(receivers).map(|process| process.pid).collect();
-        Ok(Some(SegmentWait { segment, fetchers, at: Instant::now() }))
-    }
 }
 
-/// Parses a title such as `postgres: 15/main: startup waiting for 000000020000000000000008`.
-fn awaited_segment(process: &ProcessInfo) -> Option<String> {
-    let title = process.command_line();
-    let (_, file) = title.split_once(": startup waiting for ")?;
-    file.get(8..24).map(str::to_owned)
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Observes a minute of recovery. `sample` returns each second's activity and segment, and the WAL receiver's pid.
+    fn lacks_wal(sample: impl Fn(u8) -> (&'static str, u8, Option<u8>)) -> bool {
+        let started = Instant::now();
+        let mut progress = RecoveryProgress::default();
+        (0..60).any(|second| {
+            let now = started + Duration::from_secs(second.into());
+            let (activity, segment, receiver) = sample(second);
+            progress.observe(1000, &format!("postgres: 15/main: startup {activity} 00000002{segment:016X}"), now);
+            if let Some(pid) = receiver {
+                progress.observe(pid.into(), "postgres: 15/main: walreceiver ", now);
+            }
+            progress.lacks_wal()
+        })
+    }
+
+    #[test]
+    fn absent_or_partial_segment_with_failing_receivers_is_missing() {
+        assert!(lacks_wal(|second| ("waiting for", 8, Some(second))));
+        assert!(lacks_wal(|second| ("recovering", 8, Some(second))));
+        assert!(lacks_wal(|second| ("waiting for", 8 + second % 2, Some(second))));
+    }
+
+    #[test]
+    fn replay_from_redo_point_to_checkpoint_is_progress() {
+        assert!(!lacks_wal(|second| ("waiting for", if second == 0 { 99 } else { second }, Some(second))));
+    }
+
+    #[test]
+    fn slow_archive_or_replay_is_not_missing_wal() {
+        assert!(!lacks_wal(|_| ("waiting for", 8, None)));
+        assert!(!lacks_wal(|second| ("recovering", 8, Some(second.min(10)))));
+    }
 }
