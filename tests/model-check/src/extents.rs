@@ -148,7 +148,11 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
                 ..SUPERSEDED
             },
         ),
-        full("orders-superseded-election", orders::DispatchModelBounds { terms: 2, ..SUPERSEDED }),
+        NamedModelCheckConfig {
+            name: "orders-superseded-election",
+            extent: ModelCheckBounds::Orders(orders::DispatchModelBounds { terms: 2, ..SUPERSEDED }),
+            size: Bounded,
+        },
         small("orders-twin", orders::DispatchModelBounds { twin: true, ..ORDERS }),
         small("orders-leaders", orders::DispatchModelBounds { terms: 3, ..ORDERS }),
         with_lease("lease-silence", LEASE, Small),
