@@ -194,9 +194,11 @@ windows() {
         echo 'tests under Wine' &&
         deploy/windows/cargo test --lib -p baton-encoding -p baton-platform -p baton-cli -- \
             --skip open_reader_keeps_old_content_after_atomic_write &&
+        # With the same selection, these two commands and sql-login share their libraries.
+        set -- -p baton-agent -p baton-agent-actions -p baton-cli -p baton-pwsh --test windows &&
+        deploy/windows/cargo build "$@" --bins &&
         # One thread: Wine loses service handles when several threads of a process call the service manager.
-        deploy/windows/cargo test -p baton-agent-actions --test windows -- --test-threads 1 &&
-        deploy/windows/cargo build -p baton-agent -p baton-cli -p baton-pwsh --bins &&
+        deploy/windows/cargo test "$@" -- --test-threads 1 &&
         programs &&
         tests/e2e/wine/service "$built/baton-agent.exe" &&
         tests/e2e/wine/fencing "$built" &&
