@@ -22,6 +22,7 @@ impl ProbeFailureCounter {
         self.failures > 0
     }
 
+    /// Whether the component counts as failed: it has died, or `checks` probes in a row have failed.
     pub fn has_failed(&self) -> bool {
         self.failures >= self.checks
     }
