@@ -7,13 +7,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
+#[path = "build/product_files.rs"]
+mod product_files;
+
 const PRODUCTS: &str = "../deploy/products";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed={PRODUCTS}");
     let mut products = Vec::new();
-    for name in list(PRODUCTS, Path::is_dir)? {
-        for version in list(&format!("{PRODUCTS}/{name}"), Path::is_dir)? {
+    for name in list_directories(PRODUCTS)? {
+        for version in list_directories(&format!("{PRODUCTS}/{name}"))? {
             let number = version.parse::<u32>().map_err(|_| format!("{PRODUCTS}/{name}/{version} is not a version"))?;
             products.push((name.clone(), number));
         }
@@ -26,8 +29,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         let id = format!("{name}@{version}");
         let revision = revisions.lines().find_map(|line| line.strip_prefix(&format!("{id} "))?.split(' ').next());
         code += &format!("BuiltInProduct {{ id: {id:?}, revision: {}, files: &[\n", revision.unwrap_or("0"));
-        for file in list(&directory, |path| path.extension().is_some_and(|extension| extension == "yaml"))? {
-            let path = format!("/{directory}/{file}");
+        for (file, path) in product_files::product_files(Path::new(&directory))? {
+            let path = format!("/{}", path.display());
             code += &format!("({file:?}, include_str!(concat!(env!(\"CARGO_MANIFEST_DIR\"), {path:?}))),\n");
         }
         code += "] },\n";
@@ -35,12 +38,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(fs::write(PathBuf::from(env::var("OUT_DIR")?).join("products.rs"), format!("&[{code}]"))?)
 }
 
-/// Returns the sorted names of the directory's entries that are wanted.
-fn list(directory: &str, is_wanted: fn(&Path) -> bool) -> io::Result<Vec<String>> {
+/// Returns the sorted names of the subdirectories.
+fn list_directories(directory: &str) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        if is_wanted(&entry.path()) {
+        if entry.path().is_dir() {
             names.push(entry.file_name().to_string_lossy().into_owned());
         }
     }

@@ -53,9 +53,9 @@ pub struct AgentConfig {
     #[serde(default)]
     pub outbound: Option<HttpProxy>,
     /// Whether the agent stops the primary-only components when it shuts down. This applies only if the host is a
-    /// primary that holds a lease.
+    /// primary that holds a lease. If unset, it has the lease suspended, and stops them only if that fails.
     #[serde(default)]
-    pub on_stop: AgentShutdownBehavior,
+    pub on_stop: Option<AgentShutdownBehavior>,
     /// The host's watchdog, which resets the host if the agent hangs.
     #[serde(default)]
     pub watchdog: WatchdogOptions,
@@ -75,11 +75,10 @@ pub struct AgentConfig {
 
 /// What the agent does with primary-only (exclusive) components on shutdown. After the agent has exited, nothing can
 /// stop them when the lease expires.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AgentShutdownBehavior {
-    /// Stop the primary-only components before the agent exits. Only this option rules out split brain.
-    #[default]
+    /// Stop the primary-only components before the agent exits.
     StopComponents,
     /// Leave the primary-only components running. The operator must ensure that the primary role does not move while
     /// the agent is stopped.

@@ -44,7 +44,9 @@ mod assignments;
 mod handle;
 mod high_water_marks;
 mod outbox;
+mod probe_trial;
 mod queries;
+mod task_effects;
 mod fences;
 pub(crate) mod report;
 
@@ -194,6 +196,7 @@ impl TaskExecutor {
             }
             self.acknowledge_fences();
             self.start_queued_tasks();
+            self.track_promotions();
             self.options.host_state.set_task_running(!self.running.is_empty() || !self.queue.is_empty());
             self.options.host_state.update_counters(|counters| counters.coordinators = self.sessions.len());
         }
@@ -242,6 +245,7 @@ impl TaskExecutor {
             ExecutorRequest::Query { from, kind: question, request, action, timeout } => {
                 self.start_query(from, question, request, *action, timeout);
             }
+            ExecutorRequest::TryProbe { from, message } => self.start_probe_trial(&from, message),
             ExecutorRequest::Discover { from, address, request, timeout } => {
                 self.start_discovery(&from, address, request, timeout);
             }
@@ -472,6 +476,7 @@ impl TaskExecutor {
                 if verdict.is_ok() {
                     let started = Moment(self.options.clock.now_unix_ms());
                     let entry = JournaledTaskState::Started { order: order.clone(), received: *received, started };
+                    self.record_task_evidence(&task, order);
                     self.options.crash.at(Failpoint::BeforeStarted);
                     self.journal.commit(vec![JournalChange::Task(task.clone(), entry)])?;
                     tracing::info!(%task, "task started");
@@ -492,6 +497,7 @@ impl TaskExecutor {
         };
         tracing::info!(%task, outcome = report.outcome.as_str(), summary = %report.summary, "task finished");
         self.options.host_state.update_counters(|counters| counters.record_task(&order.action, report.outcome));
+        self.record_task_evidence(&task, &order);
         self.options.crash.at(Failpoint::BeforeFinished);
         self.journal.commit(vec![JournalChange::Task(task.clone(), JournaledTaskState::Finished { order, report })])?;
         self.options.crash.at(Failpoint::Finished);

@@ -18,8 +18,8 @@ use baton_agent::{
     config::{AgentConfig, AgentShutdownBehavior},
     executor::{self, TaskExecutor, failpoints},
     fencing::{
-        failsafe, start_conditions, start_permits::StartPermitFiles, stray_processes::ProbeBasedStrayProcessDetector,
-        supervisor, watchdog::Watchdog,
+        commit_confirmation, failsafe, shutdown::prepare_exit, start_conditions, start_permits::StartPermitFiles,
+        stray_processes::ProbeBasedStrayProcessDetector, supervisor, watchdog::Watchdog,
     },
     host::{HostServiceEnvironment, file_permissions, resources::HostResourceGauge},
     http::{metrics::AgentMetrics, status::HttpStatusSource},
@@ -34,6 +34,7 @@ use baton_agent::{
     },
     state::{
         journal::{self, Journal},
+        probe_history,
         role_confirmations::{self, RoleConfirmations},
         shared_state::SharedHostState,
     },
@@ -61,9 +62,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Shutdown timeout for sessions. Running tasks are in the journal, and resume after a restart.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Extra time at shutdown for killing primary-only components that do not stop gracefully. The total shutdown time must
-/// stay below the systemd unit's `TimeoutStopSec`.
-const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Maximum number of concurrent dry runs. A plan requests them for many steps at once.
 const OBSERVATIONS_MAX: usize = 64;
 
@@ -84,9 +83,12 @@ struct AgentArgs {
     /// Exits with 0 if so. Intended for package scripts.
     #[arg(long, conflicts_with = "check_config")]
     may_restart: bool,
-    /// Like --may-restart, but also fails on a primary that has no lease.
+    /// Like --may-restart, but fails on every primary.
     #[arg(long, conflicts_with_all = ["check_config", "check_policy", "may_restart"])]
     may_reboot: bool,
+    /// Like --may-restart, but fails on a primary that has a lease or that its standbys fence.
+    #[arg(long, conflicts_with_all = ["check_config", "check_policy", "may_restart", "may_reboot"])]
+    may_remove: bool,
     #[command(subcommand)]
     command: Option<AgentCommand>,
 }
@@ -127,7 +129,8 @@ fn main() -> ExitCode {
         || arguments.check_config
         || arguments.check_policy.is_some()
         || arguments.may_restart
-        || arguments.may_reboot;
+        || arguments.may_reboot
+        || arguments.may_remove;
     let result =
         if is_one_shot { run_on_runtime(arguments) } else { os_service::serve(move || run_on_runtime(arguments)) };
     match result {
@@ -202,6 +205,9 @@ async fn run(arguments: AgentArgs, executor_runtime: &tokio::runtime::Handle) ->
     if arguments.may_restart {
         return restart_check::may_restart(&configuration.state).map_err(anyhow::Error::new);
     }
+    if arguments.may_remove {
+        return restart_check::may_remove(&configuration.state).map_err(anyhow::Error::new);
+    }
     if arguments.may_reboot {
         return restart_check::may_reboot(&configuration.state).map_err(anyhow::Error::new);
     }
@@ -258,6 +264,7 @@ async fn run(arguments: AgentArgs, executor_runtime: &tokio::runtime::Handle) ->
     // Log warnings only now, so that they do not obscure a journal error at startup.
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let host_state = SharedHostState::new(clock.clone(), journal.ledger());
+    probe_history::restore(&host_state, state);
     let reporter = host_state.clone();
     tasks.spawn("policy reload", async move {
         while policy_errors.changed().await.is_ok() {
@@ -318,8 +325,17 @@ async fn run(arguments: AgentArgs, executor_runtime: &tokio::runtime::Handle) ->
         handle_shutdown(shutdown_requested, configuration.on_stop, host_state.clone(), stop.clone()),
     );
     tasks.spawn("start conditions", start_conditions::maintain(options.clone(), permits.clone(), stop.clone()));
-    tasks.spawn("restart status", restart_check::maintain_status_file(host_state.clone(), state.clone(), stop.clone()));
+    tasks.spawn(
+        "restart status",
+        restart_check::maintain_status_file(
+            host_state.clone(),
+            configuration.on_stop.is_none(),
+            state.clone(),
+            stop.clone(),
+        ),
+    );
     tasks.spawn("failsafe mode", failsafe::maintain(host_state.clone(), runner.clone(), stop.clone()));
+    tasks.spawn("commit confirmation", commit_confirmation::maintain(host_state.clone(), runner.clone(), stop.clone()));
     let (executor, handle) = TaskExecutor::new(options, journal);
     let guard = supervisor::FencingSupervisorOptions {
         host_name: host_name.clone(),
@@ -331,6 +347,8 @@ async fn run(arguments: AgentArgs, executor_runtime: &tokio::runtime::Handle) ->
         watchdog,
     };
     let supervisor_stop = CancellationToken::new();
+    let history = tasks
+        .spawn("probe history", probe_history::maintain(host_state.clone(), state.clone(), supervisor_stop.clone()));
     let guard = supervisor::start(guard, host_state.clone(), supervisor_stop.clone())
         .context("cannot start the fencing supervisor")?;
     let heartbeat_max = configuration.heartbeat_max.to_std();
@@ -398,6 +416,9 @@ async fn run(arguments: AgentArgs, executor_runtime: &tokio::runtime::Handle) ->
     };
     supervisor_stop.cancel();
     let _ = guard.join();
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, history).await.is_err() {
+        tracing::warn!("timed out saving the probe history");
+    }
     tracing::info!("agent stopped");
     result
 }
@@ -460,25 +481,14 @@ async fn run_self_test(config: &Path, args: SelfTestArgs) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Handles a shutdown request. Unless configured otherwise, this first stops the primary-only components, because
-/// nothing can fence them after the agent exits.
 async fn handle_shutdown(
     shutdown_requested: CancellationToken,
-    on_stop: AgentShutdownBehavior,
+    on_stop: Option<AgentShutdownBehavior>,
     host_state: SharedHostState,
     stop: CancellationToken,
 ) {
     shutdown_requested.cancelled().await;
-    if on_stop == AgentShutdownBehavior::StopComponents {
-        host_state.begin_shutdown();
-        let timeout = host_state.shutdown_timeout().to_std() + KILL_TIMEOUT;
-        if tokio::time::timeout(timeout, supervisor::wait_until_fenced(&host_state)).await.is_err() {
-            tracing::error!(
-                "exiting while an exclusive component may still be running; it will not be fenced when its \
-                 lease expires"
-            );
-        }
-    }
+    prepare_exit(on_stop, &host_state).await;
     stop.cancel();
 }
 

@@ -10,7 +10,7 @@ use baton_platform::config::ConfigError;
 #[cfg_attr(windows, path = "os_service/windows.rs")]
 mod own;
 
-pub use own::{log_target, measure, restart_time_problem, serve};
+pub use own::{is_system_stopping, log_target, measure, restart_time_problem, serve};
 
 /// The product name that makes `baton-agent self-test` measure the agent's restart time on this host, instead of
 /// checking a product.

@@ -9,7 +9,11 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use baton_model::{
-    action::Action, assignment::RoleAssignmentList, discovery::DISCOVER_CHECK, ids::GroupName, outcome::Fault,
+    action::Action,
+    assignment::{PROBE_TRIAL, RoleAssignmentList},
+    discovery::DISCOVER_CHECK,
+    ids::GroupName,
+    outcome::Fault,
     time::TimeSpan,
 };
 use baton_platform::{
@@ -393,6 +397,11 @@ impl CoordinatorSession<'_> {
                         host_state.lease_reports().into_iter().map(|lease_report| lease_report.group).collect();
                     let confirmations = &self.options.confirmations;
                     confirmations.record_response(sent_ms, reply.confirmation, groups.iter().cloned());
+                    host_state.record_evidence(|state, _| {
+                        let confirmed =
+                            groups.iter().filter_map(|group| Some((group, confirmations.last(group.as_str())?)));
+                        confirmed.for_each(|(group, at_ms)| state.confirm_role(group, at_ms));
+                    });
                     host_state.mark_assignments_confirmed(
                         groups.into_iter().filter(|group| confirmations.last(group.as_str()).is_some()),
                     );
@@ -426,6 +435,7 @@ impl CoordinatorSession<'_> {
                 request: message.request,
                 timeout: TimeSpan(message.timeout_ms),
             },
+            Down::Sample(message) if message.action == PROBE_TRIAL => ExecutorRequest::TryProbe { from, message },
             Down::Sample(message) => ExecutorRequest::Query {
                 from,
                 kind: ReadOnlyQueryKind::Sample,

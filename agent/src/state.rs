@@ -2,5 +2,6 @@
 
 pub mod counters;
 pub mod journal;
+pub mod probe_history;
 pub mod role_confirmations;
 pub mod shared_state;

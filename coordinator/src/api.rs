@@ -4,6 +4,7 @@ pub mod agent;
 pub mod operator;
 pub mod operator_service;
 mod gate;
+mod host_comparison;
 mod queries;
 mod permissions;
 mod apply;

@@ -97,17 +97,25 @@ pub struct CoordinatorMemberConfig {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RaftConfig {
-    pub heartbeat_ms: u64,
+    /// Default: a third of `election_min_ms`.
+    pub heartbeat_ms: Option<u64>,
     pub election_min_ms: u64,
     pub election_max_ms: u64,
     /// Entries between snapshots.
     pub snapshot_every: u64,
 }
 
+impl RaftConfig {
+    /// A heartbeat's reply counts only within this time, so it must grow with the election timeout.
+    pub fn heartbeat_ms(&self) -> u64 {
+        self.heartbeat_ms.unwrap_or(self.election_min_ms.div_ceil(3))
+    }
+}
+
 impl Default for RaftConfig {
     /// The defaults suit a LAN: a killed leader is replaced within about a second.
     fn default() -> Self {
-        Self { heartbeat_ms: 100, election_min_ms: 300, election_max_ms: 500, snapshot_every: 2_000 }
+        Self { heartbeat_ms: None, election_min_ms: 300, election_max_ms: 500, snapshot_every: 2_000 }
     }
 }
 

@@ -24,7 +24,7 @@ use baton_model::{
     outcome::Fault,
     plan::{ExecutionPlan, RunbookKind, StepCondition, StepOperation},
     replication::StandbyProblem,
-    runbook::{ADOPT, Runbook},
+    runbook::{ADOPT, Runbook, START},
     time::Moment,
 };
 
@@ -40,8 +40,6 @@ mod quorum;
 
 pub use quorum::VotingCoordinator;
 
-/// The runbook that restarts the primary's server.
-const START: &str = "start";
 const NO_STANDBY: &str = "no usable standby would be left";
 /// The number of hosts that a forecast names.
 const NAMED_HOSTS_MAX: usize = 3;
@@ -118,7 +116,21 @@ impl Loss<'_> {
                     .filter(|_| matches!(self.input.definition.automatic, Some(AutomaticFailoverSetting::Policy(_)))),
             ),
         };
-        self.quorum.apply_to(self.with_unprotected_commits(outcome))
+        let mut outcome = self.quorum.apply_to(self.with_unprotected_commits(outcome));
+
+        // A recovery of the coordinators voids the record of the synchronous standbys.
+        let group = self.input.group;
+        if let Some(host) = group.primary_database_host().filter(|_| group.is_fenced_by_standbys() && self.is_host_lost)
+            && let Some((reason, to)) =
+                outcome.reason.as_mut().zip(outcome.to.as_ref()).filter(|_| outcome.loses_quorum)
+        {
+            let command = format!(
+                "baton failover {} --to {to} --accept-data-loss --override lease=…",
+                self.input.definition.name
+            );
+            reason.push_str(&format!("; make sure that {host} is off before you run \"{command}\""));
+        }
+        outcome
     }
 
     /// A proof covers only the commits that have waited for a standby, or at least for the primary's disk.
@@ -129,7 +141,15 @@ impl Loss<'_> {
             .filter(|own| outcome.data_loss == Some(DataLoss::None) && (self.is_host_lost || own.lost_in_crash))
         {
             Some(own) => {
-                ForecastOutcome { data_loss: Some(DataLoss::Possible), reason: Some(own.reason.clone()), ..outcome }
+                let advice = match self.is_host_lost && self.input.group.is_fenced_by_standbys() {
+                    true => "; a replaced primary accepts such commits for up to 15 s, unless the group has a lease",
+                    false => "",
+                };
+                ForecastOutcome {
+                    data_loss: Some(DataLoss::Possible),
+                    reason: Some(format!("{}{advice}", own.reason)),
+                    ..outcome
+                }
             }
             None => outcome,
         }
@@ -228,7 +248,13 @@ impl Loss<'_> {
                 // The runbook may do without a proof once an operator accepts the loss.
                 let lossy = self.plan(runbook, to, true).ok().filter(|plan| policy.is_none() && plan.loses_data);
                 let (outcome, is_ready) = self.try_target(runbook, lossy.ok_or_else(|| reason.clone())?, policy)?;
-                Ok((ForecastOutcome { reason: outcome.reason.clone().or(Some(reason)), ..outcome }, is_ready))
+                let reason = match outcome.reason.clone() {
+                    Some(own) if group.is_fenced_by_standbys() && outcome.command.is_some() => {
+                        format!("{own}; {reason}")
+                    }
+                    own => own.unwrap_or(reason),
+                };
+                Ok((ForecastOutcome { reason: Some(reason), ..outcome }, is_ready))
             });
             match tried {
                 Ok((outcome, _)) if policy.is_some() || outcome.data_loss == Some(DataLoss::None) => {
@@ -269,7 +295,9 @@ impl Loss<'_> {
     ) -> Result<(ForecastOutcome, bool), String> {
         let ForecastInput { state, findings, .. } = self.input;
         let trigger = if policy.is_some() { RunTrigger::Automatic } else { RunTrigger::Operator };
-        let decision = self.observed.decide(state, &plan, trigger, &[]);
+        let mut decision = self.observed.decide(state, &plan, trigger, &[]);
+        // The command gets the override for this.
+        decision.blockers.retain(|fault| fault.code != btn::OLD_PRIMARY_UNFENCED);
         let target = plan.new.as_ref().ok_or_else(|| format!("runbook {runbook} has no target"))?;
         let sampled = self.observed.replication.get(target);
         let is_lost = |host: &HostName| !self.observed.is_connected(host);
@@ -375,8 +403,12 @@ impl Loss<'_> {
             }
             _ => None,
         });
-        let lease =
-            fencing_obstacle.clone().filter(|_| self.is_host_lost).map(|reason| Ok(("lease".to_owned(), reason)));
+        let unfenced =
+            self.observed.unfenced_primary(group, plan).map(|host| format!("first make sure that {host} is off"));
+        let lease = unfenced
+            .or(fencing_obstacle.clone())
+            .filter(|_| self.is_host_lost)
+            .map(|reason| Ok(("lease".to_owned(), reason)));
         checks.chain(lease).collect()
     }
 }

@@ -71,7 +71,7 @@ use crate::{
     },
     triggers::{
         automatic_failover::{AutomaticFailoverMonitor, HostLossMonitor},
-        repairs::{NeededRepairs, RepairMonitor},
+        repairs::{NeededRepairs, RepairMonitor, auto_start::AutoStartMonitor},
         scheduler::SchedulerTask,
     },
 };
@@ -210,14 +210,16 @@ async fn serve(
     leader_tasks.start(HostLossMonitor(automatic_failover.clone()));
     leader_tasks.start(automatic_failover);
     let needed_repairs = NeededRepairs::default();
-    leader_tasks.start(RepairMonitor {
+    let repairs = RepairMonitor {
         needed: needed_repairs.clone(),
         log: log.clone(),
         proposer: proposer.clone(),
         reachability: reachability.clone(),
         sampler: sampler.clone(),
         sessions: sessions.clone(),
-    });
+    };
+    leader_tasks.start(AutoStartMonitor(repairs.clone()));
+    leader_tasks.start(repairs);
     let leader_transfer = LeaderTransferTask {
         log: log.clone(),
         sessions: sessions.clone(),
@@ -413,7 +415,7 @@ async fn wait_for_fatal_error(
 fn log_options(config: &CoordinatorConfig, name: &str) -> RaftOptions {
     RaftOptions {
         cluster: config.cluster.clone(),
-        heartbeat_ms: config.raft.heartbeat_ms,
+        heartbeat_ms: config.raft.heartbeat_ms(),
         election_min_ms: config.raft.election_min_ms,
         election_max_ms: config.raft.election_max_ms,
         snapshot_every: config.raft.snapshot_every,
@@ -492,7 +494,7 @@ mod tests {
         let changed = [
             ("cluster = \"baton\"", "cluster = \"shop\""),
             ("id = 1", "id = 2"),
-            ("heartbeat_ms = 100", "heartbeat_ms = 50"),
+            ("# heartbeat_ms = 100", "heartbeat_ms = 50"),
             ("election_min_ms = 300", "election_min_ms = 700"),
             ("election_max_ms = 500", "election_max_ms = 900"),
             ("snapshot_every = 2000", "snapshot_every = 5"),

@@ -8,3 +8,4 @@ pub mod discovery;
 pub mod feature_levels;
 pub mod reachability;
 pub mod tcp_probe;
+mod round_trips;

@@ -38,7 +38,7 @@ fn sample_config_disables_http_listener() {
 #[test]
 fn sample_config_documents_all_keys() {
     let offered = ["site =", "[http]", "listen =", "metrics =", "[notices]", "programs =", "ca_file =", "proxy ="];
-    let offered = offered.into_iter().chain(["proxy_login =", "no_proxy =", "ehlo_name ="]);
+    let offered = offered.into_iter().chain(["proxy_login =", "no_proxy =", "ehlo_name =", "heartbeat_ms ="]);
     let offered = offered.chain(["[secrets]", "directory =", "command ="]);
     let all = offered.fold(SAMPLE.to_owned(), |text, line| text.replace(&format!("# {line}"), line));
     assert!(read(&all).http.is_some_and(|http| http.metrics));

@@ -161,7 +161,7 @@ if (-not $Remove) {
 $known = Get-Service $service -ErrorAction SilentlyContinue
 $isRunning = $known -and $known.Status -ne 'Stopped'
 if ($isRunning) {
-    & $agent --may-restart
+    if ($Remove) { & $agent --may-remove } else { & $agent --may-restart }
     if ($LASTEXITCODE -ne 0) {
         throw "The agent was not stopped, for the reason above. To continue anyway, stop it first: Stop-Service $service"
     }

@@ -73,6 +73,8 @@ pub enum RunAction<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AutoAction<'a> {
     Pause,
+    /// Also suspends the lease.
+    PauseKeepRunning,
     Resume,
     Rearm,
     Unknown(&'a str),
@@ -111,6 +113,7 @@ impl<'a> From<&'a ActRequest> for ActCommand<'a> {
             ("approve", _) => control(RunAction::Approve { step }),
             ("override", guard) => control(RunAction::Override { guard }),
             ("auto", "pause") => Self::AutoFailover { group, action: AutoAction::Pause },
+            ("auto", "pause-keep-running") => Self::AutoFailover { group, action: AutoAction::PauseKeepRunning },
             ("auto", "resume") => Self::AutoFailover { group, action: AutoAction::Resume },
             ("auto", "rearm") => Self::AutoFailover { group, action: AutoAction::Rearm },
             ("auto", other) => Self::AutoFailover { group, action: AutoAction::Unknown(other) },
@@ -139,6 +142,7 @@ impl ActCommand<'_> {
             Self::ControlRun { run, action } => ActRequest { run: run.into(), ..run_request(action) },
             Self::AutoFailover { group, action } => match action {
                 AutoAction::Pause => of_group("auto", "pause", group),
+                AutoAction::PauseKeepRunning => of_group("auto", "pause-keep-running", group),
                 AutoAction::Resume => of_group("auto", "resume", group),
                 AutoAction::Rearm => of_group("auto", "rearm", group),
                 AutoAction::Unknown(other) => of_group("auto", other, group),

@@ -114,6 +114,7 @@ fn commands_convert_to_and_from_released_requests() {
         (run(RunAction::Approve { step: "2" }), "approve run=pom-1 step=2"),
         (run(RunAction::Override { guard: "window" }), "override run=pom-1 guard=window"),
         (auto(AutoAction::Pause), "auto group=pom guard=pause"),
+        (auto(AutoAction::PauseKeepRunning), "auto group=pom guard=pause-keep-running"),
         (auto(AutoAction::Resume), "auto group=pom guard=resume"),
         (auto(AutoAction::Rearm), "auto group=pom guard=rearm"),
         (auto(AutoAction::Unknown("stop")), "auto group=pom guard=stop"),

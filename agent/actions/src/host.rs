@@ -37,6 +37,7 @@ pub mod sqlserver;
 pub mod start_condition;
 pub mod tls_client;
 #[cfg_attr(windows, path = "host/users/windows.rs")]
+pub mod tcp_peer;
 pub mod users;
 #[cfg_attr(windows, path = "host/file_permissions/windows.rs")]
 pub mod file_permissions;

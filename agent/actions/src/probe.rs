@@ -20,6 +20,7 @@ mod command;
 mod query;
 mod network;
 mod route;
+mod server_name;
 mod service_state;
 mod virtual_ip;
 

@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use baton_model::{
     action::{Action, pg::PgServer},
-    assignment::{AssignedComponent, GROUPS_MAX, HostRole, RoleAssignment, RoleAssignmentList},
+    assignment::{AssignedComponent, GROUPS_MAX, HostRole, LeaseSuspension, RoleAssignment, RoleAssignmentList},
     group::Lease,
     ids::GroupName,
     outcome::Fault,
@@ -166,6 +166,20 @@ impl StoredRoleAssignments {
     pub fn of(&self, group: &GroupName) -> Option<&RoleAssignment> {
         self.list.iter().find(|assignment| assignment.group == *group)
     }
+    pub fn timeouts(&self, group: &GroupName) -> Option<Lease> {
+        self.of(group).and_then(RoleAssignment::timeouts)
+    }
+
+    /// Returns the assignments that apply after a reboot, which ends every suspension of a lease.
+    pub fn after_reboot(&self) -> Self {
+        let mut after = self.clone();
+        for assignment in after.list.iter_mut().filter(|assignment| assignment.is_lease_suspended()) {
+            assignment.supervision.suspension = LeaseSuspension::Available;
+            assignment.supervision.standby_fence = None;
+        }
+        after
+    }
+
     pub fn lease(&self, group: &GroupName) -> Option<Lease> {
         self.of(group).and_then(|assignment| assignment.lease)
     }
@@ -180,9 +194,10 @@ pub fn units_of_other_groups(list: &[RoleAssignment], group: &GroupName) -> Vec<
         .collect()
 }
 
-/// The shortest lease duration among these groups. The host ignores messages older than this.
+/// The shortest lease duration among these groups, or its equivalent where the standbys fence the primary. The host
+/// ignores messages older than this.
 pub fn shortest_lease(list: &[RoleAssignment]) -> Option<TimeSpan> {
-    list.iter().filter_map(|assignment| assignment.lease).map(|lease| lease.lasts).min()
+    list.iter().filter_map(RoleAssignment::timeouts).map(|lease| lease.lasts).min()
 }
 
 /// Returns the shortest `stop_within` timeout among the current groups that have primary-only components on this host.

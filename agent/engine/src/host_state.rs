@@ -26,10 +26,15 @@ use crate::{
     ledger::{AcceptedLeader, StoredRoleAssignments},
 };
 
+mod confirmation;
 mod failsafe;
+mod history;
 mod permission;
+mod suspension;
 
+pub use confirmation::{BLOCKED_COMMIT_MAX, CommitCheck};
 pub use failsafe::FailsafeHeartbeat;
+pub use history::StoredProbeHistory;
 pub use permission::ComponentStartPermission;
 
 pub type ComponentKey = (GroupName, ComponentName);
@@ -56,6 +61,11 @@ pub struct HostState {
     /// When the agent began shutting down. From then on, the primary-only components of groups with a lease must not
     /// run, because nothing could fence them once the agent exits.
     shutdown_started_ms: Option<u64>,
+    /// The groups whose leases the agent wants suspended, because it is about to exit.
+    left_running: BTreeSet<GroupName>,
+    /// The groups with an unfinished task that can make this host's server writable.
+    promoting: BTreeSet<GroupName>,
+    role_confirmations: BTreeMap<GroupName, confirmation::RoleConfirmation>,
     watchdog: WatchdogStatus,
     /// The groups whose role assignment a coordinator has confirmed since this machine booted.
     confirmed_groups: BTreeSet<GroupName>,
@@ -75,6 +85,8 @@ pub struct HostState {
 pub struct WatchdogStatus {
     /// Why no watchdog is available, if the configuration requires one.
     pub unavailable_reason: Option<String>,
+    /// Whether the watchdog would reset the host after the agent has exited.
+    pub is_nowayout: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -116,6 +128,8 @@ pub enum ComponentStopReason {
     Yielding,
     LeaseExpired,
     AgentShutdown,
+    /// Neither a coordinator nor the synchronous standbys confirm the role.
+    Unconfirmed,
 }
 
 /// The required state of the watchdog.
@@ -147,12 +161,16 @@ impl HostState {
         let mut state = Self { leader, ..Self::default() };
         state.leases.apply_assignments(&assigned.list, waiting_ms);
         state.assign(assigned, now_ms, now);
+        // These definitions are not new. `restore_history` supplies what an earlier process knew.
+        state.components.values_mut().for_each(|record| record.report.evidence = Default::default());
         state
     }
 
     /// Starts agent shutdown. Primary-only components of groups with a lease must stop now, because nothing could fence
-    /// them after the agent exits.
+    /// them after the agent exits. A group whose lease is suspended by now is exempt.
     pub fn begin_shutdown(&mut self, now_ms: u64) {
+        let suspended = self.assigned.list.iter().filter(|assignment| assignment.is_lease_suspended());
+        self.left_running = suspended.map(|assignment| assignment.group.clone()).collect();
         self.shutdown_started_ms.get_or_insert(now_ms);
         self.update_possibly_running(now_ms);
     }
@@ -163,6 +181,17 @@ impl HostState {
 
     pub fn set_watchdog_status(&mut self, status: WatchdogStatus) {
         self.watchdog = status;
+    }
+
+    /// A server counts as stopped only if it was seen stopped after the end of the last task that could promote it.
+    pub fn set_promoting(&mut self, groups: BTreeSet<GroupName>) {
+        let ended = self.components.iter_mut().filter(|((group, _), _)| self.promoting.contains(group));
+        ended.for_each(|(_, record)| record.stopped_under = None);
+        self.promoting = groups;
+    }
+
+    pub fn promoting(&self) -> &BTreeSet<GroupName> {
+        &self.promoting
     }
 
     pub fn set_outdated(&mut self, description: String) {
@@ -220,7 +249,7 @@ impl HostState {
             for spec in &assignment.components {
                 let key = (assignment.group.clone(), spec.component.clone());
                 let record = before.get(&key);
-                let report = record.map(|record| record.report.clone()).unwrap_or_else(|| ComponentProbeResult {
+                let mut report = record.map(|record| record.report.clone()).unwrap_or_else(|| ComponentProbeResult {
                     group: assignment.group.clone(),
                     component: spec.component.clone(),
                     health: ComponentHealth::Unknown,
@@ -228,7 +257,9 @@ impl HostState {
                     at: now,
                     what: "not probed yet".to_owned(),
                     repairable: false,
+                    evidence: Default::default(),
                 });
+                history::carry_over(&mut report, old, assignment, spec);
                 // If the role assignment has changed, forget that the component was seen stopped. It must be seen
                 // stopped again under the new assignment.
                 let stopped_under = record.and_then(|record| record.stopped_under).filter(|_| same);
@@ -241,6 +272,7 @@ impl HostState {
             }
         }
         self.assigned = assigned;
+        self.track_role_confirmations(now_ms);
         self.update_possibly_running(now_ms);
     }
 
@@ -316,6 +348,8 @@ impl HostState {
         }
         record.report = ComponentProbeResult { health, what: description, at: now, ..record.report.clone() };
         record.stopped_under = stopped_under;
+        self.update_history(key, health);
+        self.end_completed_withdrawal(&key.0);
         self.update_possibly_running(now_ms);
     }
 
@@ -340,7 +374,7 @@ impl HostState {
 
     /// Checks that a task order for this group may start.
     pub fn may_begin(&self, group: &GroupName, received_ms: Option<u64>, now_ms: u64) -> Result<(), Fault> {
-        let Some(lease) = self.assigned.lease(group) else { return Ok(()) };
+        let Some(lease) = self.assigned.timeouts(group) else { return Ok(()) };
         self.may_take_over(Some(group))?;
         self.freshness.may_begin(&self.leader, lease.lasts, received_ms, now_ms)?;
         // A primary must hold its lease before a task starts. Otherwise a component that the task starts would be
@@ -385,7 +419,9 @@ impl HostState {
     pub fn supervisor_actions(&self, now_ms: u64) -> Vec<(ComponentKey, AssignedComponent, ComponentSupervisorAction)> {
         let of = |assignment: &RoleAssignment| {
             let stopping = self.stop_requirement(assignment, now_ms);
-            let action = move |spec: &AssignedComponent| match stopping {
+            let action = move |spec: &AssignedComponent| match stopping
+                .or_else(|| self.address_withdrawal(assignment, spec, now_ms))
+            {
                 Some(stopping) if spec.exclusive => ComponentSupervisorAction::Stop(stopping),
                 _ => ComponentSupervisorAction::Probe(assignment.index),
             };
@@ -402,7 +438,7 @@ impl HostState {
     /// ended; or the next primary may take over without waiting for this host to confirm the stop.
     pub fn should_kill(&self, group: &GroupName, stopping: &RequiredComponentStop, since_ms: u64, now_ms: u64) -> bool {
         let passed = now_ms.saturating_sub(since_ms);
-        let Some(lease) = self.assigned.lease(group).filter(|lease| passed >= lease.stop_within.0) else {
+        let Some(lease) = self.assigned.timeouts(group).filter(|lease| passed >= lease.stop_within.0) else {
             return false;
         };
         // When the agent is shutting down, it waits for a graceful stop only until its shutdown grace period ends.
@@ -415,7 +451,9 @@ impl HostState {
     /// Whether the next primary waits until the component has stopped here.
     fn is_awaited(&self, group: &GroupName, lease: Lease, reason: ComponentStopReason, now_ms: u64) -> bool {
         match reason {
-            ComponentStopReason::Standby | ComponentStopReason::LeaseExpired => false,
+            ComponentStopReason::Standby | ComponentStopReason::LeaseExpired | ComponentStopReason::Unconfirmed => {
+                false
+            }
             // This host is handing over the primary role. The Raft leader waits for it to report the stop, as long as
             // the two remain in contact.
             ComponentStopReason::Yielding => self.freshness.has_recent_contact(lease.lasts, now_ms),
@@ -454,12 +492,16 @@ impl HostState {
             lease_left: self.leases.remaining(&assignment.group, now_ms),
             // `quiet` tells the leader that this host has stopped serving. A primary with an expired lease never sets
             // it, even if everything is stopped, because a lease renewal in flight could let it serve again.
-            quiet: !assignment.part.may_serve() && self.all_stopped(assignment),
+            quiet: !assignment.part.may_serve()
+                && self.all_stopped(assignment)
+                && !self.promoting.contains(&assignment.group),
             unable: self.fencing_blocker(assignment),
             starts_at_boot: self.starts_at_boot(&assignment.group),
             untried: self.self_fenced_components(assignment).any(|(_, record)| record.stop_preflight.is_none()),
             outdated: self.outdated.clone(),
             policy_error: self.policy_error.clone(),
+            wants_suspension: self.left_running.contains(&assignment.group),
+            is_suspended: assignment.is_lease_suspended(),
         };
         self.assigned.list.iter().map(of).collect()
     }
@@ -472,6 +514,11 @@ impl HostState {
             .iter_mut()
             .for_each(|lease_report| lease_report.lease_left = TimeSpan(u64::from(lease_report.lease_left.0 > 0)));
         lease_reports
+    }
+
+    /// Increases whenever the report of a component changes.
+    pub fn health_version(&self) -> u64 {
+        self.version
     }
 
     /// Returns the components whose state changed after `version`, and the current version.
@@ -503,17 +550,15 @@ impl HostState {
         let reason = match assignment.part {
             HostRole::Standby => ComponentStopReason::Standby,
             HostRole::Yielding => ComponentStopReason::Yielding,
-            HostRole::Primary if assignment.lease.is_some() && self.shutdown_started_ms.is_some() => {
-                ComponentStopReason::AgentShutdown
-            }
-            HostRole::Primary
-                if assignment.lease.is_some() && !self.leases.allows_serving(&assignment.group, now_ms) =>
-            {
+            HostRole::Primary if self.is_withdrawing(&assignment.group) => ComponentStopReason::Unconfirmed,
+            HostRole::Primary if !self.enforces_lease(assignment) => return None,
+            HostRole::Primary if self.shutdown_started_ms.is_some() => ComponentStopReason::AgentShutdown,
+            HostRole::Primary if !self.leases.allows_serving(&assignment.group, now_ms) => {
                 ComponentStopReason::LeaseExpired
             }
             HostRole::Primary | HostRole::Shared => return None,
         };
-        let within = assignment.lease.map(|lease| lease.stop_within);
+        let within = assignment.timeouts().map(|lease| lease.stop_within);
         Some(RequiredComponentStop { reason, epoch: assignment.epoch, index: assignment.index, within })
     }
 
@@ -556,7 +601,7 @@ impl HostState {
             let serves = assignment.part == HostRole::Primary && self.stop_requirement(assignment, now_ms).is_none();
             let was = self.possibly_running.contains(group);
             let exclusive = assignment.components.iter().any(|spec| spec.exclusive);
-            if exclusive && (serves || was && !self.all_stopped(assignment)) {
+            if exclusive && self.enforces_lease(assignment) && (serves || was && !self.all_stopped(assignment)) {
                 exposed.insert(group.clone());
             }
             if serves {

@@ -18,6 +18,7 @@ use baton_model::{
     assignment::{HostRole, RoleAssignment},
     ids::GroupName,
     outcome::Fault,
+    time::TimeSpan,
 };
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -42,22 +43,32 @@ struct RestartSafetyStatus {
     works: bool,
     /// The groups in which this host is a primary, with or without a lease. Older agents omit them.
     primary_of: Option<Vec<GroupName>>,
+    /// The groups in which this host is a primary that its agent fences. Older agents omit them.
+    #[serde(default)]
+    fences: Vec<GroupName>,
 }
 
 impl RestartSafetyStatus {
     /// Builds the status for the current process.
-    fn for_current_process(assigned: &[RoleAssignment], task_running: bool) -> Self {
+    fn for_current_process(
+        assigned: &[RoleAssignment],
+        survives: impl Fn(&RoleAssignment) -> bool,
+        task_running: bool,
+    ) -> Self {
         static STARTED_TICKS: OnceLock<u64> = OnceLock::new();
         let pid = std::process::id().cast_signed();
-        let groups_where = |is_listed: fn(&RoleAssignment) -> bool| {
+        let groups_where = |is_listed: &dyn Fn(&RoleAssignment) -> bool| {
             assigned.iter().filter(|own| is_listed(own)).map(|own| own.group.clone()).collect()
         };
         Self {
             pid,
             started_ticks: *STARTED_TICKS.get_or_init(|| processes::start_ticks(pid).unwrap_or_default()),
-            groups: groups_where(is_leased),
+            groups: groups_where(&|own| is_leased(own) && !survives(own)),
+            fences: groups_where(&|own| {
+                is_leased(own) || (own.part == HostRole::Primary && own.supervision.standby_fence.is_some())
+            }),
             works: task_running,
-            primary_of: Some(groups_where(|own| own.part == HostRole::Primary && own.member.is_some())),
+            primary_of: Some(groups_where(&|own| own.part == HostRole::Primary && own.member.is_some())),
         }
     }
 
@@ -79,12 +90,28 @@ impl RestartSafetyStatus {
 }
 
 /// Updates the status file until the token is cancelled. `state` is the agent's state directory.
-pub async fn maintain_status_file(host_state: SharedHostState, state: PathBuf, stop: CancellationToken) {
+pub async fn maintain_status_file(
+    host_state: SharedHostState,
+    suspends_leases: bool,
+    state: PathBuf,
+    stop: CancellationToken,
+) {
     let (mut changes, mut task_running) = (host_state.watch_changes(), host_state.watch_task_running());
     let mut last_written: Option<RestartSafetyStatus> = None;
     loop {
         let is_busy = *task_running.borrow_and_update();
-        let now = host_state.read(|state, _| RestartSafetyStatus::for_current_process(&state.assigned().list, is_busy));
+        let now = host_state.read(|state, now_ms| {
+            let survives = |own: &RoleAssignment| {
+                own.is_lease_suspended()
+                    || (suspends_leases
+                        && state.has_leader_contact(
+                            own.lease.map_or(TimeSpan(0), |lease| TimeSpan(lease.lasts.0 / 2)),
+                            now_ms,
+                        )
+                        && state.can_suspend(own, now_ms))
+            };
+            RestartSafetyStatus::for_current_process(&state.assigned().list, survives, is_busy)
+        });
         if last_written.as_ref() != Some(&now) {
             let (status, directory) = (now.clone(), state.clone());
             // A stalled disk must not block the thread that sends heartbeats.
@@ -99,6 +126,8 @@ pub async fn maintain_status_file(host_state: SharedHostState, state: PathBuf, s
         }
         tokio::select! {
             () = stop.cancelled() => return,
+            // No event announces that the leader has stopped responding.
+            () = tokio::time::sleep(std::time::Duration::from_secs(1)) => {}
             changed = changes.changed() => {
                 if changed.is_err() {
                     return;
@@ -130,6 +159,15 @@ pub fn may_reboot(state: &Path) -> Result<(), Fault> {
     let groups = groups.iter().map(GroupName::as_str).collect::<Vec<_>>().join(", ");
     let message = format!("this host is primary of {groups}: a reboot would stop the service");
     Err(Fault::new(btn::RESTART_INTERRUPTS_SERVICE, message, "Move the primary role to another member, then reboot."))
+}
+
+/// Checks whether the agent can be removed. A primary needs it to return, for fencing and for its synchronous standbys.
+pub fn may_remove(state: &Path) -> Result<(), Fault> {
+    let Some(group) = RestartSafetyStatus::read(state).and_then(|status| status.fences.into_iter().next()) else {
+        return may_restart(state);
+    };
+    let message = format!("this host is primary of {group}, which needs its agent");
+    Err(Fault::new(btn::RESTART_INTERRUPTS_SERVICE, message, "Move the primary role, or remove the group."))
 }
 
 /// Checks whether the agent with this state directory can be restarted safely. The error says what would be
@@ -179,11 +217,15 @@ mod tests {
         assert_eq!(code(), None, "no agent has ever run");
         let journal = Journal::open(&state.join(journal::FILE)).expect("a journal");
         assert_eq!(code().as_deref(), Some("BTN-0486"), "an older version");
-        let idle = RestartSafetyStatus::for_current_process(&[], false);
+        let idle = RestartSafetyStatus::for_current_process(&[], |_| false, false);
         idle.write(state).expect("written");
         assert_eq!(code(), None);
         RestartSafetyStatus { works: true, ..idle.clone() }.write(state).expect("written");
         assert_eq!(code().as_deref(), Some("BTN-0485"), "a restart would interrupt the running task");
+        RestartSafetyStatus { fences: vec!["orders".parse().expect("a name")], ..idle.clone() }
+            .write(state)
+            .expect("written");
+        assert_eq!((code(), may_remove(state).map_err(|fault| fault.code)), (None, Err("BTN-0485".to_owned())));
         let earlier = RestartSafetyStatus { started_ticks: idle.started_ticks + 1, ..idle.clone() };
         earlier.write(state).expect("written");
         assert_eq!(code().as_deref(), Some("BTN-0486"), "the pid was reused");

@@ -80,6 +80,11 @@ pub enum ExecutorRequest {
         action: Box<Result<Action, Fault>>,
         timeout: TimeSpan,
     },
+    /// A request to run a probe once, for `baton apply`.
+    TryProbe {
+        from: String,
+        message: pb::Sample,
+    },
     /// A request to inspect this host for `baton init`. `address` is the address of the coordinator that sent it.
     Discover {
         from: String,

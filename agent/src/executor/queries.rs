@@ -125,6 +125,14 @@ impl TaskExecutor {
         });
     }
 
+    pub(super) fn start_probe_trial(&mut self, from: &str, message: pb::Sample) {
+        let runner = self.options.runner.clone();
+        self.spawn_query(from, ReadOnlyQueryKind::Sample, message.request, async move {
+            let trial = super::probe_trial::run(&runner, &message.params, TimeSpan(message.timeout_ms).to_std()).await;
+            Up::Sampled(wire::sampled(message.request, &trial.map(|trial| serde_json::json!(trial))))
+        });
+    }
+
     fn spawn_query(
         &mut self,
         from: &str,

@@ -210,6 +210,7 @@ mod tests {
             forced: false,
             fast_detection: None,
             failsafe_standbys: Default::default(),
+            supervision: Default::default(),
         };
         let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list: vec![assignment] });
         let journal = JournalContents { assigned, ..JournalContents::default() };

@@ -149,6 +149,7 @@ mod tests {
             forced: false,
             fast_detection: None,
             failsafe_standbys: Default::default(),
+            supervision: Default::default(),
         };
         let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 1, list: vec![assignment] });
         let host_state = SharedHostState::new(

@@ -206,7 +206,10 @@ impl Watchdog {
     /// Whether the supervisor can rely on the watchdog.
     pub fn status(&self) -> WatchdogStatus {
         let problem = self.problem.clone().filter(|_| self.options.mode == WatchdogMode::Required);
-        WatchdogStatus { unavailable_reason: problem }
+        WatchdogStatus {
+            unavailable_reason: problem,
+            is_nowayout: self.opened.as_ref().is_some_and(|opened| opened.device.is_nowayout()),
+        }
     }
 
     fn keep_alive(&mut self, stop_within: TimeSpan, now_ms: u64) {

@@ -1,7 +1,8 @@
 //! HTTP status endpoints that report this host's role to load balancers.
 //!
 //! If the group uses a lease, the host is reported as primary only while its lease is valid. If the group uses no
-//! lease, the host is reported as primary only if a coordinator has recently confirmed that role.
+//! lease, the host is reported as primary only if a coordinator has recently confirmed that role, or a commit
+//! that its synchronous standbys have flushed.
 
 use std::{sync::Arc, time::Duration};
 
@@ -109,7 +110,15 @@ impl HostRoleProvider for HttpStatusSource {
             let lease_report =
                 state.lease_reports(now_ms).into_iter().find(|lease_report| lease_report.group == assignment.group)?;
             let mut status = role_status(assignment, lease_report.lease_left.0, || {
-                self.unconfirmed_reason(assignment, confirmed_ms, now_ms)
+                match state.is_role_confirmed(&assignment.group, now_ms) {
+                    Some(true) => None,
+                    Some(false) => {
+                        Some("neither a coordinator nor a commit has confirmed the role recently".to_owned())
+                    }
+                    // The role cannot move until this agent or an operator says that the host has stopped.
+                    None if assignment.is_lease_suspended() => None,
+                    None => self.unconfirmed_reason(assignment, confirmed_ms, now_ms),
+                }
             });
             // With quorum fencing, another member may become primary while this host's lease is still valid.
             if let Some(detection) = assignment.fast_detection
@@ -160,7 +169,9 @@ impl HostRoleProvider for HttpStatusSource {
 /// Whether this host needs a lease to be primary. That is the case if the group uses leases, and the host has a
 /// primary-only component that must be stopped when the lease expires.
 pub(crate) fn is_leased(assignment: &RoleAssignment) -> bool {
-    assignment.lease.is_some() && assignment.components.iter().any(|watched| watched.exclusive)
+    assignment.lease.is_some()
+        && !assignment.is_lease_suspended()
+        && assignment.components.iter().any(|watched| watched.exclusive)
 }
 
 fn role_status(
@@ -233,6 +244,7 @@ mod tests {
                 forced: false,
                 fast_detection: None,
                 failsafe_standbys: Default::default(),
+                supervision: Default::default(),
             };
             let assigned = Arc::new(StoredRoleAssignments { generation: 1, index, list: vec![assignment] });
             let host_state = SharedHostState::new(

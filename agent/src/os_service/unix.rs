@@ -25,3 +25,21 @@ pub fn serve(work: impl FnOnce() -> anyhow::Result<()> + Send + 'static) -> anyh
 pub fn log_target(file: Option<PathBuf>) -> LogTarget {
     file.map_or(LogTarget::Stderr, LogTarget::File)
 }
+
+/// Whether the host is shutting down or rebooting, according to systemd or else to SysV init.
+pub async fn is_system_stopping() -> bool {
+    if Path::new("/run/systemd/system").exists() {
+        // A systemd that does not respond is probably going down.
+        return read_output("systemctl", &["is-system-running"])
+            .await
+            .is_none_or(|state| matches!(state.trim(), "stopping" | ""));
+    }
+    read_output("/sbin/runlevel", &[]).await.is_some_and(|levels| levels.trim_end().ends_with(['0', '6']))
+}
+
+async fn read_output(program: &str, arguments: &[&str]) -> Option<String> {
+    let output = tokio::process::Command::new(program).args(arguments).kill_on_drop(true).output();
+    let output = tokio::time::timeout(std::time::Duration::from_secs(5), output).await.ok()?;
+    let output = output.inspect_err(|error| tracing::debug!(%error, program, "cannot read the system's state")).ok()?;
+    Some(String::from_utf8_lossy(&output.stdout).into_owned())
+}

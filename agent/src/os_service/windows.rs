@@ -3,6 +3,7 @@
 //! A service has no stderr, so it logs to a file (16 to 32 MiB are retained) and writes startup errors to the event
 //! log.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{
     ffi::OsString,
     fs,
@@ -123,6 +124,7 @@ fn service_main(_: Vec<OsString>) {
 fn handle_control(control: ServiceControl) -> ServiceControlHandlerResult {
     match control {
         ServiceControl::Stop | ServiceControl::Preshutdown => {
+            IS_SYSTEM_STOPPING.fetch_or(matches!(control, ServiceControl::Preshutdown), Ordering::SeqCst);
             report_status(ServiceState::StopPending, ServiceExitCode::NO_ERROR);
             if !shutdown::forward_signal(ProcessSignal::Terminate { signal: TERMINATE }) {
                 // Exit at once. The agent has not installed its signal handler yet, so it has not started any work.
@@ -191,4 +193,11 @@ fn rotate_log(file: &Path) {
             Err(error) => tracing::warn!(%error, "cannot rotate the log file; it will keep growing"),
         }
     }
+}
+
+static IS_SYSTEM_STOPPING: AtomicBool = AtomicBool::new(false);
+
+/// Whether the host is shutting down or rebooting.
+pub async fn is_system_stopping() -> bool {
+    IS_SYSTEM_STOPPING.load(Ordering::SeqCst)
 }

@@ -162,14 +162,21 @@ impl Journal {
         let boot_id = os::boot_id();
         // If the file is lost or unreadable, this counts as a new boot, which is the safer assumption.
         let rebooted = std::fs::read_to_string(boot_id_file).unwrap_or_default() != boot_id;
-        if let Err(error) = std::fs::write(boot_id_file, &boot_id) {
+        self.begin_waiting_on(boot_id.trim(), rebooted, clock.boot_ms())?;
+
+        // Only now, so that a crash cannot hide the reboot from the next process.
+        if rebooted && let Err(error) = std::fs::write(boot_id_file, &boot_id) {
             tracing::warn!(%error, file = %boot_id_file.display(), "cannot save the boot id; the next agent start will be treated as a reboot");
         }
-        self.begin_waiting_on(boot_id.trim(), rebooted, clock.boot_ms())
+        Ok(())
     }
 
     /// Like `begin_waiting`, with an explicit boot id.
     pub fn begin_waiting_on(&mut self, boot_id: &str, rebooted: bool, now_ms: u64) -> Result<(), JournalError> {
+        if rebooted && self.ledger.assigned.list.iter().any(|assignment| assignment.is_lease_suspended()) {
+            self.commit(vec![JournalChange::Assignments(self.ledger.assigned.after_reboot().into())])?;
+        }
+
         let waiting = lease::first_renewal_wait(self.ledger.waiting.as_ref(), boot_id, rebooted, now_ms);
         let desired = self.ledger.assigned.list.iter().any(lease::is_leased).then_some(waiting);
         if desired == self.ledger.waiting {

@@ -20,8 +20,8 @@ use tokio::sync::{Notify, watch};
 use crate::{
     assignments::{ComponentHostResources, units_of_other_groups},
     host_state::{
-        ComponentKey, ComponentSupervisorAction, DesiredWatchdogState, FailsafeHeartbeat, HostState,
-        RequiredComponentStop, WatchdogStatus,
+        CommitCheck, ComponentKey, ComponentSupervisorAction, DesiredWatchdogState, FailsafeHeartbeat, HostState,
+        RequiredComponentStop, StoredProbeHistory, WatchdogStatus,
     },
     ledger::{AcceptedLeader, JournalContents, StoredRoleAssignments},
     state::counters::AgentCounters,
@@ -123,6 +123,38 @@ impl SharedHostState {
     pub fn begin_shutdown(&self) {
         self.change(HostState::begin_shutdown);
         self.0.wake.notify_one();
+    }
+
+    /// Asks the leader to suspend this host's leases.
+    pub fn request_suspension(&self) {
+        self.change(HostState::request_suspension);
+    }
+
+    pub(crate) fn set_promoting(&self, groups: std::collections::BTreeSet<GroupName>) {
+        if *self.lock().state.promoting() != groups {
+            self.change(|state, _| state.set_promoting(groups));
+        }
+    }
+
+    pub(crate) fn restore_history(&self, stored: &[StoredProbeHistory]) {
+        self.change(|state, _| state.restore_history(stored));
+    }
+
+    /// See [`HostState::record_commit_check`].
+    pub(crate) fn record_commit_check(&self, check: &CommitCheck, is_flushed: bool) -> bool {
+        self.change(|state, now_ms| state.record_commit_check(check, is_flushed, now_ms))
+    }
+
+    /// Changes the evidence about components or the role. Unlike `change`, it is cheap enough for every probe.
+    pub(crate) fn record_evidence(&self, record: impl FnOnce(&mut HostState, Moment)) {
+        let mut locked = self.lock();
+        record(&mut locked.state, self.now());
+        let has_changed = locked.state.health_version() != locked.health_version;
+        drop(locked);
+
+        if has_changed {
+            self.change(|_, _| ());
+        }
     }
 
     /// Subscribes to the change counters. Each session does this.
@@ -335,8 +367,7 @@ impl SharedHostState {
         let mut locked = self.lock();
         let now_ms = self.now_ms();
         let result = change(&mut locked.state, now_ms);
-        let (reports, health_version) =
-            (locked.state.stable_lease_reports(now_ms), locked.state.changes_since(u64::MAX).1);
+        let (reports, health_version) = (locked.state.stable_lease_reports(now_ms), locked.state.health_version());
         let (lease_reports_changed, health_changed) =
             (reports != locked.published_reports, health_version != locked.health_version);
         (locked.published_reports, locked.health_version) = (reports, health_version);
@@ -377,6 +408,7 @@ mod tests {
             forced: false,
             fast_detection: None,
             failsafe_standbys: Default::default(),
+            supervision: Default::default(),
         };
         let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
         let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list: vec![assignment] });

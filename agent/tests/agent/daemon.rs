@@ -127,6 +127,7 @@ pub fn assignment(
         forced: false,
         fast_detection: None,
         failsafe_standbys: Default::default(),
+        supervision: Default::default(),
     }
 }
 

@@ -122,6 +122,7 @@ async fn task_delayed_by_system_suspend_runs_only_after_being_resent() {
             forced: false,
             fast_detection: None,
             failsafe_standbys: Default::default(),
+            supervision: Default::default(),
         }],
     )
     .await;

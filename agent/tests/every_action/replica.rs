@@ -115,6 +115,10 @@ async fn resume_replication_is_idempotent(resume_replication: &'static str) {
     let fixture = StandbyFixture(PostgresPairFixture::new().await);
     let (agent, standby) = (fixture.0.agent(), params(&fixture.0.b, json!({})));
     agent.prepare("replica.stop_replication", &standby).await;
+    agent.next_run();
+    agent.perform("1/undo", resume_replication, &standby).await;
+    assert_eq!(setting(&fixture.0.b, "primary_conninfo").await, "", "a later run's undo has lifted the fence");
+
     let undo = ActionUndoMethod::Action("replica.stop_replication", standby.clone());
     run_cycle(&agent, &ActionTestCase::changes(resume_replication, standby, undo, &fixture)).await;
 }

@@ -18,7 +18,13 @@ pub struct AutoFailoverArgs {
 #[derive(Debug, Subcommand)]
 enum AutoFailoverCommand {
     /// Pause automatic failover and drills until they are resumed
-    Pause(AutoFailoverGroupArgs),
+    Pause {
+        #[command(flatten)]
+        args: AutoFailoverGroupArgs,
+        /// Also suspend the lease, so that the service keeps running while all of Baton is stopped
+        #[arg(long)]
+        keep_running: bool,
+    },
     /// Resume paused automatic failover
     Resume(AutoFailoverResumeArgs),
     /// Allow automatic failover again after you have checked the group
@@ -48,7 +54,11 @@ impl AutoFailoverArgs {
         // The message describes the resulting state, such as "automatic failover is armed", because the command may
         // have changed nothing. `resume` and `rearm` succeed even if the group is already in that state.
         let (action, group, reason, state) = match &self.word {
-            AutoFailoverCommand::Pause(args) => {
+            AutoFailoverCommand::Pause { args, keep_running: true } => {
+                let state = "automatic failover is paused, and the service keeps running without Baton";
+                (AutoAction::PauseKeepRunning, &args.group, &args.reason, state)
+            }
+            AutoFailoverCommand::Pause { args, keep_running: false } => {
                 (AutoAction::Pause, &args.group, &args.reason, "automatic failover is paused")
             }
             AutoFailoverCommand::Resume(args) => {

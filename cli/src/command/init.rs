@@ -190,7 +190,8 @@ impl InitGroupArgs {
         steps.push(format!("baton apply {file} --reason initial"));
         steps.push(format!("baton status {group}"));
         let lines: Vec<String> = (1..).zip(steps).map(|(number, step)| format!("  {number}. {step}")).collect();
-        format!("Nothing was applied. Next steps:\n{}", lines.join("\n"))
+        let note = product["note"].as_str().unwrap_or_default();
+        format!("{note}Nothing was applied. Next steps:\n{}", lines.join("\n"))
     }
 }
 

@@ -26,14 +26,14 @@ enum ProductSubcommand {
     List,
     /// Show a product's settings, runbooks and secrets, and an example group file
     Show {
-        /// The product, such as postgresql@2. Without a version, the latest
+        /// The product, such as postgresql@3. Without a version, the latest
         product: String,
     },
     /// Copy a product's source files to a directory, to customize it
     ///
     /// A group file uses the copy with "use: ./DIRECTORY". Upgrades of Baton do not change the copy.
     Export {
-        /// The product, such as postgresql@2. Without a version, the latest
+        /// The product, such as postgresql@3. Without a version, the latest
         product: String,
         /// The directory to write to. Existing files are never overwritten
         #[arg(long, value_name = "DIRECTORY")]

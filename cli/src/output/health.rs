@@ -36,7 +36,8 @@ pub fn lines(view: &GroupView, style: &OutputStyle) -> String {
     if let Some(replication) = &view.replication {
         let is_degraded = replication.required_acks < replication.configured_acks || replication.blocks_commits();
         let paint = if is_degraded { TextColor::Warn } else { TextColor::Plain };
-        let fencing = if replication.fencing == FencingMode::Quorum { "; quorum fencing" } else { "" };
+        let fencing =
+            if replication.fencing == FencingMode::Quorum && view.lease.is_some() { "; quorum fencing" } else { "" };
         let failsafe = if replication.failsafe_mode { "; failsafe mode" } else { "" };
         line(paint, format!("synchronous: {}{fencing}{failsafe}", replication.describe_set()));
         if !replication.possibly_diverged.is_empty() {

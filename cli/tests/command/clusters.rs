@@ -32,6 +32,7 @@ pub fn cluster_view() -> ClusterView {
         disk_stalled_ms: None,
         certificate_ends: (name != "c3").then(|| documents::at(300 * DAY)),
         clock_skew_ms: None,
+        slow_round_trip_ms: None,
         untrusted_by: Vec::new(),
     };
     ClusterView {

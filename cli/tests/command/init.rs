@@ -12,9 +12,11 @@ use crate::{
     coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
 };
 
-const ORDERS: &str = "# Written by \"baton init\". \"baton product show postgresql@2\" lists all settings.
+const ORDERS: &str = "# Written by \"baton init\". \"baton product show postgresql@3\" lists all settings.
 group: orders
-use: postgresql@2
+# Synchronous standbys fence the primary, so it keeps running when Baton fails. Without them, a failover from an
+# unreachable host needs you to make sure that it is off. For stricter fencing: lease: { lasts: 5s, stop_within: 2s }
+use: postgresql@3
 primary: pg2
 members:
   pg1: { hosts: { database: pg1 } }

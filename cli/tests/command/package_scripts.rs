@@ -166,7 +166,7 @@ mod slow {
             assert_eq!(run(&[("POSTIN", "2"), ("PREUN", "1"), ("POSTUN", "1")]), recorded_calls);
             let recorded_calls = [
                 "status baton-agent",
-                "baton-agent --may-restart",
+                "baton-agent --may-remove",
                 "stop baton-agent",
                 "disable baton-agent",
                 "daemon-reload",

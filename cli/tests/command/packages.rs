@@ -207,7 +207,7 @@ mod slow {
             let (removed, output) = fixture.run(&installer, &["--remove", "agent"]);
             assert!(!removed && output.contains("cannot remove baton-agent"), "{output}");
             assert!(fixture.path("host/usr/bin/baton-agent").exists());
-            assert_eq!(fixture.take_calls(), ["status baton-agent", "baton-agent --may-restart"]);
+            assert_eq!(fixture.take_calls(), ["status baton-agent", "baton-agent --may-remove"]);
 
             fs::remove_file(refuses).expect("removed");
             assert!(fixture.run(&installer, &["agent"]).0);
@@ -215,7 +215,7 @@ mod slow {
             assert!(fixture.run(&installer, &["--remove", "agent"]).0);
             let calls = [
                 "status baton-agent",
-                "baton-agent --may-restart",
+                "baton-agent --may-remove",
                 "stop baton-agent",
                 "disable baton-agent",
                 "daemon-reload",

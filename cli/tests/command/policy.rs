@@ -242,10 +242,13 @@ fn per_group_writes_one_file_for_each_group_and_host() {
 }
 
 #[test]
-fn optional_power_fencing_needs_a_lease() {
+fn optional_power_fencing_needs_other_fencing() {
     let example = include_str!("../../../deploy/products/power-fence/1/example.yaml");
     let optional = example.replace("--username=fence]", "--username=fence], required: false");
-    let directory = directory_with(&[("lease.yaml", &optional), ("none.yaml", &format!("{optional}lease: null\n"))]);
+    let leased = optional.replace("postgresql@3", "postgresql@2");
+    let unfenced = format!("{leased}lease: null\n");
+    let directory = directory_with(&[("standbys.yaml", &optional), ("lease.yaml", &leased), ("none.yaml", &unfenced)]);
+    run(directory.path(), &["check", "standbys.yaml"]).expect(0);
     run(directory.path(), &["check", "lease.yaml"]).expect(0);
     let refusal = run(directory.path(), &["check", "none.yaml"]).expect(2).stdout;
     assert!(refusal.contains("power-fence@1 needs the key \"lease\""), "{refusal}");

@@ -10,7 +10,8 @@ const REVISIONS: &str = "deploy/products/revisions.txt";
 
 /// Ignores examples, comments and layout.
 fn content_digest(directory: &Path) -> Digest {
-    let files = products::list(directory).into_iter().filter(|(name, _)| !name.starts_with("example"));
+    let files =
+        products::product_files(directory).unwrap().into_iter().filter(|(name, _)| !name.starts_with("example"));
     let parsed =
         files.map(|(name, path)| json!([name, yaml::parse(&name, &repository::read(path)).unwrap().to_json()]));
     Digest::of(&parsed.collect::<Value>())

@@ -218,6 +218,9 @@ fn dispatch(
         LogCommand::DoubtHolding { group, host, epoch, why: reason } => {
             Ok(lease_holders::unconfirm_holder(state, group, host, *epoch, reason))
         }
+        LogCommand::SuspendLease { group, host, epoch, suspended } => {
+            Ok(lease_holders::set_suspended(state, group, host, *epoch, *suspended, context.index))
+        }
         LogCommand::ForgetLease { group, defined } => Ok(lease_holders::forget_old_lease(state, group, *defined)),
         LogCommand::GiveUpLease { run, step, index, why: reason } => {
             end_lease::give_up(state, context, run, step, *index, reason)

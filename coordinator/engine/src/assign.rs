@@ -4,13 +4,14 @@
 use std::collections::BTreeSet;
 
 use baton_model::{
-    assignment::HostRole,
+    assignment::{HostRole, LeaseSuspension, StandbyFence, SupervisionSettings},
     ids::{GroupName, HostName, MemberName},
+    replication::CommitQuorum,
     time::TimeSpan,
 };
 
 use crate::{
-    level::GatedClusterFeature,
+    level::{FeatureLevel, GatedClusterFeature},
     state::{Group, ReplicatedState, Run},
 };
 
@@ -43,6 +44,53 @@ pub fn lease_holders(group: &Group) -> impl Iterator<Item = &HostName> {
     // Leave out hosts that were removed from the group. They no longer report whether they hold its lease, so a change
     // of primary does not wait for them.
     current.union(earlier).filter(|host| group.definition.hosts.contains(*host))
+}
+
+/// Returns the hosts that must be known to have stopped before the role moves, unless the standbys fence the primary.
+pub fn hosts_to_fence(group: &Group) -> impl Iterator<Item = &HostName> {
+    let server = group.primary_database_host().filter(|_| group.is_fenced_by_standbys());
+    lease_holders(group).filter(move |host| Some(*host) != server).chain(server)
+}
+
+/// Whether the host's lease may be suspended now. A role transfer or a failover may already rely on its expiry.
+pub fn may_suspend_lease(state: &ReplicatedState, name: &GroupName, host: &HostName) -> bool {
+    let is_moving = state
+        .open_run(name)
+        .is_some_and(|run| run.awaits_lease() || (!run.transferred && (run.plan.is_failover() || run.cause.is_some())));
+    let leased = state.groups.get(name).filter(|group| group.definition.lease.is_some() && group.unsettled.is_none());
+    state.level.has(GatedClusterFeature::LeaseSuspension)
+        && !is_moving
+        && leased.into_iter().flat_map(lease_holders).any(|holder| holder == host)
+}
+
+/// Returns the supervision settings of a host that follow from the state. The planner adds those of the group file.
+pub fn supervision(
+    group: &Group,
+    level: FeatureLevel,
+    host: &HostName,
+    member: Option<&MemberName>,
+) -> SupervisionSettings {
+    let is_suspended = group.suspension.hosts.contains(host);
+    let suspension = match group.definition.lease {
+        Some(_) if is_suspended => LeaseSuspension::Granted,
+        Some(_) if level.has(GatedClusterFeature::LeaseSuspension) => LeaseSuspension::Available,
+        _ => LeaseSuspension::Unavailable,
+    };
+
+    let is_primary = group.primary_database_host() == Some(host);
+    let needs_confirmation = group.is_fenced_by_standbys() || (is_suspended && group.has_quorum_fencing());
+    let standby_fence = needs_confirmation.then(|| StandbyFence {
+        unreachable_after: group.confirmation_timeout(),
+        quorum: if is_primary { group.replication.set.quorum() } else { CommitQuorum::default() },
+    });
+
+    let may_have_been_primary = |member: &MemberName| {
+        *member == group.definition.first_primary
+            || group.standings.contains_key(member)
+            || group.ended.iter().any(|run| run.moved_to.as_ref() == Some(member))
+    };
+    let was_never_primary = member.is_some_and(|member| *member != group.primary && !may_have_been_primary(member));
+    SupervisionSettings { standby_fence, suspension, was_never_primary, server_probes: BTreeSet::new() }
 }
 
 /// Returns the hosts that can confirm the lease: its holders, and those that will hold it when the group's unfinished run

@@ -114,12 +114,15 @@ pub enum AutomaticFailoverAction {
     Resume,
     /// Allows automatic failover again. It is blocked after each automatic failover.
     Rearm,
+    /// Pauses, and has the lease suspended until the group is resumed.
+    PauseKeepRunning,
 }
 
 impl AutomaticFailoverAction {
     pub fn as_str(self) -> &'static str {
         match self {
             AutomaticFailoverAction::Pause => "pause",
+            AutomaticFailoverAction::PauseKeepRunning => "pause --keep-running",
             AutomaticFailoverAction::Resume => "resume",
             AutomaticFailoverAction::Rearm => "rearm",
         }
@@ -298,6 +301,13 @@ pub enum LogCommand {
         host: HostName,
         epoch: Epoch,
         why: String,
+    },
+    /// Begins or ends the suspension of a host's lease. While it lasts, lease expiry does not fence the host.
+    SuspendLease {
+        group: GroupName,
+        host: HostName,
+        epoch: Epoch,
+        suspended: bool,
     },
     /// Records that the group file no longer defines a lease and all earlier leases have expired.
     ForgetLease {
@@ -574,6 +584,7 @@ impl LogCommand {
             | LogCommand::MissBooking { group, .. }
             | LogCommand::RecordHolding { group, .. }
             | LogCommand::DoubtHolding { group, .. }
+            | LogCommand::SuspendLease { group, .. }
             | LogCommand::ForgetLease { group, .. }
             | LogCommand::SetAutomatic { group, .. }
             | LogCommand::RecordJudgement { group, .. }

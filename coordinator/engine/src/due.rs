@@ -319,7 +319,7 @@ fn leases(state: &ReplicatedState, run: &Run, now: Moment) -> Vec<PendingLeaseEx
                 run: run.id.clone(),
                 step: step.id.clone(),
                 index: *index,
-                hosts: assign::lease_holders(group).filter(|host| !ended.contains_key(*host)).cloned().collect(),
+                hosts: assign::hosts_to_fence(group).filter(|host| !ended.contains_key(*host)).cloned().collect(),
                 ended: ended.keys().cloned().collect(),
                 run_for: now.since(run.started.when),
                 overridden: run.overridden("lease").map(str::to_owned),

@@ -13,6 +13,10 @@ use baton_model::{
     time::{Moment, TimeSpan},
 };
 
+mod judgement;
+
+pub use judgement::{CounterEvidence, PrimaryVerdict, failure_shared_with, judge_primary, stopped_by_agent};
+
 /// One coordinator's view of host connectivity and component health.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CoordinatorHealthReport {
@@ -40,9 +44,11 @@ pub struct FailureDetectionInput<'a> {
 /// Selects which observations count as evidence that a component has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RequiredFailureEvidence {
-    /// An agent's failure report, or an unreachable host.
+    /// Any failed probe, or an unreachable host.
+    Unweighed,
+    /// The failure of a probe that has passed before, or an unreachable host.
     Any,
-    /// Only an agent's failure report.
+    /// Only the failure of such a probe, unless a commit contradicts it.
     Reported,
 }
 
@@ -55,11 +61,17 @@ fn observed_failure(
     host: &HostName,
 ) -> Option<String> {
     if !report.connected.contains(host) {
-        return (report.is_warmed_up && evidence == RequiredFailureEvidence::Any).then(|| "unreachable".to_owned());
+        return (report.is_warmed_up && evidence != RequiredFailureEvidence::Reported)
+            .then(|| "unreachable".to_owned());
     }
     let mut seen = report.observations.get(host)?.iter();
     let seen = seen.find(|seen| seen.group == *input.group && seen.component == *component)?;
-    (seen.health == ComponentHealth::Failed).then(|| seen.what.clone())
+    let is_credible = match evidence {
+        RequiredFailureEvidence::Unweighed => true,
+        RequiredFailureEvidence::Any => !seen.evidence.history.never_passed,
+        RequiredFailureEvidence::Reported => !seen.evidence.history.never_passed && !seen.evidence.server_commits,
+    };
+    (is_credible && seen.health == ComponentHealth::Failed).then(|| seen.what.clone())
 }
 
 /// Returns a description of the component's failure on `host` if a majority of coordinators sees that failure.
@@ -95,6 +107,11 @@ pub fn detect_failure(input: &FailureDetectionInput<'_>, reports: &[CoordinatorH
     detect_with_evidence(input, reports, RequiredFailureEvidence::Any)
 }
 
+/// Like [`detect_failure`], but a probe that has never passed counts too. This must not lead to a failover.
+pub fn has_failed_probe(input: &FailureDetectionInput<'_>, reports: &[CoordinatorHealthReport]) -> bool {
+    detect_with_evidence(input, reports, RequiredFailureEvidence::Unweighed).is_some()
+}
+
 /// Returns whether at least one coordinator sees a failure. Agents report to each coordinator separately, so a majority
 /// may follow shortly even if [`detect_failure`] finds nothing yet.
 pub fn is_suspected(input: &FailureDetectionInput<'_>, reports: &[CoordinatorHealthReport]) -> bool {
@@ -126,6 +143,8 @@ pub fn is_reported(input: &FailureDetectionInput<'_>, reports: &[CoordinatorHeal
 pub struct StandbyLogins {
     pub succeeded: BTreeSet<HostName>,
     pub failed: BTreeSet<HostName>,
+    /// The primary has standbys, but none of their agents has responded.
+    pub is_unanswered: bool,
 }
 
 impl StandbyLogins {
@@ -297,6 +316,7 @@ mod tests {
             };
             report.observations.entry(name(host)).or_default().push(ComponentProbeResult {
                 repairable: false,
+                evidence: Default::default(),
                 group: name("dm"),
                 component: name(component),
                 health,
@@ -453,7 +473,7 @@ mod tests {
         let standbys = |result: bool| {
             logins.iter().zip(["s1", "s2"]).filter(|(login, _)| **login == result).map(|(_, host)| name(host)).collect()
         };
-        let logins = StandbyLogins { succeeded: standbys(true), failed: standbys(false) };
+        let logins = StandbyLogins { succeeded: standbys(true), failed: standbys(false), is_unanswered: false };
         with_input(3, |input| detect_host_loss(input, &reports, &name("dm1"), &logins))
     }
 

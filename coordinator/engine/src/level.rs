@@ -151,6 +151,14 @@ pub enum GatedClusterFeature {
     OwedApprovals,
     /// A repair that was proposed while an operator started a rejoin does not preempt it at once.
     OperatorHeadStart,
+    /// A lease can be suspended.
+    LeaseSuspension,
+    /// The built-in `auto-start` repair.
+    AutoStart,
+    /// A repair that changes nothing does not count against its rate limit.
+    UncountedIdleRepairs,
+    /// A synchronous standby whose agent is silent stays in the set, if commits would block without it.
+    SilentStandbysKept,
 }
 
 impl GatedClusterFeature {
@@ -204,7 +212,13 @@ impl GatedClusterFeature {
             | Self::UnreachableHostDecision
             | Self::OwedSteps
             | Self::NotificationLinks => FeatureLevel(8),
-            Self::RetryOwedSteps | Self::OwedApprovals | Self::OperatorHeadStart => FeatureLevel(9),
+            Self::RetryOwedSteps
+            | Self::OwedApprovals
+            | Self::OperatorHeadStart
+            | Self::LeaseSuspension
+            | Self::AutoStart
+            | Self::UncountedIdleRepairs
+            | Self::SilentStandbysKept => FeatureLevel(9),
         }
     }
 }
@@ -359,6 +373,11 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(8), "state.groups.*.booking.site_move"),
     (FeatureLevel(9), "state.runs.*.handover"),
     (FeatureLevel(9), "state.runs.*.retry_of"),
+    (FeatureLevel(9), "command[command=suspend_lease]"),
+    (FeatureLevel(9), "command[command=set_automatic].word=pause_keep_running"),
+    (FeatureLevel(9), "state.groups.*.suspension"),
+    (FeatureLevel(9), "command[command=define_group].definition.replication.fencing=standbys"),
+    (FeatureLevel(9), "state.groups.*.definition.replication.fencing=standbys"),
 ];
 
 /// Returns the feature level required to apply this proposal.

@@ -307,13 +307,13 @@ fn start_step(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep, autho
             }
             StepOperation::Transfer { detach_old, because } => {
                 let group = state.groups.get(&run.plan.group);
-                let has_lease_holders = group.is_some_and(|group| assign::lease_holders(group).next().is_some());
+                let needs_fencing = group.is_some_and(|group| assign::hosts_to_fence(group).next().is_some());
                 let overridden = run.overridden("lease").map(str::to_owned);
                 // If an operator has overridden the `lease` safety check, the run does not wait for unreachable hosts.
                 // Connected hosts must still report that they have stopped, except in older clusters (below feature
                 // level 3).
                 let waits_for_connected = state.level.has(GatedClusterFeature::LeaseOverridePerHost);
-                if let Some(reason) = overridden.as_ref().filter(|_| has_lease_holders) {
+                if let Some(reason) = overridden.as_ref().filter(|_| needs_fencing) {
                     let note = if waits_for_connected {
                         text!(
                             state.level,
@@ -326,7 +326,7 @@ fn start_step(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep, autho
                     };
                     run.record_event(author, note);
                 }
-                let waits = has_lease_holders && (overridden.is_none() || waits_for_connected);
+                let waits = needs_fencing && (overridden.is_none() || waits_for_connected);
                 match waits {
                     true => StepStatus::AwaitsLease { index, since: now, ended: BTreeMap::new() },
                     false => role::transfer(state, run, step, *detach_old, because.as_ref(), author),

@@ -16,7 +16,7 @@ use baton_model::{
     ids::{Epoch, GroupName, HostName, MemberName, RunId, RunbookName},
     plan::{OwedSteps, PlanStep, SkippedHostTasks, StepOperation},
     readiness::LatestRunbookReadiness,
-    runbook::{ADOPT, CATCH_UP},
+    runbook::{ADOPT, AUTO_START, CATCH_UP, START},
     time::Moment,
     view::RollbackRecord,
 };
@@ -34,6 +34,7 @@ pub mod automatic;
 pub mod scheduled_run;
 pub mod notifications;
 pub mod failsafe;
+mod fencing;
 mod preemption;
 mod rehearsal;
 pub mod repair;
@@ -46,6 +47,7 @@ pub use automatic::{
     AgentInterventionAlert, AgentInterventionAlerts, AutomaticFailoverLockout, AutomaticFailoverState,
 };
 pub use failsafe::{FailsafeFence, FailsafeStandbys};
+pub use fencing::LeaseSuspensionState;
 pub use gate::{Gate, GateCondition};
 pub use notifications::NotificationState;
 pub use rehearsal::{RehearsalHistory, RehearsalRecord};
@@ -218,6 +220,9 @@ pub struct Group {
     /// known.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub doubted: BTreeMap<HostName, String>,
+    /// Since feature level 9.
+    #[serde(default, skip_serializing_if = "LeaseSuspensionState::is_default")]
+    pub suspension: LeaseSuspensionState,
     /// Raft log index of the entry that applied the current group definition, or zero if it was not recorded.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub defined: u64,
@@ -255,9 +260,19 @@ pub struct Group {
 
 impl Group {
     /// Returns the settings of a repair. A group has none unless its automatic mode is `on`. A group with any repair
-    /// also has the built-in `catch-up`.
+    /// also has the built-in `catch-up`. `auto-start` needs only a `start` runbook.
     pub fn repair_rule(&self, name: &RunbookName) -> Option<RepairRule> {
-        let repairs = &self.definition.automatic.as_ref()?.repairs;
+        let repairs = self.definition.automatic.as_ref().map(|rule| &rule.repairs);
+        if name.as_str() == AUTO_START && repairs.is_none_or(|own| !own.contains_key(name)) {
+            let (runbook, _) = self.definition.runbooks.get_key_value(START)?;
+            return Some(RepairRule {
+                runbook: runbook.clone(),
+                priority: u32::MAX,
+                rate_limit: RepairRateLimit::Unlimited,
+            });
+        }
+
+        let repairs = repairs?;
         let built_in = || RepairRule { runbook: name.clone(), priority: 0, rate_limit: RepairRateLimit::Unlimited };
         repairs.get(name).cloned().or_else(|| (name.as_str() == CATCH_UP && !repairs.is_empty()).then(built_in))
     }

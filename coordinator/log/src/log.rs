@@ -163,6 +163,11 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         self.inner.options.node_id
     }
 
+    /// The interval between heartbeats, which is also the deadline for their replies.
+    pub fn heartbeat_ms(&self) -> u64 {
+        self.inner.options.heartbeat_ms
+    }
+
     /// The term and index of the last entry in this node's log.
     pub fn last_log_position(&self) -> (u64, u64) {
         self.inner.store.last_position()

@@ -256,8 +256,8 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
     ) -> Result<AppendResult<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
         // Use a short deadline for heartbeats, and a longer one for entries, which must wait for the follower's fsync.
         let deadline = match request.entries.is_empty() {
-            true => option.soft_ttl(),
-            false => option.soft_ttl().max(self.peers.append_deadline),
+            true => option.hard_ttl(),
+            false => option.hard_ttl().max(self.peers.append_deadline),
         };
         self.peers.contact.record_append();
         let term = request.vote.leader_id.term;
@@ -295,7 +295,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
         option: RPCOption,
     ) -> Result<VoteResponse<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
         let request = CandidateRequest::new(request);
-        let deadline = option.soft_ttl();
+        let deadline = option.hard_ttl();
         // Read before the call, because this node sends appends of its own as soon as it has won.
         let (sent, own_silence) = (R::Instant::now(), self.peers.contact.silent_for());
         let response: VoteResponse<RaftTypes<R>> =
@@ -311,7 +311,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
         option: RPCOption,
     ) -> Result<VoteResponse<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
         let request = CandidateRequest::new(request);
-        let deadline = option.soft_ttl();
+        let deadline = option.hard_ttl();
         self.call(RPCTypes::Vote, &request, deadline, |mut c, r| async move { c.pre_vote(r).await }).await
     }
 
@@ -320,7 +320,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
         request: TransferLeaderRequest<RaftTypes<R>>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
-        let deadline = option.soft_ttl();
+        let deadline = option.hard_ttl();
         self.call(RPCTypes::TransferLeader, &request, deadline, |mut c, r| async move { c.transfer_leader(r).await })
             .await
     }
@@ -332,7 +332,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<RaftTypes<R>>, StreamingError<RaftTypes<R>>> {
-        let deadline = option.soft_ttl() + slow_link_transfer_time(snapshot.snapshot.len());
+        let deadline = option.hard_ttl() + slow_link_transfer_time(snapshot.snapshot.len());
         let (address, mut client) = self.client().map_err(|e| unreachable(&e))?;
         let begin = RaftSnapshotBegin {
             route: Some(self.route().map_err(|e| unreachable(&e))?),

@@ -21,7 +21,7 @@ pub enum LossyPlanChoice {
 
 #[derive(Debug)]
 pub struct RunbookAlias {
-    product: &'static str,
+    products: &'static [&'static str],
     name: &'static str,
     target: &'static str,
     pub lossy_plan: LossyPlanChoice,
@@ -31,9 +31,11 @@ pub struct RunbookAlias {
     wrapper: &'static str,
 }
 
+const POSTGRESQL: &[&str] = &["postgresql@2", "postgresql@3"];
+
 const ALIASES: &[RunbookAlias] = &[
     RunbookAlias {
-        product: "postgresql@2",
+        products: POSTGRESQL,
         name: "force",
         target: "failover",
         lossy_plan: LossyPlanChoice::Always,
@@ -41,7 +43,7 @@ const ALIASES: &[RunbookAlias] = &[
         wrapper: "runbook: force\nsteps: [role.transfer: {}]",
     },
     RunbookAlias {
-        product: "postgresql@2",
+        products: POSTGRESQL,
         name: "switch-site",
         target: "switchover",
         lossy_plan: LossyPlanChoice::Never,
@@ -49,7 +51,7 @@ const ALIASES: &[RunbookAlias] = &[
         wrapper: include_str!("alias/switch-site.yaml"),
     },
     RunbookAlias {
-        product: "postgresql@2",
+        products: POSTGRESQL,
         name: "return",
         target: "failover",
         lossy_plan: LossyPlanChoice::Never,
@@ -62,7 +64,8 @@ impl RunbookAlias {
     /// Returns the alias of this name, unless the group has such a runbook.
     pub fn find(group: &Group, name: &RunbookName) -> Option<&'static Self> {
         let products = ProductLabel::parse_all(group.product.as_deref()?);
-        let is_used = |alias: &Self| products.iter().any(|label| label.origin().to_string() == alias.product);
+        let is_used =
+            |alias: &Self| products.iter().any(|label| alias.products.contains(&label.origin().to_string().as_str()));
         let alias = ALIASES.iter().find(|alias| alias.name == name.as_str() && is_used(alias))?;
         (!group.runbooks.contains_key(name) && group.runbooks.contains_key(&alias.target())).then_some(alias)
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use baton_model::{
     action::Action,
     action::Capability,
-    assignment::{AssignedComponent, HostRole, RoleAssignment, StopAction},
+    assignment::{AssignedComponent, HostRole, RoleAssignment, StopAction, SupervisionSettings},
     expression::{Expression, ExpressionScope},
     group::{ComponentProbe, Group, GroupConfigIssue, MonitoredComponent},
     ids::{ComponentName, Epoch, HostName, MemberName},
@@ -18,6 +18,20 @@ use crate::{
     sample::{HostTemplateError, resolve},
     scope,
 };
+
+impl GroupPlanningState {
+    /// The state of a group that has just been created.
+    pub fn initial(group: &Group) -> Self {
+        Self {
+            primary: group.primary.clone(),
+            epoch: Epoch(1),
+            revision: 1,
+            facts: BTreeMap::new(),
+            member_statuses: BTreeMap::new(),
+            dependencies: Default::default(),
+        }
+    }
+}
 
 /// Returns the role assignment for each host in the group. The `part` callback returns the role that a given member's
 /// hosts have. Each assignment's `index` is left at zero, and is filled in when the assignment is sent.
@@ -35,6 +49,10 @@ pub fn assignments(
         .map(|definition| group.hosts_with_role(&definition.on).into_iter().collect())
         .collect();
     let members = scope::members_by_host(group);
+    let of_server =
+        group.components.iter().filter(|(_, component)| group.replication.is_some() && component.probes_server());
+    let server_probes: BTreeSet<ComponentName> = of_server.map(|(name, _)| name.clone()).collect();
+
     group
         .all_hosts()
         .map(|host| {
@@ -55,6 +73,7 @@ pub fn assignments(
                 forced: false,
                 fast_detection: group.fast_detection(),
                 failsafe_standbys: Default::default(),
+                supervision: SupervisionSettings { server_probes: server_probes.clone(), ..Default::default() },
             };
             (host.clone(), assignment)
         })
@@ -125,15 +144,7 @@ pub fn unstoppable_components(group: &Group) -> Vec<GroupConfigIssue> {
     if !group.components.values().any(|component| component.exclusive) {
         return Vec::new();
     }
-    let state = GroupPlanningState {
-        primary: group.primary.clone(),
-        epoch: Epoch(1),
-        revision: 1,
-        facts: BTreeMap::new(),
-        member_statuses: BTreeMap::new(),
-        dependencies: Default::default(),
-    };
-    let all = assignments(group, &state, |_| HostRole::Shared);
+    let all = assignments(group, &GroupPlanningState::initial(group), |_| HostRole::Shared);
     let mut found = Vec::new();
     for (host, assignment) in &all {
         for watched in assignment.components.iter().filter(|watched| watched.exclusive) {

@@ -17,6 +17,7 @@ mod defaults;
 mod editor_schema;
 mod group;
 mod hooks;
+mod manifest;
 mod output;
 mod precedence;
 mod product;

@@ -19,6 +19,7 @@ use baton_model::{
 use baton_planner::prediction::failures_after_transfer;
 
 use crate::admission::{dry_run, role_drift};
+use crate::leases::fencing::NO_STANDBY_FENCE;
 
 /// The initiator of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +52,8 @@ pub(super) struct RunAdmissionEvidence<'a> {
     pub unreachable_target_host: Option<HostName>,
     /// The unreachable hosts of the old primary that may hold a lease, and the longest time for which it stays valid.
     pub unreachable_lease_holders: Option<(Vec<HostName>, TimeSpan)>,
+    /// The primary's unreachable host, if an operator must vouch that it is off.
+    pub unfenced_primary: Option<HostName>,
     /// Whether the run can kill a hung primary and read its WAL. This requires a connected agent on the primary's host.
     pub can_stop_old_primary: bool,
     /// Why the target must not be promoted without an operator, in a group with a `replication` section.
@@ -143,6 +146,9 @@ pub(super) fn decide(
         }
     }
     decision.blockers.extend(evidence.slots_refusal.clone());
+    if decision.blockers.is_empty() {
+        decision.blockers.extend(unfenced_refusal(plan, evidence));
+    }
     if let Some(risk) = decision.data_at_risk.first().filter(|_| trigger != RunTrigger::Operator) {
         let message = format!("runbook {} of {} can lose data: {risk}.", plan.runbook, plan.group);
         decision.blockers.push(Fault::new(
@@ -271,12 +277,25 @@ fn missing_proof_refusal(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'
     let needs_proof = plan.kind == RunbookKind::Forced && !plan.loses_data && needs_ready_target(plan, evidence);
     let (member, reason) = plan.new.as_ref().zip(evidence.missing_proof.as_ref()).filter(|_| needs_proof)?;
     let alternative = evidence.lossy_runbook.as_ref().map_or_else(String::new, |runbook| {
-        format!(", or run \"baton run {} {runbook} --to {member} --accept-data-loss\"", plan.group)
+        let command = format!("baton run {} {runbook} --to {member} --accept-data-loss", plan.group);
+        match &evidence.unfenced_primary {
+            Some(host) => format!(", or make sure that {host} is off and run \"{command} --override lease=REASON\""),
+            None => format!(", or run \"{command}\""),
+        }
     });
     Some(Fault::new(
         btn::STANDBY_NOT_READY,
         format!("{member} is not ready to become primary of {}: {reason}.", plan.group),
         format!("Nothing was stopped. Bring the missing host back{alternative}."),
+    ))
+}
+
+fn unfenced_refusal(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>) -> Option<Fault> {
+    let host = evidence.unfenced_primary.as_ref().filter(|_| plan.kind == RunbookKind::Forced)?;
+    Some(Fault::new(
+        btn::OLD_PRIMARY_UNFENCED,
+        format!("{host} is unreachable and may still be primary of {}: {NO_STANDBY_FENCE}.", plan.group),
+        format!("Nothing was stopped. Make sure that {host} is off, then add --override lease=REASON."),
     ))
 }
 

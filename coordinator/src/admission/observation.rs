@@ -100,7 +100,9 @@ impl GroupObservation {
         let unreachable_lease_holders = group.and_then(|group| {
             let holders: Vec<_> =
                 assign::lease_holders(group).filter(|host| !self.is_connected(host)).cloned().collect();
-            assign::max_lease_validity(group).filter(|_| !holders.is_empty()).map(|validity| (holders, validity))
+            assign::max_lease_validity(group)
+                .filter(|_| !holders.is_empty() && !group.is_fenced_by_standbys())
+                .map(|validity| (holders, validity))
         });
         RunAdmissionEvidence {
             state_refusal: match trigger {
@@ -117,6 +119,7 @@ impl GroupObservation {
             with_unreplicated_writes: members.filter(may_hold_writes).cloned().collect(),
             missed_catch_up: None,
             unreachable_target_host: self.unreachable_target_host(plan).cloned(),
+            unfenced_primary: group.and_then(|group| self.unfenced_primary(group, plan)).cloned(),
             unreachable_lease_holders,
             can_stop_old_primary,
             unattended_obstacle: group
@@ -129,6 +132,14 @@ impl GroupObservation {
             observations,
             replication: replication.clone(),
         }
+    }
+
+    /// Returns the primary's host if the run could neither stop it nor keep it from committing, and no lease will.
+    pub fn unfenced_primary<'g>(&self, group: &'g Group, plan: &ExecutionPlan) -> Option<&'g HostName> {
+        let host =
+            group.primary_database_host().filter(|host| group.is_fenced_by_standbys() && !self.is_connected(host))?;
+        let is_unproven = self.missing_proof(group, plan).is_some();
+        (plan.transfer_stage().is_some() && is_unproven && !plan.overrides.contains_key("lease")).then_some(host)
     }
 
     /// Why a failover could not prove that it loses no commit.

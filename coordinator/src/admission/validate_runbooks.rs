@@ -101,7 +101,9 @@ fn syntax_level(root: &YamlNode) -> FeatureLevel {
         |entry: &YamlEntry| (entry.key == "command" && entry.node.entry("stopped").is_some()) || reads_stderr(entry);
     let is_independent = |step: &YamlNode| step.entry("independent").is_some();
     let mut steps = ["prechecks", "steps"].into_iter().filter_map(|key| root.get(key)).flat_map(YamlNode::items);
-    if steps.any(|step| {
+    if root.get("replication").and_then(|section| section.get("fencing")?.text()) == Some("standbys") {
+        STANDBY_FENCING_LEVEL
+    } else if steps.any(|step| {
         is_independent(step) || step.get("together").is_some_and(|own| own.items().iter().any(is_independent))
     }) {
         GatedClusterFeature::OwedSteps.level()
@@ -130,6 +132,7 @@ fn syntax_level(root: &YamlNode) -> FeatureLevel {
 /// The level of components that are routes, and of their probes and repairs.
 const ROUTES_LEVEL: FeatureLevel = FeatureLevel(8);
 const SYNCHRONOUS_CHOICES_LEVEL: FeatureLevel = FeatureLevel(8);
+const STANDBY_FENCING_LEVEL: FeatureLevel = FeatureLevel(9);
 const REHEARSAL_LEVEL: FeatureLevel = FeatureLevel(8);
 
 fn is_route_syntax(entry: &YamlEntry) -> bool {

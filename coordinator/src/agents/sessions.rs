@@ -411,6 +411,8 @@ impl AgentSessionRegistry {
                         able,
                         lease_report.untried,
                         boot,
+                        lease_report.wants_suspension,
+                        lease_report.is_suspended,
                     )
                 };
                 summary(old) != summary(new)

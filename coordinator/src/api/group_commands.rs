@@ -26,6 +26,8 @@ use crate::{
     views::health,
 };
 
+const SUSPENSION_TIMEOUT: TimeSpan = TimeSpan::from_secs(5);
+
 impl OperatorApi {
     /// Refuses to declare a standby lost while its agents are connected. The operator has probably mistyped the name,
     /// and the next failover would have no target.
@@ -91,16 +93,18 @@ impl OperatorApi {
             ));
         }
         // The lost log entries may have made any member primary, with any list of failsafe standbys.
-        let rule = stored.definition.replication.as_ref().filter(|rule| rule.failsafe_mode);
+        let rule =
+            stored.definition.replication.as_ref().filter(|rule| rule.failsafe_mode || stored.is_fenced_by_standbys());
         let others = rule.into_iter().flat_map(|rule| &rule.hosts).filter(|(other, _)| *other != member);
-        let recorded = stored.replication.failsafe.keys().filter(|_| *member != stored.primary);
+        let recorded =
+            stored.replication.failsafe.keys().chain(&stored.suspension.hosts).filter(|_| *member != stored.primary);
         let mut hosts = others.map(|(_, host)| host).chain(recorded);
         if let Some(host) = hosts.find(|host| self.sessions.lease_report(host, group).is_none()) {
+            let cause = if stored.replication.failsafe.is_empty() { "its agent" } else { "failsafe mode" };
             return Err(error_status(
                 btn::CANNOT_CONFIRM_PRIMARY,
                 format!(
-                    "cannot confirm the primary: {host} has not reported on {group}, and failsafe mode may keep it \
-                     running as primary."
+                    "cannot confirm the primary: {host} has not reported on {group}, and {cause} may keep it running as primary."
                 ),
                 &format!("Check that no primary runs on {host}, then pass --anyway."),
             ));
@@ -120,6 +124,30 @@ impl OperatorApi {
             "Retry when the lease has expired. If you are sure that no primary-only component runs on that \
              host, pass --anyway.",
         ))
+    }
+
+    /// Waits until the agents have stored the suspension of the group's lease.
+    pub(super) async fn await_suspension(&self, name: &GroupName) -> Result<(), Status> {
+        let is_suspended = |group: &state::Group, host: &HostName| {
+            let report = self.sessions.last_report(host, name);
+            group.suspension.hosts.contains(host) && report.is_some_and(|own| own.lease_report.is_suspended)
+        };
+        let find_enforcing = |state: &ReplicatedState| {
+            let group = state.groups.get(name).filter(|group| group.definition.lease.is_some())?;
+            baton_engine::assign::lease_holders(group).find(|host| !is_suspended(group, host)).cloned()
+        };
+
+        let deadline = tokio::time::Instant::now() + SUSPENSION_TIMEOUT.to_std();
+        let mut changes = self.sessions.changes();
+        while let Some(host) = self.log.with(|replica| find_enforcing(&replica.state)) {
+            if tokio::time::timeout_at(deadline, changes.changed()).await.is_err() {
+                let message = format!("{name} is paused, but the agent on {host} has not suspended its lease.");
+                let remedy =
+                    "Do not stop Baton yet. Start or upgrade that agent, let any move finish, and repeat this.";
+                return Err(error_status(btn::LEASE_NOT_SUSPENDED, message, remedy));
+            }
+        }
+        Ok(())
     }
 
     /// Returns a warning for each `--override` that has no effect on the plan. These are not errors, because a script
@@ -144,7 +172,11 @@ impl OperatorApi {
     pub(super) fn group_command_response(&self, command: ActCommand<'_>) -> Value {
         let mut response = json!({ "done": true });
         let ActCommand::AutoFailover { group, action } = command else { return response };
-        let Some(group) = GroupName::new(group).ok().filter(|_| action != AutoAction::Pause) else { return response };
+        let Some(group) =
+            GroupName::new(group).ok().filter(|_| matches!(action, AutoAction::Resume | AutoAction::Rearm))
+        else {
+            return response;
+        };
         let reason = || {
             let state = self.log.with(|replica| replica.group_with_dependencies(&group));
             let stored = state.groups.get(&group)?;
@@ -201,6 +233,7 @@ fn running_on_other_member<'c>(components: &'c [ComponentView], member: &MemberN
 pub(super) fn parse_auto_command(action: AutoAction<'_>) -> Result<AutomaticFailoverAction, Status> {
     match action {
         AutoAction::Pause => Ok(AutomaticFailoverAction::Pause),
+        AutoAction::PauseKeepRunning => Ok(AutomaticFailoverAction::PauseKeepRunning),
         AutoAction::Resume => Ok(AutomaticFailoverAction::Resume),
         AutoAction::Rearm => Ok(AutomaticFailoverAction::Rearm),
         AutoAction::Unknown(command) => Err(error_status(
@@ -245,7 +278,8 @@ fn find_ineffective_overrides(group: &state::Group, plan: &ExecutionPlan) -> Vec
     let runbook = definitions::runbook_of(group, plan.group.as_str(), &plan.runbook);
     let has_window =
         runbook.is_ok_and(|runbook| runbook.window.is_some()) || plan.steps().any(|step| step.window.is_some());
-    let has_lease = group.definition.lease.is_some() && plan.transfer_stage().is_some();
+    let has_lease =
+        (group.definition.lease.is_some() || group.is_fenced_by_standbys()) && plan.transfer_stage().is_some();
     let overrides = [
         ("window", has_window, "neither the runbook nor any of its steps has a window"),
         ("lease", has_lease, "the run does not wait for a lease"),
@@ -331,6 +365,8 @@ mod tests {
             virtual_ip: false,
             route: None,
             repairable: false,
+            never_passed: false,
+            server_commits: false,
             detection_time: None,
             health: Some(health),
             since: None,

@@ -18,13 +18,14 @@ use baton_model::{
     view::{AppliedGroupChange, ApplyResultView, ClusterView},
 };
 use baton_proto::{
-    act::{ActCommand, RunAction, VERBS},
+    act::{ActCommand, AutoAction, RunAction, VERBS},
     v1::{ActRequest, ApplyRequest},
 };
 use baton_wire::fault::to_status;
 use bytes::Bytes;
 use tonic::Status;
 
+use super::host_comparison::{self, HostComparison};
 use crate::{
     admission::{readiness_task::RunbookReadinessChecker, validate_runbooks},
     agents::sessions::AgentSessionRegistry,
@@ -217,6 +218,7 @@ impl OperatorApi {
         let (count, mut changes, mut updates) = (groups.len(), Vec::new(), Vec::new());
         let author = ChangeAuthor { who: actor.clone(), when: self.proposer.now(), why: request.reason.clone() };
         let permissions = access.clone().map(Arc::new).or_else(|| self.access());
+        let mut comparisons = Vec::new();
         let validated = blocking::run_queued(|| -> Result<(), Fault> {
             let check_hosts = |permissions| host_access::check_apply(&state, permissions, &actor.to_string(), &groups);
             if let Some(fault) = permissions.as_deref().and_then(check_hosts) {
@@ -232,7 +234,11 @@ impl OperatorApi {
                 let request_key = id.as_ref().map(|id| scoped_request_id(&actor, id));
                 let proposal = Proposal { author: author.clone(), request: request_key, command };
                 let before = state.groups.get(&group.name).filter(|stored| stored.booking.is_some()).cloned();
+                let comparison = HostComparison::plan(&state, &group);
                 let (change, revision) = try_definition(&mut state, &proposal)?;
+                comparisons.push(Some(comparison).filter(|_| {
+                    change != "unchanged" && state.groups.get(&group.name).is_some_and(|own| own.unsettled.is_none())
+                }));
                 if let Some((before, after)) = before.zip(state.groups.get(&group.name)) {
                     warnings.extend(scheduler::definition_change_warning(&state, &group.name, &before, after));
                 }
@@ -249,6 +255,9 @@ impl OperatorApi {
             Ok(())
         });
         validated.await.map_err(|fault| rejected_before_write(fault, count))?;
+        host_comparison::compare_all(&self.sessions, &comparisons, &mut changes)
+            .await
+            .map_err(|fault| rejected_before_write(fault, count))?;
         if !request.dry_run {
             self.define(&actor, &request.reason, updates, &mut changes).await?;
         }
@@ -330,6 +339,9 @@ impl OperatorApi {
         }
         let id = (!request.request_id.is_empty()).then_some(request.request_id.clone());
         self.proposer.propose(actor.clone(), &request.reason, id, command).await.map_err(status_of)?;
+        if let ActCommand::AutoFailover { group, action: AutoAction::PauseKeepRunning } = ActCommand::from(&request) {
+            self.await_suspension(&parse_name(group)?).await?;
+        }
         // The command is already committed, so the request must succeed even if the run's status is too large to
         // return.
         let response =

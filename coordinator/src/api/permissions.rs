@@ -45,7 +45,7 @@ fn reaches_hosts(request: &ActRequest) -> bool {
         ActCommand::from(request),
         ActCommand::RemoveGroup { .. }
             | ActCommand::CancelScheduledRun { .. }
-            | ActCommand::AutoFailover { action: AutoAction::Pause, .. }
+            | ActCommand::AutoFailover { action: AutoAction::Pause | AutoAction::PauseKeepRunning, .. }
             | ActCommand::Drill { action: DrillAction::Postpone, .. }
     )
 }

@@ -63,13 +63,12 @@ impl LeaseHolderConnectivity {
         let mut has_changed = reached != self.reached;
         self.reached = reached;
         if std::mem::replace(&mut self.index, state.index) != state.index {
-            let holders = || state.groups.values().flat_map(assign::lease_holders);
+            let holders = || state.groups.values().flat_map(assign::hosts_to_fence);
             if !self.holders_by_group.iter().eq(holders()) {
                 self.holders_by_group = holders().cloned().collect();
                 (self.holders, has_changed) = (holders().cloned().collect(), true);
             }
-            let leases = state.groups.values().filter_map(|group| group.definition.lease.as_ref());
-            self.shortest_lease = leases.map(|rule| rule.lease.lasts).min();
+            self.shortest_lease = state.groups.values().filter_map(|group| group.order_lifetime()).min();
         }
         if has_changed {
             let since = |host| self.missing.get(host).copied().unwrap_or_else(Instant::now);

@@ -54,7 +54,7 @@ impl CoordinatorConfig {
         }
         let raft = &self.raft;
         for (key, value, limit, bound) in [
-            ("heartbeat_ms", raft.heartbeat_ms, "election_min_ms", raft.election_min_ms),
+            ("heartbeat_ms", raft.heartbeat_ms(), "election_min_ms", raft.election_min_ms),
             ("election_min_ms", raft.election_min_ms, "election_max_ms", raft.election_max_ms),
         ] {
             if value >= bound {

@@ -105,7 +105,7 @@ impl HttpStatusProvider {
         part: HostRole,
         host: Option<&HostName>,
     ) -> HostRoleStatus {
-        let leased = group.definition.lease.is_some();
+        let leased = group.definition.lease.is_some() && host.is_none_or(|host| !group.suspension.hosts.contains(host));
         let left = host.filter(|_| leased).map(|host| self.lease_remaining_ms(host, name, group));
         let why_not = match (part, left) {
             (HostRole::Primary, None) => None,

@@ -10,13 +10,14 @@ use std::{
     sync::Arc,
 };
 
-use baton_engine::{assign, state};
+use baton_engine::{assign, level::FeatureLevel, state};
 use baton_log::RaftLog;
 use baton_model::{
-    assignment::{GROUPS_MAX, HostRole, RoleAssignment, RoleAssignmentList},
+    assignment::{GROUPS_MAX, HostRole, RoleAssignment, RoleAssignmentList, SupervisionSettings},
     fence::FencingToken,
     ids::{Epoch, GroupName, HostName},
     plan::RunbookKind,
+    replication::CommitQuorum,
 };
 use baton_wire::assignment::assign as message;
 
@@ -44,6 +45,8 @@ struct CachedRoleAssignments {
     revision: u64,
     /// See [`index_to_confirm`].
     definition_index: u64,
+    /// The other inputs of [`assign::supervision`] that change without a new revision.
+    supervision: (FeatureLevel, Option<CommitQuorum>),
     epoch: Epoch,
     yielding: bool,
     hosts: BTreeMap<HostName, Arc<RoleAssignment>>,
@@ -72,9 +75,11 @@ impl CachedRoleAssignments {
             forced: false,
             fast_detection: None,
             failsafe_standbys: Default::default(),
+            supervision: Default::default(),
         };
         Self {
             revision: removed.revision,
+            supervision: Default::default(),
             definition_index: 0,
             epoch: removed.epoch,
             yielding: false,
@@ -105,7 +110,7 @@ impl RoleAssignmentSender {
     /// Recomputes the role assignments of the groups that have changed, and returns the Raft log index of the state
     /// that was read. Group files are parsed outside the state lock, so that applying log entries is not delayed.
     pub fn refresh(&mut self, log: &RaftLog<StateReplica>) -> u64 {
-        let (changed, removed, index, recovery) = log.with(|replica| {
+        let (changed, removed, index, recovery, level) = log.with(|replica| {
             let removed = newly_removed_groups(&replica.state, &self.cache);
             let changed: Vec<(GroupName, state::Group, bool, bool, u64)> = replica
                 .state
@@ -114,17 +119,17 @@ impl RoleAssignmentSender {
                 .filter_map(|(name, group)| {
                     let yielding = assign::is_demoting(&replica.state, name);
                     let defined = index_to_confirm(group, replica.state.open_run(name));
-                    let now = (group.revision, group.epoch, yielding, defined);
-                    let known = self
-                        .cache
-                        .get(name)
-                        .map(|known| (known.revision, known.epoch, known.yielding, known.definition_index));
+                    let supervision = supervision_inputs(group, replica.state.level);
+                    let now = (group.revision, group.epoch, yielding, defined, &supervision);
+                    let known = self.cache.get(name).map(|known| {
+                        (known.revision, known.epoch, known.yielding, known.definition_index, &known.supervision)
+                    });
                     let forced = yielding
                         && replica.state.open_run(name).is_some_and(|run| run.plan.kind == RunbookKind::Forced);
                     (known != Some(now)).then(|| (name.clone(), group.clone(), yielding, forced, defined))
                 })
                 .collect();
-            (changed, removed, replica.state.index, replica.state.last_recovery)
+            (changed, removed, replica.state.index, replica.state.last_recovery, replica.state.level)
         });
         for (name, released) in removed {
             self.replace(&name, Some(released));
@@ -144,6 +149,12 @@ impl RoleAssignmentSender {
                     let part = |member: Option<&_>| assign::host_role_with(&group, yielding, member);
                     let mut hosts = blocking::run_now(|| baton_planner::assign::assignments(&parsed, &situation, part));
                     hosts.values_mut().for_each(|host| host.forced = forced && host.part == HostRole::Yielding);
+                    for (host, assignment) in &mut hosts {
+                        assignment.supervision = SupervisionSettings {
+                            server_probes: std::mem::take(&mut assignment.supervision.server_probes),
+                            ..assign::supervision(&group, level, host, assignment.member.as_ref())
+                        };
+                    }
                     for (host, standbys) in &group.replication.failsafe {
                         if let Some(assignment) = hosts.get_mut(host) {
                             assignment.failsafe_standbys = standbys.assigned.clone();
@@ -163,6 +174,7 @@ impl RoleAssignmentSender {
                 Some(CachedRoleAssignments {
                     revision,
                     definition_index: defined,
+                    supervision: supervision_inputs(&group, level),
                     epoch,
                     yielding,
                     hosts,
@@ -257,6 +269,10 @@ impl RoleAssignmentSender {
     }
 }
 
+fn supervision_inputs(group: &state::Group, level: FeatureLevel) -> (FeatureLevel, Option<CommitQuorum>) {
+    (level, group.has_quorum_fencing().then(|| group.replication.set.quorum()))
+}
+
 /// Stores equal assignments once. The hosts of a member usually have the same one.
 fn share_equal(hosts: impl IntoIterator<Item = (HostName, RoleAssignment)>) -> BTreeMap<HostName, Arc<RoleAssignment>> {
     let mut latest = BTreeMap::new();
@@ -270,14 +286,20 @@ fn share_equal(hosts: impl IntoIterator<Item = (HostName, RoleAssignment)>) -> B
 }
 
 /// Returns the Raft log index that the group's agents must confirm in their lease reports: that of its definition, of a
-/// change of its failsafe standbys, or of a wait for its leases. One wait can follow another without a change of roles,
-/// as when a failover supersedes a run at its role transfer.
+/// change of its failsafe standbys or suspensions, or of a wait for its leases. One wait can follow another without a
+/// change of roles, as when a failover supersedes a run at its role transfer.
 fn index_to_confirm(group: &state::Group, run: Option<&state::Run>) -> u64 {
     let waits = run.into_iter().flat_map(|run| run.steps.values()).filter_map(|step| match step.verdict {
         state::run::StepStatus::AwaitsLease { index, .. } => Some(index),
         _ => None,
     });
-    group.replication.failsafe.values().map(|standbys| standbys.index).chain(waits).fold(group.defined, u64::max)
+    group
+        .replication
+        .failsafe
+        .values()
+        .map(|standbys| standbys.index)
+        .chain(waits)
+        .fold(group.defined.max(group.suspension.index), u64::max)
 }
 
 /// Finds the removed groups whose hosts have not yet been told to stop managing them, and builds those role
@@ -370,10 +392,12 @@ mod tests {
             forced: false,
             fast_detection: None,
             failsafe_standbys: Default::default(),
+            supervision: Default::default(),
         };
         let cached = |hosts: BTreeMap<HostName, RoleAssignment>| CachedRoleAssignments {
             revision: 1,
             definition_index: 7,
+            supervision: Default::default(),
             epoch: Epoch(1),
             yielding: true,
             hosts: share_equal(hosts),
@@ -419,6 +443,7 @@ mod tests {
             forced: false,
             fast_detection: None,
             failsafe_standbys: Default::default(),
+            supervision: Default::default(),
         };
         let all: Vec<RoleAssignment> = (0..GROUPS_MAX).map(|number| sent(number, HostRole::Standby)).collect();
         assert_eq!(truncate_to_group_limit(&host, all.clone()), all);

@@ -29,10 +29,13 @@ use crate::{
 
 mod failsafe;
 mod pre_transfer_check;
+mod suspension;
 mod unreachable_host;
 
 use pre_transfer_check::RoleTransferClearance;
-pub use unreachable_host::{UnreachableHostRisk, format_stop_failure, has_task_stopped, recorded_fencing_risk};
+pub use unreachable_host::{
+    NO_STANDBY_FENCE, UnreachableHostRisk, format_stop_failure, has_task_stopped, recorded_fencing_risk,
+};
 
 /// Retry delay for a proposal that has not been committed.
 const PROPOSAL_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -53,6 +56,8 @@ pub struct FencingTracker {
     /// `bool` in the key is the proposed value.
     record_proposed: HashMap<(LeaseHolderKey, bool), Instant>,
     forget_proposed: HashMap<GroupName, Instant>,
+    /// When this leader last proposed to change a suspension that has this log index.
+    suspension_proposed: HashMap<(LeaseHolderKey, u64), Instant>,
     /// Lease-holding hosts that report running a component that should be stopped, and since when. A host is removed
     /// when it reports that the component has stopped, or that its lease is valid.
     still_running: HashMap<LeaseHolderKey, Instant>,
@@ -70,6 +75,7 @@ impl Default for FencingTracker {
             reopen_proposed: HashMap::new(),
             record_proposed: HashMap::new(),
             forget_proposed: HashMap::new(),
+            suspension_proposed: HashMap::new(),
             still_running: HashMap::new(),
             halted: HashMap::new(),
             replication_stops: failsafe::ReplicationStops::default(),
@@ -145,6 +151,7 @@ impl FencingTracker {
                     let Some(report) = report else { continue };
                     self.track_running_components(group, host, &report, awaited);
                     if settled {
+                        commands.extend(self.suspension_change(context, &replica.state, name, host));
                         commands.extend(self.holder_record(context, replica.state.level, group, host, &report));
                     }
                 }
@@ -208,8 +215,13 @@ impl FencingTracker {
             let reported =
                 context.sessions.lease_report(host, &name).is_some() && !context.sessions.has_duplicate_agent(host);
             let is_safe = report.is_safe() || has_no_exclusive_components(group, host, report);
-            let honors_lease =
-                reported && is_safe && !report.lease_report.untried && report.lease_report.index >= group.defined;
+            let honors_lease = reported
+                && is_safe
+                && !report.lease_report.untried
+                && !report.lease_report.wants_suspension
+                && !report.lease_report.is_suspended
+                && !group.suspension.hosts.contains(host)
+                && report.lease_report.index >= group.defined.max(group.suspension.index);
             let failsafe = group.replication.failsafe.get(host).filter(|standbys| standbys.earlier.is_some());
             let confirms_standbys = failsafe.is_some_and(|standbys| report.lease_report.index >= standbys.index);
             let is_news = !holds || confirms_standbys;
@@ -350,9 +362,14 @@ impl FencingTracker {
         host: &HostName,
     ) -> Result<String, String> {
         let group = &due.run.group;
+        let has_lease =
+            context.log.with(|replica| replica.state.groups.get(group).is_none_or(|own| !own.is_fenced_by_standbys()));
         if context.sessions.session_of(host).is_none() {
             if let Some(reason) = due.overridden.as_ref().filter(|_| context.sessions.is_unreachable(host)) {
                 return Ok(format!("the host is unreachable, and the lease check is overridden: {reason}"));
+            }
+            if !has_lease {
+                return unreachable_host::reported_stop(context, &due.run, host);
             }
             let ago = self.fenced_for(context, group, host)?;
             return Ok(format!("the host is unreachable from the leader, and its last lease expired {ago} ago"));
@@ -363,6 +380,9 @@ impl FencingTracker {
         match context.sessions.lease_report(host, group) {
             Some((lease_report, _)) if lease_report.index < due.index => {
                 Err("the host has not acknowledged its demotion".to_owned())
+            }
+            Some((lease_report, _)) if lease_report.quiet && !has_lease => {
+                Ok("the agent confirmed that all exclusive components are stopped".to_owned())
             }
             Some((lease_report, _)) if lease_report.quiet => {
                 Ok("the agent released the lease and confirmed that all exclusive components are stopped".to_owned())
@@ -378,7 +398,10 @@ impl FencingTracker {
 
 /// Whether this Raft command records that a lease holder can, or cannot, be fenced by lease expiry.
 pub fn is_holder_record(command: &LogCommand) -> bool {
-    matches!(command, LogCommand::RecordHolding { .. } | LogCommand::DoubtHolding { .. })
+    matches!(
+        command,
+        LogCommand::RecordHolding { .. } | LogCommand::DoubtHolding { .. } | LogCommand::SuspendLease { .. }
+    )
 }
 
 /// Whether the host has received the current group file, and that file gives it no primary-only (exclusive) components.

@@ -158,7 +158,7 @@ impl LeaseRenewalManager {
         let default_timeout = Duration::from_millis(heartbeat_ms) * missed_max;
         let shortest = self.log.with(|replica| {
             let groups = replica.state.groups.values().filter(|group| group.definition.hosts.contains(host));
-            groups.filter_map(|group| Some(group.definition.lease.as_ref()?.lease.lasts)).min()
+            groups.filter_map(|group| group.order_lifetime()).min()
         });
         shortest.map_or(default_timeout, |lasts| default_timeout.min(lasts.to_std() / 2))
     }
@@ -270,9 +270,9 @@ impl LeaseRenewalManager {
     }
 }
 
-/// Whether the host belongs to a group that uses a lease, as primary or as standby. Standbys count too, because they
+/// Whether the host belongs to a group with fencing, as primary or as standby. Standbys count too, because they
 /// also need heartbeat replies from a quorum-confirmed leader to know that their role is current.
 fn is_leased(state: &ReplicatedState, host: &HostName) -> bool {
-    let leased = state.groups.values().filter(|group| group.definition.lease.is_some());
+    let leased = state.groups.values().filter(|group| group.order_lifetime().is_some());
     leased.into_iter().any(|group| group.definition.hosts.contains(host))
 }

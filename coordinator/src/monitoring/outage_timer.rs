@@ -363,6 +363,8 @@ mod tests {
             untried: false,
             outdated: None,
             policy_error: None,
+            wants_suspension: false,
+            is_suspended: false,
         };
         sessions.record_lease_reports(&host, id, vec![lease_report]);
         let now = Moment(1_000_000);
@@ -372,7 +374,16 @@ mod tests {
             sessions.record_observations(
                 &host,
                 id,
-                vec![ComponentProbeResult { group: group_name, component, health, since, at, what, repairable: false }],
+                vec![ComponentProbeResult {
+                    group: group_name,
+                    component,
+                    health,
+                    since,
+                    at,
+                    what,
+                    repairable: false,
+                    evidence: Default::default(),
+                }],
             );
             serving.last_healthy_time(&group.name, member, &sessions, now)
         };

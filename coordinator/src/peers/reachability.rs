@@ -8,7 +8,9 @@ use std::{
 };
 
 use baton_engine::{
-    connection_check::CoordinatorConnectivityReport, failure_detection::CoordinatorHealthReport, level::FeatureLevel,
+    connection_check::{ConnectionOutcome, CoordinatorConnectivityReport},
+    failure_detection::CoordinatorHealthReport,
+    level::FeatureLevel,
 };
 use baton_log::RaftLog;
 use baton_model::{
@@ -24,6 +26,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::clients::{PeerClient, PeerClients};
+use super::round_trips::PeerRoundTrips;
 use crate::{
     agents::{sessions::AgentSessionRegistry, silence},
     peers::{
@@ -63,6 +66,7 @@ pub struct ReachabilityPoller {
     /// This coordinator's own certificate.
     tls: Option<Arc<ReloadableTlsIdentity>>,
     peer_clocks: Arc<Mutex<PeerClocks>>,
+    round_trips: Arc<Mutex<PeerRoundTrips>>,
 }
 
 /// The responses of all coordinators to one reachability poll.
@@ -90,6 +94,8 @@ pub struct ReachabilitySnapshot {
     pub trusted_cas: BTreeMap<String, Vec<String>>,
     /// For each coordinator with a large clock skew, how many milliseconds its clock is ahead of the majority's time.
     pub clock_skews: BTreeMap<String, i64>,
+    /// The round-trip time in milliseconds to each coordinator that is too far away for the Raft timeouts.
+    pub slow_round_trips: BTreeMap<String, u64>,
     /// The hosts whose agents last connected to this coordinator with a certificate that is revoked.
     pub revoked_hosts: BTreeSet<HostName>,
     /// The feature level (Raft log format version) that each coordinator supports.
@@ -185,6 +191,7 @@ impl ReachabilityPoller {
             peers: None,
             tls: None,
             peer_clocks: Arc::default(),
+            round_trips: Arc::default(),
         }
     }
 
@@ -218,6 +225,10 @@ impl ReachabilityPoller {
 
     fn peer_clocks(&self) -> MutexGuard<'_, PeerClocks> {
         self.peer_clocks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn round_trips(&self) -> MutexGuard<'_, PeerRoundTrips> {
+        self.round_trips.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn own_clock(&self) -> ClockReading {
@@ -264,6 +275,7 @@ impl ReachabilityPoller {
                 None => reply.await?,
             };
             self.peer_clocks().record(&peer.name, Moment(reply.now_unix_ms), sent_ms, self.clock.monotonic_ms());
+            self.round_trips().record(&peer.name, sent_ms, self.clock.monotonic_ms(), self.log.heartbeat_ms());
             Some((peer, reply))
         });
         join_all(requests).await.into_iter().flatten().collect()
@@ -309,6 +321,11 @@ impl ReachabilityPoller {
         let mut checks: Vec<CoordinatorConnectivityReport> = others.into_iter().flatten().chain([own]).collect();
         checks.sort_by(|a, b| a.coordinator.cmp(&b.coordinator));
         (checks, self.voters())
+    }
+
+    /// Whether this coordinator can connect to all of these endpoints.
+    pub async fn can_connect(&self, endpoints: Vec<String>, timeout: TimeSpan) -> bool {
+        self.probes.probe_all(endpoints, timeout).await.iter().all(|tried| tried.connection == ConnectionOutcome::Made)
     }
 
     /// The number of voting coordinators.
@@ -456,6 +473,7 @@ impl ReachabilityPoller {
             stalled_disks,
             trusted_cas,
             clock_skews,
+            slow_round_trips: self.round_trips().slow(),
             revoked_hosts: self.revoked_hosts(),
             levels,
             sites,

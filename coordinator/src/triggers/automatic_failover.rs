@@ -14,8 +14,8 @@ use std::{
 use baton_engine::{
     command::{LogCommand, ProposalResult},
     failure_detection::{
-        FailureDetectionInput, FailureDetectionPollTimer, FailureDetectionResult, FailureDetector, detect_failure,
-        is_reported, is_suspected, required_duration,
+        FailureDetectionInput, FailureDetectionPollTimer, FailureDetectionResult, FailureDetector, PrimaryVerdict,
+        detect_failure, is_suspected, required_duration,
     },
     state::{self, RunPhase},
     supersession::{self, PlannedDowntime},
@@ -44,9 +44,11 @@ use crate::{
     state::{changes::outdated_groups, definitions, replica::StateReplica},
 };
 
+mod evidence;
 mod host_loss;
 mod planned_downtime;
 
+use evidence::SuspectedFailure;
 pub use host_loss::HostLossMonitor;
 
 /// Interval for polling the coordinators while a group is monitored and no failure is suspected.
@@ -57,6 +59,8 @@ const MAX_POLL_PAUSE: Duration = Duration::from_millis(50);
 /// Retry delay after an attempt to start a failover was rejected. It grows linearly with each rejection, up to six
 /// times this value.
 const RETRY_BACKOFF_STEP: TimeSpan = TimeSpan::from_secs(10);
+/// Retry delay while the evidence is against a failure, or incomplete.
+const EVIDENCE_RETRY: TimeSpan = TimeSpan::from_secs(1);
 /// Retry delay while the failover target is not ready.
 const TARGET_RETRY: TimeSpan = TimeSpan::from_secs(2);
 
@@ -260,11 +264,15 @@ impl AutomaticFailoverMonitor {
             {
                 // Spawn a task, so that a slow host in one group does not block the other groups.
                 let automatic_failover = self.clone();
-                let (held_for, is_reported) = (now.since(since), is_reported(&query, &reports));
+                let failure = SuspectedFailure {
+                    description,
+                    held_for: now.since(since),
+                    reports: reports.into_owned(),
+                    coordinators: survey.coordinators,
+                    logins: None,
+                };
                 spawn_child(async move {
-                    if is_reported || !automatic_failover.is_held_by_failsafe(&name, &monitored, &description).await {
-                        automatic_failover.handle_failure(&name, &monitored, &description, held_for).await;
-                    }
+                    automatic_failover.handle_failure(&name, &monitored, failure).await;
                     automatic_failover.lock().starting.remove(&name);
                 });
             }
@@ -293,33 +301,17 @@ impl AutomaticFailoverMonitor {
         })
     }
 
-    /// Whether an unreachable primary keeps its role, because the group is in failsafe mode and a standby can still log
-    /// in to it.
-    async fn is_held_by_failsafe(&self, name: &GroupName, monitored: &MonitoredFailoverPolicy, failure: &str) -> bool {
-        if !monitored.group.replication.as_ref().is_some_and(|replication| replication.failsafe_mode) {
-            return false;
-        }
-        let logins = self.check_logins(name, host_loss::SLOW_LOGIN_TIMEOUT).await;
-        let Some(standby) = logins.succeeded.first() else { return false };
-        let description = format!(
-            "{}: the group is in failsafe mode, and {standby} can still log in to the primary ({failure})",
-            FailoverDecisionView::BLOCKED_PREFIX
-        );
-        self.retry_soon(name);
-        self.record_decision_once(name, "failsafe", description).await;
-        true
-    }
-
     /// Handles a failure condition that has held long enough. Starts the failover runbook or, in observe mode, only
     /// records what a failover would have done.
-    async fn handle_failure(
-        &self,
-        name: &GroupName,
-        monitored: &MonitoredFailoverPolicy,
-        description: &str,
-        held_for: TimeSpan,
-    ) {
-        let evidence = format!("{description}, for {held_for}");
+    async fn handle_failure(&self, name: &GroupName, monitored: &MonitoredFailoverPolicy, failure: SuspectedFailure) {
+        let verdict = self.judge(monitored, &failure).await;
+        if let PrimaryVerdict::Contradicted(reason) = &verdict {
+            let description = format!("{}: {reason} ({})", FailoverDecisionView::BLOCKED_PREFIX, failure.description);
+            self.retry_after(name, EVIDENCE_RETRY);
+            return self.record_decision_once(name, "contradicted", description).await;
+        }
+
+        let evidence = format!("{}, for {}", failure.description, failure.held_for);
         if monitored.policy.mode != FailoverPolicyMode::On {
             let now = self.proposer.now();
             let state = self.log.with(|replica| replica.group_with_dependencies(name));
@@ -339,7 +331,8 @@ impl AutomaticFailoverMonitor {
             let description = automatic_plan::describe_observed(&monitored.policy, &evidence, blocker.as_deref());
             return self.record_decision_once(name, blocker.as_deref().unwrap_or("observed"), description).await;
         }
-        let (started, waits_for_target) = match self.choose_plan(name, monitored, &evidence).await {
+        let (started, waits_for_target) = match self.choose_plan(name, monitored, &failure, &evidence).await {
+            Ok(_) if verdict == PrimaryVerdict::Undecided => return self.retry_after(name, EVIDENCE_RETRY),
             Ok(plan) => (self.start(plan, &evidence).await, false),
             Err((fault, waits_for_target)) => (Err(fault), waits_for_target),
         };
@@ -351,7 +344,7 @@ impl AutomaticFailoverMonitor {
             Err(Some(fault)) => {
                 // The run that the plan was to supersede may have just ended.
                 match waits_for_target || fault.code == btn::GROUP_BUSY {
-                    true => self.retry_soon(name),
+                    true => self.retry_after(name, TARGET_RETRY),
                     false => self.back_off(name),
                 }
                 let description = format!("{}: {fault} ({evidence})", FailoverDecisionView::BLOCKED_PREFIX);
@@ -366,6 +359,7 @@ impl AutomaticFailoverMonitor {
         &self,
         name: &GroupName,
         monitored: &MonitoredFailoverPolicy,
+        failure: &SuspectedFailure,
         evidence: &str,
     ) -> Result<ExecutionPlan, (Option<Fault>, bool)> {
         let (definition, policy, now) = (&monitored.group, &monitored.policy, self.proposer.now());
@@ -388,11 +382,12 @@ impl AutomaticFailoverMonitor {
                 Ok(plan) => {
                     let plan = self.log.with(|replica| supersession::for_automatic_failover(&replica.state, plan));
                     let decision = self.admission().check_start(&plan, RunTrigger::Automatic).await;
-                    if decision.blockers.is_empty() {
+                    let shared = plan.new.as_ref().and_then(|target| failure.shared_with(monitored, target));
+                    if decision.blockers.is_empty() && shared.is_none() {
                         return Ok(plan);
                     }
-                    waits_for_target |= decision.unready_target.is_some();
-                    blocker = blocker.or(decision.first_blocker());
+                    waits_for_target |= decision.unready_target.is_some() || shared.is_some();
+                    blocker = blocker.or(decision.first_blocker()).or(shared);
                 }
                 Err(fault) => blocker = blocker.or(Some(fault)),
             }
@@ -404,9 +399,9 @@ impl AutomaticFailoverMonitor {
         RunAdmissionChecker { log: &self.log, sampler: &self.sampler, sessions: &self.sessions }
     }
 
-    /// Schedules an early retry, so that the failover starts as soon as its target is ready.
-    fn retry_soon(&self, name: &GroupName) {
-        let retry_at = self.now().plus(TARGET_RETRY);
+    /// Schedules an early retry, so that the failover starts as soon as its obstacle is gone.
+    fn retry_after(&self, name: &GroupName, delay: TimeSpan) {
+        let retry_at = self.now().plus(delay);
         if let Some(watched) = self.lock().watched.get_mut(name) {
             watched.retry_at = retry_at;
         }

@@ -2,6 +2,7 @@
 //!
 //! The engine enforces priorities and rate limits when it applies the start, so they survive a change of leader.
 
+pub mod auto_start;
 mod catch_up;
 mod conditions;
 mod stuck_runs;
@@ -266,8 +267,9 @@ impl RepairMonitor {
         .ignoring_standby(open_repair.map(|repair| &repair.member));
         // Owed steps send clients to the primary.
         let mut holding = BTreeSet::from_iter(catch_up.filter(|_| observations.is_primary_up()).cloned());
-        for member in definition.members.keys() {
-            let scope = observations.scope(member);
+        let level = self.log.with(|replica| replica.state.level);
+        for member in definition.members.keys().filter(|member| !observations.may_contradict_file(member)) {
+            let scope = observations.scope(member, level);
             let holds = |rule: &RepairDefinition| {
                 matches!(Expression::parse(&rule.when).and_then(|condition| condition.holds(&scope)), Ok(true))
             };
@@ -287,15 +289,24 @@ impl RepairMonitor {
     ) -> Result<(), String> {
         let RepairTarget { name, member } = repair;
         let blocked = |fault: Fault| format!("{}: {fault}", FailoverDecisionView::refusal_prefix(name, member));
-        let Some(policy) = active_policy(definition) else { return Ok(()) };
+
         let plan = blocking::run_now(|| self.plan(group, definition, rule, repair)).map_err(blocked)?;
-        if policy.mode != FailoverPolicyMode::On {
+        // The engine has no rules for the repairs of a group that only observes.
+        if group.repair_rule(name).is_none() {
             return Err(format!("would have started repair {name} of {member}: {}", rule.when));
         }
         let admission = RunAdmissionChecker { log: &self.log, sampler: &self.sampler, sessions: &self.sessions };
         if let Some(fault) = admission.check_start(&plan, RunTrigger::Automatic).await.first_blocker() {
             return Err(blocked(fault));
         }
+        // A run that has started since the evaluation, such as an operator's stop, may have changed what is needed.
+        if self
+            .log
+            .with(|replica| replica.state.groups.get(&definition.name).is_none_or(|now| now.last_run != group.last_run))
+        {
+            return Ok(());
+        }
+
         let reason = plan.reason.clone();
         let command = LogCommand::StartRepair { digest: plan.digest(), plan: Box::new(plan), repair: repair.clone() };
         match self.proposer.propose(self.proposer.local_actor(), &reason, None, command).await {

@@ -68,6 +68,7 @@ pub fn view(
                     == Some(FeatureLevelUpgradeBlocker::Silent),
                 certificate_ends: snapshot.certificates.get(&member.node.name).copied(),
                 clock_skew_ms: snapshot.clock_skews.get(&member.node.name).copied(),
+                slow_round_trip_ms: snapshot.slow_round_trips.get(&member.node.name).copied(),
                 untrusted_by: snapshot.untrusted_by(&member.node.name),
             })
             .collect(),

@@ -20,7 +20,11 @@ use baton_model::{
 };
 
 use super::run_commands;
-use crate::{agents::sessions::AgentSessionRegistry, leases::fencing::recorded_fencing_risk, state::definitions};
+use crate::{
+    agents::sessions::AgentSessionRegistry,
+    leases::fencing::{NO_STANDBY_FENCE, recorded_fencing_risk},
+    state::definitions,
+};
 
 /// A role transfer that is waiting for the old primary to be fenced.
 pub struct PendingRoleTransfer {
@@ -63,13 +67,14 @@ pub fn pending_transfer(state: &ReplicatedState, run: &Run) -> Option<PendingRol
     // If the lease setting was removed from the group file, wait only for the leases already granted to expire.
     let has_lease = group.definition.lease.is_some();
     let holders =
-        assign::lease_holders(group).filter(|host| !ended.contains_key(*host)).map(|host| HostAwaitingFencing {
+        assign::hosts_to_fence(group).filter(|host| !ended.contains_key(*host)).map(|host| HostAwaitingFencing {
             host: host.clone(),
             exclusive: definition
                 .as_ref()
                 .map_or_else(Vec::new, |definition| exclusive_components_on(definition, host)),
             fencing_risk: match group.failsafe_fence(host, Some(run)) {
                 state::FailsafeFence::Missing(reason) => Some(reason),
+                _ if group.is_fenced_by_standbys() => Some(NO_STANDBY_FENCE.to_owned()),
                 _ => recorded_fencing_risk(group, host).filter(|_| has_lease),
             },
             stop_failure: last_stop_failure(group, host, since),
@@ -271,12 +276,15 @@ mod tests {
                 untried,
                 outdated,
                 policy_error: None,
+                wants_suspension: false,
+                is_suspended: false,
             };
             sessions.record_lease_reports(&host, id, vec![lease_report]);
             let observed: Vec<ComponentProbeResult> = observed
                 .iter()
                 .map(|(component, health, what)| ComponentProbeResult {
                     repairable: false,
+                    evidence: Default::default(),
                     group: name("shop"),
                     component: name(component),
                     health: *health,
@@ -337,6 +345,8 @@ mod tests {
             untried,
             outdated,
             policy_error: None,
+            wants_suspension: false,
+            is_suspended: false,
         };
         sessions.record_lease_reports(&host, id, vec![lease_report]);
         let text = awaited.describe_connected_host(&awaited.holders[0], &sessions, &[]);

@@ -8,7 +8,7 @@ use baton_engine::{
 };
 use baton_model::{
     assignment::ComponentHealth,
-    group::{AutomaticFailoverSetting, FailoverCondition, FailoverPolicyMode, FencingMode, Group},
+    group::{AutomaticFailoverSetting, FailoverCondition, FailoverPolicyMode, Group},
     ids::{ComponentName, GroupName, HostName, MemberName},
     time::TimeSpan,
     view::{
@@ -33,6 +33,7 @@ pub fn components(name: &GroupName, definition: &Group, sessions: &AgentSessionR
             let report = observed.get(host).into_iter().flatten();
             let report =
                 report.into_iter().find(|observed| observed.group == *name && observed.component == *component);
+            let failed = report.filter(|observed| observed.health == ComponentHealth::Failed);
             views.push(ComponentView {
                 component: component.clone(),
                 host: host.clone(),
@@ -41,6 +42,8 @@ pub fn components(name: &GroupName, definition: &Group, sessions: &AgentSessionR
                 virtual_ip: defined.probe.get("virtual_ip").is_some(),
                 route: defined.route.clone(),
                 repairable: report.is_some_and(|observed| observed.repairable),
+                never_passed: failed.is_some_and(|observed| observed.evidence.history.never_passed),
+                server_commits: failed.is_some_and(|observed| observed.evidence.server_commits),
                 detection_time: Some(defined.detection_time()),
                 health: report.map(|observed| observed.health),
                 since: report.map(|observed| observed.since),
@@ -107,9 +110,7 @@ pub fn outdated_system_warnings(
 /// Returns a warning for each of the primary's hosts that cannot be fenced by lease expiry. If such a host became
 /// unreachable, it would block an automatic failover.
 pub fn fencing_warnings(name: &GroupName, group: &state::Group, sessions: &AgentSessionRegistry) -> Vec<String> {
-    let has_quorum_fencing =
-        group.definition.replication.as_ref().is_some_and(|rule| rule.fencing == FencingMode::Quorum);
-    if group.definition.lease.is_none() || (has_quorum_fencing && group.replication.set.required_acks > 0) {
+    if group.definition.lease.is_none() || (group.has_quorum_fencing() && group.replication.set.required_acks > 0) {
         return Vec::new();
     }
     let reason = |host: &HostName| {
@@ -253,6 +254,8 @@ mod tests {
                 untried,
                 outdated,
                 policy_error: None,
+                wants_suspension: false,
+                is_suspended: false,
             };
             sessions.record_lease_reports(&host, id, vec![lease_report]);
         };
@@ -273,6 +276,8 @@ mod tests {
             virtual_ip: false,
             route: None,
             repairable: false,
+            never_passed: false,
+            server_commits: false,
             detection_time: None,
             health: Some(health),
             since: None,
@@ -346,6 +351,8 @@ mod tests {
                 untried,
                 outdated,
                 policy_error: None,
+                wants_suspension: false,
+                is_suspended: false,
             };
             let id = sessions.open(host, Hello::default()).id;
             sessions.record_lease_reports(host, id, vec![lease_report]);

@@ -4,6 +4,7 @@ use std::{cmp::Reverse, sync::Arc};
 
 use baton_engine::state::{Group, MemberUnavailability, RepairRule};
 use baton_model::{
+    group::FencingMode,
     ids::{HostName, MemberName, RunbookName},
     runbook::{Runbook, StepOperationDefinition},
     time::Moment,
@@ -36,7 +37,8 @@ pub fn replication(group: &Group) -> Option<GroupReplicationView> {
         changing: state.set.is_changing,
         disabled: state.is_disabled,
         primary_outdated: state.is_primary_outdated,
-        fencing: rule.fencing,
+        // Released clients know only these two values.
+        fencing: if group.has_quorum_fencing() { FencingMode::Quorum } else { FencingMode::Lease },
         failsafe_mode: rule.failsafe_mode,
         possibly_diverged: others().filter(|member| state.possibly_diverged.contains(*member)).cloned().collect(),
     })

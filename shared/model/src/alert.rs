@@ -34,6 +34,7 @@ mod rehearsal;
 mod remedy;
 mod repair;
 mod replication;
+mod round_trip;
 mod stale;
 mod service;
 
@@ -145,7 +146,7 @@ fn coordinator_alerts(cluster: &ClusterView, is_stale: bool) -> Vec<Alert> {
     });
     // The alert for the lost quorum names the unreachable coordinators. These may be further causes.
     if is_stale {
-        return certificates.chain(stalled).collect();
+        return certificates.chain(stalled).chain(round_trip::slow(cluster)).collect();
     }
     if cluster.leader.is_none() {
         let message = "the coordinators have no leader: no switchover or failover is possible".to_owned();
@@ -173,6 +174,7 @@ fn coordinator_alerts(cluster: &ClusterView, is_stale: bool) -> Vec<Alert> {
         .chain(recovery::cluster_alerts(cluster))
         .chain(certificates)
         .chain(clock::skewed(cluster))
+        .chain(round_trip::slow(cluster))
         .chain(channel::failing(cluster))
         .collect()
 }

@@ -16,6 +16,12 @@ use crate::{
     time::{Moment, TimeSpan},
 };
 
+mod evidence;
+mod supervision;
+
+pub use evidence::{PROBE_TRIAL, ProbeEvidence, ProbeHistory, ProbeTrial};
+pub use supervision::{LeaseSuspension, StandbyFence, SupervisionSettings};
+
 /// Maximum number of groups per host.
 pub const GROUPS_MAX: usize = 256;
 /// Maximum number of agent interventions (actions that an agent took on its own) in one message. The agent sends the
@@ -57,11 +63,26 @@ pub struct RoleAssignment {
     /// The record is written to the server of the component that uses `pg.stop`. Older agents ignore this field.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub failsafe_standbys: BTreeSet<HostName>,
+    /// Older agents ignore this field.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub supervision: SupervisionSettings,
     /// The group's lease settings, if any. Standbys receive them too: if the group uses a lease, a standby's agent must
     /// also reject coordinator commands that are too old.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
     pub components: Vec<AssignedComponent>,
+}
+
+impl RoleAssignment {
+    /// The maximum age of an order and the time allowed for a stop, if the old primary of this group is fenced.
+    pub fn timeouts(&self) -> Option<Lease> {
+        self.lease
+            .or_else(|| Some(Lease::timeouts_without_lease(self.supervision.standby_fence.as_ref()?.unreachable_after)))
+    }
+
+    pub fn is_lease_suspended(&self) -> bool {
+        self.supervision.suspension == LeaseSuspension::Granted
+    }
 }
 
 /// The agent's settings in a group that sets `automatic.unreachable_after`.
@@ -188,6 +209,9 @@ pub struct ComponentProbeResult {
     /// value that belongs to another owner. Older agents do not send this.
     #[serde(default, skip_serializing_if = "is_false")]
     pub repairable: bool,
+    /// Older agents do not send this.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub evidence: ProbeEvidence,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -249,10 +273,20 @@ pub struct LeaseReport {
     /// Why the agent refused to reload its policy file. Older agents never send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy_error: Option<String>,
+    /// The agent is exiting, and asks to leave the components running.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub wants_suspension: bool,
+    /// The agent has stored a suspension, and does not enforce the lease.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_suspended: bool,
 }
 
 fn is_false(value: &bool) -> bool {
     !value
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -133,6 +133,12 @@ pub const MOVED_GUARD: &str = "moved";
 pub const STANDBY_GUARD: &str = "standby";
 /// The name of the built-in runbook that executes the steps that an earlier run skipped because a host was unreachable.
 pub const CATCH_UP: &str = "catch-up";
+
+/// The runbook that starts the service on the primary.
+pub const START: &str = "start";
+
+/// The built-in repair that runs [`START`] after an agent has stopped a healthy primary.
+pub const AUTO_START: &str = "auto-start";
 /// The name of the built-in runbook that records a change of primary made outside Baton. Every group has this runbook,
 /// even if it has no file for it.
 pub const ADOPT: &str = "adopt";

@@ -488,6 +488,9 @@ pub struct CoordinatorView {
     /// the difference is small.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_skew_ms: Option<i64>,
+    /// The round-trip time to this coordinator, if it has stayed above half of `raft.heartbeat_ms`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slow_round_trip_ms: Option<u64>,
     /// The coordinators that do not trust the CA of this coordinator's certificate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub untrusted_by: Vec<String>,

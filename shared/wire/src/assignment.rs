@@ -188,6 +188,7 @@ mod tests {
             forced: false,
             fast_detection: None,
             failsafe_standbys: Default::default(),
+            supervision: Default::default(),
         };
         let fence = FencingToken { generation: 0, term: 4, index: 17 };
         for is_whole in [true, false] {
@@ -212,6 +213,8 @@ mod tests {
             untried: true,
             outdated: Some("it has systemd 215".to_owned()),
             policy_error: None,
+            wants_suspension: false,
+            is_suspended: false,
         };
         assert_eq!(parse_lease_reports(&lease_reports(std::slice::from_ref(&lease_report))), Ok(vec![lease_report]));
         let older = br#"[{"group":"dm","epoch":3,"index":17,"lease_left":"4s","quiet":false}]"#;
@@ -222,6 +225,7 @@ mod tests {
         assert_eq!(parse_renewal(renewal(&granted)), Ok(granted));
         let report = ComponentProbeResult {
             repairable: false,
+            evidence: Default::default(),
             group: group(),
             component: component.clone(),
             health: ComponentHealth::Intruding,

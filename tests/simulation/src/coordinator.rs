@@ -72,7 +72,7 @@ impl SimulatedCoordinator {
             data: self.data.clone().unwrap_or_default(),
             members,
             raft: RaftConfig {
-                heartbeat_ms: 250,
+                heartbeat_ms: Some(250),
                 election_min_ms: 700,
                 election_max_ms: 1_100,
                 snapshot_every: self.snapshot_every,

@@ -7,6 +7,7 @@
 mod archive;
 mod check_login;
 mod checkpoint;
+mod commit_check;
 mod commit_monitor;
 mod discover;
 mod follow;
@@ -27,6 +28,7 @@ mod stop;
 mod sync_slots;
 mod synchronous;
 
+pub use commit_check::TestCommit;
 pub use commit_monitor::CommitMonitor;
 pub use discover::discover_servers;
 pub use heartbeat::write_heartbeat;

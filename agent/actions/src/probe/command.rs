@@ -6,6 +6,7 @@
 use baton_model::{action::exec::CommandSpec, group::CommandProbe, outcome::Fault};
 
 use super::ProbeResult;
+use super::server_name::ServerName;
 use crate::{
     action::{ActionContext, exec::expectation::ProgramOutputExpectation},
     host::program::{OutputCaptureMode, ProgramError, ProgramOutput, ProgramSpec, db_client_errors, line},
@@ -16,17 +17,25 @@ pub(super) struct CommandProbeRunner {
     /// An expression over the command's output, from the probe's `stopped` key. If it is true, the component is not
     /// running.
     stopped: Option<ProgramOutputExpectation>,
+    server_name: Option<ServerName>,
 }
 
 impl CommandProbeRunner {
     pub(super) fn new(probe: &CommandProbe) -> Result<Self, Fault> {
         let read = |text: &str| ProgramOutputExpectation::parse("\"stopped\" of the command probe", text);
         let stopped = probe.stopped.as_deref().map(read).transpose()?;
-        Ok(Self { command: probe.command(), stopped })
+        Ok(Self { command: probe.command(), stopped, server_name: ServerName::find(&probe.argv) })
     }
 
-    pub(super) async fn check(&self, context: &ActionContext) -> ProbeResult {
-        let program = match ProgramSpec::from_command(&self.command, context).await {
+    pub(super) async fn check(&mut self, context: &ActionContext) -> ProbeResult {
+        let mut command = self.command.clone();
+        if let Some(name) = &mut self.server_name
+            && let Err(reason) = name.resolve(&mut command.argv, context.time_left() / 4).await
+        {
+            return ProbeResult::Unknown(reason);
+        }
+
+        let program = match ProgramSpec::from_command(&command, context).await {
             Ok(program) => ProgramSpec { capture: OutputCaptureMode::Response, ..program },
             Err(fault) => return ProbeResult::Unknown(fault.to_string()),
         };
@@ -43,7 +52,7 @@ impl CommandProbeRunner {
 
     fn evaluate(&self, output: &ProgramOutput, context: &ActionContext) -> ProbeResult {
         // An alert quotes only the start of the description, which must include the output.
-        let program = line::brief(&self.command.argv);
+        let program = describe(&self.command.argv);
         let description = format!("{program}: {}{}", output.format_status(), output.quoted_last_line(context));
         let is_proven =
             self.stopped.as_ref().zip(output.code()).map(|(stopped, code)| stopped.evaluate(output, code, context));
@@ -72,6 +81,14 @@ impl CommandProbeRunner {
             None if db_client_errors::was_refused(output) => ProbeResult::Unknown(description),
             None => ProbeResult::Unhealthy(description),
         }
+    }
+}
+
+/// `pg_isready -q` prints nothing, so its description must keep the host and the port.
+fn describe(argv: &[String]) -> String {
+    match argv.split_first() {
+        Some((program, arguments)) if program.ends_with("/pg_isready") => format!("pg_isready {}", arguments.join(" ")),
+        _ => line::brief(argv),
     }
 }
 

@@ -25,6 +25,7 @@ fn assignment(group: &str, epoch: u64, index: u64) -> RoleAssignment {
         forced: false,
         fast_detection: None,
         failsafe_standbys: Default::default(),
+        supervision: Default::default(),
     }
 }
 

@@ -91,6 +91,7 @@ impl ComponentStopReason {
             ComponentStopReason::Standby => format!("this host is not primary of {group}"),
             ComponentStopReason::Yielding => format!("this host is giving up the primary role of {group}"),
             ComponentStopReason::LeaseExpired => format!("this host does not hold the lease for {group}"),
+            ComponentStopReason::Unconfirmed => format!("nothing confirms that this host is primary of {group}"),
             ComponentStopReason::AgentShutdown => "the agent is shutting down".to_owned(),
         }
     }

@@ -2,6 +2,8 @@ use baton_model::{assignment::StopAction, fence::LeaderTerm};
 
 use super::*;
 
+mod availability;
+
 const LEASE_DURATION: TimeSpan = TimeSpan(5_000);
 const STOP_TIMEOUT: TimeSpan = TimeSpan(2_000);
 const NOW: Moment = Moment(1);
@@ -34,6 +36,7 @@ fn assignment(part: HostRole, index: u64) -> RoleAssignment {
         forced: false,
         fast_detection: None,
         failsafe_standbys: Default::default(),
+        supervision: Default::default(),
     }
 }
 
@@ -310,7 +313,8 @@ fn lease_report_shows_whether_agent_can_stop_component() {
         NOW,
     );
     assert_eq!(unable(&state), "untried");
-    state.set_watchdog_status(WatchdogStatus { unavailable_reason: Some("no watchdog".to_owned()) });
+    state
+        .set_watchdog_status(WatchdogStatus { unavailable_reason: Some("no watchdog".to_owned()), is_nowayout: false });
     assert_eq!(state.lease_reports(0)[0].unable.as_deref(), Some("no watchdog"));
     let unfenced = [
         RoleAssignment { lease: None, ..assignment(HostRole::Primary, 13) },

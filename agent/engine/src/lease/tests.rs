@@ -34,6 +34,7 @@ fn assignment(part: HostRole, epoch: u64, index: u64) -> RoleAssignment {
         forced: false,
         fast_detection: None,
         failsafe_standbys: Default::default(),
+        supervision: Default::default(),
     }
 }
 

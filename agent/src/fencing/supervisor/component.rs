@@ -25,6 +25,7 @@ use crate::{
     state::shared_state::SharedHostState,
 };
 
+mod evidence;
 mod shared_units;
 mod graceful_stop;
 mod stop_timeout;
@@ -73,6 +74,8 @@ pub(super) struct ComponentSupervisor {
     /// Why the last health probe was inconclusive. The preflight check of the stop action uses this, because a server
     /// that rejects the probe may also reject the stop command.
     probe_error: Option<String>,
+    /// Whether the last probe passed, and no stop has been required since.
+    was_healthy: bool,
     preflight: StopPreflightCache,
     /// The policy that the probe was last checked against.
     checked_policy: Option<Arc<Policy>>,
@@ -129,6 +132,7 @@ impl ComponentSupervisor {
             probe_disagrees: false,
             allowed: 0,
             probe_error: None,
+            was_healthy: false,
             preflight: StopPreflightCache::default(),
             checked_policy: None,
             shared_units_version: None,
@@ -167,8 +171,8 @@ impl ComponentSupervisor {
 
             // A task may have repaired the component, and status recommends a failover until a probe shows that. Before
             // the component has failed, more probes would only make it fail sooner.
-            let awaits_repair =
-                matches!(input.duty, ComponentSupervisorAction::Probe(_)) && self.health_counter.has_failed();
+            let awaits_repair = matches!(input.duty, ComponentSupervisorAction::Probe(_))
+                && (self.health_counter.has_failed() || self.awaits_start());
             tokio::select! {
                 () = tasks_ended(task_running), if awaits_repair => {}
                 changed = inputs.changed() => match changed {
@@ -190,9 +194,14 @@ impl ComponentSupervisor {
     /// Probes the component on the primary's host. A PostgreSQL server passes the ordinary probe if it is read-only or
     /// its commits hang, so this checks for both.
     async fn probe_as_primary(&mut self) -> ProbeResult {
-        let probe_result = self.run_probe().await;
+        let probe_result = self.probe_with_evidence().await;
         let is_running = self.watched.exclusive && matches!(probe_result, ProbeResult::Healthy(_));
-        if is_running && let Ok(probe) = &mut self.probe {
+        let is_withdrawn =
+            self.host_state.read(|state, now_ms| state.is_role_confirmed(&self.recorder.key.0, now_ms)) == Some(false);
+        if is_running
+            && !is_withdrawn
+            && let Ok(probe) = &mut self.probe
+        {
             match probe.announce(&self.performer.context(self.watched.timeout.to_std())).await {
                 Ok(Some(conflict)) => return ProbeResult::Unhealthy(conflict),
                 Ok(None) => {}
@@ -243,6 +252,7 @@ impl ComponentSupervisor {
         };
         let was_down = self.health_counter.has_failures();
         let health = self.health_counter.record(&probe_result);
+        self.was_healthy = health == ComponentHealth::Healthy;
         if was_down && health == ComponentHealth::Healthy {
             // The component has recovered, so it may have been restarted. The stop action may not find the new process,
             // so repeat the preflight check of whether the component can be stopped.
@@ -260,6 +270,7 @@ impl ComponentSupervisor {
         stopping: &RequiredComponentStop,
         inputs: &watch::Receiver<ComponentSupervisorInput>,
     ) -> Duration {
+        let was_healthy = std::mem::take(&mut self.was_healthy);
         (self.health_counter, self.preflight) =
             (ProbeFailureCounter::new(self.watched.checks), StopPreflightCache::default());
         self.commit_monitor = None;
@@ -279,6 +290,13 @@ impl ComponentSupervisor {
         {
             return self.skip_stop(&fault);
         }
+        if matches!(state, Ok(ComponentRunningState::Running(_)))
+            && let Some(pause) = self.spare_if_only_file_forbids()
+        {
+            return pause;
+        }
+        self.record_agent_stop(stopping, state.as_ref().ok(), was_healthy);
+
         let is_running = match state {
             Ok(ComponentRunningState::Stopped(note)) => return self.mark_stopped(stopping, &note),
             Ok(ComponentRunningState::Running(change)) => {
@@ -376,9 +394,10 @@ impl ComponentSupervisor {
     ) -> Result<ComponentRunningState, Fault> {
         let timeout = match stopping.reason {
             ComponentStopReason::LeaseExpired => self.watched.timeout.to_std().min(EXPIRED_LEASE_CHECK_TIMEOUT),
-            ComponentStopReason::Standby | ComponentStopReason::Yielding | ComponentStopReason::AgentShutdown => {
-                self.watched.timeout.to_std()
-            }
+            ComponentStopReason::Standby
+            | ComponentStopReason::Yielding
+            | ComponentStopReason::AgentShutdown
+            | ComponentStopReason::Unconfirmed => self.watched.timeout.to_std(),
         };
         let reason = match self.observe(host_action, timeout).await {
             Ok(DryRunObservation::InPlace { note }) => return Ok(ComponentRunningState::Stopped(note)),
@@ -500,6 +519,9 @@ impl ComponentSupervisor {
         };
         if self.is_read_only_server().await {
             return self.skip_stop(&fault);
+        }
+        if let Some(pause) = self.spare_if_only_file_forbids() {
+            return pause;
         }
         self.report_health(ComponentHealth::Intruding, &format!("{detail}; {fault}"), None);
         self.recorder.record_stop_started(stopping).await;

@@ -78,6 +78,9 @@ impl ComponentStopRecorder {
             ComponentStopReason::AgentShutdown => {
                 "the agent is shutting down and could not fence it afterwards".to_owned()
             }
+            ComponentStopReason::Unconfirmed => {
+                "neither a coordinator nor the synchronous standbys confirmed the role".to_owned()
+            }
             ComponentStopReason::LeaseExpired => format!("the lease of {group} expired in epoch {}", stopping.epoch),
         };
         tracing::warn!(%group, %component, reason, "stopping component");

@@ -35,6 +35,7 @@ fn render_metrics() -> String {
         forced: false,
         fast_detection: None,
         failsafe_standbys: Default::default(),
+        supervision: Default::default(),
     };
     let list = vec![assignment("here", HostRole::Primary), assignment("there", HostRole::Standby)];
     let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };

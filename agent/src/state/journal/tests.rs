@@ -87,6 +87,7 @@ fn assigned(index: u64) -> StoredRoleAssignments {
         forced: false,
         fast_detection: None,
         failsafe_standbys: Default::default(),
+        supervision: Default::default(),
     };
     StoredRoleAssignments { generation: 1, index, list: vec![of] }
 }

@@ -90,6 +90,8 @@ fn alert_unrelated_to_a_run_links_to_plan_or_group_page() {
         virtual_ip: false,
         route: None,
         repairable: false,
+        never_passed: false,
+        server_commits: false,
         detection_time: None,
         health: Some(ComponentHealth::Failed),
         since: Some(documents::at(50)),

@@ -88,6 +88,9 @@ impl GroupDraft {
         let (mut file, id) = (RenderedGroupFile::default(), product["product"].as_str().unwrap_or_default());
         file.line(0, format!("# Written by \"baton init\". \"baton product show {id}\" lists all settings."));
         file.line(0, format!("group: {}", format_text(&self.group)));
+        for line in product["note"].as_str().unwrap_or_default().lines() {
+            file.line(0, format!("# {line}"));
+        }
         file.line(0, format!("use: {id}"));
         match &self.primary {
             Some(primary) => file.line(0, format!("primary: {}", format_text(primary.as_str()))),

@@ -97,6 +97,7 @@ fn record_moved_role(
     group.standings.remove(member);
     group.lease_before = None;
     group.doubted.clear();
+    group.suspension.hosts.clear();
     let last = RunId { group: name.clone(), number: group.last_run };
     let by = group.open_run.clone().unwrap_or(last);
     let because =

@@ -83,6 +83,7 @@ pub(super) fn define(
                 lease_before: None,
                 holding: Default::default(),
                 doubted: Default::default(),
+                suspension: Default::default(),
                 defined: defined.unwrap_or(0),
                 record: Default::default(),
                 readiness: Default::default(),
@@ -155,6 +156,20 @@ pub(super) fn define(
                 primary = group.primary
             ),
             text!(context.level, lease_holder_removed_remedy, "Move the role to another member, then apply the file."),
+        ));
+    }
+    let new_server = definition.replication.as_ref().and_then(|rule| rule.hosts.get(&group.primary));
+    if is_confirmed
+        && group.is_fenced_by_standbys()
+        && let Some(host) = group.primary_database_host()
+        && (!definition.hosts.contains(host) || new_server.is_some_and(|new| new != host))
+    {
+        let message =
+            format!("group {name}: the new definition removes {host} from the current primary {}.", group.primary);
+        return Err(Fault::new(
+            btn::PRIMARY_HOST_REMOVED,
+            message,
+            "Move the role to another member, then apply the file.",
         ));
     }
     group.lease_before = outstanding_lease(group.lease_before.take(), &group.definition, definition);

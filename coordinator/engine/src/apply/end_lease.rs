@@ -43,12 +43,16 @@ pub(super) fn end(
             return Ok(ProposalResult::Already);
         }
         let Some(group) = state.groups.get(&id.group) else { return Ok(ProposalResult::Already) };
-        if !assign::lease_holders(group).any(|holder| holder == host) {
+        if !assign::hosts_to_fence(group).any(|holder| holder == host) {
             return Ok(ProposalResult::Already);
         }
         ended.insert(host.clone(), how.to_owned());
-        let all = assign::lease_holders(group).all(|holder| ended.contains_key(holder));
-        run.record_event(context.author, format!("the lease of {host} has ended: {how}"));
+        let all = assign::hosts_to_fence(group).all(|holder| ended.contains_key(holder));
+        let event = match group.is_fenced_by_standbys() {
+            true => format!("{host} is fenced: {how}"),
+            false => format!("the lease of {host} has ended: {how}"),
+        };
+        run.record_event(context.author, event);
         if all {
             let plan = Arc::clone(&run.plan);
             if let Some(planned) = plan.steps().find(|planned| planned.id == *step) {

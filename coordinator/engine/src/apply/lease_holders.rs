@@ -37,6 +37,9 @@ pub(super) fn confirm_holder(
     if index < group.defined {
         return ProposalResult::Already;
     }
+    if index < group.suspension.index || group.suspension.hosts.contains(host) {
+        return ProposalResult::Already;
+    }
     let was_unconfirmed = group.doubted.remove(host).is_some() | group.confirm_failsafe(host, index);
     if group.holding.insert(host.clone()) || was_unconfirmed { ProposalResult::Done } else { ProposalResult::Already }
 }
@@ -57,6 +60,32 @@ pub(super) fn unconfirm_holder(
     }
     group.holding.remove(host);
     group.doubted.insert(host.clone(), truncate_text(reason));
+    ProposalResult::Done
+}
+
+/// Begins or ends a suspension. After its end, the host stays unconfirmed until its agent acknowledges entry `index`.
+pub(super) fn set_suspended(
+    state: &mut ReplicatedState,
+    name: &GroupName,
+    host: &HostName,
+    epoch: Epoch,
+    is_suspended: bool,
+    index: u64,
+) -> ProposalResult {
+    let is_allowed = !is_suspended || assign::may_suspend_lease(state, name, host);
+    let is_change = |group: &&mut Group| group.epoch == epoch && group.suspension.hosts.contains(host) != is_suspended;
+    let Some(group) = state.groups.get_mut(name).filter(|group| is_allowed && is_change(group)) else {
+        return ProposalResult::Already;
+    };
+
+    group.suspension.index = index;
+    if is_suspended {
+        group.suspension.hosts.insert(host.clone());
+        group.holding.remove(host);
+        group.doubted.insert(host.clone(), "its lease is suspended".to_owned());
+    } else {
+        group.suspension.hosts.remove(host);
+    }
     ProposalResult::Done
 }
 
@@ -94,6 +123,7 @@ pub(super) fn redefine(
     );
     group.doubted.extend(unconfirmed.into_iter().map(|host| (host, why.clone())));
     group.doubted.retain(|host, _| new.hosts.contains(host));
+    group.suspension.hosts.retain(|host| new.lease.is_some() && new.hosts.contains(host));
     group.defined = defined;
 }
 

@@ -83,9 +83,9 @@ fn overridable_guards(state: &ReplicatedState, run: &Run) -> Vec<String> {
     let moves = !run.transferred && run.plan.transfer_stage().is_some();
     let needs_fencing =
         moves || (run.phase.is_abort() && state.level.has(GatedClusterFeature::UnreachableHostDecision));
-    let has_lease_holders =
-        state.groups.get(&run.plan.group).is_some_and(|group| assign::lease_holders(group).next().is_some());
-    if state.level.has(GatedClusterFeature::LeaseOverridePerHost) && needs_fencing && has_lease_holders {
+    let has_hosts_to_fence =
+        state.groups.get(&run.plan.group).is_some_and(|group| assign::hosts_to_fence(group).next().is_some());
+    if state.level.has(GatedClusterFeature::LeaseOverridePerHost) && needs_fencing && has_hosts_to_fence {
         guards.push("lease".to_owned());
     }
     guards.extend(dependency_gate(run).map(|_| DEPENDENCIES.to_owned()));

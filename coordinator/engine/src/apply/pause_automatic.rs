@@ -47,7 +47,12 @@ pub(super) fn set_automatic(
             }
             group.automatic.paused = Some(context.author.clone());
         }
+        AutomaticFailoverAction::PauseKeepRunning => {
+            group.automatic.paused = Some(context.author.clone());
+            group.suspension.is_requested = true;
+        }
         AutomaticFailoverAction::Resume => {
+            group.suspension.is_requested = false;
             if group.automatic.paused.take().is_none() {
                 return Ok(ProposalResult::Already);
             }

@@ -3,9 +3,9 @@
 use baton_model::{
     author::ChangeActor,
     ids::RunId,
-    outcome::Fault,
+    outcome::{Fault, TaskOutcome},
     plan::{ExecutionPlan, StepOperation},
-    runbook::CATCH_UP,
+    runbook::{AUTO_START, CATCH_UP},
 };
 
 use super::{
@@ -16,7 +16,7 @@ use super::{
 use crate::{
     level::GatedClusterFeature,
     progress,
-    state::{RepairHistory, RepairTarget, ReplicatedState, RunPhase},
+    state::{RepairHistory, RepairTarget, ReplicatedState, Run, RunPhase, TaskState, TaskStatus},
 };
 
 /// With this many failures in a row, the next attempt is delayed by ten seconds.
@@ -66,7 +66,9 @@ pub(super) fn check_start(
     if !group.definition.members.contains(&repair.member) {
         return refuse("the group has no such member".to_owned());
     }
-    if let Some(paused) = &group.automatic.paused {
+    // A pause does not keep an agent from stopping the service, so it must not keep it stopped.
+    let undoes_own_stop = state.level.has(GatedClusterFeature::AutoStart) && repair.name.as_str() == AUTO_START;
+    if let Some(paused) = group.automatic.paused.as_ref().filter(|_| !undoes_own_stop) {
         return refuse(format!("{} has paused the group: {}", paused.who, paused.why));
     }
     let needs_operator = plan.steps().any(|step| {
@@ -133,8 +135,15 @@ pub(super) fn record_end(state: &mut ReplicatedState, id: &RunId) {
     let Some(run) = state.runs.get(id) else { return };
     let (has_succeeded, ended) = (run.phase == RunPhase::Succeeded, run.ended.unwrap_or(state.latest));
     let is_catch_up = state.level.has(GatedClusterFeature::OwedSteps) && run.plan.runbook.as_str() == CATCH_UP;
+    let is_uncounted = state.level.has(GatedClusterFeature::UncountedIdleRepairs) && has_changed_nothing(run);
+
     match run.repair.clone().and_then(|repair| history(state, id, &repair)) {
-        Some(history) if has_succeeded => history.failures = 0,
+        Some(history) if has_succeeded => {
+            history.failures = 0;
+            if is_uncounted {
+                history.starts.pop_back();
+            }
+        }
         Some(history) => {
             history.record_failure(ended);
             // Clients may be waiting for owed steps, so the delay between attempts stays short.
@@ -144,6 +153,15 @@ pub(super) fn record_end(state: &mut ReplicatedState, id: &RunId) {
         }
         None => {}
     }
+}
+
+fn has_changed_nothing(run: &Run) -> bool {
+    let has_changed = |task: &TaskState| {
+        progress::changes_host(task)
+            && matches!(task.status, TaskStatus::Ended { outcome } if outcome != TaskOutcome::Unchanged)
+    };
+    run.plan.steps().all(|step| matches!(step.work, StepOperation::Act { .. }))
+        && !run.planned_tasks().any(|(_, task)| has_changed(task))
 }
 
 fn history<'s>(state: &'s mut ReplicatedState, run: &RunId, repair: &RepairTarget) -> Option<&'s mut RepairHistory> {

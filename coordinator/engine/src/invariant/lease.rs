@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use baton_model::ids::HostName;
 
 use crate::{
-    assign::lease_holders,
+    assign::hosts_to_fence,
     level::GatedClusterFeature,
     state::{ReplicatedState, run::StepStatus},
 };
@@ -14,13 +14,17 @@ use crate::{
 pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<String> {
     let mut violations = Vec::new();
     for (name, group) in &after.groups {
-        if let Some(host) = group.holding.iter().find(|host| group.doubted.contains_key(*host)) {
+        if let Some(host) = group
+            .holding
+            .iter()
+            .find(|host| group.doubted.contains_key(*host) || group.suspension.hosts.contains(*host))
+        {
             violations.push(format!("{name}: {host} is both a confirmed and an unconfirmed lease holder"));
         }
     }
     for (name, group) in &before.groups {
         let Some(now) = after.groups.get(name).filter(|now| now.primary != group.primary) else { continue };
-        let required: BTreeSet<&HostName> = lease_holders(group).collect();
+        let required: BTreeSet<&HostName> = hosts_to_fence(group).collect();
         // Skip the check while the primary is unconfirmed after disaster recovery. Confirming the primary only records
         // a change that has already happened.
         if required.is_empty() || group.unsettled.is_some() {
@@ -30,12 +34,7 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<St
         // check, so there is nothing to verify. In newer clusters the override covers only unreachable hosts, and the
         // end of each lease is still recorded.
         let runs = after.runs.values().filter(|run| run.id.group == *name && run.id.number == now.last_run);
-        let has_quorum_fencing = group
-            .definition
-            .replication
-            .as_ref()
-            .is_some_and(|rule| rule.fencing == baton_model::group::FencingMode::Quorum);
-        if has_quorum_fencing && runs.clone().any(|run| !run.replication.fenced_by.is_empty()) {
+        if group.has_quorum_fencing() && runs.clone().any(|run| !run.replication.fenced_by.is_empty()) {
             continue;
         }
         if !before.level.has(GatedClusterFeature::LeaseOverridePerHost)

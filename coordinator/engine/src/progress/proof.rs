@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    data_loss::HostSamples, database::CommitEvidence, group::FencingMode, ids::HostName,
-    replication::ReplicationPosition, runbook::ADOPT,
+    data_loss::HostSamples, database::CommitEvidence, ids::HostName, replication::ReplicationPosition, runbook::ADOPT,
 };
 
 use crate::{
@@ -101,9 +100,9 @@ pub(super) fn for_transfer(state: &ReplicatedState, run: &Run) -> Result<Option<
 
 /// Returns the standbys that keep the old primary from committing, if the group accepts that instead of its lease.
 pub(super) fn quorum_fence(state: &ReplicatedState, run: &Run) -> Option<BTreeSet<HostName>> {
-    let rule = state.groups.get(&run.id.group)?.definition.replication.as_ref()?;
+    let group = state.groups.get(&run.id.group)?;
     let standbys = for_transfer(state, run).ok()??.fenced_by;
-    (rule.fencing == FencingMode::Quorum && !standbys.is_empty()).then_some(standbys)
+    (group.has_quorum_fencing() && !standbys.is_empty()).then_some(standbys)
 }
 
 /// Returns the position from which the current primary may be promoted again after it has run as a standby.

@@ -95,6 +95,7 @@ pub(super) fn transfer(
         group.holding.clear();
     }
     group.doubted.clear();
+    group.suspension.hosts.clear();
     if detach_old {
         group
             .standings

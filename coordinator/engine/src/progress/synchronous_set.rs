@@ -50,7 +50,13 @@ pub(super) fn prepare_step(state: &mut ReplicatedState, run: &mut Run, step: &Pl
                     }
                 }
                 let is_usable = |member: &MemberName| !group.standings.contains_key(member);
-                let next = group.replication.desired_set(&rule, &group.primary, is_usable, &run.replication.replicas);
+                let next = group.replication.desired_set(
+                    &rule,
+                    &group.primary,
+                    is_usable,
+                    &run.replication.replicas,
+                    state.level,
+                );
                 let next = next.ok_or("no earlier replica.status step found the primary running")?;
                 params["quorum"] = begin_change(group, run, next);
             }

@@ -13,6 +13,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::level::{FeatureLevel, GatedClusterFeature};
+
 /// The settings of a group's `replication` section that the engine needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicationRule {
@@ -84,6 +86,7 @@ impl ReplicationState {
         primary: &MemberName,
         is_usable: impl Fn(&MemberName) -> bool,
         replicas: &BTreeMap<HostName, ReplicaState>,
+        level: FeatureLevel,
     ) -> Option<SynchronousSet> {
         let downstreams = &replicas.get(rule.hosts.get(primary)?).filter(|state| state.is_primary)?.downstreams;
         let candidates = rule.hosts.iter().filter(|(member, host)| {
@@ -99,6 +102,16 @@ impl ReplicationState {
         let is_wanted = |host: &HostName| rule.is_at_wanted_site(primary, host) && !self.reserves.contains(host);
         if standbys.keys().filter(|host| is_wanted(host)).count() >= usize::from(self.count(rule)) {
             standbys.retain(|host, _| is_wanted(host));
+        }
+
+        // Below the minimum, commits block. A standby that still confirms them stays, even if its agent is silent.
+        if level.has(GatedClusterFeature::SilentStandbysKept) && standbys.len() < usize::from(rule.synchronous.min) {
+            let connected = rule.hosts.iter().filter(|(member, host)| {
+                let is_unobserved = !is_usable(member) || !replicas.contains_key(*host);
+                is_unobserved && rule.synchronous.is_candidate(member) && downstreams.contains(host.as_str())
+            });
+            standbys
+                .extend(connected.filter_map(|(_, host)| Some((host.clone(), self.set.standbys.get(host)?.clone()))));
         }
         Some(self.set_of(rule, standbys))
     }

@@ -379,3 +379,18 @@ fn switchover_continues_without_lost_standby() {
     fixture.propose(expire);
     assert_eq!(fixture.orders(), "3@h2#1");
 }
+
+#[test]
+fn repair_that_changes_nothing_uses_no_rate_limit() {
+    let mut fixture = EngineFixture::at_level(9);
+    let definition = with_repairs(definition(&["db1", "db2"]));
+    fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+    for _ in 0..3 {
+        let run = start_repair(&mut fixture, "limited");
+        fixture.report(&run, "1@h2#1", baton_model::outcome::TaskOutcome::Unchanged);
+    }
+
+    complete_repair(&mut fixture, "limited");
+    complete_repair(&mut fixture, "limited");
+    assert_refused(try_repair(&mut fixture, "limited", "db2"), "rate limit");
+}

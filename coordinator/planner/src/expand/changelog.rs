@@ -96,8 +96,7 @@ impl ProductHistory {
     /// Reads the history of a built-in product.
     pub fn of_built_in(product: BuiltInProduct) -> Result<Self, Vec<ConfigDiagnostic>> {
         let mut sources = SourceFiles::default();
-        let text = product.files.iter().find(|(name, _)| *name == "product.yaml").map_or("", |(_, text)| text);
-        let manifest = sources.parse_built_in_file(&format!("{}/product.yaml", product.id), text);
+        let manifest = super::manifest::of_built_in(product, &mut sources);
         manifest.and_then(|manifest| Self::read(&manifest)).map_err(|errors| sources.diagnostics(errors))
     }
 

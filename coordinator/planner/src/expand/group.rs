@@ -92,7 +92,11 @@ pub fn expand(
     }
     let used_at = site.get("use").map_or(site.at, |used| used.at);
     let mut group = merge_definitions(&parts, &products, used_at)?;
-    if let Some((product, need)) = needs.iter().find(|(_, need)| group.entry(&need.key).is_none()) {
+    // Standbys that fence the primary take the place of a lease.
+    let has_standby_fence =
+        group.get("replication").and_then(|section| section.get("fencing")?.text()) == Some("standbys");
+    let is_missing = |key: &str| group.entry(key).is_none() && !(key == "lease" && has_standby_fence);
+    if let Some((product, need)) = needs.iter().find(|(_, need)| is_missing(&need.key)) {
         let message = format!("{product} needs the key {:?} in this group", need.key);
         return Err(error(used_at, btn::MISSING_KEY, message, need.node.text().unwrap_or_default()));
     }
@@ -297,7 +301,7 @@ fn merge_definitions(
 ///
 /// A key with an empty value changes nothing. Otherwise, commenting out the last entry of a section would remove the
 /// product's entries too.
-fn merge(under: &YamlNode, over: &YamlNode) -> ExpandResult<YamlNode> {
+pub fn merge(under: &YamlNode, over: &YamlNode) -> ExpandResult<YamlNode> {
     if !tree::is_map(under) || !tree::is_map(over) {
         return Ok(over.clone());
     }

@@ -18,15 +18,27 @@ use super::{
     ExpansionFileSources,
     changelog::ProductHistory,
     group::EXPANSION_KEYS,
+    manifest::{self, MANIFEST},
     settings::describe_settings,
     source::{ExpandResult, SourceFiles, error, unknown_name},
     tree,
 };
 
-const MANIFEST: &str = "product.yaml";
 /// The keys of `product.yaml` that describe the product and do not become part of the group.
-pub const PRODUCT_KEYS: [&str; 9] =
-    ["product", "version", "description", "requires", "needs", "settings", "changelog", "copy_of", "cases"];
+pub const PRODUCT_KEYS: [&str; 12] = [
+    "extends",
+    "refuses",
+    "note",
+    "product",
+    "version",
+    "description",
+    "requires",
+    "needs",
+    "settings",
+    "changelog",
+    "copy_of",
+    "cases",
+];
 /// The keys that a product cannot set, because they describe a specific installation.
 const SITE_KEYS: [&str; 7] = ["group", "use", "primary", "members", "roles", "hosts", "vars"];
 
@@ -111,6 +123,7 @@ pub fn load_products(
                 return Err(error(reference.at, btn::CONTRADICTION, message, remedy));
             }
         }
+        manifest::check_refused_keys(&product.id, &product.manifest, group)?;
         products.push(product);
     }
     Ok(products)
@@ -143,7 +156,8 @@ fn load_product(
         sources.record_product_use(product.id, reference.at);
         SourceDirectory::BuiltIn(product)
     };
-    let manifest = directory.parse(MANIFEST, reference.at, sources, inputs)?;
+    let mut read = |file: &str| directory.parse(file, reference.at, sources, inputs);
+    let manifest = manifest::with_base(read(MANIFEST)?, read)?;
     let history = ProductHistory::read(&manifest)?;
     if let Some(entry) = SITE_KEYS.iter().find_map(|key| manifest.entry(key)) {
         let remedy = "move it to the group file; a product declares its variables under \"settings\"";
@@ -197,10 +211,9 @@ fn describe(product: BuiltInProduct, sources: &mut SourceFiles) -> ExpandResult<
     for (name, text) in product.files.iter().filter(|(name, _)| name.ends_with(".yaml")) {
         files.push((*name, sources.parse_built_in_file(&format!("{}/{name}", product.id), text)?));
     }
-    let file = |wanted: &str| files.iter().find(|(name, _)| *name == wanted).map(|(_, root)| root);
+
     let description = |root: Option<&YamlNode>| Some(root?.get("description")?.text()?.to_owned());
-    let empty = tree::map(SourcePosition { line: 1, column: 1 }, Vec::new());
-    let manifest = file(MANIFEST).unwrap_or(&empty);
+    let manifest = &manifest::of_built_in(product, sources)?;
     let runbooks = tree::entries_of(manifest, "runbooks")?.iter().map(|runbook| {
         // A path that depends on a setting, as in `promote-${vars.kind}.yaml`, can select several files.
         let prefix = runbook.node.text().and_then(|path| path.split("${").next()).unwrap_or_default();
@@ -223,6 +236,7 @@ fn describe(product: BuiltInProduct, sources: &mut SourceFiles) -> ExpandResult<
     Ok(json!({
         "product": product.id,
         "description": description(Some(manifest)).unwrap_or_default(),
+        "note": manifest.get("note").and_then(YamlNode::text),
         "settings": describe_settings(manifest)?,
         "runbooks": runbooks.collect::<Vec<_>>(),
         "hooks": tree::entries_of(manifest, "hooks")?.iter().map(|hook| hook.key.as_str()).collect::<Vec<_>>(),

@@ -25,7 +25,7 @@ fn shipped_products() -> &'static [BuiltInProduct] {
     static PRODUCTS: std::sync::OnceLock<Vec<BuiltInProduct>> = std::sync::OnceLock::new();
     PRODUCTS.get_or_init(|| {
         let products = products::versions().into_iter().map(|(id, directory)| {
-            let files = products::list(&directory).into_iter();
+            let files = products::product_files(&directory).unwrap().into_iter();
             let files: Vec<_> = files.map(|(name, path)| (&*name.leak(), &*repository::read(path).leak())).collect();
             BuiltInProduct { id: id.leak(), revision: 0, files: files.leak() }
         });

@@ -38,11 +38,14 @@ fn setting_adds_repairs_and_verified_promotions() {
 }
 
 #[test]
-fn virtual_ip_works_with_lease_fencing_only() {
-    let expand = |rest| expand_with("postgresql@1, virtual-ip@1", "self_healing: true, virtual_ip: 10.0.0.10/24", rest);
+fn only_database_and_virtual_ip_do_without_a_lease() {
+    let expand = |rest: &str| expand_with("postgresql@3, virtual-ip@1", "virtual_ip: 10.0.0.10/24", rest);
     expand("automatic: { mode: on }").unwrap_or_else(|errors| panic!("{errors}"));
-    let errors = expand("replication: { fencing: quorum }").expect_err("quorum fencing cannot fence an address");
-    assert!(errors.contains("component virtual-ip is exclusive too"), "{errors}");
+
+    let worker = "components: { worker: { on: database, exclusive: true, probe: { service: { name: worker } } } }";
+    let errors = expand(worker).expect_err("standbys cannot fence a service");
+    assert!(errors.contains("component worker is exclusive too"), "{errors}");
+    expand(&format!("{worker}\nlease: 5s")).unwrap_or_else(|errors| panic!("{errors}"));
 }
 
 #[test]

@@ -96,7 +96,11 @@ fn timing_presets_yield_to_the_groups_own_settings() {
 #[test]
 fn product_errors_report_their_position_in_the_group_file() {
     for (rest, expected) in [
-        ("use: postgresql", "8:6: BTN-0005 product postgresql needs a version; write postgresql@2"),
+        ("use: postgresql", "8:6: BTN-0005 product postgresql needs a version; write postgresql@3"),
+        (
+            "use: postgresql@3\nreplication: { fencing: quorum }",
+            "9:25: BTN-0009 postgresql@3 does not allow replication.fencing",
+        ),
         ("use: postgresql@9", "8:6: BTN-0007 this baton does not have postgresql@9"),
         (
             "use: postgres@1",

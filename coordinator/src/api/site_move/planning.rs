@@ -261,13 +261,23 @@ fn blocked_by(dependency: &GroupName) -> Fault {
     Fault::new(btn::DEPENDENCY_CANNOT_MOVE, format!("it depends on {dependency}, which cannot move."), "")
 }
 
+/// A quoted command is for the group alone, and takes no prefix.
+fn prefix_overrides(remedy: &str, group: &GroupName) -> String {
+    let parts = remedy.split('"').enumerate().map(|(number, part)| match number % 2 {
+        0 => part.replace("--override ", &format!("--override {group}:")),
+        _ => part.to_owned(),
+    });
+    parts.collect::<Vec<_>>().join("\"")
+}
+
 impl SitePlan {
     /// Records that a group cannot move. The remedy was written for a single run, whose options differ.
     fn block(&mut self, name: GroupName, fault: Fault) {
         let remedy = match fault.code.as_str() {
             btn::NO_SUCH_RUNBOOK => format!("Choose another runbook with --runbook {name}=RUNBOOK."),
             btn::INVALID_INPUTS => format!("Pass inputs as -i {name}:NAME=VALUE."),
-            _ => fault.remedy.replace("--override ", &format!("--override {name}:")).replace(
+
+            _ => prefix_overrides(&fault.remedy, &name).replace(
                 "Choose another member with --to",
                 &format!("Rejoin the member if it is detached, or choose another with --member {name}=MEMBER"),
             ),

@@ -160,6 +160,7 @@ impl FencingTestLeader {
         let (health, what, moment) = (ComponentHealth::Intruding, "it runs".to_owned(), Moment(0));
         let observation = ComponentProbeResult {
             repairable: false,
+            evidence: Default::default(),
             group: name("g"),
             component: name("engine"),
             health,
@@ -208,6 +209,8 @@ fn lease_report(index: u64) -> LeaseReport {
         untried,
         outdated,
         policy_error: None,
+        wants_suspension: false,
+        is_suspended: false,
     }
 }
 

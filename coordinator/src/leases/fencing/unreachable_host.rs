@@ -12,7 +12,7 @@ use baton_engine::{
 };
 use baton_model::{
     group::{Lease, with_clock_drift},
-    ids::{GroupName, HostName, TaskId},
+    ids::{GroupName, HostName, RunId, TaskId},
     time::TimeSpan,
 };
 
@@ -115,6 +115,17 @@ impl FencingTracker {
                 .then(|| "its last report showed an exclusive component still running".to_owned())
         };
         report.lease_report.unable.as_deref().map(format_stop_failure).or_else(still_running)
+    }
+}
+
+pub const NO_STANDBY_FENCE: &str = "no synchronous standby keeps it from committing";
+
+/// Returns the evidence that an unreachable primary without a lease has stopped. Time is no evidence, but a server that
+/// has reported a final position can only start as a standby.
+pub(super) fn reported_stop(context: &FencingContext<'_>, run: &RunId, host: &HostName) -> Result<String, String> {
+    match context.log.with(|replica| Some(replica.state.runs.get(run)?.replication.replicas.get(host)?.is_final)) {
+        Some(true) => Ok("the host is unreachable, but has reported that its server has stopped".to_owned()),
+        Some(false) | None => Err(format!("the host is unreachable, and {NO_STANDBY_FENCE}")),
     }
 }
 

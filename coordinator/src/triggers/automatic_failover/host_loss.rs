@@ -20,7 +20,7 @@ use baton_platform::supervisor::spawn_child;
 use futures::future::join_all;
 use serde_json::json;
 
-use super::{AutomaticFailoverMonitor, MonitoredFailoverPolicy, POLL_INTERVAL};
+use super::{AutomaticFailoverMonitor, MonitoredFailoverPolicy, POLL_INTERVAL, SuspectedFailure};
 use crate::{
     admission::unattended_promotion::is_direct_standby,
     agents::silence,
@@ -34,6 +34,10 @@ const SUSPECT_INTERVAL: Duration = Duration::from_millis(50);
 const LOGIN_TIMEOUT_MIN: Duration = Duration::from_millis(250);
 /// The login timeout when the primary is probably alive, so that a slow response does not cause a failover.
 pub(super) const SLOW_LOGIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The errors with which a standby's agent, and not the check itself, has failed.
+const AGENT_FAULTS: [&str; 4] =
+    [btn::HOST_TIMED_OUT, btn::HOST_UNREACHABLE, btn::AGENT_BUSY, btn::TASK_DIRECTORY_FAILED];
 
 /// Watches the heartbeats of the primaries' agents.
 pub struct HostLossMonitor(pub AutomaticFailoverMonitor);
@@ -143,7 +147,14 @@ impl AutomaticFailoverMonitor {
             && self.may_replace(primary)
             && self.lock().starting.insert(group.clone())
         {
-            self.handle_failure(group, monitored, &description, TimeSpan(silent_for.as_millis() as u64)).await;
+            let failure = SuspectedFailure {
+                description,
+                held_for: TimeSpan(silent_for.as_millis() as u64),
+                reports: self.without_planned_downtime(group, &survey.reports()).into_owned(),
+                coordinators: survey.coordinators,
+                logins: Some(logins.clone()),
+            };
+            self.handle_failure(group, monitored, failure).await;
             self.lock().starting.remove(group);
         }
     }
@@ -151,7 +162,7 @@ impl AutomaticFailoverMonitor {
     /// Asks each direct standby to log in to the primary. A cascading standby would only test its own upstream.
     pub(super) async fn check_logins(&self, name: &GroupName, timeout: Duration) -> StandbyLogins {
         let samples = self.sampler.samples(name);
-        let standbys: Vec<HostName> = self.log.with(|replica| {
+        let standbys: Vec<(HostName, bool)> = self.log.with(|replica| {
             let Some(group) = replica.state.groups.get(name) else { return Vec::new() };
             let hosts = group.definition.replication.iter().flat_map(|rule| &rule.hosts);
             // A switchover may already have pointed standbys to its target.
@@ -162,24 +173,33 @@ impl AutomaticFailoverMonitor {
                 is_standby
                     && !tasks().any(|task| task.host == **host && task.spec().has(Capability::Follows))
                     && is_direct_standby(group, host, &samples)
-                    && silence::is_responsive(group, &self.sessions, host)
             });
-            standbys.map(|(_, host)| host.clone()).collect()
+            standbys.map(|(_, host)| (host.clone(), silence::is_responsive(group, &self.sessions, host))).collect()
         });
         let queries = &self.sampler.group_queries(name);
-        let attempts = standbys.into_iter().map(|host| async move {
+        let has_standbys = !standbys.is_empty();
+        let attempts = standbys.into_iter().filter(|(_, is_responsive)| *is_responsive).map(|(host, _)| async move {
             let mut actions = queries.iter().filter(|query| query.host == host).flat_map(|query| &query.action);
             let status =
                 actions.find(|query| ActionSpec::of(&query.action).replica == Some(ReplicaOperation::Status))?;
             let params = json!({ "server": status.params.get("server")? });
             let response = self.sessions.sample(&host, ReplicaCheckUpstreamParams::SPEC.name, &params, timeout).await;
             let response = response.inspect_err(|fault| tracing::debug!(%host, %fault, "cannot check the upstream"));
-            Some((host, response.ok()?.get("reachable")?.as_bool()?))
+            match response {
+                // A server that is starting or stopping is neither lost nor serving.
+                Ok(found) => Some((host, found["reachable"].as_bool().filter(|_| found["rejecting"] != true))),
+                Err(fault) => (!AGENT_FAULTS.contains(&fault.code.as_str())).then_some((host, None)),
+            }
         });
-        let mut logins = StandbyLogins::default();
-        for (host, is_reachable) in join_all(attempts).await.into_iter().flatten() {
-            if is_reachable { &mut logins.succeeded } else { &mut logins.failed }.insert(host);
+        let responses: Vec<(HostName, Option<bool>)> = join_all(attempts).await.into_iter().flatten().collect();
+
+        let hosts_with = |result: bool| {
+            responses.iter().filter(|(_, own)| *own == Some(result)).map(|(host, _)| host.clone()).collect()
+        };
+        StandbyLogins {
+            succeeded: hosts_with(true),
+            failed: hosts_with(false),
+            is_unanswered: has_standbys && responses.is_empty(),
         }
-        logins
     }
 }

@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 
 use baton_engine::{
-    failure_detection::{CoordinatorHealthReport, FailureDetectionInput, detect_failure},
+    failure_detection::{
+        CoordinatorHealthReport, CounterEvidence, FailureDetectionInput, PrimaryVerdict, has_failed_probe,
+        judge_primary,
+    },
+    level::FeatureLevel,
     state::{self, MemberUnavailability},
 };
 use baton_model::{
@@ -87,12 +91,16 @@ impl<'a> GroupObservations<'a> {
     }
 
     /// Returns the variables for `member`. [`baton_model::group::REPAIR_VARIABLES`] lists them.
-    pub fn scope(&self, member: &MemberName) -> ExpressionScope {
+    pub fn scope(&self, member: &MemberName, level: FeatureLevel) -> ExpressionScope {
         let group = self.group;
         let is_standby = |member: &MemberName| *member != group.primary && !group.standings.contains_key(member);
         let standbys: Vec<&MemberName> = self.definition.members.keys().filter(|member| is_standby(member)).collect();
         let has_failed = |component: &&ComponentName| {
-            self.has_failed(member, &FailoverCondition { any: vec![(*component).clone()], all: Vec::new() })
+            self.check(
+                member,
+                &FailoverCondition { any: vec![(*component).clone()], all: Vec::new() },
+                has_failed_probe,
+            )
         };
         let host = group.definition.replication.as_ref().and_then(|rule| rule.hosts.get(member));
         let member = json!({
@@ -102,7 +110,7 @@ impl<'a> GroupObservations<'a> {
             "detached": matches!(group.standings.get(member), Some(MemberUnavailability::Detached { .. })),
             "reachable": self.is_reachable(member),
             "responding": self.is_responding(member),
-            "failed": self.has_failed(member, &self.policy.condition),
+            "failed": self.has_failed(member),
             "failed_components": self.definition.components.keys().filter(has_failed).collect::<Vec<_>>(),
             "replicating": self.is_replicating(member),
             "cascading": host.map(|host| self.is_cascading(host)),
@@ -119,7 +127,7 @@ impl<'a> GroupObservations<'a> {
             "standbys": standbys,
             "repairable_components": self.repairable_components(),
         });
-        let synchronous = json!({ "needs_update": self.set_needs_update() });
+        let synchronous = json!({ "needs_update": self.set_needs_update(level) });
         [("member", member), ("group", of_group), ("synchronous", synchronous)]
             .map(|(name, value)| (name.to_owned(), value))
             .into()
@@ -144,11 +152,51 @@ impl<'a> GroupObservations<'a> {
         Some(self.is_reachable(member)? && status.status.role != ReplicationRole::Unknown)
     }
 
-    fn has_failed(&self, member: &MemberName, condition: &FailoverCondition) -> bool {
+    /// Whether the group file may be wrong about the member's role. A repair could then promote a standby beside the real
+    /// primary, or overwrite that primary.
+    pub fn may_contradict_file(&self, member: &MemberName) -> bool {
+        if *member != self.group.primary {
+            let observations = self.sessions.observations();
+            let hosts = self.definition.members[member].hosts.values().flat_map(|hosts| &hosts.0);
+            let mut own = hosts
+                .filter_map(|host| observations.get(host))
+                .flatten()
+                .filter(|seen| seen.group == self.definition.name);
+            return own
+                .any(|seen| seen.evidence.history.predates_definition && seen.health != ComponentHealth::Stopped);
+        }
+
+        let Some(host) = self.group.primary_database_host().filter(|_| self.group.ended.is_empty()) else {
+            return false;
+        };
+        let was_primary =
+            self.samples.values().filter_map(|hosts| hosts.get(host)).any(|kept| kept.primary().is_some());
+        let is_standby = self.replication.get(member).is_some_and(|own| own.status.role == ReplicationRole::Standby);
+        !was_primary
+            && (is_standby || self.definition.members.keys().any(|other| self.is_responding(other) != Some(true)))
+    }
+
+    /// No repair helps a server that commits, so the standbys' logins are not checked.
+    fn has_failed(&self, member: &MemberName) -> bool {
+        let server =
+            self.group.primary_database_host().filter(|_| self.is_reachable(&self.group.primary) == Some(true));
+        let evidence =
+            CounterEvidence { unchecked: server.into_iter().cloned().collect(), ..CounterEvidence::default() };
+        self.check(member, &self.policy.condition, |input, reports| {
+            judge_primary(input, reports, &evidence) == PrimaryVerdict::Failed
+        })
+    }
+
+    fn check(
+        &self,
+        member: &MemberName,
+        condition: &FailoverCondition,
+        holds: impl Fn(&FailureDetectionInput<'_>, &[CoordinatorHealthReport]) -> bool,
+    ) -> bool {
         let hosts = baton_planner::assign::hosts_of_components(self.definition, member);
         let coordinators = self.survey.coordinators;
         let input = FailureDetectionInput { group: &self.definition.name, condition, hosts: &hosts, coordinators };
-        detect_failure(&input, &self.reports).is_some()
+        holds(&input, &self.reports)
     }
 
     /// The components that have failed on some host in a way that a run can put right. A stopped server is not among
@@ -179,10 +227,7 @@ impl<'a> GroupObservations<'a> {
         let primary = &self.group.primary;
         let is_sampled_up = self.replication.get(primary).is_none_or(|own| own.status.role == ReplicationRole::Primary);
         let has_its_data = !self.group.replication.is_primary_outdated;
-        is_sampled_up
-            && has_its_data
-            && self.is_reachable(primary) == Some(true)
-            && !self.has_failed(primary, &self.policy.condition)
+        is_sampled_up && has_its_data && self.is_reachable(primary) == Some(true) && !self.has_failed(primary)
     }
 
     /// Unknown while the primary is down, because every standby then stops replicating.
@@ -236,7 +281,7 @@ impl<'a> GroupObservations<'a> {
     }
 
     /// Whether the synchronous standby set, or the primary's setting, differs from what the servers allow now.
-    fn set_needs_update(&self) -> Option<bool> {
+    fn set_needs_update(&self, level: FeatureLevel) -> Option<bool> {
         let (group, rule) = (self.group, self.group.definition.replication.as_ref()?);
         let is_usable = |member: &MemberName| !group.standings.contains_key(member);
         // A standby that does not answer is detached first, so that the repair does not wait for it.
@@ -244,7 +289,7 @@ impl<'a> GroupObservations<'a> {
         if !self.is_primary_up() || !rule.hosts.iter().all(has_answered) {
             return None;
         }
-        let desired = group.replication.desired_set(rule, &group.primary, is_usable, &self.replicas)?;
+        let desired = group.replication.desired_set(rule, &group.primary, is_usable, &self.replicas, level)?;
         let (set, setting) = (&group.replication.set, &self.replicas.get(rule.hosts.get(&group.primary)?)?.quorum);
         let is_recorded = (set.required_acks, &set.standbys) == (desired.required_acks, &desired.standbys);
         Some(set.is_changing || !is_recorded || *setting != Some(desired.quorum()))

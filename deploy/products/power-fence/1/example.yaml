@@ -1,5 +1,5 @@
 group: orders
-use: [postgresql@2, power-fence@1]
+use: [postgresql@3, power-fence@1]
 primary: a1
 members:
   a1: { hosts: { database: pg1 } }

@@ -26,10 +26,10 @@ hooks:
       net.virtual_ip: { absent: true }
       undo: { net.virtual_ip: {} }
   after_promote:
-    # Without a lease, the role moves before the old primary's agent has removed the address.
+    # Without a lease, the role moves before the old primary's agent has removed the address, which can take 15 s.
     - name: Assign the virtual IP to the primary
       on: "new.${vars.virtual_ip_role}"
-      retry: { attempts: 5, delay: 1s }
+      retry: { attempts: 20, delay: 1s }
       net.virtual_ip: {}
 cases:
   - when: feature_level >= 8

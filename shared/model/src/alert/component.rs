@@ -92,7 +92,13 @@ fn failed(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
     let detail = match down.first() {
         Some(first) => {
             let hosts = format_names(down.iter().map(|view| view.host.as_str()).collect());
-            format!("{} has failed on {hosts}{}", first.component, output_suffix(&first.what))
+            let is_trigger =
+                group.automatic.as_ref().is_some_and(|automatic| automatic.watches.contains(&first.component));
+            let doubt = match is_trigger && down.iter().any(|view| view.never_passed && is_of_primary(group, view)) {
+                true => "; this probe has never passed, so it starts no failover",
+                false => "",
+            };
+            format!("{} has failed on {hosts}{}{doubt}", first.component, output_suffix(&first.what))
         }
         None if is_outage => format!("{} is not running on any member", component.component),
         None => return None,
@@ -109,6 +115,12 @@ fn failed(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
             let start = restore_command(group, &down).filter(|_| lacks_only_virtual_ip(group)).or(start);
             Alert::for_group(group, &key, AlertSeverity::Critical, message)
                 .with_command(start.unwrap_or_else(|| recovery_command(group)))
+        }
+        false if down.iter().any(|view| view.server_commits) => {
+            let message = format!(
+                "the primary commits, but {detail}; compare the group file with the server's address, port and process"
+            );
+            Alert::for_group(group, &key, AlertSeverity::Critical, message).with_command(status_command(group))
         }
         false if component.route.is_some() && !component.exclusive => {
             let message = format!("clients may not reach the primary: {detail}");

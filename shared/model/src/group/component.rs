@@ -102,6 +102,15 @@ impl MonitoredComponent {
         TimeSpan(self.max_probe_interval().0.saturating_add(self.timeout.0).saturating_mul(self.checks.into()))
     }
 
+    /// Whether the probe only checks the group's PostgreSQL server, as those of the product do.
+    pub fn probes_server(&self) -> bool {
+        let argv = self.probe["command"]["argv"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let has = |suffix: &str| argv.clone().any(|argument| argument.ends_with(suffix));
+        let is_postmaster =
+            self.probe.get("process").is_some() && self.stop_action_that(Capability::StopsServer).is_some();
+        is_postmaster || (has("/pg_isready") && has("--port=${vars.port}"))
+    }
+
     /// Whether all hosts probe the same thing, so that only the result from the primary's hosts counts.
     pub fn is_judged_on_primary(&self) -> bool {
         self.probe.get("dns_record").is_some()

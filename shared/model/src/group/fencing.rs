@@ -34,6 +34,12 @@ impl fmt::Display for GroupConfigIssue {
 }
 
 impl Group {
+    /// Whether the synchronous standbys fence the primary, which then needs no lease.
+    pub fn is_fenced_by_standbys(&self) -> bool {
+        self.lease.is_none()
+            && self.replication.as_ref().is_some_and(|section| section.fencing == super::FencingMode::Standbys)
+    }
+
     /// Returns the problems that could leave the old primary unfenced, most important first. Empty if the old primary
     /// is fenced or the risk is accepted.
     pub fn fencing_gaps(&self) -> Vec<GroupConfigIssue> {
@@ -44,7 +50,7 @@ impl Group {
     /// Detects automatic failover after which the old primary could keep serving.
     fn unfenced_failover(&self) -> Option<GroupConfigIssue> {
         let Some(AutomaticFailoverSetting::Policy(policy)) = &self.automatic else { return None };
-        if policy.mode != FailoverPolicyMode::On || policy.two_primaries.is_some() {
+        if policy.mode != FailoverPolicyMode::On || policy.two_primaries.is_some() || self.is_fenced_by_standbys() {
             return None;
         }
         let (reason, remedy) = if self.lease.is_none() {

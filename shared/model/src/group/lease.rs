@@ -60,6 +60,14 @@ pub const AGENT_RECONNECT_TIME: TimeSpan = TimeSpan(FIRST_MESSAGE_TIMEOUT.0 + ST
 const CLOCK_DRIFT_DIVISOR: u64 = 10;
 
 impl Lease {
+    /// The limits of a group that its standbys fence: `lasts` is the maximum age of an order, and expires nothing.
+    pub fn timeouts_without_lease(unreachable_after: TimeSpan) -> Self {
+        Self {
+            lasts: TimeSpan(unreachable_after.0 * 2).max(TimeSpan::from_secs(5)),
+            stop_within: TimeSpan::from_secs(2),
+        }
+    }
+
     /// Returns how long after the last renewal all primary-only components are guaranteed to have stopped.
     ///
     /// It is the sum of the lease duration, `stop_within`, [`STOP_DELAY_MAX`] and [`FIRST_MESSAGE_TIMEOUT`], plus 10%

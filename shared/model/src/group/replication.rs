@@ -95,4 +95,7 @@ pub enum FencingMode {
     Lease,
     /// Too few standbys remain connected to it to confirm a commit. It may serve stale reads until its lease expires.
     Quorum,
+    /// Like `quorum`, for a group without a lease. If its standbys cannot fence it, an operator must vouch that it is off.
+    /// With a lease, this means `lease`.
+    Standbys,
 }

@@ -146,7 +146,7 @@ fn check_replication(group: &Group, section: &ManagedReplication) -> Vec<GroupCo
             btn::MISSING_KEY,
             &["replication"],
             message,
-            "use postgresql@2, or set self_healing: true in the vars of postgresql@1",
+            "use postgresql@3, or set self_healing: true in the vars of postgresql@1",
         ));
     }
     let is_database = |component: &MonitoredComponent| component.stop_action_that(Capability::StopsServer).is_some();
@@ -158,10 +158,20 @@ fn check_replication(group: &Group, section: &ManagedReplication) -> Vec<GroupCo
         let message = "failsafe mode requires a lease, and one exclusive component that uses pg.stop".to_owned();
         issues.push(issue(btn::CONTRADICTION, &["replication", "failsafe_mode"], message, "add them, or turn it off"));
     }
-    let mut others = group.components.iter().filter(|(_, component)| component.exclusive && !is_database(component));
-    if let Some((name, _)) = others.next().filter(|_| section.fencing == FencingMode::Quorum) {
-        let message = format!("quorum fencing fences only the database, but component {name} is exclusive too");
-        issues.push(issue(btn::CONTRADICTION, &["replication", "fencing"], message, "use fencing: lease"));
+
+    // A virtual IP only routes: a client that reaches the wrong holder cannot commit.
+    let needs_lease = |component: &MonitoredComponent| {
+        component.exclusive && !is_database(component) && component.probe.get("virtual_ip").is_none()
+    };
+    if let Some((name, _)) = group.components.iter().find(|(_, component)| needs_lease(component)) {
+        if section.fencing == FencingMode::Quorum {
+            let message = format!("quorum fencing fences only the database, but component {name} is exclusive too");
+            issues.push(issue(btn::CONTRADICTION, &["replication", "fencing"], message, "use fencing: lease"));
+        } else if group.is_fenced_by_standbys() {
+            let message = format!("the standbys fence only the database, but component {name} is exclusive too");
+            let remedy = "add lease: { lasts: 5s, stop_within: 2s }";
+            issues.push(issue(btn::CONTRADICTION, &["components", name.as_str()], message, remedy));
+        }
     }
     issues
 }

@@ -13,7 +13,7 @@ use crate::{
 const QUOTED_OUTPUT_MAX: usize = 160;
 
 pub(crate) fn is_up(view: &ComponentView) -> bool {
-    matches!(view.health, Some(ComponentHealth::Healthy | ComponentHealth::Intruding))
+    view.server_commits || matches!(view.health, Some(ComponentHealth::Healthy | ComponentHealth::Intruding))
 }
 
 pub(crate) fn is_of_primary(group: &GroupView, view: &ComponentView) -> bool {
@@ -49,7 +49,7 @@ pub(crate) fn primary_has_failed(group: &GroupView, views: &[&ComponentView]) ->
     // that case.
     group.dual_active.is_empty()
         && required.peek().is_some()
-        && required.all(|view| is_watched(view) && is_unexpectedly_down(view))
+        && required.all(|view| is_watched(view) && is_unexpectedly_down(view) && !view.server_commits)
 }
 
 pub(crate) fn is_unexpectedly_down(view: &ComponentView) -> bool {

@@ -227,6 +227,12 @@ pub struct ComponentView {
     /// Whether that runbook can put the reported failure right.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub repairable: bool,
+    /// The probe fails, and has not passed on this host since it was defined. It starts no failover.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub never_passed: bool,
+    /// The probe of the database server fails, but the server commits.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub server_commits: bool,
     /// The longest time that the probes need to detect a failure. Older coordinators do not send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detection_time: Option<TimeSpan>,

@@ -87,12 +87,15 @@ pub async fn build(
         vars["permanent_slots"] = json!([SLOT]);
         lab.world.servers[0].run(&format!("SELECT pg_create_physical_replication_slot('{SLOT}', true)")).await?;
     }
-    // With a lease, a new primary or a restarted agent has one second to reach a leader before the server is stopped.
-    // The machine's load would then decide the result of a cell.
-    let overrides = json!({ "vars": vars, "lease": null, "samples": { "replication": { "every": "1s" } } });
+
+    let mut overrides = json!({ "vars": vars, "samples": { "replication": { "every": "1s" } } });
     lab.write_group("observe")?;
     if product_version > 1 {
         lab.group_file.merge("replication: { synchronous: { count: 1 } }")?;
+    } else {
+        // With a lease, a new primary or a restarted agent has one second to reach a leader before the server is stopped.
+        // The machine's load would then decide the result of a cell.
+        overrides["lease"] = json!(null);
     }
     lab.group_file.apply_overrides(&lab.cluster, &overrides.to_string())?;
 

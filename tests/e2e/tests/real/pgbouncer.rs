@@ -158,7 +158,7 @@ fn check_no_write_is_lost(server: &VirtualHost, clients: &PooledClients) -> Resu
 fn group_file_of_the_manual_has_at_most_twenty_lines() {
     let group = manual_block(SECTION, "yaml").expect("a group file");
     assert!(group.lines().count() <= 20, "{group}");
-    assert!(group.contains("use: [postgresql@2, virtual-ip@1, pgbouncer@1]\n") && group.contains("service.restart"));
+    assert!(group.contains("use: [postgresql@3, virtual-ip@1, pgbouncer@1]\n") && group.contains("service.restart"));
 }
 
 mod long {

@@ -8,6 +8,11 @@ use std::{
 
 use crate::repository;
 
+#[path = "../../../../cli/build/product_files.rs"]
+mod product_files;
+
+pub use product_files::product_files;
+
 /// Returns the directory `deploy/products/NAME/VERSION` of each version of each product, with its `NAME@VERSION`.
 pub fn versions() -> Vec<(String, PathBuf)> {
     let directories = |parent: &Path| list(parent).into_iter().filter(|(_, path)| path.is_dir());

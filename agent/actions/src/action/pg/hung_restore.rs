@@ -62,7 +62,7 @@ async fn is_hung(location: &PgServer, context: &ActionContext) -> Result<bool, F
 async fn restart_without_restore_command(location: &PgServer, context: &ActionContext) -> Result<(), ActionFailure> {
     let (server, before) = find_and_inspect(location, context).await?;
     context.output().line(format!("restarting {} without its restore_command, which hangs", server.name));
-    server.save_wal_sources(&before, None, true)?;
+    server.save_wal_sources(&before, None, None, true)?;
     server.write_settings(&before, &[("restore_command", "")])?;
     stop_standby(&server, context).await?;
     let after = start(&server, PgRole::Standby, context).await?;

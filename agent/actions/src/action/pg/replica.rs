@@ -25,7 +25,7 @@ use crate::{
 mod catch_up;
 mod check_upstream;
 mod promote;
-mod quorum;
+pub(super) mod quorum;
 mod resume_replication;
 mod status;
 mod stop;

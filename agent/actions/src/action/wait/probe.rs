@@ -141,7 +141,9 @@ async fn resolve_addresses(
     port: u16,
     deadline: Instant,
 ) -> Result<Vec<SocketAddr>, String> {
-    match timeout_at(deadline, resolve(resolver, host, port)).await {
+    // The caller's own timeout must not come first, because it would blame the service.
+    let margin = deadline.saturating_duration_since(Instant::now()) / 10;
+    match timeout_at(deadline - margin, resolve(resolver, host, port)).await {
         Ok(resolved) => resolved.map_err(|error| error.to_string()),
         Err(_) => Err(format!("timed out resolving {host}")),
     }

@@ -17,6 +17,8 @@ const PRIMARY_CONNINFO: &str = "primary_conninfo";
 /// Saved as an empty string if the command is not set in `postgresql.auto.conf`, but in another file.
 const RESTORE_COMMAND: &str = "restore_command";
 const TIMELINE: &str = "timeline";
+/// The run that saved `primary_conninfo`.
+const RUN: &str = "run";
 
 impl LocalPgServer {
     fn saved_sources(&self) -> Option<String> {
@@ -41,11 +43,13 @@ impl LocalPgServer {
         &self,
         status: &LocalPgServerStatus,
         conninfo: Option<&str>,
+        run: Option<&str>,
         has_restore_command: bool,
     ) -> Result<(), Fault> {
         let (before, timeline) = (self.saved_sources(), self.timeline(&status.control).to_string());
         let command = self.auto_conf_value(RESTORE_COMMAND);
         let mut settings = Vec::from_iter(conninfo.map(|conninfo| (PRIMARY_CONNINFO, conninfo)));
+        settings.extend(conninfo.and(run).map(|run| (RUN, run)));
         if has_restore_command && command.as_deref() != Some("") {
             settings.push((RESTORE_COMMAND, command.as_deref().unwrap_or_default()));
         }
@@ -56,6 +60,10 @@ impl LocalPgServer {
         }
         let written = self.write_file(&self.data.join(SAVED_SOURCES_FILE), text.as_bytes(), 0o600);
         written.map_err(|error| self.file_access_fault(&error))
+    }
+
+    pub fn run_that_stopped_replication(&self) -> Option<String> {
+        value_of(&self.saved_sources()?, RUN)
     }
 
     pub fn saved_primary_conninfo(&self) -> Option<String> {

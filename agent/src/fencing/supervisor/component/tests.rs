@@ -86,6 +86,7 @@ impl MockComponent {
             forced: false,
             fast_detection: None,
             failsafe_standbys: Default::default(),
+            supervision: Default::default(),
         };
         let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
         let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list: vec![assignment] });

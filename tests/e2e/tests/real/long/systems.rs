@@ -86,13 +86,9 @@ impl PackageTestHost {
         self.shell("baton apply /root/files/worker/group.yaml --reason trial").map(drop)
     }
 
-    /// Waits until `baton-agent --may-restart` gives the expected result.
-    fn wait_until_restartable(&self, expected: bool) -> Result<()> {
-        poll_until(TIMEOUT, "expected result of --may-restart", || {
-            let refused = self.shell("baton-agent --may-restart").err();
-            ensure!(refused.is_none() == expected, "{refused:?}");
-            Ok(())
-        })
+    /// Waits until a check such as `baton-agent --may-restart` succeeds.
+    fn wait_for_consent(&self, flag: &str) -> Result<()> {
+        poll_until(TIMEOUT, flag, || self.shell(&format!("baton-agent {flag}")).map(drop))
     }
 
     fn run_scenario(&self) -> Result<()> {
@@ -117,7 +113,7 @@ impl PackageTestHost {
         // Use a lease that outlasts the coordinator's restart during the package upgrade.
         self.apply("lease: { lasts: 60s, stop_within: 5s }")?;
         self.shell("baton run worker start --yes --reason trial")?;
-        self.wait_until_restartable(false)?;
+        self.wait_for_consent("--may-restart")?;
 
         let seen =
             || Ok::<_, anyhow::Error>((self.property("baton-agent", "MainPID")?, self.property("worker", "MainPID")?));
@@ -125,31 +121,25 @@ impl PackageTestHost {
         let (before, configuration) = (seen()?, files()?);
         ensure!(before.1 != "0", "the worker runs");
         let output = self.install(2)?;
-        ensure!(output.contains("BTN-0485") && output.contains("baton-agent was not restarted"), "{output}");
-        ensure!(
-            seen()? == before && files()? == configuration,
-            "an upgrade must not restart a process or change a file"
-        );
-        ensure!(
-            self.shell("dpkg --remove baton-agent").is_err() && seen()? == before,
-            "a primary's agent is not removed"
-        );
-
-        // Without a lease, stopping the agent does not stop the service.
-        self.apply("")?;
-        self.wait_until_restartable(true)?;
-        self.install(2)?;
+        self.wait_for_consent("--may-restart")?;
         let after = seen()?;
-        ensure!(after.0 != before.0 && after.1 == before.1, "only the agent must be restarted: {before:?} {after:?}");
+        ensure!(
+            after.0 != before.0 && after.1 == before.1,
+            "only the agent must restart: {before:?} {after:?} {output}"
+        );
+        ensure!(files()? == configuration, "an upgrade must not change a file");
+        let refusal = self.shell("! dpkg --remove baton-agent")?;
+        ensure!(refusal.contains("BTN-0485") && seen()? == after, "a primary's agent is not removed: {refusal}");
 
-        // Wait, because a newly started agent does not know yet whether it can be restarted safely.
-        self.wait_until_restartable(true)?;
+        // Without a lease, no failover relies on the agent.
+        self.apply("")?;
+        self.wait_for_consent("--may-remove")?;
         self.shell("dpkg --remove baton-agent")?;
         let output = self.install(2)?;
         let start = "systemctl enable --now baton-agent";
         ensure!(output.contains(start) && self.property("baton-agent", "MainPID")? == "0", "{output}");
         self.shell(start)?;
-        self.wait_until_restartable(true)?;
+        self.wait_for_consent("--may-remove")?;
         self.shell(&format!("dpkg --remove {}", PACKAGES.join(" ")))?;
         ensure!(
             files()? == configuration && self.property("worker", "MainPID")? == before.1,

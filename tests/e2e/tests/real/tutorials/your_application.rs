@@ -87,10 +87,11 @@ mod long {
             site.run("baton apply shop.yaml --reason 'add a lease'")?;
             site.wait_for_output("baton status shop", "lease of 15s: db2")?;
 
-            site.run_on("db2", "systemctl restart baton-agent")?;
-            site.wait_for_output("baton status shop || true", "baton plan shop start")?;
-            site.run("baton run shop start --yes")?;
-            redis(site, "db2", "INCR writes")?;
+            // The suspended lease keeps Redis writable while the agent is away.
+            poll_until(TIMEOUT, "consent to a restart", || site.run_on("db2", "baton-agent --may-restart"))?;
+            site.run_on("db2", "systemctl stop baton-agent")?;
+            redis(site, "db2", "SET probe 1 | grep OK")?;
+            site.run_on("db2", "systemctl start baton-agent")?;
             site.check_agent_logs()
         });
     }

@@ -42,7 +42,7 @@ const CHECKPOINTER_QUERY: &str = "SELECT min(pid), bool_or(wait_event IN ('Check
 const HEARTBEAT_QUERY: &str = "SELECT pg_logical_emit_message(true, 'baton', ''::text)::text,
     set_config('synchronous_commit', 'local', true)";
 
-pub(super) struct SynchronousSetting {
+pub struct SynchronousSetting {
     standby_names: String,
     waits_for_standbys: bool,
 }
@@ -69,7 +69,7 @@ impl SynchronousSetting {
     }
 }
 
-pub(super) async fn read_setting(session: &PgSession) -> Result<SynchronousSetting, Fault> {
+pub async fn read_setting(session: &PgSession) -> Result<SynchronousSetting, Fault> {
     let standby_names = session.row("SELECT current_setting($1)", &[&STANDBY_NAMES]).await?.get(0);
     Ok(SynchronousSetting::new(standby_names, &read_synchronous_commit(session).await?))
 }

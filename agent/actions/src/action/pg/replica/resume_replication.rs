@@ -18,6 +18,16 @@ use crate::action::{
 impl HostAction for ReplicaResumeReplicationParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let (server, _) = find_and_inspect(&self.server, context).await?;
+        // The earlier run may have moved the role. This standby then fences the server that it used to follow.
+        let undone = context.task().filter(|task| task.step.0.ends_with("/undo"));
+        if let Some((task, run)) = undone.zip(server.run_that_stopped_replication())
+            && task.run.to_string() != run
+        {
+            return Ok(DryRunObservation::InPlace {
+                note: format!("replication on {} was stopped by {run}", server.name),
+            });
+        }
+
         Ok(match server.has_saved_wal_sources() {
             true => DryRunObservation::Differs { change: format!("resume replication on {}", server.name) },
             false => DryRunObservation::InPlace { note: format!("replication on {} is not stopped", server.name) },

@@ -98,7 +98,8 @@ impl ConnectedServer<'_> {
         let (conninfo, restore_command, standby_names): (&str, &str, &str) = (row.get(0), row.get(1), row.get(2));
         let is_temporary = application_name(conninfo).as_deref() == Some(CATCH_UP_APPLICATION_NAME);
         let site_conninfo = Some(conninfo).filter(|conninfo| !conninfo.is_empty() && !is_temporary);
-        self.server.save_wal_sources(&self.status, site_conninfo, !restore_command.is_empty())?;
+        let run = self.context.task().map(|task| task.run.to_string());
+        self.server.save_wal_sources(&self.status, site_conninfo, run.as_deref(), !restore_command.is_empty())?;
         let (blocking, mut settings) = (quorum::blocking_standby_names(), vec![("primary_conninfo", "")]);
         if !restore_command.is_empty() {
             settings.push(("restore_command", ""));

@@ -188,7 +188,7 @@ fn install_release(site: &TutorialSite) -> Result<()> {
     site.run(&format!("dpkg-deb --extract {released}/baton_*.deb .released"))?;
     let baton = ".released/usr/bin/baton";
     site.run(&format!("{baton} cluster init db1 db2 witness --agents db1,db2"))?;
-    edit(site, "orders.yaml", "postgresql@2", "postgresql@1")?;
+    edit(site, "orders.yaml", "postgresql@3", "postgresql@1")?;
     edit(site, "orders.yaml", "replication: { synchronous: { count: 1 } }\n", "  self_healing: true\n")?;
     site.run(&format!("{baton} policy orders.yaml --to policy"))?;
     for name in ["db1", "db2", "witness"] {
@@ -230,6 +230,14 @@ fn playbook_upgrades_a_release_without_stopping_the_primary() {
         site.run("baton switchover orders --yes")?;
         under_writer(site, || site.run(PLAY).map(drop))?;
         ensure!(runs_installed_program(site, "db1", "baton-agent"));
+        wait_until_protected(site, "db2", 1)?;
+
+        // Unlike the released agent, this one restarts under a primary with a lease.
+        let read_pid = || site.run_on("db2", "systemctl show -p MainPID --value baton-agent");
+        let pid = read_pid()?;
+        site.run_on("db2", "touch /etc/baton/agent.toml")?;
+        under_writer(site, || site.run(PLAY).map(drop))?;
+        ensure!(read_pid()? != pid, "the primary's agent was not restarted");
         wait_until_protected(site, "db2", 1)?;
         assert_unchanged(site, "")
     });

@@ -58,7 +58,7 @@ fn define_group(site: &TutorialSite) -> Result<()> {
     let tutorial = group_file();
     let (start, rest) = tutorial.split_once("hosts:\n").context("no hosts")?;
     let variables = rest.split_once("vars:\n").context("no variables")?.1;
-    fs::write(site.path("orders.yaml"), start.replace("use: postgresql@2\n", "") + &keys + variables)?;
+    fs::write(site.path("orders.yaml"), start.replace("use: postgresql@3\n", "") + &keys + variables)?;
     site.run("baton policy orders.yaml --to policy")?;
     follow_sections(site, &[4])?;
     site.run("baton apply orders.yaml --reason test").map(drop)
@@ -136,6 +136,8 @@ fn failover_needs_an_operator_if_the_device_fails() {
         wait_until_protected(site, "db1", 1)?;
         site.run_on("db2", "echo wrong > /etc/baton/secrets/power_fence")?;
         site.run_on("db1", "kill -STOP $(systemctl show -p MainPID --value baton-agent)")?;
+        // A silent agent alone starts no failover.
+        site.run_on("db1", "systemctl kill --signal=KILL postgresql@15-orders")?;
         site.wait_for_output("baton runs orders", "aborted")?;
         ensure!(is_on(site, "db1") && query(site, "db2", "SELECT pg_is_in_recovery()")? == "t");
         site.wait_for_output("baton status orders", "skips the power-off")?;

@@ -1,0 +1,152 @@
+//! Tracks how much each probe proves, and which components only the agent has stopped.
+
+use baton_model::{
+    action::{ActionSpec, Capability},
+    assignment::{
+        AssignedComponent, ComponentHealth, ComponentProbeResult, HostRole, ProbeEvidence, ProbeHistory,
+        RoleAssignment, StopAction,
+    },
+    group::ComponentProbe,
+    ids::{Epoch, GroupName},
+    time::Moment,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{ComponentKey, ComponentStopReason, HostState, RequiredComponentStop};
+
+/// The history of one component, for the next agent process.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredProbeHistory {
+    key: ComponentKey,
+    epoch: Epoch,
+    history: ProbeHistory,
+}
+
+/// Updates the report of component `spec` when the assignment `new` replaces `old`.
+pub(super) fn carry_over(
+    report: &mut ComponentProbeResult,
+    old: Option<&RoleAssignment>,
+    new: &RoleAssignment,
+    spec: &AssignedComponent,
+) {
+    let before = old.and_then(|old| old.components.iter().find(|before| before.component == spec.component));
+    let has_moved = old.is_some_and(|old| old.epoch != new.epoch);
+    let was_stopped = report.health == ComponentHealth::Stopped;
+    let history = &mut report.evidence.history;
+
+    // A probe that names the primary changes with every move, and is no new definition.
+    if before.is_none_or(|before| before.probe != spec.probe && !has_moved) {
+        history.never_passed = true;
+        history.passed_as_standby = false;
+    }
+    history.passed_as_standby &= new.part == HostRole::Standby && !spec.exclusive;
+    history.stopped_by_agent.take_if(|_| has_moved);
+
+    let is_newly_forbidden = match (old, before.filter(|before| before.exclusive)) {
+        (None, _) => new.supervision.was_never_primary,
+        (Some(_), None) => true,
+        // A corrected stop action must take effect on a component that could not be stopped.
+        (Some(old), Some(before)) => {
+            (old.member != new.member && new.member.is_some()) || (before.stop != spec.stop && was_stopped)
+        }
+    };
+    history.predates_definition = (history.predates_definition || is_newly_forbidden)
+        && spec.exclusive
+        && new.part == HostRole::Standby
+        && !has_moved;
+}
+
+impl HostState {
+    pub fn evidence(&self, key: &ComponentKey) -> ProbeEvidence {
+        self.components.get(key).map(|record| record.report.evidence).unwrap_or_default()
+    }
+
+    pub fn update_evidence(&mut self, key: &ComponentKey, update: impl FnOnce(&mut ProbeEvidence)) {
+        let Some(record) = self.components.get_mut(key) else { return };
+        let before = record.report.evidence;
+        update(&mut record.report.evidence);
+        if record.report.evidence != before {
+            self.version += 1;
+            record.version = self.version;
+        }
+    }
+
+    /// Records that the probe of `spec` has passed. While a task runs, the component may be about to stop.
+    pub fn record_passed(&mut self, key: &ComponentKey, spec: &AssignedComponent, is_task_running: bool) {
+        let Some(assignment) = self.assigned.of(&key.0).filter(|assignment| assignment.components.contains(spec))
+        else {
+            return;
+        };
+        // A process that is missing on a standby says nothing about the primary's, and a failover may start it.
+        let is_local = matches!(spec.probe, Ok(ComponentProbe::Service(_) | ComponentProbe::Process(_)));
+        let passes_as_standby =
+            assignment.part == HostRole::Standby && !spec.exclusive && !is_local && !is_task_running;
+
+        let ProbeEvidence { mut history, server_commits, .. } = self.evidence(key);
+        // Until the new health is recorded, the earlier failure must not look credible.
+        if let Some(record) = self.components.get_mut(key).filter(|_| history.never_passed || server_commits)
+            && record.report.health == ComponentHealth::Failed
+        {
+            record.report.health = ComponentHealth::Unknown;
+        }
+        history.never_passed = false;
+        history.passed_as_standby |= passes_as_standby;
+        self.update_evidence(key, |evidence| *evidence = ProbeEvidence { history, ..ProbeEvidence::default() });
+    }
+
+    pub(super) fn update_history(&mut self, key: &ComponentKey, health: ComponentHealth) {
+        self.update_evidence(key, |evidence| match health {
+            ComponentHealth::Healthy => evidence.history.stopped_by_agent = None,
+            ComponentHealth::Stopped => {
+                let history = ProbeHistory { predates_definition: false, ..evidence.history };
+                *evidence = ProbeEvidence { history, ..ProbeEvidence::default() };
+            }
+            ComponentHealth::Failed | ComponentHealth::Unknown | ComponentHealth::Intruding => {}
+        });
+    }
+
+    /// Records that the agent begins to stop a component that was running.
+    pub fn record_agent_stop(&mut self, key: &ComponentKey, stopping: &RequiredComponentStop, now: Moment) {
+        let keeps_role = match stopping.reason {
+            ComponentStopReason::LeaseExpired
+            | ComponentStopReason::AgentShutdown
+            | ComponentStopReason::Unconfirmed => true,
+            ComponentStopReason::Standby | ComponentStopReason::Yielding => false,
+        };
+        if keeps_role && self.assigned.of(&key.0).is_some_and(|assignment| assignment.epoch == stopping.epoch) {
+            self.update_evidence(key, |evidence| evidence.history.stopped_by_agent = Some(now));
+        }
+    }
+
+    /// Records that a task of the group begins or ends with this action. If it stops something, that is meant to stay down.
+    pub fn record_task(&mut self, group: &GroupName, task: &StopAction) {
+        let assigned = self.assigned.clone();
+        let Some(assignment) = assigned.of(group) else { return };
+        let spec = ActionSpec::of(&task.action);
+        let stops = spec.has_any(&[Capability::StopsService, Capability::StopsProcesses, Capability::StopsServer])
+            || assignment.components.iter().any(|component| component.stop.as_ref() == Some(task));
+
+        for component in &assignment.components {
+            self.update_evidence(&(group.clone(), component.component.clone()), |evidence| {
+                evidence.history.stopped_by_agent.take_if(|_| stops);
+                evidence.history.passed_as_standby &= !stops && !spec.has(Capability::RunsProgram);
+            });
+        }
+    }
+
+    pub fn stored_history(&self) -> Vec<StoredProbeHistory> {
+        let stored = self.components.iter().filter_map(|(key, record)| {
+            let history = Some(record.report.evidence.history).filter(|history| *history != ProbeHistory::default())?;
+            Some(StoredProbeHistory { key: key.clone(), epoch: self.assigned.of(&key.0)?.epoch, history })
+        });
+        stored.collect()
+    }
+
+    pub fn restore_history(&mut self, stored: &[StoredProbeHistory]) {
+        for StoredProbeHistory { key, epoch, history } in stored {
+            if self.assigned.of(&key.0).is_some_and(|assignment| assignment.epoch == *epoch) {
+                self.update_evidence(key, |evidence| evidence.history = *history);
+            }
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Tests the rules that keep a healthy primary running.
+
+use baton_model::{
+    assignment::{LeaseSuspension, StandbyFence},
+    group::ComponentProbe,
+    replication::CommitQuorum,
+};
+
+use super::*;
+
+fn fenced_by_standbys(part: HostRole) -> RoleAssignment {
+    let mut assignment = RoleAssignment { lease: None, ..assignment(part, 1) };
+    let quorum = CommitQuorum { required_acks: 1, standbys: ["b".to_owned()].into() };
+    assignment.supervision.standby_fence = Some(StandbyFence { unreachable_after: TimeSpan(2_000), quorum });
+    assignment
+}
+
+fn with_suspension(suspension: LeaseSuspension) -> RoleAssignment {
+    let mut assignment = assignment(HostRole::Primary, 1);
+    assignment.supervision.suspension = suspension;
+    assignment
+}
+
+fn observe(state: &mut HostState, health: ComponentHealth) {
+    state.record_observation(&key(), health, String::new(), (health == ComponentHealth::Stopped).then_some(1), 0, NOW);
+}
+
+#[test]
+fn primary_without_confirmation_stops_only_for_blocked_commit() {
+    let mut state = state(fenced_by_standbys(HostRole::Primary), 0);
+    state.begin_shutdown(0);
+    assert_eq!((state.is_role_confirmed(&key().0, 60_000), stop_reason(&state, 60_000)), (Some(false), None));
+
+    let check = state.due_commit_check(&key().0, 60_000).unwrap();
+    state.record_commit_check(&check, true, 60_010);
+    assert_eq!(state.is_role_confirmed(&key().0, 61_000), Some(true));
+
+    // The host is paused for most of the first minute.
+    let check = state.due_commit_check(&key().0, 61_000).unwrap();
+    for now_ms in (120_000..133_000).step_by(1_000) {
+        assert_eq!(stop_reason(&state, now_ms), None);
+        state.record_commit_check(&check, false, now_ms);
+    }
+    assert_eq!(stop_reason(&state, 133_000), Some(ComponentStopReason::Unconfirmed));
+
+    state.confirm_role(&key().0, 133_000);
+    assert_eq!(stop_reason(&state, 133_000), None);
+}
+
+#[test]
+fn unconfirmed_primary_with_failed_server_gives_up_virtual_ip() {
+    let mut assignment = fenced_by_standbys(HostRole::Primary);
+    let probe = ComponentProbe::parse(serde_json::json!({ "virtual_ip": { "address": "10.0.0.10/24" } })).unwrap();
+    assignment
+        .components
+        .insert(0, AssignedComponent { component: "ip".parse().unwrap(), probe: Ok(probe), ..watched(true) });
+    assignment.supervision.server_probes = [key().1].into();
+    let mut state = state(assignment, 0);
+    assert_eq!(stop_reason(&state, 15_000), None);
+
+    observe(&mut state, ComponentHealth::Failed);
+    assert_eq!(stop_reason(&state, 15_000), Some(ComponentStopReason::Unconfirmed));
+    assert_eq!(state.supervisor_actions(15_000)[1].2, ComponentSupervisorAction::Probe(1));
+}
+
+#[test]
+fn only_suspension_before_shutdown_leaves_components_running() {
+    for is_late in [false, true] {
+        let mut state = state(with_suspension(LeaseSuspension::Available), 0);
+        state.request_suspension(0);
+        assert!(state.awaits_suspension() && state.lease_reports(0)[0].wants_suspension);
+
+        if is_late {
+            state.begin_shutdown(0);
+        }
+        state.assign(assigned(vec![with_suspension(LeaseSuspension::Granted)]), 0, NOW);
+        if !is_late {
+            state.begin_shutdown(0);
+        }
+
+        assert_eq!(stop_reason(&state, 60_000), is_late.then_some(ComponentStopReason::AgentShutdown));
+        assert_eq!(state.watchdog_demand(60_000) == DesiredWatchdogState::Off, !is_late);
+    }
+}
+
+#[test]
+fn host_with_nowayout_watchdog_requests_no_suspension() {
+    let mut state = state(with_suspension(LeaseSuspension::Available), 0);
+    state.set_watchdog_status(WatchdogStatus { unavailable_reason: None, is_nowayout: true });
+    state.request_suspension(0);
+    assert!(!state.awaits_suspension());
+}
+
+#[test]
+fn new_definition_is_doubted_across_restart_until_host_confirms_it() {
+    let mut standby = assignment(HostRole::Standby, 1);
+    standby.supervision.was_never_primary = true;
+    let mut first = HostState::default();
+    first.assign(assigned(vec![standby.clone()]), 0, NOW);
+    let doubts = |state: &HostState| {
+        let history = state.evidence(&key()).history;
+        (history.never_passed, history.predates_definition)
+    };
+
+    let mut restarted = state(standby.clone(), 0);
+    restarted.restore_history(&first.stored_history());
+    assert_eq!(doubts(&restarted), (true, true));
+    observe(&mut restarted, ComponentHealth::Stopped);
+    restarted.record_passed(&key(), &watched(true), false);
+    assert_eq!(doubts(&restarted), (false, false));
+
+    first.assign(assigned(vec![RoleAssignment { epoch: Epoch(4), ..standby }]), 0, NOW);
+    assert_eq!(doubts(&first), (true, false), "after a move, fencing comes first");
+}
+
+#[test]
+fn host_is_quiet_only_if_seen_stopped_after_promotion() {
+    let mut state = state(fenced_by_standbys(HostRole::Yielding), 0);
+    state.set_promoting([key().0].into());
+    observe(&mut state, ComponentHealth::Stopped);
+    assert!(!is_quiet(&state, 0));
+
+    state.set_promoting(BTreeSet::new());
+    assert!(!is_quiet(&state, 0));
+    observe(&mut state, ComponentHealth::Stopped);
+    assert!(is_quiet(&state, 0));
+}

@@ -1,0 +1,99 @@
+//! Gathers the evidence that keeps a wrong probe or a wrong group file from stopping a healthy service.
+
+use std::time::Duration;
+
+use baton_model::{
+    action::pg::PgServer,
+    assignment::{ComponentHealth, HostRole, ProbeEvidence},
+};
+
+use super::{ComponentRunningState, ComponentSupervisor, RETRY_MAX};
+use crate::{
+    action::pg::TestCommit, assignments::server_of, host_state::RequiredComponentStop, probe::ProbeResult,
+    runner::ActionRunner,
+};
+
+/// As long as the product's own probe waits for a hung server.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
+
+async fn can_commit(server: Option<&PgServer>, runner: &ActionRunner) -> bool {
+    let Some(server) = server else { return false };
+    matches!(tokio::time::timeout(COMMIT_TIMEOUT, TestCommit::write(server, runner, COMMIT_TIMEOUT)).await, Ok(Ok(_)))
+}
+
+impl ComponentSupervisor {
+    fn evidence(&self) -> ProbeEvidence {
+        self.host_state.read(|state, _| state.evidence(&self.recorder.key))
+    }
+
+    /// The primary's database server, if this component's probe checks only that.
+    fn probed_server(&self) -> Option<PgServer> {
+        let (group, component) = &self.recorder.key;
+        self.host_state.read(|state, _| {
+            let assignment = state.assigned().of(group).filter(|own| own.part == HostRole::Primary)?;
+            assignment.supervision.server_probes.get(component)?;
+            assignment.components.iter().find_map(server_of)
+        })
+    }
+
+    /// Runs the probe, and tries a commit if a probe of the server fails.
+    pub(super) async fn probe_with_evidence(&mut self) -> ProbeResult {
+        let server = self.probed_server().filter(|_| self.performer.host.simulator.is_none());
+        let runner = self.performer.clone();
+
+        // Side by side, so that a hung server is detected no later.
+        let was_failing = self.evidence().is_failing;
+        let (result, mut commits) =
+            tokio::join!(self.run_probe(), can_commit(server.as_ref().filter(|_| was_failing), &runner));
+        let mut counter = self.health_counter;
+        if !was_failing && counter.record(&result) == ComponentHealth::Failed {
+            commits = can_commit(server.as_ref(), &runner).await;
+        }
+
+        let has_passed = matches!(result, ProbeResult::Healthy(_));
+        let is_task_running = *self.host_state.watch_task_running().borrow();
+        self.host_state.record_evidence(|state, _| {
+            if has_passed {
+                return state.record_passed(&self.recorder.key, &self.watched, is_task_running);
+            }
+            state.update_evidence(&self.recorder.key, |evidence| {
+                evidence.is_failing = was_failing || !matches!(result, ProbeResult::Unknown(_));
+                evidence.server_commits = commits;
+            });
+        });
+        result
+    }
+
+    /// Whether the next task may start the component, which the coordinators should then learn at once.
+    pub(super) fn awaits_start(&self) -> bool {
+        let history = self.evidence().history;
+        history.never_passed || history.stopped_by_agent.is_some()
+    }
+
+    /// Leaves a running component alone if it ran before the group file forbade that. Returns the pause if it does.
+    pub(super) fn spare_if_only_file_forbids(&mut self) -> Option<Duration> {
+        if !self.evidence().history.predates_definition {
+            return None;
+        }
+        self.stop_required_since_ms = None;
+        let detail = "it ran before the group file was applied, so the agent does not stop it";
+        self.report_health(ComponentHealth::Intruding, detail, None);
+        Some(self.probe_interval().min(RETRY_MAX))
+    }
+
+    pub(super) fn record_agent_stop(
+        &self,
+        stopping: &RequiredComponentStop,
+        found: Option<&ComponentRunningState>,
+        was_healthy: bool,
+    ) {
+        let was_running = match found {
+            Some(ComponentRunningState::Running(_)) => true,
+            Some(ComponentRunningState::Stopped(_)) => false,
+            Some(ComponentRunningState::Unknown(_) | ComponentRunningState::Unresponsive(_)) | None => was_healthy,
+        };
+        if was_running {
+            self.host_state.record_evidence(|state, now| state.record_agent_stop(&self.recorder.key, stopping, now));
+        }
+    }
+}

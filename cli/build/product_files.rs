@@ -1,0 +1,29 @@
+//! Finds the files of one version of a built-in product. The build script and the tests share this.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+/// Returns the YAML files of `deploy/products/NAME/VERSION` by name. With `extends: version-N.yaml`, they include the
+/// `product.yaml` of version N under that name, and the other files of version N that this version lacks.
+pub fn product_files(directory: &Path) -> io::Result<BTreeMap<String, PathBuf>> {
+    let mut files = BTreeMap::new();
+    let manifest = fs::read_to_string(directory.join("product.yaml"))?;
+    if let Some(version) =
+        manifest.lines().find_map(|line| line.strip_prefix("extends: version-")?.strip_suffix(".yaml"))
+    {
+        let base = directory.with_file_name(version);
+        files = product_files(&base)?;
+        files.insert(format!("version-{version}.yaml"), base.join("product.yaml"));
+    }
+
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.path().extension().is_some_and(|extension| extension == "yaml") {
+            files.insert(entry.file_name().to_string_lossy().into_owned(), entry.path());
+        }
+    }
+    Ok(files)
+}

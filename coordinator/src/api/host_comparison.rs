@@ -1,0 +1,201 @@
+//! Compares a new or changed group file with the connected hosts, before it is applied.
+//!
+//! A host that does not respond is skipped. Its agent makes the same comparison when it receives the definition, and
+//! stops nothing that contradicts it.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use baton_engine::state::ReplicatedState;
+use baton_model::{
+    assignment::{AssignedComponent, HostRole, PROBE_TRIAL, ProbeTrial},
+    group::Group,
+    ids::{GroupName, HostName, MemberName},
+    outcome::Fault,
+    view::AppliedGroupChange,
+};
+use baton_planner::{
+    GroupPlanningState,
+    assign::{assignments, components_without_alert},
+};
+use futures::future::join_all;
+use serde_json::json;
+use tokio::{sync::Semaphore, time::timeout};
+
+use crate::{agents::sessions::AgentSessionRegistry, state::definitions};
+
+/// The time for all comparisons of one request.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(4);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(3_500);
+/// Half of the queries that one agent accepts at a time.
+const CONCURRENT_PROBES_MAX: usize = 32;
+const WARNINGS_MAX: usize = 10;
+/// The first version whose agents confirm the role with commits.
+const STANDBY_FENCING_VERSION: [u32; 2] = [0, 5];
+
+/// What a group file says about its hosts, as far as that is new.
+pub(super) struct HostComparison {
+    group: GroupName,
+    primary: MemberName,
+    /// Whether the file alone says which member is primary.
+    is_first: bool,
+    /// The hosts that need a current agent.
+    unleased_hosts: Vec<HostName>,
+    is_unfenced: bool,
+    expectations: Vec<Expectation>,
+}
+
+struct Expectation {
+    host: HostName,
+    member: Option<MemberName>,
+    component: AssignedComponent,
+    runs: bool,
+}
+
+impl HostComparison {
+    /// `state` does not contain `new` yet.
+    pub(super) fn plan(state: &ReplicatedState, new: &Group) -> Self {
+        let stored = state.groups.get(&new.name);
+        let situation = stored.map_or_else(|| GroupPlanningState::initial(new), definitions::situation_of);
+        let assign = |group: &Group| match group.components.is_empty() {
+            true => Default::default(),
+            false => assignments(group, &situation, |_| HostRole::Shared),
+        };
+        let before =
+            stored.and_then(|stored| definitions::group_of(stored).ok()).map(|old| assign(&old)).unwrap_or_default();
+        let optional = components_without_alert(new, &situation);
+
+        let mut expectations = Vec::new();
+        for (host, assignment) in assign(new) {
+            let known = before.get(&host).filter(|old| old.member == assignment.member);
+            let is_standby = assignment.member.as_ref().is_some_and(|member| *member != situation.primary);
+            for component in assignment.components {
+                let name = &component.component;
+                // A route is set up by a run after the first apply.
+                let is_needed = new.components[name].route.is_none() && !optional.contains(name);
+                let runs = match is_standby {
+                    _ if known.is_some_and(|old| old.components.contains(&component)) => continue,
+                    true if component.exclusive => false,
+                    true if assignment.supervision.server_probes.contains(name) => true,
+                    false if is_needed => true,
+                    true | false => continue,
+                };
+                expectations.push(Expectation {
+                    host: host.clone(),
+                    member: assignment.member.clone(),
+                    component,
+                    runs,
+                });
+            }
+        }
+
+        let servers = new
+            .replication
+            .iter()
+            .filter(|_| new.is_fenced_by_standbys())
+            .flat_map(|section| new.hosts_with_role(&section.on));
+        Self {
+            group: new.name.clone(),
+            primary: situation.primary.clone(),
+            is_first: stored.is_none() && !state.removed.contains_key(&new.name),
+            unleased_hosts: servers.cloned().collect(),
+            is_unfenced: new.replication.is_some() && new.lease.is_none() && !new.is_fenced_by_standbys(),
+            expectations,
+        }
+    }
+
+    async fn compare(&self, sessions: &AgentSessionRegistry, slots: &Semaphore) -> Result<Vec<String>, Fault> {
+        self.check_agent_versions(sessions)?;
+
+        let trials = self.expectations.iter().map(|expected| async move {
+            Some((expected, timeout(COMPARISON_TIMEOUT, expected.try_probe(sessions, slots)).await.ok()??))
+        });
+        let trials: Vec<(&Expectation, ProbeTrial)> = join_all(trials).await.into_iter().flatten().collect();
+        self.check_primary(&trials)?;
+
+        let contradictions = trials.iter().filter_map(|(expected, trial)| expected.describe_contradiction(trial));
+        let unfenced = self.is_unfenced.then(|| {
+            "the group has no lease, so nothing fences the old primary in a forced failover; use postgresql@3"
+                .to_owned()
+        });
+        Ok(contradictions.take(WARNINGS_MAX).chain(unfenced).collect())
+    }
+
+    fn check_agent_versions(&self, sessions: &AgentSessionRegistry) -> Result<(), Fault> {
+        for host in &self.unleased_hosts {
+            let Some(hello) = sessions.hello_of(host) else { continue };
+            let numbers: Result<Vec<u32>, _> = hello.version.split('.').take(2).map(str::parse).collect();
+            if numbers.is_ok_and(|numbers| numbers[..] < STANDBY_FENCING_VERSION[..]) {
+                let message = format!(
+                    "group {}: the agent on {host} has version {}, which needs a lease.",
+                    self.group, hello.version
+                );
+                return Err(Fault::new(btn::CONTRADICTS_HOSTS, message, "Upgrade and restart that agent first."));
+            }
+        }
+        Ok(())
+    }
+
+    /// A later file cannot correct `primary`, so a first file with the wrong one is refused.
+    fn check_primary(&self, trials: &[(&Expectation, ProbeTrial)]) -> Result<(), Fault> {
+        let members_where = |is_listed: fn(&ProbeTrial) -> bool| -> BTreeSet<&MemberName> {
+            let exclusive = trials.iter().filter(|(expected, trial)| expected.component.exclusive && is_listed(trial));
+            exclusive.filter_map(|(expected, _)| expected.member.as_ref()).collect()
+        };
+        let running = members_where(|trial| trial.runs == Some(true));
+        let is_stopped = members_where(|trial| trial.runs == Some(false)).contains(&self.primary)
+            && !running.contains(&self.primary);
+        let Some(actual) = running.first().filter(|_| self.is_first && is_stopped) else { return Ok(()) };
+
+        let message = format!(
+            "group {}: the file says \"primary: {}\", but the service runs on {actual}.",
+            self.group, self.primary
+        );
+        Err(Fault::new(
+            btn::CONTRADICTS_HOSTS,
+            message,
+            format!("Write \"primary: {actual}\", or stop it there first."),
+        ))
+    }
+}
+
+impl Expectation {
+    async fn try_probe(&self, sessions: &AgentSessionRegistry, slots: &Semaphore) -> Option<ProbeTrial> {
+        let _slot = slots.acquire().await.ok()?;
+        let limit = self.component.timeout.to_std().min(PROBE_TIMEOUT);
+        let response = sessions.sample(&self.host, PROBE_TRIAL, &json!(self.component), limit).await;
+        let response = response.inspect_err(|fault| tracing::debug!(host = %self.host, %fault, "cannot try a probe"));
+        serde_json::from_value(response.ok()?).ok()
+    }
+
+    fn describe_contradiction(&self, trial: &ProbeTrial) -> Option<String> {
+        let problem = match (self.runs, trial.runs) {
+            (true, Some(false)) => "its probe fails, and starts no failover until it has passed",
+            (true, None) => "its probe is inconclusive",
+            (false, Some(true)) => "it runs, although the host is not primary",
+            (true, Some(true)) | (false, Some(false) | None) => return None,
+        };
+        Some(format!(
+            "{} component {} on {}: {problem}: {}",
+            btn::CONTRADICTS_HOSTS,
+            self.component.component,
+            self.host,
+            trial.detail
+        ))
+    }
+}
+
+/// Adds each comparison's warnings to the change at the same position.
+pub(super) async fn compare_all(
+    sessions: &AgentSessionRegistry,
+    comparisons: &[Option<HostComparison>],
+    changes: &mut [AppliedGroupChange],
+) -> Result<(), Fault> {
+    let slots = &Semaphore::new(CONCURRENT_PROBES_MAX);
+    let compared = comparisons.iter().zip(changes).map(|(comparison, change)| async move {
+        if let Some(comparison) = comparison {
+            change.warnings.extend(comparison.compare(sessions, slots).await?);
+        }
+        Ok(())
+    });
+    join_all(compared).await.into_iter().collect()
+}

@@ -1,0 +1,156 @@
+//! Gathers the evidence against a suspected failure, which [`judge_primary`] weighs.
+
+use std::collections::BTreeSet;
+
+use baton_engine::{
+    failure_detection::{
+        CoordinatorHealthReport, CounterEvidence, FailureDetectionInput, PrimaryVerdict, StandbyLogins,
+        failure_shared_with, is_reported, judge_primary,
+    },
+    state,
+};
+use baton_model::{
+    action::{ActionSpec, Capability},
+    assignment::{AssignedComponent, HostRole},
+    group::ComponentProbe,
+    ids::{HostName, MemberName},
+    outcome::Fault,
+    time::TimeSpan,
+};
+use baton_planner::assign::{assignments, hosts_of_components};
+use futures::future::join_all;
+
+use super::{AutomaticFailoverMonitor, MonitoredFailoverPolicy, host_loss::SLOW_LOGIN_TIMEOUT};
+use crate::{blocking, state::definitions, triggers::repairs::auto_start};
+
+const CONNECT_TIMEOUT: TimeSpan = TimeSpan::from_secs(1);
+
+/// A failure condition that has held long enough.
+pub(super) struct SuspectedFailure {
+    pub description: String,
+    pub held_for: TimeSpan,
+    pub reports: Vec<CoordinatorHealthReport>,
+    pub coordinators: usize,
+    /// Set if the standbys have just been asked.
+    pub logins: Option<StandbyLogins>,
+}
+
+impl SuspectedFailure {
+    fn input<'a>(&self, monitored: &'a MonitoredFailoverPolicy) -> FailureDetectionInput<'a> {
+        FailureDetectionInput {
+            group: &monitored.group.name,
+            condition: &monitored.policy.condition,
+            hosts: &monitored.hosts,
+            coordinators: self.coordinators,
+        }
+    }
+
+    /// Returns the refusal of a target that has the same failure.
+    pub fn shared_with(&self, monitored: &MonitoredFailoverPolicy, target: &MemberName) -> Option<Fault> {
+        let hosts = hosts_of_components(&monitored.group, target);
+        let component = failure_shared_with(&self.input(monitored), &self.reports, &hosts)?;
+        let message = format!("the probe of {component} fails on {target} too.");
+        Some(Fault::new(btn::STANDBY_NOT_READY, message, "Nothing was stopped. Look for a common cause."))
+    }
+}
+
+impl AutomaticFailoverMonitor {
+    pub(super) async fn judge(
+        &self,
+        monitored: &MonitoredFailoverPolicy,
+        failure: &SuspectedFailure,
+    ) -> PrimaryVerdict {
+        if self.detect_unusable_primary(monitored).is_some() {
+            return PrimaryVerdict::Failed;
+        }
+
+        let input = failure.input(monitored);
+        let overdue = TimeSpan(failure.held_for.0.saturating_sub(monitored.policy.holds_for.0));
+        let now = self.proposer.now();
+        let is_restarting = self
+            .log
+            .with(|replica| auto_start::is_under_way(&replica.state, &self.sessions, input.group, overdue, now));
+
+        // Nothing contradicts an agent's own report, and clients are waiting.
+        let evidence = match is_reported(&input, &failure.reports) {
+            true => CounterEvidence { is_restarting, ..CounterEvidence::default() },
+            false => self.check_from_outside(monitored, failure).await,
+        };
+        judge_primary(&input, &failure.reports, &evidence)
+    }
+
+    async fn check_from_outside(
+        &self,
+        monitored: &MonitoredFailoverPolicy,
+        failure: &SuspectedFailure,
+    ) -> CounterEvidence {
+        let name = &monitored.group.name;
+        let mut evidence = CounterEvidence::default();
+        let Some(group) = self.log.with(|replica| replica.state.groups.get(name).cloned()) else { return evidence };
+
+        if let Some(host) = group.primary_database_host() {
+            let logins = match &failure.logins {
+                Some(logins) => logins.clone(),
+                None => self.check_logins(name, SLOW_LOGIN_TIMEOUT).await,
+            };
+            let reason = logins.succeeded.first().map(|standby| format!("{standby} can still log in to the primary"));
+            evidence.serving.extend(reason.map(|reason| (host.clone(), reason)));
+            evidence.unchecked.extend(logins.is_unanswered.then(|| host.clone()));
+        }
+
+        let is_silent = |host: &&HostName| failure.reports.iter().any(|report| !report.connected.contains(*host));
+        let silent: BTreeSet<&HostName> = monitored.hosts.values().flatten().filter(is_silent).collect();
+        let checks = ports_of(&group, monitored, &silent).into_iter().map(|(host, ports)| async move {
+            let reason = format!("{host} still accepts connections at {}", ports.join(", "));
+            self.reachability.can_connect(ports, CONNECT_TIMEOUT).await.then_some((host, reason))
+        });
+        evidence.serving.extend(join_all(checks).await.into_iter().flatten());
+
+        // Such a failover would take the standbys away from the primary, and then wait for an operator.
+        for host in group.suspension.hosts.iter().filter(|host| silent.contains(host) && !group.has_quorum_fencing()) {
+            let reason = || format!("the agent on {host} was stopped, and left the service running");
+            evidence.serving.entry(host.clone()).or_insert_with(reason);
+        }
+        evidence
+    }
+}
+
+/// Returns the ports at which the silent hosts serve, as far as the probes of the failover condition name them.
+fn ports_of(
+    group: &state::Group,
+    monitored: &MonitoredFailoverPolicy,
+    silent: &BTreeSet<&HostName>,
+) -> Vec<(HostName, Vec<String>)> {
+    let definition = &monitored.group;
+    let hosts: Vec<&HostName> =
+        silent.iter().copied().filter(|host| group.primary_database_host() != Some(host)).collect();
+    if hosts.is_empty() {
+        return Vec::new();
+    }
+
+    // Once a lease has stopped the service, a port that stays open must not hold the failover back.
+    let shows_service = |component: &&AssignedComponent| {
+        let closes_port = component.stop.as_ref().is_some_and(|stop| {
+            ActionSpec::of(&stop.action).has_any(&[Capability::StopsService, Capability::StopsProcesses])
+        });
+        (closes_port || definition.lease.is_none())
+            && monitored.policy.condition.components().any(|watched| *watched == component.component)
+    };
+    let assigned =
+        blocking::run_now(|| assignments(definition, &definitions::situation_of(group), |_| HostRole::Shared));
+    let with_ports = hosts.into_iter().filter_map(|host| {
+        let address = &definition.hosts.get(host)?.address;
+        let ports =
+            assigned.get(host)?.components.iter().filter(shows_service).filter_map(|component| {
+                match &component.probe {
+                    Ok(ComponentProbe::Tcp(tcp)) if tcp.host == *address && address.contains(':') => {
+                        Some(format!("[{address}]:{}", tcp.port))
+                    }
+                    Ok(ComponentProbe::Tcp(tcp)) if tcp.host == *address => Some(format!("{address}:{}", tcp.port)),
+                    _ => None,
+                }
+            });
+        Some((host.clone(), ports.collect::<Vec<_>>()))
+    });
+    with_ports.filter(|(_, ports)| !ports.is_empty()).collect()
+}

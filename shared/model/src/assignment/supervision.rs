@@ -1,0 +1,39 @@
+//! The settings that let an agent keep a healthy primary running.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{ids::ComponentName, replication::CommitQuorum, time::TimeSpan};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SupervisionSettings {
+    /// Set if the standbys can fence the primary, and no lease would stop it afterwards.
+    pub standby_fence: Option<StandbyFence>,
+    pub suspension: LeaseSuspension,
+    /// The components whose probes only check the database server. A commit contradicts their failure.
+    pub server_probes: BTreeSet<ComponentName>,
+    /// No run has moved the role away from this host, so a component that already runs here is not an old primary.
+    pub was_never_primary: bool,
+}
+
+/// How a primary confirms its role while no coordinator does.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandbyFence {
+    /// How long a confirmation is valid.
+    pub unreachable_after: TimeSpan,
+    /// The synchronous standbys that a failover would rely on. Only the primary is told.
+    pub quorum: CommitQuorum,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LeaseSuspension {
+    /// The group has no lease, or the coordinators are too old.
+    #[default]
+    Unavailable,
+    Available,
+    /// The coordinators no longer count an expired lease as fencing, so the agent does not enforce it.
+    Granted,
+}
