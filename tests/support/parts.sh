@@ -113,6 +113,11 @@ healing() { run_healing_tests "$long & $healed"; }
 
 faults() { BATON_MINUTES=${BATON_MINUTES:-60} run_healing_tests 'test(/^healing::long::(faults|saturation)::/)' --no-capture; }
 
+harm() {
+    export BATON_MINUTES="${BATON_MINUTES:-60}" NEXTEST_SUCCESS_OUTPUT=final
+    run_healing_tests 'test(/^healing::harm::long::/)' && run_tests 'binary(data_mover) & test(/^long::harm::/)'
+}
+
 archives() { BATON_MOVES=${BATON_MOVES:-20} run_healing_tests 'test(/::archive::long::.*_random_moves$/)'; }
 
 positions() { run_healing_tests 'test(/::interrupted_moves::/)' --run-ignored only --no-capture; }

@@ -9,6 +9,7 @@ mod split_brain_check;
 mod long {
     mod automatic;
     mod component_restart;
+    mod harm;
     mod rejoin;
     mod switchback;
     mod unhealthy_standby;

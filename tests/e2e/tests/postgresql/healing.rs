@@ -1,18 +1,21 @@
 //! Tests of a self-healing group of three PostgreSQL servers. They need root.
 
 mod archive;
+mod availability;
 mod clients;
 mod commit_obstacles;
 mod detection;
 mod failsafe;
 mod faults;
 mod fixture;
+mod harm;
 mod interrupted_moves;
 mod layouts;
 mod loop_disk;
 mod forecast;
 mod manual_changes;
 mod operations;
+mod partitions;
 mod rebuilds;
 mod readable;
 mod recovery;
@@ -29,7 +32,9 @@ mod witness;
 
 mod long {
     mod aliases;
+    mod distance;
     mod faults;
+    mod name_service;
     mod routing;
     mod saturation;
     mod special_standbys;

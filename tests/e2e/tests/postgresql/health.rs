@@ -108,14 +108,12 @@ impl PostgresTestCluster {
         Ok(cluster)
     }
 
-    /// Writes the lab's group file, with two changes. The replication status is polled more often. The lease is longer,
-    /// so that it does not expire on a busy machine.
+    /// Writes the lab's group file, with a lower limit for replication lag and a shorter grace period.
     fn write_group(&self, mode: &str) -> Result<()> {
         self.lab.write_group(mode)?;
         self.lab.group_file.merge(
             "
             samples: { replication: { every: 1s, max_lag: 3s } }
-            lease: { lasts: 10s }
             automatic: { grace: 2500ms }",
         )
     }

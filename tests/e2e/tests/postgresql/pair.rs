@@ -120,15 +120,11 @@ impl PostgresPairFixture {
         let seed = seed::seed();
         println!("BATON_SEED={seed}");
         let rng = StdRng::seed_from_u64(seed);
-        let pair =
-            Self { lab, disks, _directory: directory, acknowledged: BTreeSet::new(), rng, retried: Cell::new(0) };
-        pair.set_automatic_mode("observe")?;
-        Ok(pair)
+        Ok(Self { lab, disks, _directory: directory, acknowledged: BTreeSet::new(), rng, retried: Cell::new(0) })
     }
 
-    /// Applies the group with this mode, and with a lease that does not expire while other tests share the machine.
     pub fn set_automatic_mode(&self, mode: &str) -> Result<()> {
-        let overrides = format!("{{ automatic: {{ mode: {mode} }}, lease: {{ lasts: 10s }} }}");
+        let overrides = format!("automatic: {{ mode: {mode} }}");
         self.lab.group_file.apply_overrides(&self.lab.cluster, &overrides)
     }
 

@@ -27,14 +27,15 @@ pub use servers::{PostgresServer, PostgresServerOptions};
 pub use writer::{ObservedOutage, PostgresWriteClients};
 
 /// The newest version of the product `postgresql`. Labs, tests and benchmarks use it unless they ask for another.
-pub const PRODUCT_VERSION: u32 = 2;
+pub const PRODUCT_VERSION: u32 = 3;
 /// The name of the Baton group that manages the PostgreSQL servers.
 pub const NAME: &str = "orders";
 /// The host names, in the same order as their group members.
 pub const HOSTS: [&str; 2] = ["pg1", "pg2"];
 pub const MEMBERS: [&str; 2] = ["a1", "a2"];
-/// How long a primary may keep running without a lease renewal from the coordinators.
-pub const LEASE: Duration = Duration::from_secs(3);
+/// For the versions that have a lease. It does not expire on a busy machine. `stop_within` adds to the clients' downtime,
+/// and killing a server whose lease has expired loses no data.
+const LEASE: &str = "lease: { lasts: 10s, stop_within: 100ms }\n";
 const AGENT_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 const PROMOTE: &str = "SELECT pg_promote(true, 60)";
 
@@ -164,16 +165,10 @@ components:
     /// Returns the group file. `mode` is the automatic failover mode.
     pub fn group_text(&self, mode: &str) -> String {
         let target = if self.servers.len() > HOSTS.len() { ", to: a2" } else { "" };
-        // Use a short `stop_within`, the time that a server gets to stop before it is killed. That time adds to the
-        // clients' downtime, and killing a server whose lease has expired loses no data.
+        let lease = if self.product_version < 3 { LEASE } else { "" };
         format!(
-            "{}    every: 200ms
-lease: {{ lasts: {}s, stop_within: 100ms }}
-\
-             automatic: {{ mode: {mode}, grace: 3s, cooldown: 1s{target} }}
-",
+            "{}    every: 200ms\n{lease}automatic: {{ mode: {mode}, grace: 3s, cooldown: 1s{target} }}\n",
             self.minimal_group_text(),
-            LEASE.as_secs(),
         )
     }
 

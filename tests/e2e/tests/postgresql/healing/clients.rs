@@ -46,6 +46,8 @@ pub struct WriteClients {
     data_directories: Arc<[PathBuf]>,
     /// In the order of acknowledgement.
     commits: Arc<Mutex<Vec<AcknowledgedCommit>>>,
+    /// The last failure of a direct write on each host.
+    failures: Arc<Mutex<BTreeMap<usize, (Instant, String)>>>,
 }
 
 impl WriteClients {
@@ -65,11 +67,14 @@ impl WriteClients {
             anyhow::Ok(Arc::new(client))
         };
         loop {
-            if let Ok(Ok(client)) = timeout(RESPONSE_TIMEOUT, connect()).await {
-                while !client.is_closed() {
+            let connected = timeout(RESPONSE_TIMEOUT, connect()).await;
+            if let Some(client) = connected.ok().and_then(|result| self.record_failure(host, result)) {
+                while self.record_failure(host, (!client.is_closed()).then_some(()).context("disconnected")).is_some() {
                     let (clients, client) = (self.clone(), client.clone());
-                    let commit =
-                        timeout(LATE_RESPONSE_TIMEOUT, async move { clients.commit(&client, Some(host)).await });
+                    let commit = async move {
+                        let result = timeout(LATE_RESPONSE_TIMEOUT, clients.commit(&client, Some(host))).await;
+                        clients.record_failure(host, result.unwrap_or_else(|_| bail!("the commit hangs")))
+                    };
                     if timeout(RESPONSE_TIMEOUT, tokio::spawn(commit)).await.is_err() {
                         break;
                     }
@@ -77,6 +82,22 @@ impl WriteClients {
                 }
             }
             sleep(RECONNECT_INTERVAL).await;
+        }
+    }
+
+    fn record_failure<T>(&self, host: usize, result: Result<T>) -> Option<T> {
+        if let Err(error) = &result {
+            let failure = (Instant::now(), format!("{error:#}"));
+            self.failures.lock().unwrap_or_else(PoisonError::into_inner).insert(host, failure);
+        }
+        result.ok()
+    }
+
+    /// Fails if the host has refused or closed a connection after `since`, or a commit there has failed or hung.
+    pub fn check_no_failure(&self, host: usize, since: Instant) -> Result<()> {
+        match self.failures.lock().unwrap_or_else(PoisonError::into_inner).get(&host) {
+            Some((time, error)) if *time > since => bail!("a write failed after {:.1?}: {error}", *time - since),
+            _ => Ok(()),
         }
     }
 

@@ -1,8 +1,6 @@
 //! Fast failure detection with `automatic.unreachable_after` and quorum fencing.
 
 use std::{
-    io::{BufRead as _, BufReader, Write as _},
-    net::TcpStream,
     thread,
     time::{Duration, Instant},
 };
@@ -11,22 +9,28 @@ use anyhow::{Result, ensure};
 use baton_lab::postgresql::NAME;
 use baton_test_kit::poll::poll_until;
 
-use super::fixture::{HOSTS, HTTP_PORT, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, SERVERS, with_group};
+use super::fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, SERVERS, with_group};
 
-/// The grace period and the lease are so long that a failover which waits for either fails the tests.
-const TUNED: &str = "
-automatic: { unreachable_after: 750ms, grace: 30s }
-replication: { fencing: quorum }
-lease: { lasts: 15s, stop_within: 2s }
-";
+/// The grace period is so long that a failover which waits for it fails the tests.
+const TUNED: &str = "automatic: { unreachable_after: 750ms, grace: 30s }";
+/// So is this lease.
+const QUORUM_FENCING: &str = "replication: { fencing: quorum }\nlease: { lasts: 15s, stop_within: 2s }";
 /// The target is 1.5 s. This limit leaves room for a busy machine.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(6);
 /// A coordinator reports no host as unreachable until it has run for this long.
 const WARM_UP: Duration = Duration::from_secs(10);
 const TWO_DEFAULT_LEASES: Duration = Duration::from_secs(10);
 
-fn with_tuned_group(test: impl FnOnce(&mut HealingGroup) -> Result<()> + Send) {
-    with_group(&HealingOptions::with_overrides(TUNED), |group| {
+fn tuned() -> HealingOptions {
+    HealingOptions::with_overrides(TUNED)
+}
+
+fn tuned_with_lease() -> HealingOptions {
+    HealingOptions::version_2(&format!("{TUNED}\n{QUORUM_FENCING}"))
+}
+
+fn with_warm_group(options: &HealingOptions, test: impl FnOnce(&mut HealingGroup) -> Result<()> + Send) {
+    with_group(options, |group| {
         thread::sleep(WARM_UP);
         test(group)
     });
@@ -49,33 +53,22 @@ fn lose_primary_on(group: &mut HealingGroup, host: usize) -> Result<()> {
 
 #[test]
 fn lost_primary_host_is_replaced_before_lease_expires() {
-    with_tuned_group(|group| lose_primary_on(group, (group.cluster.leader()? + 1) % SERVERS));
+    with_warm_group(&tuned_with_lease(), |group| lose_primary_on(group, (group.cluster.leader()? + 1) % SERVERS));
 }
 
 #[test]
 fn primary_lost_with_leader_is_replaced_without_grace_period() {
-    with_tuned_group(|group| lose_primary_on(group, group.cluster.leader()?));
-}
-
-/// Fails unless the agent on the first host responds to the health check with this status.
-fn expect_status(group: &HealingGroup, check: &str, status: u16) -> Result<()> {
-    let mut stream = TcpStream::connect((group.servers[0].address.as_str(), HTTP_PORT))?;
-    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-    stream.write_all(format!("GET /groups/{NAME}/{check} HTTP/1.1\r\nHost: {}\r\n\r\n", HOSTS[0]).as_bytes())?;
-    let mut line = String::new();
-    BufReader::new(stream).read_line(&mut line)?;
-    ensure!(line.contains(&format!(" {status} ")), "/{check} returned {line}");
-    Ok(())
+    with_warm_group(&tuned(), |group| lose_primary_on(group, group.cluster.leader()?));
 }
 
 #[test]
 fn isolated_primary_fails_health_checks_before_lease_expires() {
-    with_tuned_group(|group| {
-        poll_until(RECOVERY_TIMEOUT, "writable primary", || expect_status(group, "writable", 200))?;
+    with_warm_group(&tuned_with_lease(), |group| {
+        poll_until(RECOVERY_TIMEOUT, "writable primary", || group.check_endpoint(0, "writable", 200))?;
 
         group.isolate(0)?;
-        poll_until(Duration::from_secs(3), "failed health check", || expect_status(group, "primary", 503))?;
-        expect_status(group, "writable", 503)?;
+        poll_until(Duration::from_secs(3), "failed health check", || group.check_endpoint(0, "primary", 503))?;
+        group.check_endpoint(0, "writable", 503)?;
         let primary = group.clients.wait_for_commit(Instant::now(), OUTAGE_LIMIT)?;
         group.check_commits(primary)
     });
@@ -99,7 +92,7 @@ mod long {
 
     #[test]
     fn step_on_lost_standby_is_skipped_after_unreachable_after() {
-        with_tuned_group(|group| {
+        with_warm_group(&tuned(), |group| {
             let standby = if group.cluster.leader()? == 1 { 2 } else { 1 };
             let started = Instant::now();
             group.power_off(standby)?;
@@ -118,8 +111,7 @@ mod long {
     /// The coordinator on the primary's host is cut off from the leader too, so only one coordinator vouches for the host.
     #[test]
     fn primary_keeps_its_lease_when_cut_off_from_the_leader() {
-        with_group(&HealingOptions::default(), |group| {
-            thread::sleep(WARM_UP);
+        with_warm_group(&HealingOptions::version_2(""), |group| {
             let leader = group.cluster.leader()?;
             let primary = (leader + 1) % SERVERS;
             if primary != 0 {
@@ -140,8 +132,7 @@ mod long {
     fn agent_restart_causes_no_failover() {
         // The grace period is over, so only the standbys' logins prevent the failover.
         let options = HealingOptions::with_overrides(&TUNED.replace("grace: 30s", "grace: 3s"));
-        with_group(&options, |group| {
-            thread::sleep(WARM_UP);
+        with_warm_group(&options, |group| {
             for _ in 0..3 {
                 group.cluster.kill_agent(HOSTS[0]);
                 thread::sleep(Duration::from_secs(2));

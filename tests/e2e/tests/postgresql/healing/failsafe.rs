@@ -52,7 +52,7 @@ fn force_past_partitioned_primary(group: &mut HealingGroup, is_target_cut_off: b
 
 #[test]
 fn force_across_partition_never_has_two_writers() {
-    with_group(&HealingOptions::with_overrides(FAILSAFE), |group| force_past_partitioned_primary(group, true));
+    with_group(&HealingOptions::version_2(FAILSAFE), |group| force_past_partitioned_primary(group, true));
 }
 
 mod long {
@@ -62,7 +62,7 @@ mod long {
     #[test]
     fn primary_survives_coordinator_outage_and_agent_crash() {
         let seconds = env::var("BATON_OUTAGE_SECONDS").map_or(300, |text| text.parse().expect("a number of seconds"));
-        with_group(&HealingOptions::with_overrides(FAILSAFE), |group| {
+        with_group(&HealingOptions::version_2(FAILSAFE), |group| {
             let (server_started, outage_started) = (start_time(group)?, Instant::now());
             group.kill_coordinators();
             thread::sleep(Duration::from_secs(seconds) / 3);
@@ -85,12 +85,12 @@ mod long {
     /// The last renewal is older than the lease here, and the target confirms the old primary until the run stops it.
     #[test]
     fn force_waits_a_full_lease_after_target_stops_replication() {
-        with_group(&HealingOptions::with_overrides(FAILSAFE), |group| force_past_partitioned_primary(group, false));
+        with_group(&HealingOptions::version_2(FAILSAFE), |group| force_past_partitioned_primary(group, false));
     }
 
     #[test]
     fn primary_stops_when_a_standby_is_lost_during_coordinator_outage() {
-        with_group(&HealingOptions::with_overrides(FAILSAFE), |group| {
+        with_group(&HealingOptions::version_2(FAILSAFE), |group| {
             group.kill_coordinators();
             thread::sleep(LEASE_EXPIRY);
             ensure!(group.clients.current_writer() == Some(0), "the primary has stopped");

@@ -153,7 +153,11 @@ impl HealingGroup {
             registry,
             disks,
             lossy_failover: if options.product_version() == 1 { "force" } else { "failover" },
-            sync_state: if options.is_self_healing { "quorum" } else { "sync" },
+            sync_state: match (options.is_synchronous, options.is_self_healing) {
+                (false, _) => "async",
+                (true, true) => "quorum",
+                (true, false) => "sync",
+            },
             network,
             root: root.to_owned(),
             powered_off: BTreeSet::new(),

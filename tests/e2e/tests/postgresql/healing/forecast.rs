@@ -115,7 +115,7 @@ mod long {
 
     #[test]
     fn site_loss_without_proof_is_announced_and_explained() {
-        let replication = Replication::SelfHealing { count: 1, min: 0, fencing: "lease" };
+        let replication = Replication::SelfHealing { count: 1, min: 0, fencing: "standbys" };
         let case = healthy_case(&["east", "west", "west", "east"], replication, "site");
         with_group(&case.options(), |group| {
             group.reconfigure("objective: { served_by: writes, lose_at_most: 0s }")?;

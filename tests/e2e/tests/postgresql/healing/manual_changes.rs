@@ -39,7 +39,7 @@ fn wait_for_standby_names(group: &HealingGroup, names: &str) -> Result<()> {
 
 #[test]
 fn role_does_not_move_to_target_lost_during_lease_wait() {
-    with_group(&HealingOptions::with_overrides("automatic: { to: [a2, a3, a1], cooldown: 1s }"), |group| {
+    with_group(&HealingOptions::version_2("automatic: { to: [a2, a3, a1], cooldown: 1s }"), |group| {
         // The coordinators keep running, because two lost hosts would leave no majority.
         let lose = |group: &mut HealingGroup, host: usize| {
             group.cluster.kill_agent(HOSTS[host]);

@@ -121,12 +121,9 @@ mod long {
 
     #[test]
     fn writes_resume_after_coordinator_outage_without_failsafe_mode() {
-        with_group(&HealingOptions::default(), |group| {
+        with_group(&HealingOptions::version_2(""), |group| {
             group.kill_coordinators();
-            poll_until(RECOVERY_TIMEOUT, "expiry of the lease", || {
-                ensure!(group.servers[0].postmaster().is_none(), "the primary is running");
-                Ok(())
-            })?;
+            group.wait_until_stopped(0)?;
             let restarted = Instant::now();
             group.start_coordinators()?;
             group.clients.wait_for_commit(restarted, RECOVERY_TIMEOUT)?;

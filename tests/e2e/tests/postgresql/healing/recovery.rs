@@ -112,7 +112,7 @@ mod long {
 
     #[test]
     fn aborted_failover_resumes_replication() {
-        with_group(&HealingOptions::with_overrides("lease: { lasts: 2m }"), |group| {
+        with_group(&HealingOptions::version_2("lease: { lasts: 2m }"), |group| {
             group.command(&["auto", "pause", NAME])?;
             // Without its agent, the primary keeps running while the failover waits for its lease.
             group.cluster.kill_agent(HOSTS[0]);

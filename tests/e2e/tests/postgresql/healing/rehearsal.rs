@@ -35,7 +35,7 @@ fn directory(group: &HealingGroup) -> PathBuf {
 
 fn configure(group: &HealingGroup, settings: &str) -> Result<()> {
     fs::create_dir_all(directory(group))?;
-    group.group_file.merge("use: [postgresql@2, rehearsal@1]")?;
+    group.group_file.add_product("rehearsal@1")?;
     group.reconfigure(&format_settings(&directory(group), settings))
 }
 

@@ -22,8 +22,7 @@ const NO_REPAIR: &str = "automatic: { repairs: { slots: { for: 1h } } }";
 
 fn options(version: u32, overrides: &str) -> HealingOptions {
     HealingOptions {
-        // The long lease keeps the primary up on an overloaded machine.
-        overrides: format!("vars: {{ permanent_slots: [barman, cdc] }}\nlease: {{ lasts: 15s }}\n{overrides}"),
+        overrides: format!("vars: {{ permanent_slots: [barman, cdc] }}\n{overrides}"),
         server_settings: "wal_level = logical\nwal_keep_size = 0\nmax_slot_wal_keep_size = -1".to_owned(),
         version,
         ..HealingOptions::default()

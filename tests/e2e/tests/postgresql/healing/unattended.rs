@@ -1,8 +1,8 @@
 //! Injects random faults into a group that no operator attends, while a [`Witness`] watches.
 //!
 //! `BATON_SEED` sets the order of the faults. `BATON_FAULTS` selects some, as in `FrozenDisk,StrayCopy`.
-//! `BATON_FENCING` selects `lease` or `quorum`; by default each gets half of the time. Clients connect directly and
-//! through every [`Route`], except that Baton refuses a virtual IP with quorum fencing.
+//! `BATON_FENCING` selects `standbys`, or `lease` or `quorum` on version 2; by default each gets a third of the time.
+//! Clients connect directly and through every [`Route`], except for the virtual IP with quorum fencing.
 
 use std::{
     env,
@@ -26,7 +26,7 @@ use super::{
 };
 
 /// The product's limits assume that faults are rare.
-const RAISED_LIMITS: &str = "cooldown: 1s, repairs: { start: { rate_limit: none }, rejoin: { rate_limit: none } }";
+pub const RAISED_LIMITS: &str = "cooldown: 1s, repairs: { start: { rate_limit: none }, rejoin: { rate_limit: none } }";
 /// How long a second fault waits for a repair to start. A short fault may need none.
 const REPAIR_START_TIMEOUT: Duration = Duration::from_secs(8);
 /// A repair can still react to a fault that has just ended. The next fault would then be a second one.
@@ -141,7 +141,8 @@ fn run_round(
 
 /// Runs at least one round in each fencing mode, and starts no further round after this time.
 pub fn run_for(duration: Duration) {
-    let modes = env::var("BATON_FENCING").map_or_else(|_| vec!["lease".into(), "quorum".into()], |mode| vec![mode]);
+    let modes = env::var("BATON_FENCING")
+        .map_or_else(|_| ["standbys", "lease", "quorum"].map(String::from).to_vec(), |mode| vec![mode]);
     let (seed, faults, mut witness) = (seed::seed(), selected_faults(), Witness::default());
     println!("BATON_SEED={seed}");
     let mut rng = StdRng::seed_from_u64(seed);
@@ -157,10 +158,9 @@ pub fn run_for(duration: Duration) {
         }
         let options = HealingOptions {
             routes: routes.clone(),
-            overrides: format!("{{ replication: {{ fencing: {mode} }}, automatic: {{ {detection}{RAISED_LIMITS} }} }}"),
             disks: DiskLayout::OnePerServer,
             requires_password: true,
-            ..HealingOptions::default()
+            ..HealingOptions::with_fencing(mode, &format!("automatic: {{ {detection}{RAISED_LIMITS} }}"))
         };
         let deadline = Instant::now() + duration.div_f64(modes.len() as f64);
         with_group(&options, |group| {

@@ -96,7 +96,6 @@ members: {{ a1: {{ site: east, hosts: {{ database: pg1 }} }}, a2: {{ site: west,
   pgbouncer: {{ config: {file:?}, socket_dir: {directory:?}, {own_settings} }}
 components: {{ writes: {{ probe: {{ process: {{ arguments_contain: \"${{host.vars.local_server.data}}\" }} }} }} }}
 samples: {{ replication: {{ every: 1s, max_lag: 3s }} }}
-lease: {{ lasts: 10s, stop_within: 100ms }}
 {more}",
         hosts.collect::<String>(),
         primary.port

@@ -99,7 +99,7 @@ async fn lose_host(
     let shown = u64::try_from(line.target.log.value().context("the data-loss estimate has no LSN for the target")?.0)?;
     ensure!(shown >= received, "{} has WAL up to {received}, but the estimate shows {shown}", HOSTS[new]);
     let accepted = format!("--accept-data-loss={NAME}");
-    let force = ["failover", NAME, "--yes", &accepted, "--reason", "the host is lost"];
+    let force = ["failover", NAME, "--yes", &accepted, "--override", "lease=it is off", "--reason", "the host is lost"];
     pair.wait_for_primary(new, Some(&force))?;
     let history = query_text(&pair.servers()[new], TIMELINE_HISTORY_SQL).await?;
     let end = history.lines().rev().find_map(|line| line.split_whitespace().nth(1));

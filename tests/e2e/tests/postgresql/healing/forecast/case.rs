@@ -71,8 +71,11 @@ impl Case {
             sites[rng.random_range(1..servers)] = "west";
         }
         let count = pick(rng, &[1, 1, 2]);
-        let healing =
-            Replication::SelfHealing { count, min: pick(rng, &[0, 0, 1]), fencing: pick(rng, &["lease", "quorum"]) };
+        let healing = Replication::SelfHealing {
+            count,
+            min: pick(rng, &[0, 0, 1]),
+            fencing: pick(rng, &["standbys", "standbys", "lease", "quorum"]),
+        };
         let replication = pick(rng, &[Replication::Asynchronous, Replication::Synchronous, healing, healing, healing]);
         let standby = rng.random_range(1..servers);
         let degradations = [
@@ -104,9 +107,12 @@ impl Case {
     }
 
     pub fn options(&self) -> HealingOptions {
-        let is_self_healing = self.is_self_healing();
-        let overrides = "automatic: { grace: 5s }".to_owned();
-        HealingOptions { sites: self.sites.clone(), is_self_healing, overrides, ..HealingOptions::default() }
+        let overrides = "automatic: { grace: 5s }";
+        let options = match self.replication {
+            Replication::SelfHealing { fencing, .. } => HealingOptions::with_fencing(fencing, overrides),
+            _ => HealingOptions { is_self_healing: false, ..HealingOptions::with_overrides(overrides) },
+        };
+        HealingOptions { sites: self.sites.clone(), ..options }
     }
 
     /// Brings a healthy group into this state, and returns the forecast for the loss once it has settled.
@@ -117,8 +123,8 @@ impl Case {
         match self.replication {
             Replication::Asynchronous => group.run("synchronous", &["-i", "on=false"])?,
             Replication::Synchronous => {}
-            Replication::SelfHealing { count, min, fencing } => {
-                let rule = format!("{{ fencing: {fencing}, synchronous: {{ count: {count}, min: {min} }} }}");
+            Replication::SelfHealing { count, min, .. } => {
+                let rule = format!("{{ synchronous: {{ count: {count}, min: {min} }} }}");
                 group.reconfigure(&format!("replication: {rule}"))?;
                 let required = usize::from(count).min(self.sites.len() - 1);
                 poll_until(RECOVERY_TIMEOUT, "new synchronous standbys", || {

@@ -41,9 +41,8 @@ pub fn compare(case: &Case, forecast: &Value, group: &mut HealingGroup) -> Resul
     let advice = if has_moved { String::new() } else { wait_for_advice(case, group)? };
     if forecast["recovery"] == "none" {
         let restores = |member: &&str| {
-            group
-                .run(group.lossy_failover, &["--to", member, &format!("--accept-data-loss={NAME}"), "--detach"])
-                .is_ok()
+            let accepted = format!("--accept-data-loss={NAME}");
+            group.run(group.lossy_failover, &["--to", member, &accepted, "--override", "lease=off", "--detach"]).is_ok()
                 && group.clients.wait_for_commit(lost, AUTOMATIC_WINDOW).is_ok()
         };
         let is_restored = MEMBERS[1..case.sites.len()].iter().any(restores);

@@ -1,4 +1,4 @@
-//! Runs the recipes of `postgresql@1` on version 2.
+//! Runs the recipes of `postgresql@1` on the newest version.
 
 use std::net::TcpListener;
 

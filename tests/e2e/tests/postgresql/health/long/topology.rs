@@ -82,7 +82,7 @@ fn automatic_failover_without_targets_skips_stopped_standby() {
         cluster.lab.group_file.write(&cluster.lab.world.group_text("on").replace(", to: a2", ""))?;
         // These repairs would start the stopped servers again.
         cluster.lab.group_file.merge("automatic: { repairs: { start: null, rejoin: null } }")?;
-        cluster.lab.group_file.apply_overrides(&cluster.lab.cluster, "lease: { lasts: 10s }")?;
+        cluster.lab.group_file.apply(&cluster.lab.cluster, "test")?;
         cluster.wait_until_ready(2)?;
         cluster.insert(0)?;
         let rows = cluster.count_rows(0)?;

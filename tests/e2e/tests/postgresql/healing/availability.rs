@@ -1,0 +1,207 @@
+//! Restarts, outages and wrong definitions of Baton that once stopped a healthy primary. `harm` searches for more.
+
+use std::{thread, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::postgresql::NAME;
+use baton_test_kit::poll::poll_until;
+
+use super::fixture::{HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
+
+/// Longer than the grace period, and than a primary runs without any confirmation. No condition shows that Baton has
+/// decided to do nothing.
+pub const REACTION_TIME: Duration = Duration::from_secs(20);
+/// Longer than the default lease and its `stop_within`.
+const LEASE_EXPIRY: Duration = Duration::from_secs(8);
+
+fn with_unharmed_group(options: &HealingOptions, event: impl FnOnce(&mut HealingGroup) -> Result<()> + Send) {
+    with_group(options, |group| {
+        group.expect_no_harm(|group| {
+            event(group)?;
+            group.wait_until_healthy().map(drop)
+        })
+    });
+}
+
+/// Kills two coordinators, and starts them again after `outage`.
+fn without_quorum(group: &mut HealingGroup, outage: impl FnOnce(&HealingGroup) -> Result<()>) -> Result<()> {
+    (1..3).for_each(|number| group.cluster.kill_coordinator(number));
+    outage(group)?;
+    (1..3).try_for_each(|number| group.cluster.start_coordinator(&group.registry, number))
+}
+
+fn wait_until_writable(group: &HealingGroup) -> Result<()> {
+    poll_until(RECOVERY_TIMEOUT, "passing health checks", || {
+        ["primary", "writable"].into_iter().try_for_each(|check| group.check_endpoint(0, check, 200))
+    })
+}
+
+fn restart_agent(group: &mut HealingGroup) -> Result<()> {
+    group.stop_agent(0);
+    group.start_agent(0)?;
+    wait_until_writable(group)?;
+    group.wait_for_clean_status()
+}
+
+/// Checks that the lease is in force, and that Baton restarts the primary after it has expired.
+fn expire_lease(group: &mut HealingGroup) -> Result<()> {
+    without_quorum(group, |group| group.wait_until_stopped(0))?;
+    ensure!(group.wait_until_healthy()? == 0, "the primary has moved");
+    Ok(())
+}
+
+#[test]
+fn primary_stays_writable_without_quorum() {
+    with_unharmed_group(&HealingOptions::default(), |group| {
+        without_quorum(group, |group| {
+            thread::sleep(REACTION_TIME);
+            group.wait_for_writer()?;
+            wait_until_writable(group)
+        })
+    });
+}
+
+#[test]
+fn agent_restart_interrupts_neither_version_2_nor_3() {
+    with_unharmed_group(&HealingOptions { product_version: 2, ..HealingOptions::bare_pair() }, |group| {
+        restart_agent(group)?;
+        group.reconfigure("use: [postgresql@3]")?;
+        restart_agent(group)
+    });
+}
+
+#[test]
+fn primary_is_restarted_after_lease_expiry_in_observe_mode() {
+    with_group(&HealingOptions { product_version: 2, ..HealingOptions::bare_pair() }, expire_lease);
+}
+
+#[test]
+fn first_file_with_wrong_primary_is_refused() {
+    with_unharmed_group(&HealingOptions { is_applied: false, ..HealingOptions::pair() }, |group| {
+        group.group_file.merge("primary: a2")?;
+        let path = group.group_file.path().display().to_string();
+        for arguments in [&["apply", &path, "--dry-run"][..], &["apply", &path]] {
+            let refusal = group.command(arguments).err().with_context(|| format!("{arguments:?} has succeeded"))?;
+            ensure!(refusal.to_string().contains("the service runs on a1"), "{refusal}");
+        }
+        group.reconfigure("primary: a1")
+    });
+}
+
+mod long {
+    use super::*;
+    use crate::healing::witness::read_alerts;
+
+    #[test]
+    fn dead_agent_raises_critical_alert_instead_of_failover() {
+        with_unharmed_group(&HealingOptions::pair(), |group| {
+            group.cluster.kill_agent(HOSTS[0]);
+            thread::sleep(REACTION_TIME);
+
+            ensure!(group.wait_for_writer()? == 0 && group.query(1, "pg_is_in_recovery()")? == "true");
+            let alerts = read_alerts(group)?;
+            ensure!(alerts.iter().any(|alert| alert.is_critical && alert.text.contains(HOSTS[0])), "{alerts:#?}");
+            group.start_agent(0)
+        });
+    }
+
+    #[test]
+    fn stopped_agent_of_required_standby_blocks_no_commit() {
+        let overrides = "replication: { synchronous: { count: 1, min: 1 } }".to_owned();
+        with_unharmed_group(&HealingOptions { overrides, ..HealingOptions::pair() }, |group| {
+            group.stop_agent(1);
+            thread::sleep(REACTION_TIME);
+
+            poll_until(RECOVERY_TIMEOUT, "synchronous commits", || group.check_servers())?;
+            group.start_agent(1)
+        });
+    }
+
+    #[test]
+    fn first_file_with_wrong_port_warns_and_stops_nothing() {
+        with_unharmed_group(&HealingOptions { is_applied: false, ..HealingOptions::pair() }, |group| {
+            group.group_file.merge("{ vars: { port: 5433 }, lease: { lasts: 15s, stop_within: 2s } }")?;
+            let path = group.group_file.path().display().to_string();
+            for option in ["--dry-run", "--reason=test"] {
+                let output = group.cluster.baton(&["apply", &path, option])?;
+                let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+                let names_probe = text.lines().any(|line| line.contains("answers") && line.contains(HOSTS[0]));
+                ensure!(output.status.success() && names_probe, "{option}: {text}");
+            }
+
+            thread::sleep(REACTION_TIME);
+            group.wait_for_writer()?;
+            group.reconfigure("vars: { port: 5432 }")
+        });
+    }
+
+    #[test]
+    fn wrong_primary_applied_before_agents_start_stops_nothing() {
+        with_group(&HealingOptions { is_applied: false, ..HealingOptions::pair() }, |group| {
+            group.expect_no_harm(|group| {
+                (0..2).for_each(|host| group.stop_agent(host));
+                group.reconfigure("primary: a2")?;
+                (0..2).try_for_each(|host| group.start_agent(host))?;
+
+                thread::sleep(REACTION_TIME);
+                ensure!(group.query(1, "pg_is_in_recovery()")? == "true", "the standby was promoted");
+                Ok(())
+            })
+        });
+    }
+
+    #[test]
+    fn dropping_and_adding_the_lease_interrupts_nothing() {
+        with_group(&HealingOptions::version_2(""), |group| {
+            group.expect_no_harm(|group| {
+                group.reconfigure("use: [postgresql@3]")?;
+                thread::sleep(LEASE_EXPIRY);
+                without_quorum(group, |_| {
+                    thread::sleep(LEASE_EXPIRY);
+                    Ok(())
+                })?;
+                group.wait_for_clean_status()?;
+
+                group.reconfigure("lease: { lasts: 5s, stop_within: 2s }")?;
+                thread::sleep(LEASE_EXPIRY);
+                group.wait_for_clean_status()
+            })?;
+            expire_lease(group)
+        });
+    }
+
+    #[test]
+    fn stopped_agent_suspends_the_lease_until_it_returns() {
+        with_group(&HealingOptions::version_2(""), |group| {
+            group.expect_no_harm(|group| {
+                group.stop_agent(0);
+                thread::sleep(REACTION_TIME);
+                group.start_agent(0)?;
+                group.wait_for_clean_status()
+            })?;
+            expire_lease(group)
+        });
+    }
+
+    #[test]
+    fn pause_with_keep_running_lets_all_of_baton_stop() {
+        with_group(&HealingOptions { product_version: 2, ..HealingOptions::pair() }, |group| {
+            group.expect_no_harm(|group| {
+                group.command(&["auto", "pause", NAME, "--keep-running"])?;
+                group.kill_coordinators();
+                thread::sleep(LEASE_EXPIRY);
+                (0..2).for_each(|host| group.stop_agent(host));
+                group.wait_for_writer()?;
+
+                // The agents return first, so they must remember the suspension.
+                HOSTS[..2].iter().try_for_each(|host| group.cluster.start_agent(&group.registry, host))?;
+                thread::sleep(LEASE_EXPIRY);
+                group.start_coordinators()?;
+                group.cluster.wait_for_agents(&HOSTS[..2], RECOVERY_TIMEOUT)?;
+                group.command(&["auto", "resume", NAME])?;
+                group.wait_for_clean_status()
+            })?;
+            expire_lease(group)
+        });
+    }
+}
