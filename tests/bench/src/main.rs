@@ -79,6 +79,8 @@ enum Benchmark {
     Page(page::WebPageBenchmarkOptions),
     /// PostgreSQL switchover and failover downtime, compared with a bare script, Patroni, repmgr and pg_auto_failover
     Postgresql(postgresql::PostgresqlBenchmarkOptions),
+    /// Outages of a healthy PostgreSQL primary when Baton or the network fails, compared with Patroni; runs only when named
+    Availability(postgresql::availability::AvailabilityBenchmarkOptions),
     /// Needless PostgreSQL failovers under saturating load, pauses and packet loss; runs only when named
     Stability(postgresql::stability::StabilityBenchmarkOptions),
     /// What a rehearsal adds to a failover, and its copy compared with pg_basebackup
@@ -192,6 +194,7 @@ impl Benchmark {
             Benchmark::Site(_) => "site",
             Benchmark::Page(_) => "page",
             Benchmark::Postgresql(_) => "postgresql",
+            Benchmark::Availability(_) => "availability",
             Benchmark::Stability(_) => "stability",
             Benchmark::Rehearsal(_) => "rehearsal",
             Benchmark::Node(_) | Benchmark::Stamp { .. } => return Ok(()),
@@ -210,6 +213,7 @@ impl Benchmark {
             Benchmark::Site(options) => site::run(options, directory, report).await,
             Benchmark::Page(options) => page::run(options, directory, report).await,
             Benchmark::Postgresql(options) => postgresql::run(options, report).await,
+            Benchmark::Availability(options) => postgresql::availability::run(options, report).await,
             Benchmark::Stability(options) => postgresql::stability::run(options, report).await,
             Benchmark::Rehearsal(options) => postgresql::rehearsal::run(options, report).await,
             Benchmark::Node(_) | Benchmark::Stamp { .. } => Ok(()),

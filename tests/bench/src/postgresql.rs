@@ -20,6 +20,7 @@ use tempfile::TempDir;
 use crate::table::BenchmarkReport;
 
 mod auto_failover;
+pub mod availability;
 mod baton;
 mod compared_tool;
 mod external_process;

@@ -20,7 +20,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::{
-    compared_tool::{FailoverTool, OutageEvent, STANDBYS},
+    compared_tool::{FailoverTool, OutageEvent},
     external_process::in_own_session,
     pgbouncer::{self, PgBouncer},
     scenario::{Scenario, Timing},
@@ -80,12 +80,21 @@ impl BatonBenchmarkDriver {
         let addresses = TestClusterNetwork::loopback([second, third]).coordinators;
         let network =
             TestClusterNetwork::new(addresses, String::new(), |_, program| in_own_session(Command::new(program)));
+        Self::install_on(network, world, directory, timing)
+    }
+
+    pub fn install_on(
+        network: TestClusterNetwork,
+        world: PostgresTestServers,
+        directory: &Path,
+        timing: Timing,
+    ) -> Result<Self> {
         let mut cluster = TestBatonCluster::start_on(network, &world.registry, &directory.join("baton"), binaries()?)?;
         world.add_agents(&mut cluster)?;
         let group_file = LabGroupFile::new(directory.join("files/group.yaml"));
         group_file.write(&world.minimal_group_text())?;
-        let description = format!("vars: {{ timing: {} }}", timing.name());
-        group_file.merge(&description)?;
+        let description = format!("postgresql@{}; timing {}", world.product_version, timing.name());
+        group_file.merge(&format!("vars: {{ timing: {} }}", timing.name()))?;
         group_file.merge(
             "replication: { synchronous: { count: 1 } }
 automatic: { mode: on }",
@@ -139,7 +148,7 @@ automatic: { mode: on }",
 }
 
 /// Runs `baton`. If it fails, the error includes all of its output.
-fn run_command(lab: &PostgresServersWithBaton, arguments: &[&str]) -> Result<()> {
+pub fn run_command(lab: &PostgresServersWithBaton, arguments: &[&str]) -> Result<()> {
     let output = lab.cluster.baton(arguments)?;
     let text = [output.stdout, output.stderr].concat();
     ensure!(output.status.success(), "baton {}: {}: {}", arguments[0], output.status, String::from_utf8_lossy(&text));
@@ -151,7 +160,7 @@ pub fn member_name(host: usize) -> String {
 }
 
 /// Converts a past time to the milliseconds since 1970 that Baton reports.
-fn unix_ms(time: Instant) -> u64 {
+pub fn unix_ms(time: Instant) -> u64 {
     let wall_clock = SystemTime::now() - time.elapsed();
     wall_clock.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
@@ -207,7 +216,7 @@ impl FailoverTool for BatonBenchmarkDriver {
         let set = &group["replication"];
         let is_synchronous = set["required_acks"] == 1
             && set["changing"] == false
-            && set["standbys"].as_array().is_some_and(|standbys| standbys.len() == usize::from(STANDBYS));
+            && set["standbys"].as_array().is_some_and(|standbys| standbys.len() == self.lab.world.servers.len() - 1);
         let is_armed = group["open_run"].is_null() && group["automatic"]["limited"].is_null();
         Ok(group["primary"] == member_name(primary) && is_synchronous && is_armed)
     }

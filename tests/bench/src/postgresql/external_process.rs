@@ -6,6 +6,7 @@ use std::{
     os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
     process::{Command, Stdio},
+    time::Duration,
 };
 
 use anyhow::{Context as _, Result, ensure};
@@ -17,6 +18,7 @@ use rustix::process::{Pid, Signal, getpgrp, kill_process_group, setpgid, setsid}
 
 /// Number of log lines included in an error message.
 const LOG_TAIL_LINES: usize = 8;
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A command line and its environment for running a third-party HA tool.
 #[derive(Debug, Clone)]
@@ -101,6 +103,24 @@ impl HaToolDaemonProcess {
             self.daemon = Some(TestChildProcess::start(registry, &self.name, Some(&self.host), command, &self.log)?);
         }
         Ok(())
+    }
+
+    /// Whether the daemon has exited without being stopped or killed.
+    pub fn has_crashed(&mut self) -> bool {
+        self.daemon.as_mut().is_some_and(|daemon| daemon.exit_status().is_some())
+    }
+
+    /// Stops the daemon with SIGTERM, and waits for it to exit.
+    pub async fn stop(&mut self) {
+        if let Some(mut daemon) = self.daemon.take() {
+            daemon.stop(STOP_TIMEOUT).await;
+        }
+    }
+
+    pub fn reload(&self) {
+        if let Some(daemon) = &self.daemon {
+            daemon.signal(Signal::HUP);
+        }
     }
 
     /// Suspends the daemon's whole process group.

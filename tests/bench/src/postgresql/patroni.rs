@@ -19,7 +19,7 @@ use baton_lab::{
     packages::DatabaseBinaries,
     postgresql::{PostgresServer, PostgresTestServers, servers},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     compared_tool::{AUXILIARY_HOST, FailoverTool, OutageEvent, describe_times},
@@ -29,13 +29,13 @@ use super::{
 use crate::installed;
 
 const INSTALL_HINT: &str = "pip install 'patroni[etcd3]' psycopg2-binary; apt-get install etcd-server";
-const ETCD_CLIENT_PORT: u16 = 2379;
-const ETCD_PEER_PORT: u16 = 2380;
+pub const ETCD_CLIENT_PORT: u16 = 2379;
+pub const ETCD_PEER_PORT: u16 = 2380;
 /// The port of Patroni's REST API.
 const API_PORT: u16 = 8008;
 const TUNED: [(&str, u32); 4] = [("ttl", 20), ("loop_wait", 1), ("retry_timeout", 3), ("primary_start_timeout", 0)];
 /// Time allowed for Patroni to start the server as a standby, acquire the leader lock, and promote it.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(90);
+pub const STARTUP_TIMEOUT: Duration = Duration::from_secs(90);
 
 pub struct PatroniBenchmarkDriver {
     // Fields are dropped in declaration order, so Patroni is killed before etcd and the PostgreSQL servers.
@@ -54,13 +54,7 @@ impl PatroniBenchmarkDriver {
         programs: &DatabaseBinaries,
         is_tuned: bool,
     ) -> Result<Self> {
-        let found = ["patroni", "patronictl", "etcd"].map(installed::program);
-        let [Some(program), Some(control), Some(etcd)] = found else {
-            anyhow::bail!("not installed: {INSTALL_HINT}");
-        };
-        let version = HaToolCommand::new(&program, &["--version"]).output()?.trim().to_owned();
-        let major = version.split([' ', '.']).find_map(|part| part.parse::<u32>().ok());
-        ensure!(major >= Some(4), "{version} has no quorum commit: {INSTALL_HINT}");
+        let ([program, control, etcd], version) = find_programs()?;
         // Stop the servers, because Patroni starts them from now on.
         world.servers.iter().try_for_each(|server| server.run_init_script("stop"))?;
         let etcd_address = world.network.address(AUXILIARY_HOST).to_string();
@@ -70,17 +64,15 @@ impl PatroniBenchmarkDriver {
         let mut agents = Vec::new();
         for server in &world.servers {
             let file = directory.join(format!("{}.yml", server.name));
-            fs::write(&file, configuration(server, &etcd_address, programs))?;
+            fs::write(
+                &file,
+                configuration(server, json!({ "host": format!("{etcd_address}:{ETCD_CLIENT_PORT}") }), programs),
+            )?;
             let call = HaToolCommand::new(&program, &[&file.display().to_string()]);
             agents.push(HaToolDaemonProcess::new("patroni", &server.name, call, directory));
         }
-        // The first Patroni agent reads the cluster-wide settings from this file. Afterwards the settings are stored
-        // only in etcd.
-        let common = world.servers[0].data().join("patroni.dynamic.json");
         let times: &[(&str, u32)] = if is_tuned { &TUNED } else { &[] };
-        fs::write(&common, dynamic_configuration(times))?;
-        // Give the file to the postgres user, because `pg_rewind` replaces it and fails without permission to do so.
-        servers::chown_to_postgres(&common)?;
+        write_dynamic_configuration(&world.servers[0], times, 50)?;
         let configuration = directory.join(format!("{}.yml", world.servers[0].name));
         let description = format!("{version}; {}; synchronous_mode quorum; one etcd", describe_times(times));
         let mut patroni = Self { agents, etcd, world, patronictl: control, configuration, description };
@@ -96,6 +88,18 @@ impl PatroniBenchmarkDriver {
         self.agents[1..].iter_mut().try_for_each(|agent| agent.start(&self.world.registry))?;
         until(STARTUP_TIMEOUT, "standby", async || self.is_ready(0)).await
     }
+}
+
+/// Returns the paths of `patroni`, `patronictl` and `etcd`, and Patroni's version.
+pub fn find_programs() -> Result<([PathBuf; 3], String)> {
+    let found = ["patroni", "patronictl", "etcd"].map(installed::program);
+    let [Some(program), Some(control), Some(etcd)] = found else {
+        anyhow::bail!("not installed: {INSTALL_HINT}");
+    };
+    let version = HaToolCommand::new(&program, &["--version"]).output()?.trim().to_owned();
+    let major = version.split([' ', '.']).find_map(|part| part.parse::<u32>().ok());
+    ensure!(major >= Some(4), "{version} has no quorum commit: {INSTALL_HINT}");
+    Ok(([program, control, etcd], version))
 }
 
 /// Builds the command for a single etcd node without TLS.
@@ -117,19 +121,28 @@ fn etcd_command(directory: &Path, program: &Path, address: &str) -> Result<HaToo
     Ok(HaToolCommand::new(program, &args))
 }
 
-fn dynamic_configuration(times: &[(&str, u32)]) -> String {
+/// Writes the cluster-wide settings for the first Patroni agent. Afterwards they are stored only in etcd.
+pub fn write_dynamic_configuration(
+    primary: &PostgresServer,
+    times: &[(&str, u32)],
+    max_connections: u32,
+) -> Result<()> {
     let mut settings = json!({
         "maximum_lag_on_failover": 1 << 20, "synchronous_mode": "quorum", "synchronous_node_count": 1,
-        "postgresql": { "use_pg_rewind": true, "parameters": { "max_connections": 50 } },
+        "postgresql": { "use_pg_rewind": true, "parameters": { "max_connections": max_connections } },
     });
     for (name, value) in times {
         settings[name] = json!(value);
     }
-    settings.to_string()
+
+    let file = primary.data().join("patroni.dynamic.json");
+    fs::write(&file, settings.to_string())?;
+    // Give the file to the postgres user, because `pg_rewind` replaces it and fails without permission to do so.
+    servers::chown_to_postgres(&file)
 }
 
 /// Builds the Patroni configuration for one server. The result is JSON, which Patroni accepts because it is valid YAML.
-fn configuration(server: &PostgresServer, etcd: &str, programs: &DatabaseBinaries) -> String {
+pub fn configuration(server: &PostgresServer, etcd: Value, programs: &DatabaseBinaries) -> String {
     let PostgresServer { name, address, port, home, .. } = server;
     let (api, own) = (format!("{address}:{API_PORT}"), format!("{address}:{port}"));
     let postgres = json!({ "username": "postgres" });
@@ -137,7 +150,7 @@ fn configuration(server: &PostgresServer, etcd: &str, programs: &DatabaseBinarie
         "scope": super::BENCHMARK,
         "name": name,
         "restapi": { "listen": api, "connect_address": api },
-        "etcd3": { "host": format!("{etcd}:{ETCD_CLIENT_PORT}") },
+        "etcd3": etcd,
         "watchdog": { "mode": "off" },
         "postgresql": {
             "listen": own,
@@ -166,6 +179,15 @@ fn health_check_passes(server: &PostgresServer, endpoint: &str) -> Result<bool> 
     let _ = stream.read_to_end(&mut response);
     let first = String::from_utf8_lossy(&response).lines().next().unwrap_or_default().to_owned();
     Ok(first.contains(" 200 "))
+}
+
+pub fn all_health_checks_pass(servers: &[PostgresServer], primary: usize) -> Result<bool> {
+    for (host, server) in servers.iter().enumerate() {
+        if !health_check_passes(server, if host == primary { "primary" } else { "quorum" })? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 impl FailoverTool for PatroniBenchmarkDriver {
@@ -200,12 +222,7 @@ impl FailoverTool for PatroniBenchmarkDriver {
     }
 
     fn is_ready(&self, primary: usize) -> Result<bool> {
-        for (host, server) in self.world.servers.iter().enumerate() {
-            if !health_check_passes(server, if host == primary { "primary" } else { "quorum" })? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        all_health_checks_pass(&self.world.servers, primary)
     }
 
     fn log_tail(&self) -> String {

@@ -26,7 +26,7 @@ pub fn event_label(event: OutageEvent) -> &'static str {
 /// The target for Baton's median, in milliseconds.
 fn downtime_max(scenario: Scenario, event: OutageEvent) -> Option<f64> {
     match (scenario, event) {
-        (Scenario::Defaults, OutageEvent::HostLost) => Some(8_000.0),
+        (Scenario::Defaults, OutageEvent::HostLost) => Some(3_000.0),
         (Scenario::Tuned, OutageEvent::HostLost | OutageEvent::StandbyLost) => Some(1_200.0),
         _ => None,
     }

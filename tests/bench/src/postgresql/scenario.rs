@@ -38,7 +38,7 @@ pub enum Scenario {
     Loaded,
     /// As tuned, but with "timing: distant" and round trips of 30 ms
     Distant,
-    /// As tuned, with clients behind PgBouncer. Only Baton is measured
+    /// As defaults, with clients behind PgBouncer. Only Baton is measured
     Pgbouncer,
 }
 
@@ -57,8 +57,8 @@ impl Scenario {
 
     pub fn timing(self) -> Timing {
         match self {
-            Self::Defaults => Timing::Standard,
-            Self::Tuned | Self::Loaded | Self::Pgbouncer => Timing::Fast,
+            Self::Defaults | Self::Pgbouncer => Timing::Standard,
+            Self::Tuned | Self::Loaded => Timing::Fast,
             Self::Distant => Timing::Distant,
         }
     }

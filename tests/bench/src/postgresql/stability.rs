@@ -12,7 +12,6 @@ use baton_lab::{
     postgresql::{NAME, PostgresWriteClients},
     processes::run_in_real_time,
 };
-use futures::future::join_all;
 use rustix::process::Signal;
 
 use super::{
@@ -35,29 +34,17 @@ pub struct StabilityBenchmarkOptions {
     /// Duration of the load
     #[arg(long, default_value_t = 60)]
     minutes: u64,
-    /// The presets to measure. Their groups run at the same time
-    #[arg(long, value_delimiter = ',', value_enum, default_values_t = [Timing::Standard, Timing::Fast, Timing::Distant])]
-    timings: Vec<Timing>,
+    /// The preset to measure
+    #[arg(long, value_enum, default_value_t = Timing::Standard)]
+    timing: Timing,
 }
 
 pub async fn run(options: StabilityBenchmarkOptions, report: &mut BenchmarkReport) -> Result<()> {
     let programs = packages::ensure(&packages::POSTGRESQL, |line| eprintln!("{line}")).await?;
-    let groups = options.timings.iter().map(|&timing| {
-        let (programs, duration) = (programs.clone(), Duration::from_secs(60 * options.minutes));
-        tokio::task::spawn_blocking(move || {
-            let latency = if timing == Timing::Distant { DISTANT_LATENCY } else { Duration::ZERO };
-            let (link, mut rows) = (WanLinkProfile { latency, loses_one_in: LOSES_ONE_IN }, Vec::new());
-            let outcome = run_on_network(Some(link), async || measure(timing, duration, &programs, &mut rows).await);
-            (rows, outcome)
-        })
-    });
-    let mut outcome = Ok(());
-    for group in join_all(groups).await {
-        let (rows, result) = group?;
-        report.rows.extend(rows);
-        outcome = outcome.and(result);
-    }
-    outcome
+    let duration = Duration::from_secs(60 * options.minutes);
+    let latency = if options.timing == Timing::Distant { DISTANT_LATENCY } else { Duration::ZERO };
+    let link = WanLinkProfile { latency, loses_one_in: LOSES_ONE_IN };
+    run_on_network(Some(link), async || measure(options.timing, duration, &programs, &mut report.rows).await)
 }
 
 async fn measure(

@@ -1,0 +1,193 @@
+//! Measures the outages of a healthy PostgreSQL primary when the HA tool itself or the network fails. Baton and Patroni
+//! have their default timeouts, and run one after the other on the same three hosts.
+
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::packages::{self, DatabaseBinaries};
+use clap::ValueEnum;
+
+use super::{baton::unix_ms, create_root, until, with_logs};
+use crate::table::BenchmarkReport;
+
+mod baton;
+mod client;
+mod cluster;
+mod fault;
+mod hosts;
+mod patroni;
+mod results;
+
+use client::CommitRecorder;
+use cluster::ManagedCluster;
+use fault::Fault;
+use hosts::Hosts;
+use results::{FaultOutcome, FaultOutcomes};
+
+/// How long a cluster is watched after a fault has ended. Patroni acts only every 10 s.
+const OBSERVATION_PERIOD: Duration = Duration::from_secs(15);
+/// A cluster that takes longer to become healthy needs an operator.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
+/// A cluster is replaced after this many failovers, because Baton limits the repairs per hour.
+const FAILOVERS_PER_CLUSTER: usize = 5;
+
+#[derive(Debug, Clone, clap::Args)]
+pub struct AvailabilityBenchmarkOptions {
+    /// Faults to measure (default: all)
+    #[arg(long, value_delimiter = ',', value_enum)]
+    faults: Vec<Fault>,
+    /// Installations to measure
+    #[arg(long, value_delimiter = ',', value_enum, default_values_t = [Setup::Baton, Setup::Patroni])]
+    tools: Vec<Setup>,
+    /// Number of rounds per fault and tool
+    #[arg(long, default_value_t = 1)]
+    rounds: usize,
+    /// Keep each cluster's directory, with its logs
+    #[arg(long)]
+    keep: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+enum Setup {
+    /// Three servers, quorum commit and automatic failover
+    Baton,
+    /// The same, with the client at the address of virtual-ip@1
+    BatonVirtualIp,
+    /// Two servers and a witness
+    BatonPair,
+    /// Three servers, with asynchronous replication and no automatic failover
+    BatonBare,
+    /// Three servers, quorum commit and three etcd members
+    Patroni,
+}
+
+/// The name of a value on the command line.
+fn argument_name(value: impl ValueEnum) -> String {
+    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+}
+
+pub async fn run(options: AvailabilityBenchmarkOptions, report: &mut BenchmarkReport) -> Result<()> {
+    ensure!(options.rounds > 0, "--rounds must be at least 1");
+    let programs = packages::ensure(&packages::POSTGRESQL, |line| eprintln!("{line}")).await?;
+    let faults = if options.faults.is_empty() { Fault::value_variants() } else { &options.faults };
+
+    let mut outcomes = FaultOutcomes::new();
+    let mut errors = Vec::new();
+    for &setup in &options.tools {
+        let faults = faults.iter().filter(|&&fault| (setup, fault) != (Setup::BatonBare, Fault::HostLost));
+        let pending = faults.flat_map(|&fault| std::iter::repeat_n(fault, options.rounds)).collect();
+        let mut series = FaultSeries { setup, pending, outcomes: &mut outcomes, description: None };
+        while !series.pending.is_empty() {
+            let remaining = series.pending.len();
+            if let Err(error) = series.run_on_new_cluster(&programs, options.keep) {
+                eprintln!("{error:#}");
+                errors.push(format!("{}: {error:#}", argument_name(setup)));
+            }
+            // A cluster that cannot be set up would fail again.
+            if series.pending.len() == remaining {
+                break;
+            }
+        }
+        report.notes.extend(series.description.map(|text| format!("{}: {text}", argument_name(setup))));
+    }
+
+    results::add_to_report(&outcomes, report);
+    ensure!(errors.is_empty(), "{}", errors.join("\n"));
+    Ok(())
+}
+
+/// The measurement of one installation.
+struct FaultSeries<'a> {
+    setup: Setup,
+    pending: VecDeque<Fault>,
+    outcomes: &'a mut FaultOutcomes,
+    description: Option<String>,
+}
+
+impl FaultSeries<'_> {
+    fn run_on_new_cluster(&mut self, programs: &DatabaseBinaries, keep: bool) -> Result<()> {
+        let mut directory = create_root()?;
+        directory.disable_cleanup(keep);
+        let root = directory.path();
+        eprintln!("{}: setting up a cluster in {}", argument_name(self.setup), root.display());
+
+        Hosts::run(async |hosts: &Hosts| {
+            let world = hosts.build_servers(root, programs, if self.setup == Setup::BatonPair { 1 } else { 2 }).await?;
+            match self.setup {
+                Setup::Patroni => {
+                    self.run_on(patroni::PatroniCluster::start(hosts, world, root, programs).await?, hosts).await
+                }
+                setup => self.run_on(baton::BatonCluster::start(hosts, world, root, setup).await?, hosts).await,
+            }
+        })
+    }
+
+    /// Measures pending faults for as long as the cluster recovers from them.
+    async fn run_on(&mut self, mut cluster: impl ManagedCluster, hosts: &Hosts) -> Result<()> {
+        self.description = Some(cluster.description());
+        with_logs(wait_until_healthy(&cluster).await, || cluster.log_tail())?;
+
+        let mut failovers = 0;
+        while let Some(fault) = self.pending.pop_front() {
+            let outcome = measure(&mut cluster, hosts, fault).await.context(argument_name(fault));
+            let outcome = with_logs(outcome, || cluster.log_tail())?;
+            eprintln!("  {}: {outcome}", argument_name(self.setup));
+            self.outcomes.entry((fault, self.setup)).or_default().push(outcome);
+            ensure!(outcome.lost == 0 || self.setup == Setup::Patroni, "{}: {outcome}", argument_name(fault));
+
+            failovers += usize::from(outcome.role_moved);
+            if fault == Fault::Removed || failovers == FAILOVERS_PER_CLUSTER || cluster.check_health().await.is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn wait_until_healthy(cluster: &impl ManagedCluster) -> Result<()> {
+    until(RECOVERY_TIMEOUT, "healthy cluster", async || cluster.check_health().await.map(|()| true)).await
+}
+
+async fn measure(cluster: &mut impl ManagedCluster, hosts: &Hosts, fault: Fault) -> Result<FaultOutcome> {
+    let servers = cluster.servers().to_vec();
+    let old = cluster.find_primary().await?;
+    let postmaster = servers[old].postmaster();
+    cluster.prepare(old).await?;
+    let client = CommitRecorder::start(&servers[old], cluster.endpoints()).await?;
+
+    let began = Instant::now();
+    eprintln!("{}: the primary is {}, at Unix time {} ms", argument_name(fault), servers[old].name, unix_ms(began));
+    let mut service = fault.inject(cluster, hosts, old, &client).await?;
+    if fault != Fault::Removed {
+        cluster.supervise_for(OBSERVATION_PERIOD).await?;
+        service = service.and(wait_until_healthy(cluster).await).and(cluster.check_service(&client).await);
+    }
+    let gaps = client.gaps_since(began);
+
+    for gap in &gaps {
+        eprintln!("  no commits from {:.2?} to {:.2?}", gap.start, gap.end);
+    }
+    if fault != Fault::Removed
+        && let Some(steps) = cluster.step_timings(began)
+    {
+        eprintln!("  ms after the fault: {steps}");
+    }
+    if let Err(error) = &service {
+        eprintln!("  {error:#}\n{}", cluster.log_tail());
+    }
+
+    let primary = cluster.find_primary().await.ok();
+    Ok(FaultOutcome {
+        downtime: gaps.iter().map(|gap| gap.end - gap.start).sum(),
+        role_moved: primary.is_some_and(|primary| primary != old),
+        primary_stopped: servers[old].postmaster() != postmaster,
+        needs_operator: service.is_err(),
+        lost: match primary {
+            Some(primary) => client.count_lost(&servers[primary]).await?,
+            None => 0,
+        },
+    })
+}

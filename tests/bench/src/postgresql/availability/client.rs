@@ -1,0 +1,97 @@
+//! The writing client. Unlike the lab's, it reconnects without TCP's backoff, which would round outages up to seconds.
+
+use std::{
+    collections::BTreeSet,
+    ops::Range,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use anyhow::Result;
+use baton_lab::postgresql::PostgresServer;
+use tokio::{
+    net::TcpStream,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use crate::postgresql::until;
+
+const WRITE_INTERVAL: Duration = Duration::from_millis(20);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// A shorter interval between two commits is no outage.
+const GAP_MIN: Duration = Duration::from_millis(500);
+
+/// The time and the key of each acknowledged commit, oldest first.
+type Commits = Vec<(Instant, String)>;
+
+/// Writes to every endpoint until it is dropped.
+pub struct CommitRecorder {
+    commits: Arc<Mutex<Commits>>,
+    _writers: JoinSet<()>,
+}
+
+impl CommitRecorder {
+    pub async fn start(primary: &PostgresServer, endpoints: Vec<PostgresServer>) -> Result<Self> {
+        // A sequence could repeat the key of a lost commit.
+        let create = primary.run("CREATE TABLE IF NOT EXISTS commits (key text DEFAULT gen_random_uuid())");
+        timeout(super::RECOVERY_TIMEOUT, create).await??;
+
+        let commits = Arc::new(Mutex::new(Commits::new()));
+        let writers = endpoints.into_iter().map(|endpoint| write_forever(endpoint, commits.clone())).collect();
+        let recorder = Self { commits, _writers: writers };
+        recorder.wait_for_commit(super::RECOVERY_TIMEOUT).await?;
+        Ok(recorder)
+    }
+
+    pub async fn wait_for_commit(&self, limit: Duration) -> Result<()> {
+        // The next acknowledgement may already be on its way.
+        let count = lock(&self.commits).len() + 1;
+        until(limit, "commit", async || Ok(lock(&self.commits).len() > count)).await
+    }
+
+    /// The intervals without commits, relative to `origin`. The last one may not have ended yet.
+    pub fn gaps_since(&self, origin: Instant) -> Vec<Range<Duration>> {
+        let mut times: Vec<_> =
+            lock(&self.commits).iter().map(|(at, _)| at.saturating_duration_since(origin)).collect();
+        times.push(origin.elapsed());
+        times.windows(2).map(|pair| pair[0]..pair[1]).filter(|gap| gap.end - gap.start > GAP_MIN).collect()
+    }
+
+    /// Counts the acknowledged commits that the primary lacks.
+    pub async fn count_lost(&self, primary: &PostgresServer) -> Result<usize> {
+        let acknowledged = lock(&self.commits).clone();
+        let rows = primary.client().await?.query_typed("SELECT key FROM commits", &[]).await?;
+        let present: BTreeSet<String> = rows.iter().map(|row| row.get(0)).collect();
+        Ok(acknowledged.iter().filter(|(_, key)| !present.contains(key)).count())
+    }
+}
+
+fn lock(commits: &Mutex<Commits>) -> MutexGuard<'_, Commits> {
+    commits.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+async fn write_forever(endpoint: PostgresServer, commits: Arc<Mutex<Commits>>) {
+    loop {
+        // A failure shows as a gap between commits.
+        let _ = write_until_disconnected(&endpoint, &commits).await;
+        sleep(WRITE_INTERVAL).await;
+    }
+}
+
+async fn write_until_disconnected(endpoint: &PostgresServer, commits: &Mutex<Commits>) -> Result<()> {
+    const INSERT: &str = "INSERT INTO commits DEFAULT VALUES RETURNING key";
+    timeout(CONNECT_TIMEOUT, TcpStream::connect((endpoint.address.as_str(), endpoint.port))).await??;
+    let client = timeout(RESPONSE_TIMEOUT, endpoint.client()).await??;
+    // Otherwise the refused writes would flood a standby's log.
+    timeout(RESPONSE_TIMEOUT, client.batch_execute("SET log_min_messages = fatal")).await??;
+
+    while !client.is_closed() {
+        if let Ok(rows) = timeout(RESPONSE_TIMEOUT, client.query_typed(INSERT, &[])).await? {
+            lock(commits).push((Instant::now(), rows[0].get(0)));
+        }
+        sleep(WRITE_INTERVAL).await;
+    }
+    Ok(())
+}
