@@ -3,6 +3,8 @@
 
 use self::ModelSize::{Bounded, Full, Small};
 use crate::{
+    auto_start::{AutoStartModel, InjectedAutoStartBug},
+    availability::{AvailabilityModel, AvailabilityModelBounds},
     exploration::{ModelCheckResult, explore},
     lease::{self, LeaseModel},
     orders::{self, ActionEffectDetectability, TaskDispatchModel},
@@ -42,6 +44,8 @@ pub enum ModelCheckBounds {
     Orders(orders::DispatchModelBounds),
     Lease(lease::LeaseModelBounds),
     StandbySet(StandbySetModelBounds),
+    Availability(AvailabilityModelBounds),
+    AutoStart(Option<InjectedAutoStartBug>),
 }
 
 impl ModelCheckBounds {
@@ -50,6 +54,8 @@ impl ModelCheckBounds {
             ModelCheckBounds::Orders(extent) => explore(TaskDispatchModel::new(extent), states_max),
             ModelCheckBounds::Lease(extent) => explore(LeaseModel::new(extent), states_max),
             ModelCheckBounds::StandbySet(extent) => explore(StandbySetModel::new(extent), states_max),
+            ModelCheckBounds::Availability(extent) => explore(AvailabilityModel::new(extent), states_max),
+            ModelCheckBounds::AutoStart(bug) => explore(AutoStartModel::new(bug), states_max),
         }
     }
 }
@@ -85,16 +91,64 @@ pub const LEASE: lease::LeaseModelBounds = lease::LeaseModelBounds {
     late_heartbeats: false,
     lenient: false,
     overridden: false,
-    budget: lease::LeaseModelEventLimits { crashes: 0, losses: 1, beats: [2, 1], hangs: 0, retries: 0 },
+    budget: lease::LeaseModelEventLimits {
+        crashes: 0,
+        losses: 1,
+        beats: [2, 1],
+        hangs: 0,
+        retries: 0,
+        exits: 0,
+        restarts: 0,
+        pauses: 0,
+    },
 };
 
-/// The default bounds of the standby set model. They allow one event of each kind.
+/// The default bounds of the standby set model. They allow one failover, after a change of the set and a restore.
 pub const STANDBY_SET: StandbySetModelBounds = StandbySetModelBounds {
     bug: None,
     count: 1,
     after_failover: false,
-    budget: StandbySetEventLimits { commits: 1, set_changes: 1, restores: 1, failovers: 1, call_offs: 1 },
+    rolls_back: false,
+    budget: StandbySetEventLimits {
+        commits: 1,
+        set_changes: 1,
+        restores: 1,
+        restarts: 0,
+        switchovers: 0,
+        failovers: 1,
+        accepted_losses: 0,
+        call_offs: 1,
+    },
 };
+
+/// The primary's agent exits, and asks for a suspension. The ticks just suffice for the lease to expire.
+pub const SUSPENSION_FOR_EXIT: lease::LeaseModelBounds = suspension(1, 0);
+pub const SUSPENSION_FOR_PAUSE: lease::LeaseModelBounds = suspension(0, 1);
+pub const SUSPENSION_FOR_BOTH: lease::LeaseModelBounds = suspension(1, 1);
+
+const fn suspension(exits: u8, pauses: u8) -> lease::LeaseModelBounds {
+    let budget = lease::LeaseModelEventLimits { beats: [1, 1], exits, pauses, ..LEASE.budget };
+    lease::LeaseModelBounds { ticks: 3, terms: 1, budget, ..LEASE }
+}
+
+const ONE_FAILOVER: StandbySetEventLimits =
+    StandbySetEventLimits { set_changes: 0, restores: 0, call_offs: 0, ..STANDBY_SET.budget };
+
+/// A failover may interrupt the restart of the primary.
+pub const RESTART: StandbySetModelBounds =
+    StandbySetModelBounds { budget: StandbySetEventLimits { restarts: 1, ..ONE_FAILOVER }, ..STANDBY_SET };
+pub const ACCEPTED_LOSS: StandbySetModelBounds =
+    StandbySetModelBounds { budget: StandbySetEventLimits { accepted_losses: 1, ..RESTART.budget }, ..STANDBY_SET };
+const SWITCHOVER: StandbySetModelBounds =
+    StandbySetModelBounds { budget: StandbySetEventLimits { switchovers: 1, ..ONE_FAILOVER }, ..STANDBY_SET };
+/// Two failovers, which may be rolled back or abandoned.
+pub const ROLLBACK: StandbySetModelBounds = StandbySetModelBounds {
+    rolls_back: true,
+    budget: StandbySetEventLimits { failovers: 2, call_offs: 1, ..ONE_FAILOVER },
+    ..STANDBY_SET
+};
+
+pub const AVAILABILITY: AvailabilityModelBounds = AvailabilityModelBounds { bug: None, events: 3 };
 
 /// Returns all named model-checking configurations.
 pub fn all() -> Vec<NamedModelCheckConfig> {
@@ -106,7 +160,14 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
     let with_set =
         |name, extent, size| NamedModelCheckConfig { name, extent: ModelCheckBounds::StandbySet(extent), size };
     let two_failovers = |set_changes, restores, call_offs| StandbySetModelBounds {
-        budget: StandbySetEventLimits { commits: 2, set_changes, restores, failovers: 2, call_offs },
+        budget: StandbySetEventLimits {
+            commits: 2,
+            set_changes,
+            restores,
+            failovers: 2,
+            call_offs,
+            ..STANDBY_SET.budget
+        },
         ..STANDBY_SET
     };
     vec![
@@ -217,5 +278,39 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
         with_set("standby-set-failovers-change", two_failovers(1, 0, 0), Full),
         with_set("standby-set-failovers-restore", two_failovers(0, 1, 1), Full),
         with_set("standby-set-failovers-all", two_failovers(1, 1, 1), Bounded),
+        with_set("standby-set-restart", RESTART, Small),
+        with_set("standby-set-accepted-loss", ACCEPTED_LOSS, Small),
+        with_set("standby-set-switchover", SWITCHOVER, Small),
+        with_set("standby-set-rollback", ROLLBACK, Small),
+        with_set("standby-set-switchover-rollback", StandbySetModelBounds { rolls_back: true, ..SWITCHOVER }, Full),
+        with_set(
+            "standby-set-switchover-restart",
+            StandbySetModelBounds { budget: StandbySetEventLimits { restarts: 1, ..SWITCHOVER.budget }, ..SWITCHOVER },
+            Full,
+        ),
+        with_lease("lease-exit", SUSPENSION_FOR_EXIT, Small),
+        with_lease("lease-pause", SUSPENSION_FOR_PAUSE, Small),
+        with_lease("lease-exit-pause", SUSPENSION_FOR_BOTH, Full),
+        with_lease(
+            "lease-exit-restart",
+            lease::LeaseModelBounds {
+                late_heartbeats: true,
+                budget: lease::LeaseModelEventLimits { restarts: 1, ..SUSPENSION_FOR_EXIT.budget },
+                ..SUSPENSION_FOR_EXIT
+            },
+            Full,
+        ),
+        with_lease("lease-pause-election", lease::LeaseModelBounds { terms: 2, ..SUSPENSION_FOR_PAUSE }, Full),
+        NamedModelCheckConfig {
+            name: "availability",
+            extent: ModelCheckBounds::Availability(AVAILABILITY),
+            size: Small,
+        },
+        NamedModelCheckConfig {
+            name: "availability-four-events",
+            extent: ModelCheckBounds::Availability(AvailabilityModelBounds { events: 4, ..AVAILABILITY }),
+            size: Full,
+        },
+        NamedModelCheckConfig { name: "auto-start", extent: ModelCheckBounds::AutoStart(None), size: Small },
     ]
 }

@@ -9,9 +9,9 @@
 //!
 //! An operator may transfer the primary role at any time, even if hosts are unreachable. The operator may also retry a
 //! transfer, skip the wait for lease expiry, or change the group's configuration so that the service may run only on
-//! the primary.
+//! the primary. The first primary's lease may be suspended, for its agent's exit or for an operator's pause.
 //!
-//! Not modelled: tasks and their fencing tokens (see [`orders`](crate::orders)), paused agents, machine reboots,
+//! Not modelled: tasks and their fencing tokens (see [`orders`](crate::orders)), paused agents, most reboots,
 //! changes to the lease duration, group members that consist of several hosts, and uncommitted Raft proposals. The
 //! model also assumes that an operator who declares an unreachable host stopped is right.
 
@@ -29,6 +29,7 @@ use crate::{
 pub mod coordinator;
 pub mod host;
 pub mod record;
+mod suspension;
 
 use coordinator::{HeartbeatState, LeaseModelCoordinator};
 use host::{LeaseModelHost, RoleAssignmentMessage};
@@ -54,11 +55,17 @@ pub enum DisabledLeaseSafeguard {
     /// The coordinator still assumes that this host stops the service when its lease expires.
     StricterFileIgnored,
     /// A host reports that it holds the lease, before it learns that its service is now restricted to the primary. The
-    /// coordinator accepts this outdated report.
+    /// coordinator accepts this outdated report, or one from before a suspension.
     StaleReportAccepted,
     /// When an operator overrides the wait for lease expiry, the wait is skipped for connected hosts too, instead of
     /// only for unreachable ones.
     OverriddenForAll,
+    /// The expiry of a suspended lease counts as fencing.
+    SuspendedLeaseExpires,
+    /// An agent leaves the service running although its request for a suspension was not granted.
+    ExitWithoutSuspension,
+    /// An agent has decided to exit under a suspension that then ends. The leader trusts its lease again.
+    ExitingAgentTrusted,
 }
 
 /// Upper bounds for one exploration of the lease model.
@@ -93,6 +100,11 @@ pub struct LeaseModelEventLimits {
     /// How many more times a transfer of the primary role may time out and be retried. A transfer times out when
     /// stopping a component hangs.
     pub retries: u8,
+    /// How many more times the first primary's agent may receive SIGTERM, and may start again afterwards.
+    pub exits: u8,
+    pub restarts: u8,
+    /// How many more times an operator may pause the group with `--keep-running`.
+    pub pauses: u8,
 }
 
 /// One state of the lease model. Large values are stored as ids into intern tables to save memory.
@@ -215,10 +227,13 @@ impl LeaseModel {
         }
         for (host, connection) in leader.connections.iter().enumerate() {
             // Committing a host's report that it holds the lease affects only later transfers of the primary role. Skip
-            // that log entry once the last transfer has started.
+            // that log entry once the last transfer has started, unless it can follow a suspension.
             let last = record.0.runs.len() as u64 == self.extent.runs;
-            if let Some(lease_report) =
-                connection.lease_report.filter(|lease_report| !last && lease_report.holds && connection.session)
+            let is_relevant = !last || (self.suspends() && host == 0);
+            if let Some(lease_report) = connection.lease_report.filter(|_| is_relevant && connection.session)
+                && lease_report.holds
+                && !lease_report.is_suspended
+                && (!lease_report.wants_suspension || switch == DisabledLeaseSafeguard::ExitingAgentTrusted)
             {
                 let index =
                     if switch == DisabledLeaseSafeguard::StaleReportAccepted { u64::MAX } else { lease_report.index };
@@ -274,6 +289,10 @@ impl LeaseModel {
                     }
                     host::LeaseModelHostAction::Crash => next.budget.crashes = next.budget.crashes.checked_sub(1)?,
                     host::LeaseModelHostAction::Hang => next.budget.hangs = next.budget.hangs.checked_sub(1)?,
+                    host::LeaseModelHostAction::Terminate => next.budget.exits = next.budget.exits.checked_sub(1)?,
+                    host::LeaseModelHostAction::Restart { .. } => {
+                        next.budget.restarts = next.budget.restarts.checked_sub(1)?
+                    }
                     _ => {}
                 }
                 next.hosts[host] = after;
@@ -297,6 +316,9 @@ impl LeaseModel {
             LeaseModelAction::Commit(entry) => {
                 if entry == LeaseModelLogEntry::GiveUp {
                     next.budget.retries = next.budget.retries.checked_sub(1)?;
+                }
+                if entry == LeaseModelLogEntry::Pause {
+                    next.budget.pauses = next.budget.pauses.checked_sub(1)?;
                 }
                 next.committed = self.after(state.committed, &entry)?;
                 next.coordinators.last_mut()?.view = next.committed;
@@ -355,17 +377,18 @@ impl LeaseModel {
         state.coordinators.iter_mut().for_each(LeaseModelCoordinator::clear_transfer_state);
         let old = usize::from(record.role(0).0 == ModelHostRole::Primary);
         (state.budget.losses, state.budget.hangs, state.budget.retries) = (0, 0, 0);
+        (state.budget.exits, state.budget.restarts, state.budget.pauses) = (0, 0, 0);
         state.budget.beats[old] = 0;
     }
 
     /// Whether the state is terminal: the last transfer has finished, the new primary is serving, and the old one knows
-    /// that it is a standby.
+    /// that it is a standby. Bounds with a suspension do not wait for the old one.
     fn is_settled(&self, state: &LeaseModelState) -> bool {
         let record = self.records.get(state.committed);
         let over = record.is_at_rest_after(self.extent.runs);
         let [h1, h2] = state.hosts.map(|host| self.hosts.get(host));
         let (old, new) = if record.role(0).0 == ModelHostRole::Primary { (h2, h1) } else { (h1, h2) };
-        over && self.extent.runs > 0 && new.serves && !old.serves && !old.believes_to_be_primary()
+        over && self.extent.runs > 0 && new.serves && (self.suspends() || !old.serves && !old.believes_to_be_primary())
     }
 
     fn count(&self, state: &LeaseModelState, predicate: impl Fn(&LeaseModelHost) -> bool) -> usize {
@@ -382,6 +405,8 @@ impl Model for LeaseModel {
         // There, an operator's override skips the wait for lease expiry on all hosts, not only on unreachable ones.
         let level = if self.extent.switch == DisabledLeaseSafeguard::OverriddenForAll {
             FeatureLevel(2)
+        } else if self.suspends() {
+            FeatureLevel::SUPPORTED
         } else {
             FeatureLevel(3)
         };
@@ -397,14 +422,15 @@ impl Model for LeaseModel {
         });
         let committed = self.records.intern(record);
         let left = self.extent.budget;
-        vec![LeaseModelState {
+        let state = LeaseModelState {
             now: 0,
             committed,
             coordinators: vec![coordinator],
             hosts,
             sent: BTreeSet::new(),
             budget: left,
-        }]
+        };
+        vec![if self.suspends() { self.with_reported_lease(state) } else { state }]
     }
 
     fn actions(&self, state: &LeaseModelState, steps: &mut Vec<LeaseModelAction>) {
@@ -468,15 +494,17 @@ impl Model for LeaseModel {
         if (state.coordinators.len() as u64) < self.extent.terms {
             steps.push(LeaseModelAction::Elect);
         }
+        self.push_suspension_actions(state, steps);
         steps.extend(self.entries(state).into_iter().map(LeaseModelAction::Commit));
     }
 
     fn next_state(&self, state: &LeaseModelState, step: LeaseModelAction) -> Option<LeaseModelState> {
-        self.next(state, step)
+        let takes_over = self.suspends() && step == LeaseModelAction::Commit(LeaseModelLogEntry::End(0));
+        self.next(state, step).map(|next| if takes_over { self.take_over(next) } else { next })
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![
+        let properties = [
             Property::always("at most one host serves", |model: &Self, state: &LeaseModelState| {
                 model.count(state, |host| host.serves) <= 1
             }),
@@ -499,6 +527,7 @@ impl Model for LeaseModel {
                     moved && new.serves && old.believes_to_be_primary()
                 },
             ),
-        ]
+        ];
+        properties.into_iter().chain(self.expected_suspension_states()).collect()
     }
 }

@@ -16,14 +16,20 @@
 //!
 //! [`standby_set`] models three database servers with quorum commit. It uses the real handling of the synchronous
 //! standby set, of proofs and of preemption.
+//!
+//! [`availability`] models a primary without a lease while parts of Baton fail, and [`auto_start`] the restart of a
+//! service that its agent has stopped. Both use the agent's real state and the leader's real judgement.
 
 pub mod extents;
 
 pub mod procedure;
+mod agent;
 
 pub mod orders;
 pub mod lease;
 pub mod standby_set;
+pub mod availability;
+pub mod auto_start;
 
 pub mod exploration;
 pub mod interned;

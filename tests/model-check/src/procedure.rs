@@ -1,4 +1,4 @@
-//! The failover group that both models use. It has two members of one host each, and one runbook, which transfers the
+//! The failover group that the models use. It has two members of one host each, and one runbook, which transfers the
 //! primary role between them.
 
 use std::collections::BTreeMap;
@@ -53,7 +53,7 @@ pub fn definition(lease: Option<GroupLeaseSettings>) -> GroupDefinition {
     }
 }
 
-fn runbook() -> DefinitionSource {
+pub fn runbook() -> DefinitionSource {
     DefinitionSource { path: "move.yaml".to_owned(), text: "runbook: move".to_owned() }
 }
 

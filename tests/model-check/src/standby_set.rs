@@ -2,22 +2,24 @@
 //!
 //! The engine is the real code: it keeps the set, computes the proof, and sets the parameters of the orders. The
 //! servers and their agents are models. An old primary keeps accepting writes unless an order stops it, so only quorum
-//! fencing protects the commits. The restart of a primary, switchovers and failsafe mode are not modelled.
+//! fencing protects the commits. Failsafe mode and `--override lease` are not modelled.
 
 mod record;
 mod server;
 
 use std::sync::Arc;
 
+use baton_engine::state::Group;
 use stateright::{Model, Property};
 
 use self::{
     record::{StandbySetCommittedState, StandbySetLogEntry},
-    server::{MEMBERS, ModelServers, ServerOrder, ServerReport, SynchronousSetting, WalRecord},
+    server::{MEMBERS, ModelServer, ModelServers, ServerOrder, ServerReport, SynchronousSetting, WalRecord},
 };
 use crate::interned::{InternTable, MemoCache};
 
 pub const NO_COMMIT_IS_LOST: &str = "the primary has every acknowledged commit";
+pub const OLD_PRIMARY_IS_FENCED: &str = "no earlier primary acknowledges a commit begun after the transfer";
 
 /// A bug that the model injects by tampering with the recorded state, a report or an order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +39,33 @@ pub enum InjectedStandbySetBug {
     PromotedWithoutSetting,
     /// An old primary rejoins without a rewind, and reports that it is streaming.
     DivergedServerListed,
+    /// With accepted data loss, the role moves although nothing has fenced the old primary.
+    TransferWithoutEvidence,
+    /// An agent reports that its server has stopped, while an order that starts it is unfinished.
+    StopReportedDuringOrder,
+    /// A rollback restores an upstream that an earlier run has saved.
+    EarlierUpstreamRestored,
+    /// An agent executes an order of this kind after one of a later run.
+    StaleOrderAccepted(DelayedOrderKind),
+}
+
+/// The orders that can undo a fence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DelayedOrderKind {
+    Promote,
+    Follow,
+    ResumeReplication,
+}
+
+impl DelayedOrderKind {
+    fn of(order: &ServerOrder) -> Option<Self> {
+        match order {
+            ServerOrder::Promote { .. } => Some(Self::Promote),
+            ServerOrder::Follow { .. } => Some(Self::Follow),
+            ServerOrder::ResumeReplication => Some(Self::ResumeReplication),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -46,6 +75,8 @@ pub struct StandbySetModelBounds {
     pub count: u8,
     /// Whether to start after a failover from `a` to `b`, which has left an unacknowledged commit on `a`.
     pub after_failover: bool,
+    /// Whether `follow` and `catch_up` orders can fail. A failed catch-up rolls its run back.
+    pub rolls_back: bool,
     pub budget: StandbySetEventLimits,
 }
 
@@ -55,7 +86,11 @@ pub struct StandbySetEventLimits {
     pub commits: u8,
     pub set_changes: u8,
     pub restores: u8,
+    pub restarts: u8,
+    pub switchovers: u8,
     pub failovers: u8,
+    /// How many of the failovers accept data loss. They come first.
+    pub accepted_losses: u8,
     /// Runs that end because a host is lost. The preemption of a repair by a failover does not count.
     pub call_offs: u8,
 }
@@ -68,6 +103,10 @@ pub struct StandbySetModelState {
     unreported: Option<ServerReport>,
     /// The commits that any server has acknowledged, as a bit set. Each is acknowledged as early as possible.
     acknowledged: u8,
+    /// The commits that were begun on a server without the primary role.
+    stale: u8,
+    /// Whether a failover with accepted data loss has removed a commit from `acknowledged`.
+    has_accepted_loss: bool,
     left: StandbySetEventLimits,
 }
 
@@ -83,6 +122,16 @@ pub enum StandbySetModelAction {
         target: usize,
         stops_old: bool,
     },
+    StartLossyFailover {
+        target: usize,
+    },
+    StartSwitchover {
+        target: usize,
+    },
+    /// The primary's server goes down, and the `start` runbook begins.
+    Restart,
+    /// The old primary's agent learns of the transfer, stops its server, and reports that.
+    Demote,
     Execute(usize),
     /// The member's order fails without an effect, as if its host were unreachable.
     Fail(usize),
@@ -103,6 +152,11 @@ impl StandbySetModel {
         Self { bounds, records: InternTable::default(), transitions: MemoCache::default() }
     }
 
+    /// Returns the group in the initial state, in which both standbys are synchronous.
+    pub fn initial_group(&self) -> Group {
+        self.record(&self.init_states()[0]).group().clone()
+    }
+
     fn record(&self, state: &StandbySetModelState) -> Arc<StandbySetCommittedState> {
         self.records.get(state.committed)
     }
@@ -112,7 +166,7 @@ impl StandbySetModel {
     }
 
     fn commit(&self, state: &mut StandbySetModelState, entry: StandbySetLogEntry) {
-        let after = || self.records.intern(self.record(state).after(entry, self.bounds.bug));
+        let after = || self.records.intern(self.record(state).after(entry, self.bounds));
         state.committed = self.transitions.get_or_compute(&(state.committed, entry), after);
     }
 
@@ -142,10 +196,27 @@ impl StandbySetModel {
     fn interrupt(&self, state: &mut StandbySetModelState, entry: StandbySetLogEntry) {
         if state.unreported.take().is_none() {
             for (server, order) in state.servers.0.iter_mut().zip(self.records.get(state.committed).orders) {
-                server.delayed.extend(order.filter(|order| *order != ServerOrder::Status));
+                server.delayed.extend(order.filter(|order| !order.is_read_only()));
             }
         }
+        state.servers.0.iter_mut().for_each(|server| self.expire_saved_upstream(server));
         self.commit(state, entry);
+    }
+
+    /// Only the run that has saved an upstream restores it. Call this if that run has ended.
+    fn expire_saved_upstream(&self, server: &mut ModelServer) {
+        let is_needed = server.delayed.contains(&ServerOrder::ResumeReplication);
+        if !is_needed && !self.has_bug(InjectedStandbySetBug::EarlierUpstreamRestored) {
+            server.saved_upstream = None;
+        }
+    }
+
+    fn reject_delayed_orders(&self, server: &mut ModelServer) {
+        let is_accepted = |kind| self.has_bug(InjectedStandbySetBug::StaleOrderAccepted(kind));
+        if !server.delayed.is_empty() {
+            server.delayed.retain(|order| DelayedOrderKind::of(order).is_some_and(is_accepted));
+            self.expire_saved_upstream(server);
+        }
     }
 
     /// Starts a run, and executes all its orders.
@@ -161,6 +232,41 @@ impl StandbySetModel {
         state
     }
 
+    fn is_delayed_into_failover(&self, state: &StandbySetModelState, kind: DelayedOrderKind) -> bool {
+        let mut delayed = state.servers.0.iter().flat_map(|server| &server.delayed);
+        delayed.any(|order| DelayedOrderKind::of(order) == Some(kind)) && self.record(state).is_failing_over
+    }
+
+    /// The states that show that the optional events of these bounds take effect.
+    fn expected_states(&self) -> impl Iterator<Item = Property<Self>> {
+        let StandbySetModelBounds { budget, rolls_back, .. } = self.bounds;
+        let expect = |is_expected: bool, name, condition: fn(&Self, &StandbySetModelState) -> bool| {
+            is_expected.then(|| Property::sometimes(name, condition))
+        };
+        let expected = [
+            expect(true, "a replaced primary begins a commit", |_, state| state.stale != 0),
+            expect(budget.accepted_losses > 0, "an accepted loss happens", |_, state| state.has_accepted_loss),
+            expect(budget.restarts > 0, "the primary is promoted again", |model, state| {
+                model.record(state).group().epoch.0 == 1 && state.servers.0[0].position().timeline > 1
+            }),
+            expect(budget.switchovers > 0, "a switchover promotes its target", |model, state| {
+                state.left.failovers == model.bounds.budget.failovers && state.servers.0[1].is_writable()
+            }),
+            expect(budget.restarts > 0, "a promote order is delayed", |model, state| {
+                model.is_delayed_into_failover(state, DelayedOrderKind::Promote)
+            }),
+            expect(budget.restarts > 0, "a follow order is delayed", |model, state| {
+                model.is_delayed_into_failover(state, DelayedOrderKind::Follow)
+            }),
+            expect(
+                rolls_back && budget.failovers > 1 && budget.call_offs > 0,
+                "a resume_replication order is delayed",
+                |model, state| model.is_delayed_into_failover(state, DelayedOrderKind::ResumeReplication),
+            ),
+        ];
+        expected.into_iter().flatten()
+    }
+
     fn order_actions(&self, state: &StandbySetModelState, actions: &mut Vec<StandbySetModelAction>) {
         if state.unreported.is_some() {
             return actions.push(StandbySetModelAction::ReportSetting);
@@ -169,11 +275,18 @@ impl StandbySetModel {
         for (member, order) in record.orders.iter().enumerate() {
             let Some(order) = order else { continue };
             actions.push(StandbySetModelAction::Execute(member));
-            if member != record.primary && matches!(order, ServerOrder::Status | ServerOrder::StopReplication) {
+            let can_fail = match order {
+                ServerOrder::Status | ServerOrder::ReadPosition | ServerOrder::StopReplication => true,
+                ServerOrder::Follow { .. } | ServerOrder::CatchUp { .. } | ServerOrder::AwaitWal { .. } => {
+                    self.bounds.rolls_back
+                }
+                _ => false,
+            };
+            if member != record.primary && can_fail {
                 actions.push(StandbySetModelAction::Fail(member));
             }
             // Status orders change no server, so one sequence of them is enough.
-            if *order == ServerOrder::Status {
+            if order.is_read_only() {
                 break;
             }
         }
@@ -190,10 +303,12 @@ impl Model for StandbySetModel {
         servers.0[1..].iter_mut().for_each(|standby| standby.upstream = Some(0));
         let budget = self.bounds.budget;
         let mut state = StandbySetModelState {
-            committed: self.records.intern(StandbySetCommittedState::initial(self.bounds.count)),
+            committed: self.records.intern(StandbySetCommittedState::initial(self.bounds)),
             servers,
             unreported: None,
             acknowledged: 0,
+            stale: 0,
+            has_accepted_loss: false,
             left: StandbySetEventLimits { commits: budget.commits + 1, set_changes: 1, failovers: 1, ..budget },
         };
         state = self.complete_run(&state, StandbySetModelAction::StartSetChange);
@@ -226,12 +341,25 @@ impl Model for StandbySetModel {
             }
             if is_standby && left.failovers > 0 && !record.is_failing_over && !record.detached[member] {
                 let start = |stops_old| StandbySetModelAction::StartFailover { target: member, stops_old };
-                actions.extend([false, true].map(start));
+                match left.accepted_losses {
+                    0 => actions.extend([false, true].map(start)),
+                    _ => actions.push(StandbySetModelAction::StartLossyFailover { target: member }),
+                }
+            }
+            // The standbys start out alike, so one target is enough.
+            if member == 1 && may_repair && is_replicating && left.switchovers > 0 {
+                actions.push(StandbySetModelAction::StartSwitchover { target: member });
             }
             actions.extend((0..server.delayed.len()).map(|index| StandbySetModelAction::ExecuteDelayed(member, index)));
         }
         if may_repair && left.set_changes > 0 {
             actions.push(StandbySetModelAction::StartSetChange);
+        }
+        if left.failovers > 0 && record.is_idle() && left.restarts > 0 {
+            actions.push(StandbySetModelAction::Restart);
+        }
+        if record.awaits_stop {
+            actions.push(StandbySetModelAction::Demote);
         }
         if !record.is_idle() && left.call_offs > 0 && !record.orders.contains(&Some(ServerOrder::Status)) {
             actions.push(StandbySetModelAction::CallOff);
@@ -244,6 +372,7 @@ impl Model for StandbySetModel {
         match action {
             StandbySetModelAction::Write(member) => {
                 state.left.commits -= 1;
+                state.stale |= u8::from(member != record.primary) << state.left.commits;
                 state.servers.0[member].wal.push(WalRecord::Commit(state.left.commits));
             }
             StandbySetModelAction::Receive(member) => state.servers.receive(member)?,
@@ -258,6 +387,7 @@ impl Model for StandbySetModel {
                 }
                 let server = &mut state.servers.0[member];
                 (server.setting, server.upstream, server.delayed) = (None, Some(record.primary), Vec::new());
+                server.saved_upstream = None;
                 self.commit(&mut state, StandbySetLogEntry::Rejoin(member));
             }
             StandbySetModelAction::StartSetChange => {
@@ -268,9 +398,31 @@ impl Model for StandbySetModel {
                 state.left.failovers -= 1;
                 self.interrupt(&mut state, StandbySetLogEntry::StartFailover { target, stops_old });
             }
+            StandbySetModelAction::StartLossyFailover { target } => {
+                state.left.failovers -= 1;
+                state.left.accepted_losses -= 1;
+                self.interrupt(&mut state, StandbySetLogEntry::StartLossyFailover { target });
+            }
+            StandbySetModelAction::StartSwitchover { target } => {
+                state.left.switchovers -= 1;
+                self.commit(&mut state, StandbySetLogEntry::StartSwitchover { target });
+            }
+            StandbySetModelAction::Restart => {
+                state.left.restarts -= 1;
+                state.servers.0[record.primary].setting = None;
+                self.commit(&mut state, StandbySetLogEntry::StartRestart);
+            }
+            StandbySetModelAction::Demote => {
+                let server = &mut state.servers.0[record.primary];
+                server.setting = None;
+                if !self.has_bug(InjectedStandbySetBug::StopReportedDuringOrder) {
+                    server.delayed.clear();
+                }
+                self.commit(&mut state, StandbySetLogEntry::ConfirmStop);
+            }
             StandbySetModelAction::Execute(member) => {
                 let order = record.orders[member]?;
-                state.servers.0[member].delayed.clear();
+                self.reject_delayed_orders(&mut state.servers.0[member]);
                 match (order, self.execute(&mut state.servers, member, order)) {
                     (ServerOrder::SetSynchronous(_), Some(report)) => state.unreported = Some(report),
                     (_, report) => self.commit(&mut state, StandbySetLogEntry::Report(member, report)),
@@ -292,18 +444,31 @@ impl Model for StandbySetModel {
             StandbySetModelAction::ExecuteDelayed(member, index) => {
                 let order = state.servers.0[member].delayed.drain(..=index).next_back()?;
                 self.execute(&mut state.servers, member, order);
+                self.expire_saved_upstream(&mut state.servers.0[member]);
             }
+        }
+
+        let after = self.record(&state);
+        if after.primary != record.primary && record.accepts_loss() && after.group().replication.set.baseline.is_none()
+        {
+            state.acknowledged &= state.servers.0[after.primary].commit_set();
+            state.has_accepted_loss |= state.acknowledged != before.acknowledged;
+        }
+        for server in state.servers.0.iter_mut().filter(|_| !self.bounds.rolls_back) {
+            (server.saved_upstream, server.saved_setting) = (None, None);
         }
         state.acknowledged |= state.servers.acknowledgeable();
         Some(state)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![
+        let properties = [
+            Property::always(OLD_PRIMARY_IS_FENCED, |_, state: &StandbySetModelState| {
+                state.acknowledged & state.stale == 0
+            }),
             Property::always(NO_COMMIT_IS_LOST, |model: &Self, state: &StandbySetModelState| {
                 let primary = &state.servers.0[model.record(state).primary];
-                let present = primary.commits().fold(0, |commits, commit| commits | (1 << commit));
-                !primary.is_writable() || state.acknowledged & !present == 0
+                !primary.is_writable() || state.acknowledged & !primary.commit_set() == 0
             }),
             Property::sometimes(
                 "an acknowledged commit survives every failover, while an old primary still runs",
@@ -314,6 +479,12 @@ impl Model for StandbySetModel {
                     state.acknowledged != 0 && primary.position().timeline > promotions && writable.count() > 1
                 },
             ),
-        ]
+        ];
+
+        // These bugs break the fence first, which would end the search before it finds the lost commit.
+        let skips_fence = self.has_bug(InjectedStandbySetBug::NoWeakening)
+            || self.has_bug(InjectedStandbySetBug::DivergedServerListed);
+        let checked = properties.into_iter().filter(|property| !skips_fence || property.name != OLD_PRIMARY_IS_FENCED);
+        checked.chain(self.expected_states()).collect()
     }
 }

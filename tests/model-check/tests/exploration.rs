@@ -2,11 +2,16 @@
 //! counterexample.
 
 use baton_exploration::{
+    auto_start::{InjectedAutoStartBug, OPERATOR_STOP_LASTS, STARTED_IN_SAME_EPOCH},
+    availability::{AvailabilityModelBounds, InjectedAvailabilityBug, PRIMARY_SURVIVES, REPLACED_PRIMARY_STOPS},
     exploration::ModelCheckResult,
     extents::{self, LEASE, ModelCheckBounds, ModelSize, ORDERS, STANDBY_SET},
     lease, orders,
     orders::ActionEffectDetectability,
-    standby_set::{InjectedStandbySetBug, NO_COMMIT_IS_LOST, StandbySetEventLimits, StandbySetModelBounds},
+    standby_set::{
+        DelayedOrderKind, InjectedStandbySetBug, NO_COMMIT_IS_LOST, OLD_PRIMARY_IS_FENCED, StandbySetEventLimits,
+        StandbySetModelBounds,
+    },
 };
 
 /// Runs the named model check, and asserts that it visits every state and finds no violation. Also asserts that the
@@ -215,8 +220,148 @@ fn listing_diverged_server_loses_commit() {
     assert_loses_commit(InjectedStandbySetBug::DivergedServerListed, true, 1, 0);
 }
 
+#[test]
+fn failover_during_restart_fences_old_primary() {
+    assert_holds("standby-set-restart");
+}
+
+#[test]
+fn failover_during_switchover_loses_no_commit() {
+    assert_holds("standby-set-switchover");
+}
+
+#[test]
+fn failover_with_accepted_loss_fences_old_primary() {
+    assert_holds("standby-set-accepted-loss");
+}
+
+fn assert_breaks_fence(bug: InjectedStandbySetBug, bounds: StandbySetModelBounds) {
+    assert_violates(
+        ModelCheckBounds::StandbySet(StandbySetModelBounds { bug: Some(bug), ..bounds }),
+        &[OLD_PRIMARY_IS_FENCED],
+    );
+}
+
+#[test]
+fn transfer_without_evidence_lets_old_primary_commit() {
+    assert_breaks_fence(InjectedStandbySetBug::TransferWithoutEvidence, extents::ACCEPTED_LOSS);
+}
+
+#[test]
+fn reporting_stop_during_promotion_lets_old_primary_commit() {
+    assert_breaks_fence(InjectedStandbySetBug::StopReportedDuringOrder, extents::ACCEPTED_LOSS);
+}
+
+#[test]
+fn primary_survives_baton_failures_and_stops_once_replaced() {
+    assert_holds("availability");
+}
+
+fn assert_breaks_availability(bug: InjectedAvailabilityBug, rule: &str) {
+    let bounds = AvailabilityModelBounds { bug: Some(bug), ..extents::AVAILABILITY };
+    assert_violates(ModelCheckBounds::Availability(bounds), &[rule]);
+}
+
+#[test]
+fn ignoring_commits_stops_healthy_primary() {
+    assert_breaks_availability(InjectedAvailabilityBug::CommitsIgnored, PRIMARY_SURVIVES);
+}
+
+#[test]
+fn failover_without_failed_login_replaces_healthy_primary() {
+    assert_breaks_availability(InjectedAvailabilityBug::LoginsIgnored, PRIMARY_SURVIVES);
+    assert_breaks_availability(InjectedAvailabilityBug::SilentStandbysIgnored, PRIMARY_SURVIVES);
+}
+
+#[test]
+fn false_confirmation_keeps_replaced_primary_running() {
+    assert_breaks_availability(InjectedAvailabilityBug::LocalCommitConfirms, REPLACED_PRIMARY_STOPS);
+    assert_breaks_availability(InjectedAvailabilityBug::MinorityConfirms, REPLACED_PRIMARY_STOPS);
+}
+
+#[test]
+fn agent_exit_under_suspension_causes_no_split_brain() {
+    assert_holds("lease-exit");
+}
+
+#[test]
+fn pause_and_resume_cause_no_split_brain() {
+    assert_holds("lease-pause");
+}
+
+fn assert_split_brain(switch: lease::DisabledLeaseSafeguard, bounds: lease::LeaseModelBounds) {
+    assert_violates(ModelCheckBounds::Lease(lease::LeaseModelBounds { switch, ..bounds }), &[SINGLE_SERVING_HOST]);
+}
+
+#[test]
+fn relying_on_suspended_lease_causes_split_brain() {
+    assert_split_brain(lease::DisabledLeaseSafeguard::SuspendedLeaseExpires, extents::SUSPENSION_FOR_EXIT);
+}
+
+#[test]
+fn agent_exit_without_suspension_causes_split_brain() {
+    assert_split_brain(lease::DisabledLeaseSafeguard::ExitWithoutSuspension, extents::SUSPENSION_FOR_EXIT);
+}
+
+#[test]
+fn auto_start_respects_operator_stop_and_epoch() {
+    assert_holds("auto-start");
+}
+
+#[test]
+fn auto_start_undoes_operator_stop_that_it_misses() {
+    assert_violates(
+        ModelCheckBounds::AutoStart(Some(InjectedAutoStartBug::StopRecordedOnlyAtBegin)),
+        &[OPERATOR_STOP_LASTS],
+    );
+    assert_violates(ModelCheckBounds::AutoStart(Some(InjectedAutoStartBug::LaterRunIgnored)), &[OPERATOR_STOP_LASTS]);
+}
+
+#[test]
+fn outdated_report_starts_service_in_later_epoch() {
+    assert_violates(ModelCheckBounds::AutoStart(Some(InjectedAutoStartBug::EpochIgnored)), &[STARTED_IN_SAME_EPOCH]);
+}
+
 mod long {
     use super::*;
+
+    #[test]
+    fn rolled_back_failover_keeps_old_primary_fenced() {
+        assert_holds("standby-set-rollback");
+    }
+
+    #[test]
+    fn restoring_earlier_upstream_lets_old_primary_commit() {
+        assert_breaks_fence(InjectedStandbySetBug::EarlierUpstreamRestored, extents::ROLLBACK);
+    }
+
+    #[test]
+    fn stale_promote_order_lets_old_primary_commit() {
+        assert_breaks_fence(InjectedStandbySetBug::StaleOrderAccepted(DelayedOrderKind::Promote), extents::RESTART);
+    }
+
+    #[test]
+    fn stale_follow_order_lets_old_primary_commit() {
+        assert_breaks_fence(InjectedStandbySetBug::StaleOrderAccepted(DelayedOrderKind::Follow), extents::RESTART);
+    }
+
+    #[test]
+    fn stale_resume_order_lets_old_primary_commit() {
+        assert_breaks_fence(
+            InjectedStandbySetBug::StaleOrderAccepted(DelayedOrderKind::ResumeReplication),
+            extents::ROLLBACK,
+        );
+    }
+
+    #[test]
+    fn trusting_report_from_before_suspension_causes_split_brain() {
+        assert_split_brain(lease::DisabledLeaseSafeguard::StaleReportAccepted, extents::SUSPENSION_FOR_PAUSE);
+    }
+
+    #[test]
+    fn trusting_exiting_agent_after_resume_causes_split_brain() {
+        assert_split_brain(lease::DisabledLeaseSafeguard::ExitingAgentTrusted, extents::SUSPENSION_FOR_BOTH);
+    }
 
     #[test]
     fn task_runs_at_most_once_despite_crash_or_timeout() {

@@ -35,8 +35,9 @@ pub struct LeaseModelHostConnection {
     pub session: bool,
     /// The host has acknowledged the leader term in this session.
     pub acknowledged: bool,
-    /// The last role assignment sent to the host: the role, the epoch, and whether the service is primary-only.
-    last_assignment: Option<(ModelHostRole, Epoch, bool)>,
+    /// The last role assignment sent to the host: the role, the epoch, whether the service is primary-only, and the log
+    /// index of the last change of its suspension.
+    last_assignment: Option<(ModelHostRole, Epoch, bool, u64)>,
     /// The lease status that the host reported in its last heartbeat of this session.
     pub lease_report: Option<ModelLeaseReport>,
     /// The time until which a lease renewed by this coordinator may still be valid on the host. It is reset to zero
@@ -93,15 +94,19 @@ impl LeaseModelCoordinator {
     ) -> Option<RoleAssignmentMessage> {
         let connection = &mut self.connections[host];
         let ((role, epoch), strict) = (record.role(host), record.is_strict());
-        if !connection.session || !connection.acknowledged || connection.last_assignment == Some((role, epoch, strict))
+        let changed = if host == 0 { record.group().suspension.index } else { 0 };
+        if !connection.session
+            || !connection.acknowledged
+            || connection.last_assignment == Some((role, epoch, strict, changed))
         {
             return None;
         }
-        connection.last_assignment = Some((role, epoch, strict));
+        connection.last_assignment = Some((role, epoch, strict, changed));
         if role == ModelHostRole::Primary {
             self.extend_lease(record, host, now);
         }
-        Some(RoleAssignmentMessage { leader: self.id, host, index: record.0.index, role, epoch, strict })
+        let is_suspended = record.is_suspended(host);
+        Some(RoleAssignmentMessage { leader: self.id, host, index: record.0.index, role, epoch, strict, is_suspended })
     }
 
     fn extend_lease(&mut self, record: &LeaseModelCommittedState, host: usize, now: u8) {
@@ -138,6 +143,15 @@ impl LeaseModelCoordinator {
         self.connections[host].still_running.is_some_and(|(epoch, _)| epoch == now)
     }
 
+    /// Returns the suspension to propose, like `leases/fencing/suspension.rs`. Only the engine checks whether it is
+    /// allowed, because a transfer may overtake the proposal.
+    pub fn suspension_change(&self, record: &LeaseModelCommittedState, host: usize) -> Option<bool> {
+        let report = self.connections[host].lease_report?;
+        let is_wanted = report.wants_suspension || record.group().suspension.is_requested;
+        let is_due = if record.is_suspended(host) { !is_wanted && report.holds } else { is_wanted };
+        is_due.then_some(is_wanted)
+    }
+
     pub fn drop_session(&mut self, host: usize) {
         let connection = &mut self.connections[host];
         (connection.session, connection.acknowledged, connection.last_assignment, connection.lease_report) =
@@ -170,7 +184,8 @@ impl LeaseModelCoordinator {
             }
             _ => self.may_still_run(record, host),
         };
-        !ran_on && record.is_recorded_to_hold(host) && over
+        let is_trusted = switch == DisabledLeaseSafeguard::SuspendedLeaseExpires && record.is_suspended(host);
+        !ran_on && (is_trusted || record.is_recorded_to_hold(host)) && over
     }
 
     /// Records that the host now follows a newer leader, so it accepts no more messages from this coordinator.

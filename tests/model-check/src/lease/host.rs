@@ -7,17 +7,18 @@
 //! Only two things are simulated. The supervisor in `guard/*` stops the service after a delay, and then observes that
 //! it has stopped. A runbook run starts the service whenever the agent allows it.
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
 use baton_agent_engine::{
     assignments, decide,
-    host_state::{ComponentKey, ComponentSupervisorAction, HostState},
+    host_state::{ComponentKey, ComponentSupervisorAction, DesiredWatchdogState, HostState},
     lease,
     ledger::{JournalChange, JournalContents},
 };
 use baton_model::{
     assignment::{
-        AssignedComponent, ComponentHealth, HostRole, LeaseRenewalMessage, RoleAssignment, RoleAssignmentList,
+        AssignedComponent, ComponentHealth, HostRole, LeaseRenewalMessage, LeaseSuspension, RoleAssignment,
+        RoleAssignmentList, SupervisionSettings,
     },
     fence::FencingToken,
     group::FIRST_MESSAGE_TIMEOUT,
@@ -50,7 +51,7 @@ pub fn ms(tick: u8) -> u64 {
     START_MS + u64::from(tick) * TICK_MS
 }
 
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct LeaseModelHost {
     number: usize,
     /// The agent's persisted journal state, which survives a crash.
@@ -63,6 +64,28 @@ pub struct LeaseModelHost {
     overdue_ms: Option<u64>,
     /// Whether an attempt to stop the component is hanging, so that the component keeps running.
     pub hangs: bool,
+    pub phase: AgentPhase,
+}
+
+/// Hosts are interned by this output. It omits a time that only a primary with a standby fence reads, and that would
+/// double the number of states.
+impl fmt::Debug for LeaseModelHost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { number, ledger, state, serves, overdue_ms, hangs, phase } = self;
+        for part in format!("{state:?}").split("tracked_since_ms: ") {
+            f.write_str(part.trim_start_matches(|c: char| c.is_ascii_digit()))?;
+        }
+        (number, ledger, serves, overdue_ms, hangs, phase).fmt(f)
+    }
+}
+
+/// The progress of the agent's `prepare_exit`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AgentPhase {
+    Running,
+    AwaitingSuspension,
+    ShuttingDown,
+    Exited,
 }
 
 /// A role assignment that a coordinator has sent to a host.
@@ -75,6 +98,7 @@ pub struct RoleAssignmentMessage {
     pub epoch: Epoch,
     /// Whether the group file declares that the service may run only on the primary.
     pub strict: bool,
+    pub is_suspended: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -96,6 +120,15 @@ pub enum LeaseModelHostAction {
     Start,
     /// The agent crashes and restarts.
     Crash,
+    /// The agent receives SIGTERM, and asks for a suspension.
+    Terminate,
+    /// The suspension has arrived, or the wait for it has timed out.
+    BeginShutdown,
+    Exit,
+    /// The agent starts again after its exit. A reboot is assumed to bring a running service back.
+    Restart {
+        rebooted: bool,
+    },
     /// Time advances by one tick.
     Tick,
 }
@@ -107,6 +140,8 @@ pub struct ModelLeaseReport {
     pub index: u64,
     pub holds: bool,
     pub quiet: bool,
+    pub wants_suspension: bool,
+    pub is_suspended: bool,
 }
 
 impl LeaseModelHost {
@@ -123,8 +158,9 @@ impl LeaseModelHost {
         );
         changes.expect("there is no earlier leader").into_iter().for_each(|change| ledger.apply(change));
         let (state, serves) = (HostState::default(), number == 0);
-        let mut host = Self { number, ledger, state, serves, overdue_ms: None, hangs: false };
-        host.start_agent(0);
+        let mut host =
+            Self { number, ledger, state, serves, overdue_ms: None, hangs: false, phase: AgentPhase::Running };
+        host.start_agent(0, false);
         host.receive_assignment(sent_assignment, 0);
         host.observe_other_components(0);
         // The standby has already observed that its component is stopped.
@@ -135,8 +171,13 @@ impl LeaseModelHost {
         (group_name(), name("worker"))
     }
 
-    fn start_agent(&mut self, now: u8) {
-        let waiting = lease::first_renewal_wait(self.ledger.waiting.as_ref(), "machine", false, ms(now));
+    fn start_agent(&mut self, now: u8, rebooted: bool) {
+        self.phase = AgentPhase::Running;
+        if rebooted {
+            self.ledger.apply(JournalChange::Assignments(self.ledger.assigned.after_reboot().into()));
+        }
+
+        let waiting = lease::first_renewal_wait(self.ledger.waiting.as_ref(), "machine", rebooted, ms(now));
         let waiting = self.ledger.assigned.list.iter().any(lease::is_leased).then_some(waiting);
         let since_ms = waiting.as_ref().map_or(ms(now), |waiting| waiting.since_ms);
         self.ledger.apply(JournalChange::Waiting(waiting));
@@ -174,6 +215,22 @@ impl LeaseModelHost {
     pub fn after(&self, step: LeaseModelHostAction, now: u8, switch: DisabledLeaseSafeguard) -> Option<Self> {
         let mut next = self.clone();
         match step {
+            LeaseModelHostAction::Restart { rebooted } => next.start_agent(now, rebooted),
+            _ if self.phase == AgentPhase::Exited => return (step == LeaseModelHostAction::Tick).then_some(next),
+            LeaseModelHostAction::Terminate => {
+                next.state.request_suspension(ms(now));
+                next.phase = AgentPhase::AwaitingSuspension;
+            }
+            LeaseModelHostAction::BeginShutdown => {
+                next.state.begin_shutdown(ms(now));
+                next.phase = AgentPhase::ShuttingDown;
+            }
+            LeaseModelHostAction::Exit => {
+                let may_exit = self.state.watchdog_demand(ms(now)) == DesiredWatchdogState::Off
+                    || switch == DisabledLeaseSafeguard::ExitWithoutSuspension;
+                let state = HostState::default();
+                return may_exit.then_some(Self { phase: AgentPhase::Exited, state, overdue_ms: None, ..next });
+            }
             LeaseModelHostAction::AnnounceLeader(leader_id) => {
                 let changes =
                     decide::accept_leader(&self.ledger, leader_id.coordinator, leader_term(leader_id), &[], &[])
@@ -226,11 +283,11 @@ impl LeaseModelHost {
                 // A restarted agent stops no service until it receives a message from a leader, or
                 // `FIRST_MESSAGE_TIMEOUT` passes. Give it that much extra time to stop the service.
                 next.overdue_ms = self.overdue_ms.map(|since_ms| since_ms + FIRST_MESSAGE_TIMEOUT.0);
-                next.start_agent(now);
+                next.start_agent(now, false);
             }
             LeaseModelHostAction::Tick => next.advance(now)?,
         }
-        if next.hangs && next.must_stop(now).is_none() {
+        if (next.hangs || next.is_suspended()) && next.must_stop(now).is_none() {
             // The service is allowed to run again, so clear the hang and the deadline for stopping it.
             (next.hangs, next.overdue_ms) = (false, None);
         }
@@ -249,6 +306,7 @@ impl LeaseModelHost {
         let before = now - 1;
         let since_ms = match self.must_stop(before) {
             Some(_) => Some(ms(before)),
+            None if self.is_suspended() => None,
             None => self.state.next_lease_expiry(ms(before)).filter(|end_ms| *end_ms <= ms(now)),
         };
         self.overdue_ms = self.overdue_ms.or(since_ms).filter(|_| self.serves && self.is_exclusive());
@@ -303,7 +361,18 @@ impl LeaseModelHost {
     pub fn lease_report(&self, now: u8) -> Option<ModelLeaseReport> {
         let lease_report = self.state.lease_reports(ms(now)).into_iter().next()?;
         let (epoch, index, quiet) = (lease_report.epoch, lease_report.index, lease_report.quiet);
-        Some(ModelLeaseReport { epoch, index, holds: lease_report.lease_left.0 > 0, quiet })
+        Some(ModelLeaseReport {
+            epoch,
+            index,
+            holds: lease_report.lease_left.0 > 0,
+            quiet,
+            wants_suspension: lease_report.wants_suspension,
+            is_suspended: lease_report.is_suspended,
+        })
+    }
+
+    pub fn is_suspended(&self) -> bool {
+        self.ledger.assigned.list.iter().any(RoleAssignment::is_lease_suspended)
     }
 
     /// Whether this host's lease reports can affect a coordinator. They can if the host runs the component, is the
@@ -324,6 +393,7 @@ fn assignment(host: usize, sent_assignment: RoleAssignmentMessage) -> RoleAssign
         ModelHostRole::Yielding => HostRole::Yielding,
         ModelHostRole::Standby => HostRole::Standby,
     };
+    let suspension = if sent_assignment.is_suspended { LeaseSuspension::Granted } else { LeaseSuspension::Available };
     RoleAssignment {
         group: group_name(),
         epoch: sent_assignment.epoch,
@@ -340,10 +410,11 @@ fn assignment(host: usize, sent_assignment: RoleAssignmentMessage) -> RoleAssign
         forced: false,
         fast_detection: None,
         failsafe_standbys: Default::default(),
+        supervision: SupervisionSettings { suspension, ..SupervisionSettings::default() },
     }
 }
 
-fn watched(component: &str, exclusive: bool) -> AssignedComponent {
+pub fn watched(component: &str, exclusive: bool) -> AssignedComponent {
     AssignedComponent {
         component: name(component),
         probe: Err(Fault::new("BTN-0174", "the model does not probe components", "")),

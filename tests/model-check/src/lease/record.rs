@@ -5,23 +5,24 @@ use baton_engine::{
     apply::{LogPosition, apply},
     assign,
     command::{
-        GroupDefinition, GroupLeaseSettings, HostsWithUnchangedLeaseRequirements, LogCommand, Proposal, ProposalResult,
-        TaskSelector,
+        AutomaticFailoverAction, GroupDefinition, GroupLeaseSettings, HostsWithUnchangedLeaseRequirements, LogCommand,
+        Proposal, ProposalResult, TaskSelector,
     },
     due::{self, PendingLeaseExpiryWait},
     level::FeatureLevel,
-    state::{AuditTrailHead, ReplicatedState},
+    state::{AuditTrailHead, Group, ReplicatedState},
 };
 use baton_model::{
-    assignment::HostRole,
+    assignment::{HostRole, LeaseSuspension},
     author::{ChangeActor, ChangeAuthor},
     group::Lease,
     ids::Epoch,
     plan::{ExecutionPlan, PlanStep, RunbookKind, StepOperation},
+    runbook::START,
     time::TimeSpan,
 };
 
-use crate::procedure::{self, NOW, group_name, host_name, member, step};
+use crate::procedure::{self, NOW, group_name, host_name, member, name, step};
 
 /// The shortest possible lease, so that a few ticks cover it.
 pub const LEASE: Lease = Lease { lasts: TimeSpan::from_secs(4), stop_within: TimeSpan::from_secs(1) };
@@ -45,7 +46,9 @@ pub enum ModelHostRole {
 pub enum LeaseModelLogEntry {
     /// Starts a run that transfers the primary role. If `overridden` is set, the operator declares that unreachable
     /// hosts have stopped serving.
-    Start { overridden: bool },
+    Start {
+        overridden: bool,
+    },
     /// Records that this host's lease has expired. A transfer of the primary role is waiting for that expiry.
     End(usize),
     /// Records a host's report that it holds the lease. The fields are the host, the lease's epoch, and the Raft log
@@ -59,7 +62,14 @@ pub enum LeaseModelLogEntry {
     Retry,
     /// Changes the group's configuration so that the service may run only on the primary. If `as_before` is set, the
     /// log entry wrongly claims that the lease requirements of both hosts are unchanged.
-    Define { as_before: bool },
+    Define {
+        as_before: bool,
+    },
+    /// Begins or ends the suspension of this host's lease.
+    Suspend(usize, bool),
+    /// `baton auto pause --keep-running`.
+    Pause,
+    Resume,
 }
 
 impl LeaseModelCommittedState {
@@ -97,6 +107,16 @@ impl LeaseModelCommittedState {
                 let epoch = self.0.groups[&group_name()].epoch;
                 let why = "it ran still".to_owned();
                 LogCommand::DoubtHolding { group: group_name(), host: host_name(*host), epoch, why }
+            }
+            LeaseModelLogEntry::Suspend(host, suspended) => {
+                let epoch = self.group().epoch;
+                LogCommand::SuspendLease { group: group_name(), host: host_name(*host), epoch, suspended: *suspended }
+            }
+            LeaseModelLogEntry::Pause => {
+                LogCommand::SetAutomatic { group: group_name(), word: AutomaticFailoverAction::PauseKeepRunning }
+            }
+            LeaseModelLogEntry::Resume => {
+                LogCommand::SetAutomatic { group: group_name(), word: AutomaticFailoverAction::Resume }
             }
             LeaseModelLogEntry::GiveUp => {
                 let PendingLeaseExpiryWait { run, step, index, .. } = self.awaited()?;
@@ -171,6 +191,16 @@ impl LeaseModelCommittedState {
         (role, group.epoch)
     }
 
+    pub fn group(&self) -> &Group {
+        self.0.groups.values().next().expect("the group exists")
+    }
+
+    pub fn is_suspended(&self, host: usize) -> bool {
+        let supervision = || assign::supervision(self.group(), self.0.level, &host_name(host), None);
+        // The first check only saves time.
+        !self.group().suspension.hosts.is_empty() && supervision().suspension == LeaseSuspension::Granted
+    }
+
     pub fn is_recorded_to_hold(&self, host: usize) -> bool {
         self.0.groups[&group_name()].holding.contains(&host_name(host))
     }
@@ -195,5 +225,7 @@ impl LeaseModelCommittedState {
 /// Defines the group with a lease that either host may hold.
 fn definition() -> GroupDefinition {
     let holders = [0, 1].map(|host| (member(host), [host_name(host)].into()));
-    procedure::definition(Some(GroupLeaseSettings { lease: LEASE, holders: holders.into() }))
+    let mut definition = procedure::definition(Some(GroupLeaseSettings { lease: LEASE, holders: holders.into() }));
+    definition.runbooks.insert(name(START), procedure::runbook());
+    definition
 }

@@ -5,14 +5,15 @@ use std::{collections::BTreeMap, fmt};
 use baton_engine::{
     apply::{LogPosition, apply},
     command::{AutomaticFailoverRule, GroupDefinition, LogCommand, Proposal, ProposalResult},
-    due::{self, PendingTaskOrder},
+    due::{self, PendingLeaseExpiryWait, PendingTaskOrder},
     level::FeatureLevel,
     state::{Group, MemberUnavailability, RepairRule, RepairTarget, ReplicatedState, ReplicationRule},
 };
 use baton_model::{
     author::{ChangeActor, ChangeAuthor},
+    data_loss::{DataLossAcceptance, DataLossEstimate},
     group::{FencingMode, RepairRateLimit, SynchronousSettings},
-    ids::{HostName, MemberName},
+    ids::{HostName, MemberName, StepId},
     outcome::{TaskOutcome, TaskReport},
     plan::{ExecutionPlan, PlanStage, PlanStep, PlannedTask, RunbookKind, StepFailurePolicy, StepOperation},
     replication::{CommitQuorum, REPLICA_KEY, ReplicaState, ReplicationPosition, StreamPosition},
@@ -21,7 +22,7 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use super::{
-    InjectedStandbySetBug,
+    InjectedStandbySetBug, StandbySetModelBounds,
     server::{MEMBERS, ServerOrder, ServerReport, SynchronousSetting, WalPosition},
 };
 use crate::procedure::{self, NOW, group_name, name, step};
@@ -41,6 +42,16 @@ pub enum StandbySetLogEntry {
         target: usize,
         stops_old: bool,
     },
+    StartLossyFailover {
+        target: usize,
+    },
+    StartSwitchover {
+        target: usize,
+    },
+    /// Starts the repair that promotes the stopped primary again.
+    StartRestart,
+    /// Records the agent's report that the old primary has stopped.
+    ConfirmStop,
     /// Reports the result of a member's order. `None` is a failure.
     Report(usize, Option<ServerReport>),
     /// Ends the run without waiting for its hosts.
@@ -59,6 +70,8 @@ pub struct StandbySetCommittedState {
     /// The order that each member must answer. There is none unless a run is unfinished.
     pub orders: [Option<ServerOrder>; MEMBERS],
     pub is_failing_over: bool,
+    /// Whether the role transfer waits for evidence that the old primary has stopped.
+    pub awaits_stop: bool,
 }
 
 /// States are interned by this output. It omits the definition and the plan, which are large and follow from the rest.
@@ -71,8 +84,9 @@ impl fmt::Debug for StandbySetCommittedState {
 }
 
 impl StandbySetCommittedState {
-    /// Builds a group with quorum fencing and no lease, so that nothing but its standbys fences an old primary.
-    pub fn initial(count: u8) -> Self {
+    /// Builds a group without a lease, so that nothing but its standbys fences an old primary.
+    pub fn initial(StandbySetModelBounds { count, bug, .. }: StandbySetModelBounds) -> Self {
+        let needs_evidence = bug != Some(InjectedStandbySetBug::TransferWithoutEvidence);
         let mut state = ReplicatedState::default();
         propose(&mut state, LogCommand::RaiseLevel { level: FeatureLevel::SUPPORTED });
         let repair = RepairRule { runbook: name("move"), priority: 0, rate_limit: RepairRateLimit::Unlimited };
@@ -80,7 +94,7 @@ impl StandbySetCommittedState {
         let rule = json!({
             "hosts": BTreeMap::from(NAMES.map(|member| (member, member))),
             "synchronous": SynchronousSettings { count, ..SynchronousSettings::default() },
-            "fencing": FencingMode::Quorum,
+            "fencing": if needs_evidence { FencingMode::Standbys } else { FencingMode::Quorum },
         });
         let definition = GroupDefinition {
             members: NAMES.map(name).into(),
@@ -96,58 +110,84 @@ impl StandbySetCommittedState {
     fn new(state: ReplicatedState) -> Self {
         let group = &state.groups[&group_name()];
         let mut orders = [None; MEMBERS];
-        for order in due::pending_work(&state, NOW).orders {
+        let work = due::pending_work(&state, NOW);
+        let is_idle = work.orders.is_empty() && work.leases.is_empty();
+        assert_eq!(is_idle, group.open_run.is_none(), "the model cannot continue the run: {work:?}");
+        for order in work.orders {
             orders[number_of(order.task.host.as_str())] = Some(parse_order(&order));
         }
         Self {
             primary: number_of(group.primary.as_str()),
             detached: NAMES.map(|member| group.standings.contains_key(&name::<MemberName>(member))),
             orders,
-            is_failing_over: state.open_run(&group_name()).is_some_and(|run| run.repair.is_none()),
+            is_failing_over: state.open_run(&group_name()).is_some_and(|run| run.plan.is_failover()),
+            awaits_stop: !work.leases.is_empty(),
             state,
         }
     }
 
     pub fn is_idle(&self) -> bool {
-        self.orders == [None; MEMBERS]
+        self.orders == [None; MEMBERS] && !self.awaits_stop
+    }
+
+    pub fn accepts_loss(&self) -> bool {
+        self.state.open_run(&group_name()).is_some_and(|run| run.plan.loses_data)
+    }
+
+    pub fn group(&self) -> &Group {
+        &self.state.groups[&group_name()]
     }
 
     /// Returns the state after this entry. The bugs that concern the recorded set are injected here.
-    pub fn after(&self, entry: StandbySetLogEntry, bug: Option<InjectedStandbySetBug>) -> Self {
+    pub fn after(&self, entry: StandbySetLogEntry, bounds: StandbySetModelBounds) -> Self {
+        let bug = bounds.bug;
         let mut state = self.state.clone();
         match entry {
-            StandbySetLogEntry::StartSetChange => {
-                let plan = Box::new(self.plan(None, self.set_change_steps()));
+            StandbySetLogEntry::StartSetChange | StandbySetLogEntry::StartRestart => {
+                let is_restart = entry == StandbySetLogEntry::StartRestart;
+                let steps = if is_restart { self.restart_steps() } else { self.set_change_steps() };
+                let plan = Box::new(self.plan(None, steps));
                 let repair = RepairTarget { name: name(REPAIR), member: plan.old.clone() };
                 propose(&mut state, LogCommand::StartRepair { digest: plan.digest(), plan, repair });
             }
             StandbySetLogEntry::StartFailover { target, stops_old } => {
+                end_operator_run(&mut state);
                 if bug == Some(InjectedStandbySetBug::NoQuorum) {
                     let set = &mut group_of(&mut state).replication.set;
                     set.required_acks = u8::try_from(set.standbys.len()).expect("the set is small");
                 }
-                let plan = Box::new(self.plan(Some(target), self.failover_steps(target, stops_old)));
+                let plan = Box::new(self.plan(Some(target), self.failover_steps(target, stops_old, bounds.rolls_back)));
                 let cause = Some("the primary has failed".to_owned());
                 propose(&mut state, LogCommand::StartRun { digest: plan.digest(), plan, acceptance: None, cause });
                 let run = group_of(&mut state).open_run.clone().expect("the failover has started");
                 propose(&mut state, LogCommand::ConfirmCause { run, evidence: String::new() });
             }
+            StandbySetLogEntry::StartLossyFailover { target } => {
+                end_operator_run(&mut state);
+                let plan = self.plan(Some(target), self.lossy_failover_steps(target));
+                start_operator_run(&mut state, ExecutionPlan { loses_data: true, ..plan });
+            }
+            StandbySetLogEntry::StartSwitchover { target } => {
+                let plan = self.plan(Some(target), self.switchover_steps(target, bounds.rolls_back));
+                start_operator_run(&mut state, ExecutionPlan { kind: RunbookKind::Planned, ..plan });
+            }
+            StandbySetLogEntry::ConfirmStop => confirm_stop(&mut state),
             StandbySetLogEntry::Report(member, report) => {
+                let report =
+                    report.map(|own| ServerReport { is_unchanged: own.is_unchanged && bounds.rolls_back, ..own });
                 let mut orders = due::pending_work(&state, NOW).orders.into_iter();
                 let task = orders.find(|order| order.task.host.as_str() == NAMES[member]).expect("an order").task;
                 propose(&mut state, LogCommand::ReportTask { task, report: Box::new(task_report(report)) });
             }
             StandbySetLogEntry::CallOff => {
-                let run = group_of(&mut state).open_run.clone().expect("a run is unfinished");
-                propose(&mut state, LogCommand::CallOffRun { run, why: "a host is unreachable".to_owned() });
+                end_operator_run(&mut state);
+                if let Some(run) = group_of(&mut state).open_run.clone() {
+                    propose(&mut state, LogCommand::CallOffRun { run, why: "a host is unreachable".to_owned() });
+                }
             }
             StandbySetLogEntry::Rejoin(member) => {
                 let rejoin = step("rejoin", StepOperation::Rejoin { member: name(NAMES[member]) });
-                let plan = Box::new(self.plan(None, vec![vec![rejoin]]));
-                propose(
-                    &mut state,
-                    LogCommand::StartRun { digest: plan.digest(), plan, acceptance: None, cause: None },
-                );
+                start_operator_run(&mut state, self.plan(None, vec![vec![rejoin]]));
             }
             StandbySetLogEntry::ReplaceIncarnations(incarnations) => {
                 let sets = state.runs.values_mut().filter_map(|run| run.replication.next_set.as_mut());
@@ -156,6 +196,17 @@ impl StandbySetCommittedState {
                 }
             }
         }
+
+        if let Some(run) = state.open_run(&group_name()) {
+            let old = run.replication.replicas.get(&name::<HostName>(NAMES[self.primary]));
+            if run.phase.is_halted() {
+                end_operator_run(&mut state);
+            } else if run.awaits_lease() && old.is_some_and(|old| old.is_final) {
+                // The leader's `reported_stop`.
+                confirm_stop(&mut state);
+            }
+        }
+
         let set = &mut group_of(&mut state).replication.set;
         match bug {
             Some(InjectedStandbySetBug::NoWeakening) if set.is_changing => {
@@ -202,18 +253,50 @@ impl StandbySetCommittedState {
         ]
     }
 
-    /// The steps of the product's `healing-failover.yaml`. The model tries both outcomes of its conditions.
-    fn failover_steps(&self, target: usize, stops_old: bool) -> Vec<Vec<PlanStep>> {
+    /// The steps of the product's `failover.yaml`. The model tries both outcomes of its conditions.
+    fn failover_steps(&self, target: usize, stops_old: bool, rolls_back: bool) -> Vec<Vec<PlanStep>> {
         let others = self.standbys().filter(|member| *member != target);
+        let stop = optional(action_step("replica.stop_replication", self.standbys(), json!({})));
+        vec![
+            vec![with_undo(stop, "replica.resume_replication", json!({}))],
+            vec![action_step("replica.stop", stops_old.then_some(self.primary), json!({}))],
+            vec![catch_up_step(target, json!({ "upstream": {} }), rolls_back)],
+            vec![step("transfer", StepOperation::Transfer { detach_old: true, because: None })],
+            promotion_steps("replica.promote", target, others),
+        ]
+    }
+
+    /// The steps of `failover.yaml` with accepted data loss, if those that could complete the proof fail.
+    fn lossy_failover_steps(&self, target: usize) -> Vec<Vec<PlanStep>> {
         vec![
             vec![optional(action_step("replica.stop_replication", self.standbys(), json!({})))],
-            vec![action_step("replica.stop", stops_old.then_some(self.primary), json!({}))],
-            vec![action_step("replica.catch_up", [target], json!({}))],
             vec![step("transfer", StepOperation::Transfer { detach_old: true, because: None })],
-            vec![
-                action_step("replica.promote", [target], json!({})),
-                optional(action_step(FOLLOW, others, json!({ "upstream": NAMES[target] }))),
-            ],
+            promotion_steps("replica.force_promote", target, self.standbys().filter(|member| *member != target)),
+        ]
+    }
+
+    /// The steps of the product's `switch_over` block.
+    fn switchover_steps(&self, target: usize, rolls_back: bool) -> Vec<Vec<PlanStep>> {
+        let old = self.primary;
+        let others = || self.standbys().filter(|member| *member != target);
+        let follow = with_undo(follow_step(others(), target), FOLLOW, json!({ "upstream": NAMES[old] }));
+        vec![
+            vec![PlanStep { id: StepId("follow-early".to_owned()), ..follow }],
+            vec![PlanStep { id: StepId("read-target".to_owned()), ..position_step([target]) }],
+            vec![with_undo(action_step("replica.stop", [old], json!({})), "pg.start", json!({}))],
+            vec![catch_up_step(target, json!({}), rolls_back)],
+            vec![step("transfer", StepOperation::Transfer { detach_old: false, because: None })],
+            vec![optional(position_step([old]))],
+            promotion_steps("replica.promote", target, others().chain([old])),
+        ]
+    }
+
+    /// The steps of the product's `start.yaml`.
+    fn restart_steps(&self) -> Vec<Vec<PlanStep>> {
+        vec![
+            vec![action_step("replica.stop_replication", [self.primary], json!({}))],
+            vec![optional(position_step(self.standbys()))],
+            promotion_steps("replica.promote", self.primary, self.standbys()),
         ]
     }
 
@@ -238,6 +321,25 @@ fn propose(state: &mut ReplicatedState, command: LogCommand) {
     assert!(!matches!(result, ProposalResult::Refused { .. } | ProposalResult::Already), "{result:?}");
 }
 
+fn start_operator_run(state: &mut ReplicatedState, plan: ExecutionPlan) {
+    let bill = DataLossEstimate { made: NOW, databases: Vec::new(), cautions: Vec::new() };
+    let acceptance = plan.loses_data.then(|| Box::new(DataLossAcceptance { typed: group_name().to_string(), bill }));
+    propose(state, LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance, cause: None });
+}
+
+/// Stands in for supersession, which the `orders` model checks. Unlike that, it cancels no order.
+fn end_operator_run(state: &mut ReplicatedState) {
+    if state.open_run(&group_name()).is_some_and(|run| run.repair.is_none() && run.cause.is_none()) {
+        state.runs.clear();
+        group_of(state).open_run = None;
+    }
+}
+
+fn confirm_stop(state: &mut ReplicatedState) {
+    let PendingLeaseExpiryWait { run, step, index, hosts, .. } = due::pending_work(state, NOW).leases.remove(0);
+    propose(state, LogCommand::EndLease { run, step, index, host: hosts[0].clone(), how: String::new() });
+}
+
 fn number_of(member: &str) -> usize {
     NAMES.iter().position(|known| *known == member).expect("a member")
 }
@@ -250,6 +352,28 @@ fn action_step(action: &str, members: impl IntoIterator<Item = usize>, params: V
         deferred: false,
     };
     step(&action.replace('.', "-"), StepOperation::Act { tasks: members.into_iter().map(task).collect() })
+}
+
+fn position_step(members: impl IntoIterator<Item = usize>) -> PlanStep {
+    action_step("replica.status", members, json!({ "position": true }))
+}
+
+fn follow_step(members: impl IntoIterator<Item = usize>, upstream: usize) -> PlanStep {
+    optional(action_step(FOLLOW, members, json!({ "upstream": NAMES[upstream] })))
+}
+
+fn catch_up_step(target: usize, params: Value, rolls_back: bool) -> PlanStep {
+    let on_failure = if rolls_back { StepFailurePolicy::Rollback } else { StepFailurePolicy::Halt };
+    PlanStep { on_failure, ..action_step("replica.catch_up", [target], params) }
+}
+
+fn promotion_steps(action: &str, target: usize, followers: impl IntoIterator<Item = usize>) -> Vec<PlanStep> {
+    vec![action_step(action, [target], json!({})), follow_step(followers, target)]
+}
+
+fn with_undo(step: PlanStep, action: &str, params: Value) -> PlanStep {
+    let undo = |task: &PlannedTask| PlannedTask { action: action.to_owned(), params: params.clone(), ..task.clone() };
+    PlanStep { undo: step.tasks().iter().map(undo).collect(), ..step }
 }
 
 fn optional(step: PlanStep) -> PlanStep {
@@ -269,11 +393,17 @@ fn parse_order(order: &PendingTaskOrder) -> ServerOrder {
         SynchronousSetting { required_acks: quorum.required_acks, standbys }
     };
     match order.action.as_str() {
+        "pg.start" => ServerOrder::StartAsPrimary,
+        "replica.status" if order.params["position"] == true => ServerOrder::ReadPosition,
         "replica.status" => ServerOrder::Status,
         "replica.stop" => ServerOrder::Stop,
         "replica.stop_replication" => ServerOrder::StopReplication,
+        "replica.resume_replication" => ServerOrder::ResumeReplication,
+        "replica.catch_up" if order.params["upstream"].is_null() => {
+            ServerOrder::AwaitWal { until: until().expect("the proof's position") }
+        }
         "replica.catch_up" => ServerOrder::CatchUp { until: until().expect("the proof's position") },
-        "replica.promote" => ServerOrder::Promote { until: until(), setting: setting() },
+        "replica.promote" | "replica.force_promote" => ServerOrder::Promote { until: until(), setting: setting() },
         "replica.set_synchronous" => ServerOrder::SetSynchronous(setting()),
         FOLLOW => ServerOrder::Follow { upstream: number_of(order.params["upstream"].as_str().expect("a member")) },
         other => panic!("no plan of this model uses {other}"),
@@ -300,7 +430,11 @@ fn task_report(report: Option<ServerReport>) -> TaskReport {
         ..ReplicaState::default()
     });
     TaskReport {
-        outcome: if report.is_some() { TaskOutcome::Changed } else { TaskOutcome::Failed },
+        outcome: match report {
+            Some(report) if report.is_unchanged => TaskOutcome::Unchanged,
+            Some(_) => TaskOutcome::Changed,
+            None => TaskOutcome::Failed,
+        },
         summary: String::new(),
         fault: None,
         output: Default::default(),

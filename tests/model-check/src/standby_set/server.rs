@@ -29,12 +29,33 @@ pub struct SynchronousSetting {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ServerOrder {
     Status,
+    /// A `replica.status` whose position the run uses.
+    ReadPosition,
     Stop,
+    StartAsPrimary,
     StopReplication,
-    CatchUp { until: WalPosition },
-    Promote { until: Option<WalPosition>, setting: SynchronousSetting },
+    ResumeReplication,
+    /// A `replica.catch_up` that keeps the standby's upstream.
+    AwaitWal {
+        until: WalPosition,
+    },
+    CatchUp {
+        until: WalPosition,
+    },
+    Promote {
+        until: Option<WalPosition>,
+        setting: SynchronousSetting,
+    },
     SetSynchronous(SynchronousSetting),
-    Follow { upstream: usize },
+    Follow {
+        upstream: usize,
+    },
+}
+
+impl ServerOrder {
+    pub fn is_read_only(self) -> bool {
+        matches!(self, Self::Status | Self::ReadPosition)
+    }
 }
 
 /// A hashable copy of the product's `ReplicaState`.
@@ -43,6 +64,8 @@ pub struct ServerReport {
     pub incarnation: u8,
     pub position: Option<WalPosition>,
     pub is_final: bool,
+    /// The engine does not undo such a task.
+    pub is_unchanged: bool,
     pub is_streaming: bool,
     pub downstreams: [bool; MEMBERS],
     pub setting: Option<SynchronousSetting>,
@@ -55,6 +78,9 @@ pub struct ModelServer {
     /// Set while the server accepts writes, with or without the primary role.
     pub setting: Option<SynchronousSetting>,
     pub incarnation: u8,
+    /// The values that an undo restores.
+    pub saved_upstream: Option<usize>,
+    pub saved_setting: Option<SynchronousSetting>,
     /// The orders of ended runs that may still arrive, oldest first. The agent rejects them after a newer order.
     pub delayed: Vec<ServerOrder>,
 }
@@ -69,6 +95,10 @@ impl ModelServer {
             WalRecord::Commit(commit) => Some(*commit),
             WalRecord::Promotion { .. } => None,
         })
+    }
+
+    pub fn commit_set(&self) -> u8 {
+        self.commits().fold(0, |commits, commit| commits | (1 << commit))
     }
 
     pub fn position(&self) -> WalPosition {
@@ -130,12 +160,32 @@ impl ModelServers {
         match order {
             // A change of the set reads no position from this report. Omitting it keeps the state space small.
             ServerOrder::Status => return Some(ServerReport { position: None, ..self.report(member) }),
-            ServerOrder::Stop => (self.0[member].setting, self.0[member].upstream) = (None, None),
+            ServerOrder::ReadPosition => {
+                let downstreams = self.0.each_ref().map(|other| other.upstream == Some(member));
+                return Some(ServerReport { downstreams, is_final: false, ..self.report(member) });
+            }
+            ServerOrder::Stop => {
+                self.0[member].saved_setting = self.0[member].setting.take();
+                self.0[member].upstream = None;
+            }
             ServerOrder::SetSynchronous(setting) => *self.0[member].setting.as_mut()? = setting,
             _ if is_writable => return None,
-            ServerOrder::StopReplication => self.0[member].upstream = None,
+            ServerOrder::StartAsPrimary => self.0[member].setting = Some(self.0[member].saved_setting.take()?),
+            ServerOrder::StopReplication => match self.0[member].upstream.take() {
+                Some(upstream) => self.0[member].saved_upstream = Some(upstream),
+                None => return Some(ServerReport { is_unchanged: true, ..self.report(member) }),
+            },
+            ServerOrder::ResumeReplication => {
+                let server = &mut self.0[member];
+                server.upstream = server.saved_upstream.take().or(server.upstream);
+                return Some(ServerReport::default());
+            }
+            ServerOrder::AwaitWal { until } => {
+                self.0[member].wal = self.streams_from(member).filter(|source| source.position() >= until)?.wal.clone();
+            }
             ServerOrder::Follow { upstream } => {
                 self.0[member].upstream = Some(upstream);
+                self.0[member].saved_upstream = None;
                 return Some(ServerReport::default());
             }
             ServerOrder::CatchUp { until } => {
@@ -152,6 +202,7 @@ impl ModelServers {
                 let server = &mut self.0[member];
                 server.wal.push(WalRecord::Promotion { timeline: position.timeline + 1, server: member });
                 (server.setting, server.upstream) = (Some(setting), None);
+                server.saved_upstream = None;
             }
         }
         Some(ServerReport { downstreams: [false; MEMBERS], ..self.report(member) })
@@ -163,6 +214,7 @@ impl ModelServers {
             incarnation: server.incarnation,
             position: Some(server.position()),
             is_final: !server.is_writable() && server.upstream.is_none(),
+            is_unchanged: false,
             is_streaming: self.streams_from(member).is_some(),
             downstreams: self.0.each_ref().map(|other| server.is_writable() && other.upstream == Some(member)),
             setting: server.setting,
