@@ -117,7 +117,11 @@ async fn resume_replication_is_idempotent(resume_replication: &'static str) {
     agent.prepare("replica.stop_replication", &standby).await;
     agent.next_run();
     agent.perform("1/undo", resume_replication, &standby).await;
-    assert_eq!(setting(&fixture.0.b, "primary_conninfo").await, "", "a later run's undo has lifted the fence");
+    assert_eq!(
+        setting(&fixture.0.b, "primary_conninfo").await.unwrap_or_default(),
+        "",
+        "a later run's undo has lifted the fence"
+    );
 
     let undo = ActionUndoMethod::Action("replica.stop_replication", standby.clone());
     run_cycle(&agent, &ActionTestCase::changes(resume_replication, standby, undo, &fixture)).await;
