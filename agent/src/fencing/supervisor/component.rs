@@ -518,6 +518,7 @@ impl ComponentSupervisor {
             }
         };
         if self.is_read_only_server().await {
+            self.record_agreement_with_file();
             return self.skip_stop(&fault);
         }
         if let Some(pause) = self.spare_if_only_file_forbids() {

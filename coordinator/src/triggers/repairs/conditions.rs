@@ -163,7 +163,7 @@ impl<'a> GroupObservations<'a> {
                 .flatten()
                 .filter(|seen| seen.group == self.definition.name);
             return own
-                .any(|seen| seen.evidence.history.predates_definition && seen.health != ComponentHealth::Stopped);
+                .any(|seen| seen.evidence.history.predates_definition && seen.health == ComponentHealth::Intruding);
         }
 
         let Some(host) = self.group.primary_database_host().filter(|_| self.group.ended.is_empty()) else {

@@ -81,6 +81,13 @@ impl ComponentSupervisor {
         Some(self.probe_interval().min(RETRY_MAX))
     }
 
+    /// Records that the server is a standby, as the file says, although its stop action cannot tell.
+    pub(super) fn record_agreement_with_file(&self) {
+        self.host_state.record_evidence(|state, _| {
+            state.update_evidence(&self.recorder.key, |own| own.history.predates_definition = false)
+        });
+    }
+
     pub(super) fn record_agent_stop(
         &self,
         stopping: &RequiredComponentStop,
