@@ -69,8 +69,7 @@ fn check_service_returns(automatic: &'static str, stream: u64) -> Result<()> {
     let runtime = Runtime::new()?;
     let options = DataMoverGroupOptions {
         automatic,
-        lease_duration: "10s",
-        probe_interval: "2s",
+        probe_interval: "1s",
         raft_config: BUSY_MACHINE_RAFT_TIMING,
         ..DataMoverGroupOptions::default()
     };

@@ -81,8 +81,14 @@ fn baton_faults_fail_no_write_without_automatic_failover() {
 mod long {
     use std::{fs, thread};
 
+    use baton_test_kit::poll::poll_until;
+
     use super::*;
-    use crate::healing::{availability::REACTION_TIME, fixture::minutes_or, unattended::RAISED_LIMITS};
+    use crate::healing::{
+        availability::REACTION_TIME,
+        fixture::{RECOVERY_TIMEOUT, minutes_or},
+        unattended::RAISED_LIMITS,
+    };
 
     const DEFAULT_MINUTES: f64 = 4.0;
 
@@ -121,7 +127,12 @@ mod long {
             HealingGroup::GROUP_FILE_SLIPS.iter().try_for_each(|slip| {
                 println!("{slip}");
                 group.expect_no_harm(|group| {
-                    match group.reconfigure(slip) {
+                    // A timeout is no refusal.
+                    let answer = poll_until(RECOVERY_TIMEOUT, "an answer", || match group.reconfigure(slip) {
+                        Err(error) if error.to_string().contains("BTN-0805") => Err(error),
+                        answer => Ok(answer),
+                    });
+                    match answer? {
                         Ok(()) => thread::sleep(REACTION_TIME / 2),
                         Err(refusal) => println!("  {refusal}"),
                     }
