@@ -16,7 +16,11 @@ fn replace_hung_primary(cluster: &PostgresTestCluster, old: usize, new: usize) -
     let hung = cluster.server(old).postmaster();
     cluster.server(old).freeze_postmaster()?;
     cluster.wait_until_primary(new)?;
-    ensure!(cluster.server(old).postmaster() != hung, "the hung postmaster is still there");
+    // A synchronous standby fences the old primary, so the failover does not wait for this.
+    poll_until(TIMEOUT, "end of the hung postmaster", || {
+        ensure!(cluster.server(old).postmaster() != hung);
+        Ok(())
+    })?;
     ensure!(cluster.count_rows(new)? == rows, "commits were lost");
     cluster.insert(new)?;
     cluster.rejoin(old, &[])
