@@ -106,7 +106,6 @@ pub struct RaftConfig {
 }
 
 impl RaftConfig {
-    /// A heartbeat's reply counts only within this time, so it must grow with the election timeout.
     pub fn heartbeat_ms(&self) -> u64 {
         self.heartbeat_ms.unwrap_or(self.election_min_ms.div_ceil(3))
     }

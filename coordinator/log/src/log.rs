@@ -163,7 +163,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         self.inner.options.node_id
     }
 
-    /// The interval between heartbeats, which is also the deadline for their replies.
+    /// The interval between heartbeats.
     pub fn heartbeat_ms(&self) -> u64 {
         self.inner.options.heartbeat_ms
     }

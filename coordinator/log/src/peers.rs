@@ -57,6 +57,8 @@ pub(crate) struct RaftClientFactory<I> {
     cluster: String,
     node_id: u64,
     append_deadline: Duration,
+    /// A later reply to a heartbeat no longer extends the leader's lease.
+    heartbeat_deadline: Duration,
     guard: RaftPeerValidator,
     /// Tracks when a quorum last confirmed this node's state. The age of that confirmation is sent to followers with
     /// every append.
@@ -76,6 +78,7 @@ impl<I: Instant> RaftClientFactory<I> {
             cluster: options.cluster.clone(),
             node_id: options.node_id,
             append_deadline: Duration::from_millis(options.append_deadline_ms),
+            heartbeat_deadline: Duration::from_millis(options.election_max_ms),
             guard,
             quorum,
             contact: Arc::new(LeaderContact::new()),
@@ -234,6 +237,11 @@ impl<R: AsyncRuntime> RaftClient<R> {
     }
 }
 
+/// Ends just before openraft drops the call, so that a timeout still makes the next call try another address.
+fn deadline_of(option: &RPCOption) -> Duration {
+    option.hard_ttl() * 19 / 20
+}
+
 fn is_connection_refused(error: &(dyn std::error::Error + 'static)) -> bool {
     let is_refused =
         error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
@@ -252,12 +260,12 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<RaftTypes<R>>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<AppendResult<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
         // Use a short deadline for heartbeats, and a longer one for entries, which must wait for the follower's fsync.
         let deadline = match request.entries.is_empty() {
-            true => option.hard_ttl(),
-            false => option.hard_ttl().max(self.peers.append_deadline),
+            true => self.peers.heartbeat_deadline,
+            false => self.peers.heartbeat_deadline.max(self.peers.append_deadline),
         };
         self.peers.contact.record_append();
         let term = request.vote.leader_id.term;
@@ -295,7 +303,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
         option: RPCOption,
     ) -> Result<VoteResponse<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
         let request = CandidateRequest::new(request);
-        let deadline = option.hard_ttl();
+        let deadline = deadline_of(&option);
         // Read before the call, because this node sends appends of its own as soon as it has won.
         let (sent, own_silence) = (R::Instant::now(), self.peers.contact.silent_for());
         let response: VoteResponse<RaftTypes<R>> =
@@ -311,7 +319,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
         option: RPCOption,
     ) -> Result<VoteResponse<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
         let request = CandidateRequest::new(request);
-        let deadline = option.hard_ttl();
+        let deadline = deadline_of(&option);
         self.call(RPCTypes::Vote, &request, deadline, |mut c, r| async move { c.pre_vote(r).await }).await
     }
 
@@ -320,7 +328,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
         request: TransferLeaderRequest<RaftTypes<R>>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
-        let deadline = option.hard_ttl();
+        let deadline = deadline_of(&option);
         self.call(RPCTypes::TransferLeader, &request, deadline, |mut c, r| async move { c.transfer_leader(r).await })
             .await
     }
@@ -332,7 +340,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<RaftTypes<R>>, StreamingError<RaftTypes<R>>> {
-        let deadline = option.hard_ttl() + slow_link_transfer_time(snapshot.snapshot.len());
+        let deadline = option.soft_ttl() + slow_link_transfer_time(snapshot.snapshot.len());
         let (address, mut client) = self.client().map_err(|e| unreachable(&e))?;
         let begin = RaftSnapshotBegin {
             route: Some(self.route().map_err(|e| unreachable(&e))?),

@@ -1,4 +1,4 @@
-//! Finds the peers whose round trips stay close to the deadline of a Raft heartbeat.
+//! Finds the peers whose round trips stay close to the interval between Raft heartbeats.
 
 use std::collections::BTreeMap;
 
