@@ -29,7 +29,7 @@ hooks:
     # Without a lease, the role moves before the old primary's agent has removed the address, which can take 15 s.
     - name: Assign the virtual IP to the primary
       on: "new.${vars.virtual_ip_role}"
-      retry: { attempts: 20, delay: 1s }
+      retry: { attempts: 60, delay: 300ms }
       net.virtual_ip: {}
 cases:
   - when: feature_level >= 8
