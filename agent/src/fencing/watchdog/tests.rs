@@ -205,7 +205,8 @@ fn short_stop_timeout_still_requests_three_seconds() {
     let mock = MockWatchdog::default();
     let mut watchdog = mock.watchdog(WatchdogMode::Required);
     watchdog.update(DesiredWatchdogState::Alive(TimeSpan(200)), 0);
-    assert_eq!((mock.hardware().timeout, watchdog.status().unavailable_reason), (TimeSpan::from_secs(3), None));
+    assert_eq!(mock.hardware().timeout, TimeSpan::from_secs(3));
+    assert_eq!(watchdog.status().unavailable_reason, None);
 }
 
 #[test]
