@@ -147,10 +147,12 @@ async fn agent_stops_primary_only_components_before_shutting_down() {
         !may && output.contains("BTN-0485 this host is primary of g")
     })
     .await;
+    assert!(env.run_with_flag("--may-remove").1.contains("BTN-0485 this host is primary of g"));
     env.signal(libc::SIGTERM);
     env.wait_for_exit().await;
     assert!(!daemon.borrow_mut().is_running(), "it was stopped before the agent ended");
     assert!(env.run_with_flag("--may-restart").0, "nothing is left to interrupt");
+    assert!(env.run_with_flag("--may-remove").0);
     // The agent may have exited before it could report that it stopped the component. Its journal keeps the report, so
     // the restarted agent sends it.
     let mut coordinator = env.coordinator("c2").await;
