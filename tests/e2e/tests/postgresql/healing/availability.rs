@@ -184,6 +184,35 @@ mod long {
     }
 
     #[test]
+    fn primary_is_restarted_after_lease_expiry_while_paused() {
+        with_group(&HealingOptions { product_version: 2, ..HealingOptions::pair() }, |group| {
+            group.command(&["auto", "pause", NAME])?;
+            without_quorum(group, |group| group.wait_until_stopped(0))?;
+            ensure!(group.wait_for_writer()? == 0, "the primary has moved");
+
+            group.command(&["auto", "resume", NAME])?;
+            group.wait_until_healthy().map(drop)
+        });
+    }
+
+    #[test]
+    fn primary_is_not_restarted_beside_a_standby_promoted_by_hand() {
+        with_group(&HealingOptions { product_version: 2, ..HealingOptions::bare_pair() }, |group| {
+            group.stop_agent(1);
+            without_quorum(group, |group| {
+                group.wait_until_stopped(0)?;
+                group.sql(1, "SELECT pg_promote()")
+            })?;
+            group.cluster.wait_for_agents(&HOSTS[..1], RECOVERY_TIMEOUT)?;
+
+            thread::sleep(REACTION_TIME);
+            ensure!(group.query(1, "pg_is_in_recovery()")? == "false", "the standby was not promoted");
+            ensure!(group.query(0, "1").is_err(), "the old primary was started");
+            Ok(())
+        });
+    }
+
+    #[test]
     fn pause_with_keep_running_lets_all_of_baton_stop() {
         with_group(&HealingOptions { product_version: 2, ..HealingOptions::pair() }, |group| {
             group.expect_no_harm(|group| {
