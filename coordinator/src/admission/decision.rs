@@ -52,6 +52,8 @@ pub(super) struct RunAdmissionEvidence<'a> {
     pub unreachable_target_host: Option<HostName>,
     /// The unreachable hosts of the old primary that may hold a lease, and the longest time for which it stays valid.
     pub unreachable_lease_holders: Option<(Vec<HostName>, TimeSpan)>,
+    /// An unreachable host whose lease is suspended, and so never expires.
+    pub suspended_holder: Option<HostName>,
     /// The primary's unreachable host, if an operator must vouch that it is off.
     pub unfenced_primary: Option<HostName>,
     /// Whether the run can kill a hung primary and read its WAL. This requires a connected agent on the primary's host.
@@ -355,6 +357,12 @@ fn unsaved_overwrites(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>)
 /// Explains the pause that the operator will see at the role transfer.
 fn lease_wait_warning(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>) -> Option<String> {
     let waits = plan.transfer_stage().is_some() && !plan.overrides.contains_key("lease");
+    if let Some(host) = evidence.suspended_holder.as_ref().filter(|_| waits) {
+        return Some(format!(
+            "cannot reach {host}, whose lease is suspended: make sure that it is off, and pass --override lease=REASON"
+        ));
+    }
+
     let (hosts, validity) = evidence.unreachable_lease_holders.as_ref().filter(|_| waits)?;
     let hosts: Vec<&str> = hosts.iter().map(HostName::as_str).collect();
     Some(format!(

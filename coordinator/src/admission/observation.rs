@@ -121,6 +121,9 @@ impl GroupObservation {
             unreachable_target_host: self.unreachable_target_host(plan).cloned(),
             unfenced_primary: group.and_then(|group| self.unfenced_primary(group, plan)).cloned(),
             unreachable_lease_holders,
+            suspended_holder: group
+                .filter(|group| !group.has_quorum_fencing())
+                .and_then(|group| group.suspension.hosts.iter().find(|host| !self.is_connected(host)).cloned()),
             can_stop_old_primary,
             unattended_obstacle: group
                 .and_then(|group| unattended_promotion::obstacle(group, plan.new.as_ref()?, samples)),

@@ -104,6 +104,8 @@ struct GroupFailureDetector {
     /// The earliest time of the next attempt to start a failover, after an attempt was rejected.
     retry_at: Moment,
     rejections: u32,
+    /// The targets that have shared the primary's failure, and until when that counts against them.
+    shared_until: BTreeMap<MemberName, Moment>,
 }
 
 /// The data needed to monitor a group, built once per group revision.
@@ -212,6 +214,7 @@ impl AutomaticFailoverMonitor {
                 recorded_decision: None,
                 retry_at: Moment(0),
                 rejections: 0,
+                shared_until: BTreeMap::new(),
             };
             term_state.watched.insert(name, fresh);
         }
@@ -308,7 +311,7 @@ impl AutomaticFailoverMonitor {
         if let PrimaryVerdict::Contradicted(reason) = &verdict {
             let description = format!("{}: {reason} ({})", FailoverDecisionView::BLOCKED_PREFIX, failure.description);
             self.retry_after(name, EVIDENCE_RETRY);
-            return self.record_decision_once(name, "contradicted", description).await;
+            return self.record_decision_once(name, reason, description).await;
         }
 
         let evidence = format!("{}, for {}", failure.description, failure.held_for);
@@ -382,7 +385,7 @@ impl AutomaticFailoverMonitor {
                 Ok(plan) => {
                     let plan = self.log.with(|replica| supersession::for_automatic_failover(&replica.state, plan));
                     let decision = self.admission().check_start(&plan, RunTrigger::Automatic).await;
-                    let shared = plan.new.as_ref().and_then(|target| failure.shared_with(monitored, target));
+                    let shared = plan.new.as_ref().and_then(|target| self.shared_failure(monitored, failure, target));
                     if decision.blockers.is_empty() && shared.is_none() {
                         return Ok(plan);
                     }

@@ -20,7 +20,7 @@ use baton_model::{
 use baton_planner::assign::{assignments, hosts_of_components};
 use futures::future::join_all;
 
-use super::{AutomaticFailoverMonitor, MonitoredFailoverPolicy, host_loss::SLOW_LOGIN_TIMEOUT};
+use super::{AutomaticFailoverMonitor, MonitoredFailoverPolicy, TARGET_RETRY, host_loss::SLOW_LOGIN_TIMEOUT};
 use crate::{blocking, state::definitions, triggers::repairs::auto_start};
 
 const CONNECT_TIMEOUT: TimeSpan = TimeSpan::from_secs(1);
@@ -44,17 +44,39 @@ impl SuspectedFailure {
             coordinators: self.coordinators,
         }
     }
-
-    /// Returns the refusal of a target that has the same failure.
-    pub fn shared_with(&self, monitored: &MonitoredFailoverPolicy, target: &MemberName) -> Option<Fault> {
-        let hosts = hosts_of_components(&monitored.group, target);
-        let component = failure_shared_with(&self.input(monitored), &self.reports, &hosts)?;
-        let message = format!("the probe of {component} fails on {target} too.");
-        Some(Fault::new(btn::STANDBY_NOT_READY, message, "Nothing was stopped. Look for a common cause."))
-    }
 }
 
 impl AutomaticFailoverMonitor {
+    /// Returns the refusal of a target that has the same failure. When a common cause ends, the target's probe may pass
+    /// first, so the refusal lasts until the primary has been probed again.
+    pub(super) fn shared_failure(
+        &self,
+        monitored: &MonitoredFailoverPolicy,
+        failure: &SuspectedFailure,
+        target: &MemberName,
+    ) -> Option<Fault> {
+        let (input, hosts) = (failure.input(monitored), hosts_of_components(&monitored.group, target));
+        let now = self.now();
+        let mut term_state = self.lock();
+        let shared_until = &mut term_state.watched.get_mut(input.group)?.shared_until;
+
+        let component = if let Some(component) = failure_shared_with(&input, &failure.reports, &hosts) {
+            let probe = monitored.group.components.get(component)?;
+            shared_until.insert(target.clone(), now.plus(TARGET_RETRY).plus(probe.every).plus(probe.timeout));
+            component
+        } else {
+            shared_until.get(target).filter(|until| now < **until)?;
+            let mut reports = failure.reports.clone();
+            for seen in reports.iter_mut().flat_map(|report| report.observations.values_mut()).flatten() {
+                seen.evidence.is_failing = true;
+            }
+            failure_shared_with(&input, &reports, &hosts)?
+        };
+
+        let message = format!("the probe of {component} fails on {target} too.");
+        Some(Fault::new(btn::STANDBY_NOT_READY, message, "Nothing was stopped. Look for a common cause."))
+    }
+
     pub(super) async fn judge(
         &self,
         monitored: &MonitoredFailoverPolicy,
@@ -108,7 +130,12 @@ impl AutomaticFailoverMonitor {
 
         // Such a failover would take the standbys away from the primary, and then wait for an operator.
         for host in group.suspension.hosts.iter().filter(|host| silent.contains(host) && !group.has_quorum_fencing()) {
-            let reason = || format!("the agent on {host} was stopped, and left the service running");
+            let reason = || {
+                format!(
+                    "the agent on {host} was stopped, and left the service running; if the host is off, fail over \
+                     with --override lease=REASON"
+                )
+            };
             evidence.serving.entry(host.clone()).or_insert_with(reason);
         }
         evidence

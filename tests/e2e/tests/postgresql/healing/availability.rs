@@ -1,6 +1,6 @@
 //! Restarts, outages and wrong definitions of Baton that once stopped a healthy primary. `harm` searches for more.
 
-use std::{thread, time::Duration};
+use std::{fs, thread, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::postgresql::NAME;
@@ -209,6 +209,46 @@ mod long {
             ensure!(group.query(1, "pg_is_in_recovery()")? == "false", "the standby was not promoted");
             ensure!(group.query(0, "1").is_err(), "the old primary was started");
             Ok(())
+        });
+    }
+
+    #[test]
+    fn loss_of_host_with_suspended_lease_names_the_override() {
+        with_group(&HealingOptions { product_version: 2, ..HealingOptions::pair() }, |group| {
+            group.stop_agent(0);
+            group.wait_for_output("status", "can still log in")?;
+            group.power_off(0)?;
+            group.wait_for_output("status", "--override lease=REASON")?;
+
+            let plan = group.command(&["plan", NAME, "failover", "--to", "a2"])?;
+            ensure!(plan.contains("whose lease is suspended"), "{plan}");
+            group.run("failover", &["--to", "a2", "--override", "lease=powered off"])?;
+            group.check_commits(group.wait_for_writer()?)
+        });
+    }
+
+    #[test]
+    fn shared_failure_that_ends_on_the_standby_first_causes_no_failover() {
+        let directory = tempfile::tempdir().unwrap();
+        let marker = |host: &str| directory.path().join(host);
+        let overrides = serde_json::json!({
+            "components": { "shared": {
+                "on": "database",
+                "probe": { "command": { "argv": ["/usr/bin/test", "!", "-e", marker("${host.name}")] } },
+                "every": "500ms",
+                "timeout": "20s",
+            } },
+            "automatic": { "any": ["writes", "answers", "shared"] },
+        });
+
+        with_unharmed_group(&HealingOptions { overrides: overrides.to_string(), ..HealingOptions::pair() }, |group| {
+            [1, 0].into_iter().try_for_each(|host| fs::write(marker(HOSTS[host]), ""))?;
+            group.wait_for_output("status", "fails on a2 too")?;
+
+            fs::remove_file(marker(HOSTS[1]))?;
+            // Several failover attempts, but less than the primary's probe may take.
+            thread::sleep(Duration::from_secs(6));
+            Ok(fs::remove_file(marker(HOSTS[0]))?)
         });
     }
 
