@@ -15,7 +15,7 @@ pub(super) fn slow(cluster: &ClusterView) -> impl Iterator<Item = Alert> {
             says: format!(
                 "round trips to coordinator {} take {round_trip_ms} ms, which can cause needless elections; under \
                  [raft] on every coordinator, set election_min_ms = {election_ms} and election_max_ms = {}, and remove \
-                 heartbeat_ms",
+                 heartbeat_ms; lengthen any lease first, so that it outlasts two elections",
                 member.name,
                 election_ms * 3 / 2
             ),

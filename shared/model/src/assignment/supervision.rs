@@ -23,7 +23,7 @@ pub struct SupervisionSettings {
 pub struct StandbyFence {
     /// How long a confirmation is valid.
     pub unreachable_after: TimeSpan,
-    /// The synchronous standbys that a failover would rely on. Only the primary is told.
+    /// The synchronous standbys that a failover would rely on. Set only on the primary.
     pub quorum: CommitQuorum,
 }
 
