@@ -7,7 +7,7 @@ use baton_model::{
     action::Action,
     expression::ExpressionScope,
     group::{Group, HostSampleDefinition, MonitoredComponent},
-    ids::{Epoch, HostName, HostRole},
+    ids::{HostName, HostRole},
     lint::position::under_keys,
 };
 use serde_json::Value;
@@ -21,14 +21,7 @@ pub(super) fn findings(
     host_classes: &BTreeMap<HostName, String>,
 ) -> Vec<ConfigValidationFinding> {
     let Some(root) = file.root() else { return Vec::new() };
-    let situation = GroupPlanningState {
-        primary: group.primary.clone(),
-        epoch: Epoch(1),
-        revision: 1,
-        facts: BTreeMap::new(),
-        member_statuses: BTreeMap::new(),
-        dependencies: Default::default(),
-    };
+    let situation = GroupPlanningState::initial(group);
     let base = scope::group_scope(group, &situation, group.vars.clone().into_iter().collect());
     let on_hosts = |role: &HostRole, check: &dyn Fn(&ExpressionScope) -> Result<(), AgentConfigValidationError>| {
         let mut seen = BTreeSet::new();
