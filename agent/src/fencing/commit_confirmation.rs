@@ -1,71 +1,131 @@
 //! Writes the commits that confirm the role of a primary without a lease, while no coordinator confirms it.
+//!
+//! The session stays open, because clients may have taken every connection slot by the time it is needed.
+
+mod standby_hosts;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use baton_model::{action::pg::PgServer, assignment::RoleAssignment, ids::GroupName, outcome::Fault};
-use tokio::{task::JoinSet, time::sleep};
+use baton_model::{
+    action::pg::PgServer,
+    assignment::{HostRole, RoleAssignment},
+    ids::GroupName,
+    outcome::Fault,
+};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
 
+use self::standby_hosts::StandbyHosts;
 use crate::{
-    action::pg::TestCommit,
-    assignments::server_of,
-    host_state::{CommitCheck, HostState},
-    runner::ActionRunner,
+    action::pg::CommitTester, assignments::server_of, host_state::CommitCheck, runner::ActionRunner,
     state::shared_state::SharedHostState,
 };
 
 const TICK: Duration = Duration::from_millis(100);
-/// The interval if no group on this host is fenced by its standbys.
-const IDLE_TICK: Duration = Duration::from_secs(1);
+/// How often the assignments, and the state of a server and its standbys, are read.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(50);
-const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Longer than a commit may stay blocked.
-const SESSION_LIFETIME: Duration = Duration::from_secs(30);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
+/// A commit is written after this time even if no standby's host responds, so that only a real one stops the server.
+const WRITE_DELAY_MAX: Duration = Duration::from_secs(8);
 
-/// Runs until `stop` is cancelled. Each group has at most one commit in flight.
+/// Runs until `stop` is cancelled. Each group has at most one session.
 pub async fn maintain(host_state: SharedHostState, runner: ActionRunner, stop: CancellationToken) {
-    let mut commits = JoinSet::new();
-    let mut in_flight: BTreeSet<GroupName> = BTreeSet::new();
+    let mut sessions = JoinSet::new();
+    let mut open: BTreeSet<GroupName> = BTreeSet::new();
     loop {
-        for (check, server) in host_state.read(due_checks) {
-            if in_flight.insert(check.group.clone()) {
-                commits.spawn(confirm(host_state.clone(), runner.clone(), check, server));
+        let primaries: Vec<(GroupName, PgServer)> = host_state.read(|state, _| {
+            state.assigned().list.iter().filter_map(|of| Some((of.group.clone(), fenced_primary(of)?))).collect()
+        });
+        for (group, server) in primaries {
+            if open.insert(group.clone()) {
+                sessions.spawn(
+                    RoleConfirmer { host_state: host_state.clone(), runner: runner.clone(), group, server }.run(),
+                );
             }
         }
 
-        let is_used =
-            host_state.read(|state, _| state.assigned().list.iter().any(|of| of.supervision.standby_fence.is_some()));
-        if stop.run_until_cancelled(sleep(if is_used { TICK } else { IDLE_TICK })).await.is_none() {
+        if stop.run_until_cancelled(sleep(REFRESH_INTERVAL / 2)).await.is_none() {
             return;
         }
-        while let Some(ended) = commits.try_join_next() {
+        while let Some(ended) = sessions.try_join_next() {
             // The task supervisor reports the early return.
             let Ok(group) = ended else { return };
-            in_flight.remove(&group);
+            open.remove(&group);
         }
     }
 }
 
-fn due_checks(state: &HostState, now_ms: u64) -> Vec<(CommitCheck, PgServer)> {
-    let due = |of: &RoleAssignment| {
-        Some((state.due_commit_check(&of.group, now_ms)?, of.components.iter().find_map(server_of)?))
-    };
-    state.assigned().list.iter().filter_map(due).collect()
+/// Returns the host's server, if it is a primary that its standbys fence.
+fn fenced_primary(assignment: &RoleAssignment) -> Option<PgServer> {
+    assignment.supervision.standby_fence.as_ref().filter(|_| assignment.part == HostRole::Primary)?;
+    assignment.components.iter().find_map(server_of)
 }
 
-async fn confirm(host_state: SharedHostState, runner: ActionRunner, check: CommitCheck, server: PgServer) -> GroupName {
-    let watch = async {
-        let commit = TestCommit::write(&server, &runner, SESSION_LIFETIME).await?;
-        while host_state.record_commit_check(&check, commit.is_flushed(&check.quorum).await?) {
+struct RoleConfirmer {
+    host_state: SharedHostState,
+    runner: ActionRunner,
+    group: GroupName,
+    server: PgServer,
+}
+
+impl RoleConfirmer {
+    async fn run(self) -> GroupName {
+        // A refused login confirms nothing, and stops nothing.
+        if let Err(fault) = self.hold_session().await {
+            tracing::debug!(group = %self.group, %fault, "cannot confirm the role with a commit");
+        }
+        self.group
+    }
+
+    fn is_assigned(&self) -> bool {
+        self.host_state.read(|state, _| state.assigned().of(&self.group).and_then(fenced_primary)).as_ref()
+            == Some(&self.server)
+    }
+
+    async fn hold_session(&self) -> Result<(), Fault> {
+        let mut tester = CommitTester::connect(&self.server, &self.runner, SESSION_TIMEOUT).await?;
+        let mut standbys = StandbyHosts::default();
+
+        while self.is_assigned() && tester.renew(&self.runner, SESSION_TIMEOUT).await? {
+            let refreshed = Instant::now();
+            while refreshed.elapsed() < REFRESH_INTERVAL {
+                if let Some(check) = self.host_state.read(|state, now_ms| state.due_commit_check(&self.group, now_ms)) {
+                    self.confirm(&tester, &mut standbys, &check).await?;
+                }
+                sleep(TICK).await;
+            }
+            standbys.update(tester.standby_addresses().await?).await;
+        }
+        Ok(())
+    }
+
+    async fn confirm(
+        &self,
+        tester: &CommitTester,
+        standbys: &mut StandbyHosts,
+        check: &CommitCheck,
+    ) -> Result<(), Fault> {
+        // WAL that is sent into a broken network starts TCP's backoff, which blocks commits after the network returns.
+        let begun = Instant::now();
+        while standbys.are_unreachable().await {
+            if begun.elapsed() >= WRITE_DELAY_MAX {
+                *standbys = StandbyHosts::default();
+            }
+            if !self.host_state.record_commit_check(check, false) {
+                return Ok(());
+            }
             sleep(FLUSH_POLL_INTERVAL).await;
         }
-        Ok::<(), Fault>(())
-    };
 
-    // A refused login confirms nothing, and stops nothing.
-    if let Err(fault) = watch.await {
-        tracing::debug!(group = %check.group, %fault, "cannot confirm the role with a commit");
-        sleep(RETRY_DELAY).await;
+        let lsn = tester.commit().await?;
+        while self.host_state.record_commit_check(check, tester.is_flushed(&lsn, &check.quorum).await?) {
+            sleep(FLUSH_POLL_INTERVAL).await;
+        }
+        Ok(())
     }
-    check.group
 }

@@ -28,7 +28,7 @@ mod stop;
 mod sync_slots;
 mod synchronous;
 
-pub use commit_check::TestCommit;
+pub use commit_check::CommitTester;
 pub use commit_monitor::CommitMonitor;
 pub use discover::discover_servers;
 pub use heartbeat::write_heartbeat;

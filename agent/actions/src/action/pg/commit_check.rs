@@ -2,7 +2,7 @@
 //!
 //! The commit itself waits for no standby. Its backend could otherwise block for ever, or be cancelled and seem to succeed.
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
 use baton_model::{action::pg::PgServer, outcome::Fault, replication::CommitQuorum};
 
@@ -11,38 +11,61 @@ use super::{
     replica::quorum::read_setting,
     server::{find_and_inspect, open_session},
 };
-use crate::{host::postgres::PgSession, runner::ActionRunner};
+use crate::{
+    host::{postgres::PgSession, postmaster::LocalPgServer},
+    runner::ActionRunner,
+};
 
 const LIST_FLUSHED: &str = "SELECT application_name, sync_priority > 0 FROM pg_stat_replication \
     WHERE flush_lsn BETWEEN $1::text::pg_lsn AND pg_current_wal_flush_lsn()";
+const LIST_ADDRESSES: &str = "SELECT DISTINCT client_addr, current_setting('port')::int FROM pg_stat_replication \
+    WHERE sync_priority > 0 AND client_addr IS NOT NULL ORDER BY 1";
 
-/// A commit that is on the primary's disk.
-pub struct TestCommit {
+/// A session for test commits.
+pub struct CommitTester {
+    server: LocalPgServer,
     session: PgSession,
-    lsn: String,
 }
 
-impl TestCommit {
-    /// Fails unless the server accepts writes. `timeout` is the lifetime of the session.
-    pub async fn write(server: &PgServer, runner: &ActionRunner, timeout: Duration) -> Result<Self, Fault> {
+impl CommitTester {
+    /// The session can be used for `timeout`.
+    pub async fn connect(server: &PgServer, runner: &ActionRunner, timeout: Duration) -> Result<Self, Fault> {
         runner.policy.load().check_postgres(server.name())?;
         let context = runner.context(timeout);
         let (server, status) = find_and_inspect(server, &context).await?;
         let session = open_session(&server, &status, &context).await?;
-
-        let lsn = commit_heartbeat(&session).await?;
-        session.batch("RESET synchronous_commit").await?;
-        Ok(Self { session, lsn })
+        Ok(Self { server, session })
     }
 
-    /// Whether enough standbys have flushed it, both for the server's own setting and for `recorded`.
-    pub async fn is_flushed(&self, recorded: &CommitQuorum) -> Result<bool, Fault> {
+    /// Makes the session usable for another `timeout`. Returns `false` if it must be closed instead, because the server
+    /// is no running primary: a smart shutdown waits for every session.
+    pub async fn renew(&mut self, runner: &ActionRunner, timeout: Duration) -> Result<bool, Fault> {
+        let context = runner.context(timeout);
+        self.session.replace_limits(context.limits().clone());
+        Ok(self.server.inspect(context.lookup_timeout()).await?.accepts_writes())
+    }
+
+    /// Returns the LSN of a new commit that is on the primary's disk.
+    pub async fn commit(&self) -> Result<String, Fault> {
+        let lsn = commit_heartbeat(&self.session).await?;
+        self.session.batch("RESET synchronous_commit").await?;
+        Ok(lsn)
+    }
+
+    /// Whether enough standbys have flushed `lsn`, both for the server's own setting and for `recorded`.
+    pub async fn is_flushed(&self, lsn: &str, recorded: &CommitQuorum) -> Result<bool, Fault> {
         let actual = read_setting(&self.session).await?.quorum();
-        let rows = self.session.rows(LIST_FLUSHED, &[&self.lsn]).await?;
+        let rows = self.session.rows(LIST_FLUSHED, &[&lsn]).await?;
 
         let synchronous = rows.iter().filter(|row| row.get::<_, bool>(1)).count();
         let has_flushed = |name: &&String| rows.iter().any(|row| name.eq_ignore_ascii_case(row.get(0)));
         let of_recorded = recorded.standbys.iter().filter(has_flushed).count();
         Ok(synchronous >= usize::from(actual.required_acks) && of_recorded >= usize::from(recorded.required_acks))
+    }
+
+    /// The addresses of the connected synchronous standbys, with the primary's own port.
+    pub async fn standby_addresses(&self) -> Result<Vec<SocketAddr>, Fault> {
+        let rows = self.session.rows(LIST_ADDRESSES, &[]).await?;
+        Ok(rows.iter().map(|row| SocketAddr::new(row.get(0), row.get::<_, i32>(1) as u16)).collect())
     }
 }

@@ -9,7 +9,7 @@ use baton_model::{
 
 use super::{ComponentRunningState, ComponentSupervisor, RETRY_MAX};
 use crate::{
-    action::pg::TestCommit, assignments::server_of, host_state::RequiredComponentStop, probe::ProbeResult,
+    action::pg::CommitTester, assignments::server_of, host_state::RequiredComponentStop, probe::ProbeResult,
     runner::ActionRunner,
 };
 
@@ -18,7 +18,8 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 async fn can_commit(server: Option<&PgServer>, runner: &ActionRunner) -> bool {
     let Some(server) = server else { return false };
-    matches!(tokio::time::timeout(COMMIT_TIMEOUT, TestCommit::write(server, runner, COMMIT_TIMEOUT)).await, Ok(Ok(_)))
+    let commit = async { CommitTester::connect(server, runner, COMMIT_TIMEOUT).await?.commit().await };
+    matches!(tokio::time::timeout(COMMIT_TIMEOUT, commit).await, Ok(Ok(_)))
 }
 
 impl ComponentSupervisor {

@@ -90,7 +90,24 @@ fn first_file_with_wrong_primary_is_refused() {
 
 mod long {
     use super::*;
-    use crate::healing::witness::read_alerts;
+    use crate::healing::{faults::exhaust_connections, witness::read_alerts};
+
+#[test]
+fn primary_without_free_connection_slots_stays_writable_without_quorum() {
+    with_group(&HealingOptions::default(), |group| {
+        let sessions = exhaust_connections(group, 0, "postgres");
+        group.wait_for_output("status", "connection slots")?;
+        without_quorum(group, |group| {
+            thread::sleep(LEASE_EXPIRY);
+            wait_until_writable(group)
+        })?;
+
+        sessions.abort();
+        ensure!(group.wait_until_healthy()? == 0, "the primary has moved");
+        Ok(())
+    });
+}
+
 
     #[test]
     fn dead_agent_raises_critical_alert_instead_of_failover() {
