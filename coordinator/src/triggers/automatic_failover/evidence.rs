@@ -2,28 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use baton_engine::{
-    failure_detection::{
-        CoordinatorHealthReport, CounterEvidence, FailureDetectionInput, PrimaryVerdict, StandbyLogins,
-        failure_shared_with, is_reported, judge_primary,
-    },
-    state,
+use baton_engine::failure_detection::{
+    CoordinatorHealthReport, CounterEvidence, FailureDetectionInput, PrimaryVerdict, StandbyLogins,
+    failure_shared_with, is_reported, judge_primary,
 };
 use baton_model::{
-    action::{ActionSpec, Capability},
-    assignment::{AssignedComponent, HostRole},
-    group::ComponentProbe,
     ids::{HostName, MemberName},
     outcome::Fault,
     time::TimeSpan,
 };
-use baton_planner::assign::{assignments, hosts_of_components};
-use futures::future::join_all;
+use baton_planner::assign::hosts_of_components;
 
 use super::{AutomaticFailoverMonitor, MonitoredFailoverPolicy, TARGET_RETRY, host_loss::SLOW_LOGIN_TIMEOUT};
-use crate::{blocking, state::definitions, triggers::repairs::auto_start};
-
-const CONNECT_TIMEOUT: TimeSpan = TimeSpan::from_secs(1);
+use crate::triggers::repairs::auto_start;
 
 /// A failure condition that has held long enough.
 pub(super) struct SuspectedFailure {
@@ -122,11 +113,10 @@ impl AutomaticFailoverMonitor {
 
         let is_silent = |host: &&HostName| failure.reports.iter().any(|report| !report.connected.contains(*host));
         let silent: BTreeSet<&HostName> = monitored.hosts.values().flatten().filter(is_silent).collect();
-        let checks = ports_of(&group, monitored, &silent).into_iter().map(|(host, ports)| async move {
-            let reason = format!("{host} still accepts connections at {}", ports.join(", "));
-            self.reachability.can_connect(ports, CONNECT_TIMEOUT).await.then_some((host, reason))
-        });
-        evidence.serving.extend(join_all(checks).await.into_iter().flatten());
+        evidence.serving.extend(self.check_silent_hosts(&group, monitored, &silent).await);
+        for (host, reason) in evidence.serving.iter_mut().filter(|(host, _)| silent.contains(host)) {
+            reason.push_str(&format!(", so check baton-agent on {host} first"));
+        }
 
         // Such a failover would take the standbys away from the primary, and then wait for an operator.
         for host in group.suspension.hosts.iter().filter(|host| silent.contains(host) && !group.has_quorum_fencing()) {
@@ -140,44 +130,4 @@ impl AutomaticFailoverMonitor {
         }
         evidence
     }
-}
-
-/// Returns the ports at which the silent hosts serve, as far as the probes of the failover condition name them.
-fn ports_of(
-    group: &state::Group,
-    monitored: &MonitoredFailoverPolicy,
-    silent: &BTreeSet<&HostName>,
-) -> Vec<(HostName, Vec<String>)> {
-    let definition = &monitored.group;
-    let hosts: Vec<&HostName> =
-        silent.iter().copied().filter(|host| group.primary_database_host() != Some(host)).collect();
-    if hosts.is_empty() {
-        return Vec::new();
-    }
-
-    // Once a lease has stopped the service, a port that stays open must not hold the failover back.
-    let shows_service = |component: &&AssignedComponent| {
-        let closes_port = component.stop.as_ref().is_some_and(|stop| {
-            ActionSpec::of(&stop.action).has_any(&[Capability::StopsService, Capability::StopsProcesses])
-        });
-        (closes_port || definition.lease.is_none())
-            && monitored.policy.condition.components().any(|watched| *watched == component.component)
-    };
-    let assigned =
-        blocking::run_now(|| assignments(definition, &definitions::situation_of(group), |_| HostRole::Shared));
-    let with_ports = hosts.into_iter().filter_map(|host| {
-        let address = &definition.hosts.get(host)?.address;
-        let ports =
-            assigned.get(host)?.components.iter().filter(shows_service).filter_map(|component| {
-                match &component.probe {
-                    Ok(ComponentProbe::Tcp(tcp)) if tcp.host == *address && address.contains(':') => {
-                        Some(format!("[{address}]:{}", tcp.port))
-                    }
-                    Ok(ComponentProbe::Tcp(tcp)) if tcp.host == *address => Some(format!("{address}:{}", tcp.port)),
-                    _ => None,
-                }
-            });
-        Some((host.clone(), ports.collect::<Vec<_>>()))
-    });
-    with_ports.filter(|(_, ports)| !ports.is_empty()).collect()
 }

@@ -6,6 +6,7 @@ mod mariadb_events;
 mod mariadb_forecast;
 mod mariadb_lived_in;
 mod mariadb_pair;
+mod mariadb_silent_agent;
 mod mysql;
 mod policies;
 mod redis;

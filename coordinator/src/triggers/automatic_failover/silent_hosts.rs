@@ -1,0 +1,110 @@
+//! Runs the probes of a host whose agent is silent from other hosts, as far as they name its address.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use baton_engine::state;
+use baton_model::{
+    action::{ActionSpec, Capability},
+    assignment::{AssignedComponent, HostRole, PROBE_TRIAL, ProbeTrial},
+    group::ComponentProbe,
+    ids::HostName,
+    time::TimeSpan,
+};
+use baton_planner::assign::assignments;
+use futures::future::join_all;
+use serde_json::json;
+
+use super::{AutomaticFailoverMonitor, MonitoredFailoverPolicy, host_loss::SLOW_LOGIN_TIMEOUT};
+use crate::{blocking, state::definitions};
+
+const CONNECT_TIMEOUT: TimeSpan = TimeSpan::from_secs(1);
+
+/// The probes of the failover condition that show from outside whether a host serves.
+#[derive(Default)]
+struct RemoteProbes {
+    ports: Vec<String>,
+    commands: Vec<AssignedComponent>,
+}
+
+impl RemoteProbes {
+    fn of(monitored: &MonitoredFailoverPolicy, address: &str, components: &[AssignedComponent]) -> Self {
+        let stops = |component: &AssignedComponent, capabilities: &[Capability]| {
+            component.stop.as_ref().is_some_and(|stop| ActionSpec::of(&stop.action).has_any(capabilities))
+        };
+        let stops_server = components.iter().any(|component| stops(component, &[Capability::StopsServer]));
+        let is_watched = |component: &&AssignedComponent| {
+            monitored.policy.condition.components().any(|watched| *watched == component.component)
+        };
+
+        let mut probes = Self::default();
+        for component in components.iter().filter(is_watched) {
+            // Once a lease has stopped the service, a probe that still passes must not hold the failover back.
+            let shows_service = monitored.group.lease.is_none()
+                || stops(component, &[Capability::StopsService, Capability::StopsProcesses]);
+            match &component.probe {
+                Ok(ComponentProbe::Tcp(tcp)) if tcp.host == address && shows_service => {
+                    let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
+                    probes.ports.push(format!("{host}:{}", tcp.port));
+                }
+                Ok(ComponentProbe::Command(command))
+                    if command.argv.iter().any(|argument| argument == address)
+                        && (shows_service || stops_server || (component.exclusive && command.stopped.is_some())) =>
+                {
+                    probes.commands.push(AssignedComponent { stop: None, ..component.clone() });
+                }
+                _ => {}
+            }
+        }
+        probes
+    }
+}
+
+impl AutomaticFailoverMonitor {
+    /// Returns those of the silent hosts that still serve, each with the reason.
+    pub(super) async fn check_silent_hosts(
+        &self,
+        group: &state::Group,
+        monitored: &MonitoredFailoverPolicy,
+        silent: &BTreeSet<&HostName>,
+    ) -> BTreeMap<HostName, String> {
+        let definition = &monitored.group;
+        let hosts: Vec<&HostName> =
+            silent.iter().copied().filter(|host| group.primary_database_host() != Some(host)).collect();
+        if hosts.is_empty() {
+            return BTreeMap::new();
+        }
+        let assigned =
+            &blocking::run_now(|| assignments(definition, &definitions::situation_of(group), |_| HostRole::Shared));
+
+        let checks = hosts.into_iter().map(|host| async move {
+            let address = &definition.hosts.get(host)?.address;
+            let RemoteProbes { ports, commands } =
+                RemoteProbes::of(monitored, address, &assigned.get(host)?.components);
+            if !ports.is_empty() {
+                let reason = format!("{host} still accepts connections at {}", ports.join(", "));
+                return self.reachability.can_connect(ports, CONNECT_TIMEOUT).await.then_some((host.clone(), reason));
+            }
+
+            // A host with the same component has the probe's program and secrets. With the very same probe, such as
+            // one for "localhost", it would check itself.
+            let first = commands.first()?;
+            let witnesses = assigned.iter().filter(|(_, own)| {
+                own.components.iter().any(|own| own.component == first.component && own.probe != first.probe)
+            });
+            let trials: Vec<_> = witnesses.map(|(witness, _)| self.try_probes(witness, &commands)).collect();
+            let witness = join_all(trials).await.into_iter().flatten().next()?;
+            Some((host.clone(), format!("the probes of {host} still pass from {witness}")))
+        });
+        join_all(checks).await.into_iter().flatten().collect()
+    }
+
+    /// Returns `witness` if all the probes pass there.
+    async fn try_probes(&self, witness: &HostName, components: &[AssignedComponent]) -> Option<HostName> {
+        for component in components {
+            let response = self.sessions.sample(witness, PROBE_TRIAL, &json!(component), SLOW_LOGIN_TIMEOUT).await;
+            let response = response.inspect_err(|fault| tracing::debug!(%witness, %fault, "cannot try a probe"));
+            serde_json::from_value::<ProbeTrial>(response.ok()?).ok()?.runs.filter(|runs| *runs)?;
+        }
+        Some(witness.clone())
+    }
+}
