@@ -16,7 +16,13 @@ use std::{
     time::Duration,
 };
 
-use baton_model::{action::pg::PgServer, assignment::HostRole, outcome::Fault, policy::systemd_services};
+use baton_model::{
+    action::pg::PgServer,
+    assignment::HostRole,
+    ids::{Epoch, GroupName},
+    outcome::Fault,
+    policy::systemd_services,
+};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -85,6 +91,10 @@ struct SystemdDropInWriteResult {
 pub async fn maintain(options: ExecutorOptions, permits: StartPermitFiles, stop: CancellationToken) {
     let mut last: Option<(Instant, Arc<Policy>, Vec<PrimaryOnlyService>)> = None;
     let mut failed = false;
+    let mut epochs_at_start: BTreeMap<GroupName, Epoch> = options.host_state.read(|state, _| {
+        let primary = state.assigned().list.iter().filter(|of| of.part == HostRole::Primary);
+        primary.map(|of| (of.group.clone(), of.epoch)).collect()
+    });
     loop {
         let policy = options.runner.policy.load_full();
         let (has_assignments, bound) =
@@ -108,6 +118,11 @@ pub async fn maintain(options: ExecutorOptions, permits: StartPermitFiles, stop:
                 tracing::warn!(%fault, "cannot determine which units start at boot; will retry");
             }
             failed = result.is_err();
+            for key in result.iter().flatten() {
+                if let Some(epoch) = epochs_at_start.remove(&key.0) {
+                    options.host_state.record_evidence(|state, now| state.record_kept_down(key, epoch, now));
+                }
+            }
             last = Some((Instant::now() + pause, policy, bound));
         }
         tokio::select! {
@@ -164,11 +179,11 @@ impl StartConditionReconciler<'_> {
     }
 
     /// Adds start conditions to the systemd units that need a permit file, and removes them from the others. Reports
-    /// components that still start unconditionally at boot.
-    async fn reconcile(&self) -> Result<(), Fault> {
+    /// components that still start unconditionally at boot. Returns those that a start condition has kept from starting.
+    async fn reconcile(&self) -> Result<Vec<ComponentKey>, Fault> {
         if let Some(api) = &self.options.runner.host.scm {
             self.options.host_state.set_enabled_at_boot(self.windows_warnings(&Scm::new(api.clone())).await?);
-            return Ok(());
+            return Ok(Vec::new());
         }
         let directory = self.permits.local_path(drop_in::UNIT_DIRECTORY);
         let listed = directory.clone();
@@ -176,7 +191,7 @@ impl StartConditionReconciler<'_> {
         if !present.is_empty() {
             self.open_permits()?;
         }
-        let Some(systemd) = services::systemd_of(&self.options.runner.host).await? else { return Ok(()) };
+        let Some(systemd) = services::systemd_of(&self.options.runner.host).await? else { return Ok(Vec::new()) };
         let mut startups = self.read_startups(&systemd).await?;
         let desired = self.desired_drop_ins(&startups, &self.signal_files().await);
         if !desired.is_empty()
@@ -201,7 +216,12 @@ impl StartConditionReconciler<'_> {
             startups = self.read_startups(&systemd).await?;
         }
         self.options.host_state.set_enabled_at_boot(self.boot_warnings(&startups, &written));
-        Ok(())
+
+        let refused = startups.iter().filter(|(bound, units)| {
+            units.iter().any(|unit| !unit.started_by.is_empty())
+                && units.iter().all(|unit| unit.was_refused && unit.required_permits.contains(&bound.component))
+        });
+        Ok(refused.map(|(bound, _)| bound.component.clone()).collect())
     }
 
     fn open_permits(&self) -> Result<(), Fault> {

@@ -113,7 +113,14 @@ impl HostState {
             | ComponentStopReason::Unconfirmed => true,
             ComponentStopReason::Standby | ComponentStopReason::Yielding => false,
         };
-        if keeps_role && self.assigned.of(&key.0).is_some_and(|assignment| assignment.epoch == stopping.epoch) {
+        if keeps_role {
+            self.record_kept_down(key, stopping.epoch, now);
+        }
+    }
+
+    /// Records that only the agent keeps a component of the primary of `epoch` from running.
+    pub fn record_kept_down(&mut self, key: &ComponentKey, epoch: Epoch, now: Moment) {
+        if self.assigned.of(&key.0).is_some_and(|assignment| assignment.epoch == epoch) {
             self.update_evidence(key, |evidence| evidence.history.stopped_by_agent = Some(now));
         }
     }

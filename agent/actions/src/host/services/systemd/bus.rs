@@ -97,6 +97,10 @@ pub(super) trait Unit {
     fn conditions(&self) -> zbus::Result<Vec<SystemdUnitStartCheck>>;
     #[zbus(property)]
     fn asserts(&self) -> zbus::Result<Vec<SystemdUnitStartCheck>>;
+    #[zbus(property)]
+    fn assert_result(&self) -> zbus::Result<bool>;
+    #[zbus(property)]
+    fn assert_timestamp(&self) -> zbus::Result<u64>;
     /// Whether the unit's files have changed since systemd read them.
     #[zbus(property)]
     fn need_daemon_reload(&self) -> zbus::Result<bool>;

@@ -39,6 +39,8 @@ pub struct SystemdUnitStartupInfo {
     pub blocked_boot_target: Option<String>,
     /// Whether the unit's files have changed since systemd read them.
     pub is_outdated: bool,
+    /// Whether an assertion has prevented its latest start.
+    pub was_refused: bool,
 }
 
 impl SystemdManager {
@@ -71,12 +73,15 @@ impl SystemdManager {
             let required_permits = referenced_permits(&self.checks(&unit, &operation).await?);
             let blocked_boot_target = self.find_blocked_boot_target(name, &operation).await?;
             let is_outdated = call_systemd(&operation, unit.need_daemon_reload()).await?;
+            let was_refused = call_systemd(&operation, unit.assert_timestamp()).await? > 0
+                && !call_systemd(&operation, unit.assert_result()).await?;
             startups.push(SystemdUnitStartupInfo {
                 unit: name.clone(),
                 started_by,
                 required_permits,
                 blocked_boot_target,
                 is_outdated,
+                was_refused,
             });
         }
         Ok(startups)

@@ -19,6 +19,7 @@ pub struct SystemdUnitStartupInfo {
     pub started_by: Vec<String>,
     pub required_permits: Vec<StartPermitKey>,
     pub is_outdated: bool,
+    pub was_refused: bool,
     pub blocked_boot_target: Option<String>,
 }
 

@@ -1,8 +1,8 @@
-//! Follows the reboot recipe of `docs/how-to/production.md`, on the tutorial's hosts.
+//! Reboots the tutorial's hosts, with and without the recipe of `docs/how-to/production.md`.
 
 use std::{fs, path::Path};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, Result, ensure};
 use baton_lab::virtual_host;
 use baton_system_tests::code_blocks::read_code_blocks;
 use baton_test_kit::poll::poll_until;
@@ -11,6 +11,37 @@ use crate::tutorials::{
     postgresql::{follow_sections, group_file, query, wait_until_protected, write_and_replicate},
     site::{TIMEOUT, TutorialSite},
 };
+
+const UNITS: [&str; 3] = ["postgresql.service", "baton-agent.service", "baton-coordinator.service"];
+
+fn install(site: &mut TutorialSite, file: &str) -> Result<()> {
+    follow_sections(site, &[1, 2])?;
+    fs::write(site.path("orders.yaml"), file)?;
+    site.run("baton policy orders.yaml --to policy")?;
+    follow_sections(site, &[4])?;
+    site.run("baton apply orders.yaml --reason test")?;
+    wait_until_protected(site, "db1", 1)?;
+    write_and_replicate(site, "db1", "db2", 1)
+}
+
+#[test]
+fn primary_serves_again_after_power_loss_without_automatic_failover() {
+    if !virtual_host::is_supported() {
+        return;
+    }
+    TutorialSite::run_scenario(|site| {
+        install(site, &group_file())?;
+        site.run("sed -i 's/mode: on/mode: observe/' orders.yaml && baton apply orders.yaml --reason test")?;
+        site.run_on("db1", "test -e /etc/systemd/system/postgresql@15-orders.service.d/50-baton.conf")?;
+
+        let host = site.hosts.get_mut("db1").context("unknown host")?;
+        host.enable(&UNITS)?;
+        host.cut_power();
+        host.boot()?;
+        wait_until_protected(site, "db1", 1)?;
+        write_and_replicate(site, "db1", "db2", 2)
+    });
+}
 
 #[test]
 fn hosts_reboot_in_turn_without_a_failover() {
@@ -21,13 +52,7 @@ fn hosts_reboot_in_turn_without_a_failover() {
         let [switchover, reboot] = &read_code_blocks("how-to/production.md")[..] else {
             anyhow::bail!("the page has changed")
         };
-        follow_sections(site, &[1, 2])?;
-        fs::write(site.path("orders.yaml"), group_file())?;
-        site.run("baton policy orders.yaml --to policy")?;
-        follow_sections(site, &[4])?;
-        site.run("baton apply orders.yaml --reason test")?;
-        wait_until_protected(site, "db1", 1)?;
-        write_and_replicate(site, "db1", "db2", 1)?;
+        install(site, &group_file())?;
 
         for (host, other, rows) in [("db1", "db2", 3), ("db2", "db1", 5)] {
             // systemd would arm the real machine's watchdog for the reboot.
@@ -35,7 +60,7 @@ fn hosts_reboot_in_turn_without_a_failover() {
             site.run_on(host, "systemctl daemon-reload")?;
             // A test host does not boot into multi-user.target.
             site.run_on(host, "systemctl is-enabled baton-agent && systemctl is-enabled baton-coordinator")?;
-            site.hosts[host].enable(&["postgresql.service", "baton-agent.service", "baton-coordinator.service"])?;
+            site.hosts[host].enable(&UNITS)?;
             let refusal = site.run_on(host, &reboot.text).err().context("the primary was rebooted")?;
             ensure!(refusal.to_string().contains("BTN-0485"), "{refusal}");
             site.follow(switchover)?;
