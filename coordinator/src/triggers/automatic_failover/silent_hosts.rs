@@ -24,6 +24,8 @@ const CONNECT_TIMEOUT: TimeSpan = TimeSpan::from_secs(1);
 struct RemoteProbes {
     ports: Vec<String>,
     commands: Vec<AssignedComponent>,
+    /// The ports that the commands name with `--port=`.
+    command_ports: Vec<String>,
 }
 
 impl RemoteProbes {
@@ -36,6 +38,7 @@ impl RemoteProbes {
             monitored.policy.condition.components().any(|watched| *watched == component.component)
         };
 
+        let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
         let mut probes = Self::default();
         for component in components.iter().filter(is_watched) {
             // Once a lease has stopped the service, a probe that still passes must not hold the failover back.
@@ -43,7 +46,6 @@ impl RemoteProbes {
                 || stops(component, &[Capability::StopsService, Capability::StopsProcesses]);
             match &component.probe {
                 Ok(ComponentProbe::Tcp(tcp)) if tcp.host == address && shows_service => {
-                    let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
                     probes.ports.push(format!("{host}:{}", tcp.port));
                 }
                 Ok(ComponentProbe::Command(command))
@@ -51,6 +53,9 @@ impl RemoteProbes {
                         && (shows_service || stops_server || (component.exclusive && command.stopped.is_some())) =>
                 {
                     probes.commands.push(AssignedComponent { stop: None, ..component.clone() });
+                    let port =
+                        command.argv.iter().find_map(|argument| argument.strip_prefix("--port=")?.parse::<u16>().ok());
+                    probes.command_ports.extend(port.map(|port| format!("{host}:{port}")));
                 }
                 _ => {}
             }
@@ -78,11 +83,10 @@ impl AutomaticFailoverMonitor {
 
         let checks = hosts.into_iter().map(|host| async move {
             let address = &definition.hosts.get(host)?.address;
-            let RemoteProbes { ports, commands } =
+            let RemoteProbes { ports, commands, command_ports } =
                 RemoteProbes::of(monitored, address, &assigned.get(host)?.components);
             if !ports.is_empty() {
-                let reason = format!("{host} still accepts connections at {}", ports.join(", "));
-                return self.reachability.can_connect(ports, CONNECT_TIMEOUT).await.then_some((host.clone(), reason));
+                return self.try_ports(host, ports).await;
             }
 
             // A host with the same component has the probe's program and secrets. With the very same probe, such as
@@ -92,19 +96,30 @@ impl AutomaticFailoverMonitor {
                 own.components.iter().any(|own| own.component == first.component && own.probe != first.probe)
             });
             let trials: Vec<_> = witnesses.map(|(witness, _)| self.try_probes(witness, &commands)).collect();
-            let witness = join_all(trials).await.into_iter().flatten().next()?;
+            let results: Vec<(HostName, bool)> = join_all(trials).await.into_iter().flatten().collect();
+            if results.is_empty() && !command_ports.is_empty() {
+                return self.try_ports(host, command_ports).await;
+            }
+            let (witness, _) = results.iter().find(|(_, passes)| *passes)?;
             Some((host.clone(), format!("the probes of {host} still pass from {witness}")))
         });
         join_all(checks).await.into_iter().flatten().collect()
     }
 
-    /// Returns `witness` if all the probes pass there.
-    async fn try_probes(&self, witness: &HostName, components: &[AssignedComponent]) -> Option<HostName> {
+    async fn try_ports(&self, host: &HostName, ports: Vec<String>) -> Option<(HostName, String)> {
+        let reason = format!("{host} still accepts connections at {}", ports.join(", "));
+        self.reachability.can_connect(ports, CONNECT_TIMEOUT).await.then_some((host.clone(), reason))
+    }
+
+    /// Returns `witness` and whether all the probes pass there, or `None` if it cannot tell.
+    async fn try_probes(&self, witness: &HostName, components: &[AssignedComponent]) -> Option<(HostName, bool)> {
         for component in components {
             let response = self.sessions.sample(witness, PROBE_TRIAL, &json!(component), SLOW_LOGIN_TIMEOUT).await;
             let response = response.inspect_err(|fault| tracing::debug!(%witness, %fault, "cannot try a probe"));
-            serde_json::from_value::<ProbeTrial>(response.ok()?).ok()?.runs.filter(|runs| *runs)?;
+            if !serde_json::from_value::<ProbeTrial>(response.ok()?).ok()?.runs? {
+                return Some((witness.clone(), false));
+            }
         }
-        Some(witness.clone())
+        Some((witness.clone(), true))
     }
 }
