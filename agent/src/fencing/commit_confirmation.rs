@@ -111,8 +111,10 @@ impl RoleConfirmer {
         check: &CommitCheck,
     ) -> Result<(), Fault> {
         // WAL that is sent into a broken network starts TCP's backoff, which blocks commits after the network returns.
+        // Once clients have written some, there is nothing to gain.
         let begun = Instant::now();
-        while standbys.are_unreachable().await {
+        let position = tester.flush_position().await?;
+        while standbys.are_unreachable().await && tester.flush_position().await? == position {
             if begun.elapsed() >= WRITE_DELAY_MAX {
                 *standbys = StandbyHosts::default();
             }

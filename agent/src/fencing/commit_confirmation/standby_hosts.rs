@@ -2,20 +2,27 @@
 
 use std::{io::ErrorKind, net::SocketAddr, time::Duration};
 
-use tokio::{net::TcpStream, task::JoinSet, time::timeout};
+use tokio::{
+    net::TcpStream,
+    task::JoinSet,
+    time::{Instant, timeout},
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(400);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct StandbyHosts {
     addresses: Vec<SocketAddr>,
     /// Unless all have responded before, silence may be a firewall's doing.
     have_responded: bool,
+    checked: Option<Instant>,
 }
 
 impl StandbyHosts {
     pub async fn update(&mut self, addresses: Vec<SocketAddr>) {
-        if addresses != self.addresses {
+        if addresses != self.addresses || self.checked.is_none_or(|at| at.elapsed() >= RECHECK_INTERVAL) {
+            self.checked = Some(Instant::now());
             self.addresses = addresses;
             self.have_responded = !self.addresses.is_empty() && !self.connect().join_all().await.contains(&false);
         }

@@ -63,6 +63,11 @@ impl CommitTester {
         Ok(synchronous >= usize::from(actual.required_acks) && of_recorded >= usize::from(recorded.required_acks))
     }
 
+    /// The end of the WAL that the standbys are sent.
+    pub async fn flush_position(&self) -> Result<String, Fault> {
+        Ok(self.session.row("SELECT pg_current_wal_flush_lsn()::text", &[]).await?.get(0))
+    }
+
     /// The addresses of the connected synchronous standbys, with the primary's own port.
     pub async fn standby_addresses(&self) -> Result<Vec<SocketAddr>, Fault> {
         let rows = self.session.rows(LIST_ADDRESSES, &[]).await?;
