@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
+    net::IpAddr,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -99,6 +100,8 @@ pub struct AgentInfo {
 struct AgentSession {
     id: SessionId,
     hello: Hello,
+    /// The address that the agent connects from.
+    source: Option<IpAddr>,
     /// The queue of messages to the agent. Messages are boxed because the channel preallocates 32 slots, which would
     /// otherwise take 6 KiB per idle session.
     sender: mpsc::Sender<Box<ToAgent>>,
@@ -191,6 +194,7 @@ impl AgentSessionRegistry {
         let session = AgentSession {
             id,
             hello,
+            source: None,
             sender,
             end: end.clone(),
             tasks: HashMap::new(),
@@ -250,6 +254,16 @@ impl AgentSessionRegistry {
 
     pub fn hello_of(&self, host: &HostName) -> Option<Hello> {
         self.lock().sessions.get(host).map(|session| session.hello.clone())
+    }
+
+    pub fn record_source(&self, host: &HostName, id: SessionId, source: Option<IpAddr>) {
+        if let Some(session) = self.lock().sessions.get_mut(host).filter(|session| session.id == id) {
+            session.source = source;
+        }
+    }
+
+    pub fn source_of(&self, host: &HostName) -> Option<IpAddr> {
+        self.lock().sessions.get(host)?.source
     }
 
     pub fn record_agent_info(&self, host: &HostName, id: SessionId, info: AgentInfo) {

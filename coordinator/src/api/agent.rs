@@ -82,6 +82,7 @@ impl AgentSessions for AgentApi {
     async fn session(&self, request: Request<Streaming<FromAgent>>) -> Result<Response<Self::SessionStream>, Status> {
         let name = require_agent(&request)?;
         let host = HostName::new(name.as_str()).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let source = request.remote_addr().map(|peer| peer.ip().to_canonical());
         let mut incoming = request.into_inner();
         let hello = match tokio::time::timeout(HELLO_TIMEOUT, incoming.message()).await {
             Ok(Ok(Some(FromAgent { message: Some(from_agent::Message::Hello(hello)) }))) => hello,
@@ -100,6 +101,7 @@ impl AgentSessions for AgentApi {
              {configured:?}; correct \"cluster\" or \"coordinators\" there");
         }
         let opened = self.context.sessions.open(&host, hello);
+        self.context.sessions.record_source(&host, opened.id, source);
         let welcome = v1::Welcome { coordinator: self.name.clone(), heartbeat_ms: self.heartbeat_ms };
         // Box the messages, because the channel preallocates slots that would waste memory in idle sessions.
         let (sender, receiver) = mpsc::channel::<Box<Result<ToAgent, Status>>>(1);

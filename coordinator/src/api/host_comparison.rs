@@ -3,11 +3,16 @@
 //! A host that does not respond is skipped. Its agent makes the same comparison when it receives the definition, and
 //! stops nothing that contradicts it.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    time::Duration,
+};
 
 use baton_engine::state::ReplicatedState;
 use baton_model::{
-    assignment::{AssignedComponent, HostRole, PROBE_TRIAL, ProbeTrial},
+    action::{ActionSpec, Capability},
+    assignment::{AssignedComponent, ComponentHealth, HostRole, PROBE_TRIAL, ProbeTrial},
     group::Group,
     ids::{GroupName, HostName, MemberName},
     outcome::Fault,
@@ -18,7 +23,7 @@ use baton_planner::{
     assign::{assignments, components_without_alert},
 };
 use futures::future::join_all;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::{sync::Semaphore, time::timeout};
 
 use crate::{agents::sessions::AgentSessionRegistry, state::definitions};
@@ -41,6 +46,7 @@ pub(super) struct HostComparison {
     /// The hosts that need a current agent.
     unleased_hosts: Vec<HostName>,
     is_unfenced: bool,
+    addresses: BTreeMap<HostName, String>,
     expectations: Vec<Expectation>,
 }
 
@@ -49,6 +55,17 @@ struct Expectation {
     member: Option<MemberName>,
     component: AssignedComponent,
     runs: bool,
+    /// Whether the file names another database server for the component than before.
+    changes_server: bool,
+}
+
+fn server_of(component: &AssignedComponent) -> Option<&Value> {
+    component
+        .stop
+        .as_ref()
+        .filter(|stop| ActionSpec::of(&stop.action).has(Capability::StopsServer))?
+        .params
+        .get("server")
 }
 
 impl HostComparison {
@@ -79,11 +96,15 @@ impl HostComparison {
                     false if is_needed => true,
                     true | false => continue,
                 };
+                let old = known.and_then(|old| old.components.iter().find(|old| old.component == *name));
+                let changes_server =
+                    old.and_then(server_of).zip(server_of(&component)).is_some_and(|(old, new)| old != new);
                 expectations.push(Expectation {
                     host: host.clone(),
                     member: assignment.member.clone(),
                     component,
                     runs,
+                    changes_server,
                 });
             }
         }
@@ -99,25 +120,28 @@ impl HostComparison {
             is_first: stored.is_none() && !state.removed.contains_key(&new.name),
             unleased_hosts: servers.cloned().collect(),
             is_unfenced: new.replication.is_some() && new.lease.is_none() && !new.is_fenced_by_standbys(),
+            addresses: new.hosts.iter().map(|(name, host)| (name.clone(), host.address.clone())).collect(),
             expectations,
         }
     }
 
     async fn compare(&self, sessions: &AgentSessionRegistry, slots: &Semaphore) -> Result<Vec<String>, Fault> {
         self.check_agent_versions(sessions)?;
+        let wrong_address = self.check_addresses(sessions)?;
 
         let trials = self.expectations.iter().map(|expected| async move {
             Some((expected, timeout(COMPARISON_TIMEOUT, expected.try_probe(sessions, slots)).await.ok()??))
         });
         let trials: Vec<(&Expectation, ProbeTrial)> = join_all(trials).await.into_iter().flatten().collect();
         self.check_primary(&trials)?;
+        self.check_server(&trials, sessions)?;
 
         let contradictions = trials.iter().filter_map(|(expected, trial)| expected.describe_contradiction(trial));
         let unfenced = self.is_unfenced.then(|| {
             "the group has no lease, so nothing fences the old primary in a forced failover; use postgresql@3"
                 .to_owned()
         });
-        Ok(contradictions.take(WARNINGS_MAX).chain(unfenced).collect())
+        Ok(contradictions.take(WARNINGS_MAX).chain(wrong_address).chain(unfenced).collect())
     }
 
     fn check_agent_versions(&self, sessions: &AgentSessionRegistry) -> Result<(), Fault> {
@@ -133,6 +157,55 @@ impl HostComparison {
             }
         }
         Ok(())
+    }
+
+    /// Finds a host that has another host's address. Its probes would pass, and a move would point standbys to the wrong
+    /// server. Returns a warning, except for a group that relies on its standbys for fencing.
+    fn check_addresses(&self, sessions: &AgentSessionRegistry) -> Result<Option<String>, Fault> {
+        let source_of = |host: &HostName| sessions.source_of(host).filter(|source| !source.is_loopback());
+        let owners: BTreeMap<IpAddr, &HostName> =
+            self.addresses.keys().filter_map(|host| Some((source_of(host)?, host))).collect();
+        let wrong = self.addresses.iter().find_map(|(host, address)| {
+            let address: IpAddr = address.parse().ok()?;
+            Some((host, address, owners.get(&address)?, source_of(host).filter(|source| *source != address)?))
+        });
+        let Some((host, address, owner, source)) = wrong else { return Ok(None) };
+
+        let problem = format!("the address of {host}, {address}, belongs to {owner}; {host} connects from {source}");
+        if !self.unleased_hosts.contains(host) {
+            return Ok(Some(format!("{} {problem}", btn::CONTRADICTS_HOSTS)));
+        }
+        let remedy = format!("Correct hosts.{host}.address, or use a host name.");
+        Err(Fault::new(btn::CONTRADICTS_HOSTS, format!("group {}: {problem}.", self.group), remedy))
+    }
+
+    /// Refuses a file with which Baton would lose sight of the running primary. Load balancers would drop that server, and
+    /// its agent could not fence it.
+    fn check_server(
+        &self,
+        trials: &[(&Expectation, ProbeTrial)],
+        sessions: &AgentSessionRegistry,
+    ) -> Result<(), Fault> {
+        let observations = sessions.observations();
+        let runs_now = |expected: &Expectation| {
+            let mut own =
+                observations.get(&expected.host).into_iter().flatten().filter(|seen| seen.group == self.group);
+            own.any(|seen| seen.component == expected.component.component && seen.health == ComponentHealth::Healthy)
+        };
+        let lost = trials.iter().find(|(expected, trial)| {
+            expected.runs && expected.changes_server && trial.runs != Some(true) && runs_now(expected)
+        });
+        let Some((expected, trial)) = lost else { return Ok(()) };
+
+        let message = format!(
+            "group {}: the file names another server than the primary that runs on {}: {}",
+            self.group, expected.host, trial.detail
+        );
+        Err(Fault::new(
+            btn::CONTRADICTS_HOSTS,
+            message,
+            "Correct the server's version, cluster or directory, or stop the old server first.",
+        ))
     }
 
     /// A later file cannot correct `primary`, so a first file with the wrong one is refused.
