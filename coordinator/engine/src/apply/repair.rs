@@ -1,6 +1,7 @@
 //! Admits, preempts and accounts for repairs: runs that a coordinator starts when a declared condition holds.
 
 use baton_model::{
+    action::{Capability, ReplicaOperation},
     author::ChangeActor,
     ids::RunId,
     outcome::{Fault, TaskOutcome},
@@ -155,12 +156,15 @@ pub(super) fn record_end(state: &mut ReplicatedState, id: &RunId) {
     }
 }
 
+/// A standby is also detached if only its agent was away. Its rejoin then merely records that it still replicates.
 fn has_changed_nothing(run: &Run) -> bool {
+    let is_rejoin = run.planned_tasks().any(|(_, task)| task.spec().has(Capability::Follows));
     let has_changed = |task: &TaskState| {
         progress::changes_host(task)
+            && !(is_rejoin && task.spec().replica == Some(ReplicaOperation::SetSynchronous))
             && matches!(task.status, TaskStatus::Ended { outcome } if outcome != TaskOutcome::Unchanged)
     };
-    run.plan.steps().all(|step| matches!(step.work, StepOperation::Act { .. }))
+    (is_rejoin || run.plan.steps().all(|step| matches!(step.work, StepOperation::Act { .. })))
         && !run.planned_tasks().any(|(_, task)| has_changed(task))
 }
 
