@@ -92,70 +92,69 @@ mod long {
     use super::*;
     use crate::healing::{faults::exhaust_connections, witness::read_alerts};
 
-#[test]
-fn primary_without_free_connection_slots_stays_writable_without_quorum() {
-    with_group(&HealingOptions::default(), |group| {
-        let sessions = exhaust_connections(group, 0, "postgres");
-        group.wait_for_output("status", "connection slots")?;
-        without_quorum(group, |group| {
-            thread::sleep(LEASE_EXPIRY);
-            wait_until_writable(group)
-        })?;
+    #[test]
+    fn primary_without_free_connection_slots_stays_writable_without_quorum() {
+        with_group(&HealingOptions::default(), |group| {
+            let sessions = exhaust_connections(group, 0, "postgres");
+            group.wait_for_output("status", "connection slots")?;
+            without_quorum(group, |group| {
+                thread::sleep(LEASE_EXPIRY);
+                wait_until_writable(group)
+            })?;
 
-        sessions.abort();
-        ensure!(group.wait_until_healthy()? == 0, "the primary has moved");
-        Ok(())
-    });
-}
-
+            sessions.abort();
+            ensure!(group.wait_until_healthy()? == 0, "the primary has moved");
+            Ok(())
+        });
+    }
 
     #[test]
-fn change_to_wrong_server_or_swapped_addresses_is_refused() {
-    with_unharmed_group(&HealingOptions::pair(), |group| {
-        let correct = fs::read_to_string(group.group_file.path())?;
-        for (slip, reason) in [
-            ("hosts: { pg1: { vars: { local_server: { data: /nonexistent } } } }", "names another server"),
-            ("hosts: { pg1: { address: 10.77.0.2 }, pg2: { address: 10.77.0.1 } }", "belongs to pg2"),
-        ] {
-            let refusal = group.reconfigure(slip).err().with_context(|| format!("{slip} was applied"))?;
-            ensure!(refusal.to_string().contains(reason), "{refusal}");
-            group.group_file.write(&correct)?;
-        }
-        wait_until_writable(group)
-    });
-}
+    fn change_to_wrong_server_or_swapped_addresses_is_refused() {
+        with_unharmed_group(&HealingOptions::pair(), |group| {
+            let correct = fs::read_to_string(group.group_file.path())?;
+            for (slip, reason) in [
+                ("hosts: { pg1: { vars: { local_server: { data: /nonexistent } } } }", "names another server"),
+                ("hosts: { pg1: { address: 10.77.0.2 }, pg2: { address: 10.77.0.1 } }", "belongs to pg2"),
+            ] {
+                let refusal = group.reconfigure(slip).err().with_context(|| format!("{slip} was applied"))?;
+                ensure!(refusal.to_string().contains(reason), "{refusal}");
+                group.group_file.write(&correct)?;
+            }
+            wait_until_writable(group)
+        });
+    }
 
-#[test]
-fn new_firewall_between_servers_fails_no_health_check_without_quorum() {
-    with_unharmed_group(&HealingOptions::default(), |group| {
-        // The agent must have reached the standbys before.
-        thread::sleep(LEASE_EXPIRY);
-        group.block_outgoing_logins(0)?;
-        without_quorum(group, |group| {
-            (0..LEASE_EXPIRY.as_secs()).try_for_each(|_| {
-                thread::sleep(Duration::from_secs(1));
-                group.check_endpoint(0, "writable", 200)
+    #[test]
+    fn new_firewall_between_servers_fails_no_health_check_without_quorum() {
+        with_unharmed_group(&HealingOptions::default(), |group| {
+            // The agent must have reached the standbys before.
+            thread::sleep(LEASE_EXPIRY);
+            group.block_outgoing_logins(0)?;
+            without_quorum(group, |group| {
+                (0..LEASE_EXPIRY.as_secs()).try_for_each(|_| {
+                    thread::sleep(Duration::from_secs(1));
+                    group.check_endpoint(0, "writable", 200)
+                })
             })
-        })
-    });
-}
+        });
+    }
 
-#[test]
-fn outages_of_standby_agent_use_no_rate_limit() {
-    let overrides = "automatic: { repairs: { rejoin: { rate_limit: 1/1h } } }".to_owned();
-    with_unharmed_group(&HealingOptions { overrides, ..HealingOptions::pair() }, |group| {
-        // The first rejoin changes the lab's own connection settings.
-group.run("rejoin", &["-i", "member=a2"])?;
-(0..2).try_for_each(|_| {
-            group.stop_agent(1);
-            group.wait_for_output("status", "a2 is detached")?;
-            group.start_agent(1)?;
-            group.wait_for_clean_status()
-        })
-    });
-}
+    #[test]
+    fn outages_of_standby_agent_use_no_rate_limit() {
+        let overrides = "automatic: { repairs: { rejoin: { rate_limit: 1/1h } } }".to_owned();
+        with_unharmed_group(&HealingOptions { overrides, ..HealingOptions::pair() }, |group| {
+            // The first rejoin changes the lab's own connection settings.
+            group.run("rejoin", &["-i", "member=a2"])?;
+            (0..2).try_for_each(|_| {
+                group.stop_agent(1);
+                group.wait_for_output("status", "a2 is detached")?;
+                group.start_agent(1)?;
+                group.wait_for_clean_status()
+            })
+        });
+    }
 
-#[test]
+    #[test]
     fn dead_agent_raises_critical_alert_instead_of_failover() {
         with_unharmed_group(&HealingOptions::pair(), |group| {
             group.cluster.kill_agent(HOSTS[0]);
