@@ -92,6 +92,9 @@ impl RoleConfirmer {
         let mut standbys = StandbyHosts::default();
 
         while self.is_assigned() && tester.renew(&self.runner, SESSION_TIMEOUT).await? {
+            // The policy may have changed since the login.
+            self.runner.policy.load().check_postgres(self.server.name())?;
+
             let refreshed = Instant::now();
             while refreshed.elapsed() < REFRESH_INTERVAL {
                 if let Some(check) = self.host_state.read(|state, now_ms| state.due_commit_check(&self.group, now_ms)) {
