@@ -204,7 +204,7 @@ impl HostComparison {
         Err(Fault::new(
             btn::CONTRADICTS_HOSTS,
             message,
-            "Correct the server's version, cluster or directory, or stop the old server first.",
+            "Correct the server's version, cluster or directory. To replace the server, apply the file afterwards.",
         ))
     }
 
