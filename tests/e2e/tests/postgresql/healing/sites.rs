@@ -79,6 +79,12 @@ fn check_loss(group: &mut HealingGroup, wanted: &str, loss: Loss) -> Result<()> 
     let lost = Instant::now();
     if is_primary_lost && !is_lossless {
         group.wait_for_output("status", "should have failed over and could not")?;
+        // The command vouches for this. The primary could otherwise keep committing with its site's standby.
+        ensure!(
+            forecast["reason"].to_string().contains(&format!("make sure that {} is off", HOSTS[primary])),
+            "{forecast}"
+        );
+        group.power_off(primary)?;
         run_printed_command(group, &forecast, &["--yes", "--reason", "test"])?;
         group.clients.accept_loss_of(primary)?;
     }
