@@ -165,7 +165,10 @@ impl Scenario {
             if command.contains("--accept-data-loss") {
                 group.clients.accept_loss_of(lost)?;
             }
-            group.command(&command.split(' ').collect::<Vec<_>>())?;
+            // A switchover that only waits for the lease may move the role first.
+            if let Err(refusal) = group.command(&command.split(' ').collect::<Vec<_>>()) {
+                ensure!(lost == OLD && group.status()?["primary"] == MEMBERS[TARGET], refusal);
+            }
         }
         let writer = wait_for_lasting_commit(group, lost)?;
         let outage = group.clients.longest_outage(cut);
