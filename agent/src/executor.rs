@@ -215,7 +215,12 @@ impl TaskExecutor {
             }
             ExecutorRequest::AcceptLeader { from, announcement: accession } => self.accept_leader(&from, accession)?,
             ExecutorRequest::AdvanceFence { from, raised } => self.advance_fence(from, raised)?,
-            ExecutorRequest::Execute { from, order, received_ms } => self.execute(&from, order, received_ms)?,
+            ExecutorRequest::Execute { from, order, is_repair, received_ms } => {
+                if is_repair {
+                    self.directories.mark_as_repair(&order.task.run);
+                }
+                self.execute(&from, order, received_ms)?;
+            }
             ExecutorRequest::Assign { from, assigning, received_ms } => self.assign(&from, assigning, received_ms)?,
             ExecutorRequest::InterventionsRecorded { from, number } => self.acknowledge_interventions(&from, number)?,
             ExecutorRequest::PendingIntervention { group, component, pending_intervention, done } => {

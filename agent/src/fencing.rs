@@ -2,6 +2,7 @@
 
 pub mod commit_confirmation;
 pub mod failsafe;
+pub mod removed_groups;
 pub mod shutdown;
 pub mod start_conditions;
 pub mod start_permits;

@@ -12,14 +12,16 @@ use arc_swap::ArcSwap;
 use baton_agent::{
     action,
     commands::{
+        emergency::{HandBackArgs, TakeControlArgs},
         join, restart_check,
         self_test::{self, checklist},
     },
     config::{AgentConfig, AgentShutdownBehavior},
     executor::{self, TaskExecutor, failpoints},
     fencing::{
-        commit_confirmation, failsafe, shutdown::prepare_exit, start_conditions, start_permits::StartPermitFiles,
-        stray_processes::ProbeBasedStrayProcessDetector, supervisor, watchdog::Watchdog,
+        commit_confirmation, failsafe, removed_groups, shutdown::prepare_exit, start_conditions,
+        start_permits::StartPermitFiles, stray_processes::ProbeBasedStrayProcessDetector, supervisor,
+        watchdog::Watchdog,
     },
     host::{HostServiceEnvironment, file_permissions, resources::HostResourceGauge},
     http::{metrics::AgentMetrics, status::HttpStatusSource},
@@ -33,6 +35,7 @@ use baton_agent::{
         revoked_coordinators::RevokedCoordinators,
     },
     state::{
+        emergency_files,
         journal::{self, Journal},
         probe_history,
         role_confirmations::{self, RoleConfirmations},
@@ -105,6 +108,10 @@ enum AgentCommand {
         /// history.
         line: Option<String>,
     },
+    /// Take this host out of Baton's control for one group, and make it serve. Needs no coordinator.
+    TakeControl(TakeControlArgs),
+    /// End the emergency control that "take-control" has begun.
+    HandBack(HandBackArgs),
 }
 
 #[derive(Debug, Args)]
@@ -159,6 +166,11 @@ fn run_on_runtime(arguments: AgentArgs) -> anyhow::Result<()> {
 async fn run(arguments: AgentArgs, executor_runtime: &tokio::runtime::Handle) -> anyhow::Result<()> {
     match arguments.command {
         Some(AgentCommand::SelfTest(args)) => return run_self_test(&arguments.config, args).await,
+        Some(AgentCommand::TakeControl(args)) => return take_control(&arguments.config, &args).await,
+        Some(AgentCommand::HandBack(args)) => {
+            let configuration: AgentConfig = ConfigSource::read(&arguments.config)?.parse()?;
+            return args.run(&configuration.state).await;
+        }
         Some(AgentCommand::Join { line }) => {
             println!("{}", join::join(&arguments.config, line).await?);
             return Ok(());
@@ -265,6 +277,12 @@ async fn run(arguments: AgentArgs, executor_runtime: &tokio::runtime::Handle) ->
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let host_state = SharedHostState::new(clock.clone(), journal.ledger());
     probe_history::restore(&host_state, state);
+    let emergency = emergency_files::synchronize(&host_state, state, &Default::default())
+        .context("cannot read the files of emergency control")?;
+    tasks.spawn(
+        "emergency control",
+        emergency_files::maintain(host_state.clone(), state.clone(), emergency, stop.clone()),
+    );
     let reporter = host_state.clone();
     tasks.spawn("policy reload", async move {
         while policy_errors.changed().await.is_ok() {
@@ -279,10 +297,7 @@ async fn run(arguments: AgentArgs, executor_runtime: &tokio::runtime::Handle) ->
         host_state.set_restart_time_problem(reason);
     }
     let random = RandomSource::from_system();
-    // The drop-ins and start permits of a systemd that this agent does not use belong to another agent.
-    let root =
-        if host.use_systemd { configuration.host_root.clone().unwrap_or_else(|| "/".into()) } else { state.clone() };
-    let permits = StartPermitFiles::new(root, host_state.clone());
+    let permits = StartPermitFiles::new(systemd_root(&configuration, &host), host_state.clone());
     host.permits = Some(Arc::new(permits.clone()));
     host.stray_process_detector = Some(Arc::new(ProbeBasedStrayProcessDetector::new(host_state.clone())));
     let runner = ActionRunner {
@@ -334,6 +349,7 @@ async fn run(arguments: AgentArgs, executor_runtime: &tokio::runtime::Handle) ->
             stop.clone(),
         ),
     );
+    tasks.spawn("removed groups", removed_groups::maintain(host_state.clone(), runner.clone(), stop.clone()));
     tasks.spawn("failsafe mode", failsafe::maintain(host_state.clone(), runner.clone(), stop.clone()));
     tasks.spawn("commit confirmation", commit_confirmation::maintain(host_state.clone(), runner.clone(), stop.clone()));
     let (executor, handle) = TaskExecutor::new(options, journal);
@@ -436,6 +452,26 @@ fn host_from_config(configuration: &AgentConfig) -> anyhow::Result<HostServiceEn
         host.init_scripts = directory.clone();
     }
     Ok(host)
+}
+
+/// The drop-ins and start permits of a systemd that this agent does not use belong to another agent.
+fn systemd_root(configuration: &AgentConfig, host: &HostServiceEnvironment) -> PathBuf {
+    if host.use_systemd {
+        configuration.host_root.clone().unwrap_or_else(|| "/".into())
+    } else {
+        configuration.state.clone()
+    }
+}
+
+async fn take_control(config: &Path, args: &TakeControlArgs) -> anyhow::Result<()> {
+    let configuration: AgentConfig = ConfigSource::read(config)?.parse()?;
+    let runner = ActionRunner {
+        policy: Arc::new(ArcSwap::from_pointee(Policy::load(&configuration.policy)?)),
+        secrets: Arc::new(SecretStore::new(configuration.secret_store_options(credentials()))),
+        host: host_from_config(&configuration)?,
+        bind: Arc::new(action::bind),
+    };
+    args.run(&configuration.state, &systemd_root(&configuration, &runner.host), &runner).await
 }
 
 fn credentials() -> Option<PathBuf> {

@@ -416,9 +416,12 @@ impl CoordinatorSession<'_> {
                 ExecutorRequest::AcceptLeader { from, announcement: wire::parse_leader_announcement(message)? }
             }
             Down::Raise(message) => ExecutorRequest::AdvanceFence { from, raised: wire::parse_raise(message)? },
-            Down::Execute(message) => {
-                ExecutorRequest::Execute { from, order: wire::parse_execute(message)?, received_ms }
-            }
+            Down::Execute(message) => ExecutorRequest::Execute {
+                from,
+                is_repair: message.is_repair,
+                order: wire::parse_execute(message)?,
+                received_ms,
+            },
             Down::Forget(message) => {
                 ExecutorRequest::Forget { from, task: wire::parse_task_id("Forget", message.task)? }
             }

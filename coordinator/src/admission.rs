@@ -170,16 +170,20 @@ impl RunAdmissionChecker<'_> {
 
     /// Returns what the leader knows about the group's hosts, without querying them.
     pub fn observe(&self, name: &GroupName) -> GroupObservation {
-        let (connected, is_managed) = self.log.with(|replica| {
+        let (connected, emergency, is_managed) = self.log.with(|replica| {
             let Some(group) = replica.state.groups.get(name) else { return Default::default() };
             let hosts = group.definition.hosts.iter().filter(|host| silence::is_responsive(group, self.sessions, host));
-            (hosts.cloned().collect(), group.definition.replication.is_some())
+            let emergency = group.definition.hosts.iter().filter(|host| {
+                group.emergency.contains_key(*host) || self.sessions.emergency_control(host, name).flatten().is_some()
+            });
+            (hosts.cloned().collect(), emergency.cloned().collect(), group.definition.replication.is_some())
         });
         GroupObservation {
             drift: self.sampler.drift(name),
             replication: self.sampler.replication(name),
             samples: if is_managed { self.sampler.samples(name) } else { GroupSamples::default() },
             connected,
+            emergency,
         }
     }
 

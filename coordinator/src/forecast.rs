@@ -5,6 +5,7 @@
 
 use std::{
     cell::RefCell,
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
     sync::Arc,
@@ -13,7 +14,7 @@ use std::{
 use baton_encoding::join_truncated;
 use baton_engine::{
     command::AutomaticFailoverRule,
-    state::{self, ReplicatedState},
+    state::{self, MemberUnavailability, ReplicatedState},
     supersession::PlannedDowntime,
 };
 use baton_model::{
@@ -23,7 +24,7 @@ use baton_model::{
     ids::{HostName, MemberName, RunbookName, SampleName, SiteName},
     outcome::Fault,
     plan::{ExecutionPlan, RunbookKind, StepCondition, StepOperation},
-    replication::StandbyProblem,
+    replication::{ReplicationRole, StandbyProblem},
     runbook::{ADOPT, Runbook, START},
     time::Moment,
 };
@@ -199,7 +200,7 @@ impl Loss<'_> {
         let mut names: Vec<&RunbookName> = names.filter(is_failover).collect();
         names.sort_by_key(|name| name.as_str() != "failover");
         let (mut lossy, mut refusal) = (None, None);
-        for name in names {
+        for name in &names {
             match self.failover(name, None) {
                 Ok(outcome) if outcome.data_loss == Some(DataLoss::None) => {
                     return ForecastOutcome { reason: outcome.reason.or(reason), ..outcome };
@@ -210,8 +211,34 @@ impl Loss<'_> {
         }
         match self.restart().or(lossy) {
             Some(outcome) => ForecastOutcome { reason: refusal.or(outcome.reason).or(reason), ..outcome },
-            None => ForecastOutcome::blocked(refusal.unwrap_or_else(|| "the group has no failover runbook".to_owned())),
+            None => self.last_resort(&names).unwrap_or_else(|| {
+                ForecastOutcome::blocked(refusal.unwrap_or_else(|| "the group has no failover runbook".to_owned()))
+            }),
         }
+    }
+
+    /// Returns the failover to the member that was detached last. Admission refuses it while the primary works.
+    fn last_resort(&self, runbooks: &[&RunbookName]) -> Option<ForecastOutcome> {
+        let ForecastInput { group, observed, .. } = self.input;
+        let primary = observed.replication.get(&group.primary);
+        if primary.is_some_and(|own| own.status.role == ReplicationRole::Primary && observed.is_connected(&own.host)) {
+            return None;
+        }
+
+        let mut detached = Vec::from_iter(group.standings.iter().map(|(member, standing)| match standing {
+            MemberUnavailability::Detached { since, .. } => (Reverse(Some(*since)), member),
+            MemberUnavailability::Lost { .. } => (Reverse(None), member),
+        }));
+        detached.sort();
+
+        let mut choices = detached.iter().flat_map(|(_, member)| runbooks.iter().map(move |name| (*name, *member)));
+        choices.find_map(|(name, member)| {
+            let plan = self.plan(name, Some(member.clone()), true).ok()?;
+            let (outcome, _) = self.try_target(name, plan, None).ok()?;
+            let first = outcome.reason.iter().map(|reason| format!("{reason}; ")).collect::<String>();
+            let reason = format!("{first}{member} may lack every commit since it was last a standby");
+            Some(ForecastOutcome { reason: Some(reason), ..outcome })
+        })
     }
 
     fn runbook(&self, name: &RunbookName) -> Option<Arc<Runbook>> {
@@ -223,7 +250,9 @@ impl Loss<'_> {
         let ForecastInput { state, group, definition, .. } = self.input;
         let name = group.definition.runbooks.keys().find(|name| name.as_str() == START && !self.is_host_lost)?;
         let starts_server = self.runbook(name)?.all_actions().any(|(_, own)| own.spec().has(Capability::StartsServer));
-        let can_start = state.blocking_run(&definition.name).is_none() && !group.replication.is_primary_outdated;
+        let can_start = group.emergency.is_empty()
+            && state.blocking_run(&definition.name).is_none()
+            && !group.replication.is_primary_outdated;
         let Downtime { span, timed } = downtime::of_restart(group, name);
         (starts_server && can_start).then(|| ForecastOutcome {
             recovery: Recovery::Manual,
@@ -264,7 +293,8 @@ impl Loss<'_> {
                 Err(reason) => refusal = refusal.or(Some(reason)),
             }
         }
-        let least_loss = lossy.into_iter().min_by_key(|(outcome, is_ready)| (!is_ready, outcome.lag));
+        let least_loss =
+            lossy.into_iter().min_by_key(|(outcome, is_ready)| (!is_ready, outcome.lag.is_none(), outcome.lag));
         least_loss.map(|(outcome, _)| outcome).ok_or_else(|| refusal.unwrap_or_default())
     }
 

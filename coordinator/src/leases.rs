@@ -4,3 +4,4 @@ pub mod assignments;
 pub mod fencing;
 pub mod renewal;
 pub mod requirements;
+mod start_steps;

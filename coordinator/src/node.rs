@@ -49,7 +49,10 @@ use crate::{
     http::{metrics::CoordinatorMetrics, status::HttpStatusProvider},
     leader_task::LeaderTaskDriver,
     leases::renewal::LeaseRenewalManager,
-    monitoring::{config_drift::ConfigDriftChecker, outage_timer::OutageTimer, sampler::HostStatusSampler},
+    monitoring::{
+        config_drift::ConfigDriftChecker, emergency::EmergencyRecorder, outage_timer::OutageTimer,
+        sampler::HostStatusSampler,
+    },
     notifications::{
         delivery::NotificationSender,
         notifier::{AlertNotifier, AlertNotifierTask},
@@ -208,7 +211,7 @@ async fn serve(
     leader_tasks.start(dispatcher);
     leader_tasks.start(lease_renewal_task);
     leader_tasks.start(HostLossMonitor(automatic_failover.clone()));
-    leader_tasks.start(automatic_failover);
+    leader_tasks.start(automatic_failover.clone());
     let needed_repairs = NeededRepairs::default();
     let repairs = RepairMonitor {
         needed: needed_repairs.clone(),
@@ -220,6 +223,12 @@ async fn serve(
     };
     leader_tasks.start(AutoStartMonitor(repairs.clone()));
     leader_tasks.start(repairs);
+    leader_tasks.start(EmergencyRecorder {
+        log: log.clone(),
+        proposer: proposer.clone(),
+        failures: automatic_failover,
+        sessions: sessions.clone(),
+    });
     let leader_transfer = LeaderTransferTask {
         log: log.clone(),
         sessions: sessions.clone(),

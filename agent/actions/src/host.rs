@@ -35,13 +35,13 @@ pub mod scratch;
 pub mod services;
 pub mod sqlserver;
 pub mod start_condition;
+pub mod tcp_peer;
 pub mod tls_client;
 #[cfg_attr(windows, path = "host/users/windows.rs")]
-pub mod tcp_peer;
 pub mod users;
 #[cfg_attr(windows, path = "host/file_permissions/windows.rs")]
 pub mod file_permissions;
-pub(crate) mod files;
+pub mod files;
 
 use start_condition::StartPermitProvider;
 

@@ -10,8 +10,8 @@ use std::{
 
 use baton_model::{
     assignment::{
-        AssignedComponent, ComponentHealth, ComponentProbeResult, HostRole, LeaseRenewalMessage, LeaseReport,
-        RoleAssignment,
+        AssignedComponent, ComponentHealth, ComponentProbeResult, EmergencyControl, HostRole, LeaseRenewalMessage,
+        LeaseReport, RoleAssignment,
     },
     group::Lease,
     ids::{ComponentName, Epoch, GroupName},
@@ -27,6 +27,7 @@ use crate::{
 };
 
 mod confirmation;
+mod emergency;
 mod failsafe;
 mod history;
 mod permission;
@@ -66,6 +67,7 @@ pub struct HostState {
     /// The groups with an unfinished task that can make this host's server writable.
     promoting: BTreeSet<GroupName>,
     role_confirmations: BTreeMap<GroupName, confirmation::RoleConfirmation>,
+    emergency: BTreeMap<GroupName, EmergencyControl>,
     watchdog: WatchdogStatus,
     /// The groups whose role assignment a coordinator has confirmed since this machine booted.
     confirmed_groups: BTreeSet<GroupName>,
@@ -272,6 +274,7 @@ impl HostState {
             }
         }
         self.assigned = assigned;
+        self.end_outdated_emergency();
         self.track_role_confirmations(now_ms);
         self.update_possibly_running(now_ms);
     }
@@ -494,7 +497,8 @@ impl HostState {
             // it, even if everything is stopped, because a lease renewal in flight could let it serve again.
             quiet: !assignment.part.may_serve()
                 && self.all_stopped(assignment)
-                && !self.promoting.contains(&assignment.group),
+                && !self.promoting.contains(&assignment.group)
+                && !self.emergency.contains_key(&assignment.group),
             unable: self.fencing_blocker(assignment),
             starts_at_boot: self.starts_at_boot(&assignment.group),
             untried: self.self_fenced_components(assignment).any(|(_, record)| record.stop_preflight.is_none()),
@@ -502,6 +506,7 @@ impl HostState {
             policy_error: self.policy_error.clone(),
             wants_suspension: self.left_running.contains(&assignment.group),
             is_suspended: assignment.is_lease_suspended(),
+            emergency: self.emergency.get(&assignment.group).cloned(),
         };
         self.assigned.list.iter().map(of).collect()
     }
@@ -547,6 +552,10 @@ impl HostState {
     }
 
     fn stop_requirement(&self, assignment: &RoleAssignment, now_ms: u64) -> Option<RequiredComponentStop> {
+        self.stop_required_by_role(assignment, now_ms).filter(|_| !self.emergency.contains_key(&assignment.group))
+    }
+
+    fn stop_required_by_role(&self, assignment: &RoleAssignment, now_ms: u64) -> Option<RequiredComponentStop> {
         let reason = match assignment.part {
             HostRole::Standby => ComponentStopReason::Standby,
             HostRole::Yielding => ComponentStopReason::Yielding,
@@ -584,6 +593,9 @@ impl HostState {
         };
         let mut fenced = self.self_fenced_components(assignment).peekable();
         fenced.peek()?;
+        if self.emergency.contains_key(&assignment.group) {
+            return Some("the host is under emergency control".to_owned());
+        }
         self.watchdog.unavailable_reason.clone().or_else(|| self.unmeasured.clone()).or_else(|| fenced.find_map(reason))
     }
 
@@ -611,6 +623,7 @@ impl HostState {
                 of.for_each(|(_, record)| record.stopped_under = None);
             }
         }
+        exposed.retain(|group| !self.emergency.contains_key(group));
         self.possibly_running = exposed;
     }
 }

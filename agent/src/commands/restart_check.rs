@@ -23,6 +23,7 @@ use baton_model::{
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
+use super::emergency::ControlStatus;
 use crate::{
     host::processes,
     lease::is_leased,
@@ -32,8 +33,8 @@ use crate::{
 const STATUS_FILE: &str = "serving.json";
 
 /// The contents of the restart status file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct RestartSafetyStatus {
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct RestartSafetyStatus {
     pid: i32,
     /// The process start time. Together with the pid, it identifies the process.
     started_ticks: u64,
@@ -46,6 +47,8 @@ struct RestartSafetyStatus {
     /// The groups in which this host is a primary that its agent fences. Older agents omit them.
     #[serde(default)]
     fences: Vec<GroupName>,
+    /// Older agents omit this.
+    pub control: Option<ControlStatus>,
 }
 
 impl RestartSafetyStatus {
@@ -68,6 +71,7 @@ impl RestartSafetyStatus {
                 is_leased(own) || (own.part == HostRole::Primary && own.supervision.standby_fence.is_some())
             }),
             works: task_running,
+            control: None,
             primary_of: Some(groups_where(&|own| own.part == HostRole::Primary && own.member.is_some())),
         }
     }
@@ -82,7 +86,7 @@ impl RestartSafetyStatus {
     }
 
     /// Reads the restart status file. Returns `None` if no running agent has written it.
-    fn read(state: &Path) -> Option<Self> {
+    pub(super) fn read(state: &Path) -> Option<Self> {
         let text = fs::read(state.join(STATUS_FILE)).ok()?;
         let serving: Self = serde_json::from_slice(&text).ok()?;
         (processes::start_ticks(serving.pid) == Some(serving.started_ticks)).then_some(serving)
@@ -103,6 +107,7 @@ pub async fn maintain_status_file(
         let now = host_state.read(|state, now_ms| {
             let survives = |own: &RoleAssignment| {
                 own.is_lease_suspended()
+                    || state.emergency().contains_key(&own.group)
                     || (suspends_leases
                         && state.has_leader_contact(
                             own.lease.map_or(TimeSpan(0), |lease| TimeSpan(lease.lasts.0 / 2)),
@@ -110,7 +115,10 @@ pub async fn maintain_status_file(
                         )
                         && state.can_suspend(own, now_ms))
             };
-            RestartSafetyStatus::for_current_process(&state.assigned().list, survives, is_busy)
+            RestartSafetyStatus {
+                control: Some(ControlStatus::of(state, now_ms)),
+                ..RestartSafetyStatus::for_current_process(&state.assigned().list, survives, is_busy)
+            }
         });
         if last_written.as_ref() != Some(&now) {
             let (status, directory) = (now.clone(), state.clone());

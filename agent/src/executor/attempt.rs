@@ -383,11 +383,16 @@ impl TaskAttempt {
         }
     }
 
+    fn check_no_emergency(&self) -> Result<(), Fault> {
+        self.options.host_state.read(|state, _| state.check_no_emergency(&self.order.task.run.group))
+    }
+
     async fn begin(&self, context: &ActionContext) -> Result<(), Fault> {
         if context.is_cancelled() {
             return Err(self.stopped_fault(context));
         }
         self.options.host_state.may_take_over(Some(&self.order.task.run.group))?;
+        self.check_no_emergency()?;
         let (reply_tx, reply) = oneshot::channel();
         let shutting_down_fault = || Fault::new(btn::AGENT_STOPPING, "the agent is shutting down", "");
         self.requests
@@ -405,6 +410,7 @@ impl TaskAttempt {
             }
         }
         // Check again that the task may begin, because the journal write may have taken a long time.
+        self.check_no_emergency()?;
         self.options.host_state.may_begin(&self.order.task.run.group, Some(u64::MAX))
     }
 

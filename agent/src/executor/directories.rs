@@ -31,6 +31,8 @@ const OLDER_BYTES_MAX: u64 = 256 * 1024 * 1024;
 pub const RETAINED_RUNS_WITH_LOST_ROWS: u64 = 500;
 /// File name prefix of the lists written by `slony.lost_rows`.
 const LOST_ROWS_PREFIX: &str = "lost-rows-";
+/// Marks the directory of a repair.
+const REPAIR_FILE: &str = "repair";
 
 #[derive(Debug, Clone)]
 pub struct RunDirectories {
@@ -75,6 +77,14 @@ impl RunDirectories {
         private_files::create_dir_all(&directory)?;
         Ok(directory)
     }
+    pub fn mark_as_repair(&self, run: &RunId) {
+        let directory = self.run_directory(run);
+        if let Err(error) =
+            private_files::create_dir_all(&directory).and_then(|()| fs::write(directory.join(REPAIR_FILE), ""))
+        {
+            tracing::warn!(%error, %run, "cannot mark the files of a repair");
+        }
+    }
     /// Deletes the copies that an earlier agent process has left, in the background. Call this before any task starts.
     pub fn remove_leftover_copies(&self) {
         let groups = fs::read_dir(&self.root).into_iter().flatten().flatten();
@@ -97,10 +107,14 @@ impl RunDirectories {
             };
             let mut runs: Vec<(u64, PathBuf)> = runs.flatten().filter_map(numbered).collect();
             runs.sort_unstable();
-            let mut budget = OLDER_BYTES_MAX;
+
+            // The number of runs and the bytes that are kept so far, separately for repairs, which can be frequent.
+            let mut kept: [(u64, u64); 2] = Default::default();
             // Visit the newest runs first, so that the oldest runs are the ones deleted when the disk budget runs out.
-            for (number, path) in runs.into_iter().rev() {
-                let is_within = |retained: u64| number + retained >= *floor;
+            for (number, path) in runs.into_iter().rev().filter(|(number, _)| number < floor) {
+                let (count, used) = &mut kept[usize::from(path.join(REPAIR_FILE).exists())];
+                *count += 1;
+                let is_within = |retained: u64| *count <= retained;
                 let is_open =
                     || ledger.unacknowledged().any(|(task, _)| task.run.group == *group && task.run.number == number);
                 if is_within(RETAINED_RUNS) || is_open() {
@@ -108,12 +122,12 @@ impl RunDirectories {
                 }
                 if is_within(RETAINED_OLDER_RUNS) {
                     let bytes = directory_size(&path);
-                    if bytes <= budget {
-                        budget -= bytes;
+                    if *used + bytes <= OLDER_BYTES_MAX {
+                        *used += bytes;
                         continue;
                     }
                 }
-                if is_within(RETAINED_RUNS_WITH_LOST_ROWS) && has_lost_rows(&path) {
+                if number + RETAINED_RUNS_WITH_LOST_ROWS >= *floor && has_lost_rows(&path) {
                     continue;
                 }
                 if let Err(error) = fs::remove_dir_all(&path) {
@@ -164,6 +178,8 @@ mod tests {
 
     /// Prunes as if run number `floor` had just begun, and returns whether each of `runs` still has files.
     fn retained_after_prune<const N: usize>(directories: &RunDirectories, floor: u64, runs: [&str; N]) -> [bool; N] {
+        let newest = runs.last().and_then(|run| run.parse::<u64>().ok()).expect("a number");
+        (newest + 1..floor).for_each(|number| write(directories, &format!("g-{number}"), "output.txt", 0));
         let floors = [("g".parse().expect("a group"), floor)].into();
         directories.prune(&JournalContents { floors, ..JournalContents::default() });
         runs.map(|run| directories.root.join("g").join(run).exists())
@@ -176,8 +192,17 @@ mod tests {
         for (run, file) in [("g-1", "lost-rows-fdb.csv"), ("g-2", "output.txt"), ("g-70", "output.txt")] {
             write(&directories, run, file, 1);
         }
-        assert_eq!(retained_after_prune(&directories, 71, ["1", "2", "70"]), [true, false, true]);
+        assert_eq!(retained_after_prune(&directories, 130, ["1", "2", "70"]), [true, false, true]);
         assert_eq!(retained_after_prune(&directories, 600, ["1", "2", "70"]), [false, false, false]);
+    }
+
+    #[test]
+    fn repairs_displace_only_other_repairs() {
+        let state = tempfile::tempdir().expect("a directory");
+        let directories = RunDirectories::new(state.path().to_owned());
+        write(&directories, "g-1", "output.txt", 1);
+        (2..200).for_each(|number| directories.mark_as_repair(&format!("g-{number}").parse().expect("a run")));
+        assert_eq!(retained_after_prune(&directories, 200, ["1", "2", "199"]), [true, false, true]);
     }
 
     #[test]

@@ -43,6 +43,7 @@ pub enum ExecutorRequest {
     Execute {
         from: String,
         order: TaskOrder,
+        is_repair: bool,
         /// Arrival time of the message, on the clock that includes system suspend.
         received_ms: u64,
     },

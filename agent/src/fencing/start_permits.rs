@@ -20,8 +20,10 @@ use std::{
 };
 
 use async_trait::async_trait;
+use baton_model::assignment::RoleAssignment;
 use tokio::time::Instant;
 
+use super::start_conditions::drop_in;
 use crate::{
     host::start_condition::{PERMIT_DIRECTORY, StartPermitProvider, path},
     host_state::{ComponentKey, ComponentStartPermission},
@@ -145,6 +147,18 @@ impl StartPermitProvider for StartPermitFiles {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+/// Creates the permit files of a group without the fencing supervisor, which may not be running.
+pub fn grant_all(root: &Path, assignment: &RoleAssignment) -> io::Result<()> {
+    let local = |path: &str| root.join(path.trim_start_matches('/'));
+    if drop_in::list(&local(drop_in::UNIT_DIRECTORY))?.is_empty() {
+        return Ok(());
+    }
+
+    fs::create_dir_all(local(PERMIT_DIRECTORY))?;
+    let mut keys = assignment.components.iter().map(|own| (assignment.group.clone(), own.component.clone()));
+    keys.try_for_each(|key| create_permit(&local(&path(&key))))
 }
 
 fn create_permit(path: &Path) -> io::Result<()> {

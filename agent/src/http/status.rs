@@ -131,6 +131,9 @@ impl HostRoleProvider for HttpStatusSource {
                 status.why_not = Some(format!("no leader has confirmed the role for {}", detection.unreachable_after));
                 (status.primary, status.in_doubt) = (false, true);
             }
+            if state.emergency().get(&assignment.group).is_some_and(|own| own.promoted_in.is_none()) {
+                status = baton_web::HostRoleStatus { primary: true, in_doubt: false, why_not: None, ..status };
+            }
             Some(status)
         })
     }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use baton_model::{
-    assignment::{ComponentHealth, ComponentProbeResult, LeaseRenewalMessage, LeaseReport},
+    assignment::{ComponentHealth, ComponentProbeResult, EmergencyControl, LeaseRenewalMessage, LeaseReport},
     ids::GroupName,
     outcome::Fault,
     time::{Moment, TimeSpan},
@@ -134,6 +134,17 @@ impl SharedHostState {
         if *self.lock().state.promoting() != groups {
             self.change(|state, _| state.set_promoting(groups));
         }
+    }
+
+    pub(crate) fn set_emergency(&self, group: &GroupName, control: Option<EmergencyControl>) {
+        self.change(|state, now_ms| state.set_emergency(group, control, now_ms));
+        self.0.wake.notify_one();
+    }
+
+    /// See [`HostState::spare_last_server`].
+    pub(crate) fn spare_last_server(&self, key: &ComponentKey) -> bool {
+        let now = self.now();
+        self.change(|state, now_ms| state.spare_last_server(key, now_ms, now))
     }
 
     pub(crate) fn restore_history(&self, stored: &[StoredProbeHistory]) {

@@ -141,7 +141,14 @@ async fn execute_order(args: &AgentProcessArgs) -> TaskReport {
     handle.send(ExecutorRequest::Attach { coordinator: COORDINATOR.into(), up }).await;
     handle.send(ExecutorRequest::AcceptLeader { from: COORDINATOR.into(), announcement }).await;
     let order = args.order.clone();
-    handle.send(ExecutorRequest::Execute { from: COORDINATOR.into(), order, received_ms: clock.boot_ms() }).await;
+    handle
+        .send(ExecutorRequest::Execute {
+            from: COORDINATOR.into(),
+            order,
+            is_repair: false,
+            received_ms: clock.boot_ms(),
+        })
+        .await;
     let report = loop {
         match messages.recv().await.expect("the executor is running").message.expect("a message") {
             Up::Finished(finished) => {

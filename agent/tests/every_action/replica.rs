@@ -300,3 +300,33 @@ async fn standby_restarts_after_interrupted_timeline_reservation() {
     fs::copy(reservation(a), reservation(b)).expect("a copy");
     follow(&agent, b, a).await;
 }
+
+#[tokio::test]
+async fn position_from_wal_files_is_where_replay_ends() {
+    let pair = PostgresPairFixture::new().await;
+    let agent = pair.agent();
+    let last_records = [
+        "INSERT INTO t SELECT generate_series(1000, 3000)",
+        "SELECT pg_logical_emit_message(true, 'long', repeat('x', 20000000))",
+        // The WAL writer sends the full pages of this record, and not its end.
+        "SELECT pg_logical_emit_message(false, 'cut', repeat('x', 6000000))",
+        "SELECT pg_switch_wal()",
+    ];
+    for sql in last_records {
+        follow(&agent, &pair.b, &pair.a).await;
+        pair.b.freeze_process("startup");
+        pair.a.run("SELECT pg_logical_emit_message(true, 'short', 'x')").await.expect("a commit");
+        pair.a.run(sql).await.expect("a record");
+        let client = pair.a.client().await.expect("a session");
+        let received = "SELECT FROM pg_stat_replication WHERE flush_lsn >= pg_current_wal_flush_lsn()";
+        let sent = async { while client.query(received, &[]).await.expect("the senders").is_empty() {} };
+        timeout(COMMIT_TIMEOUT, sent).await.expect("the standby receives the WAL");
+
+        let predicted = state_after(&agent, "replica.stop_replication", &pair.b, json!({})).await;
+        pair.b.thaw();
+        let replayed = state_after(&agent, "replica.catch_up", &pair.b, json!({ "until": predicted.position })).await;
+
+        assert!(predicted.is_final && predicted.is_replaying && !replayed.is_replaying, "{predicted:?} {replayed:?}");
+        assert_eq!(predicted.position, replayed.position, "{sql}");
+    }
+}

@@ -38,6 +38,33 @@ impl RemoveGroupArgs {
         let request = command.into_request(client.request_id(), &self.reason);
         let done: Value = client.act(request).await?;
         session.print_result(&done, || format!("{} is removed\n", self.group))?;
+        for line in describe_remains(&view) {
+            session.print_message(line)?;
+        }
         Ok(CliExitStatus::Done)
     }
+}
+
+fn describe_remains(view: &GroupView) -> Vec<String> {
+    let hosts = view.members.iter().flat_map(|member| &member.hosts).filter(|host| !host.needs_no_agent);
+    let mut lines = Vec::from_iter(hosts.filter(|host| host.reached_by.is_empty()).map(|host| {
+        format!("{} is unreachable. It keeps its fencing and start conditions until its agent reconnects.", host.name)
+    }));
+
+    lines.push(format!(
+        "The /primary and /writable checks now fail. Routes stay on {}, and no virtual IP returns after a reboot.",
+        view.primary
+    ));
+    if view.replication.is_some() {
+        lines.push(
+            "These remain in each PostgreSQL data directory:\n  \
+             synchronous_standby_names in postgresql.auto.conf: commits block while the listed standbys are missing\n  \
+             primary_conninfo, wal_retrieve_retry_interval and baton.pgpass: standbys replicate with them\n  \
+             replication slots: they retain WAL for missing standbys\n  \
+             standby.signal on stopped servers: they start read-only\n  \
+             other baton.* files: no longer used"
+                .to_owned(),
+        );
+    }
+    lines
 }

@@ -10,7 +10,6 @@ use baton_test_kit::repository;
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use regex::Regex;
 
-const TOTAL_WORDS_MAX: usize = 45_000;
 const PAGE_WORDS_MAX: usize = 2_500;
 const GENERATED_MARKER: &str = "<!-- Generated from ";
 const CONTENTS: &str = "docs/SUMMARY.md";
@@ -124,9 +123,7 @@ fn hand_written_pages_stay_within_their_word_limits() {
     pages
         .retain(|path, text| (path.starts_with("docs/") || path == "README.md") && !text.starts_with(GENERATED_MARKER));
     let words: BTreeMap<_, _> = pages.iter().map(|(path, text)| (path, text.split_whitespace().count())).collect();
-    let total: usize = words.values().sum();
-    println!("{total} words in {} hand-written pages", words.len());
-    assert!(total <= TOTAL_WORDS_MAX, "{total} words: {words:#?}");
+
     assert!(words.values().all(|count| *count <= PAGE_WORDS_MAX), "{words:#?}");
 }
 

@@ -31,6 +31,7 @@ mod define_access;
 mod define_group;
 mod ended_runs;
 mod follow_up;
+pub(crate) mod emergency;
 mod end_lease;
 mod events;
 mod expire_task;
@@ -221,6 +222,10 @@ fn dispatch(
         LogCommand::SuspendLease { group, host, epoch, suspended } => {
             Ok(lease_holders::set_suspended(state, group, host, *epoch, *suspended, context.index))
         }
+        LogCommand::RecordEmergency { group, host, record } => {
+            emergency::record(state, context, group, host, record.as_ref())
+        }
+        LogCommand::RecordLostPrimary { group, epoch } => emergency::record_lost_primary(state, context, group, *epoch),
         LogCommand::ForgetLease { group, defined } => Ok(lease_holders::forget_old_lease(state, group, *defined)),
         LogCommand::GiveUpLease { run, step, index, why: reason } => {
             end_lease::give_up(state, context, run, step, *index, reason)

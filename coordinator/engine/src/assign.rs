@@ -27,10 +27,13 @@ pub fn host_role(state: &ReplicatedState, name: &GroupName, group: &Group, membe
 
 /// Like [`host_role`], for callers that already know whether the primary is being demoted.
 pub fn host_role_with(group: &Group, is_releasing: bool, member: Option<&MemberName>) -> HostRole {
+    // The operator who has taken control of another member relies on it being the only one that serves.
+    let is_replaced =
+        group.emergency.values().any(|own| own.member != group.primary && own.control.promoted_in.is_none());
     match member {
         None => HostRole::Shared,
         Some(member) if *member != group.primary => HostRole::Standby,
-        Some(_) if is_releasing => HostRole::Yielding,
+        Some(_) if is_releasing || is_replaced => HostRole::Yielding,
         Some(_) => HostRole::Primary,
     }
 }
@@ -90,7 +93,15 @@ pub fn supervision(
             || group.ended.iter().any(|run| run.moved_to.as_ref() == Some(member))
     };
     let was_never_primary = member.is_some_and(|member| *member != group.primary && !may_have_been_primary(member));
-    SupervisionSettings { standby_fence, suspension, was_never_primary, server_probes: BTreeSet::new() }
+    SupervisionSettings {
+        standby_fence,
+        suspension,
+        was_never_primary,
+        server_probes: BTreeSet::new(),
+        start_steps: Vec::new(),
+        is_emergency_recorded: group.emergency.contains_key(host),
+        is_primary_lost: group.is_primary_lost() && !is_primary,
+    }
 }
 
 /// Returns the hosts that can confirm the lease: its holders, and those that will hold it when the group's unfinished run

@@ -74,6 +74,7 @@ fn is_audited(proposal: &Proposal) -> bool {
             | LogCommand::Unbook { .. }
             | LogCommand::CallOffRun { .. }
             | LogCommand::RecordDeeds { .. }
+            | LogCommand::RecordEmergency { .. }
             | LogCommand::RaiseGeneration { .. }
             | LogCommand::BeginAnew { .. }
             | LogCommand::DisputeGroup { .. }
@@ -172,6 +173,7 @@ pub fn describe_command(command: &LogCommand, result: &ProposalResult, level: Fe
         }
         // Log only the file name: a webhook URL in the file may be a secret.
         LogCommand::DefineNotices { source, .. } => format!("define notices: {}", describe_file(source)),
+        LogCommand::RecordEmergency { host, record, .. } => crate::apply::emergency::describe(host, record.as_ref()),
         LogCommand::RecordDeeds { host, deeds: interventions } => {
             let interventions: Vec<&str> =
                 interventions.iter().map(|intervention| intervention.what.as_str()).collect();

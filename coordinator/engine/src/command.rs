@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
     access::AccessRules,
-    assignment::AgentIntervention,
+    assignment::{AgentIntervention, EmergencyHost},
     author::ChangeAuthor,
     data_loss::{DataLossAcceptance, TimestampedHostSample},
     digest::Digest,
@@ -309,6 +309,17 @@ pub enum LogCommand {
         epoch: Epoch,
         suspended: bool,
     },
+    /// Records that a host is under emergency control, or with `None` that it was handed back.
+    RecordEmergency {
+        group: GroupName,
+        host: HostName,
+        record: Option<EmergencyHost>,
+    },
+    /// Records the epoch whose primary is lost, or with `None` that it has returned.
+    RecordLostPrimary {
+        group: GroupName,
+        epoch: Option<Epoch>,
+    },
     /// Records that the group file no longer defines a lease and all earlier leases have expired.
     ForgetLease {
         group: GroupName,
@@ -585,6 +596,8 @@ impl LogCommand {
             | LogCommand::RecordHolding { group, .. }
             | LogCommand::DoubtHolding { group, .. }
             | LogCommand::SuspendLease { group, .. }
+            | LogCommand::RecordEmergency { group, .. }
+            | LogCommand::RecordLostPrimary { group, .. }
             | LogCommand::ForgetLease { group, .. }
             | LogCommand::SetAutomatic { group, .. }
             | LogCommand::RecordJudgement { group, .. }

@@ -109,13 +109,15 @@ pub struct PendingTaskOrder {
     /// Whether the Raft log already records that this task is being sent. For a step with `unreachable: skip`, the
     /// leader must commit `RecordDispatch` before it sends the task.
     pub dispatched: bool,
+    /// Whether that record is needed although the step does not skip unreachable hosts.
+    pub needs_record: bool,
 }
 
 impl PendingTaskOrder {
     /// Returns whether the leader must commit `RecordDispatch` before sending this task. If the host later becomes
     /// unreachable, that record shows whether the task may be running.
     pub fn awaits_record(&self) -> bool {
-        self.unreachable == UnreachableHostPolicy::Skip && !self.dispatched
+        (self.needs_record || self.unreachable == UnreachableHostPolicy::Skip) && !self.dispatched
     }
 
     /// Returns whether the run's older tasks must stop on the host before this task starts.
@@ -213,6 +215,7 @@ fn collect_run_work(
     sent_index: &impl Fn(&TaskId) -> Option<u64>,
     work: &mut LeaderPendingWork,
 ) {
+    let needs_record = |task: &TaskState| crate::unfinished_work::needs_dispatch_record(state, &run.id, task);
     let wake = |work: &mut LeaderPendingWork, at: Moment| {
         work.wake = Some(work.wake.map_or(at, |other| other.min(at)));
     };
@@ -284,6 +287,7 @@ fn collect_run_work(
                         timeout: task.timeout,
                         since: *since,
                         dispatched: task.dispatched,
+                        needs_record: needs_record(task),
                     });
                 }
                 TaskStatus::Fencing { index, .. } => {

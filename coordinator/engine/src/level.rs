@@ -159,6 +159,15 @@ pub enum GatedClusterFeature {
     UncountedIdleRepairs,
     /// A synchronous standby whose agent is silent stays in the set, if commits would block without it.
     SilentStandbysKept,
+    /// What a superseded run has left stays owed, some owed steps wait for an operator, and failovers and repairs preempt
+    /// an operator's catch-up.
+    UnfinishedWork,
+    /// A standby may report its final position before it has replayed it.
+    UnreplayedPositions,
+    /// The hosts under emergency control are recorded, and so is a lost primary.
+    EmergencyControl,
+    /// A member that was declared lost can be the target of a failover, as a last resort.
+    ReturnedMembers,
 }
 
 impl GatedClusterFeature {
@@ -218,7 +227,11 @@ impl GatedClusterFeature {
             | Self::LeaseSuspension
             | Self::AutoStart
             | Self::UncountedIdleRepairs
-            | Self::SilentStandbysKept => FeatureLevel(9),
+            | Self::SilentStandbysKept
+            | Self::UnfinishedWork
+            | Self::UnreplayedPositions
+            | Self::EmergencyControl
+            | Self::ReturnedMembers => FeatureLevel(9),
         }
     }
 }
@@ -376,6 +389,14 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(9), "command[command=suspend_lease]"),
     (FeatureLevel(9), "command[command=set_automatic].word=pause_keep_running"),
     (FeatureLevel(9), "state.groups.*.suspension"),
+    (FeatureLevel(9), "command[command=record_emergency]"),
+    (FeatureLevel(9), "command[command=record_lost_primary]"),
+    (FeatureLevel(9), "state.groups.*.emergency"),
+    (FeatureLevel(9), "state.groups.*.primary_lost_in"),
+    (FeatureLevel(9), "state.runs.*.aborted_at"),
+    (FeatureLevel(9), "state.groups.*.owed.held"),
+    (FeatureLevel(9), "state.groups.*.skipped.*.is_held"),
+    (FeatureLevel(9), "state.runs.*.replication.replicas.*.is_replaying"),
     (FeatureLevel(9), "command[command=define_group].definition.replication.fencing=standbys"),
     (FeatureLevel(9), "state.groups.*.definition.replication.fencing=standbys"),
 ];

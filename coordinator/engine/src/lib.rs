@@ -18,6 +18,7 @@ pub mod level;
 pub mod progress;
 pub mod connection_check;
 mod service_starts;
+mod unfinished_work;
 pub mod state;
 pub mod supersession;
 pub mod notifications;

@@ -8,6 +8,7 @@ use std::{
 
 use baton_model::{
     access::AccessRules,
+    assignment::EmergencyHost,
     audit::AuditChainHead,
     data_loss::GroupSamples,
     digest::Digest,
@@ -223,6 +224,12 @@ pub struct Group {
     /// Since feature level 9.
     #[serde(default, skip_serializing_if = "LeaseSuspensionState::is_default")]
     pub suspension: LeaseSuspensionState,
+    /// The hosts under emergency control. Since feature level 9.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub emergency: BTreeMap<HostName, EmergencyHost>,
+    /// The epoch whose primary is lost. During it, agents spare a standby that is promoted by hand. Since feature level 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary_lost_in: Option<Epoch>,
     /// Raft log index of the entry that applied the current group definition, or zero if it was not recorded.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub defined: u64,
@@ -277,21 +284,28 @@ impl Group {
         repairs.get(name).cloned().or_else(|| (name.as_str() == CATCH_UP && !repairs.is_empty()).then(built_in))
     }
 
+    pub fn is_primary_lost(&self) -> bool {
+        self.primary_lost_in == Some(self.epoch)
+    }
+
     /// Whether the coordinators start repairs in this group now.
     pub fn has_active_repairs(&self) -> bool {
         self.automatic.paused.is_none()
+            && self.emergency.is_empty()
             && self.definition.automatic.as_ref().is_some_and(|rule| !rule.repairs.is_empty())
     }
 
     /// Returns the owed steps that a repair may perform. A step that needs an operator holds back the rest of its
     /// independent sequence, or all later steps if it belongs to none.
     pub fn retriable_steps(&self) -> Option<OwedSteps> {
+        let owed = self.owed.as_deref()?;
         let needs_operator = |step: &PlanStep| {
             matches!(step.work, StepOperation::Confirm { .. } | StepOperation::Approval { .. })
+                || owed.held.contains(&step.id)
                 || step.overwrite.is_some()
                 || step.tasks().iter().any(|task| task.spec().needs_forced_run())
         };
-        let owed = self.owed.as_deref()?;
+
         let (mut stages, mut held) = (Vec::new(), BTreeSet::new());
         for stage in &owed.stages {
             if stage.steps.iter().any(needs_operator) {

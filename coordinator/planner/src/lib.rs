@@ -66,6 +66,9 @@ pub fn plan(
         scope,
         stages,
     };
+    if target::is_last_resort(runbook, group_state, request) {
+        plan.overrides.entry("detached".to_owned()).or_insert_with(|| "data loss is accepted".to_owned());
+    }
     let loses = plan.tasks().any(|task| task.spec().needs_forced_run());
     plan.loses_data = loses;
     rule::check_primary_not_rejoined(&plan)?;

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use baton_model::{expression::ExpressionScope, group::Group, ids::MemberName, outcome::Fault, runbook::Runbook};
+use baton_model::{
+    expression::ExpressionScope, group::Group, ids::MemberName, outcome::Fault, plan::RunbookKind, runbook::Runbook,
+};
 use serde_json::Value;
 
 use crate::{
@@ -70,6 +72,14 @@ pub(crate) fn choose_target(
     }
 }
 
+/// Whether the request names a detached or lost member for a failover that does not rejoin it. That needs accepted data
+/// loss. The member is never chosen without `--to`, so that a repeated failover cannot return to the old primary.
+pub fn is_last_resort(runbook: &Runbook, situation: &GroupPlanningState, request: &PlanRequest) -> bool {
+    let status = request.to.as_ref().and_then(|to| situation.member_statuses.get(to));
+    let is_failover = runbook.kind == RunbookKind::Forced && runbook.has_transfer();
+    is_failover && !runbook.rejoins_target() && status.is_some()
+}
+
 /// Decides which of a group's members are eligible to become primary for one plan request.
 struct NewPrimaryCandidates<'a> {
     group: &'a Group,
@@ -91,8 +101,11 @@ impl NewPrimaryCandidates<'_> {
             }
             let status = self.group_state.member_statuses.get(member);
             // A detached member (one removed from replication) is eligible if the runbook first rejoins it as a
-            // standby. A member that was declared lost is never eligible.
-            let status = status.filter(|status| !(self.runbook.rejoins_target() && status.can_rejoin()));
+            // standby. It is also eligible as a last resort, like a member that was declared lost.
+            let is_accepted =
+                self.request.accepted_data_loss && is_last_resort(self.runbook, self.group_state, self.request);
+            let status =
+                status.filter(|status| !(is_accepted || (self.runbook.rejoins_target() && status.can_rejoin())));
             reasons.extend(status.map(|status| format!("it is {status}")));
         }
         reasons.extend(self.violations(member).into_iter().map(|(_, reason)| reason));

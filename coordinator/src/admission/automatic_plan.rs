@@ -11,12 +11,16 @@ use baton_model::{
     ids::{MemberName, RunbookName},
     outcome::Fault,
     plan::ExecutionPlan,
-    time::Moment,
+    replication::StandbyProblem,
+    time::{Moment, TimeSpan},
 };
 use baton_planner::PlanRequest;
 
 use super::{GroupObservation, permanent_slots, readiness::DryRunFindings};
 use crate::state::definitions;
+
+/// The target must replay its backlog during the outage.
+const LONG_LAG: TimeSpan = TimeSpan::from_secs(10);
 
 /// Returns the failover targets to try, in the order of `preferred` if it is not empty. `None` leaves the choice to the
 /// planner, whose error explains why no member is eligible.
@@ -37,8 +41,8 @@ fn targets(group: &state::Group, definition: &Group, preferred: &[MemberName]) -
     eligible
 }
 
-/// Returns the failover targets, best first. A member comes last if it is unreachable or has failed a dry run, so that
-/// it is neither chosen nor blamed while there is another.
+/// Returns the failover targets, best first. A member comes last if it is unreachable, has failed a dry run, is down or
+/// lags, so that it is neither chosen nor blamed while there is another.
 pub fn ranked_targets(
     group: &state::Group,
     definition: &Group,
@@ -49,7 +53,13 @@ pub fn ranked_targets(
     let mut targets = permanent_slots::sort_targets(group, targets(group, definition, preferred), &observed.samples);
     targets.sort_by_cached_key(|target| {
         let hosts = || definition.all_hosts().filter(|host| definition.member_of(host) == target.as_ref());
-        (!hosts().any(|host| observed.is_connected(host)), hosts().any(|host| findings.has_failed_on(host)))
+        let sampled = target.as_ref().and_then(|target| observed.replication.get(target));
+        (
+            !hosts().any(|host| observed.is_connected(host)),
+            hosts().any(|host| findings.has_failed_on(host)),
+            sampled.is_some_and(|own| own.problem == Some(StandbyProblem::Down)),
+            sampled.is_some_and(|own| own.status.lag > Some(LONG_LAG)),
+        )
     });
     targets
 }
@@ -134,6 +144,9 @@ pub fn active_policy<'a>(group: &state::Group, definition: &'a Group) -> Result<
     let automatic_state = &group.automatic;
     if let Some(paused) = &automatic_state.paused {
         return Err(format!("it was paused by {}: {}", paused.who, paused.why));
+    }
+    if let Some(host) = group.emergency.keys().next() {
+        return Err(format!("{host} is under emergency control"));
     }
     if let Some(limited) = &automatic_state.limited {
         return Err(format!("it was triggered in {} and has not been rearmed since", limited.by));

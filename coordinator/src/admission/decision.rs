@@ -10,10 +10,10 @@ use baton_model::{
     action::Capability,
     ids::{HostName, MemberName, RunbookName},
     outcome::Fault,
-    plan::{ExecutionPlan, OverwrittenData, OverwrittenDataOwner, RunbookKind, StepOperation},
+    plan::{ExecutionPlan, OverwrittenData, OverwrittenDataOwner, RunbookKind, StepCondition, StepOperation},
     replication::{MemberReplicationStatus, ReplicationMode, ReplicationRole, StandbyProblem},
     runbook::{ADOPT, CATCH_UP, MOVED_GUARD, STANDBY_GUARD},
-    time::TimeSpan,
+    time::{Moment, TimeSpan},
     view::TaskDryRunResult,
 };
 use baton_planner::prediction::failures_after_transfer;
@@ -43,6 +43,8 @@ pub(super) struct RunAdmissionEvidence<'a> {
     pub target_has_taken_over: bool,
     /// Whether an earlier run to the same target member was aborted and left changes behind.
     pub continues_aborted_run: bool,
+    /// When the target stopped being a standby, if this failover promotes it as it is.
+    pub target_detached_at: Option<Moment>,
     pub replication: BTreeMap<MemberName, MemberReplicationStatus>,
     /// Members that may hold acknowledged writes which the primary lacks.
     pub with_unreplicated_writes: BTreeSet<MemberName>,
@@ -124,6 +126,12 @@ pub(super) fn decide(
     let losses = unforced.filter_map(|task| task.spec().describe_unforced_loss());
     decision.warnings.extend(losses.map(|(message, remedy)| format!("{message}: {remedy}")).take(1));
     decision.blockers.extend(evidence.state_refusal.clone());
+    if let Some((member, since)) = plan.new.as_ref().zip(evidence.target_detached_at) {
+        decision
+            .data_at_risk
+            .push(format!("{member} is not a standby, and may lack every commit since {}", since.utc()));
+        decision.blockers.extend(serving_primary_refusal(plan, member, evidence));
+    }
     // Never start an automatic failover if the primary was changed outside Baton, because it might stop the real
     // primary. An operator may still start a forced run.
     let heeds_drift = trigger == RunTrigger::Automatic || role_drift::is_blocked_by_drift(plan);
@@ -137,7 +145,7 @@ pub(super) fn decide(
     let target = target_problem(plan, evidence).or_else(unreachable);
     decision.unready_target = target.as_ref().map(|target| target.refusal(plan, trigger));
     match target {
-        Some(target) if trigger == RunTrigger::Operator && is_acceptable_loss(plan, &target) => {
+        Some(target) if trigger == RunTrigger::Operator && is_acceptable_loss(plan, &target, evidence) => {
             decision.data_at_risk.push(format!("{} is not ready: {}", target.member, target.reason));
         }
         Some(target) => decision.blockers.push(target.refusal(plan, trigger)),
@@ -253,8 +261,11 @@ fn target_problem<'a>(
         // A stopped target is acceptable if the run starts it. This happens when the primary role moves back to a
         // server that was stopped by an incomplete switchover.
         StandbyProblem::Down => {
+            // A failover that needs a proof fences the primary first, so it must not rely on a step that may be skipped.
+            let needs_proof = plan.kind == RunbookKind::Forced && plan.verifies_no_loss();
             let starts_it = plan
                 .steps()
+                .filter(|step| step.condition == StepCondition::Always || !needs_proof)
                 .flat_map(|step| step.tasks())
                 .any(|task| task.host == target.host && task.spec().has(Capability::StartsServer));
             starts_it && primary_role != Some(ReplicationRole::Primary)
@@ -268,9 +279,14 @@ fn target_problem<'a>(
 }
 
 /// Whether an operator can start the run by accepting data loss, although the target is not ready. This is false if the
-/// target could not be promoted anyway, or if its data was changed outside replication.
-fn is_acceptable_loss(plan: &ExecutionPlan, target: &UnreadyFailoverTarget<'_>) -> bool {
-    let can_be_promoted = target.problem != StandbyProblem::Down && target.role != ReplicationRole::Standalone;
+/// target could not be promoted anyway, or if its data was changed outside replication and it is not the last resort.
+fn is_acceptable_loss(
+    plan: &ExecutionPlan,
+    target: &UnreadyFailoverTarget<'_>,
+    evidence: &RunAdmissionEvidence<'_>,
+) -> bool {
+    let has_known_data = target.role != ReplicationRole::Standalone || evidence.target_detached_at.is_some();
+    let can_be_promoted = target.problem != StandbyProblem::Down && has_known_data;
     plan.kind == RunbookKind::Forced && !plan.verifies_no_loss() && can_be_promoted
 }
 
@@ -290,6 +306,25 @@ fn missing_proof_refusal(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'
         format!("{member} is not ready to become primary of {}: {reason}.", plan.group),
         format!("Nothing was stopped. Bring the missing host back{alternative}."),
     ))
+}
+
+/// A detached member is the last resort, so it must not replace a primary that works.
+fn serving_primary_refusal(
+    plan: &ExecutionPlan,
+    member: &MemberName,
+    evidence: &RunAdmissionEvidence<'_>,
+) -> Option<Fault> {
+    let primary = evidence.replication.get(&plan.old)?;
+    // The samples are outdated for a moment after each run.
+    let awaits_sample = primary.problem == Some(StandbyProblem::NotSampled) && evidence.can_stop_old_primary;
+    let is_serving = primary.status.role == ReplicationRole::Primary || awaits_sample;
+    (is_serving && !plan.overrides.contains_key(STANDBY_GUARD)).then(|| {
+        Fault::new(
+            btn::TARGET_INELIGIBLE,
+            format!("{member} cannot become primary: it is not a standby, and {} may be serving.", plan.old),
+            format!("Nothing was stopped. Rejoin {member} first, or pass --override {STANDBY_GUARD}=REASON."),
+        )
+    })
 }
 
 fn unfenced_refusal(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>) -> Option<Fault> {

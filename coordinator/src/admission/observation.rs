@@ -13,8 +13,11 @@ use baton_model::{
     data_loss::GroupSamples,
     database::has_stored_proof,
     ids::{HostName, MemberName, RunbookName},
+    outcome::Fault,
     plan::{ExecutionPlan, PlanStep, RunbookKind, UnreachableHostPolicy},
-    replication::{MemberReplicationStatus, ReplicationRole, StandbyProblem},
+    replication::{MemberReplicationStatus, ReplicationPosition, ReplicationRole, StandbyProblem},
+    runbook::ADOPT,
+    time::Moment,
     view::TaskDryRunResult,
 };
 use baton_planner::drift::PrimaryRoleDrift;
@@ -33,6 +36,8 @@ pub struct GroupObservation {
     pub samples: GroupSamples,
     /// The hosts whose agents respond.
     pub connected: BTreeSet<HostName>,
+    /// The hosts under emergency control, including those that are not recorded yet.
+    pub emergency: BTreeSet<HostName>,
 }
 
 impl GroupObservation {
@@ -108,7 +113,8 @@ impl GroupObservation {
             state_refusal: match trigger {
                 RunTrigger::Automatic => automatic_start_blocker(state, plan),
                 RunTrigger::Operator | RunTrigger::Scheduled { .. } => start_blocker(state, plan),
-            },
+            }
+            .or_else(|| self.emergency_refusal(plan, trigger)),
             drift_refusal: drift.as_ref().and_then(|drift| role_drift::drift_refusal(state, drift, plan)),
             target_has_taken_over: drift
                 .as_ref()
@@ -117,6 +123,7 @@ impl GroupObservation {
                 .unresolved_aborted_run(&plan.group)
                 .is_some_and(|run| run.plan.new == plan.new),
             with_unreplicated_writes: members.filter(may_hold_writes).cloned().collect(),
+            target_detached_at: group.and_then(|group| target_detached_at(group, plan)),
             missed_catch_up: None,
             unreachable_target_host: self.unreachable_target_host(plan).cloned(),
             unfenced_primary: group.and_then(|group| self.unfenced_primary(group, plan)).cloned(),
@@ -137,12 +144,33 @@ impl GroupObservation {
         }
     }
 
+    /// Under emergency control, an operator may only record a new primary, or replace one that is lost.
+    fn emergency_refusal(&self, plan: &ExecutionPlan, trigger: RunTrigger) -> Option<Fault> {
+        let is_allowed = |host: &HostName| {
+            let is_lost_primary = !self.is_connected(host) && plan.member_of(host).as_ref() == Some(&plan.old);
+            trigger == RunTrigger::Operator
+                && (plan.runbook.as_str() == ADOPT || (plan.is_failover() && is_lost_primary))
+        };
+        let host = self.emergency.iter().find(|host| !is_allowed(host))?;
+        let remedy = format!("Nothing was stopped. \"baton status {}\" says how to end it.", plan.group);
+        Some(Fault::new(btn::EMERGENCY_CONTROL, format!("{host} is under emergency control."), remedy))
+    }
+
     /// Returns the primary's host if the run could neither stop it nor keep it from committing, and no lease will.
     pub fn unfenced_primary<'g>(&self, group: &'g Group, plan: &ExecutionPlan) -> Option<&'g HostName> {
-        let host =
-            group.primary_database_host().filter(|host| group.is_fenced_by_standbys() && !self.is_connected(host))?;
-        let is_unproven = self.missing_proof(group, plan).is_some();
+        let host = group.primary_database_host().filter(|host| !self.is_connected(host))?;
+        let is_unproven = self.was_promoted_outside(group, host)
+            || (group.is_fenced_by_standbys() && self.missing_proof(group, plan).is_some());
         (plan.transfer_stage().is_some() && is_unproven && !plan.overrides.contains_key("lease")).then_some(host)
+    }
+
+    /// Whether a standby streams a timeline that no run has started. The primary was then promoted by hand, as under
+    /// emergency control without an agent, so neither its lease nor its recorded standbys fence it.
+    fn was_promoted_outside(&self, group: &Group, primary: &HostName) -> bool {
+        let replicas = unattended_promotion::latest_replicas(&self.samples);
+        let sampled = replicas.get(primary).and_then(|own| own.position.as_ref()).map(ReplicationPosition::timeline);
+        let mut streamed = replicas.values().filter(|own| own.is_streaming).filter_map(|own| own.position.as_ref());
+        sampled.max(group.replication.last_timeline).is_some_and(|known| streamed.any(|own| own.timeline() > known))
     }
 
     /// Why a failover could not prove that it loses no commit.
@@ -160,6 +188,13 @@ impl GroupObservation {
         (plan.verifies_no_loss() && !self.is_connected(old) && !has_stored_proof(&group.facts, old, new)).then(|| {
             format!("it may lack acknowledged commits, because {old} is unreachable and replication was asynchronous")
         })
+    }
+}
+
+fn target_detached_at(group: &Group, plan: &ExecutionPlan) -> Option<Moment> {
+    let target = plan.new.as_ref().filter(|target| plan.is_failover() && !plan.rejoins_before_transfer(target))?;
+    match group.standings.get(target)? {
+        MemberUnavailability::Detached { since, .. } | MemberUnavailability::Lost { since, .. } => Some(*since),
     }
 }
 

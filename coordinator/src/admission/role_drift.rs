@@ -108,11 +108,24 @@ fn resolve_builtin_adoption(
     mut request: PlanRequest,
     observed: ObservedRoleChanges,
 ) -> Result<(Arc<Runbook>, PlanRequest), Fault> {
-    let Some(drift) = observed.drift else {
+    // Without a sample that tells, emergency control is the evidence. The state of the recorded primary is then unknown.
+    let has_samples = group.samples.values().any(|sample| sample.identifies_primary());
+    let mut controlled = stored.emergency.iter().filter(|(_, own)| own.member != stored.primary && !has_samples);
+    let declared = controlled.next().map(|(host, own)| PrimaryRoleDrift {
+        member: own.member.clone(),
+        host: host.clone(),
+        since: own.control.since,
+        is_reachable: true,
+        recorded: stored.primary.clone(),
+        recorded_report: RecordedPrimaryStatus::Unreachable,
+        was_detached: true,
+    });
+
+    let Some(drift) = observed.drift.or(declared) else {
         if !observed.rejoined.is_empty() {
             return Ok((Arc::new(adoption::rejoin_runbook(&observed.rejoined)), request));
         }
-        if !group.samples.values().any(|sample| sample.identifies_primary()) {
+        if !has_samples {
             let remedy =
                 "Add a sample that identifies the primary, or define an adopt runbook: see docs/how-to/rejoin.md.";
             return Err(adoption_error(group, "no sample of the group identifies the primary", remedy));

@@ -9,7 +9,7 @@ use std::{
 };
 
 use baton_model::{
-    assignment::{ComponentHealth, ComponentProbeResult, LeaseReport},
+    assignment::{ComponentHealth, ComponentProbeResult, EmergencyControl, LeaseReport},
     ids::{GroupName, HostName, TaskId},
     outcome::{DryRunObservation, Fault},
     time::Moment,
@@ -454,6 +454,12 @@ impl AgentSessionRegistry {
         let session = state.sessions.get(host)?;
         let lease_report = session.lease_reports.iter().find(|lease_report| lease_report.group == *group)?;
         Some((lease_report.clone(), session.lease_reports_received?.elapsed()))
+    }
+
+    /// What the host's current session reports about emergency control. `None` if it has not reported on the group.
+    pub fn emergency_control(&self, host: &HostName, group: &GroupName) -> Option<Option<EmergencyControl>> {
+        let state = self.lock();
+        Some(state.sessions.get(host)?.lease_reports.iter().find(|own| own.group == *group)?.emergency.clone())
     }
 
     /// The host's last report about a group, from its current session or an earlier one.

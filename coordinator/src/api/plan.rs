@@ -21,6 +21,7 @@ use baton_model::{
 use baton_planner::{
     DependencyPrimaries, PlanRequest as PlannerRequest,
     alias::{LossyPlanChoice, RunbookAlias},
+    target::is_last_resort,
 };
 use baton_proto::v1::{PlanRequest, StartReply, StartRequest};
 use baton_wire::fault::to_status;
@@ -93,7 +94,10 @@ impl OperatorApi {
             }
             let alias = RunbookAlias::find(&definition, &request.runbook);
             let observed_roles = || self.observed_roles(&group_name);
-            let (runbook, request) = role_drift::resolve_request(group, &definition, request, observed_roles)?;
+            let (runbook, mut request) = role_drift::resolve_request(group, &definition, request, observed_roles)?;
+            // Admission requires the acceptance. The operator sees the plan and the estimate of the loss first.
+            request.accepted_data_loss |= is_last_resort(&runbook, &planning_state, &request)
+                && alias.is_none_or(|alias| alias.lossy_plan != LossyPlanChoice::Never);
             let mut plan = baton_planner::plan(&definition, &runbook, &planning_state, &request)?;
             // If the runbook can do without the missing proof, show that plan, with its estimate of the loss.
             let prefers_lossy = || match alias.map(|alias| alias.lossy_plan) {

@@ -206,6 +206,15 @@ impl OperatorApi {
         self.needed_repairs.hide_past_failures(name, &mut view.repairs);
         let access = self.access();
         view.warnings.extend(self.log.with(|replica| host_access::warning(&replica.state, access.as_deref(), name)));
+
+        let rejoined = self.sampler.reattached_members(name);
+        let mut replication = self.sampler.replication(name);
+        for member in &mut view.members {
+            member.follows = rejoined.contains(&member.name);
+            member.replication = replication.remove(&member.name);
+            member.lag_history_ms = self.sampler.lag_history(name, &member.name);
+        }
+
         if let Ok(definition) = definitions::group_of(group) {
             view.alike = self.comparer.differences(&definition, &group.primary);
             if definition.replication.as_ref().is_some_and(|rule| !rule.permanent_slots.is_empty()) {
@@ -233,13 +242,6 @@ impl OperatorApi {
         view.drift = drift.map(|drift| drift.view());
         let moved = view.drift.iter().filter(|drift| !drift.both);
         view.limits.extend(moved.map(|drift| format!("the primary was changed outside Baton: {}", drift.says)));
-        let rejoined = self.sampler.reattached_members(name);
-        let mut replication = self.sampler.replication(name);
-        for member in &mut view.members {
-            member.follows = rejoined.contains(&member.name);
-            member.replication = replication.remove(&member.name);
-            member.lag_history_ms = self.sampler.lag_history(name, &member.name);
-        }
         views::group::mark_runbooks_without_target(&mut view, group);
         if let Some(stale) = stale {
             views::stale::mark_group(&mut view, stale, survey);

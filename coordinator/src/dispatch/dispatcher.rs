@@ -44,6 +44,7 @@ use crate::{
         fencing::{FencingContext, FencingTracker, is_holder_record},
         renewal::LeaseRenewalManager,
     },
+    monitoring::emergency,
     peers::reachability::ReachabilityPoller,
     proposer::RaftProposer,
     state::replica::StateReplica,
@@ -473,7 +474,9 @@ impl AgentTaskDispatcher {
     fn send_orders(&mut self, orders: Vec<PendingTaskOrder>) -> UnsentTaskOrders {
         let mut unsent = UnsentTaskOrders::default();
         let Some(state) = &mut self.term_state else { return unsent };
-        for order in orders {
+        let runs = std::collections::BTreeSet::from_iter(orders.iter().map(|order| order.task.run.clone()));
+        let held = Vec::from_iter(runs.into_iter().filter(|run| emergency::holds_back(&self.log, &self.sessions, run)));
+        for order in orders.into_iter().filter(|order| !held.contains(&order.task.run)) {
             let host = order.task.host.clone();
             // A task that was sent can no longer be skipped, so hold it back from a host that has missed heartbeats.
             let is_suspected = unreachable::silence_timeout(&self.log, &order.task)
@@ -514,6 +517,10 @@ impl AgentTaskDispatcher {
                 params: order.params,
                 timeout: order.timeout,
             });
+            let is_repair = self
+                .log
+                .with(|replica| replica.state.runs.get(&order.task.run).is_some_and(|run| run.repair.is_some()));
+            let message = v1::Execute { is_repair, ..message };
             tracing::info!(task = %order.task, %fence, "order dispatched");
             if self.sessions.send(&host, session, to_agent::Message::Execute(message)) {
                 state.sent_orders.record_sent(order.task, session, order.index);

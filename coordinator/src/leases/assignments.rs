@@ -21,7 +21,7 @@ use baton_model::{
 };
 use baton_wire::assignment::assign as message;
 
-use super::renewal::LeaseRenewalManager;
+use super::{renewal::LeaseRenewalManager, start_steps};
 use crate::{
     agents::sessions::{AgentSessionRegistry, SessionId},
     blocking,
@@ -46,7 +46,7 @@ struct CachedRoleAssignments {
     /// See [`index_to_confirm`].
     definition_index: u64,
     /// The other inputs of [`assign::supervision`] that change without a new revision.
-    supervision: (FeatureLevel, Option<CommitQuorum>),
+    supervision: (FeatureLevel, Option<CommitQuorum>, bool),
     epoch: Epoch,
     yielding: bool,
     hosts: BTreeMap<HostName, Arc<RoleAssignment>>,
@@ -152,6 +152,7 @@ impl RoleAssignmentSender {
                     for (host, assignment) in &mut hosts {
                         assignment.supervision = SupervisionSettings {
                             server_probes: std::mem::take(&mut assignment.supervision.server_probes),
+                            start_steps: start_steps::plan(&group, &parsed, host, assignment).unwrap_or_default(),
                             ..assign::supervision(&group, level, host, assignment.member.as_ref())
                         };
                     }
@@ -269,8 +270,8 @@ impl RoleAssignmentSender {
     }
 }
 
-fn supervision_inputs(group: &state::Group, level: FeatureLevel) -> (FeatureLevel, Option<CommitQuorum>) {
-    (level, group.has_quorum_fencing().then(|| group.replication.set.quorum()))
+fn supervision_inputs(group: &state::Group, level: FeatureLevel) -> (FeatureLevel, Option<CommitQuorum>, bool) {
+    (level, group.has_quorum_fencing().then(|| group.replication.set.quorum()), group.is_primary_lost())
 }
 
 /// Stores equal assignments once. The hosts of a member usually have the same one.

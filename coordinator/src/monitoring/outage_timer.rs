@@ -365,6 +365,7 @@ mod tests {
             policy_error: None,
             wants_suspension: false,
             is_suspended: false,
+            emergency: None,
         };
         sessions.record_lease_reports(&host, id, vec![lease_report]);
         let now = Moment(1_000_000);

@@ -473,7 +473,7 @@ impl AutomaticFailoverMonitor {
 fn is_failover_suspended(group: &state::Group) -> bool {
     let automatic = &group.automatic;
     let is_stopped = automatic.paused.is_some() || automatic.limited.is_some();
-    is_stopped || group.unsettled.is_some()
+    is_stopped || group.unsettled.is_some() || !group.emergency.is_empty()
 }
 
 /// The group's active automatic failover policy, if any.

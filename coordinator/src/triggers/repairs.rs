@@ -102,7 +102,8 @@ impl LeaderTask for RepairMonitor {
             .filter_map(|group| {
                 let definition = definitions::group_of(&group).ok()?;
                 active_policy(&definition)?;
-                (group.automatic.paused.is_none() && group.unsettled.is_none()).then_some((group, definition))
+                (group.automatic.paused.is_none() && group.unsettled.is_none() && group.emergency.is_empty())
+                    .then_some((group, definition))
             })
             .collect();
         groups.retain(|name, _| monitored.iter().any(|(_, definition)| definition.name == *name));

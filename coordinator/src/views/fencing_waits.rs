@@ -278,6 +278,7 @@ mod tests {
                 policy_error: None,
                 wants_suspension: false,
                 is_suspended: false,
+                emergency: None,
             };
             sessions.record_lease_reports(&host, id, vec![lease_report]);
             let observed: Vec<ComponentProbeResult> = observed
@@ -347,6 +348,7 @@ mod tests {
             policy_error: None,
             wants_suspension: false,
             is_suspended: false,
+            emergency: None,
         };
         sessions.record_lease_reports(&host, id, vec![lease_report]);
         let text = awaited.describe_connected_host(&awaited.holders[0], &sessions, &[]);

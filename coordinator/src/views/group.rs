@@ -157,6 +157,7 @@ pub fn view(
         drift: None,
         unsettled: group.unsettled,
         disputed: group.disputed.clone(),
+        emergency: group.emergency.clone(),
         recovery_obstacle: None,
         stale: None,
         components,
@@ -203,14 +204,15 @@ pub fn mark_runbooks_without_target(view: &mut GroupView, group: &Group) {
 
 fn owed_steps(group: &Group) -> Option<OwedStepsView> {
     let owed = group.owed.as_ref()?;
-    let steps = || owed.stages.iter().flat_map(|stage| &stage.steps);
+
     Some(OwedStepsView {
         run: owed.run.clone(),
         since: owed.since,
         cause: owed.cause.clone(),
-        steps: steps().map(|step| step.name.clone()).collect(),
+        steps: owed.steps().map(|step| step.name.clone()).collect(),
         is_retried: group.has_active_repairs() && group.retriable_steps().as_ref() == Some(owed),
-        overwrites_data: steps()
+        overwrites_data: owed
+            .steps()
             .any(|step| step.overwrite.is_some() || step.tasks().iter().any(|task| task.spec().needs_forced_run())),
     })
 }

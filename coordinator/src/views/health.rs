@@ -256,6 +256,7 @@ mod tests {
                 policy_error: None,
                 wants_suspension: false,
                 is_suspended: false,
+                emergency: None,
             };
             sessions.record_lease_reports(&host, id, vec![lease_report]);
         };
@@ -353,6 +354,7 @@ mod tests {
                 policy_error: None,
                 wants_suspension: false,
                 is_suspended: false,
+                emergency: None,
             };
             let id = sessions.open(host, Hello::default()).id;
             sessions.record_lease_reports(host, id, vec![lease_report]);

@@ -191,6 +191,9 @@ pub struct Execute {
     pub params: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "5")]
     pub timeout_ms: u64,
+    /// The files of repairs are pruned apart from those of other runs.
+    #[prost(bool, tag = "6")]
+    pub is_repair: bool,
 }
 /// The order has been durably written to the agent's journal.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

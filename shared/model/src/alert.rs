@@ -25,6 +25,7 @@ mod channel;
 mod clock;
 mod component;
 mod drill;
+mod emergency;
 mod host;
 mod config_drift;
 mod debounce;
@@ -204,6 +205,11 @@ fn collect_group_alerts(group: &GroupView) -> Vec<Alert> {
     found.extend(rehearsal::failed(group).chain(rehearsal::overdue(group)));
     found.extend(schedule::missed(group));
     found.extend(warnings(group));
+    if !group.emergency.is_empty() {
+        // The runs that the other alerts suggest would be refused.
+        found.iter_mut().for_each(|alert| alert.command = None);
+        found.extend(emergency::alerts(group));
+    }
     if let Some(unconfirmed) = recovery::unconfirmed_primary(group) {
         // After disaster recovery, the recorded primary may be wrong until an operator confirms it. Until then, remove
         // the commands that the other alerts suggest, because they would start runs or rely on the recorded primary.

@@ -16,11 +16,13 @@ use crate::{
     time::{Moment, TimeSpan},
 };
 
+mod emergency;
 mod evidence;
 mod supervision;
 
+pub use emergency::{EmergencyControl, EmergencyHost};
 pub use evidence::{PROBE_TRIAL, ProbeEvidence, ProbeHistory, ProbeTrial};
-pub use supervision::{LeaseSuspension, StandbyFence, SupervisionSettings};
+pub use supervision::{LeaseSuspension, LocalStep, StandbyFence, SupervisionSettings};
 
 /// Maximum number of groups per host.
 pub const GROUPS_MAX: usize = 256;
@@ -279,6 +281,8 @@ pub struct LeaseReport {
     /// The agent has stored a suspension, and does not enforce the lease.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_suspended: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub emergency: Option<EmergencyControl>,
 }
 
 fn is_false(value: &bool) -> bool {

@@ -76,6 +76,7 @@ pub fn parse_fence(message: &'static str, fence: Option<pb::Fence>) -> Result<Fe
 
 pub fn execute(order: &TaskOrder) -> pb::Execute {
     pb::Execute {
+        is_repair: false,
         task: Some(task_id(&order.task)),
         fence: Some(fence(order.fence)),
         action: order.action.clone(),

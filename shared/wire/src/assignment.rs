@@ -76,6 +76,7 @@ pub fn parse_lease_reports(bytes: &[u8]) -> Result<Vec<LeaseReport>, MalformedMe
         ]
     });
     texts.flatten().for_each(truncate);
+    lease_reports.iter_mut().filter_map(|report| report.emergency.as_mut()).for_each(|own| truncate(&mut own.cause));
     Ok(lease_reports)
 }
 
@@ -215,6 +216,7 @@ mod tests {
             policy_error: None,
             wants_suspension: false,
             is_suspended: false,
+            emergency: None,
         };
         assert_eq!(parse_lease_reports(&lease_reports(std::slice::from_ref(&lease_report))), Ok(vec![lease_report]));
         let older = br#"[{"group":"dm","epoch":3,"index":17,"lease_left":"4s","quiet":false}]"#;

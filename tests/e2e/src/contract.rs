@@ -31,6 +31,11 @@ const STOP: &str = "Abort here";
 /// A product's servers and clients. Members are numbered in the order of `baton status`.
 #[expect(async_fn_in_trait, reason = "the futures stay on the test's task")]
 pub trait ProductLab {
+    /// The options that the product's manual adds to a failover to a former primary.
+    fn former_primary_options(&self) -> &str {
+        ""
+    }
+
     fn cluster(&self) -> &TestBatonCluster;
 
     fn group(&self) -> &'static str;
@@ -65,6 +70,10 @@ pub trait ProductLab {
 pub enum Case {
     ThereAndBack,
     Failover(Loss),
+    /// The standby fails, the primary is lost, and the standby returns.
+    ReturnedStandby,
+    /// The new primary of a failover is lost before the old one has rejoined.
+    ReturnedPrimary,
     /// Aborts one planned move before each of its stages that follow the role transfer.
     AbortsAfterTransfer,
 }
@@ -85,6 +94,8 @@ macro_rules! contract_tests {
             there_and_back: $crate::contract::Case::ThereAndBack,
             $($rows)*
             lost_host: $crate::contract::Case::Failover($crate::contract::Loss::Host),
+            returned_standby: $crate::contract::Case::ReturnedStandby,
+            returned_primary: $crate::contract::Case::ReturnedPrimary,
             aborts_after_transfer: $crate::contract::Case::AbortsAfterTransfer,
         }
     };
@@ -104,9 +115,49 @@ pub async fn check(lab: &mut impl ProductLab, case: Case) -> Result<()> {
             lab.restart(0, loss).await?;
             restore_protection(lab, primary).await?;
         }
+        Case::ReturnedStandby => {
+            lab.lose(1, Loss::Host).await?;
+            promote_last_member(lab, 1).await?;
+        }
+        Case::ReturnedPrimary => {
+            lab.lose(0, Loss::Host).await?;
+            fail_over_as_forecast(lab, 1)?;
+            primary = 0;
+            promote_last_member(lab, primary).await?;
+        }
         Case::AbortsAfterTransfer => primary = abort_at_each_stage(lab).await?,
     }
     move_to(lab, 1 - primary).await
+}
+
+/// Loses the primary while the other member is down. The primary returns only after that member has taken over.
+async fn promote_last_member(lab: &mut impl ProductLab, last: usize) -> Result<()> {
+    lab.lose(1 - last, Loss::Host).await?;
+    lab.restart(last, Loss::Host).await?;
+    fail_over_as_forecast(lab, last)?;
+
+    lab.restart(1 - last, Loss::Host).await?;
+    restore_protection(lab, last).await.map(drop)
+}
+
+fn fail_over_as_forecast(lab: &impl ProductLab, to: usize) -> Result<()> {
+    let mut shown: Option<(String, Instant)> = None;
+    let line = poll_until(TIMEOUT, "a failover in the forecast", || {
+        let earlier = shown.take();
+        let status = command::group(lab.cluster(), lab.group())?;
+        ensure!(status["members"][1 - to]["replication"]["role"] != "primary", "the loss is not noticed");
+
+        let forecast = entries(&status["forecast"]).find(|own| own["loss"] == "host").context("no forecast")?;
+        let line = forecast["command"].as_str().with_context(|| forecast.to_string())?.to_owned();
+        let since = earlier.filter(|(earlier, _)| *earlier == line).map_or_else(Instant::now, |(_, since)| since);
+        shown = Some((line.clone(), since));
+        ensure!(since.elapsed() >= READING_TIME, "the forecast keeps changing: {forecast}");
+        Ok(line)
+    })?;
+
+    let options = if to == 0 { lab.former_primary_options() } else { "" };
+    let words = fill_command(&format!("{line} {options}"), lab.group())?;
+    run(lab, &Vec::from_iter(words.iter().map(String::as_str))).with_context(|| format!("status recommended {line}"))
 }
 
 async fn move_to(lab: &mut impl ProductLab, to: usize) -> Result<()> {

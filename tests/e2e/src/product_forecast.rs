@@ -122,7 +122,7 @@ impl RecordedForecast {
 }
 
 /// Returns the arguments of a recommended command, with a value for each `…`, and the group's name for its prompt.
-pub(crate) fn fill_command(line: &str, group: &str) -> Result<Vec<String>> {
+pub fn fill_command(line: &str, group: &str) -> Result<Vec<String>> {
     let line = line.strip_prefix("baton ").with_context(|| format!("{line:?} is not a baton command"))?;
     let line = line.replace("--accept-data-loss", &format!("--accept-data-loss={group}"));
     Ok(line.split_whitespace().map(|word| word.replace('…', "test").replace(['"', '\''], "")).collect())

@@ -182,6 +182,18 @@ impl LocalPgServerStatus {
         self.mode() == PgServerMode::ReadOnly && self.accepts_connections()
     }
 
+    /// Whether the server is in recovery as a standby, and does not accept connections yet.
+    pub fn is_closed_standby(&self) -> bool {
+        self.is_starting() && self.control.state == PgControlState::InRecovery && self.child("startup").is_some()
+    }
+
+    /// Finds an auxiliary process by its title, which is `postgres: [CLUSTER: ]NAME [ACTIVITY]`. A client could have
+    /// that title too, so use this only while the server accepts no connections.
+    pub fn child(&self, name: &str) -> Option<&ProcessInfo> {
+        let is_named = |part: &str| part.split_whitespace().next() == Some(name);
+        self.processes.iter().find(|process| process.command_line().rsplit(": ").next().is_some_and(is_named))
+    }
+
     /// Returns the server's role as one word. For a server that is down, this is `stopped` (a cleanly shut down
     /// primary), `ended` (a former standby) or `dead` (a crashed primary).
     pub fn role(&self) -> PgServerRole {

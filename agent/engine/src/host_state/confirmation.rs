@@ -65,7 +65,12 @@ impl HostState {
 
     fn standby_fence(&self, group: &GroupName) -> Option<(&StandbyFence, &RoleConfirmation)> {
         let assignment = self.assigned.of(group).filter(|assignment| assignment.part == HostRole::Primary)?;
-        assignment.supervision.standby_fence.as_ref().zip(self.role_confirmations.get(group))
+        assignment
+            .supervision
+            .standby_fence
+            .as_ref()
+            .zip(self.role_confirmations.get(group))
+            .filter(|_| !self.emergency.contains_key(group))
     }
 
     /// Records that a quorum of the coordinators agreed with this host's epoch at `at_ms`.

@@ -67,7 +67,9 @@ impl HostState {
     ) -> ComponentStartPermission {
         match self.stop_requirement(assignment, now_ms) {
             Some(stopping) if watched.exclusive => ComponentStartPermission::Denied(stopping.reason),
-            _ if self.is_confirmed(assignment, now_ms) => ComponentStartPermission::Granted,
+            _ if self.is_confirmed(assignment, now_ms) || self.emergency.contains_key(&assignment.group) => {
+                ComponentStartPermission::Granted
+            }
             _ => ComponentStartPermission::Unconfirmed,
         }
     }

@@ -20,7 +20,8 @@ const HEADER_PREFIX: &str = "# Written by baton-agent";
 pub fn text(unit: &str, components: &[ComponentKey], mark: Option<&str>) -> String {
     let names: Vec<String> = components.iter().map(|(group, component)| format!("{component} of {group}")).collect();
     let files: Vec<String> = components.iter().map(start_condition::path).collect();
-    let allow: Vec<String> = files.iter().map(|file| format!("install -D -m 644 /dev/null {file}")).collect();
+    let allow: Vec<String> =
+        components.iter().map(|(group, _)| format!("baton-agent take-control {group} --reason REASON")).collect();
     // The `|` prefix makes the systemd assertions alternatives: either the permit file or the standby signal file must
     // exist.
     let sign = if mark.is_some() { "|" } else { "" };
@@ -33,9 +34,8 @@ pub fn text(unit: &str, components: &[ComponentKey], mark: Option<&str>) -> Stri
 # starts it only while the agent of this server allows it. After a boot that is when a coordinator of
 # Baton has confirmed that this server is primary; before, nothing starts it.
 #
-# To start it all the same, when you are certain that it runs nowhere else (and with baton-agent stopped,
-# which may know better):
-#   {allow} && systemctl start {unit}
+# To start it all the same, when you are certain that it runs nowhere else:
+#   {allow}
 #
 # When Baton is gone from this server for good:
 #   rm {UNIT_DIRECTORY}/{unit}.d/{FILE_NAME} && systemctl daemon-reload

@@ -295,6 +295,9 @@ impl ComponentSupervisor {
         {
             return pause;
         }
+        if matches!(state, Ok(ComponentRunningState::Running(_))) && self.spare_if_last_server().await {
+            return EXIT_TIMEOUT;
+        }
         self.record_agent_stop(stopping, state.as_ref().ok(), was_healthy);
 
         let is_running = match state {

@@ -7,7 +7,7 @@ use baton_model::{ids::RunId, outcome::Fault};
 
 use crate::{
     command::ProposalResult,
-    level::FeatureLevel,
+    level::{FeatureLevel, GatedClusterFeature},
     progress,
     state::{Gate, GateCondition, ReplicatedState, Run, RunPhase, TaskStatus},
 };
@@ -41,6 +41,9 @@ pub(super) fn abort(
         run.gates.clear();
         if !run.phase.is_abort() {
             run.gates.extend(undo_gate(state, run));
+            if context.level.has(GatedClusterFeature::UnfinishedWork) {
+                run.aborted_at = run.current_steps();
+            }
         }
         run.phase = RunPhase::Aborting;
         run.record_event(context.author, "abort");

@@ -41,6 +41,7 @@ pub(super) fn declare(
             format!("Members: {}.", join(group.definition.members.iter())),
         ));
     }
+    group.emergency.retain(|_, own| own.member != *member);
     let mut since = context.author.when;
     if let Some(MemberUnavailability::Lost { since: before, why }) = group.standings.get(member) {
         // Declaring a member lost again with a different reason replaces the stored reason. The group's history keeps

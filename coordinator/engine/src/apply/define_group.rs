@@ -84,6 +84,8 @@ pub(super) fn define(
                 holding: Default::default(),
                 doubted: Default::default(),
                 suspension: Default::default(),
+                emergency: Default::default(),
+                primary_lost_in: None,
                 defined: defined.unwrap_or(0),
                 record: Default::default(),
                 readiness: Default::default(),
@@ -187,6 +189,7 @@ pub(super) fn define(
         group.replication = crate::state::ReplicationState { failsafe, ..Default::default() };
     }
     group.replication.possibly_diverged.retain(|member| definition.members.contains(member));
+    group.emergency.retain(|host, _| definition.hosts.contains(host));
     group.repairs.retain(|repair, members| {
         members.retain(|member, _| definition.members.contains(member));
         definition.automatic.as_ref().is_some_and(|rule| rule.repairs.contains_key(repair))

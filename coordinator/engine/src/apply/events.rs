@@ -151,6 +151,7 @@ fn may_cause_events(command: &LogCommand) -> bool {
             | LogCommand::RemoveGroup { .. }
             | LogCommand::SetAutomatic { .. }
             | LogCommand::DeclareLost { .. }
+            | LogCommand::RecordEmergency { .. }
             | LogCommand::ConfirmPrimary { .. }
             | LogCommand::BookDrill { .. }
             | LogCommand::PutOffDrill { .. }

@@ -13,17 +13,20 @@ use baton_model::{
 
 use super::confirm_cause::truncate_text;
 use crate::{
-    level::GatedClusterFeature,
+    level::{FeatureLevel, GatedClusterFeature},
     progress::{changes_host, outstanding_undo},
     service_starts::ServiceStart,
     state::{
         Group, ReplicatedState, Run, RunPhase, TaskState, TaskStatus,
         run::{StepStatus, is_undo},
     },
+    supersession::is_takeover_step,
+    unfinished_work::{held_tasks, set_origin},
 };
 
 pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
-    let has_owed_steps = state.level.has(GatedClusterFeature::OwedSteps);
+    let level = state.level;
+    let has_owed_steps = level.has(GatedClusterFeature::OwedSteps);
     let Some((run, group)) = state.runs.get(id).zip(state.groups.get_mut(&id.group)) else { return };
     // A repair neither resolves an earlier rollback nor leaves work for an operator: its condition starts it again.
     if run.repair.is_some() && !(has_owed_steps && run.plan.runbook.as_str() == CATCH_UP) {
@@ -47,9 +50,9 @@ pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
     }
     let skipped = if run.transferred || run.phase == RunPhase::Succeeded {
         forget_superseded(group, run, has_owed_steps);
-        skipped_tasks(run)
+        skipped_tasks(run, level)
     } else if has_owed_steps {
-        skipped_undo(group, run)
+        skipped_undo(group, run, level)
     } else {
         return;
     };
@@ -62,12 +65,25 @@ pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
         {
             continue;
         }
-        let work =
-            SkippedHostTasks { run: id.clone(), since: at, transferred: run.transferred, member, tasks: Vec::new() };
+        let work = SkippedHostTasks {
+            run: id.clone(),
+            since: at,
+            transferred: run.transferred,
+            member,
+            tasks: Vec::new(),
+            is_held: false,
+        };
         let pending = group.skipped.entry(host).or_insert(work);
         pending.transferred |= run.transferred;
         pending.tasks.retain(|task| !tasks.contains(task));
         pending.tasks.extend(tasks);
+    }
+
+    for (_, task) in held_tasks(run, level) {
+        let is_same = |own: &SkippedTask| own.action == task.action && own.params == task.params;
+        if let Some(work) = group.skipped.get_mut(&task.host).filter(|work| work.tasks.iter().any(is_same)) {
+            work.is_held = true;
+        }
     }
 }
 
@@ -104,27 +120,35 @@ fn mutating_tasks(run: &Run) -> impl Iterator<Item = (&PlanStep, &TaskState)> {
     run.planned_tasks().filter(|(_, task)| task.attempt > 0 && changes_host(task))
 }
 
-fn skipped_tasks(run: &Run) -> BTreeMap<HostName, Vec<SkippedTask>> {
+fn skipped_tasks(run: &Run, level: FeatureLevel) -> BTreeMap<HostName, Vec<SkippedTask>> {
     let mut skipped: BTreeMap<HostName, Vec<SkippedTask>> = BTreeMap::new();
-    for (step, task) in mutating_tasks(run) {
+    // An undo action that the run has taken over becomes an owed step, which outlasts further moves.
+    let is_owed = |step: &PlanStep| {
+        level.has(GatedClusterFeature::UnfinishedWork)
+            && is_takeover_step(&step.id)
+            && step.tasks().iter().all(|own| ServiceStart::of(own).is_none())
+    };
+    for (step, task) in mutating_tasks(run).filter(|(step, _)| !is_owed(step)) {
         let was_unreachable = step.unreachable == UnreachableHostPolicy::Skip
             && task.report.is_none()
             && matches!(task.status, TaskStatus::Skipped { .. });
         if was_unreachable || skipped.contains_key(&task.host) {
-            skipped.entry(task.host.clone()).or_default().push(to_skipped(run.name_of(step).to_owned(), step, task));
+            let mut own = to_skipped(run.name_of(step).to_owned(), step, task);
+            set_origin(&own.action, &mut own.params, (&run.id, &step.id), level);
+            skipped.entry(task.host.clone()).or_default().push(own);
         }
     }
     skipped
 }
 
 /// Returns the undo tasks that an abort has given up on unreachable hosts.
-fn skipped_undo(group: &Group, run: &Run) -> BTreeMap<HostName, Vec<SkippedTask>> {
+fn skipped_undo(group: &Group, run: &Run, level: FeatureLevel) -> BTreeMap<HostName, Vec<SkippedTask>> {
     let tasks = run.steps.iter().filter(|(id, _)| is_undo(id)).flat_map(|(_, step)| &step.tasks);
     // An operator usually skips an undo task after it has failed, so such a task has a report.
     let is_given_up = |task: &&TaskState| matches!(task.status, TaskStatus::Skipped { .. }) && task.report.is_none();
     let hosts: BTreeSet<&HostName> = tasks.filter(is_given_up).map(|task| &task.host).collect();
     let mut skipped: BTreeMap<HostName, Vec<SkippedTask>> = BTreeMap::new();
-    for (step, task) in outstanding_undo(run, GatedClusterFeature::OwedSteps.level()) {
+    for (step, task) in outstanding_undo(run, level) {
         if hosts.contains(&task.host) && group.primary == run.plan.old {
             let name = format!("Undo \"{}\"", run.name_of(step));
             skipped

@@ -1,26 +1,28 @@
 //! Keeps the steps that a run has not completed after its role transfer. They are owed until the `catch-up` runbook or
-//! another run performs them, the role moves again, or an operator waives them. The starts of services on shared hosts
-//! outlast a move.
+//! another run performs them, or an operator waives them. `leftovers` decides what outlasts the next move.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use baton_model::{
-    ids::{RunId, StepId},
+    ids::RunId,
     outcome::Fault,
-    plan::{OwedSteps, PlanStage, PlanStep, PlannedTask, StepCondition, StepFailurePolicy, StepOperation},
+    plan::{OwedSteps, PlanStage, PlanStep, StepCondition, StepFailurePolicy, StepOperation},
     runbook::CATCH_UP,
 };
 
 use super::{LogApplyContext, confirm_cause::truncate_text, define_group::group_busy, group_not_found, record_history};
 use crate::{
     command::{ProposalResult, TaskSelector},
-    service_starts::ServiceStart,
+    level::{FeatureLevel, GatedClusterFeature},
     state::{Group, ReplicatedState, Run, RunPhase, StepHandover},
-    supersession::inherited_starts,
+    unfinished_work::{held_tasks, set_origin},
 };
+
+mod leftovers;
 
 /// Updates the group's owed steps after the run has finished.
 pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
+    let level = state.level;
     let Some((run, group)) = state.runs.get(id).zip(state.groups.get_mut(&id.group)) else { return };
     let (before, outdated) = match group.owed.take().map(Arc::unwrap_or_clone) {
         owed if run.transferred => (None, owed),
@@ -28,50 +30,43 @@ pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
     };
     let origin = before.as_ref().map(|owed| owed.run.clone());
     let owed = match before {
-        Some(owed) if run.plan.runbook.as_str() == CATCH_UP => Some(after_catch_up(owed, run)),
+        Some(owed) if run.plan.runbook.as_str() == CATCH_UP => Some(after_catch_up(owed, run, level)),
         before => {
             let before = before.map(|owed| without_repeated(owed, run));
-            before.filter(|owed| !owed.stages.is_empty()).or_else(|| left_by(group, run))
+            match (before.filter(|owed| !owed.stages.is_empty()), left_by(group, run, level)) {
+                // These may wait for an operator for days.
+                (Some(earlier), Some(mut own)) if leftovers::has_only_changes(&earlier) && !own.stages.is_empty() => {
+                    own.stages.extend(earlier.stages);
+                    own.held.extend(earlier.held);
+                    Some(own)
+                }
+                (earlier, own) => earlier.or(own),
+            }
         }
     };
-    let owed = with_starts(owed, run, outdated.as_ref());
-    group.owed = owed.filter(|owed| !owed.stages.is_empty()).map(Arc::new);
+
+    let mut owed = owed.unwrap_or_else(|| OwedSteps {
+        run: run.id.clone(),
+        since: outdated.as_ref().map(|owed| owed.since).or(run.ended).unwrap_or_default(),
+        cause: "an earlier run left them".to_owned(),
+        scope: run.plan.scope.clone(),
+        stages: Vec::new(),
+        held: BTreeSet::new(),
+    });
+    leftovers::add_starts(&mut owed, run, outdated.as_ref());
+    if level.has(GatedClusterFeature::UnfinishedWork) {
+        let superseded = run.plan.supersedes.as_ref().and_then(|id| state.runs.get(id));
+        leftovers::add_changes(&mut owed, run, superseded, outdated.as_ref());
+    }
+
+    group.owed = (!owed.stages.is_empty()).then(|| Arc::new(owed));
     if group.owed.is_none() {
         settle(state, origin.as_ref());
     }
 }
 
-/// Adds the starts of services that would otherwise be forgotten: those among the steps that `run` has `outdated` by
-/// moving the role, or those that it has taken over if it has ended earlier.
-fn with_starts(mut owed: Option<OwedSteps>, run: &Run, outdated: Option<&OwedSteps>) -> Option<OwedSteps> {
-    let earlier = outdated.iter().flat_map(|owed| &owed.stages).flat_map(|stage| &stage.steps);
-    let earlier = earlier.filter(|step| step.condition == StepCondition::Always);
-    let inherited = inherited_starts(run).filter(|_| !run.transferred).map(|(step, _)| step);
-    let starts = earlier.chain(inherited).flat_map(|step| step.tasks().iter().map(move |task| (step, task)));
-    let is_due = |task: &PlannedTask| {
-        let outlasts = |start: ServiceStart<'_>| !run.transferred || start.outlasts(&run.plan);
-        run.plan.member_of(&task.host).is_none() && ServiceStart::of(task).is_some_and(outlasts)
-    };
-    for ((step, task), number) in starts.filter(|(_, task)| is_due(task)).zip(1..) {
-        let owed = owed.get_or_insert_with(|| OwedSteps {
-            run: run.id.clone(),
-            since: outdated.map(|owed| owed.since).or(run.ended).unwrap_or_default(),
-            cause: "an earlier run left them".to_owned(),
-            scope: run.plan.scope.clone(),
-            stages: Vec::new(),
-        });
-        if !owed.stages.iter().flat_map(|stage| &stage.steps).any(|own| own.tasks().contains(task)) {
-            let id = StepId(format!("c{}.{number}", run.id.number));
-            let own = PlanStep::of_task(id.clone(), "", task.clone(), step.timeout);
-            let own = PlanStep { name: step.name.clone(), independent: Some(id.0), ..own };
-            owed.stages.push(PlanStage { precheck: false, steps: vec![own] });
-        }
-    }
-    owed
-}
-
 /// Returns the steps that `run` owes. Without a role transfer, those are only the sequences that it has postponed.
-fn left_by(group: &Group, run: &Run) -> Option<OwedSteps> {
+fn left_by(group: &Group, run: &Run, level: FeatureLevel) -> Option<OwedSteps> {
     let RunPhase::Aborted { note } = &run.phase else { return None };
     let postponed = run.postponed.as_ref().filter(|postponed| postponed.has_returned && run.undo.is_none());
     let first = match run.plan.transfer_stage() {
@@ -85,7 +80,7 @@ fn left_by(group: &Group, run: &Run) -> Option<OwedSteps> {
         run.postponed.as_ref().zip(stage.sequence()).is_some_and(|(postponed, name)| postponed.names.contains(name))
     };
     let stages = run.plan.stages.iter().enumerate().filter(|(number, stage)| *number >= first || is_postponed(stage));
-    let mut stages = unfinished_part(stages.map(|(_, stage)| stage), run);
+    let mut stages = unfinished_part(stages.map(|(_, stage)| stage), run, level);
     // Repairs and the `start` and `rejoin` runbooks bring such servers up to date from whatever state they are in.
     if group.definition.replication.is_some() {
         retain_steps(&mut stages, |step| !step.tasks().iter().any(|task| task.spec().acts_on_local_server()));
@@ -98,6 +93,7 @@ fn left_by(group: &Group, run: &Run) -> Option<OwedSteps> {
         cause: describe_cause(run, note),
         scope,
         stages,
+        held: held_tasks(run, level).map(|(step, _)| step.id.clone()).collect(),
     })
 }
 
@@ -114,11 +110,12 @@ fn describe_cause(run: &Run, note: &str) -> String {
     }
 }
 
-fn after_catch_up(mut owed: OwedSteps, run: &Run) -> OwedSteps {
+fn after_catch_up(mut owed: OwedSteps, run: &Run, level: FeatureLevel) -> OwedSteps {
     if !owed.is_performed_by(&run.plan) {
         return owed;
     }
-    owed.stages = unfinished_part(owed.stages.iter(), run);
+    owed.stages = unfinished_part(owed.stages.iter(), run, level);
+    owed.held.extend(held_tasks(run, level).map(|(step, _)| step.id.clone()));
     owed.scope.extend(run.registered.clone());
     if let RunPhase::Aborted { note } = &run.phase
         && run.postponed.is_some()
@@ -151,11 +148,14 @@ fn is_completed(run: &Run, step: &PlanStep) -> bool {
 }
 
 /// Returns the steps of `stages` that `run` has not completed, each without the hosts on which it has succeeded.
-fn unfinished_part<'p>(stages: impl Iterator<Item = &'p PlanStage>, run: &Run) -> Vec<PlanStage> {
+fn unfinished_part<'p>(stages: impl Iterator<Item = &'p PlanStage>, run: &Run, level: FeatureLevel) -> Vec<PlanStage> {
     let mut stages: Vec<PlanStage> = stages.cloned().collect();
     retain_steps(&mut stages, |step| !is_completed(run, step));
     for step in stages.iter_mut().flat_map(|stage| &mut stage.steps) {
         step.undo.clear();
+        if let StepOperation::Act { tasks } = &mut step.work {
+            tasks.iter_mut().for_each(|task| set_origin(&task.action, &mut task.params, (&run.id, &step.id), level));
+        }
         // The copy of the data may be outdated by the time that the step runs.
         step.overwrite.iter_mut().for_each(|overwrite| overwrite.saved_to = None);
         if step.on_failure == StepFailurePolicy::Rollback {
@@ -209,7 +209,7 @@ pub(super) fn waive(
     let group = state.groups.get_mut(&id.group).ok_or_else(|| group_not_found(&id.group))?;
     let Some(mut owed) = group.owed.as_deref().cloned() else { return Ok(ProposalResult::Already) };
     let is_selected = |step: &PlanStep| target.step.as_ref().is_none_or(|selected| *selected == step.id);
-    let steps = || owed.stages.iter().flat_map(|stage| &stage.steps);
+    let steps = || owed.steps();
     let list = |steps: Vec<&PlanStep>| Vec::from_iter(steps.iter().map(|step| step.id.to_string())).join(", ");
     let (all, waived) = (list(steps().collect()), list(steps().filter(|step| is_selected(step)).collect()));
     let is_approval = |step: &PlanStep| is_selected(step) && matches!(step.work, StepOperation::Approval { .. });

@@ -1,5 +1,5 @@
 //! Records that tasks are about to be sent to their hosts, and so may be running from now on. This is needed only for
-//! steps that skip unreachable hosts (`unreachable: skip`).
+//! steps that skip unreachable hosts (`unreachable: skip`), and for tasks that a repair must not repeat.
 
 use baton_model::{ids::TaskId, outcome::Fault};
 

@@ -187,6 +187,7 @@ pub(super) fn begin(
         postponed: None,
         handover: None,
         retry_of: options.retry_of.cloned(),
+        aborted_at: Vec::new(),
         undo: None,
         mark: context.index,
         history: VecDeque::new(),
@@ -407,6 +408,9 @@ fn check_transfer_allowed(state: &ReplicatedState, plan: &ExecutionPlan) -> Resu
             "Choose another member with --to.",
         ));
     }
+    let is_last_resort = state.level.has(GatedClusterFeature::ReturnedMembers)
+        && plan.is_failover()
+        && plan.overrides.contains_key("detached");
     for (member, status) in &group.standings {
         // With a `replication` section, the transfer requires a proof instead, which no other member can invalidate.
         let overridden =
@@ -445,7 +449,7 @@ fn check_transfer_allowed(state: &ReplicatedState, plan: &ExecutionPlan) -> Resu
                     ),
                 ));
             }
-            MemberUnavailability::Lost { .. } if member == new => {
+            MemberUnavailability::Lost { .. } if member == new && !is_last_resort => {
                 return Err(Fault::new(
                     btn::TARGET_LOST,
                     format!("{member} was declared lost and cannot become primary."),

@@ -31,6 +31,7 @@ pub(super) fn find(level: FeatureLevel, group: &Group, run: &Run) -> Result<Prom
             member: member.clone(),
             host: host.clone(),
             position,
+            is_replaying: replicas[host].is_replaying,
             fenced_by,
         })
     };

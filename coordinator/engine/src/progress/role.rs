@@ -96,6 +96,10 @@ pub(super) fn transfer(
     }
     group.doubted.clear();
     group.suspension.hosts.clear();
+    if run.plan.is_failover() && !std::mem::take(&mut group.emergency).is_empty() {
+        // Admission allows this only if those hosts are unreachable. One that returns is recorded again.
+        run.record_event(author, "emergency control has ended with the loss of its hosts");
+    }
     if detach_old {
         group
             .standings

@@ -131,6 +131,7 @@ pub(crate) fn record_replica_report(
     let Some(rule) = group.definition.replication.as_ref() else { return };
     let Some(operation) = run.task(id).and_then(|task| task.spec().replica) else { return };
     let Some(mut reported) = ReplicaState::from_result(data) else { return };
+    reported.is_replaying &= state.level.has(GatedClusterFeature::UnreplayedPositions);
     // A catch-up does not look at the server's own standbys, and the role transfer needs them.
     if let Some(earlier) = run.replication.replicas.get(&id.host).filter(|own| own.incarnation == reported.incarnation)
         && operation == CatchUp
@@ -201,7 +202,8 @@ pub(super) fn record_transfer(
         proof => {
             let stopped = run.replication.replicas.iter().filter(|(host, state)| {
                 let is_behind = state.position.as_ref().is_some_and(|position| proof.position.covers(position));
-                state.is_final && is_behind && replication.set.standbys.contains_key(*host)
+                // A standby reconnects only after it has replayed its backlog, and commits would wait for that.
+                state.is_final && !state.is_replaying && is_behind && replication.set.standbys.contains_key(*host)
             });
             standbys = stopped.map(|(host, state)| (host.clone(), state.incarnation.clone())).collect();
         }

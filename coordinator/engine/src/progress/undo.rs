@@ -24,6 +24,7 @@ use crate::{
         ReplicatedState, Run, RunPhase, StepState, TaskState, TaskStatus,
         run::{is_undo, undo_id},
     },
+    unfinished_work::set_origin,
 };
 
 /// Maximum number of tasks or steps listed in a run's final message. The history has all of them.
@@ -114,7 +115,10 @@ pub(crate) fn outstanding_undo(run: &Run, level: FeatureLevel) -> Vec<(&PlanStep
     for (step, (id, tasks)) in rounds.collect::<Vec<_>>().into_iter().rev() {
         let known = run.steps.get(&id).map_or(&[][..], |state| &state.tasks);
         let is_done = |task: &TaskState| known.iter().any(|own| own.host == task.host && has_succeeded(own));
-        outstanding.extend(tasks.into_iter().filter(|task| !is_done(task)).map(|task| (step, task)));
+        for mut task in tasks.into_iter().filter(|task| !is_done(task)) {
+            set_origin(&task.action, &mut task.params, (&run.id, &undo_id(&step.id, 0)), level);
+            outstanding.push((step, task));
+        }
     }
     outstanding
 }

@@ -5,6 +5,7 @@ use baton_model::{
     group::RepairRateLimit,
     ids::GroupName,
     plan::{RunbookKind, StepOperation},
+    runbook::CATCH_UP,
     time::{Moment, TimeSpan},
 };
 
@@ -21,9 +22,14 @@ impl ReplicatedState {
     /// preempts such a run.
     ///
     /// In a group with a `replication` section, an operator's run counts too if it rejoins a member with the runbook of
-    /// a repair. It may take hours or halt, and the group must survive other failures meanwhile.
+    /// a repair, and so does an operator's catch-up in any group. Either may take hours or halt, and the group must
+    /// survive other failures meanwhile.
     pub fn open_repair(&self, name: &GroupName) -> Option<RepairTarget> {
         let (run, definition) = (self.open_run(name)?, &self.groups.get(name)?.definition);
+        let is_catch_up = run.plan.runbook.as_str() == CATCH_UP && !definition.runbooks.contains_key(&run.plan.runbook);
+        if is_catch_up && run.repair.is_none() && self.level.has(GatedClusterFeature::UnfinishedWork) {
+            return Some(RepairTarget { name: run.plan.runbook.clone(), member: run.plan.old.clone() });
+        }
         if run.repair.is_some() || definition.replication.is_none() || run.plan.transfer_stage().is_some() {
             return run.repair.clone();
         }
@@ -98,7 +104,10 @@ impl ReplicatedState {
         let priority = |repair: &RepairTarget| group.repair_rule(&repair.name).map(|rule| rule.priority);
         let is_slow = run.repair.is_some() && now.since(run.started.when) >= SLOW_REPAIR;
         let is_peer = priority(repair) == priority(&open) && repair.member != open.member;
-        priority(repair) > priority(&open) || (is_peer && is_slow && group.is_first_chance_of_standby(repair))
+        let is_operators_catch_up = run.repair.is_none() && open.name.as_str() == CATCH_UP;
+        (is_operators_catch_up && repair.name != open.name)
+            || priority(repair) > priority(&open)
+            || (is_peer && is_slow && group.is_first_chance_of_standby(repair))
     }
 }
 

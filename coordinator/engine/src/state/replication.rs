@@ -216,6 +216,9 @@ pub struct PromotionProof {
     pub member: MemberName,
     pub host: HostName,
     pub position: ReplicationPosition,
+    /// Whether that server has not replayed `position` yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_replaying: bool,
     /// The standbys whose stopped replication keeps the old primary from committing. Empty if the proof rests on the
     /// old primary's own log instead.
     pub fenced_by: BTreeSet<HostName>,

@@ -94,6 +94,9 @@ pub struct Run {
     /// The finished run whose retry has started this one. Since feature level 9.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_of: Option<RunId>,
+    /// The steps at which an operator has aborted the run. Since feature level 9.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub aborted_at: Vec<StepId>,
     /// The undo steps that remain; the last in the list runs next. Set during an abort, once all hosts have confirmed
     /// that their tasks have stopped.
     pub undo: Option<Vec<StepId>>,

@@ -19,6 +19,7 @@ use crate::{
     progress::{changing_tasks, outstanding_undo},
     service_starts::ServiceStart,
     state::{ReplicatedState, Run, TaskState},
+    unfinished_work::{is_overtaken, needs_origin},
 };
 
 /// The id of the step that [`start_stopped_target`] adds.
@@ -47,13 +48,12 @@ pub fn restoring_tasks(run: &Run, plan: &ExecutionPlan, level: FeatureLevel) -> 
         |step: &PlanStep, host: &HostName| step.tasks().iter().any(|task| task.host == *host && is_planned(task));
     let is_restorable = |task: &PlannedTask| {
         let member = plan.member_of(&task.host);
-        let is_replaced = member != plan.new && member.is_some_and(|own| own == plan.old || own == run.plan.old);
-        let is_database = task.spec().acts_on_local_server() || task.spec().has(Capability::ConnectsToDatabase);
+        let was_replaced = member != plan.new && member.as_ref() == Some(&run.plan.old);
         let is_due = match ServiceStart::of(task) {
             Some(start) => !start.is_decided_by(plan),
             None => !run.transferred && !is_planned(task),
         };
-        !is_replaced && !is_database && is_due
+        !was_replaced && !is_overtaken(task, plan) && is_due
     };
     let restoring = |name: String, task: &TaskState| RestoringTask {
         name,
@@ -70,7 +70,8 @@ pub fn restoring_tasks(run: &Run, plan: &ExecutionPlan, level: FeatureLevel) -> 
         !run.transferred || plan.new.as_ref() == Some(&run.plan.old) || unfinished_start(run, undo).is_some()
     };
     let undo = outstanding_undo(run, level).into_iter();
-    let undo = undo.filter(|(step, task)| !is_repeated(step, &task.host) && is_wanted(task));
+    let undo = undo
+        .filter(|(step, task)| (needs_origin(task.spec(), level) || !is_repeated(step, &task.host)) && is_wanted(task));
     let undo = undo.map(|(step, task)| restoring(format!("Undo \"{}\" of {}", run.name_of(step), run.id), &task));
     let starts = outstanding_starts(run)
         .map(|(step, task)| restoring(format!("Finish \"{}\" of {}", run.name_of(step), run.id), task));
@@ -139,7 +140,7 @@ pub(crate) fn with_takeover_steps(state: &ReplicatedState, plan: &ExecutionPlan)
             let step = PlanStep { independent: Some(format!("{} on {}", run.id, task.host)), ..step };
             plan.stages.insert(place_of_start(&plan, &task.host), stage(step));
         } else {
-            // An undo action assumes that the role has not moved, so it runs first and is never retried.
+            // An undo action assumes that the role has not moved, so it runs first and no repair retries it.
             let timeout = timeout.min(UNDO_TIMEOUT_MAX);
             first_steps.push(PlanStep { on_failure: StepFailurePolicy::Continue, timeout, ..step });
         }

@@ -6,11 +6,12 @@ use std::{fs, path::Path};
 use baton_engine::level::FeatureLevel;
 use baton_model::action::{ActionSpec, Capability, SPECS};
 
-const READ_BY_ENGINE: [Capability; 11] = [
+const READ_BY_ENGINE: [Capability; 12] = [
     Capability::ConcernsStandby,
     Capability::ConnectsToDatabase,
     Capability::Follows,
     Capability::PromotesWithProof,
+    Capability::RestoresFiles,
     Capability::RunsOnce,
     Capability::RunsProgram,
     Capability::StartsServer,
@@ -24,6 +25,7 @@ fn row(spec: &ActionSpec) -> String {
     let mut row = format!("{} level {} {:?} {}", spec.name, spec.level, spec.effect, spec.timeout);
     row.extend(READ_BY_ENGINE.iter().filter(|own| spec.has(**own)).map(|own| format!(" {own:?}")));
     row.extend(spec.replica.map(|operation| format!(" replica:{operation:?}")));
+    row.extend(spec.repeatable_with.map(|names| format!(" repeatable:{}", names.join(","))));
     row + if spec.needs_forced_run() { " forced\n" } else { "\n" }
 }
 

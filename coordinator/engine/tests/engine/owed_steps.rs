@@ -3,7 +3,7 @@
 use baton_engine::command::{AutomaticFailoverAction, LogCommand};
 use baton_model::{
     ids::{RunId, StepId},
-    outcome::TaskOutcome::{Changed, Failed},
+    outcome::TaskOutcome::{Changed, Failed, Unknown},
     plan::{DataOverwriteDeclaration, ExecutionPlan, PlanStep, StepOperation},
 };
 
@@ -203,9 +203,16 @@ fn owed_approval_keeps_its_author_across_repair_and_retry() {
     let definition = with_repairs(definition(&["db1", "db2"]));
     fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
     let approval = step_with("3", StepOperation::Approval { text: String::new() });
-    let run = fixture.start(vec![vec![transfer("1", false)], vec![action_step("2", &["h2"])], vec![approval]]);
-    fixture.report(&run, "2@h2#1", Failed);
+    let steps = vec![
+        vec![transfer("1", false)],
+        vec![action_step("0", &["h2"])],
+        vec![action_step("2", &["h2"])],
+        vec![approval],
+    ];
+    let run = fixture.start(steps);
+    fixture.report(&run, "0@h2#1", Failed);
     fixture.abort(&run);
+    fixture.skip(&run, Some("0"), None);
     let repair = start_catch_up(&mut fixture);
     fixture.report(&repair, "2@h2#1", Changed);
 
@@ -214,4 +221,40 @@ fn owed_approval_keeps_its_author_across_repair_and_retry() {
     let approve = LogCommand::ConfirmStep { run: retry, step: StepId("3".to_owned()) };
     assert_eq!(code(&fixture.propose(approve.clone())), "BTN-0117");
     assert_eq!(code(&fixture.propose_as(operator("ben"), "", None, approve)), "done");
+}
+
+fn retriable(fixture: &EngineFixture) -> Vec<String> {
+    let retriable = fixture.state.groups[&group()].retriable_steps();
+    retriable.iter().flat_map(|own| own.steps()).map(|step| step.id.to_string()).collect()
+}
+
+#[test]
+fn step_with_unknown_outcome_is_retried_only_if_repeatable() {
+    for (is_repeatable, expected) in [(true, vec!["2"]), (false, vec![])] {
+        let mut fixture = EngineFixture::at_level(9);
+        let definition = with_repairs(definition(&["db1", "db2"]));
+        fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+        let mut hook = of("hook", "2", &["h2"]);
+        if let StepOperation::Act { tasks } = &mut hook[0].work {
+            tasks[0].action = "exec.run".to_owned();
+            tasks[0].params = serde_json::json!({ "repeatable": is_repeatable });
+        }
+
+        let run = fixture.start(vec![vec![transfer("1", false)], hook]);
+        fixture.report(&run, "2@h2#1", Unknown);
+        fixture.propose(LogCommand::CallOffRun { run, why: "left to catch-up".to_owned() });
+
+        assert_eq!(owed(&fixture), "2@h2");
+        assert_eq!(retriable(&fixture), expected);
+    }
+}
+
+#[test]
+fn aborted_step_holds_back_only_its_own_sequence() {
+    let mut fixture = EngineFixture::at_level(9);
+    let sequences = [of("dns", "2", &["h2"]), of("dns", "3", &["h2"]), of("pool", "4", &["h3"])];
+    let run = fixture.start([vec![transfer("1", false)]].into_iter().chain(sequences).collect());
+    fixture.abort(&run);
+    assert!(fixture.run_to_completion());
+    assert_eq!(retriable(&fixture), ["4"]);
 }

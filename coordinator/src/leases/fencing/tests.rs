@@ -211,6 +211,7 @@ fn lease_report(index: u64) -> LeaseReport {
         policy_error: None,
         wants_suspension: false,
         is_suspended: false,
+        emergency: None,
     }
 }
 
@@ -363,6 +364,7 @@ fn order_on(host: &str) -> PendingTaskOrder {
         since: Moment(0),
         unreachable: UnreachableHostPolicy::Skip,
         dispatched: false,
+        needs_record: false,
     }
 }
 

@@ -2,11 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use baton_engine::failure_detection::{
-    CoordinatorHealthReport, CounterEvidence, FailureDetectionInput, PrimaryVerdict, StandbyLogins,
-    failure_shared_with, is_reported, judge_primary,
+use baton_engine::{
+    assign::lease_holders,
+    failure_detection::{
+        CoordinatorHealthReport, CounterEvidence, FailureDetectionInput, PrimaryVerdict, StandbyLogins,
+        failure_shared_with, is_reported, judge_primary,
+    },
+    state,
 };
 use baton_model::{
+    group::Group,
     ids::{HostName, MemberName},
     outcome::Fault,
     time::TimeSpan,
@@ -68,6 +73,18 @@ impl AutomaticFailoverMonitor {
         Some(Fault::new(btn::STANDBY_NOT_READY, message, "Nothing was stopped. Look for a common cause."))
     }
 
+    /// Whether a primary whose agent is silent may still serve.
+    pub async fn may_primary_serve(&self, group: &state::Group, definition: &Group) -> bool {
+        if group.primary_database_host().is_some() {
+            return !self.check_logins(&definition.name, SLOW_LOGIN_TIMEOUT).await.succeeded.is_empty();
+        }
+
+        let components = Vec::from_iter(definition.components.keys());
+        let hosts = BTreeSet::from_iter(lease_holders(group));
+        !group.suspension.hosts.is_empty()
+            || !self.check_silent_hosts(group, definition, &components, &hosts).await.is_empty()
+    }
+
     pub(super) async fn judge(
         &self,
         monitored: &MonitoredFailoverPolicy,
@@ -113,7 +130,8 @@ impl AutomaticFailoverMonitor {
 
         let is_silent = |host: &&HostName| failure.reports.iter().any(|report| !report.connected.contains(*host));
         let silent: BTreeSet<&HostName> = monitored.hosts.values().flatten().filter(is_silent).collect();
-        evidence.serving.extend(self.check_silent_hosts(&group, monitored, &silent).await);
+        let watched = Vec::from_iter(monitored.policy.condition.components());
+        evidence.serving.extend(self.check_silent_hosts(&group, &monitored.group, &watched, &silent).await);
         for (host, reason) in evidence.serving.iter_mut().filter(|(host, _)| silent.contains(host)) {
             reason.push_str(&format!(", so check baton-agent on {host} first"));
         }

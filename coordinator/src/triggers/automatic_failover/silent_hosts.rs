@@ -6,15 +6,15 @@ use baton_engine::state;
 use baton_model::{
     action::{ActionSpec, Capability},
     assignment::{AssignedComponent, HostRole, PROBE_TRIAL, ProbeTrial},
-    group::ComponentProbe,
-    ids::HostName,
+    group::{ComponentProbe, Group},
+    ids::{ComponentName, HostName},
     time::TimeSpan,
 };
 use baton_planner::assign::assignments;
 use futures::future::join_all;
 use serde_json::json;
 
-use super::{AutomaticFailoverMonitor, MonitoredFailoverPolicy, host_loss::SLOW_LOGIN_TIMEOUT};
+use super::{AutomaticFailoverMonitor, host_loss::SLOW_LOGIN_TIMEOUT};
 use crate::{blocking, state::definitions};
 
 const CONNECT_TIMEOUT: TimeSpan = TimeSpan::from_secs(1);
@@ -29,21 +29,18 @@ struct RemoteProbes {
 }
 
 impl RemoteProbes {
-    fn of(monitored: &MonitoredFailoverPolicy, address: &str, components: &[AssignedComponent]) -> Self {
+    fn of(group: &Group, watched: &[&ComponentName], address: &str, components: &[AssignedComponent]) -> Self {
         let stops = |component: &AssignedComponent, capabilities: &[Capability]| {
             component.stop.as_ref().is_some_and(|stop| ActionSpec::of(&stop.action).has_any(capabilities))
         };
         let stops_server = components.iter().any(|component| stops(component, &[Capability::StopsServer]));
-        let is_watched = |component: &&AssignedComponent| {
-            monitored.policy.condition.components().any(|watched| *watched == component.component)
-        };
 
         let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
         let mut probes = Self::default();
-        for component in components.iter().filter(is_watched) {
+        for component in components.iter().filter(|own| watched.contains(&&own.component)) {
             // Once a lease has stopped the service, a probe that still passes must not hold the failover back.
-            let shows_service = monitored.group.lease.is_none()
-                || stops(component, &[Capability::StopsService, Capability::StopsProcesses]);
+            let shows_service =
+                group.lease.is_none() || stops(component, &[Capability::StopsService, Capability::StopsProcesses]);
             match &component.probe {
                 Ok(ComponentProbe::Tcp(tcp)) if tcp.host == address && shows_service => {
                     probes.ports.push(format!("{host}:{}", tcp.port));
@@ -69,10 +66,10 @@ impl AutomaticFailoverMonitor {
     pub(super) async fn check_silent_hosts(
         &self,
         group: &state::Group,
-        monitored: &MonitoredFailoverPolicy,
+        definition: &Group,
+        watched: &[&ComponentName],
         silent: &BTreeSet<&HostName>,
     ) -> BTreeMap<HostName, String> {
-        let definition = &monitored.group;
         let hosts: Vec<&HostName> =
             silent.iter().copied().filter(|host| group.primary_database_host() != Some(host)).collect();
         if hosts.is_empty() {
@@ -84,7 +81,7 @@ impl AutomaticFailoverMonitor {
         let checks = hosts.into_iter().map(|host| async move {
             let address = &definition.hosts.get(host)?.address;
             let RemoteProbes { ports, commands, command_ports } =
-                RemoteProbes::of(monitored, address, &assigned.get(host)?.components);
+                RemoteProbes::of(definition, watched, address, &assigned.get(host)?.components);
             if !ports.is_empty() {
                 return self.try_ports(host, ports).await;
             }

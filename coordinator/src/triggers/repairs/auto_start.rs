@@ -49,7 +49,8 @@ pub struct AutoStartAttempt {
 
 fn repair_of(state: &ReplicatedState, group: &state::Group) -> Option<(RepairTarget, RepairDefinition)> {
     let repair = RepairTarget { name: AUTO_START.parse().ok()?, member: group.primary.clone() };
-    let is_allowed = state.level.has(GatedClusterFeature::AutoStart) && group.unsettled.is_none();
+    let is_allowed =
+        state.level.has(GatedClusterFeature::AutoStart) && group.unsettled.is_none() && group.emergency.is_empty();
     let rule = group.repair_rule(&repair.name).filter(|_| is_allowed)?;
     let definition = RepairDefinition {
         when: "its agent has stopped it, and the role has not moved".to_owned(),

@@ -14,7 +14,8 @@ pub(super) fn find(
     is_connected: impl Fn(&HostName) -> bool,
 ) -> Option<(RepairTarget, RepairDefinition)> {
     let repair = RepairTarget { name: CATCH_UP.parse().ok()?, member: group.primary.clone() };
-    let hosts = group.skipped.keys().filter(|host| group.definition.hosts.contains(*host) && is_connected(host));
+    let hosts = group.skipped.iter().filter(|(_, work)| !work.is_held).map(|(host, _)| host);
+    let hosts = hosts.filter(|host| group.definition.hosts.contains(*host) && is_connected(host));
     let candidates: Vec<Option<&HostName>> =
         group.retriable_steps().iter().map(|_| None).chain(hosts.map(Some)).collect();
     let host = candidates.get(usize::try_from(group.last_run).ok()?.checked_rem(candidates.len())?)?;

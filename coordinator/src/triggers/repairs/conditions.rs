@@ -292,6 +292,8 @@ impl<'a> GroupObservations<'a> {
         let desired = group.replication.desired_set(rule, &group.primary, is_usable, &self.replicas, level)?;
         let (set, setting) = (&group.replication.set, &self.replicas.get(rule.hosts.get(&group.primary)?)?.quorum);
         let is_recorded = (set.required_acks, &set.standbys) == (desired.required_acks, &desired.standbys);
-        Some(set.is_changing || !is_recorded || *setting != Some(desired.quorum()))
+        // A rejoin must not be preempted for the change that it is making itself.
+        let is_unfinished = set.is_changing && group.active_run().is_none();
+        Some(is_unfinished || !is_recorded || *setting != Some(desired.quorum()))
     }
 }

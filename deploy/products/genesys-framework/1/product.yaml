@@ -119,7 +119,7 @@ let:
   new_address: ${new[item].address}
   # Parts of the "expect" of mssql.ag.role.
   others_secondary: replicas.all(r, has(replicas[r].role) && (r == primary || replicas[r].role == 'SECONDARY'))
-  all_present: size(replicas[primary].databases) == ${database_count}
+  all_present: size(replicas[primary].databases) >= ${database_count}
   all_online: replicas[primary].databases.all(d, replicas[primary].databases[d].state == 'ONLINE')
   is_synchronized: replicas[primary].databases[d].synchronization_state in ['SYNCHRONIZED', 'SYNCHRONIZING']
   all_synchronized: replicas[primary].databases.all(d, ${is_synchronized})

@@ -25,9 +25,10 @@ steps:
       argv: "${make_read_only.argv}"
       expect: exit_code == 0 || ${is_server_down}
   # In this order, because MariaDB deletes the relay log when a thread starts while both are stopped.
+  # A former primary has no replication configured, which is error 1200.
   - name: Stop receiving from the old primary
     on: new.db
-    exec.run: { argv: [-e, START SLAVE SQL_THREAD; STOP SLAVE IO_THREAD] }
+    exec.run: { argv: [-e, START SLAVE SQL_THREAD; STOP SLAVE IO_THREAD], expect: "exit_code == 0 || ${accepted_data_loss} && stderr.contains('ERROR 1200')" }
     undo: { exec.run: { argv: [-e, START SLAVE] } }
   # The applied GTID must equal the received one: "has read all relay log" appears while parallel workers still have transactions queued.
   # If data loss is accepted, the wait also ends when the replica has failed or is delayed, or has no received GTID to compare.

@@ -24,9 +24,10 @@ steps:
     unreachable: skip
     timeout: 10s
     exec.run: { argv: "${client}", stdin: "${make_read_only.stdin}", expect: "exit_code == 0 || ${is_server_down}" }
+  # A former primary has no replication configured, which is error 1200.
   - name: Stop receiving from the old primary
     on: new.db
-    exec.run: { argv: "${client}", stdin: START REPLICA SQL_THREAD; STOP REPLICA IO_THREAD }
+    exec.run: { argv: "${client}", stdin: START REPLICA SQL_THREAD; STOP REPLICA IO_THREAD, expect: "exit_code == 0 || ${accepted_data_loss} && stderr.contains('ERROR 1200')" }
     undo: { exec.run: { argv: "${client}", stdin: START REPLICA } }
   # If data loss is accepted, the wait also ends when the replica has failed or is delayed.
   - name: Apply the relay log

@@ -6,7 +6,7 @@ kind: forced
 steps:
   - { name: Stop replication on the new primary, on: new.database, timeout: 5m, replica.stop_replication: {}, undo: { replica.resume_replication: {} } }
   - role.transfer: {}
-  - { name: "Promote the new primary, allowing data loss", on: new.database, replica.force_promote: {} }
+  - { name: "Promote the new primary, allowing data loss", on: new.database, timeout: 6m, replica.force_promote: {} }
   - hook: after_promote
   - include: repoint_standbys
   - include: archive_wal

@@ -8,6 +8,8 @@ let:
   needs_proof: ${!accepted_data_loss}
   needs_old_primary: ${proof == null}
   target_is_behind: ${proof != null && proof.member != new.name}
+  target_is_replaying: ${proof != null && proof.member == new.name && has(proof.is_replaying)}
+  target_is_down: ${target != null && !has(target.replica.incarnation)}
   most_advanced: { host: "${group.members[proof.member].database.address}", port: "${vars.port}", user: "${vars.replicator}", password: "${replication_password}" }
 blocks:
   read_old_primary:
@@ -24,7 +26,14 @@ blocks:
   fetch_wal:
     steps:
       - { name: Fetch missing WAL from the most advanced server, when: target_is_behind, on: new.database, timeout: 5m, replica.catch_up: { upstream: "${most_advanced}" } }
+      - { name: Wait until the new primary has replayed its WAL, when: target_is_replaying, on: new.database, timeout: 1h, replica.catch_up: {} }
+  # The last server that is left may be one that Baton has stopped.
+  start_target:
+    steps:
+      - { name: Read the state of the new primary, on: new.database, on_failure: continue, timeout: 5s, replica.status: {}, register: target }
+      - { name: Start the new primary as a standby, when: target_is_down, on: new.database, on_failure: rollback, timeout: 1h, pg.start: { role: standby } }
 steps:
+  - { include: start_target, when: accepted_data_loss }
   - name: Stop replication on the standbys
     on: [new.database, others.database]
     unreachable: skip
@@ -39,6 +48,7 @@ steps:
   - { include: read_old_primary, with: { timeout: 30s }, when: accepted_data_loss, unreachable: skip, on_failure: continue }
   - { include: fetch_wal, when: accepted_data_loss, on_failure: continue }
   - role.transfer: {}
+  - { name: Start the new primary if it stopped during the wait for fencing, when: accepted_data_loss, on: new.database, on_failure: continue, pg.start: { role: standby } }
   # The first commit needs a synchronous standby, so the standbys follow during the promotion.
   - together:
       - { name: Promote the new primary, when: needs_proof, on: new.database, replica.promote: {} }

@@ -117,6 +117,7 @@ pub struct ExecRunParams {
 
 spec! {
     ExecRunParams = "exec.run", Mutating, level: 1, timeout: 600, [RunsProgram, RunsOnce, StopsComponent],
+        repeatable_with: Some(&["repeatable", "creates", "unless"]),
         executes: COMMAND_PARAMETERS,
         parameter_levels: &[(5, &["expect"])],
         expect: Some(COMMAND_VARIABLES);
@@ -314,6 +315,7 @@ impl ExecPowershellParams {
 spec! {
     ExecPowershellParams = "exec.powershell", Mutating, level: 1, timeout: 600, [RunsOnce],
         executes: &["run"],
+        repeatable_with: Some(&["repeatable", "get"]),
         expect: Some(ExpectVariables { names: &["result"], examples: "result.State == 'Online'" }),
         parser_checks_expect: false;
     policy: |p, needs| {

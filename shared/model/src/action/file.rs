@@ -214,10 +214,24 @@ spec! {
 pub struct FileRestoreParams {
     /// The absolute path of the file, such as `/etc/shop/db.conf`.
     pub path: String,
+    /// The earlier run whose step this one performs. The coordinators set it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<TaskOrigin>,
+}
+
+/// A step of an earlier run of the same group.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TaskOrigin {
+    /// The run's number.
+    pub run: u64,
+    /// The step, such as `4` or `4/undo`.
+    pub step: String,
 }
 
 spec! {
-    FileRestoreParams = "file.restore", Mutating, level: 1, timeout: 60, [EditsFiles];
+    FileRestoreParams = "file.restore", Mutating, level: 1, timeout: 60, [EditsFiles, RestoresFiles],
+        parameter_levels: &[(9, &["origin"])];
     policy: |p, needs| needs.path(&p.path);
     check: |p, name| check_path(name, &p.path);
 }

@@ -101,6 +101,7 @@ pub struct HttpRequestParams {
 spec! {
     HttpRequestParams = "http.request", Mutating, level: 7, timeout: 60, [],
         executes: &["method", "url", "body"],
+        repeatable_with: Some(&["repeatable", "unless"]),
         expect: Some(RESPONSE_VARIABLES);
     policy: |p, needs| {
         needs.declared.push(PolicyRequirement::Url(p.url.clone()));

@@ -84,7 +84,8 @@ params! {
 }
 
 params! {
-    /// Disconnects a standby from its upstream, waits until it has replayed its WAL, and reports its final position.
+    /// Disconnects a standby from its upstream, and reports its final position. If its replay is far behind, or it
+    /// accepts no connections yet, the position comes from its WAL files.
     ///
     /// - Registers: the [proof](replica.md#proofs).
     ///

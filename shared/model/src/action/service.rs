@@ -151,7 +151,8 @@ pub struct ServiceRestartParams {
 }
 
 spec! {
-    ServiceRestartParams = "service.restart", Mutating, level: 1, timeout: 300, [StartsService, StopsService];
+    ServiceRestartParams = "service.restart", Mutating, level: 1, timeout: 300, [StartsService, StopsService],
+        repeatable_with: Some(&[]);
     policy: |p, needs| needs.service(&p.name, &p.manager, p.ready.as_ref());
     check: |p, name| check_service(name, &p.manager, p.ready.as_ref());
 }

@@ -35,6 +35,8 @@ pub struct ActionSpec {
     pub replica: Option<ReplicaOperation>,
     /// Whether the action replaces its host's copy of the data, given these parameters.
     pub overwrites_data: fn(&Value) -> bool,
+    /// The parameters of which one makes the action safe to repeat. `None` if it always is.
+    pub repeatable_with: Option<&'static [&'static str]>,
     /// The path to the parameter with the user's query, which must have no side effects.
     pub query_parameter: Option<&'static [&'static str]>,
     /// A text parameter whose value always comes from an earlier step.
@@ -78,6 +80,8 @@ pub enum Capability {
     /// Assigns an address, or removes it with `absent`.
     HoldsAddress,
     EditsFiles,
+    /// Reads files that its run has saved. In a later run, the `origin` parameter names that run.
+    RestoresFiles,
     /// Runs the user's program. When it skips the program, it reports an exit code of success.
     RunsProgram,
     /// Reports no data if its work is already done, so the result of the run that did the work applies.
@@ -150,6 +154,7 @@ impl ActionSpec {
         database: None,
         replica: None,
         overwrites_data: |_| false,
+        repeatable_with: None,
         query_parameter: None,
         run_time_parameter: None,
         planned_alternative: None,
@@ -177,6 +182,11 @@ impl ActionSpec {
     /// Whether the action works on the database server of its own host.
     pub fn acts_on_local_server(&self) -> bool {
         self.replica.is_some() || self.has(Capability::UsesLocalServer)
+    }
+
+    pub fn is_repeatable(&self, params: &Value) -> bool {
+        let is_set = |name: &&str| !matches!(params[*name], Value::Null | Value::Bool(false));
+        self.repeatable_with.is_none_or(|names| names.iter().any(is_set))
     }
 
     pub fn is_read_only(&self) -> bool {

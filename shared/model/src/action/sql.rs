@@ -205,6 +205,7 @@ pub struct SqlExecParams {
 spec! {
     SqlExecParams = "sql.exec", Mutating, level: 1, timeout: 60, [ConnectsToDatabase, RunsOnce],
         executes: &["statements"],
+        repeatable_with: Some(&["repeatable", "unless"]),
         query_parameter: Some(&["unless", "sql"]);
     policy: |p, needs| needs.connection(&p.connection);
     check: |p, _| check_connection(&p.connection);

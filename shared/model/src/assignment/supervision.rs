@@ -16,6 +16,24 @@ pub struct SupervisionSettings {
     pub server_probes: BTreeSet<ComponentName>,
     /// No run has moved the role away from this host, so a component that already runs here is not an old primary.
     pub was_never_primary: bool,
+    /// The coordinators know that this host is under emergency control.
+    #[serde(skip_serializing_if = "super::is_false")]
+    pub is_emergency_recorded: bool,
+    /// The primary's host is lost, so this standby may be the last server.
+    #[serde(skip_serializing_if = "super::is_false")]
+    pub is_primary_lost: bool,
+    /// This host's part of the `start` runbook, for emergency control. Empty if the agent can reverse every stop action.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub start_steps: Vec<LocalStep>,
+}
+
+/// A step that a host can perform without a run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocalStep {
+    pub name: String,
+    pub action: String,
+    pub params: serde_json::Value,
+    pub timeout: TimeSpan,
 }
 
 /// How a primary confirms its role while no coordinator does.

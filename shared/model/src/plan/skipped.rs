@@ -1,14 +1,14 @@
 //! Steps that a finished run did not complete. They are stored until the built-in `catch-up` runbook executes them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{ExecutionPlan, PlanStage};
+use super::{ExecutionPlan, PlanStage, PlanStep};
 use crate::{
-    ids::{MemberName, RunId},
+    ids::{MemberName, RunId, StepId},
     runbook::CATCH_UP,
     time::{Moment, TimeSpan},
 };
@@ -23,13 +23,19 @@ pub struct OwedSteps {
     /// The variables of the run's plan, and the results of its steps.
     pub scope: BTreeMap<String, Value>,
     pub stages: Vec<PlanStage>,
+    /// The steps that only an operator may start again. Since feature level 9.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub held: BTreeSet<StepId>,
 }
 
 impl OwedSteps {
+    pub fn steps(&self) -> impl Iterator<Item = &PlanStep> {
+        self.stages.iter().flat_map(|stage| &stage.steps)
+    }
+
     /// Whether `plan` is a catch-up of these steps. One for a single host has none of them.
     pub fn is_performed_by(&self, plan: &ExecutionPlan) -> bool {
-        let mut owed = self.stages.iter().flat_map(|stage| &stage.steps);
-        plan.runbook.as_str() == CATCH_UP && owed.any(|step| plan.steps().any(|own| own.id == step.id))
+        plan.runbook.as_str() == CATCH_UP && self.steps().any(|step| plan.steps().any(|own| own.id == step.id))
     }
 }
 
@@ -47,6 +53,9 @@ pub struct SkippedHostTasks {
     /// repeats the later tasks that the host has already run. For example, if a service stop was skipped, the later
     /// start must run again after it, or the service would stay down.
     pub tasks: Vec<SkippedTask>,
+    /// Whether only an operator may start these tasks again. Since feature level 9.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

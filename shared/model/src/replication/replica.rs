@@ -73,6 +73,9 @@ pub struct ReplicaState {
     pub position: Option<ReplicationPosition>,
     /// Whether `position` is the end of the server's log, and the server neither writes nor receives more.
     pub is_final: bool,
+    /// Whether a standby has received its final position, but has not replayed it yet. Since feature level 9.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_replaying: bool,
     /// Whether a standby is streaming from its upstream, and has not diverged from it.
     pub is_streaming: bool,
     /// Whether a standby replays with a configured delay.

@@ -12,6 +12,7 @@ use super::{
 use crate::{
     alert::Alert,
     assignment::ComponentHealth,
+    assignment::EmergencyHost,
     author::ChangeAuthor,
     config_drift::ConfigDrift,
     digest::Digest,
@@ -95,6 +96,9 @@ pub struct GroupView {
     /// primary is treated as unconfirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disputed: Option<String>,
+    /// The hosts under emergency control.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub emergency: BTreeMap<HostName, EmergencyHost>,
     /// See [`super::ClusterView::recovery_obstacle`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_obstacle: Option<super::RecoveryObstacle>,

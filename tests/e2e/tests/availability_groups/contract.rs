@@ -3,7 +3,11 @@
 use anyhow::{Result, ensure};
 use baton_lab::{
     cluster::TestBatonCluster,
-    genesys::{GenesysInstallation, GenesysSite, installation::NAME},
+    genesys::{
+        GenesysInstallation, GenesysSite,
+        installation::NAME,
+        site::{COMPONENTS, PROXY, SITE_SCS},
+    },
     pom::{self as pom_lab, AvayaPomLab},
     sqlserver::{SERVICE, SqlServerEndpoint, SqlServerSimulationController, writer},
 };
@@ -149,6 +153,13 @@ impl ProductLab for Genesys {
         let site = GenesysSite::BOTH[member];
         if loss == Loss::Host {
             self.lab.boot(site)?;
+            // These are not exclusive, so they start with their hosts. A failover waits for them.
+            for (machine, service) in [(site.apps(), SITE_SCS), (site.apps(), PROXY), (site.backup(), PROXY)]
+                .into_iter()
+                .chain(COMPONENTS.map(|(name, _)| (site.apps(), name)))
+            {
+                self.lab.genesys.fleet.service(&machine, service, "start").await?;
+            }
         }
         self.lab.genesys.fleet.service(&site.node(), SERVICE, "start").await.map(drop)
     }

@@ -40,8 +40,8 @@ pub struct Lab {
     pub installation: DataMoverInstallation,
     /// The keys of the events that the checks have inserted.
     events: Vec<i32>,
-    /// The epoch that ended in a failover, which may lose its last jobs.
-    lossy_epoch: Option<i64>,
+    /// The epochs that ended in a failover, which may lose their last jobs.
+    lossy_epochs: Vec<i64>,
     _directory: TempDir,
 }
 
@@ -52,7 +52,7 @@ impl Lab {
         let mut installation = driver::build(directory.path(), &options).await;
         drive(&mut installation, &["run", NAME, "configure"], async |_, _| {}).await;
         let client = installation.start_client().expect("a client");
-        Self { client, installation, events: Vec::new(), lossy_epoch: None, _directory: directory }
+        Self { client, installation, events: Vec::new(), lossy_epochs: Vec::new(), _directory: directory }
     }
 
     async fn wait_for_events(&self, side: DataMoverSite) -> Result<()> {
@@ -89,7 +89,9 @@ impl ProductLab for Lab {
 
     async fn lose(&mut self, member: usize, loss: Loss) -> Result<()> {
         let side = DataMoverSite::BOTH[member];
-        self.lossy_epoch = Some(self.client.wait_for_accepted_jobs(side.server(), 1, TIMEOUT).await?.epoch);
+        if !self.installation.data_mover.running_on(side).is_empty() {
+            self.lossy_epochs.push(self.client.wait_for_accepted_jobs(side.server(), 1, TIMEOUT).await?.epoch);
+        }
         match loss {
             Loss::Server => self.installation.data_mover.kill_repository(side).map(drop),
             Loss::Host => self.installation.crash(side).map(drop),
@@ -114,7 +116,7 @@ impl ProductLab for Lab {
         self.events.push(data_mover.repository(side).add_event("contract").await?);
         for holder in if side == Primary { &[Primary, Secondary][..] } else { &[Secondary] } {
             self.wait_for_events(*holder).await?;
-            let durable = acknowledged.iter().filter(|job| Some(job.epoch) != self.lossy_epoch);
+            let durable = acknowledged.iter().filter(|job| !self.lossy_epochs.contains(&job.epoch));
             let kept = checker::check_durability(durable, &data_mover.repository(*holder).jobs().await?);
             ensure!(kept.missing.is_empty() && kept.altered.is_empty(), "{holder:?}: {kept:?}");
         }

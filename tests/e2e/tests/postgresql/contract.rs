@@ -83,7 +83,15 @@ impl ProductLab for Lab {
     async fn restart(&mut self, member: usize, loss: Loss) -> Result<()> {
         match loss {
             Loss::Server => Ok(()),
-            Loss::Host => self.pair.boot(member),
+            Loss::Host => {
+                // Version 1 leaves it to the boot or the operator to start the target of a failover.
+                let [own, other] = [member, 1 - member].map(|member| &self.pair.world.servers[member]);
+                if self.pair.world.product_version == 1 && other.postmaster().is_none() {
+                    std::fs::write(own.data().join("standby.signal"), "")?;
+                    own.boot()?;
+                }
+                self.pair.boot(member)
+            }
         }
     }
 

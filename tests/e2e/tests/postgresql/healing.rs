@@ -4,7 +4,9 @@ mod archive;
 mod availability;
 mod clients;
 mod commit_obstacles;
+mod dead_ends;
 mod detection;
+mod emergency;
 mod failsafe;
 mod faults;
 mod fixture;
@@ -29,6 +31,7 @@ mod stray_copies;
 mod takeover;
 mod unattended;
 mod witness;
+mod workload;
 
 mod long {
     mod aliases;

@@ -6,6 +6,7 @@ mod your_application;
 
 mod long {
     mod ansible;
+    mod emergency;
     mod lab;
     mod power_fencing;
     mod production;

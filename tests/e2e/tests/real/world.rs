@@ -110,11 +110,12 @@ impl VirtualHostTestEnvironment {
     /// Puts a service under Baton's control, starts it on the first host, and starts clients for both hosts.
     pub fn take_over(&mut self, service: &PackagedService) -> Result<()> {
         self.cluster.wait_for_agents(&HOSTS, TIMEOUT)?;
+        // Installing its package may have started the service on both hosts, and a new group file stops nothing.
+        self.hosts[HOSTS[1]].run(120, &["systemctl", "stop", service.unit])?;
         // Apply the group with automatic failover off, because the component is not running yet and would trigger a
         // failover.
         self.apply(service, "off")?;
         self.run_cli(&["run", service.name, "start", "--yes", "--reason", "the first day"])?;
-        // Wait until the service runs on the first host only. Installing its package may have started it on both hosts.
         self.wait_until_stable(service, HOSTS[0])?;
         self.clients.start(&self.network, service)?;
         self.host_history.insert(service.name, vec![HOSTS[0]]);

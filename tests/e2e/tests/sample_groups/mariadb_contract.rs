@@ -59,7 +59,7 @@ async fn check_contract(flavor: Flavor, case: Case) {
     );
     let tls = db.servers[1].replica_status(TLS_OPTIONS).expect("a replica");
     let clients = MariaDbWriteClients::start(&db.servers);
-    let mut lab = Lab { clients, db, tls, commits: 0, at_risk: BTreeSet::new() };
+    let mut lab = Lab { clients, db, tls, commits: 0, at_risk: BTreeSet::new(), is_down: [false; 2] };
     contract::check(&mut lab, case).await.expect("the contract holds");
 }
 
@@ -70,6 +70,7 @@ struct Lab {
     commits: usize,
     /// The acknowledged orders that the replica lacked when the primary was lost.
     at_risk: BTreeSet<String>,
+    is_down: [bool; 2],
 }
 
 impl Lab {
@@ -90,21 +91,37 @@ impl ProductLab for Lab {
         self.db.group.name
     }
 
+    fn former_primary_options(&self) -> &str {
+        "--override replica=test"
+    }
+
     async fn lose(&mut self, member: usize, loss: Loss) -> Result<()> {
         if loss == Loss::Host {
             self.db.group.world.cluster.kill_agent(HOSTS[member]);
         }
         ensure!(self.db.servers[member].kill());
         let _paused = self.clients.pause();
-        self.at_risk.extend(self.missing_orders(1 - member)?);
+        self.is_down[member] = true;
+        if !self.is_down[1 - member] {
+            self.at_risk.extend(self.missing_orders(1 - member)?);
+        }
         Ok(())
     }
 
     async fn restart(&mut self, member: usize, loss: Loss) -> Result<()> {
-        // The manual leaves this to the operator after a failover, and the alert names the statement.
-        self.db.group.wait_for_alert("serving/events");
-        self.db.sql(1 - member, "ALTER EVENT shop.tick ENABLE");
-        self.db.restart(member);
+        self.is_down[member] = false;
+        if self.is_down[1 - member] {
+            self.db.restart(member);
+            self.at_risk.extend(self.missing_orders(member)?);
+        } else {
+            // The manual leaves this to the operator after a failover, and the alert names the statement.
+            if self.db.servers[1 - member].sql("SELECT status FROM information_schema.events")?.contains("DISABLED") {
+                self.db.group.wait_for_alert("serving/events");
+                self.db.sql(1 - member, "ALTER EVENT shop.tick ENABLE");
+            }
+            self.db.restart(member);
+        }
+
         let world = &mut self.db.group.world;
         if loss == Loss::Host { world.cluster.start_agent(&world.registry, HOSTS[member]) } else { Ok(()) }
     }

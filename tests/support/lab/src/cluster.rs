@@ -334,6 +334,13 @@ impl TestBatonCluster {
         Ok(())
     }
 
+    /// Runs a subcommand of `baton-agent` on a host.
+    pub fn agent_command(&self, host: &str, arguments: &[&str]) -> Result<std::process::Output> {
+        let node = self.agents.get(host).with_context(|| format!("unknown agent {host}"))?;
+        let mut command = self.network.command(&node.name, &node.program);
+        Ok(command.arg("--config").arg(&node.config).args(arguments).env("BATON_SYSTEMD", "off").output()?)
+    }
+
     /// Kills only the agent with SIGKILL. Its child processes keep running.
     pub fn kill_agent(&mut self, host: &str) {
         if let Some(mut daemon) = self.agents.get_mut(host).and_then(|node| node.daemon.take()) {

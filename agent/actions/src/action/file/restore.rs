@@ -68,23 +68,25 @@ fn is_restored(current: &FileSnapshot, saved: &OriginalFileMetadata, bytes: &[u8
 #[async_trait]
 impl HostAction for FileRestoreAction {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let requested_path = self.0.path.clone();
-        run_file_operation(context, move |worker| observe_restore(&worker.allowed_path(&requested_path)?, worker)).await
+        let params = self.0.clone();
+        run_file_operation(context, move |worker| observe_restore(&params, worker)).await
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let requested_path = self.0.path.clone();
-        Ok(run_file_operation(context, move |worker| restore(&worker.allowed_path(&requested_path)?, worker)).await?)
+        let params = self.0.clone();
+        Ok(run_file_operation(context, move |worker| restore(&params, worker)).await?)
     }
 }
 
-fn observe_restore(path: &Path, worker: &FileOperationWorker<'_>) -> Result<DryRunObservation, Fault> {
-    if worker.originals.is_dry_run() {
+fn observe_restore(params: &RestoreParameters, worker: &FileOperationWorker<'_>) -> Result<DryRunObservation, Fault> {
+    let path = &worker.allowed_path(&params.path)?;
+    let originals = &worker.originals.for_origin(params.origin.as_ref(), path)?;
+    if originals.is_dry_run() {
         let reason =
             format!("the content to restore to {} is known only after the run has changed the file", path.display());
         return Ok(DryRunObservation::CannotTell { why: reason });
     }
-    let Some((saved, bytes)) = undo_store::find_original(&worker.originals, path)? else {
+    let Some((saved, bytes)) = undo_store::find_original(originals, path)? else {
         return Ok(DryRunObservation::InPlace { note: format!("this run has not changed {}", path.display()) });
     };
     let current = worker.read(path)?;
@@ -102,9 +104,11 @@ fn observe_restore(path: &Path, worker: &FileOperationWorker<'_>) -> Result<DryR
     Ok(DryRunObservation::Differs { change })
 }
 
-fn restore(path: &Path, worker: &FileOperationWorker<'_>) -> Result<ActionSuccess, Fault> {
+fn restore(params: &RestoreParameters, worker: &FileOperationWorker<'_>) -> Result<ActionSuccess, Fault> {
+    let path = &worker.allowed_path(&params.path)?;
+    let originals = &worker.originals.for_origin(params.origin.as_ref(), path)?;
     let unchanged = |summary: String| ActionSuccess { summary, changed: Some(false), ..ActionSuccess::default() };
-    let Some((saved, bytes)) = undo_store::find_original(&worker.originals, path)? else {
+    let Some((saved, bytes)) = undo_store::find_original(originals, path)? else {
         return Ok(unchanged(format!("this run did not change {}", path.display())));
     };
     let mut before: Option<FileSnapshot> = None;
@@ -115,9 +119,9 @@ fn restore(path: &Path, worker: &FileOperationWorker<'_>) -> Result<ActionSucces
         }
         let mut summary = format!("restored {}", path.display());
         if let Some(now) = &current.bytes
-            && !undo_store::is_known_content(&worker.originals, path, &sha256(now))?
+            && !undo_store::is_known_content(originals, path, &sha256(now))?
         {
-            let at = undo_store::save_overwritten(&worker.originals, path, now)?;
+            let at = undo_store::save_overwritten(originals, path, now)?;
             summary.push_str(&format!(
                 "; it had been modified externally, and that version was saved as {}",
                 at.display()

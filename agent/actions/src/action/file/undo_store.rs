@@ -7,7 +7,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use baton_model::outcome::Fault;
+use baton_model::{action::file::TaskOrigin, outcome::Fault};
 use baton_platform::atomic_file::{self, AtomicWriteOptions};
 use serde::{Deserialize, Serialize};
 
@@ -46,10 +46,29 @@ pub struct FileUndoStore {
 impl FileUndoStore {
     pub fn of(context: &ActionContext) -> Self {
         let step = context.task().map(|task| task.step.to_string()).unwrap_or_default();
+        Self::of_step(context.run_directory(), &step)
+    }
+
+    fn of_step(run_directory: Option<impl AsRef<Path>>, step: &str) -> Self {
         // An undo step uses the originals saved by the step that it undoes, so strip the suffix: `4/undo` becomes `4`.
         let own = step.split("/undo").next().unwrap_or_default().to_owned();
-        let directory = context.run_directory().map(|run| run.join(ORIGINALS_DIRECTORY));
+        let directory = run_directory.map(|run| run.as_ref().join(ORIGINALS_DIRECTORY));
         Self { directory, is_undo: own != step, step: own }
+    }
+
+    /// Returns the store from which to restore `path`: that of the run of `origin`, unless only this run has changed it.
+    pub fn for_origin(&self, origin: Option<&TaskOrigin>, path: &Path) -> Result<Self, Fault> {
+        let Some((origin, own_run)) = origin.zip(self.directory.as_deref().and_then(Path::parent)) else {
+            return Ok(self.clone());
+        };
+        let run_directory = own_run.with_file_name(origin.run.to_string());
+        let earlier = Self::of_step(Some(&run_directory), &origin.step);
+
+        if earlier.is_undo && !run_directory.exists() {
+            let message = format!("cannot restore {}: this host has no files of run {}.", path.display(), origin.run);
+            return Err(Fault::new(btn::ORIGINAL_FILE_IO, message, "Check the file by hand, then skip the step."));
+        }
+        Ok(if earlier.is_undo || find_original(&earlier, path)?.is_some() { earlier } else { self.clone() })
     }
 
     pub fn is_dry_run(&self) -> bool {

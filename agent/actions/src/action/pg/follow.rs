@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use super::{
     server::{
         POLL_INTERVAL_MAX,
+        closed_standby::wait_until_stuck,
         conninfo::{application_name, conninfo_value},
         open_session,
         recovery_limits::describe_low_limit,
@@ -174,7 +175,11 @@ impl PgFollowContext<'_> {
             context.output().line(format!("restarting {}, to apply recovery_target_timeline = latest", server.name));
             stop_standby(server, context).await?;
         }
-        let status = match self.start_standby().await? {
+        let started = tokio::select! {
+            started = self.start_standby() => started?,
+            Some(diverged) = self.find_divergence_while_closed(own, fork) => return Ok(Some(diverged)),
+        };
+        let status = match started {
             StandbyStart::Running(status) => *status,
             StandbyStart::RecoveryFailed(cause) => {
                 return Ok(Some(StandbyStartOutcome::Impossible(format!("its recovery fails: {cause}"))));
@@ -255,6 +260,13 @@ impl PgFollowContext<'_> {
                 })));
             }
         }
+    }
+
+    /// A diverged standby gets no WAL, so it never opens if it needs more for that.
+    async fn find_divergence_while_closed(&self, timeline: u32, fork: Option<Lsn>) -> Option<StandbyStartOutcome> {
+        let fork = fork?;
+        let (status, end) = wait_until_stuck(self.server, self.context).await.ok()?;
+        (self.server.timeline(&status.control) == timeline && end > fork).then(|| self.diverged(end, fork))
     }
 
     async fn is_on_timeline(&self, upstream_identity: &UpstreamServerIdentity) -> Result<bool, Fault> {

@@ -12,7 +12,7 @@ use baton_model::{
 
 use super::{
     server::{find_and_inspect, open_session},
-    start::start,
+    start::{or_closed, start},
     stop::stop_standby,
 };
 use crate::{
@@ -53,7 +53,10 @@ pub(super) async fn despite_hung_restore_command<Work: Future<Output = Result<Ac
 /// Older versions have no wait event for the command, so this looks for a child of the startup process.
 async fn is_hung(location: &PgServer, context: &ActionContext) -> Result<bool, Fault> {
     let (server, status) = find_and_inspect(location, context).await?;
-    let startup: Option<i32> = open_session(&server, &status, context).await?.row(STARTUP_PID_QUERY, &[]).await?.get(0);
+    let startup: Option<i32> = match status.is_closed_standby() {
+        true => status.child("startup").map(|process| process.pid),
+        false => open_session(&server, &status, context).await?.row(STARTUP_PID_QUERY, &[]).await?.get(0),
+    };
     let mut children = processes::all().await?.into_iter().filter(|process| Some(process.parent) == startup);
     // A promotion removes `standby.signal` before it runs `recovery_end_command`.
     Ok(status.has_standby_signal && children.any(|child| processes::age(child.pid) >= Some(HUNG_AFTER)))
@@ -65,6 +68,6 @@ async fn restart_without_restore_command(location: &PgServer, context: &ActionCo
     server.save_wal_sources(&before, None, None, true)?;
     server.write_settings(&before, &[("restore_command", "")])?;
     stop_standby(&server, context).await?;
-    let after = start(&server, PgRole::Standby, context).await?;
+    let after = or_closed(start(&server, PgRole::Standby, context), &server, context).await?;
     Ok(server.continue_incarnation(&before, &after)?)
 }

@@ -25,7 +25,7 @@ use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
     host::{
         postgres::PgSession,
-        postmaster::{LocalPgServerStatus, PgControlState, PgServerMode},
+        postmaster::{LocalPgServer, LocalPgServerStatus, PgControlState, PgServerMode},
         processes::Signal,
     },
 };
@@ -134,7 +134,7 @@ async fn promote(
     if !context.is_undo() && server.auto_conf_value(SYNCHRONOUS_STANDBY_NAMES).is_some_and(|names| !names.is_empty()) {
         server.write_settings(status, &[(SYNCHRONOUS_STANDBY_NAMES, "")])?;
     }
-    let promoted = promote_and_wait(&standby, &reason).await?;
+    let promoted = promote_and_wait(server, status, Some(session), &reason, context).await?;
     checkpoint_new_timeline(session, context).await;
     Ok(promoted)
 }
@@ -148,16 +148,20 @@ pub(super) async fn checkpoint_new_timeline(session: &PgSession, context: &Actio
 
 /// Requests the promotion, and waits until the server accepts writes. `reason` says why the promotion is safe.
 pub(super) async fn promote_and_wait(
-    standby: &ConnectedServer<'_>,
+    server: &LocalPgServer,
+    status: &LocalPgServerStatus,
+    session: Option<&PgSession>,
     reason: &str,
+    context: &ActionContext,
 ) -> Result<ActionSuccess, ActionFailure> {
-    let ConnectedServer { server, status, session, context } = standby;
     let started = Instant::now();
     server.promote(status)?;
     let (mut backoff, mut last_reload, mut last_conflict_check) =
         (PollBackoff::up_to(PROMOTION_POLL_INTERVAL), started, started);
     while server.control(context.lookup_timeout()).await?.state != PgControlState::InProduction {
-        last_conflict_check = resolve_conflict(session, last_conflict_check, context).await;
+        if let Some(session) = session {
+            last_conflict_check = resolve_conflict(session, last_conflict_check, context).await;
+        }
         if last_reload.elapsed() >= RELOAD_INTERVAL {
             if status.postmaster().is_none_or(|postmaster| !postmaster.is_alive()) {
                 let message = format!("{} stopped during its promotion", server.name);
@@ -181,7 +185,10 @@ pub(super) async fn promote_and_wait(
     let status = server.inspect(context.lookup_timeout()).await?;
     // Warn about replication slots that remain from when this server was a standby. They were usually created by
     // Patroni. No other runbook step checks this server's slots.
-    let slots = slots::format_slot_warnings(&server.name, session).await;
+    let slots = match session {
+        Some(session) => slots::format_slot_warnings(&server.name, session).await,
+        None => String::new(),
+    };
     let timeline = server.timeline(&status.control);
     let summary = format!("promoted {} to timeline {timeline} in {took} ms{slots}", server.name);
     Ok(ActionSuccess::changed(summary, wal_end_json(server, &status, "primary", None)))

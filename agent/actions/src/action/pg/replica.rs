@@ -24,12 +24,14 @@ use crate::{
 
 mod catch_up;
 mod check_upstream;
+mod closed_standby;
 mod promote;
 pub(super) mod quorum;
 mod resume_replication;
 mod status;
 mod stop;
 mod stop_replication;
+pub(super) mod unmanaged;
 
 /// The name of PostgreSQL's only log in a [`ReplicationPosition`].
 const WAL_STREAM: &str = "wal";
@@ -38,13 +40,12 @@ const CATCH_UP_APPLICATION_NAME: &str = "baton_catch_up";
 
 impl<'a> ConnectedServer<'a> {
     /// Connects if `is_expected` accepts the server's status. `role` describes that status for the error message.
-    async fn open(
-        location: &PgServer,
+    async fn expect(
+        (server, status): (LocalPgServer, LocalPgServerStatus),
         role: &str,
         is_expected: fn(&LocalPgServerStatus) -> bool,
         context: &'a ActionContext,
     ) -> Result<Self, Fault> {
-        let (server, status) = find_and_inspect(location, context).await?;
         if !is_expected(&status) {
             let message = format!("{} is not a running {role}: {}", server.name, status.describe());
             return Err(Fault::new(
@@ -57,7 +58,13 @@ impl<'a> ConnectedServer<'a> {
     }
 
     async fn open_standby(location: &PgServer, context: &'a ActionContext) -> Result<Self, Fault> {
-        Self::open(location, "standby", LocalPgServerStatus::is_running_standby, context).await
+        Self::expect(
+            find_and_inspect(location, context).await?,
+            "standby",
+            LocalPgServerStatus::is_running_standby,
+            context,
+        )
+        .await
     }
 
     fn replay_position(&self, replayed: Lsn) -> ReplicationPosition {

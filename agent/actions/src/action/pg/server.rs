@@ -14,6 +14,7 @@ use crate::{
 };
 
 pub mod archive;
+pub mod closed_standby;
 pub mod conflict;
 pub mod conninfo;
 pub mod obstacles;
@@ -28,6 +29,7 @@ pub mod state;
 pub mod torn_record;
 pub mod upstream;
 pub mod wal_end;
+pub mod wal_reader;
 
 /// Maximum interval between polls.
 pub const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);

@@ -1,6 +1,6 @@
 //! The `pg.start` action, which starts a server in a given role.
 
-use std::time::Duration;
+use std::{mem::ManuallyDrop, time::Duration};
 
 use async_trait::async_trait;
 use baton_model::{
@@ -15,8 +15,8 @@ use tokio::time::Instant;
 
 use super::{
     server::{
-        POLL_INTERVAL_MAX, find_and_inspect, recovery_limits::find_low_limits, standby_end::read_standby_wal_end,
-        wal_end_json,
+        POLL_INTERVAL_MAX, closed_standby::wait_until_stuck, find_and_inspect, recovery_limits::find_low_limits,
+        standby_end::read_standby_wal_end, wal_end_json,
     },
     stop::{kill_processes, state_timeout_failure},
 };
@@ -25,7 +25,7 @@ use crate::{
     host::{
         postmaster::{LocalPgServer, LocalPgServerStatus, PgServerMode},
         processes::Signal,
-        services,
+        services::{self, ServiceManager},
     },
 };
 
@@ -56,7 +56,11 @@ impl HostAction for PgStartParams {
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
-        let status = start_with(&server, self.role, StartUrgency::InOutage, context).await?;
+        let started = start_with(&server, self.role, StartUrgency::InOutage, context);
+        let status = match self.role {
+            PgRole::Primary => started.await?,
+            PgRole::Standby => or_closed(started, &server, context).await?,
+        };
         let summary = format!("started {}: {}", server.name, status.describe());
         Ok(ActionSuccess { summary, data: build_start_result(&server, &status, context).await?, changed: None })
     }
@@ -64,6 +68,10 @@ impl HostAction for PgStartParams {
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
         let (server, status) = find_and_inspect(&self.server, context).await?;
         build_start_result(&server, &status, context).await
+    }
+
+    fn verifies_effect(&self) -> bool {
+        true
     }
 
     fn repeatable_without_check(&self) -> bool {
@@ -96,6 +104,23 @@ pub(super) async fn start(
     context: &ActionContext,
 ) -> Result<LocalPgServerStatus, ActionFailure> {
     start_with(server, role, StartUrgency::OutsideOutage, context).await
+}
+
+/// Waits for the start of a standby, or until it has replayed its WAL and still accepts no connections.
+pub(super) async fn or_closed(
+    started: impl Future<Output = Result<LocalPgServerStatus, ActionFailure>>,
+    server: &LocalPgServer,
+    context: &ActionContext,
+) -> Result<LocalPgServerStatus, ActionFailure> {
+    // If the server cannot be examined, the start reports why.
+    let (status, end) = tokio::select! {
+        started = started => return started,
+        Ok(stuck) = wait_until_stuck(server, context) => stuck,
+    };
+
+    context.output().line(format!("{} has replayed its WAL up to {end}, but accepts no connections yet", server.name));
+    server.remove_temporary_settings()?;
+    Ok(status)
 }
 
 async fn start_with(
@@ -192,6 +217,8 @@ async fn start_as_configured(
                 started = manager.start(&server.service, context) => drop(started?),
                 Some(status) = wait_until_running(server, role, context) => return Ok(status),
             }
+        } else if role == PgRole::Standby {
+            start_detached(manager, server, context).await?;
         } else {
             manager.start(&server.service, context).await?;
         }
@@ -209,6 +236,34 @@ async fn start_as_configured(
             return Err(state_timeout_failure(server, &status));
         }
     }
+}
+
+/// Runs the start command so that it continues if this future is dropped. It may wait for a standby that opens only after
+/// its promotion, and killing it would kill the server too.
+async fn start_detached(
+    manager: Box<dyn ServiceManager>,
+    server: &LocalPgServer,
+    context: &ActionContext,
+) -> Result<(), ActionFailure> {
+    let own = context.detach(context.time_left()).map_err(|error| server.file_access_fault(&error))?;
+    let cancel = own.cancel_token().clone();
+    let service = server.service.clone();
+    let mut task = tokio::spawn(async move {
+        // Nor must the exit of this process kill it.
+        let mut start = ManuallyDrop::new(manager.start(&service, &own));
+        let started = start.as_mut().await;
+        drop(ManuallyDrop::into_inner(start));
+        started.map(drop)
+    });
+
+    let ended = match context.cancel_token().run_until_cancelled(&mut task).await {
+        Some(ended) => ended,
+        None => {
+            cancel.cancel();
+            task.await
+        }
+    };
+    ended.map_err(|error| Fault::new(btn::PG_START_FAILED, format!("cannot start {}: {error}", server.name), ""))?
 }
 
 /// Returns `None` if that cannot be determined in time. The service manager's result then decides.

@@ -79,7 +79,14 @@ async fn query_state(
         delay_ms: Some(0),
         ..PgServerState::default()
     };
-    if snapshot.mode() == PgServerMode::Down {
+    // Such a standby opens only after a rejoin or a promotion, which must not wait for a session.
+    let is_stuck = snapshot.is_closed_standby()
+        && snapshot.child("walreceiver").is_none()
+        && snapshot.child("startup").is_some_and(|startup| startup.is_sleeping());
+    if is_stuck {
+        state.role = PgServerRole::StoppedStandby;
+    }
+    if is_stuck || snapshot.mode() == PgServerMode::Down {
         state.cannot_commit = describe_full_disk(server, context).await?;
         let summary = format!("{}: {}", server.name, snapshot.describe());
         return Ok((state, summary, String::new(), ServerReplication::Down));

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use baton_model::{
-    action::pg::PgServer,
+    action::{ActionSpec, Capability, pg::PgServer},
     assignment::{ComponentHealth, HostRole, ProbeEvidence},
 };
 
 use super::{ComponentRunningState, ComponentSupervisor, RETRY_MAX};
 use crate::{
-    action::pg::CommitTester, assignments::server_of, host_state::RequiredComponentStop, probe::ProbeResult,
-    runner::ActionRunner,
+    action::pg::CommitTester, assignments::server_of, host::postmaster::LocalPgServer,
+    host_state::RequiredComponentStop, probe::ProbeResult, runner::ActionRunner,
 };
 
 /// As long as the product's own probe waits for a hung server.
@@ -80,6 +80,35 @@ impl ComponentSupervisor {
         let detail = "it ran before the group file was applied, so the agent does not stop it";
         self.report_health(ComponentHealth::Intruding, detail, None);
         Some(self.probe_interval().min(RETRY_MAX))
+    }
+
+    /// Leaves a standby alone that someone has promoted while the primary is lost. Returns whether it does.
+    pub(super) async fn spare_if_last_server(&mut self) -> bool {
+        let key = &self.recorder.key;
+        let is_primary_lost = self
+            .host_state
+            .read(|state, _| state.assigned().of(&key.0).is_some_and(|own| own.supervision.is_primary_lost));
+        let is_task_running = *self.host_state.watch_task_running().borrow();
+        let has_disk = self.performer.host.simulator.is_none();
+        if !is_primary_lost || is_task_running || !has_disk {
+            return false;
+        }
+
+        let Some(server) = server_of(&self.watched) else {
+            let is_stopped_by_command = self
+                .watched
+                .stop
+                .as_ref()
+                .is_some_and(|stop| ActionSpec::of(&stop.action).has(Capability::RunsProgram));
+            let has_server = self.host_state.read(|state, _| {
+                state.assigned().of(&key.0).is_some_and(|own| own.components.iter().any(|own| server_of(own).is_some()))
+            });
+            return is_stopped_by_command && !has_server && self.host_state.spare_last_server(key);
+        };
+
+        // A server that cannot be examined is stopped. So is one that is down, which marks it as a standby.
+        let status = async { LocalPgServer::find(&server, COMMIT_TIMEOUT).await?.inspect(COMMIT_TIMEOUT).await };
+        status.await.is_ok_and(|own| own.postmaster().is_some()) && self.host_state.spare_last_server(key)
     }
 
     /// Records that the server is a standby, as the file says, although its stop action cannot tell.

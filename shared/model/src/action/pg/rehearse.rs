@@ -138,6 +138,7 @@ impl PgRehearseParams {
 
 spec! {
     PgRehearseParams = "pg.rehearse", Transient, level: 8, timeout: 86_400, [Rehearses, LinuxOnly],
+        repeatable_with: Some(&[]),
         executes: &["restore", "checks"];
     policy: |p, needs| {
         needs.postgres(&p.server);

@@ -46,13 +46,19 @@ pub enum Fault {
     FailoverWithoutDns,
     /// The primary loses power while PgBouncer is stopped.
     FailoverWithoutPgBouncer,
+    /// The primary loses power while the replay of a standby is slow.
+    FailoverWithSlowStandby,
+    /// All hosts lose power, and boot again.
+    TotalPowerLoss,
 }
 
 impl Fault {
     /// The faults that [`HealingGroup::end_faults`] ends, and that can hit a server in any state.
     pub const CRASHES: [Self; 5] =
         [Self::PowerLoss, Self::KilledServer, Self::FrozenServer, Self::Isolation, Self::CutLink];
-    pub const OTHERS: [Self; 18] = [
+    pub const OTHERS: [Self; 20] = [
+        Self::FailoverWithSlowStandby,
+        Self::TotalPowerLoss,
         Self::FrozenDisk,
         Self::FullDisk,
         Self::ReadOnly,
@@ -99,7 +105,10 @@ impl Fault {
 
     pub fn applies_to(self, is_primary: bool) -> bool {
         match self {
-            Self::UnknownSynchronousStandby | Self::ExhaustedConnections => is_primary,
+            Self::UnknownSynchronousStandby
+            | Self::ExhaustedConnections
+            | Self::FailoverWithSlowStandby
+            | Self::TotalPowerLoss => is_primary,
             Self::PausedReplay | Self::StrayCopy => !is_primary,
             _ => is_primary || self.route().is_none(),
         }
@@ -137,7 +146,10 @@ impl InjectedFault {
     pub fn is_healed(self) -> bool {
         Fault::CRASHES.contains(&self.fault)
             || self.fault.route().is_some()
-            || self.fault == Fault::UnknownSynchronousStandby
+            || matches!(
+                self.fault,
+                Fault::UnknownSynchronousStandby | Fault::FailoverWithSlowStandby | Fault::TotalPowerLoss
+            )
             || (self.fault == Fault::FrozenDisk && self.is_primary)
     }
 
@@ -155,6 +167,8 @@ impl InjectedFault {
             Fault::PowerLoss
             | Fault::Isolation
             | Fault::CutLink
+            | Fault::FailoverWithSlowStandby
+            | Fault::TotalPowerLoss
             | Fault::FailoverWithoutDns
             | Fault::FailoverWithoutPgBouncer => names_host || says(NO_QUORUM),
             Fault::KilledServer | Fault::FrozenServer => names_host,
@@ -183,6 +197,16 @@ impl InjectedFault {
         let undo: FaultUndo = match self.fault {
             Fault::PowerLoss => return group.power_off(host).map(|()| None),
             Fault::KilledServer => return group.servers[host].power_off().map(|()| None),
+            Fault::FailoverWithSlowStandby => {
+                // The first standby is the preferred target.
+                group.servers[if host == SERVERS - 1 { host - 1 } else { SERVERS - 1 }].freeze_process("startup");
+                group.wait_for_writer()?;
+                return group.power_off(host).map(|()| None);
+            }
+            Fault::TotalPowerLoss => {
+                (0..SERVERS).try_for_each(|host| group.power_off(host))?;
+                return group.end_faults().map(|()| None);
+            }
             Fault::FrozenServer => {
                 group.servers[host].freeze();
                 return Ok(None);

@@ -6,6 +6,7 @@
 
 use std::{
     env,
+    sync::atomic::Ordering,
     time::{Duration, Instant},
 };
 
@@ -19,10 +20,11 @@ use rand::{
 };
 
 use super::{
-    faults::{APPLICATION_ROLE, Fault, InjectedFault},
+    faults::{Fault, InjectedFault},
     fixture::{DiskLayout, HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, SERVERS, with_group},
     routing::Route,
     witness::Witness,
+    workload,
 };
 
 /// The product's limits assume that faults are rare.
@@ -160,11 +162,12 @@ pub fn run_for(duration: Duration) {
             routes: routes.clone(),
             disks: DiskLayout::OnePerServer,
             requires_password: true,
+            server_settings: workload::SERVER_SETTINGS.to_owned(),
             ..HealingOptions::with_fencing(mode, &format!("automatic: {{ {detection}{RAISED_LIMITS} }}"))
         };
         let deadline = Instant::now() + duration.div_f64(modes.len() as f64);
         with_group(&options, |group| {
-            group.sql(0, &format!("CREATE ROLE {APPLICATION_ROLE} LOGIN"))?;
+            let jobs = workload::start(group)?;
             witness.wait_for_recovery(group).context("before the first fault")?;
             loop {
                 let round = rounds.find(|(first, _)| is_possible(first.fault)).context("no fault is selected")?;
@@ -173,6 +176,9 @@ pub fn run_for(duration: Duration) {
                     break;
                 }
             }
+            poll_until(RECOVERY_TIMEOUT, "a batch job", || {
+                (jobs.load(Ordering::Relaxed) > 0).then_some(()).context("none")
+            })?;
             println!("{} commits were acknowledged, and none was lost", group.clients.acknowledgements().len());
             Ok(())
         });

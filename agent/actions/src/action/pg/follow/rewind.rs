@@ -20,7 +20,7 @@ use crate::{
                 standby_end::read_standby_wal_end,
                 torn_record::WalRecordLocation,
             },
-            start::start,
+            start::{or_closed, start},
             stop::stop_standby,
         },
     },
@@ -129,7 +129,7 @@ impl PgFollowContext<'_> {
     ) -> Result<Option<Lsn>, ActionFailure> {
         let (server, context) = (self.server, self.context);
         server.write_settings(status, &LOCAL_REPLAY_SETTINGS)?;
-        let end = match start(server, PgRole::Standby, context).await {
+        let end = match or_closed(start(server, PgRole::Standby, context), server, context).await {
             Ok(status) => read_standby_wal_end(server, &status, context).await.map_err(ActionFailure::from),
             Err(failure) => Err(failure),
         };

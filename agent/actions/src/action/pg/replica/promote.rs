@@ -14,14 +14,14 @@ use baton_model::{
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::{format_position, missing_parameter, read_unverified_state};
+use super::{closed_standby, format_position, missing_parameter, read_unverified_state};
 use crate::{
     action::{
         ActionContext, ActionFailure, ActionSuccess, HostAction,
         pg::{
             hung_restore::despite_hung_restore_command,
             promote::{checkpoint_new_timeline, observe_promotion, promote_and_wait},
-            server::ConnectedServer,
+            server::{ConnectedServer, find_and_inspect},
             sync_slots::drop_unverified_copies,
         },
     },
@@ -31,7 +31,7 @@ use crate::{
 /// Enough time to request a checkpoint.
 const CHECKPOINT_WAIT: Duration = Duration::from_millis(50);
 
-async fn promote(
+pub(super) async fn promote(
     location: &PgServer,
     until: Option<&ReplicationPosition>,
     quorum: Option<&CommitQuorum>,
@@ -39,8 +39,15 @@ async fn promote(
     context: &ActionContext,
 ) -> Result<ActionSuccess, ActionFailure> {
     let quorum = quorum.ok_or_else(|| missing_parameter("quorum"))?;
-    let is_running = |status: &LocalPgServerStatus| status.accepts_connections();
-    let target = ConnectedServer::open(location, "standby", is_running, context).await?;
+    let (server, mut status) = find_and_inspect(location, context).await?;
+    let mut promoted = None;
+    if status.is_closed_standby() {
+        promoted = Some(closed_standby::promote(&server, &status, until, quorum, last_timeline, context).await?);
+        status = server.inspect(context.lookup_timeout()).await?;
+    }
+
+    let target =
+        ConnectedServer::expect((server, status), "standby", LocalPgServerStatus::accepts_connections, context).await?;
     let ConnectedServer { server, status, session, .. } = &target;
     // Once an earlier attempt has requested the promotion, it is too late to check the position.
     let reason = match until.filter(|_| status.is_running_standby()) {
@@ -52,14 +59,15 @@ async fn promote(
     if let Some(last) = last_timeline.filter(|_| status.is_running_standby()) {
         server.reserve_timelines(&status.control, last)?;
     }
-    let summary = match status.accepts_writes() {
-        true => format!("{} is already a primary", server.name),
-        false => promote_and_wait(&target, &reason).await?.summary,
-    };
+    if !status.accepts_writes() {
+        promoted = Some(promote_and_wait(server, status, Some(session), &reason, context).await?);
+    }
+    let changed = changed || promoted.is_some();
+    let summary = promoted.map_or_else(|| format!("{} is already a primary", server.name), |own| own.summary);
     // A primary does not use `restore_command`, but a later `pg_rewind` may.
     server.enable_restore_command(status)?;
     // The report waits for a synchronous standby, as the first commit does. An earlier checkpoint would delay both.
-    let report = target.report_primary(&summary, changed || !status.accepts_writes()).await?;
+    let report = target.report_primary(&summary, changed).await?;
     // The checkpointer finishes it without this session. Clients may be waiting for the steps that reroute them.
     if timeout(CHECKPOINT_WAIT, checkpoint_new_timeline(session, context)).await.is_err() {
         context.output().line("the checkpoint after the promotion continues in the background");

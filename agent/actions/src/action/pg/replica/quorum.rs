@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-const STANDBY_NAMES: &str = "synchronous_standby_names";
+pub(super) const STANDBY_NAMES: &str = "synchronous_standby_names";
 pub(super) const RELOAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the standbys to flush the reported position. A failover cannot be proven until they have.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -260,8 +260,8 @@ impl HostAction for ReplicaSetSynchronousParams {
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let quorum = self.quorum.as_ref().ok_or_else(|| missing_parameter("quorum"))?;
-        let primary =
-            ConnectedServer::open(&self.server, "primary", LocalPgServerStatus::accepts_writes, context).await?;
+        let found = find_and_inspect(&self.server, context).await?;
+        let primary = ConnectedServer::expect(found, "primary", LocalPgServerStatus::accepts_writes, context).await?;
         let changed = primary.apply_quorum(quorum).await?;
         Ok(primary.report_primary(&format!("{} is primary", primary.server.name), changed).await?)
     }

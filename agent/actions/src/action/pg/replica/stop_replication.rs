@@ -1,6 +1,8 @@
 //! `replica.stop_replication`: disconnects a standby from its upstream and its WAL archive, and reports where its WAL
 //! ends. It runs during the outage, and never contacts the upstream.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use baton_model::{
     action::replica::ReplicaStopReplicationParams,
@@ -10,7 +12,7 @@ use baton_model::{
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{CATCH_UP_APPLICATION_NAME, format_position, quorum, read_unverified_state};
+use super::{CATCH_UP_APPLICATION_NAME, closed_standby, format_position, quorum, read_unverified_state};
 use crate::{
     action::{
         ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff,
@@ -19,11 +21,14 @@ use crate::{
             promote::{PROMOTION_POLL_INTERVAL, resolve_conflict},
             server::{
                 ConnectedServer, conninfo::application_name, find_and_inspect, state::read_config_error,
-                torn_record::has_complete_record,
+                torn_record::has_complete_record, wal_reader::find_wal_end,
             },
         },
     },
-    host::{postmaster::Lsn, processes::Signal},
+    host::{
+        postmaster::{LocalPgServer, LocalPgServerStatus, Lsn},
+        processes::{self, Signal},
+    },
 };
 
 const SETTINGS_QUERY: &str = "SELECT current_setting('primary_conninfo'), current_setting('restore_command'),
@@ -36,6 +41,9 @@ const PROCESSES_QUERY: &str = "SELECT max(pid) FILTER (WHERE backend_type = 'sta
 
 const POSITIONS_QUERY: &str =
     "SELECT coalesce(pg_last_wal_receive_lsn(), '0/0')::text, coalesce(pg_last_wal_replay_lsn(), '0/0')::text";
+
+/// How long replay may take before the final position is read from the WAL files instead.
+const REPLAY_WAIT: Duration = Duration::from_millis(1500);
 
 /// What a standby's startup process is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +63,29 @@ pub(super) struct RecoveryProgress {
     pub activity: ReplayActivity,
     pub received: Lsn,
     pub replayed: Lsn,
+}
+
+/// Saves and clears the settings through which a standby gets WAL, given their values. Returns whether any was set.
+pub(super) fn write_cleared_sources(
+    server: &LocalPgServer,
+    status: &LocalPgServerStatus,
+    [conninfo, restore_command, standby_names]: [&str; 3],
+    context: &ActionContext,
+) -> Result<bool, Fault> {
+    let is_temporary = application_name(conninfo).as_deref() == Some(CATCH_UP_APPLICATION_NAME);
+    let site_conninfo = Some(conninfo).filter(|conninfo| !conninfo.is_empty() && !is_temporary);
+    let run = context.task().map(|task| task.run.to_string());
+    server.save_wal_sources(status, site_conninfo, run.as_deref(), !restore_command.is_empty())?;
+    let (blocking, mut settings) = (quorum::blocking_standby_names(), vec![("primary_conninfo", "")]);
+    if !restore_command.is_empty() {
+        settings.push(("restore_command", ""));
+    }
+    // A promotion can replace a non-empty value without a checkpoint.
+    if standby_names.is_empty() {
+        settings.push(("synchronous_standby_names", &blocking));
+    }
+    server.write_settings(status, &settings)?;
+    Ok(!conninfo.is_empty() || !restore_command.is_empty())
 }
 
 impl ConnectedServer<'_> {
@@ -95,22 +126,14 @@ impl ConnectedServer<'_> {
     /// delayed.
     pub(super) async fn clear_wal_sources(&self) -> Result<(bool, bool), Fault> {
         let row = self.session.row(SETTINGS_QUERY, &[]).await?;
-        let (conninfo, restore_command, standby_names): (&str, &str, &str) = (row.get(0), row.get(1), row.get(2));
-        let is_temporary = application_name(conninfo).as_deref() == Some(CATCH_UP_APPLICATION_NAME);
-        let site_conninfo = Some(conninfo).filter(|conninfo| !conninfo.is_empty() && !is_temporary);
-        let run = self.context.task().map(|task| task.run.to_string());
-        self.server.save_wal_sources(&self.status, site_conninfo, run.as_deref(), !restore_command.is_empty())?;
-        let (blocking, mut settings) = (quorum::blocking_standby_names(), vec![("primary_conninfo", "")]);
-        if !restore_command.is_empty() {
-            settings.push(("restore_command", ""));
-        }
-        // A promotion can replace a non-empty value without a checkpoint.
-        if standby_names.is_empty() {
-            settings.push(("synchronous_standby_names", &blocking));
-        }
-        self.server.write_settings(&self.status, &settings)?;
+        let changed = write_cleared_sources(
+            &self.server,
+            &self.status,
+            [0_usize, 1, 2].map(|column| row.get(column)),
+            self.context,
+        )?;
         self.wait_until_wal_sources_are_cleared().await?;
-        Ok((!conninfo.is_empty() || !restore_command.is_empty(), row.get(3)))
+        Ok((changed, row.get(3)))
     }
 
     /// A server that ignores the reload would reconnect, and confirm commits after it has reported a final position.
@@ -135,14 +158,27 @@ impl ConnectedServer<'_> {
         }
     }
 
-    /// Waits until the WAL receiver is gone and replay has ended. Returns `None` if replay is paused or delayed.
-    async fn wait_for_end_of_wal(&self) -> Result<Option<Lsn>, Fault> {
+    /// Returns where replay will end, if it has not yet. Before it can start a WAL receiver, the startup process must
+    /// replay those records, and so handles the reload. Only a `restore_command` that is running could still add WAL.
+    async fn find_unreplayed_end(&self, progress: &RecoveryProgress) -> Result<Option<Lsn>, Fault> {
+        if processes::all().await?.iter().any(|process| Some(process.parent) == progress.startup_pid) {
+            return Ok(None);
+        }
+        let timeline = self.server.timeline(&self.status.control);
+        find_wal_end(&self.server, timeline, progress.replayed, progress.received, self.context).await
+    }
+
+    /// Waits until the WAL receiver is gone. Returns the end of WAL, and whether replay has yet to reach it. Returns
+    /// `None` if replay is paused or delayed.
+    async fn wait_for_end_of_wal(&self) -> Result<Option<(Lsn, bool)>, Fault> {
         // Signal the startup process directly. If it is idle afterwards, it reloads before it starts a WAL receiver.
         self.signal_child(self.read_recovery_progress().await?.startup_pid, Signal::HUP).await?;
         let (mut backoff, mut last_conflict_check) = (PollBackoff::up_to(PROMOTION_POLL_INTERVAL), Instant::now());
-        let mut previous = None;
+        let mut previous: Option<RecoveryProgress> = None;
+        let mut next_scan = Instant::now() + REPLAY_WAIT;
         loop {
             let progress = self.read_recovery_progress().await?;
+            let had_no_receiver = previous.is_some_and(|previous| previous.receiver_pid.is_none());
             let is_stable = previous.replace(progress) == Some(progress);
             match (progress.receiver_pid, progress.activity) {
                 // A reload does not stop the WAL receiver while replay is paused or behind.
@@ -151,7 +187,13 @@ impl ConnectedServer<'_> {
                 (None, ReplayActivity::Idle) if self.has_unreplayed_record(&progress) => {
                     self.signal_child(progress.startup_pid, Signal::HUP).await?;
                 }
-                (None, ReplayActivity::Idle) if is_stable => return Ok(Some(progress.replayed)),
+                (None, ReplayActivity::Idle) if is_stable => return Ok(Some((progress.replayed, false))),
+                (None, ReplayActivity::Busy) if had_no_receiver && Instant::now() >= next_scan => {
+                    if let Some(end) = self.find_unreplayed_end(&progress).await? {
+                        return Ok(Some((end, true)));
+                    }
+                    next_scan = Instant::now() + REPLAY_WAIT;
+                }
                 (None, _) => {}
             }
             last_conflict_check = resolve_conflict(&self.session, last_conflict_check, self.context).await;
@@ -173,15 +215,19 @@ impl ConnectedServer<'_> {
     pub(super) async fn stop_replication(&self) -> Result<ActionSuccess, Fault> {
         let (changed, is_delayed) = self.clear_wal_sources().await?;
         let end = self.wait_for_end_of_wal().await?.filter(|_| !is_delayed);
-        let (name, position) = (&self.server.name, end.map(|end| self.replay_position(end)));
+        let (name, position) = (&self.server.name, end.map(|(end, _)| self.replay_position(end)));
+        let is_replaying = end.is_some_and(|(_, is_replaying)| is_replaying);
         let summary = match &position {
+            Some(position) if is_replaying => {
+                format!("stopped replication on {name} at {}, which it has not replayed yet", format_position(position))
+            }
             Some(position) => format!("stopped replication on {name} at {}", format_position(position)),
             None => format!("stopped replication on {name}; it has no final position, as replay is paused or delayed"),
         };
         self.report(
             summary,
             changed,
-            ReplicaState { is_final: end.is_some(), position, is_delayed, ..Default::default() },
+            ReplicaState { is_final: end.is_some(), position, is_delayed, is_replaying, ..Default::default() },
         )
     }
 }
@@ -200,8 +246,15 @@ impl HostAction for ReplicaStopReplicationParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let stop =
-            || async { Ok(ConnectedServer::open_standby(&self.server, context).await?.stop_replication().await?) };
+        let stop = || async {
+            let (server, status) = find_and_inspect(&self.server, context).await?;
+            if status.is_closed_standby() && !status.is_promotion_requested() {
+                return Ok(closed_standby::stop_replication(&server, &status, context).await?);
+            }
+            let standby =
+                ConnectedServer::expect((server, status), "standby", LocalPgServerStatus::is_running_standby, context);
+            Ok(standby.await?.stop_replication().await?)
+        };
         despite_hung_restore_command(&self.server, context, stop).await
     }
 

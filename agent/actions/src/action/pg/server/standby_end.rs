@@ -11,7 +11,7 @@ use baton_model::outcome::Fault;
 use tokio::time::Instant;
 
 use super::{
-    POLL_INTERVAL_MAX, open_session,
+    POLL_INTERVAL_MAX, closed_standby, open_session,
     state::{read_replay_wait_event, read_standby_state},
 };
 use crate::{
@@ -30,6 +30,10 @@ pub async fn read_standby_wal_end(
     status: &LocalPgServerStatus,
     context: &ActionContext,
 ) -> Result<Option<Lsn>, Fault> {
+    if status.is_closed_standby() {
+        return closed_standby::read_wal_end(server, status, context).await;
+    }
+
     let session = open_session(server, status, context).await?;
     let deadline = Instant::now() + context.time_left() / 2;
     let (mut backoff, mut previous_lsn, mut last_advance) =

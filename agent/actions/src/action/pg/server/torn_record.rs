@@ -16,11 +16,11 @@ use std::{
 
 use crate::host::postmaster::{LocalPgServer, Lsn, is_segment};
 
-const WAL_PAGE_SIZE: u64 = 8_192;
+pub(super) const WAL_PAGE_SIZE: u64 = 8_192;
 /// Header size of every page in a WAL segment except the first.
 const PAGE_HEADER: u64 = 24;
 const FIRST_PAGE_HEADER: u64 = 40;
-const RECORD_HEADER: u64 = 24;
+pub(super) const RECORD_HEADER: u64 = 24;
 /// The longest WAL record that PostgreSQL will read.
 const RECORD_MAX: u64 = 1 << 30;
 
@@ -102,7 +102,7 @@ fn read<const N: usize>(segment: &mut File, offset: u64) -> io::Result<[u8; N]> 
 
 /// If `offset` is at the start of a WAL page, returns the offset just after the page header. Otherwise returns `offset`
 /// unchanged.
-fn skip_page_header(offset: u64) -> u64 {
+pub(super) fn skip_page_header(offset: u64) -> u64 {
     match offset {
         0 => FIRST_PAGE_HEADER,
         _ if offset.is_multiple_of(WAL_PAGE_SIZE) => offset + PAGE_HEADER,

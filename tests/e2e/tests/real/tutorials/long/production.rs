@@ -14,7 +14,7 @@ use crate::tutorials::{
 
 const UNITS: [&str; 3] = ["postgresql.service", "baton-agent.service", "baton-coordinator.service"];
 
-fn install(site: &mut TutorialSite, file: &str) -> Result<()> {
+pub fn install(site: &mut TutorialSite, file: &str) -> Result<()> {
     follow_sections(site, &[1, 2])?;
     fs::write(site.path("orders.yaml"), file)?;
     site.run("baton policy orders.yaml --to policy")?;

@@ -1,0 +1,42 @@
+//! Prepares a server to run without Baton.
+
+use baton_model::{
+    action::pg::{PgRole, PgServer},
+    outcome::Fault,
+    replication::{CommitQuorum, PLACEHOLDER_STANDBY},
+};
+
+use super::{promote::promote, quorum::STANDBY_NAMES};
+use crate::action::{
+    ActionContext, ActionFailure, ActionSuccess,
+    pg::{
+        server::find_and_inspect,
+        start::{or_closed, start},
+    },
+};
+
+/// The timelines that other servers may have started without this host's knowledge.
+const UNSEEN_TIMELINES: u32 = 4;
+
+/// Makes the server a primary whose commits wait for no standby, from any state.
+pub async fn open_for_writes(location: &PgServer, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+    let (server, mut status) = find_and_inspect(location, context).await?;
+    if !status.accepts_connections() {
+        status = or_closed(start(&server, PgRole::Standby, context), &server, context).await?;
+    }
+
+    let last_timeline = server.timeline(&status.control) + UNSEEN_TIMELINES;
+    promote(location, None, Some(&CommitQuorum::default()), Some(last_timeline), context).await
+}
+
+/// Reverts the settings that only a later run would have reverted.
+pub async fn remove_blocking_settings(location: &PgServer, context: &ActionContext) -> Result<(), Fault> {
+    let (server, status) = find_and_inspect(location, context).await?;
+    // The list of a former primary would block its commits after a promotion by hand.
+    let is_obsolete =
+        |names: String| names.contains(PLACEHOLDER_STANDBY) || (status.has_standby_signal && names.starts_with("ANY "));
+    if server.auto_conf_value(STANDBY_NAMES).is_some_and(is_obsolete) {
+        server.write_settings(&status, &[(STANDBY_NAMES, "")])?;
+    }
+    server.enable_restore_command(&status)
+}

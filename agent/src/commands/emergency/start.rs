@@ -1,0 +1,110 @@
+//! Starts a host's exclusive components without a run, by reversing their stop actions or with the `start` runbook.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use baton_model::{
+    action::{Action, ActionParams as _, ActionSpec, Capability, service::ServiceStartParams},
+    assignment::{AssignedComponent, LocalStep, RoleAssignment, StopAction},
+    outcome::DryRunObservation,
+};
+use serde_json::json;
+
+use super::refusal;
+use crate::{
+    action::{ActionFailure, ActionSuccess, pg::open_for_writes},
+    assignments::server_of,
+    probe::{HealthProbe, ProbeResult},
+    runner::ActionRunner,
+};
+
+/// Crash recovery can take long, and the operator is watching.
+const START_TIMEOUT: Duration = Duration::from_secs(3600);
+
+pub(super) async fn start_components(assignment: &RoleAssignment, runner: &ActionRunner) -> Result<()> {
+    let mut components = Vec::from_iter(assignment.components.iter().filter(|own| own.exclusive));
+    components.sort_by_key(|own| server_of(own).is_none());
+    if components.is_empty() {
+        println!("The group has no exclusive component on this host. Start its service by hand.");
+    }
+
+    let mut steps = assignment.supervision.start_steps.clone();
+    let mut failed = Vec::new();
+    for component in components {
+        match start(component, &mut steps, runner).await {
+            Ok(summary) => println!("{}: {summary}", component.component),
+            Err(error) => {
+                eprintln!("{}: {error:#}", component.component);
+                failed.push(component.component.as_str());
+            }
+        }
+    }
+
+    match failed.is_empty() {
+        true => Ok(()),
+        false => Err(refusal(
+            format!("cannot start {}.", failed.join(", ")),
+            "Start it by hand. The agent will not stop it.",
+        )),
+    }
+}
+
+/// Consumes `steps` if the component needs them.
+async fn start(component: &AssignedComponent, steps: &mut Vec<LocalStep>, runner: &ActionRunner) -> Result<String> {
+    let stop = component.stop.as_ref().context("it has no stop action")?;
+    if let Some(server) = server_of(component) {
+        return summary_of(open_for_writes(&server, &runner.context(START_TIMEOUT)).await);
+    } else if let Some(reverse) = reverse_of(stop)? {
+        return perform(&reverse, START_TIMEOUT, runner).await;
+    }
+
+    if !is_running(component, runner).await? {
+        for LocalStep { name, action, params, timeout } in steps.drain(..) {
+            println!("{name}");
+            perform(&Action::parse(&action, &params)?, timeout.to_std(), runner).await.context(name)?;
+        }
+        ensure!(
+            is_running(component, runner).await?,
+            "its probe fails, and no further step of a start runbook can run here"
+        );
+    }
+    Ok("it is running".to_owned())
+}
+
+async fn is_running(component: &AssignedComponent, runner: &ActionRunner) -> Result<bool> {
+    let mut probe = HealthProbe::new(&component.probe.clone()?)?;
+    Ok(matches!(probe.check(&runner.context(component.timeout.to_std())).await, ProbeResult::Healthy(_)))
+}
+
+async fn perform(action: &Action, timeout: Duration, runner: &ActionRunner) -> Result<String> {
+    let context = runner.context(timeout);
+    let action = runner.prepare(action, context.lookup_timeout()).await?;
+    match action.observe(&context).await? {
+        DryRunObservation::InPlace { note } => Ok(note),
+        DryRunObservation::Differs { .. } | DryRunObservation::CannotTell { .. } => {
+            summary_of(action.act(&context).await)
+        }
+    }
+}
+
+fn summary_of(result: Result<ActionSuccess, ActionFailure>) -> Result<String> {
+    match result {
+        Ok(success) => Ok(success.summary),
+        Err(ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault)) => Err(fault.into()),
+    }
+}
+
+fn reverse_of(StopAction { action, params }: &StopAction) -> Result<Option<Action>> {
+    let spec = ActionSpec::of(action);
+    let (reverse, kept) = if spec.has(Capability::StopsService) {
+        (ServiceStartParams::SPEC.name, ["name", "manager"])
+    } else if spec.has(Capability::HoldsAddress) {
+        (spec.name, ["address", "interface"])
+    } else {
+        return Ok(None);
+    };
+
+    let kept =
+        serde_json::Map::from_iter(kept.into_iter().filter_map(|key| Some((key.to_owned(), params.get(key)?.clone()))));
+    Ok(Some(Action::parse(reverse, &json!(kept))?))
+}

@@ -1,0 +1,60 @@
+//! Plans the `start` runbook in advance, so that `baton-agent take-control` can perform it without coordinators.
+
+use std::collections::BTreeMap;
+
+use baton_engine::state;
+use baton_model::{
+    action::{ActionSpec, Capability},
+    assignment::{LocalStep, RoleAssignment},
+    group::Group,
+    ids::HostName,
+    plan::{PlanStep, StepCondition},
+    runbook::START,
+    time::Moment,
+};
+use baton_planner::{GroupPlanningState, PlanRequest};
+
+use crate::state::definitions;
+
+/// Returns the steps up to the first one that needs another host, an operator or an earlier result.
+pub fn plan(
+    stored: &state::Group,
+    group: &Group,
+    host: &HostName,
+    assignment: &RoleAssignment,
+) -> Option<Vec<LocalStep>> {
+    let mut stops = assignment.components.iter().filter_map(|component| component.stop.as_ref());
+    stops.find(|stop| ActionSpec::of(&stop.action).has(Capability::RunsProgram))?;
+
+    let name = stored.definition.runbooks.keys().find(|name| name.as_str() == START)?;
+    let state = GroupPlanningState { primary: assignment.member.clone()?, ..definitions::situation_of(stored) };
+    let request = PlanRequest {
+        runbook: name.clone(),
+        to: None,
+        inputs: BTreeMap::new(),
+        reason: "emergency control".to_owned(),
+        overrides: BTreeMap::new(),
+        accepted_data_loss: false,
+        now: Moment(0),
+    };
+    let plan = definitions::runbook_of(stored, group.name.as_str(), name)
+        .and_then(|runbook| baton_planner::plan(group, &runbook, &state, &request))
+        .inspect_err(
+            |fault| tracing::info!(group = %group.name, %fault, "emergency control cannot use the start runbook"),
+        )
+        .ok()?;
+
+    let steps = plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_)));
+    Some(steps.map_while(|step| local_step(step, host)).collect())
+}
+
+fn local_step(step: &PlanStep, host: &HostName) -> Option<LocalStep> {
+    let [task] = step.tasks() else { return None };
+    let is_local = task.host == *host && !task.deferred && step.condition == StepCondition::Always;
+    (is_local && step.overwrite.is_none()).then(|| LocalStep {
+        name: step.name.clone(),
+        action: task.action.clone(),
+        params: task.params.clone(),
+        timeout: step.timeout,
+    })
+}

@@ -1,0 +1,152 @@
+//! Writes to the log which hosts report emergency control, and which groups have lost their primary.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use baton_engine::{
+    assign,
+    command::LogCommand,
+    level::GatedClusterFeature,
+    state::{Group, ReplicatedState},
+};
+use baton_log::RaftLog;
+use baton_model::{
+    action::{ActionSpec, Capability},
+    assignment::EmergencyHost,
+    ids::{GroupName, HostName, RunId},
+    runbook::ADOPT,
+    time::TimeSpan,
+};
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use crate::{
+    agents::sessions::AgentSessionRegistry,
+    leader_task::{LeaderTask, LeaderTaskActivation},
+    proposer::RaftProposer,
+    state::{definitions, replica::StateReplica},
+    triggers::automatic_failover::AutomaticFailoverMonitor,
+};
+
+/// How long a primary without a lease must be gone. An agent that restarts is back sooner.
+const LOSS_DELAY: TimeSpan = TimeSpan::from_secs(3);
+
+/// Whether the run's orders must wait, because a host of its group reports emergency control. Its record ends the run.
+pub fn holds_back(log: &RaftLog<StateReplica>, sessions: &AgentSessionRegistry, run: &RunId) -> bool {
+    log.with(|replica| {
+        let mut hosts = replica.state.groups.get(&run.group).into_iter().flat_map(|own| &own.definition.hosts);
+        replica.state.runs.get(run).is_some_and(|run| run.plan.runbook.as_str() != ADOPT)
+            && hosts.any(|host| sessions.emergency_control(host, &run.group).flatten().is_some())
+    })
+}
+
+/// Whether a standby becomes primary by a deliberate command. A service may also have been started by its supervisor.
+fn has_promotable_servers(group: &Group) -> bool {
+    group.definition.replication.is_some()
+        || definitions::group_of(group).is_ok_and(|definition| {
+            let mut stops =
+                definition.components.values().filter(|own| own.exclusive).filter_map(|own| own.stop_action());
+            definition.samples.values().any(|sample| sample.identifies_primary())
+                && stops.any(|(action, _)| {
+                    ActionSpec::of(&action).has_any(&[Capability::StopsServer, Capability::RunsProgram])
+                })
+        })
+}
+
+pub struct EmergencyRecorder {
+    pub log: RaftLog<StateReplica>,
+    pub proposer: RaftProposer,
+    pub failures: AutomaticFailoverMonitor,
+    pub sessions: AgentSessionRegistry,
+}
+
+impl LeaderTask for EmergencyRecorder {
+    const NAME: &'static str = "emergency control";
+    const INTERVAL: Duration = Duration::from_secs(1);
+    /// Since when each group has had no sign of its primary.
+    type TermState = BTreeMap<GroupName, Instant>;
+
+    async fn tick(&mut self, _: LeaderTaskActivation, gone_since: &mut Self::TermState) -> Duration {
+        let changed: BTreeMap<GroupName, Group> = self.log.with(|replica| {
+            let is_supported = replica.state.level.has(GatedClusterFeature::EmergencyControl);
+            let changed = replica.state.groups.iter().filter(|(name, group)| {
+                is_supported
+                    && (!self.changed_hosts(&replica.state, name).is_empty()
+                        || self.is_primary_unreachable(group) != group.is_primary_lost())
+            });
+            changed.map(|(name, group)| (name.clone(), group.clone())).collect()
+        });
+        gone_since.retain(|name, _| changed.contains_key(name));
+
+        for (name, group) in &changed {
+            self.record_hosts(name, group).await;
+            gone_since.entry(name.clone()).or_insert_with(Instant::now);
+        }
+        join_all(gone_since.iter_mut().map(|(name, since)| self.record_primary(name, &changed[name], since))).await;
+        Self::INTERVAL
+    }
+}
+
+impl EmergencyRecorder {
+    /// A recorded host counts too if it returns during its own failover, which a new record ends.
+    fn changed_hosts(&self, state: &ReplicatedState, name: &GroupName) -> Vec<HostName> {
+        let Some(group) = state.groups.get(name) else { return Vec::new() };
+        let has_run = state.open_run(name).is_some_and(|run| run.plan.runbook.as_str() != ADOPT);
+        let changed = group.definition.hosts.iter().filter(|host| {
+            let recorded = group.emergency.get(*host).map(|own| &own.control);
+            self.sessions
+                .emergency_control(host, name)
+                .is_some_and(|reported| reported.as_ref() != recorded || (has_run && reported.is_some()))
+        });
+        changed.cloned().collect()
+    }
+
+    /// A host that this coordinator has never heard from may have no agent yet.
+    fn is_primary_unreachable(&self, group: &Group) -> bool {
+        // Without managed replication, only a lease fences the primary.
+        let mut holders = assign::lease_holders(group);
+        let only_holder = holders.next().filter(|_| holders.next().is_none());
+        group.primary_database_host().or(only_holder).is_some_and(|host| {
+            self.sessions.session_of(host).is_none()
+                && (group.last_run > 0 || self.sessions.last_heartbeat(host).is_some())
+                && has_promotable_servers(group)
+        })
+    }
+
+    async fn record_hosts(&self, name: &GroupName, group: &Group) {
+        // Status has a warning for a stored file that does not parse.
+        let Ok(definition) = definitions::group_of(group) else { return };
+        let hosts = self.log.with(|replica| self.changed_hosts(&replica.state, name));
+        for host in &hosts {
+            let Some((member, control)) = definition.member_of(host).zip(self.sessions.emergency_control(host, name))
+            else {
+                continue;
+            };
+            let reason = control.as_ref().map(|own| own.cause.clone()).unwrap_or_default();
+            let record = control.map(|control| EmergencyHost { member: member.clone(), control });
+            self.propose(&reason, LogCommand::RecordEmergency { group: name.clone(), host: host.clone(), record })
+                .await;
+        }
+    }
+
+    async fn record_primary(&self, name: &GroupName, group: &Group, gone_since: &mut Instant) {
+        let is_lost = self.is_primary_unreachable(group);
+        let delay = assign::max_lease_validity(group).unwrap_or(LOSS_DELAY).to_std();
+        if is_lost == group.is_primary_lost() || (is_lost && gone_since.elapsed() < delay) {
+            return;
+        }
+
+        let Ok(definition) = definitions::group_of(group) else { return };
+        if is_lost && self.failures.may_primary_serve(group, &definition).await {
+            *gone_since = Instant::now();
+        } else {
+            let epoch = is_lost.then_some(group.epoch);
+            self.propose("", LogCommand::RecordLostPrimary { group: name.clone(), epoch }).await;
+        }
+    }
+
+    async fn propose(&self, reason: &str, command: LogCommand) {
+        if let Err(error) = self.proposer.propose(self.proposer.local_actor(), reason, None, command).await {
+            tracing::debug!(%error, "failed to record emergency control or a lost primary; will retry");
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! Alerts about hosts under emergency control.
+
+use super::{Alert, AlertSeverity};
+use crate::{assignment::EmergencyHost, view::GroupView};
+
+pub(super) fn alerts(group: &GroupView) -> impl Iterator<Item = Alert> {
+    let name = &group.name;
+    let hosts = || group.members.iter().flat_map(|member| member.hosts.iter().map(move |host| (member, host)));
+    let unreachable = move || hosts().filter(|(_, host)| host.reached_by.is_empty());
+
+    group.emergency.iter().map(move |(host, EmergencyHost { member, control })| {
+        let hand_back = format!("baton-agent hand-back {name}");
+        let (advice, command) = if *member == group.primary {
+            (format!("run \"{hand_back}\" there"), None)
+        } else if unreachable().any(|(_, own)| own.name == *host) {
+            (
+                "start its agent, or make sure that the host is off and declare it lost".to_owned(),
+                Some(format!("baton lost {name} {member} --reason …")),
+            )
+        } else {
+            let lease = if unreachable().any(|(own, _)| own.primary) { " --override lease=…" } else { "" };
+            let advice = format!(
+                "make sure that {} is stopped and adopt {member}, or stop {member} with \"{hand_back} --stop\" there",
+                group.primary
+            );
+            (advice, Some(format!("baton adopt {name} --to {member}{lease} --reason …")))
+        };
+
+        let message =
+            format!("{host} is under emergency control ({}), so no failover or repair starts; {advice}", control.cause);
+        Alert::for_group(group, &format!("emergency/{host}"), AlertSeverity::Critical, message)
+            .with_since(Some(control.since))
+            .with_command(command)
+    })
+}

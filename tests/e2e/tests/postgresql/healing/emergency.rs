@@ -1,0 +1,186 @@
+//! An operator takes a host out of Baton's control, and hands it back.
+
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::postgresql::NAME;
+use baton_system_tests::product_forecast::fill_command;
+use baton_test_kit::poll::poll_until;
+
+use super::fixture::{HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, SERVERS, with_group};
+
+const TAKE_CONTROL: [&str; 5] = ["take-control", NAME, "--reason", "no quorum", "--yes"];
+
+fn on_agent(group: &HealingGroup, host: usize, arguments: &[&str]) -> Result<()> {
+    let output = group.cluster.agent_command(HOSTS[host], arguments)?;
+    ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
+
+fn expect_refusal(result: Result<()>, text: &str) -> Result<()> {
+    ensure!(format!("{result:?}").contains(text), "{result:?}");
+    Ok(())
+}
+
+#[test]
+fn writes_under_emergency_control_survive_hand_back_and_failover() {
+    with_group(&HealingOptions::version_2(""), |group| {
+        group.isolate(0)?;
+        group.kill_coordinators();
+        group.wait_until_stopped(0)?;
+        expect_refusal(on_agent(group, 0, &TAKE_CONTROL[..4]), "nothing was changed")?;
+        on_agent(group, 0, &TAKE_CONTROL)?;
+        group.check_commits(0)?;
+        group.check_endpoint(0, "writable", 200)?;
+
+        group.expect_no_harm(|group| {
+            group.stop_agent(0);
+            group.cluster.start_agent(&group.registry, HOSTS[0])?;
+            group.end_faults()?;
+            group.start_coordinators()?;
+            group.wait_for_output("status", "orders/emergency/pg1")?;
+            expect_refusal(group.run("failover", &["--to", "a2"]), "BTN-0857")?;
+            on_agent(group, 0, &["hand-back", NAME])?;
+            group.wait_until_healthy().map(drop)
+        })?;
+        let audit = String::from_utf8(group.cluster.baton(&["audit", "export"])?.stdout)?;
+        ensure!(audit.contains("no quorum"), "{audit}");
+
+        group.power_off(0)?;
+        group.wait_for_writer()?;
+        group.end_faults()?;
+        group.wait_until_healthy().map(drop)
+    });
+}
+
+mod long {
+    use super::*;
+
+    fn adopt_as_advised(group: &HealingGroup) -> Result<()> {
+        poll_until(RECOVERY_TIMEOUT, "the adoption", || {
+            let status = group.status()?;
+            let alert =
+                status["matters"].as_array().into_iter().flatten().find(|own| own["key"] == "orders/emergency/pg2");
+            let line = alert.and_then(|own| own["command"].as_str()).with_context(|| status["matters"].to_string())?;
+            let words = fill_command(&line.replace("--reason …", "--yes"), NAME)?;
+            group.command(&Vec::from_iter(words.iter().map(String::as_str))).map(drop)
+        })
+    }
+
+    #[test]
+    fn standby_without_agent_is_taken_over_and_adopted() {
+        with_group(&HealingOptions::pair(), |group| {
+            group.kill_coordinators();
+            group.power_off(0)?;
+            group.stop_agent(1);
+            on_agent(group, 1, &TAKE_CONTROL)?;
+            group.check_commits(1)?;
+
+            group.cluster.start_agent(&group.registry, HOSTS[1])?;
+            group.start_coordinators()?;
+            expect_refusal(on_agent(group, 1, &["hand-back", NAME]), "would stop the service")?;
+            adopt_as_advised(group)?;
+            on_agent(group, 1, &["hand-back", NAME])?;
+            group.check_commits(1)?;
+
+            group.end_faults()?;
+            poll_until(RECOVERY_TIMEOUT, "the rejoin", || {
+                group.run("rejoin", &["-i", "member=a1", "--accept-data-loss=orders"])
+            })?;
+            ensure!(group.wait_until_healthy()? == 1, "a2 is not the primary");
+            Ok(())
+        });
+    }
+
+    #[test]
+    fn stopped_emergency_host_is_rewound_only_with_consent() {
+        with_group(&HealingOptions::pair(), |group| {
+            group.kill_coordinators();
+            group.power_off(0)?;
+            on_agent(group, 1, &TAKE_CONTROL)?;
+            group.check_commits(1)?;
+            group.start_coordinators()?;
+            group.wait_for_output("status", "orders/emergency/pg2")?;
+            group.command(&["auto", "pause", NAME])?;
+
+            group.end_faults()?;
+            group.wait_for_replication(0, "role", "down")?;
+            group.check_endpoint(0, "primary", 503)?;
+
+            on_agent(group, 1, &["hand-back", NAME, "--stop"])?;
+            group.wait_until_stopped(1)?;
+            group.clients.accept_loss_of(1)?;
+            poll_until(RECOVERY_TIMEOUT, "the start", || group.run("start", &[]))?;
+
+            expect_refusal(group.run("rejoin", &["-i", "member=a2"]), "only copy")?;
+            group.run("rejoin", &["-i", "member=a2", "--accept-data-loss=orders"])?;
+            group.command(&["auto", "resume", NAME])?;
+            group.wait_until_healthy().map(drop)
+        });
+    }
+
+    #[test]
+    fn failover_is_refused_while_primary_serves_without_its_agent() {
+        with_group(&HealingOptions { product_version: 2, ..HealingOptions::pair() }, |group| {
+            group.kill_coordinators();
+            group.wait_until_stopped(0)?;
+            group.stop_agent(0);
+            on_agent(group, 0, &TAKE_CONTROL)?;
+            group.start_coordinators()?;
+
+            group.wait_for_output("status", "make sure that pg1 is off")?;
+            expect_refusal(group.run("failover", &[]), "may still be primary")?;
+            group.check_commits(0)
+        });
+    }
+
+    #[test]
+    fn returning_emergency_host_ends_its_failover() {
+        with_group(&HealingOptions { product_version: 2, ..HealingOptions::pair() }, |group| {
+            on_agent(group, 0, &TAKE_CONTROL)?;
+            group.wait_for_output("status", "orders/emergency/pg1")?;
+            group.power_off(0)?;
+            let failover = ["failover", NAME, "--accept-data-loss=orders", "--yes", "--detach"];
+            poll_until(RECOVERY_TIMEOUT, "the failover", || group.command(&failover))?;
+
+            group.end_faults()?;
+            group.wait_for_output("runs", "ended by emergency control")?;
+            on_agent(group, 0, &["hand-back", NAME])?;
+            group.wait_until_healthy().map(drop)
+        });
+    }
+
+    #[test]
+    fn last_server_that_is_promoted_by_hand_keeps_running() {
+        with_group(&HealingOptions::bare_pair(), |group| {
+            group.power_off(0)?;
+            group.clients.accept_loss_of(0)?;
+            group.wait_for_output("status", "the primary's host is lost")?;
+            group.sql(1, "SELECT pg_promote()")?;
+
+            adopt_as_advised(group)?;
+            group.check_commits(1)?;
+            poll_until(RECOVERY_TIMEOUT, "the end of emergency control", || {
+                ensure!(group.status()?["emergency"].is_null());
+                Ok(())
+            })?;
+            group.check_commits(1)
+        });
+    }
+
+    #[test]
+    fn removed_group_leaves_no_setting_that_blocks_commits() {
+        with_group(&HealingOptions::default(), |group| {
+            group.run("failover", &["--to", "a2"])?;
+            group.wait_until_healthy()?;
+            group.command(&["remove", NAME, "--yes"])?;
+
+            poll_until(RECOVERY_TIMEOUT, "ordinary settings", || {
+                for host in 0..SERVERS {
+                    let names = group.query(host, "current_setting('synchronous_standby_names')")?;
+                    ensure!(!names.contains("baton"), "server {host}: {names}");
+                }
+                Ok(())
+            })?;
+            group.wait_for_writer().map(drop)
+        });
+    }
+}
