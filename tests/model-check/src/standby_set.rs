@@ -3,6 +3,9 @@
 //! The engine is the real code: it keeps the set, computes the proof, and sets the parameters of the orders. The
 //! servers and their agents are models. An old primary keeps accepting writes unless an order stops it, so only quorum
 //! fencing protects the commits. Failsafe mode and `--override lease` are not modelled.
+//!
+//! A server's WAL is what it has received, and standbys never replay here. A standby confirms only what it has received,
+//! so the end of its WAL bounds its confirmations. Only the target must replay, which its promotion does.
 
 mod record;
 mod server;
@@ -33,6 +36,8 @@ pub enum InjectedStandbySetBug {
     IncarnationReadLate,
     /// A standby reports its position as final, but keeps replicating.
     ReplicationNotStopped,
+    /// A lagging standby reports how far it has replayed, and not where its WAL ends.
+    ReplayPositionReported,
     /// Any one standby of the set is accepted as the proof.
     NoQuorum,
     /// A promoted server starts with asynchronous replication.
@@ -183,6 +188,9 @@ impl StandbySetModel {
             (Some(InjectedStandbySetBug::NoIncarnation), _) => report.incarnation = 0,
             (Some(InjectedStandbySetBug::DivergedServerListed), ServerOrder::Status) => {
                 report.is_streaming = upstream.is_some();
+            }
+            (Some(InjectedStandbySetBug::ReplayPositionReported), ServerOrder::StopReplication) => {
+                report.position.iter_mut().for_each(|position| position.offset = position.offset.saturating_sub(1));
             }
             (Some(InjectedStandbySetBug::ReplicationNotStopped), ServerOrder::StopReplication) => {
                 servers.0[member].upstream = upstream;

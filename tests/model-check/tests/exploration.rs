@@ -206,6 +206,11 @@ fn reading_position_without_stopping_replication_loses_commit() {
 }
 
 #[test]
+fn reporting_replay_position_of_lagging_standby_loses_commit() {
+    assert_loses_commit(InjectedStandbySetBug::ReplayPositionReported, false, 0, 0);
+}
+
+#[test]
 fn proof_without_quorum_loses_commit() {
     assert_loses_commit(InjectedStandbySetBug::NoQuorum, false, 0, 0);
 }
