@@ -10,14 +10,14 @@ use baton_agent::{
         supervisor,
         watchdog::{Watchdog, WatchdogMode, WatchdogOptions},
     },
-    host::HostServiceEnvironment,
+    host::{HostServiceEnvironment, HostSimulator},
     policy::Policy,
     runner::ActionRunner,
-    secrets::SecretStore,
+    secrets::{Secret, SecretProvider},
     session::{self, revoked_coordinators::RevokedCoordinators},
     state::{journal::Journal, shared_state::SharedHostState},
 };
-use baton_model::ids::HostName;
+use baton_model::{ids::HostName, outcome::Fault};
 use baton_platform::{
     address::HostPort,
     backoff::BackoffOptions,
@@ -27,14 +27,28 @@ use baton_platform::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    clock::MachineClock, disk::SimulatedDisk, network::SimulatedNetwork, simulated_action::AgentHandleToSimulatedHost,
+    clock::MachineClock, database::actions::DatabaseHost, disk::SimulatedDisk, network::SimulatedNetwork,
+    simulated_action::AgentHandleToSimulatedHost,
 };
 
-const POLICY: &str = "services = ['*']\nprograms = ['/sim/*']\npaths = ['/sim/*']\ndatabases = ['*']";
+const POLICY: &str = "services = ['*']\nprograms = ['/sim/*', '/usr/bin/apt-get', '/usr/lib/postgresql/15/bin/pg_isready']\n\
+    postgres = ['15/main']\nsecrets = ['replication']\npaths = ['/sim/*']\ndatabases = ['*']";
+
+/// The real store reads files on another thread.
+struct AnySecret;
+
+#[async_trait::async_trait]
+impl SecretProvider for AnySecret {
+    async fn secret(&self, _: &str) -> Result<Secret, Fault> {
+        Ok(Secret::new("simulated".to_owned()))
+    }
+}
 
 /// The configuration and resources for one simulated agent process, from its start to its exit.
 pub struct SimulatedAgent {
     pub host_access: AgentHandleToSimulatedHost,
+    /// Replaces the services of `host_access`.
+    pub database: Option<DatabaseHost>,
     pub clock: MachineClock,
     pub disk: SimulatedDisk,
     pub network: SimulatedNetwork,
@@ -64,17 +78,14 @@ impl SimulatedAgent {
         let host_state = SharedHostState::new(clock.clone(), journal.ledger());
         let random = RandomSource::from_seed(self.seed);
         let policy = Policy::parse(&self.directory.join("policy.toml"), POLICY).map_err(|error| error.to_string())?;
-        let host = HostServiceEnvironment {
-            simulator: Some(Arc::new(self.host_access.clone())),
-            ..HostServiceEnvironment::default()
+        let (simulator, bind): (Arc<dyn HostSimulator>, _) = match self.database.clone() {
+            Some(database) => (Arc::new(database.clone()), database.bind()),
+            None => (Arc::new(self.host_access.clone()), self.host_access.bind()),
         };
+        let host = HostServiceEnvironment { simulator: Some(simulator), ..HostServiceEnvironment::default() };
         let host_name = self.host_access.host.parse::<HostName>().map_err(|error| error.to_string())?;
-        let performer = ActionRunner {
-            policy: Arc::new(ArcSwap::from_pointee(policy)),
-            secrets: Arc::new(SecretStore::new(Default::default())),
-            host,
-            bind: self.host_access.bind(),
-        };
+        let performer =
+            ActionRunner { policy: Arc::new(ArcSwap::from_pointee(policy)), secrets: Arc::new(AnySecret), host, bind };
         let options = executor::ExecutorOptions {
             host_name: host_name.clone(),
             state_directory: self.directory.clone(),

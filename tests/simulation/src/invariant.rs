@@ -19,17 +19,20 @@ pub mod accurate_outcomes;
 
 /// The invariant names that a simulation result can report. A failure with any other name, such as a panic or a failure
 /// to start, is not an invariant violation.
-pub const INVARIANT_NAMES: [&str; 12] = [
+pub const INVARIANT_NAMES: [&str; 15] = [
     "agreement",
     "ends",
     "evidence",
     "exclusive",
     "intent",
     "kept",
+    "no dead end",
+    "no lost commit",
     "once",
     "one primary",
     "one run",
     "order",
+    "protection",
     "site order",
     "truth",
 ];

@@ -20,6 +20,7 @@ pub mod process;
 
 pub mod simulated_hosts;
 pub mod simulated_action;
+pub mod database;
 pub mod product;
 
 pub mod agent;

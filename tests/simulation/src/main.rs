@@ -23,7 +23,8 @@ struct SimulationArgs {
     /// Number of seeds to run (default: 100)
     #[arg(long, value_name = "N")]
     seeds: Option<u64>,
-    /// First seed to run; seeds from 1000000 test sequences of disaster recoveries, and from 2000000 site moves
+    /// First seed to run; seeds from 1000000 test sequences of disaster recoveries, from 2000000 site moves,
+    /// and from 3000000 the ways out of PostgreSQL outages
     #[arg(long, value_name = "SEED", default_value_t = 1)]
     from: u64,
     /// Number of simulations to run in parallel (default: one per CPU)

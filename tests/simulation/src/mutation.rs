@@ -21,7 +21,7 @@ use baton_test_kit::repository;
 use crate::{
     driver::SimulationRunner,
     invariant::INVARIANT_NAMES,
-    plan::{sequence, site},
+    plan::{outage, sequence, site},
     verdict::SimulationFailure,
 };
 
@@ -39,6 +39,7 @@ const BREAKS: &str = "Breaks: ";
 const IN_SEQUENCES: &str = "Seeds: sequences";
 /// The second line of a patch whose bug shows only in a site move.
 const IN_SITES: &str = "Seeds: sites";
+const IN_OUTAGES: &str = "Seeds: outages";
 
 /// An injected bug, as described by its patch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -174,6 +175,7 @@ impl InjectedBug {
         let first_seed = match text.lines().nth(1) {
             Some(IN_SEQUENCES) => sequence::FIRST_SEED,
             Some(IN_SITES) => site::FIRST_SEED,
+            Some(IN_OUTAGES) => outage::FIRST_SEED,
             _ => 0,
         };
         Ok(Self { number: number.to_owned(), name: name.replace('-', " "), breaks, first_seed })
@@ -307,7 +309,7 @@ mod tests {
     #[test]
     fn all_mutation_patches_apply_cleanly() {
         let patches = patches().expect("the mutation patches can be listed");
-        assert_eq!(patches.len(), 20);
+        assert_eq!(patches.len(), 21);
         // Only within one file does git check each patch against the result of the earlier ones.
         let all = tempfile::NamedTempFile::new().expect("a file");
         let texts: Vec<String> = patches.iter().map(|patch| fs::read_to_string(patch).expect("a patch")).collect();

@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 
 use crate::{coordinator, product, simulated_hosts::SimulatedHosts, trace::SimulationTrace};
 
+pub mod advice;
 mod change;
 pub mod site;
 
@@ -93,6 +94,12 @@ pub enum OperatorCommand {
         group: String,
     },
     Site(product::site::SiteScenario, site::SiteCommand),
+    /// A `baton` command line for the PostgreSQL group.
+    Line(String),
+    /// Runs the command that status recommends for that group, if there is one.
+    FollowAdvice {
+        is_down: bool,
+    },
 }
 
 /// A record of one operator request and its outcome.
@@ -271,6 +278,8 @@ impl SimulatedOperator {
             }
             OperatorCommand::Change { verb, names } => self.change(verb, names).await,
             OperatorCommand::GoOnAlone { who, gone } => self.force_quorum(who, gone).await,
+            OperatorCommand::Line(line) => self.run_line(line).await,
+            OperatorCommand::FollowAdvice { is_down } => self.follow_advice(*is_down).await,
             OperatorCommand::BackUp => self.back_up().await,
             OperatorCommand::Recover => self.recover().await,
             OperatorCommand::Status => self.status().await,

@@ -10,6 +10,7 @@ use crate::{
 };
 
 mod scenarios;
+pub mod outage;
 pub mod sequence;
 pub mod site;
 
@@ -27,6 +28,9 @@ pub struct SimulationPlan {
     /// Set if the simulation moves a site instead of running the usual groups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<product::site::SiteScenario>,
+    /// Set if the simulation runs PostgreSQL, and looks for outages that no command ends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<outage::OutageScenario>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -181,6 +185,9 @@ pub enum InjectedFault {
 
 impl SimulationPlan {
     pub fn from_seed(seed: u64) -> Self {
+        if seed >= outage::FIRST_SEED {
+            return outage::plan(seed);
+        }
         if seed >= site::FIRST_SEED {
             return site::plan(seed);
         }
@@ -217,7 +224,7 @@ impl SimulationPlan {
         }
         events.extend(scenario.events);
         events.sort_by_key(|event| event.tick);
-        Self { seed, ticks: ticks.max(scenario.min_ticks), events, site: None }
+        Self { seed, ticks: ticks.max(scenario.min_ticks), events, site: None, outage: None }
     }
 
     /// Returns the spare coordinators that run from the start of the simulation but have not joined the cluster.
@@ -260,7 +267,7 @@ impl SimulationPlan {
     /// cut, but schedules it for a disk sync that is never reached. Use [`Self::cut_at`] to move it to a sync that is.
     pub fn undisturbed() -> Vec<Self> {
         let all = scenarios::undisturbed();
-        all.map(|(seed, of)| Self { seed, ticks: of.min_ticks, events: of.events, site: None }).collect()
+        all.map(|(seed, of)| Self { seed, ticks: of.min_ticks, events: of.events, site: None, outage: None }).collect()
     }
 
     /// Returns a copy of this plan in which the power is cut at disk sync number `sync`. The copy behaves like the

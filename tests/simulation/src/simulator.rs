@@ -20,6 +20,7 @@ use tokio::sync::mpsc;
 use crate::{
     agent::SimulatedAgent,
     coordinator::{self, SimulatedCoordinator},
+    database::{ModelDatabase, actions::DatabaseHost},
     entropy,
     incarnation::SimulatedProcessInstance,
     invariant::{
@@ -44,6 +45,7 @@ use crate::{
 mod certificates;
 mod faults;
 mod lifecycle;
+mod outage;
 mod sequence;
 mod site;
 
@@ -63,6 +65,7 @@ pub struct Simulator {
     tick: u64,
     network: SimulatedNetwork,
     hosts: SimulatedHosts,
+    database: ModelDatabase,
     history: CommitHistory,
     operator_log: OperatorRequestLog,
     trace: SimulationTrace,
@@ -135,6 +138,7 @@ impl Simulator {
             ground.set_running(host, service, true);
         }
         Ok(Self {
+            database: ModelDatabase::new(plan.outage.map_or(&[], |scenario| scenario.hosts())),
             plan,
             tick: 0,
             network,
@@ -169,9 +173,10 @@ impl Simulator {
     /// Runs to the end, or to the first violation.
     pub fn run(mut self) -> SimulationResult {
         let begun = entropy::cpu_time();
-        let has_settled = match self.plan.site {
-            Some(scenario) => self.run_site(scenario),
-            None => self.set_up() && self.inject_faults() && self.heal_and_settle(),
+        let has_settled = match (self.plan.site, self.plan.outage) {
+            (Some(scenario), _) => self.run_site(scenario),
+            (_, Some(scenario)) => self.run_outage(scenario),
+            (None, None) => self.set_up() && self.inject_faults() && self.heal_and_settle(),
         };
         if has_settled {
             self.violation = self.check_final_state();
@@ -328,6 +333,7 @@ impl Simulator {
         self.tick += 1;
         entropy::set_now_us(self.tick * TICK_MS * 1_000);
         self.expire_faults();
+        self.advance_database();
         self.events += self.network.deliver(self.tick);
         let HostTickEvents { effects, resets, unordered_starts } = self.hosts.step(self.tick);
         self.events += effects.len() as u64;
@@ -406,6 +412,9 @@ impl Simulator {
             sim_node.machine.boots += 1;
             sim_node.machine.boot_ms = 0;
             self.network.power(sim_node.node, true);
+            if self.plan.outage.is_some_and(|scenario| scenario.starts_at_boot) {
+                self.database.lock().boot(&sim_node.name);
+            }
         }
         if sim_node.starts > 1 {
             self.trace.record(&sim_node.name, "restarts");
@@ -452,10 +461,15 @@ impl Simulator {
                 };
                 let (crash, directory) = (sim_node.points.clone(), self.directory.join("state").join(&sim_node.name));
                 let seed = NamedRandomStream::of(seed, &[&sim_node.name, &sim_node.starts.to_string()]).next_u64();
+                let database = self
+                    .plan
+                    .outage
+                    .map(|_| DatabaseHost { database: self.database.clone(), process: incarnation.clone() });
                 let learns = self.plan.changes_coordinators();
                 let process = SimulatedProcess::start(incarnation, || {
                     let agent = SimulatedAgent {
                         host_access,
+                        database,
                         clock: machine.clock(),
                         disk,
                         network,

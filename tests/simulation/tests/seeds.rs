@@ -63,6 +63,17 @@ fn simulated_site_moves_survive_crashes_of_every_party() {
 }
 
 #[test]
+fn simulated_postgresql_outages_end_by_recommended_commands() {
+    let from = baton_simulation::plan::outage::FIRST_SEED.to_string();
+    let run = simulation()
+        .args(["--seeds", "4", "--from", &from, "--no-shrink"])
+        .output()
+        .expect("the simulation binary starts");
+    let stdout = String::from_utf8_lossy(&run.stdout);
+    assert!(run.status.success() && stdout.contains("4 seeds, 0 failed"), "{stdout}");
+}
+
+#[test]
 fn site_order_checker_detects_early_stops_and_starts() {
     use DependencyShape::{Chain, SharedDatabase};
     for (shape, forced, changes, expected) in [

@@ -78,5 +78,5 @@ pub(super) fn plan(seed: u64) -> SimulationPlan {
     let events = operations
         .into_iter()
         .map(|operation| PlannedSimulationEvent { tick: 0, what: PlannedEventKind::Operation(operation) });
-    SimulationPlan { seed, ticks: 1, events: events.collect(), site: None }
+    SimulationPlan { seed, ticks: 1, events: events.collect(), site: None, outage: None }
 }

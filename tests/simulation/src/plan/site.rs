@@ -71,5 +71,5 @@ pub(super) fn plan(seed: u64) -> SimulationPlan {
     }
     let events =
         events.into_iter().map(|event| PlannedSimulationEvent { tick: 0, what: PlannedEventKind::Site(event) });
-    SimulationPlan { seed, ticks: FAULT_TICKS, events: events.collect(), site: Some(scenario) }
+    SimulationPlan { seed, ticks: FAULT_TICKS, events: events.collect(), site: Some(scenario), outage: None }
 }

@@ -13,7 +13,7 @@ use crate::{
 pub(super) struct ActiveFaults {
     ends: Vec<(u64, FaultToRevert)>,
     /// The number of active faults that partition each link.
-    cuts: std::collections::BTreeMap<(NetworkNodeIndex, NetworkNodeIndex), u32>,
+    pub cuts: std::collections::BTreeMap<(NetworkNodeIndex, NetworkNodeIndex), u32>,
 }
 
 enum FaultToRevert {
@@ -113,6 +113,7 @@ impl Simulator {
             // Nothing to do: the spare coordinator has been running since the simulation started.
             InjectedFault::Waits { .. } => {}
             InjectedFault::Dies { host, service } => {
+                self.database.lock().crash(host);
                 if self.hosts.runs(host, service) {
                     self.trace.record(host, format!("{service} crashes"));
                     self.hosts.set_running(host, service, false);

@@ -55,6 +55,7 @@ impl Simulator {
         self.network.power(sim_node.node, false);
         if sim_node.kind == SimulatedNodeKind::Agent {
             self.hosts.power_off(&sim_node.name);
+            self.database.lock().crash(&sim_node.name);
             // Simulate services that are enabled at boot: they start a little before the agent does.
             let up = ticks.saturating_sub(rng.between(50, 500)).max(1);
             for service in product::exclusive_on(&sim_node.name) {

@@ -1,0 +1,76 @@
+//! The results of the actions, in the types that the real agent sends.
+
+use baton_model::{
+    database::{PgServerRole, PgServerState, WalSender},
+    replication::{ReplicaState, ReplicationPosition, StreamPosition},
+};
+
+use super::{ModelServer, ModelServers};
+
+const SYSTEM: &str = "1";
+
+impl ModelServer {
+    /// An odd number, because a position at the end of a WAL page has a special meaning.
+    fn offset(&self) -> u64 {
+        self.wal.len() as u64 * 100 + 1
+    }
+
+    pub(super) fn position(&self) -> ReplicationPosition {
+        let wal = StreamPosition { timeline: self.timeline().into(), offset: self.offset() };
+        ReplicationPosition { system_id: SYSTEM.to_owned(), streams: [("wal".to_owned(), wal)].into() }
+    }
+}
+
+impl ModelServers {
+    pub(super) fn replica_state(&self, host: &str) -> ReplicaState {
+        let own = &self.servers[host];
+        ReplicaState {
+            is_primary: own.is_primary(),
+            incarnation: own.is_running.then(|| own.starts.to_string()),
+            position: (own.is_running || own.was_stopped_cleanly).then(|| own.position()),
+            is_streaming: self.streams_from(host).is_some(),
+            downstreams: self.downstreams(host),
+            quorum: own.is_primary().then(|| own.quorum.clone()),
+            ..ReplicaState::default()
+        }
+    }
+
+    pub(super) fn server_state(&self, host: &str) -> PgServerState {
+        let own = &self.servers[host];
+        let role = match (own.is_running, own.is_in_recovery) {
+            (true, false) => PgServerRole::Primary,
+            (true, true) => PgServerRole::Standby,
+            (false, true) => PgServerRole::StoppedStandby,
+            (false, false) if own.was_stopped_cleanly => PgServerRole::StoppedPrimary,
+            (false, false) => PgServerRole::CrashedPrimary,
+        };
+        let synchronous = match own.quorum.required_acks {
+            0 => String::new(),
+            acks => format!("ANY {acks} ({})", Vec::from_iter(own.quorum.standbys.clone()).join(", ")),
+        };
+        let sender = |name: String| WalSender {
+            address: name.clone(),
+            state: "streaming".to_owned(),
+            sync: if own.quorum.standbys.contains(&name) { "quorum" } else { "async" }.to_owned(),
+            behind: own.offset() - self.servers[&name].offset(),
+            replayed: self.servers[&name].offset(),
+            name_is_shared: false,
+            name,
+        };
+
+        PgServerState {
+            role,
+            system: SYSTEM.to_owned(),
+            timeline: own.timeline(),
+            wal: own.is_running.then(|| own.offset()),
+            replayed: own.is_standby().then(|| own.offset()),
+            upstream: self.streams_from(host).map(|upstream| format!("{upstream}:5432")),
+            streaming: self.streams_from(host).is_some(),
+            name: Some(host.to_owned()),
+            synchronous,
+            standbys: self.downstreams(host).into_iter().filter(|_| own.is_primary()).map(sender).collect(),
+            replica: Some(self.replica_state(host)),
+            ..PgServerState::default()
+        }
+    }
+}
