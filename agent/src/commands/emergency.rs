@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use baton_model::{
-    assignment::{EmergencyControl, HostRole, RoleAssignment},
+    assignment::{EmergencyControl, HostRole, LocalStep, RoleAssignment},
     ids::GroupName,
     outcome::Fault,
     time::Moment,
@@ -46,6 +46,9 @@ pub struct TakeControlArgs {
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
+    /// Take control of a standby although a precheck of the start runbook fails.
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Debug, Args)]
@@ -59,8 +62,14 @@ pub struct HandBackArgs {
 /// What the running agent tells these commands.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct ControlStatus {
-    roles: BTreeMap<GroupName, HostRole>,
+    roles: BTreeMap<GroupName, MemberRole>,
     emergency: BTreeMap<GroupName, ControlledGroup>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct MemberRole {
+    role: HostRole,
+    start_steps: Vec<LocalStep>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -83,8 +92,10 @@ impl ControlStatus {
     }
 }
 
-fn roles(assignments: &[RoleAssignment]) -> BTreeMap<GroupName, HostRole> {
-    assignments.iter().filter(|own| own.part != HostRole::Shared).map(|own| (own.group.clone(), own.part)).collect()
+fn roles(assignments: &[RoleAssignment]) -> BTreeMap<GroupName, MemberRole> {
+    let role_of =
+        |own: &RoleAssignment| MemberRole { role: own.part, start_steps: own.supervision.start_steps.clone() };
+    assignments.iter().filter(|own| own.part != HostRole::Shared).map(|own| (own.group.clone(), role_of(own))).collect()
 }
 
 fn refusal(message: impl Into<String>, remedy: impl Into<String>) -> anyhow::Error {
@@ -125,6 +136,10 @@ impl TakeControlArgs {
             None => wait_for_agent(state, |status| Some(status.roles)).await.ok_or_else(is_silent)?,
         };
         self.confirm(&roles)?;
+        // The coordinators stop the primary once a standby is under emergency control.
+        if let Some(standby) = roles.get(group).filter(|own| own.role == HostRole::Standby && !self.force) {
+            start::run_prechecks(&standby.start_steps, runner).await?;
+        }
 
         let user = ["SUDO_USER", "USER", "USERNAME"].into_iter().find_map(|name| std::env::var(name).ok());
         let cause =
@@ -147,9 +162,9 @@ impl TakeControlArgs {
         start::start_components(&assignment, runner).await
     }
 
-    fn confirm(&self, roles: &BTreeMap<GroupName, HostRole>) -> Result<()> {
+    fn confirm(&self, roles: &BTreeMap<GroupName, MemberRole>) -> Result<()> {
         let group = &self.group;
-        let Some(role) = roles.get(group) else {
+        let Some(MemberRole { role, .. }) = roles.get(group) else {
             let known = Vec::from_iter(roles.keys().map(GroupName::as_str)).join(", ");
             return Err(refusal(
                 format!("this host belongs to no member of {group}."),
@@ -184,7 +199,7 @@ impl HandBackArgs {
         if !emergency_files::read(state)?.contains_key(group) {
             return Err(refusal(
                 format!("this host is not under emergency control for {group}."),
-                "Check the group's name.",
+                "An adoption may have ended it. Otherwise check the group's name.",
             ));
         }
 

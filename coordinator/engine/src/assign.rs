@@ -93,6 +93,7 @@ pub fn supervision(
             || group.ended.iter().any(|run| run.moved_to.as_ref() == Some(member))
     };
     let was_never_primary = member.is_some_and(|member| *member != group.primary && !may_have_been_primary(member));
+    let is_primary_lost = group.is_primary_lost() && !is_primary;
     SupervisionSettings {
         standby_fence,
         suspension,
@@ -100,7 +101,8 @@ pub fn supervision(
         server_probes: BTreeSet::new(),
         start_steps: Vec::new(),
         is_emergency_recorded: group.emergency.contains_key(host),
-        is_primary_lost: group.is_primary_lost() && !is_primary,
+        is_primary_lost,
+        followed_lost_primary: is_primary_lost && member.is_some_and(|member| !group.standings.contains_key(member)),
     }
 }
 

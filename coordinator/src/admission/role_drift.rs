@@ -131,7 +131,12 @@ fn resolve_builtin_adoption(
             return Err(adoption_error(group, "no sample of the group identifies the primary", remedy));
         }
         let reason = format!("{} is recorded as primary, and no other member reports being primary", stored.primary);
-        let remedy = format!("To move the role, run \"baton switchover {}\".", group.name);
+        let remedy = match stored.emergency.iter().find(|(_, own)| own.member != stored.primary) {
+            Some((host, _)) => {
+                format!("If {host} takes no writes, run \"baton-agent take-control {}\" there.", group.name)
+            }
+            None => format!("To move the role, run \"baton switchover {}\".", group.name),
+        };
         return Err(adoption_error(group, &reason, &remedy));
     };
     // If it is uncertain which member is primary, the operator can decide by naming it with `--to`. That is not allowed

@@ -56,5 +56,6 @@ fn local_step(step: &PlanStep, host: &HostName) -> Option<LocalStep> {
         action: task.action.clone(),
         params: task.params.clone(),
         timeout: step.timeout,
+        remedy: step.refusal.as_ref().map(|refusal| refusal.remedy.clone()),
     })
 }

@@ -62,7 +62,7 @@ pub struct EmergencyRecorder {
 impl LeaderTask for EmergencyRecorder {
     const NAME: &'static str = "emergency control";
     const INTERVAL: Duration = Duration::from_secs(1);
-    /// Since when each group has had no sign of its primary.
+    /// When each group lost contact with its primary, or last checked it from outside.
     type TermState = BTreeMap<GroupName, Instant>;
 
     async fn tick(&mut self, _: LeaderTaskActivation, gone_since: &mut Self::TermState) -> Duration {
@@ -71,7 +71,8 @@ impl LeaderTask for EmergencyRecorder {
             let changed = replica.state.groups.iter().filter(|(name, group)| {
                 is_supported
                     && (!self.changed_hosts(&replica.state, name).is_empty()
-                        || self.is_primary_unreachable(group) != group.is_primary_lost())
+                        || self.is_primary_unreachable(group)
+                        || group.is_primary_lost())
             });
             changed.map(|(name, group)| (name.clone(), group.clone())).collect()
         });
@@ -107,7 +108,10 @@ impl EmergencyRecorder {
         let only_holder = holders.next().filter(|_| holders.next().is_none());
         group.primary_database_host().or(only_holder).is_some_and(|host| {
             self.sessions.session_of(host).is_none()
-                && (group.last_run > 0 || self.sessions.last_heartbeat(host).is_some())
+                && (group.last_run > 0
+                    || group.is_primary_lost()
+                    || group.holding.contains(host)
+                    || self.sessions.last_heartbeat(host).is_some())
                 && has_promotable_servers(group)
         })
     }
@@ -128,17 +132,18 @@ impl EmergencyRecorder {
         }
     }
 
-    async fn record_primary(&self, name: &GroupName, group: &Group, gone_since: &mut Instant) {
-        let is_lost = self.is_primary_unreachable(group);
-        let delay = assign::max_lease_validity(group).unwrap_or(LOSS_DELAY).to_std();
-        if is_lost == group.is_primary_lost() || (is_lost && gone_since.elapsed() < delay) {
+    /// A recorded loss is checked again, because the server may return without its agent.
+    async fn record_primary(&self, name: &GroupName, group: &Group, checked_at: &mut Instant) {
+        let is_unreachable = self.is_primary_unreachable(group);
+        let lease = assign::max_lease_validity(group).filter(|_| !group.is_primary_lost());
+        if is_unreachable && checked_at.elapsed() < lease.unwrap_or(LOSS_DELAY).to_std() {
             return;
         }
 
         let Ok(definition) = definitions::group_of(group) else { return };
-        if is_lost && self.failures.may_primary_serve(group, &definition).await {
-            *gone_since = Instant::now();
-        } else {
+        let is_lost = is_unreachable && !self.failures.may_primary_serve(group, &definition).await;
+        *checked_at = Instant::now();
+        if is_lost != group.is_primary_lost() {
             let epoch = is_lost.then_some(group.epoch);
             self.propose("", LogCommand::RecordLostPrimary { group: name.clone(), epoch }).await;
         }

@@ -35,7 +35,7 @@ impl HostState {
         // A new agent process has not seen the server yet.
         let was_standby = |own: &&RoleAssignment| {
             health == Some(ComponentHealth::Stopped)
-                || (health == Some(ComponentHealth::Unknown) && own.supervision.was_never_primary)
+                || (health == Some(ComponentHealth::Unknown) && own.supervision.followed_lost_primary)
         };
         let Some(epoch) = last.filter(was_standby).map(|own| own.epoch) else { return false };
 

@@ -21,6 +21,20 @@ use crate::{
 /// Crash recovery can take long, and the operator is watching.
 const START_TIMEOUT: Duration = Duration::from_secs(3600);
 
+pub(super) async fn run_prechecks(steps: &[LocalStep], runner: &ActionRunner) -> Result<()> {
+    for step in steps {
+        let Some(remedy) = &step.remedy else { continue };
+        if let Err(error) = perform(&Action::parse(&step.action, &step.params)?, step.timeout.to_std(), runner).await {
+            let message = format!("precheck \"{}\" failed: {error:#}", step.name);
+            return Err(refusal(
+                message,
+                format!("Nothing was changed. {remedy}. To take control anyway, pass --force."),
+            ));
+        }
+    }
+    Ok(())
+}
+
 pub(super) async fn start_components(assignment: &RoleAssignment, runner: &ActionRunner) -> Result<()> {
     let mut components = Vec::from_iter(assignment.components.iter().filter(|own| own.exclusive));
     components.sort_by_key(|own| server_of(own).is_none());
@@ -37,6 +51,15 @@ pub(super) async fn start_components(assignment: &RoleAssignment, runner: &Actio
                 eprintln!("{}: {error:#}", component.component);
                 failed.push(component.component.as_str());
             }
+        }
+    }
+
+    // A server that runs may still be unable to commit.
+    for component in assignment.components.iter().filter(|own| !own.exclusive) {
+        match probe(component, runner).await {
+            Ok(ProbeResult::Unhealthy(detail)) => eprintln!("warning: {} fails: {detail}", component.component),
+            Ok(_) => {}
+            Err(error) => eprintln!("warning: cannot check {}: {error:#}", component.component),
         }
     }
 
@@ -59,7 +82,7 @@ async fn start(component: &AssignedComponent, steps: &mut Vec<LocalStep>, runner
     }
 
     if !is_running(component, runner).await? {
-        for LocalStep { name, action, params, timeout } in steps.drain(..) {
+        for LocalStep { name, action, params, timeout, .. } in steps.drain(..) {
             println!("{name}");
             perform(&Action::parse(&action, &params)?, timeout.to_std(), runner).await.context(name)?;
         }
@@ -72,8 +95,12 @@ async fn start(component: &AssignedComponent, steps: &mut Vec<LocalStep>, runner
 }
 
 async fn is_running(component: &AssignedComponent, runner: &ActionRunner) -> Result<bool> {
+    Ok(matches!(probe(component, runner).await?, ProbeResult::Healthy(_)))
+}
+
+async fn probe(component: &AssignedComponent, runner: &ActionRunner) -> Result<ProbeResult> {
     let mut probe = HealthProbe::new(&component.probe.clone()?)?;
-    Ok(matches!(probe.check(&runner.context(component.timeout.to_std())).await, ProbeResult::Healthy(_)))
+    Ok(probe.check(&runner.context(component.timeout.to_std())).await)
 }
 
 async fn perform(action: &Action, timeout: Duration, runner: &ActionRunner) -> Result<String> {

@@ -80,10 +80,13 @@ pub(super) fn record_lost_primary(
     epoch: Option<Epoch>,
 ) -> Result<ProposalResult, Fault> {
     let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
+    let was_lost = group.is_primary_lost();
     group.primary_lost_in = epoch;
     if group.is_primary_lost() {
         let event = "the primary's host is lost: a standby that is promoted by hand keeps running";
         record_history(group, state.level, context, event.to_owned());
+    } else if was_lost {
+        record_history(group, state.level, context, "the primary's host responds again".to_owned());
     }
     Ok(ProposalResult::Done)
 }

@@ -1,7 +1,10 @@
 //! Alerts about hosts under emergency control.
 
 use super::{Alert, AlertSeverity};
-use crate::{assignment::EmergencyHost, view::GroupView};
+use crate::{
+    assignment::{ComponentHealth, EmergencyHost},
+    view::GroupView,
+};
 
 pub(super) fn alerts(group: &GroupView) -> impl Iterator<Item = Alert> {
     let name = &group.name;
@@ -10,6 +13,11 @@ pub(super) fn alerts(group: &GroupView) -> impl Iterator<Item = Alert> {
 
     group.emergency.iter().map(move |(host, EmergencyHost { member, control })| {
         let hand_back = format!("baton-agent hand-back {name}");
+        let is_down = group.components.iter().any(|own| {
+            own.host == *host
+                && own.exclusive
+                && matches!(own.health, Some(ComponentHealth::Stopped | ComponentHealth::Failed))
+        });
         let (advice, command) = if *member == group.primary {
             (format!("run \"{hand_back}\" there"), None)
         } else if unreachable().any(|(_, own)| own.name == *host) {
@@ -19,8 +27,11 @@ pub(super) fn alerts(group: &GroupView) -> impl Iterator<Item = Alert> {
             )
         } else {
             let lease = if unreachable().any(|(own, _)| own.primary) { " --override lease=…" } else { "" };
+            let restart =
+                is_down.then(|| format!("it does not serve, so first run \"baton-agent take-control {name}\" there; "));
             let advice = format!(
-                "make sure that {} is stopped and adopt {member}, or stop {member} with \"{hand_back} --stop\" there",
+                "{}make sure that {} is stopped and adopt {member}, or stop {member} with \"{hand_back} --stop\" there",
+                restart.unwrap_or_default(),
                 group.primary
             );
             (advice, Some(format!("baton adopt {name} --to {member}{lease} --reason …")))

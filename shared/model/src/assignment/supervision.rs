@@ -22,6 +22,9 @@ pub struct SupervisionSettings {
     /// The primary's host is lost, so this standby may be the last server.
     #[serde(skip_serializing_if = "super::is_false")]
     pub is_primary_lost: bool,
+    /// The primary is lost, and this member was its standby, neither detached nor lost.
+    #[serde(skip_serializing_if = "super::is_false")]
+    pub followed_lost_primary: bool,
     /// This host's part of the `start` runbook, for emergency control. Empty if the agent can reverse every stop action.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub start_steps: Vec<LocalStep>,
@@ -34,6 +37,8 @@ pub struct LocalStep {
     pub action: String,
     pub params: serde_json::Value,
     pub timeout: TimeSpan,
+    /// Set for a precheck that refuses the run.
+    pub remedy: Option<String>,
 }
 
 /// How a primary confirms its role while no coordinator does.
