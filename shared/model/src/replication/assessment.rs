@@ -188,8 +188,16 @@ pub fn assess(
             members.entry(primary.clone()).or_insert_with(|| assessor.primary(host));
         }
         let unreadable = primary_host.filter(|_| baseline.is_none()).and_then(|host| assessor.evaluation_error(host));
+        // The primary may have started a timeline after its last sample, and the standbys may have followed it.
+        let after_crash = primary_host
+            .filter(|host| assessor.is_past_failed_primary(host, baseline.as_ref()))
+            .and_then(|host| assessor.stopped_primary(host));
         for host in standbys {
-            let mut standby = assessor.standby(host, baseline.as_ref());
+            let baseline = after_crash
+                .as_ref()
+                .filter(|_| assessor.is_past_failed_primary(host, baseline.as_ref()))
+                .or(baseline.as_ref());
+            let mut standby = assessor.standby(host, baseline);
             if let Some(reason) = unreadable.as_ref().filter(|_| standby.problem.is_none()) {
                 standby.status.reason = format!("it cannot be compared with {primary}: {reason}");
                 standby.problem = Some(StandbyProblem::NoAnswer);
@@ -244,6 +252,23 @@ impl<'a> ReplicationAssessor<'a> {
         let status = self.read(host, sampled, None)?.status;
         let is_up = self.current_sample(host).is_ok_and(|latest| latest.seen == sampled.seen);
         Some(LastKnownPrimaryStatus { sampled, status, is_up })
+    }
+
+    fn stopped_primary(&self, host: &HostReplicationSample<'a>) -> Option<LastKnownPrimaryStatus<'a>> {
+        let sampled = &host.results?.latest;
+        let status = self.read(host, sampled, None)?.status;
+        (status.role == ReplicationRole::Down).then_some(LastKnownPrimaryStatus { sampled, status, is_up: false })
+    }
+
+    fn is_past_failed_primary(
+        &self,
+        host: &HostReplicationSample<'a>,
+        from: Option<&LastKnownPrimaryStatus<'_>>,
+    ) -> bool {
+        let failed_primary = from.filter(|primary| !primary.is_up);
+        let report =
+            host.results.zip(failed_primary).and_then(|(kept, from)| self.read(host, &kept.latest, Some(from)));
+        report.is_some_and(|report| report.has_diverged)
     }
 
     /// Returns the error message if evaluating the user-defined replication expressions on the host's latest sample

@@ -85,7 +85,19 @@ fn postgresql_standby_problems_are_detected_from_successive_status_checks() {
     let standby = json!({ "role": "standby", "system": "7", "timeline": 2, "replayed": 100, "upstream": "pg1:5432" });
     let (same, no_response, disconnected) = (|| json!({}), || Value::Null, || json!({ "upstream": null }));
     let (ahead, synchronous) = (|| json!({ "wal": 900 }), || json!({ "synchronous": "pg2" }));
-    let cases: [(&str, Vec<ReplicationSamplingRound>, Option<StandbyProblem>); 17] = [
+    let crashed_on = |timeline: u32| json!({ "role": "dead", "timeline": timeline });
+    let disconnected_on = |timeline: u32| json!({ "upstream": null, "timeline": timeline });
+    let cases: [(&str, Vec<ReplicationSamplingRound>, Option<StandbyProblem>); 19] = [
+        (
+            "primary crashed after another promotion",
+            vec![(1, same(), same()), (11, crashed_on(3), disconnected_on(3))],
+            None,
+        ),
+        (
+            "diverged from that primary",
+            vec![(1, same(), same()), (11, crashed_on(3), disconnected_on(4))],
+            Some(Broken),
+        ),
         (
             "constantly behind",
             vec![
