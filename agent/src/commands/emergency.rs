@@ -46,7 +46,7 @@ pub struct TakeControlArgs {
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
-    /// Take control of a standby although a precheck of the start runbook fails.
+    /// Skip the prechecks of the start runbook.
     #[arg(long)]
     force: bool,
 }
@@ -157,7 +157,10 @@ impl TakeControlArgs {
             }
             None => wait_for_agent(state, |mut status| Some(status.emergency.remove(group)?.assignment)).await,
         };
-        let assignment = assignment.ok_or_else(is_silent)?;
+        let mut assignment = assignment.ok_or_else(is_silent)?;
+        if self.force {
+            assignment.supervision.start_steps.retain(|step| step.remedy.is_none());
+        }
         start_permits::grant_all(root, &assignment).context("cannot create the start permits")?;
         start::start_components(&assignment, runner).await
     }

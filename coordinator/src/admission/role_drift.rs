@@ -133,7 +133,7 @@ fn resolve_builtin_adoption(
         let reason = format!("{} is recorded as primary, and no other member reports being primary", stored.primary);
         let remedy = match stored.emergency.iter().find(|(_, own)| own.member != stored.primary) {
             Some((host, _)) => {
-                format!("If {host} takes no writes, run \"baton-agent take-control {}\" there.", group.name)
+                format!("If {host} takes no writes, run \"baton-agent take-control {} --reason …\" there.", group.name)
             }
             None => format!("To move the role, run \"baton switchover {}\".", group.name),
         };

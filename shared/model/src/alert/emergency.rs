@@ -28,11 +28,11 @@ pub(super) fn alerts(group: &GroupView) -> impl Iterator<Item = Alert> {
         } else {
             let lease = if unreachable().any(|(own, _)| own.primary) { " --override lease=…" } else { "" };
             let restart =
-                is_down.then(|| format!("it does not serve, so first run \"baton-agent take-control {name}\" there; "));
+                is_down.then(|| format!(", run \"baton-agent take-control {name} --reason …\" on {host} to start it,"));
             let advice = format!(
-                "{}make sure that {} is stopped and adopt {member}, or stop {member} with \"{hand_back} --stop\" there",
-                restart.unwrap_or_default(),
-                group.primary
+                "make sure that {} is stopped{} and adopt {member}, or stop {member} with \"{hand_back} --stop\" there",
+                group.primary,
+                restart.unwrap_or_default()
             );
             (advice, Some(format!("baton adopt {name} --to {member}{lease} --reason …")))
         };

@@ -24,6 +24,11 @@ mod long {
         assert!(String::from_utf8_lossy(&output.stderr).contains("is not a replica"), "{output:?}");
         assert!(!db.insert_order(1, "still a replica"));
         assert!(!String::from_utf8_lossy(&output.stdout).contains("is under emergency control"), "{output:?}");
+
+        assert!(db.servers[0].kill());
+        let output =
+            db.group.world.cluster.agent_command("h2", &[&command[..], &["--force"]].concat()).expect("the agent runs");
+        assert!(output.status.success() && db.insert_order(1, "forced"), "{output:?}");
     }
 
     fn start_leased_pair() -> MariaDbPair {
@@ -75,7 +80,7 @@ mod long {
 
         assert!(db.servers[0].kill());
         db.restart(0);
-        wait_for_status(&db, "baton-agent take-control");
+        wait_for_status(&db, "is stopped, run \"baton-agent take-control shopdb --reason");
     }
 
     #[test]
