@@ -17,8 +17,13 @@ use tokio::time::Instant;
 use super::{
     ready::read_promotion_candidate,
     server::{
-        ConnectedServer, conflict::current_conflict, find_and_inspect, proof::NoDataLossProof, slots,
-        state::read_replay_lsn, wal_end_json,
+        ConnectedServer,
+        conflict::current_conflict,
+        find_and_inspect,
+        proof::NoDataLossProof,
+        slots,
+        state::{read_replay_lsn, read_standby_state},
+        wal_end_json,
     },
 };
 use crate::{
@@ -40,6 +45,8 @@ pub(super) const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const RELOAD_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a query on the standby may block the promotion.
 const CONFLICT_GRACE: Duration = Duration::from_secs(1);
+/// The timelines that other servers may have started without this host's knowledge.
+pub(super) const UNSEEN_TIMELINES: u32 = 4;
 
 /// Terminates the session that blocks WAL replay, once [`CONFLICT_GRACE`] has elapsed since the instant `since`.
 /// Returns the instant to pass to the next call.
@@ -134,9 +141,25 @@ async fn promote(
     if !context.is_undo() && server.auto_conf_value(SYNCHRONOUS_STANDBY_NAMES).is_some_and(|names| !names.is_empty()) {
         server.write_settings(status, &[(SYNCHRONOUS_STANDBY_NAMES, "")])?;
     }
+    if proof.is_none() && !status.is_promotion_requested() {
+        skip_unseen_timelines(&standby, context).await?;
+    }
     let promoted = promote_and_wait(server, status, Some(session), &reason, context).await?;
     checkpoint_new_timeline(session, context).await;
     Ok(promoted)
+}
+
+/// A server that has received no WAL since its start may have missed a promotion. Without a `replication` section, the
+/// coordinators do not know the timelines, so the run's number keeps two such servers apart.
+async fn skip_unseen_timelines(standby: &ConnectedServer<'_>, context: &ActionContext) -> Result<(), Fault> {
+    let ConnectedServer { server, status, session, .. } = standby;
+    let state = read_standby_state(session).await?;
+    if state.received >= state.replayed {
+        return Ok(());
+    }
+
+    let offset = context.task().map_or(0, |task| (task.run.number % 16) as u32);
+    server.reserve_timelines(&status.control, server.timeline(&status.control) + UNSEEN_TIMELINES + offset)
 }
 
 /// Runs a checkpoint so that `pg_control` shows the new timeline; the old value would mislead `pg_rewind`.

@@ -10,13 +10,11 @@ use super::{promote::promote, quorum::STANDBY_NAMES};
 use crate::action::{
     ActionContext, ActionFailure, ActionSuccess,
     pg::{
+        promote::UNSEEN_TIMELINES,
         server::find_and_inspect,
         start::{or_closed, start},
     },
 };
-
-/// The timelines that other servers may have started without this host's knowledge.
-const UNSEEN_TIMELINES: u32 = 4;
 
 /// Makes the server a primary whose commits wait for no standby, from any state.
 pub async fn open_for_writes(location: &PgServer, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
