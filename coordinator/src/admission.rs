@@ -12,14 +12,16 @@ use baton_model::{
     outcome::Fault,
     plan::{ExecutionPlan, RunbookKind},
     replication::{MemberReplicationStatus, StandbyProblem},
+    runbook::ADOPT,
     view::TaskDryRunResult,
 };
 use tokio::time::Instant;
 
 use crate::{
     agents::{sessions::AgentSessionRegistry, silence},
+    leases::start_steps,
     monitoring::sampler::{HostStatusSampler, REFRESH_TIMEOUT},
-    state::replica::StateReplica,
+    state::{definitions, replica::StateReplica},
 };
 
 mod decision;
@@ -64,7 +66,10 @@ impl RunAdmissionChecker<'_> {
     pub async fn preview(&self, plan: &ExecutionPlan, dry_run: bool) -> (RunAdmissionDecision, Vec<TaskDryRunResult>) {
         let observe = async { if dry_run { dry_run::all_steps(self.sessions, plan).await } else { Vec::new() } };
         let (observations, ()) = tokio::join!(observe, self.refresh(plan, RunTrigger::Operator));
-        (decide(plan, RunTrigger::Operator, &self.evidence(plan, RunTrigger::Operator, &observations)), observations)
+        let mut decision =
+            decide(plan, RunTrigger::Operator, &self.evidence(plan, RunTrigger::Operator, &observations));
+        decision.blockers.extend(self.check_adopted_member(plan).await);
+        (decision, observations)
     }
 
     /// Decides whether a run may start, immediately before it is started.
@@ -85,7 +90,32 @@ impl RunAdmissionChecker<'_> {
                 ..self.evidence(plan, trigger, &observations)
             };
         }
-        decide(plan, trigger, &evidence)
+        let mut decision = decide(plan, trigger, &evidence);
+        decision.blockers.extend(self.check_adopted_member(plan).await);
+        decision
+    }
+
+    /// A server that was promoted by hand must pass the prechecks of `take-control`: it may still follow the old primary.
+    async fn check_adopted_member(&self, plan: &ExecutionPlan) -> Option<Fault> {
+        let member = plan.new.as_ref().filter(|_| plan.runbook.as_str() == ADOPT)?;
+        let stored = self.log.with(|replica| replica.state.groups.get(&plan.group).cloned())?;
+        stored.emergency.iter().find(|(host, own)| {
+            own.member == *member && own.control.promoted_in.is_some() && self.sessions.session_of(host).is_some()
+        })?;
+
+        let group = definitions::group_of(&stored).ok()?;
+        let start = ExecutionPlan {
+            runbook: plan.runbook.clone(),
+            overrides: plan.overrides.clone(),
+            ..start_steps::plan_start(&stored, &group, member)?
+        };
+        let mut refusal =
+            dry_run::precheck_refusal(&start, &dry_run::before_start(self.sessions, &start, false).await)?;
+        refusal.remedy += &format!(
+            " To adopt it anyway, first run \"baton-agent take-control {} --force --reason …\" there.",
+            plan.group
+        );
+        Some(refusal)
     }
 
     /// Makes an operator's plan name the run that it supersedes, if there is one.

@@ -4,4 +4,4 @@ pub mod assignments;
 pub mod fencing;
 pub mod renewal;
 pub mod requirements;
-mod start_steps;
+pub mod start_steps;

@@ -48,6 +48,8 @@ pub(super) struct RunAdmissionEvidence<'a> {
     pub replication: BTreeMap<MemberName, MemberReplicationStatus>,
     /// Members that may hold acknowledged writes which the primary lacks.
     pub with_unreplicated_writes: BTreeSet<MemberName>,
+    /// Members that have served under emergency control. A saved copy of their data does not replace consent.
+    pub with_emergency_writes: BTreeSet<MemberName>,
     /// Set to the catch-up timeout if the target member did not catch up with the primary in time.
     pub missed_catch_up: Option<Duration>,
     /// A host of the target member whose agent is not connected, although the run needs it after the role transfer.
@@ -382,7 +384,10 @@ fn unsaved_overwrites(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>)
         OverwrittenDataOwner::SharedHost(_) => Some("whose data has no known copy".to_owned()),
     };
     let mut unsaved = plan.overwritten_data();
-    unsaved.retain(|data| data.step.overwrite.as_ref().is_some_and(|declared| declared.saved_to.is_none()));
+    unsaved.retain(|data| {
+        matches!(&data.owner, OverwrittenDataOwner::Member(member) if evidence.with_emergency_writes.contains(member))
+            || data.step.overwrite.as_ref().is_some_and(|declared| declared.saved_to.is_none())
+    });
     unsaved.dedup_by_key(|data| data.owner.clone());
     let describe =
         |OverwrittenData { owner, step }| Some(format!("step {} overwrites {owner}, {}", step.id, risk(&owner)?));

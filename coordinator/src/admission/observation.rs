@@ -123,6 +123,11 @@ impl GroupObservation {
                 .unresolved_aborted_run(&plan.group)
                 .is_some_and(|run| run.plan.new == plan.new),
             with_unreplicated_writes: members.filter(may_hold_writes).cloned().collect(),
+            // Without managed replication, nothing else sets this flag.
+            with_emergency_writes: group
+                .filter(|group| group.definition.replication.is_none())
+                .map(|group| group.replication.possibly_diverged.clone())
+                .unwrap_or_default(),
             target_detached_at: group.and_then(|group| target_detached_at(group, plan)),
             missed_catch_up: None,
             unreachable_target_host: self.unreachable_target_host(plan).cloned(),

@@ -7,14 +7,17 @@ use baton_model::{
     action::{ActionSpec, Capability},
     assignment::{LocalStep, RoleAssignment},
     group::Group,
-    ids::HostName,
-    plan::{PlanStep, StepCondition},
+    ids::{HostName, MemberName},
+    plan::{ExecutionPlan, PlanStep, StepCondition},
     runbook::START,
     time::Moment,
 };
 use baton_planner::{GroupPlanningState, PlanRequest};
 
 use crate::state::definitions;
+
+/// A boolean input that is true under emergency control, if the runbook declares it.
+const EMERGENCY_INPUT: &str = "emergency";
 
 /// Returns the steps up to the first one that needs another host, an operator or an earlier result.
 pub fn plan(
@@ -23,12 +26,19 @@ pub fn plan(
     host: &HostName,
     assignment: &RoleAssignment,
 ) -> Option<Vec<LocalStep>> {
-    let mut stops = assignment.components.iter().filter_map(|component| component.stop.as_ref());
-    stops.find(|stop| ActionSpec::of(&stop.action).has(Capability::RunsProgram))?;
+    let plan = plan_start(stored, group, assignment.member.as_ref()?)?;
+    let steps = plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_)));
+    Some(steps.map_while(|step| local_step(step, host)).collect())
+}
+
+/// Plans as if `member` were primary. Returns `None` if the agents can reverse every stop action themselves.
+pub fn plan_start(stored: &state::Group, group: &Group, member: &MemberName) -> Option<ExecutionPlan> {
+    let mut stops = group.components.values().filter_map(|component| component.stop_action());
+    stops.find(|(action, _)| ActionSpec::of(action).has(Capability::RunsProgram))?;
 
     let name = stored.definition.runbooks.keys().find(|name| name.as_str() == START)?;
-    let state = GroupPlanningState { primary: assignment.member.clone()?, ..definitions::situation_of(stored) };
-    let request = PlanRequest {
+    let state = GroupPlanningState { primary: member.clone(), ..definitions::situation_of(stored) };
+    let mut request = PlanRequest {
         runbook: name.clone(),
         to: None,
         inputs: BTreeMap::new(),
@@ -37,15 +47,17 @@ pub fn plan(
         accepted_data_loss: false,
         now: Moment(0),
     };
-    let plan = definitions::runbook_of(stored, group.name.as_str(), name)
-        .and_then(|runbook| baton_planner::plan(group, &runbook, &state, &request))
+    definitions::runbook_of(stored, group.name.as_str(), name)
+        .and_then(|runbook| {
+            if runbook.inputs.contains_key(EMERGENCY_INPUT) {
+                request.inputs.insert(EMERGENCY_INPUT.to_owned(), true.to_string());
+            }
+            baton_planner::plan(group, &runbook, &state, &request)
+        })
         .inspect_err(
             |fault| tracing::info!(group = %group.name, %fault, "emergency control cannot use the start runbook"),
         )
-        .ok()?;
-
-    let steps = plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_)));
-    Some(steps.map_while(|step| local_step(step, host)).collect())
+        .ok()
 }
 
 fn local_step(step: &PlanStep, host: &HostName) -> Option<LocalStep> {

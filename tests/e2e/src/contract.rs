@@ -31,11 +31,6 @@ const STOP: &str = "Abort here";
 /// A product's servers and clients. Members are numbered in the order of `baton status`.
 #[expect(async_fn_in_trait, reason = "the futures stay on the test's task")]
 pub trait ProductLab {
-    /// The options that the product's manual adds to a failover to a former primary.
-    fn former_primary_options(&self) -> &str {
-        ""
-    }
-
     fn cluster(&self) -> &TestBatonCluster;
 
     fn group(&self) -> &'static str;
@@ -155,8 +150,7 @@ fn fail_over_as_forecast(lab: &impl ProductLab, to: usize) -> Result<()> {
         Ok(line)
     })?;
 
-    let options = if to == 0 { lab.former_primary_options() } else { "" };
-    let words = fill_command(&format!("{line} {options}"), lab.group())?;
+    let words = fill_command(&line, lab.group())?;
     run(lab, &Vec::from_iter(words.iter().map(String::as_str))).with_context(|| format!("status recommended {line}"))
 }
 

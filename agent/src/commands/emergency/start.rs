@@ -44,8 +44,9 @@ pub(super) async fn start_components(assignment: &RoleAssignment, runner: &Actio
 
     let mut steps = assignment.supervision.start_steps.clone();
     let mut failed = Vec::new();
+    let is_impaired = !steps.is_empty() && !find_problems(assignment, runner).await.is_empty();
     for component in components {
-        match start(component, &mut steps, runner).await {
+        match start(component, &mut steps, is_impaired, runner).await {
             Ok(summary) => println!("{}: {summary}", component.component),
             Err(error) => {
                 eprintln!("{}: {error:#}", component.component);
@@ -54,13 +55,8 @@ pub(super) async fn start_components(assignment: &RoleAssignment, runner: &Actio
         }
     }
 
-    // A server that runs may still be unable to commit.
-    for component in assignment.components.iter().filter(|own| !own.exclusive) {
-        match probe(component, runner).await {
-            Ok(ProbeResult::Unhealthy(detail)) => eprintln!("warning: {} fails: {detail}", component.component),
-            Ok(_) => {}
-            Err(error) => eprintln!("warning: cannot check {}: {error:#}", component.component),
-        }
+    for problem in find_problems(assignment, runner).await {
+        eprintln!("warning: {problem}");
     }
 
     match failed.is_empty() {
@@ -72,8 +68,28 @@ pub(super) async fn start_components(assignment: &RoleAssignment, runner: &Actio
     }
 }
 
+/// Probes the other components, because a server that runs may still be unable to commit.
+async fn find_problems(assignment: &RoleAssignment, runner: &ActionRunner) -> Vec<String> {
+    let mut problems = Vec::new();
+    for component in assignment.components.iter().filter(|own| !own.exclusive) {
+        match probe(component, runner).await {
+            Ok(ProbeResult::Unhealthy(detail) | ProbeResult::Stopped(detail)) => {
+                problems.push(format!("{} fails: {detail}", component.component))
+            }
+            Ok(_) => {}
+            Err(error) => problems.push(format!("cannot check {}: {error:#}", component.component)),
+        }
+    }
+    problems
+}
+
 /// Consumes `steps` if the component needs them.
-async fn start(component: &AssignedComponent, steps: &mut Vec<LocalStep>, runner: &ActionRunner) -> Result<String> {
+async fn start(
+    component: &AssignedComponent,
+    steps: &mut Vec<LocalStep>,
+    is_impaired: bool,
+    runner: &ActionRunner,
+) -> Result<String> {
     let stop = component.stop.as_ref().context("it has no stop action")?;
     if let Some(server) = server_of(component) {
         return summary_of(open_for_writes(&server, &runner.context(START_TIMEOUT)).await);
@@ -81,7 +97,7 @@ async fn start(component: &AssignedComponent, steps: &mut Vec<LocalStep>, runner
         return perform(&reverse, START_TIMEOUT, runner).await;
     }
 
-    if !is_running(component, runner).await? {
+    if is_impaired || !is_running(component, runner).await? {
         for LocalStep { name, action, params, timeout, .. } in steps.drain(..) {
             println!("{name}");
             perform(&Action::parse(&action, &params)?, timeout.to_std(), runner).await.context(name)?;

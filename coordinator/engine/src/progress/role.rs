@@ -88,6 +88,9 @@ pub(super) fn transfer(
     group.primary_since = author.when;
     group.revision += 1;
     group.standings.remove(&new);
+    if group.definition.replication.is_none() && level.has(GatedClusterFeature::EmergencyControl) {
+        group.replication.possibly_diverged.remove(&new);
+    }
     group.lease_before = None;
     if level.has(GatedClusterFeature::Supersession) {
         crate::assign::forget_other_candidates(group);

@@ -6,6 +6,10 @@ inputs:
   member: { type: member, required: true, description: the member to rejoin }
 let:
   no_lost_list: ${lost == null}
+  # The failover went back to a former primary, so the rejoining appliance has served without Slony.
+  has_no_log: >-
+    ${has(facts.evidence) && has(facts.evidence.fdb) && facts.evidence.fdb.role != 'subscriber'
+    && standby_state != null && standby_state.replication.role == 'standalone'}
   both: [old.appliance, input.member.appliance]
   rejoining: "${input.member.appliance}"
   rejoining_server: { name: "${rejoining.name}", address: "${rejoining.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${slony_password}" }
@@ -17,7 +21,12 @@ require:
 prechecks:
   - include: read_primary_state
   - { include: check_origin, when: "!is_standalone" }
-  - { include: check_properties, with: { title: "Check that ${item}.properties on both appliances lists the primary" }, on: "${both}" }
+  # After a failover of its own, the rejoining appliance lists only itself.
+  - include: check_properties
+    on: "${both}"
+    with:
+      title: Check that ${item}.properties on both appliances lists the primary
+      expect: "${lists_primary} || output.contains('${host.address}')"
   - include: read_port_use
   - { include: read_jdbc_urls, on: input.member.appliance }
   - { name: Read the rejoining appliance's Slony state, on: input.member.appliance, on_failure: continue, slony.state: {}, register: standby_state }
@@ -35,7 +44,7 @@ steps:
   # A subscriber has rejoined since the failover, whose evidence would show its rows as lost.
   - name: List the rows that only the rejoining appliance has
     on: input.member.appliance
-    when: has_failed_over && !is_subscriber
+    when: has_failed_over && !is_subscriber && !has_no_log
     # The plan evaluates this even if the step will be skipped.
     slony.lost_rows: { evidence: "${has_failed_over && !is_subscriber ? facts.evidence : null}" }
     register: lost
@@ -44,7 +53,7 @@ steps:
     confirm: >-
       ${input.member.name} has rows that were never replicated: see "baton lost-rows RUN". They are saved as SQL and CSV.
       Its databases are dumped and then replaced.
-  # The group has never failed over, the appliance is a subscriber, or an operator has skipped the list.
+  # The group has never failed over, the appliance is a subscriber or has no log, or an operator has skipped the list.
   - name: Confirm the rejoin without a list of lost rows
     when: no_lost_list
     confirm: There is no list of the rows that only ${input.member.name} has. Its databases are dumped and then replaced.

@@ -1,12 +1,17 @@
 # The primary is lost, and with it the writes that the replica has not received. The rejoin runbook saves them.
 runbook: failover
 kind: forced
+let:
+  has_tables: EXISTS (SELECT 1 FROM information_schema.tables WHERE table_schema NOT IN ${system_schemas})
 prechecks:
-  # A rejoin configures replication only after the whole dump has been restored.
+  # A rejoin empties the binary log, and configures replication only after the whole dump has been restored.
+  # A former primary, or a replica that was promoted by hand, has no replication either, but has a binary log.
   - name: Check that the replica is up and has replication configured
     on: new.db
-    exec.check: { argv: "${show_replica_status}", expect: "output.contains('Slave_SQL_Running:')" }
-    refuse: Start MariaDB on ${new.name}. If it is up, its data may be incomplete, so restore the primary or a backup instead
+    exec.check:
+      argv: [--connect-timeout=3, --vertical, -e, "SHOW SLAVE STATUS; SELECT @@gtid_binlog_pos != '' AND ${has_tables} AS Has_Data"]
+      expect: "output.contains('Slave_SQL_Running:') || ${accepted_data_loss} && output.endsWith('Has_Data: 1')"
+    refuse: Start MariaDB on ${new.name}. A former primary needs --accept-data-loss. Otherwise its data may be incomplete, so restore the primary or a backup instead
     guard: replica
   - name: Check that no lock blocks the replica
     when: accepted_data_loss

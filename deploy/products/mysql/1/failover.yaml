@@ -2,13 +2,15 @@
 runbook: failover
 description: Promote the replica after the primary is lost
 kind: forced
+let:
+  has_tables: EXISTS (SELECT 1 FROM information_schema.tables WHERE table_schema NOT IN ${system_schemas})
 prechecks:
   - name: Check that the replica is up and has replication configured
     on: new.db
     exec.check:
-      argv: [--vertical, -e, "SHOW REPLICA STATUS; SELECT ${has_unfinished_clone} AS Cloning"]
-      expect: "output.contains('Replica_SQL_Running:') && output.endsWith('Cloning: 0')"
-    refuse: Start MySQL on ${new.name}. If it is up, its data may be incomplete, so restore the primary or a backup instead
+      argv: [--vertical, -e, "SHOW REPLICA STATUS; SELECT ${has_tables} AS Has_Data, ${has_unfinished_clone} AS Cloning"]
+      expect: "(output.contains('Replica_SQL_Running:') || ${accepted_data_loss} && output.contains('Has_Data: 1')) && output.endsWith('Cloning: 0')"
+    refuse: Start MySQL on ${new.name}. A former primary needs --accept-data-loss. Otherwise its data may be incomplete, so restore the primary or a backup instead
     guard: replica
   - name: Check that no lock blocks the replica
     when: accepted_data_loss
@@ -24,10 +26,10 @@ steps:
     unreachable: skip
     timeout: 10s
     exec.run: { argv: "${client}", stdin: "${make_read_only.stdin}", expect: "exit_code == 0 || ${is_server_down}" }
-  # A former primary has no replication configured, which is error 1200.
+  # A former primary has no replication configured, which is error 1200 or 1871.
   - name: Stop receiving from the old primary
     on: new.db
-    exec.run: { argv: "${client}", stdin: START REPLICA SQL_THREAD; STOP REPLICA IO_THREAD, expect: "exit_code == 0 || ${accepted_data_loss} && stderr.contains('ERROR 1200')" }
+    exec.run: { argv: "${client}", stdin: START REPLICA SQL_THREAD; STOP REPLICA IO_THREAD, expect: "exit_code == 0 || ${accepted_data_loss} && stderr.matches('ERROR (1200|1871)')" }
     undo: { exec.run: { argv: "${client}", stdin: START REPLICA } }
   # If data loss is accepted, the wait also ends when the replica has failed or is delayed.
   - name: Apply the relay log

@@ -26,7 +26,9 @@ pub(super) fn alerts(group: &GroupView) -> impl Iterator<Item = Alert> {
                 Some(format!("baton lost {name} {member} --reason …")),
             )
         } else {
-            let lease = if unreachable().any(|(own, _)| own.primary) { " --override lease=…" } else { "" };
+            let is_fenced = group.lease.is_some() || group.replication.is_some();
+            let lease =
+                if is_fenced && unreachable().any(|(own, _)| own.primary) { " --override lease=…" } else { "" };
             let restart =
                 is_down.then(|| format!(", run \"baton-agent take-control {name} --reason …\" on {host} to start it,"));
             let advice = format!(

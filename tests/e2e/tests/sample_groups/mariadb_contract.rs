@@ -91,10 +91,6 @@ impl ProductLab for Lab {
         self.db.group.name
     }
 
-    fn former_primary_options(&self) -> &str {
-        "--override replica=test"
-    }
-
     async fn lose(&mut self, member: usize, loss: Loss) -> Result<()> {
         if loss == Loss::Host {
             self.db.group.world.cluster.kill_agent(HOSTS[member]);

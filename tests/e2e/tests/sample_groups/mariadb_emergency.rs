@@ -4,7 +4,7 @@ mod long {
     use baton_lab::mariadb::Flavor;
     use baton_system_tests::eventually;
 
-    use crate::{mariadb_pair::MariaDbPair, sample_group::assert_exit};
+    use crate::{mariadb_pair::MariaDbPair, mysql, sample_group::assert_exit};
 
     #[test]
     fn take_control_makes_restarted_primary_writable() {
@@ -29,6 +29,61 @@ mod long {
         let output =
             db.group.world.cluster.agent_command("h2", &[&command[..], &["--force"]].concat()).expect("the agent runs");
         assert!(output.status.success() && db.insert_order(1, "forced"), "{output:?}");
+    }
+
+    #[test]
+    fn emergency_writes_are_not_overwritten_without_consent() {
+        let mut db = MariaDbPair::start_product(Flavor::MariaDb);
+        assert!(db.servers[0].kill());
+        db.sql(1, "STOP REPLICA; RESET REPLICA ALL");
+        run_on(&db, "h2", &["take-control", db.group.name, "--reason", "test", "--yes"]);
+        assert!(db.insert_order(1, "emergency"));
+        db.group.wait_for_alert("emergency/h2");
+
+        run_on(&db, "h2", &["hand-back", db.group.name, "--stop"]);
+        db.wait_for_result(1, "SELECT @@read_only", "1");
+        db.restart(0);
+        wait_for_status(&db, "baton plan shopdb start");
+        assert_exit(&db.group.world.baton(&["run", db.group.name, "start", "--yes"]), 0);
+
+        db.group.rejoin(1).assert_refused("BTN-0170", &["--accept-data-loss"]);
+        assert_eq!(db.count(1, "emergency"), "1");
+        let rejoin = ["run", db.group.name, "rejoin", "--yes", "-i", "member=db2", "--accept-data-loss=shopdb"];
+        assert_exit(&db.group.world.baton(&rejoin), 0);
+        db.group.wait_until_healthy();
+    }
+
+    #[test]
+    fn take_control_ends_semi_synchronous_wait_of_mariadb() {
+        check_semi_synchronous_wait(Flavor::MariaDb, "rpl_semi_sync_master");
+    }
+
+    #[test]
+    fn take_control_ends_semi_synchronous_wait_of_mysql() {
+        check_semi_synchronous_wait(Flavor::MySql("8.4"), "rpl_semi_sync_source");
+    }
+
+    fn check_semi_synchronous_wait(flavor: Flavor, prefix: &str) {
+        if !mysql::is_installed(flavor) {
+            return;
+        }
+        let db = MariaDbPair::start_product(flavor);
+        let command = ["take-control", db.group.name, "--reason", "test", "--yes"];
+        db.sql(0, "SET GLOBAL read_only = 1");
+        run_on(&db, "h1", &command);
+
+        if flavor != Flavor::MariaDb {
+            db.sql(0, "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'");
+        }
+        db.sql(0, &format!("SET GLOBAL {prefix}_enabled = ON, GLOBAL {prefix}_timeout = 3600000"));
+        run_on(&db, "h1", &command);
+        assert_eq!(db.sql(0, &format!("SELECT @@{prefix}_enabled")), "0");
+        assert!(db.insert_order(0, "emergency"));
+    }
+
+    fn run_on(db: &MariaDbPair, host: &str, command: &[&str]) {
+        let output = db.group.world.cluster.agent_command(host, command).expect("the agent runs");
+        assert!(output.status.success(), "{output:?}");
     }
 
     fn start_leased_pair() -> MariaDbPair {
@@ -93,11 +148,14 @@ mod long {
         }
         wait_for_status(&db, "no coordinator can reach h1");
 
-        db.sql(1, "STOP REPLICA; RESET REPLICA ALL; SET GLOBAL read_only = 0");
+        db.sql(1, "SET GLOBAL read_only = 0");
         db.group.wait_for_alert("emergency/h2");
         assert!(db.insert_order(1, "by hand"));
 
-        assert_exit(&db.group.world.baton(&["adopt", db.group.name, "--to", "db2", "--reason", "test", "--yes"]), 0);
+        let adopt = || db.group.world.baton(&["adopt", db.group.name, "--to", "db2", "--reason", "test", "--yes"]);
+        adopt().assert_refused("BTN-0106", &["RESET SLAVE ALL"]);
+        db.sql(1, "STOP SLAVE; RESET SLAVE ALL");
+        assert_exit(&adopt(), 0);
         assert!(db.group.primary() == 1 && db.insert_order(1, "adopted"));
     }
 }
