@@ -311,6 +311,11 @@ mod long {
         let run = db.group.status()["open_run"]["id"].take();
         db.group.world.baton(&["abort", run.as_str().expect("a halted run"), "-r", "the restore failed", "--watch"]);
         assert_exit(&db.group.switchover(), 5);
+        db.servers[new].kill();
+        let failover = ["failover", "shopdb", "--to", "db1", "--accept-data-loss=shopdb", "--yes"];
+        db.group.world.baton(&failover).assert_refused("BTN-0106", &["may be incomplete"]);
+        db.restart(new);
+        db.sql(new, "SET GLOBAL read_only = 0");
 
         db.sql(old, "SET GLOBAL max_allowed_packet = DEFAULT");
         assert_exit(&db.group.rejoin(old), 0);
