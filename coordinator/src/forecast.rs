@@ -63,10 +63,13 @@ pub struct ForecastInput<'a> {
 /// The plans by runbook, target and acceptance of data loss. They are the same for every loss.
 type PlanCache = RefCell<BTreeMap<(RunbookName, Option<MemberName>, bool), Result<Rc<ExecutionPlan>, Fault>>>;
 
-/// Returns the forecast for each loss, or nothing while a run moves the role.
+/// Returns the forecast for each loss, or nothing while a run moves the role. If that run has halted and the primary's
+/// host is lost, the operator needs the command that supersedes it.
 pub fn forecast(input: &ForecastInput<'_>) -> Vec<LossForecast> {
     let ForecastInput { state, group, definition, .. } = input;
-    if state.open_run(&definition.name).is_some_and(|run| run.plan.transfer_stage().is_some()) {
+    let is_primary_lost = group.primary_database_host().is_some_and(|host| !input.observed.is_connected(host));
+    let open_move = state.open_run(&definition.name).filter(|run| run.plan.transfer_stage().is_some());
+    if open_move.is_some_and(|run| !(run.phase.is_halted() && is_primary_lost)) {
         return Vec::new();
     }
     let hosts_where = |is_lost: &dyn Fn(&HostName) -> bool| -> BTreeSet<HostName> {

@@ -151,7 +151,8 @@ pub struct GroupView {
     /// The endpoints through which clients reach the primary, in that order. Only set for a single group.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub endpoints: Vec<ClientEndpointView>,
-    /// What would happen if the primary's server, host or site were lost now. Empty while a run moves the role.
+    /// What would happen if the primary's server, host or site were lost now. Empty while a run moves the role,
+    /// unless that run has halted and the primary's host is lost.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forecast: Vec<LossForecast>,
     /// [`GroupVerdict::of`] this view, for scripts. Older coordinators do not send it.

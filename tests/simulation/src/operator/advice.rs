@@ -19,7 +19,7 @@ fn find_advice(view: &GroupView, is_down: bool) -> Option<String> {
     let forecast = view.forecast_for(LossScope::Server).and_then(|own| own.command.clone()).filter(|_| is_down);
     let alerts = group_alerts(view).into_iter().filter(|alert| !is_down || alert.grade == AlertSeverity::Critical);
     let mut commands = alerts.filter_map(|alert| alert.command).filter_map(|line| match line.split(' ').nth(1)? {
-        // There is no forecast during a halted move.
+        // There is no forecast during a halted move, unless the primary's host is lost.
         "plan" if is_down && view.forecast.is_empty() => Some(line.replacen("plan", "run", 1)),
         "plan" => forecast.clone(),
         // It offers a retry too, which is of no use while nothing is repaired.
