@@ -7,7 +7,7 @@ prechecks:
   - name: Check that the primary is up and is not a replica
     on: old.db
     exec.check: { argv: "${show_replica_status}", expect: "${no_output}" }
-    refuse: Start MySQL on ${old.name}. If it is up, let it apply its relay log, and run STOP REPLICA; RESET REPLICA ALL there
+    refuse: Start MySQL on ${old.name}. If it is up and no other server takes writes, let it apply its relay log, and run STOP REPLICA; RESET REPLICA ALL there
 steps:
   - name: Turn semi-synchronous replication off, until you turn it on again
     when: input.emergency
