@@ -181,7 +181,7 @@ impl GroupObservation {
     /// Why a failover could not prove that it loses no commit.
     pub fn missing_proof(&self, group: &Group, plan: &ExecutionPlan) -> Option<String> {
         match group.definition.replication {
-            Some(_) => unattended_promotion::missing_proof(group, &self.samples, |host| self.is_connected(host)),
+            Some(_) => unattended_promotion::missing_proof(group, self),
             None => self.missing_stored_proof(group, plan),
         }
     }

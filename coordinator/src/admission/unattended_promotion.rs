@@ -9,8 +9,10 @@ use baton_engine::state::{Group, MemberUnavailability};
 use baton_model::{
     data_loss::{GroupSamples, HostSamples},
     ids::{HostName, MemberName},
-    replication::ReplicaState,
+    replication::{ReplicaState, ReplicationState::Paused},
 };
+
+use super::GroupObservation;
 
 /// Returns the state in the latest `replica.status` sample of each host.
 pub fn latest_replicas(samples: &GroupSamples) -> BTreeMap<HostName, ReplicaState> {
@@ -38,25 +40,30 @@ pub(super) fn obstacle(group: &Group, target: &MemberName, samples: &GroupSample
 }
 
 /// Returns the reason why a failover could obtain no proof, whichever standby is its target.
-pub(super) fn missing_proof(
-    group: &Group,
-    samples: &GroupSamples,
-    is_connected: impl Fn(&HostName) -> bool,
-) -> Option<String> {
+pub(super) fn missing_proof(group: &Group, observed: &GroupObservation) -> Option<String> {
     let rule = group.definition.replication.as_ref()?;
     let (old, set) = (rule.hosts.get(&group.primary)?, &group.replication.set);
-    let replicas = latest_replicas(samples);
-    let counted = rule.hosts.iter().filter(|(member, host)| {
-        let is_trusted = replicas.get(*host).is_some_and(|state| set.trusts(host, state) && !state.is_paused);
-        let is_lost = matches!(group.standings.get(*member), Some(MemberUnavailability::Lost { .. }));
-        is_trusted && is_connected(host) && !is_lost
-    });
+    let replicas = latest_replicas(&observed.samples);
+
+    let counted = Vec::from_iter(rule.hosts.iter().filter_map(|(member, host)| {
+        let state = replicas.get(host).filter(|state| set.trusts(host, state) && !state.is_paused)?;
+        let is_lost = matches!(group.standings.get(member), Some(MemberUnavailability::Lost { .. }));
+        (observed.is_connected(host) && !is_lost).then_some((member, state))
+    }));
+    // A sample has the replayed position. A standby that streams, or whose replay a query blocks, may have more.
+    let may_have_baseline = |(member, state): &(&MemberName, &ReplicaState)| {
+        let is_blocked = observed.replication.get(*member).is_some_and(|own| own.status.state == Paused);
+        state.is_streaming || is_blocked || state.position.as_ref().is_none_or(|own| set.has_baseline(own))
+    };
+    let has_quorum = set.is_intersected_by(counted.len());
+
     let reason = match set.required_acks {
-        _ if set.is_intersected_by(counted.count()) => return None,
+        _ if has_quorum && counted.iter().any(may_have_baseline) => return None,
         _ if group.replication.is_primary_outdated => {
             return Some(format!("it may lack acknowledged commits, and {old} runs on an old copy of its data"));
         }
-        _ if is_connected(old) => return None,
+        _ if observed.is_connected(old) => return None,
+        _ if has_quorum => "no synchronous standby has replayed its last recorded position",
         0 if rule.keeps_count && group.replication.count(rule) == 0 => {
             "replication was asynchronous (to change that, add \"replication: { synchronous: { count: 1 } }\" to the \
              group file)"
