@@ -6,8 +6,7 @@ use baton_model::assignment::HostRole;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    action::pg::remove_blocking_settings, assignments::server_of, runner::ActionRunner,
-    state::shared_state::SharedHostState,
+    action::pg::release_server, assignments::server_of, runner::ActionRunner, state::shared_state::SharedHostState,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,12 +21,14 @@ pub async fn maintain(host_state: SharedHostState, runner: ActionRunner, stop: C
 
         let removed =
             before.list.iter().filter(|own| now.of(&own.group).is_some_and(|own| own.part == HostRole::Shared));
-        let mut servers = Vec::from_iter(removed.flat_map(|own| &own.components).filter_map(server_of));
-        servers.retain(|server| {
+        let mut servers = Vec::from_iter(
+            removed.flat_map(|own| own.components.iter().filter_map(server_of).map(|server| (server, own.part))),
+        );
+        servers.retain(|(server, _)| {
             now.list.iter().flat_map(|own| &own.components).all(|own| server_of(own).as_ref() != Some(server))
         });
-        for server in servers {
-            if let Err(fault) = remove_blocking_settings(&server, &runner.context(TIMEOUT)).await {
+        for (server, role) in servers {
+            if let Err(fault) = release_server(&server, role == HostRole::Standby, &runner.context(TIMEOUT)).await {
                 tracing::error!(%fault, "cannot clean up after a removed group: check postgresql.auto.conf");
             }
         }

@@ -1,6 +1,9 @@
 //! `baton remove`: stops managing a group.
 
-use baton_model::{ids::GroupName, view::GroupView};
+use baton_model::{
+    ids::GroupName,
+    view::{GroupView, MemberStanding},
+};
 use baton_proto::act::ActCommand;
 use clap::Args;
 use serde_json::Value;
@@ -51,6 +54,14 @@ fn describe_remains(view: &GroupView) -> Vec<String> {
         format!("{} is unreachable. It keeps its fencing and start conditions until its agent reconnects.", host.name)
     }));
 
+    let detached = view.members.iter().filter(|member| !member.primary && member.standing != MemberStanding::Standby);
+    lines.extend(detached.map(|member| {
+        format!(
+            "{} is not a standby, and could start as a second primary. Keep it stopped until you have rebuilt it.",
+            member.name
+        )
+    }));
+
     lines.push(format!(
         "The /primary and /writable checks now fail. Routes stay on {}, and no virtual IP returns after a reboot.",
         view.primary
@@ -61,7 +72,7 @@ fn describe_remains(view: &GroupView) -> Vec<String> {
              synchronous_standby_names in postgresql.auto.conf: commits block while the listed standbys are missing\n  \
              primary_conninfo, wal_retrieve_retry_interval and baton.pgpass: standbys replicate with them\n  \
              replication slots: they retain WAL for missing standbys\n  \
-             standby.signal on stopped servers: they start read-only\n  \
+             standby.signal on stopped standbys: they start read-only\n  \
              other baton.* files: no longer used"
                 .to_owned(),
         );

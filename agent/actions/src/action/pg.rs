@@ -33,5 +33,5 @@ pub use commit_monitor::CommitMonitor;
 pub use discover::discover_servers;
 pub use heartbeat::write_heartbeat;
 pub use readable::check_readable;
-pub use replica::unmanaged::{open_for_writes, remove_blocking_settings};
+pub use replica::unmanaged::{open_for_writes, release_server};
 pub use stop::kill;

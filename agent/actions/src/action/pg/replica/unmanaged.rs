@@ -15,6 +15,7 @@ use crate::action::{
         start::{or_closed, start},
     },
 };
+use crate::host::postmaster::PgServerMode;
 
 /// Makes the server a primary whose commits wait for no standby, from any state.
 pub async fn open_for_writes(location: &PgServer, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
@@ -27,9 +28,14 @@ pub async fn open_for_writes(location: &PgServer, context: &ActionContext) -> Re
     promote(location, None, Some(&CommitQuorum::default()), Some(last_timeline), context).await
 }
 
-/// Reverts the settings that only a later run would have reverted.
-pub async fn remove_blocking_settings(location: &PgServer, context: &ActionContext) -> Result<(), Fault> {
-    let (server, status) = find_and_inspect(location, context).await?;
+/// Reverts the settings that only a later run would have reverted. A stopped former primary will start read-only.
+pub async fn release_server(location: &PgServer, is_standby: bool, context: &ActionContext) -> Result<(), Fault> {
+    let (server, mut status) = find_and_inspect(location, context).await?;
+    if is_standby && status.mode() == PgServerMode::Down {
+        server.mark_as_standby(context.lookup_timeout()).await?;
+        status = server.inspect(context.lookup_timeout()).await?;
+    }
+
     // The list of a former primary would block its commits after a promotion by hand.
     let is_obsolete =
         |names: String| names.contains(PLACEHOLDER_STANDBY) || (status.has_standby_signal && names.starts_with("ANY "));
