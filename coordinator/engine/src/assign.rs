@@ -27,9 +27,10 @@ pub fn host_role(state: &ReplicatedState, name: &GroupName, group: &Group, membe
 
 /// Like [`host_role`], for callers that already know whether the primary is being demoted.
 pub fn host_role_with(group: &Group, is_releasing: bool, member: Option<&MemberName>) -> HostRole {
-    // The operator who has taken control of another member relies on it being the only one that serves.
-    let is_replaced =
-        group.emergency.values().any(|own| own.member != group.primary && own.control.promoted_in.is_none());
+    // The operator who has taken control of another member relies on it being the only one that serves. A host that
+    // merely returns from an old emergency replaces nothing.
+    let mut serving = group.emergency.values().filter(|own| own.has_served);
+    let is_replaced = serving.any(|own| own.member != group.primary && own.control.promoted_in.is_none());
     match member {
         None => HostRole::Shared,
         Some(member) if *member != group.primary => HostRole::Standby,

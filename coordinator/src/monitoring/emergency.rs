@@ -11,7 +11,7 @@ use baton_engine::{
 use baton_log::RaftLog;
 use baton_model::{
     action::{ActionSpec, Capability},
-    assignment::EmergencyHost,
+    assignment::{ComponentHealth, ComponentProbeResult, EmergencyControl, EmergencyHost},
     ids::{GroupName, HostName, RunId},
     runbook::ADOPT,
     time::TimeSpan,
@@ -78,8 +78,8 @@ impl LeaderTask for EmergencyRecorder {
         });
         gone_since.retain(|name, _| changed.contains_key(name));
 
-        for (name, group) in &changed {
-            self.record_hosts(name, group).await;
+        for name in changed.keys() {
+            self.record_hosts(name).await;
             gone_since.entry(name.clone()).or_insert_with(Instant::now);
         }
         join_all(gone_since.iter_mut().map(|(name, since)| self.record_primary(name, &changed[name], since))).await;
@@ -88,17 +88,33 @@ impl LeaderTask for EmergencyRecorder {
 }
 
 impl EmergencyRecorder {
-    /// A recorded host counts too if it returns during its own failover, which a new record ends.
-    fn changed_hosts(&self, state: &ReplicatedState, name: &GroupName) -> Vec<HostName> {
+    /// Returns the records to write. A recorded host counts too if it returns during its own failover, which a new
+    /// record ends.
+    fn changed_hosts(&self, state: &ReplicatedState, name: &GroupName) -> Vec<(HostName, Option<EmergencyHost>)> {
         let Some(group) = state.groups.get(name) else { return Vec::new() };
         let has_run = state.open_run(name).is_some_and(|run| run.plan.runbook.as_str() != ADOPT);
-        let changed = group.definition.hosts.iter().filter(|host| {
-            let recorded = group.emergency.get(*host).map(|own| &own.control);
-            self.sessions
-                .emergency_control(host, name)
-                .is_some_and(|reported| reported.as_ref() != recorded || (has_run && reported.is_some()))
+        let changed = group.definition.hosts.iter().filter_map(|host| {
+            let record = match self.sessions.emergency_control(host, name)? {
+                Some(control) => Some(self.build_record(group, host, control)?),
+                None => None,
+            };
+            let is_news = record.as_ref() != group.emergency.get(host) || (has_run && record.is_some());
+            is_news.then(|| (host.clone(), record))
         });
-        changed.cloned().collect()
+        changed.collect()
+    }
+
+    fn build_record(&self, group: &Group, host: &HostName, control: EmergencyControl) -> Option<EmergencyHost> {
+        // Status has a warning for a stored file that does not parse.
+        let definition = definitions::group_of(group).ok()?;
+        let is_serving = |probe: &ComponentProbeResult| {
+            let is_exclusive = definition.components.get(&probe.component).is_some_and(|own| own.exclusive);
+            probe.group == definition.name && is_exclusive && probe.health == ComponentHealth::Healthy
+        };
+
+        let has_served = group.emergency.get(host).is_some_and(|own| own.has_served)
+            || self.sessions.observations().get(host).is_some_and(|probes| probes.iter().any(is_serving));
+        Some(EmergencyHost { member: definition.member_of(host)?.clone(), control, has_served })
     }
 
     /// A host that this coordinator has never heard from may have no agent yet.
@@ -116,19 +132,10 @@ impl EmergencyRecorder {
         })
     }
 
-    async fn record_hosts(&self, name: &GroupName, group: &Group) {
-        // Status has a warning for a stored file that does not parse.
-        let Ok(definition) = definitions::group_of(group) else { return };
-        let hosts = self.log.with(|replica| self.changed_hosts(&replica.state, name));
-        for host in &hosts {
-            let Some((member, control)) = definition.member_of(host).zip(self.sessions.emergency_control(host, name))
-            else {
-                continue;
-            };
-            let reason = control.as_ref().map(|own| own.cause.clone()).unwrap_or_default();
-            let record = control.map(|control| EmergencyHost { member: member.clone(), control });
-            self.propose(&reason, LogCommand::RecordEmergency { group: name.clone(), host: host.clone(), record })
-                .await;
+    async fn record_hosts(&self, name: &GroupName) {
+        for (host, record) in self.log.with(|replica| self.changed_hosts(&replica.state, name)) {
+            let reason = record.as_ref().map(|own| own.control.cause.clone()).unwrap_or_default();
+            self.propose(&reason, LogCommand::RecordEmergency { group: name.clone(), host, record }).await;
         }
     }
 

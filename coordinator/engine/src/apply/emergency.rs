@@ -68,6 +68,9 @@ pub(super) fn record(
 
 pub(crate) fn describe(host: &HostName, record: Option<&EmergencyHost>) -> String {
     match record {
+        Some(own) if own.has_served => {
+            format!("{host} serves under emergency control, which began at {}", own.control.since.utc())
+        }
         Some(own) => format!("emergency control of {host} began at {}", own.control.since.utc()),
         None => format!("emergency control of {host} ended"),
     }

@@ -10,8 +10,11 @@ pub(super) fn alerts(group: &GroupView) -> impl Iterator<Item = Alert> {
     let name = &group.name;
     let hosts = || group.members.iter().flat_map(|member| member.hosts.iter().map(move |host| (member, host)));
     let unreachable = move || hosts().filter(|(_, host)| host.reached_by.is_empty());
+    let is_primary_serving = group.components.iter().any(|own| {
+        own.exclusive && own.member.as_ref() == Some(&group.primary) && own.health == Some(ComponentHealth::Healthy)
+    });
 
-    group.emergency.iter().map(move |(host, EmergencyHost { member, control })| {
+    group.emergency.iter().map(move |(host, EmergencyHost { member, control, has_served })| {
         let hand_back = format!("baton-agent hand-back {name}");
         let is_down = group.components.iter().any(|own| {
             own.host == *host
@@ -25,6 +28,8 @@ pub(super) fn alerts(group: &GroupView) -> impl Iterator<Item = Alert> {
                 "start its agent, or make sure that the host is off and declare it lost".to_owned(),
                 Some(format!("baton lost {name} {member} --reason …")),
             )
+        } else if is_primary_serving && is_down && !has_served {
+            (format!("{} is serving, so run \"{hand_back} --stop\" on {host}", group.primary), None)
         } else {
             let is_fenced = group.lease.is_some() || group.replication.is_some();
             let lease =

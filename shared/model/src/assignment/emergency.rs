@@ -24,4 +24,7 @@ pub struct EmergencyControl {
 pub struct EmergencyHost {
     pub member: MemberName,
     pub control: EmergencyControl,
+    /// Whether the coordinators have seen an exclusive component running there since they recorded the host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_served: bool,
 }

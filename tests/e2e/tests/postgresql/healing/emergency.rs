@@ -52,6 +52,8 @@ fn writes_under_emergency_control_survive_hand_back_and_failover() {
 }
 
 mod long {
+    use serde_json::Value;
+
     use super::*;
 
     fn adopt_as_advised(group: &HealingGroup) -> Result<()> {
@@ -149,6 +151,32 @@ mod long {
     }
 
     #[test]
+    fn replaced_emergency_host_returns_without_stopping_primary() {
+        with_group(&HealingOptions::pair(), |group| {
+            on_agent(group, 0, &TAKE_CONTROL)?;
+            group.wait_for_output("status", "orders/emergency/pg1")?;
+            // Otherwise the restored link may deliver one last acknowledgement.
+            group.servers[0].kill()?;
+            group.power_off(0)?;
+            group.clients.accept_loss_of(0)?;
+            let failover = ["--accept-data-loss=orders", "--override", "lease=it is off"];
+            poll_until(RECOVERY_TIMEOUT, "the failover", || group.run("failover", &failover))?;
+            group.check_commits(1)?;
+
+            group.expect_no_harm(|group| {
+                group.end_faults()?;
+                group.wait_for_output("status", "a2 is serving, so run")?;
+                on_agent(group, 0, &["hand-back", NAME, "--stop"])
+            })?;
+
+            poll_until(RECOVERY_TIMEOUT, "the rejoin", || {
+                group.run("rejoin", &["-i", "member=a1", "--accept-data-loss=orders"])
+            })?;
+            group.wait_until_healthy().map(drop)
+        });
+    }
+
+    #[test]
     fn last_server_that_is_promoted_by_hand_keeps_running() {
         with_group(&HealingOptions::bare_pair(), |group| {
             group.power_off(0)?;
@@ -162,6 +190,34 @@ mod long {
                 ensure!(group.status()?["emergency"].is_null());
                 Ok(())
             })?;
+            group.check_commits(1)
+        });
+    }
+
+    #[test]
+    fn removed_group_leaves_no_second_primary() {
+        with_group(&HealingOptions::bare_pair(), |group| {
+            // Otherwise the restored link may deliver one last acknowledgement.
+            group.servers[0].kill()?;
+            group.power_off(0)?;
+            group.clients.accept_loss_of(0)?;
+            let failover = ["--accept-data-loss=orders", "--override", "lease=it is off"];
+            poll_until(RECOVERY_TIMEOUT, "the failover", || group.run("failover", &failover))?;
+            group.end_faults()?;
+            poll_until(RECOVERY_TIMEOUT, "the new role of pg1", || {
+                let components = group.status()?["components"].take();
+                let is_stopped = |own: &Value| own["host"] == "pg1" && own["health"] == "stopped";
+                ensure!(components.as_array().into_iter().flatten().any(is_stopped), "{components}");
+                Ok(())
+            })?;
+
+            let output = group.cluster.baton(&["remove", NAME, "--reason", "test", "--yes"])?;
+            poll_until(RECOVERY_TIMEOUT, "standby.signal", || {
+                ensure!(group.servers[0].data().join("standby.signal").exists());
+                Ok(())
+            })?;
+            let remains = String::from_utf8(output.stderr)?;
+            ensure!(remains.contains("a1 is not a standby") && !remains.contains("a2 is not"), "{remains}");
             group.check_commits(1)
         });
     }
