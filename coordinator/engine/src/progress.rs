@@ -56,8 +56,8 @@ pub(crate) use synchronous_set::{
 };
 pub(crate) use unattended::{abandon, supersede};
 pub use unattended::{
-    can_end_for_lost_host, can_expire_early, can_leave_rest_to_repairs, can_roll_back_for_lost_target, is_optional,
-    is_unattended,
+    can_end_for_lost_host, can_end_in_hook, can_expire_early, can_leave_rest_to_repairs, can_roll_back_for_lost_target,
+    is_in_hook_after_move, is_optional, is_unattended,
 };
 pub use undo::{changes_without_undo, left_changes};
 pub(crate) use undo::{outstanding_undo, skip_undo};

@@ -14,7 +14,7 @@ use baton_model::{
 
 use crate::{
     level::GatedClusterFeature,
-    progress::changing_tasks,
+    progress::{changing_tasks, is_in_hook_after_move},
     state::{ReplicatedState, Run, RunPhase, TaskState},
 };
 
@@ -44,7 +44,8 @@ pub(crate) fn may_supersede(plan: &ExecutionPlan, run: &Run) -> bool {
 
 /// Makes an operator's plan name the run that it supersedes, if there is one.
 ///
-/// A failover that can still finish is left alone, because two operators may react to the same failure.
+/// A failover that can still finish is left alone until it reaches its hook, because two operators may react to the same
+/// failure.
 pub fn for_operator(
     state: &ReplicatedState,
     plan: ExecutionPlan,
@@ -55,7 +56,10 @@ pub fn for_operator(
             !task.status.is_finished() && run.plan.member_of(&task.host) == run.plan.new && !is_connected(&task.host)
         });
         let is_active = matches!(run.phase, RunPhase::Checking | RunPhase::Running) && !run.is_blocked_at_gate();
-        (run.plan.is_failover() || run.cause.is_some()) && is_active && !needs_lost_target
+        (run.plan.is_failover() || run.cause.is_some())
+            && is_active
+            && !needs_lost_target
+            && !is_in_hook_after_move(run)
     };
     name_run(open_run(state, &plan).filter(|run| may_supersede(&plan, run) && !can_finish(run)), plan)
 }

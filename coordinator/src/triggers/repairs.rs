@@ -20,6 +20,7 @@ use std::{
 use baton_engine::{
     command::LogCommand,
     level::GatedClusterFeature,
+    progress,
     state::{self, RepairTarget},
 };
 use baton_log::RaftLog;
@@ -28,7 +29,7 @@ use baton_model::{
     group::{
         AutomaticFailoverSetting, FailoverPolicy, FailoverPolicyMode, Group, REPAIR_MEMBER_INPUT, RepairDefinition,
     },
-    ids::{GroupName, HostName},
+    ids::{GroupName, HostName, RunId},
     outcome::Fault,
     plan::ExecutionPlan,
     replication::ReplicationRole,
@@ -60,6 +61,8 @@ const EVALUATION_INTERVAL: Duration = Duration::from_millis(200);
 const REFUSAL_DELAY: Duration = Duration::from_secs(5);
 /// How long a run waits for a host that a majority cannot reach. An agent that restarts is back sooner.
 const LOST_HOST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a hook may keep running while the new primary cannot commit. The hook may be restarting it.
+const HOOK_OUTAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub struct RepairMonitor {
@@ -80,6 +83,8 @@ pub struct GroupRepairState {
     refused: BTreeMap<RepairTarget, Instant>,
     /// Since when each host has been unreachable.
     unreachable: BTreeMap<HostName, Instant>,
+    /// Since when the unfinished run has been in its hook during an outage.
+    hook_outage: BTreeMap<RunId, Instant>,
     /// The proposal in flight. It yields the repair if that was refused.
     attempt: Option<oneshot::Receiver<Option<RepairTarget>>>,
     /// The repair that this proposal starts, if any.
@@ -194,6 +199,7 @@ impl RepairMonitor {
         holding.retain(|repair| Some(repair) != open_repair.as_ref());
         memory.refused.retain(|repair, _| holding.contains(repair));
         track(&mut memory.holding, holding);
+        track(&mut memory.hook_outage, self.find_hook_in_outage(name, &group));
         if memory.attempt.is_some() {
             return;
         }
@@ -201,11 +207,13 @@ impl RepairMonitor {
         let now = self.proposer.now();
         let is_lost =
             |host: &HostName| memory.unreachable.get(host).is_some_and(|at| at.elapsed() >= LOST_HOST_TIMEOUT);
-        if let Some(command) = self.log.with(|replica| stuck_runs::end_wait(&replica.state, name, is_lost, now)) {
+        let overdue = memory.hook_outage.iter().find(|(_, since)| since.elapsed() >= HOOK_OUTAGE_TIMEOUT);
+        let ending = self.log.with(|replica| stuck_runs::end_wait(&replica.state, name, is_lost, now));
+        if let Some(command) = ending.or_else(|| overdue.map(|(run, _)| stuck_runs::end_hook(run.clone()))) {
             let proposer = self.proposer.clone();
             memory.attempt = Some(spawn_attempt(async move {
                 if let Err(error) = proposer.propose(proposer.local_actor(), "", None, command).await {
-                    tracing::debug!(%error, "failed to end a run whose host is lost; will retry");
+                    tracing::debug!(%error, "failed to end a stuck run; will retry");
                 }
                 None
             }));
@@ -237,6 +245,15 @@ impl RepairMonitor {
             }
             Some(repair)
         }));
+    }
+
+    fn find_hook_in_outage(&self, name: &GroupName, group: &state::Group) -> Option<RunId> {
+        let run = self.log.with(|replica| {
+            let run = replica.state.open_run(name)?;
+            progress::can_end_in_hook(&replica.state, run).then(|| run.id.clone())
+        })?;
+        let is_silent = self.sampler.replication(name).get(&group.primary).is_some_and(|own| own.problem.is_some());
+        (is_silent || self.has_write_outage(name, group)).then_some(run)
     }
 
     fn has_write_outage(&self, name: &GroupName, group: &state::Group) -> bool {

@@ -64,7 +64,7 @@ pub(super) fn cancel(
             RunPhase::Running | RunPhase::Aborting if progress::is_unattended(state, run) => {
                 progress::abandon(state, run, context.author, truncate_text(reason));
             }
-            _ if progress::can_leave_rest_to_repairs(state, run) => {
+            _ if progress::can_leave_rest_to_repairs(state, run) || progress::can_end_in_hook(state, run) => {
                 run.handover = state.level.has(GatedClusterFeature::RetryOwedSteps).then_some(StepHandover::Incomplete);
                 progress::abandon(state, run, context.author, truncate_text(reason));
             }

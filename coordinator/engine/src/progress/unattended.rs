@@ -1,7 +1,7 @@
 //! Ends runs, or their waits, without an operator: in a group that repairs itself, and for a run that supersedes them.
 
 use baton_model::{
-    action::Capability,
+    action::{Capability, ReplicaOperation},
     author::ChangeAuthor,
     ids::{RunId, StepId},
     outcome::TaskOutcome,
@@ -35,13 +35,34 @@ pub fn can_leave_rest_to_repairs(state: &ReplicatedState, run: &Run) -> bool {
     has_repairs && run.transferred && has_returned(run) && matches!(run.phase, RunPhase::Halted { .. })
 }
 
+/// Whether the run has moved the role, and now works on an independent sequence such as the `after_promote` hook. A
+/// failure of the new primary is then not its doing, and it will not repair one.
+pub fn is_in_hook_after_move(run: &Run) -> bool {
+    let awaits_promotion = run.planned_tasks().any(|(_, task)| {
+        matches!(task.spec().replica, Some(ReplicaOperation::Promote | ReplicaOperation::ForcePromote))
+            && !task.status.is_finished()
+    });
+    let is_in_sequence = run.plan.stages.get(run.stage).is_some_and(|stage| stage.sequence().is_some());
+    run.transferred && run.phase == RunPhase::Running && is_in_sequence && !awaits_promotion
+}
+
+/// Whether a run may end in its hook, so that repairs can restore the service. Its remaining steps are then owed.
+pub fn can_end_in_hook(state: &ReplicatedState, run: &Run) -> bool {
+    state.level.has(GatedClusterFeature::UnfinishedWork) && is_managed(state, run) && is_in_hook_after_move(run)
+}
+
+/// Whether the group has a `replication` section and repairs that run.
+fn is_managed(state: &ReplicatedState, run: &Run) -> bool {
+    let group = state.groups.get(&run.id.group);
+    group.is_some_and(|group| group.definition.replication.is_some() && group.has_active_repairs())
+}
+
 /// Whether an operator's maintenance run ends when a host that it waits for is lost. The step would end the run when it
 /// fails, there is nothing to undo, and no repair can start meanwhile.
 pub fn can_end_for_lost_host(state: &ReplicatedState, run: &Run) -> bool {
-    let is_managed = |group: &Group| group.definition.replication.is_some() && group.has_active_repairs();
     let mut open = run.planned_tasks().filter(|(_, task)| task.status.is_open());
     state.level.has(GatedClusterFeature::UnreachableHostDecision)
-        && state.groups.get(&run.id.group).is_some_and(is_managed)
+        && is_managed(state, run)
         && run.plan.kind == RunbookKind::Maintenance
         && run.phase == RunPhase::Running
         && run.plan.steps().all(|step| step.undo.is_empty())
@@ -85,9 +106,8 @@ pub fn is_optional(state: &ReplicatedState, run: &Run, step: &PlanStep) -> bool 
 /// its commits may depend on that host. With a `replication` section, nothing is promoted before the role transfer, so
 /// the rollback is safe.
 pub fn can_roll_back_for_lost_target(state: &ReplicatedState, run: &Run) -> bool {
-    let is_managed = |group: &Group| group.definition.replication.is_some() && group.has_active_repairs();
     state.level.has(GatedClusterFeature::UnreachableHostDecision)
-        && state.groups.get(&run.id.group).is_some_and(is_managed)
+        && is_managed(state, run)
         && run.plan.kind == RunbookKind::Planned
         && run.plan.transfer_stage().is_some()
         && !run.transferred

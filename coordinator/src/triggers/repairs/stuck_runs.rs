@@ -8,7 +8,7 @@ use baton_engine::{
 };
 use baton_model::{
     action::Capability,
-    ids::{GroupName, HostName},
+    ids::{GroupName, HostName, RunId},
     plan::UnreachableHostPolicy,
     runbook::CATCH_UP,
     time::{Moment, TimeSpan},
@@ -48,6 +48,11 @@ pub(super) fn end_wait(
     let is_skippable = |id| run.source_step(id).is_some_and(|step| step.unreachable == UnreachableHostPolicy::Skip);
     let (_, task) = stuck.find(|(id, task)| task.dispatched || !is_skippable(id))?;
     (progress::is_unattended(state, run) || progress::can_end_for_lost_host(state, run)).then(|| call_off(&task.host))
+}
+
+/// Returns the command that ends a run whose hook would otherwise prolong an outage until its timeout.
+pub(super) fn end_hook(run: RunId) -> LogCommand {
+    LogCommand::CallOffRun { run, why: format!("left to {CATCH_UP}: the new primary cannot commit") }
 }
 
 /// Returns the database host of a switchover's target, if its loss rolls the run back. A runbook may reboot its target,
