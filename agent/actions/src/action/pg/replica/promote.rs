@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use baton_model::{
     action::{
-        pg::PgServer,
+        pg::{PgRole, PgServer},
         replica::{ReplicaForcePromoteParams, ReplicaPromoteParams},
     },
     outcome::{DryRunObservation, Fault},
@@ -22,10 +22,11 @@ use crate::{
             hung_restore::despite_hung_restore_command,
             promote::{checkpoint_new_timeline, observe_promotion, promote_and_wait},
             server::{ConnectedServer, find_and_inspect},
+            start::{or_closed, start},
             sync_slots::drop_unverified_copies,
         },
     },
-    host::postmaster::LocalPgServerStatus,
+    host::postmaster::{LocalPgServerStatus, PgServerMode},
 };
 
 /// Enough time to request a checkpoint.
@@ -40,6 +41,12 @@ pub(super) async fn promote(
 ) -> Result<ActionSuccess, ActionFailure> {
     let quorum = quorum.ok_or_else(|| missing_parameter("quorum"))?;
     let (server, mut status) = find_and_inspect(location, context).await?;
+
+    // The server may have exited during the last attempt, and a retry does not repeat the step that started it.
+    if status.mode() == PgServerMode::Down && context.task().is_some_and(|task| task.attempt > 1) {
+        status = or_closed(start(&server, PgRole::Standby, context), &server, context).await?;
+    }
+
     let mut promoted = None;
     if status.is_closed_standby() {
         promoted = Some(closed_standby::promote(&server, &status, until, quorum, last_timeline, context).await?);
