@@ -14,11 +14,11 @@ use std::{
 use baton_encoding::join_truncated;
 use baton_engine::{
     command::AutomaticFailoverRule,
-    state::{self, MemberUnavailability, ReplicatedState},
+    progress::is_in_hook_after_move,
+    state::{self, MemberUnavailability, ReplicatedState, Run},
     supersession::PlannedDowntime,
 };
 use baton_model::{
-    action::Capability,
     forecast::{DataLoss, ForecastOutcome, LossForecast, LossScope, Recovery},
     group::{AutomaticFailoverSetting, FailoverPolicy, Group},
     ids::{HostName, MemberName, RunbookName, SampleName, SiteName},
@@ -36,9 +36,12 @@ use crate::{
 };
 
 mod downtime;
+mod failed_runs;
 mod power_fence;
 mod quorum;
+mod restart;
 
+pub use failed_runs::FailedRecoveries;
 pub use quorum::VotingCoordinator;
 
 const NO_STANDBY: &str = "no usable standby would be left";
@@ -52,6 +55,7 @@ pub struct ForecastInput<'a> {
     pub definition: &'a Group,
     pub observed: &'a GroupObservation,
     pub findings: &'a DryRunFindings,
+    pub failed: &'a FailedRecoveries,
     /// The samples whose last query has failed.
     pub failing_samples: &'a [(SampleName, HostName)],
     pub coordinators: &'a [VotingCoordinator],
@@ -63,13 +67,11 @@ pub struct ForecastInput<'a> {
 /// The plans by runbook, target and acceptance of data loss. They are the same for every loss.
 type PlanCache = RefCell<BTreeMap<(RunbookName, Option<MemberName>, bool), Result<Rc<ExecutionPlan>, Fault>>>;
 
-/// Returns the forecast for each loss, or nothing while a run moves the role. If that run has halted and the primary's
-/// host is lost, the operator needs the command that supersedes it.
+/// Returns the forecast for each loss, or nothing while a run moves the role.
 pub fn forecast(input: &ForecastInput<'_>) -> Vec<LossForecast> {
     let ForecastInput { state, group, definition, .. } = input;
-    let is_primary_lost = group.primary_database_host().is_some_and(|host| !input.observed.is_connected(host));
     let open_move = state.open_run(&definition.name).filter(|run| run.plan.transfer_stage().is_some());
-    if open_move.is_some_and(|run| !(run.phase.is_halted() && is_primary_lost)) {
+    if open_move.is_some_and(|run| !is_stuck_in_outage(input, run)) {
         return Vec::new();
     }
     let hosts_where = |is_lost: &dyn Fn(&HostName) -> bool| -> BTreeSet<HostName> {
@@ -90,10 +92,22 @@ pub fn forecast(input: &ForecastInput<'_>) -> Vec<LossForecast> {
         let quorum = QuorumAfterLoss::count(input.coordinators, definition, &hosts, site);
         let observed = input.observed.after_loss(&group.primary, &hosts);
         let is_host_lost = definition.all_hosts().any(|host| is_of_primary(host) && !observed.is_connected(host));
-        let loss = Loss { input, plans: &plans, observed, is_host_lost, is_site_lost: site.is_some(), quorum };
+        let failed_start = input.failed.start.as_deref().filter(|_| !is_host_lost);
+        let is_site_lost = site.is_some();
+        let loss = Loss { input, plans: &plans, observed, is_host_lost, is_site_lost, failed_start, quorum };
         LossForecast::new(scope, name, loss.outcome())
     };
     losses.into_iter().map(forecast_one).collect()
+}
+
+/// Whether the operator may need the command that supersedes the run: the primary's host is lost, or the server that a
+/// failover has chosen is down.
+fn is_stuck_in_outage(input: &ForecastInput<'_>, run: &Run) -> bool {
+    let ForecastInput { group, observed, .. } = input;
+    let is_host_lost = group.primary_database_host().is_some_and(|host| !observed.is_connected(host));
+    let is_down = observed.replication.get(&group.primary).is_some_and(|own| own.status.role == ReplicationRole::Down);
+    let is_stuck = run.phase.is_halted() || is_in_hook_after_move(run);
+    is_stuck && (is_host_lost || (is_down && run.transferred && run.plan.is_failover()))
 }
 
 fn site_of_host<'a>(definition: &'a Group, host: &HostName) -> Option<&'a SiteName> {
@@ -107,6 +121,8 @@ struct Loss<'a> {
     observed: GroupObservation,
     is_host_lost: bool,
     is_site_lost: bool,
+    /// Set if the primary's server has already failed to start, so that no recovery should rely on it.
+    failed_start: Option<&'a str>,
     quorum: QuorumAfterLoss<'a>,
 }
 
@@ -165,14 +181,13 @@ impl Loss<'_> {
         let policy = automatic_plan::active_policy(group, definition)
             .map_err(|reason| format!("automatic failover is inactive: {reason}"));
         let policy = policy.and_then(|policy| self.check_unplanned().map(|()| policy));
+        let policy = policy.and_then(|policy| self.input.failed.automatic_failover.clone().map_or(Ok(policy), Err));
         let failover = policy.and_then(|policy| self.failover(&policy.runbook, Some(policy)));
         let rule = self.repairs();
         let has_restart = rule.is_some_and(|rule| rule.repairs.values().any(|own| own.runbook.as_str() == START));
-        let restart = self.restart().filter(|_| has_restart).map(|outcome| ForecastOutcome {
-            recovery: Recovery::Automatic,
-            command: None,
-            ..outcome
-        });
+        let restart = restart::outcome(self)
+            .filter(|_| has_restart && self.failed_start.is_none())
+            .map(|outcome| ForecastOutcome { recovery: Recovery::Automatic, command: None, ..outcome });
         let is_cooling_down =
             rule.is_some_and(|rule| group.automatic.remaining_cooldown(rule.cooldown, *now).is_some());
         match (failover, restart) {
@@ -212,7 +227,19 @@ impl Loss<'_> {
                 Err(reason) => refusal = refusal.or(Some(reason)),
             }
         }
-        match self.restart().or(lossy) {
+
+        let restart = restart::outcome(self);
+        if let Some(failure) = self.failed_start
+            && let Some(outcome) = lossy.clone().or_else(|| self.last_resort(&names))
+        {
+            let retry =
+                restart.and_then(|own| own.command).map(|own| format!(" (if you can correct that, run \"{own}\")"));
+            let other = outcome.reason.as_ref().filter(|own| *own != failure).map(|own| format!("; {own}"));
+            let reason = format!("{failure}{}{}", retry.unwrap_or_default(), other.unwrap_or_default());
+            return ForecastOutcome { reason: Some(reason), ..outcome };
+        }
+
+        match restart.or(lossy) {
             Some(outcome) => ForecastOutcome { reason: refusal.or(outcome.reason).or(reason), ..outcome },
             None => self.last_resort(&names).unwrap_or_else(|| {
                 ForecastOutcome::blocked(refusal.unwrap_or_else(|| "the group has no failover runbook".to_owned()))
@@ -220,52 +247,41 @@ impl Loss<'_> {
         }
     }
 
-    /// Returns the failover to the member that was detached last. Admission refuses it while the primary works.
+    /// Returns the failover to the member that was detached last, or else to one whose server does not respond.
+    /// Admission refuses it while the primary works.
     fn last_resort(&self, runbooks: &[&RunbookName]) -> Option<ForecastOutcome> {
-        let ForecastInput { group, observed, .. } = self.input;
+        let ForecastInput { group, definition, observed, .. } = self.input;
         let primary = observed.replication.get(&group.primary);
         if primary.is_some_and(|own| own.status.role == ReplicationRole::Primary && observed.is_connected(&own.host)) {
             return None;
         }
 
-        let mut detached = Vec::from_iter(group.standings.iter().map(|(member, standing)| match standing {
-            MemberUnavailability::Detached { since, .. } => (Reverse(Some(*since)), member),
-            MemberUnavailability::Lost { .. } => (Reverse(None), member),
+        let mut members = Vec::from_iter(definition.members.keys().filter_map(|member| {
+            let (unknown, standing) = (self.check_state_known(member).err(), group.standings.get(member));
+            let detached_at = match standing {
+                Some(MemberUnavailability::Detached { since, .. }) => Some(*since),
+                Some(MemberUnavailability::Lost { .. }) | None => None,
+            };
+            // With a `replication` section, a failover can promote a server that is down or accepts no connections.
+            let is_usable = if unknown.is_some() { definition.replication.is_some() } else { standing.is_some() };
+            let risk = standing.map(|_| format!("{member} may lack every commit since it was last a standby"));
+            let rank = (unknown.is_some(), Reverse(detached_at));
+            is_usable.then_some((rank, member, risk.or(unknown)?))
         }));
-        detached.sort();
+        members.sort();
 
-        let mut choices = detached.iter().flat_map(|(_, member)| runbooks.iter().map(move |name| (*name, *member)));
-        choices.find_map(|(name, member)| {
-            let plan = self.plan(name, Some(member.clone()), true).ok()?;
+        let mut choices = members.iter().flat_map(|own| runbooks.iter().map(move |name| (*name, own)));
+        choices.find_map(|(name, (_, member, risk))| {
+            let plan = self.plan(name, Some((*member).clone()), true).ok()?;
             let (outcome, _) = self.try_target(name, plan, None).ok()?;
             let first = outcome.reason.iter().map(|reason| format!("{reason}; ")).collect::<String>();
-            let reason = format!("{first}{member} may lack every commit since it was last a standby");
-            Some(ForecastOutcome { reason: Some(reason), ..outcome })
+            Some(ForecastOutcome { reason: Some(format!("{first}{risk}")), ..outcome })
         })
     }
 
     fn runbook(&self, name: &RunbookName) -> Option<Arc<Runbook>> {
         // Status has a warning for a stored runbook that does not parse.
         definitions::runbook_of(self.input.group, self.input.definition.name.as_str(), name).ok()
-    }
-
-    fn restart(&self) -> Option<ForecastOutcome> {
-        let ForecastInput { state, group, definition, .. } = self.input;
-        let name = group.definition.runbooks.keys().find(|name| name.as_str() == START && !self.is_host_lost)?;
-        let starts_server = self.runbook(name)?.all_actions().any(|(_, own)| own.spec().has(Capability::StartsServer));
-        let can_start = group.emergency.is_empty()
-            && state.blocking_run(&definition.name).is_none()
-            && !group.replication.is_primary_outdated;
-        let Downtime { span, timed } = downtime::of_restart(group, name);
-        (starts_server && can_start).then(|| ForecastOutcome {
-            recovery: Recovery::Manual,
-            runbook: Some(name.clone()),
-            command: Some(format!("baton run {} {name}", definition.name)),
-            data_loss: Some(DataLoss::None),
-            downtime: Some(span),
-            timed,
-            ..ForecastOutcome::default()
-        })
     }
 
     /// Tries the targets in the order of an automatic failover. Returns why the best one is refused, if all are.
@@ -275,11 +291,15 @@ impl Loss<'_> {
         let preferred = policy.map_or(&[][..], |policy| &policy.to);
         let (mut refusal, mut lossy) = (None, Vec::new());
         for to in automatic_plan::ranked_targets(group, definition, preferred, &self.observed, findings) {
-            let tried = self.plan(runbook, to.clone(), false).and_then(|plan| self.try_target(runbook, plan, policy));
+            let try_plan = |plan: Rc<ExecutionPlan>| {
+                plan.new.as_ref().map_or(Ok(()), |target| self.check_state_known(target))?;
+                self.try_target(runbook, plan, policy)
+            };
+            let tried = self.plan(runbook, to.clone(), false).and_then(try_plan);
             let tried = tried.or_else(|reason| {
                 // The runbook may do without a proof once an operator accepts the loss.
                 let lossy = self.plan(runbook, to, true).ok().filter(|plan| policy.is_none() && plan.loses_data);
-                let (outcome, is_ready) = self.try_target(runbook, lossy.ok_or_else(|| reason.clone())?, policy)?;
+                let (outcome, is_ready) = try_plan(lossy.ok_or_else(|| reason.clone())?)?;
                 let reason = match outcome.reason.clone() {
                     Some(own) if group.is_fenced_by_standbys() && outcome.command.is_some() => {
                         format!("{own}; {reason}")
@@ -319,6 +339,16 @@ impl Loss<'_> {
         planned.clone().map_err(|fault| describe(&fault))
     }
 
+    /// Admission leaves a target whose sample fails to the operator and the prechecks. Its server may well be down.
+    fn check_state_known(&self, member: &MemberName) -> Result<(), String> {
+        match self.observed.replication.get(member).filter(|own| self.observed.is_connected(&own.host)) {
+            Some(own) if own.problem == Some(StandbyProblem::NoAnswer) => {
+                Err(format!("the state of {member} is unknown: {}", own.status.reason))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the outcome, and whether the target is ready.
     fn try_target(
         &self,
@@ -336,9 +366,6 @@ impl Loss<'_> {
         let is_lost = |host: &HostName| !self.observed.is_connected(host);
         if sampled.is_some_and(|own| is_lost(&own.host)) || self.observed.unreachable_target_host(&plan).is_some() {
             return Err(NO_STANDBY.to_owned());
-        } else if let Some(own) = sampled.filter(|own| own.problem == Some(StandbyProblem::NoAnswer)) {
-            // Admission leaves such a target to the operator and the prechecks. Its server may well be down.
-            return Err(format!("the state of {target} is unknown: {}", own.status.reason));
         } else if let Some(fault) = decision.blockers.first().or_else(|| findings.halt_of(runbook, target)) {
             return Err(describe(fault));
         } else if let Some(own) =
@@ -348,6 +375,8 @@ impl Loss<'_> {
             return Err(format!("the server of {target} is down: {}", own.status.reason));
         } else if policy.is_some() && plan.loses_data {
             return Err(format!("runbook {runbook} can lose data, which only an operator may accept"));
+        } else if let Some(failure) = self.failed_start.filter(|_| self.needs_old_primary(&plan)) {
+            return Err(failure.to_owned());
         }
         let awaited_rejoin = match self.check_enough_standbys(target) {
             Ok(remark) => remark,
@@ -381,6 +410,13 @@ impl Loss<'_> {
             assumes: None,
         };
         Ok((outcome, is_ready))
+    }
+
+    /// Whether the run can take its proof only from the old primary's log.
+    fn needs_old_primary(&self, plan: &ExecutionPlan) -> bool {
+        let group = self.input.group;
+        let host = BTreeSet::from_iter(self.observed.replication.get(&group.primary).map(|own| own.host.clone()));
+        !plan.loses_data && self.observed.after_loss(&group.primary, &host).missing_proof(group, plan).is_some()
     }
 
     /// Fails if the promoted target could not commit, because too few standbys would be left to confirm. Returns a

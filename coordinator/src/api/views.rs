@@ -35,7 +35,7 @@ use crate::{
     authorization::{AuthorizationTarget, OperatorApiCall, VisibleGroups},
     blocking,
     cluster::recovery::DisasterRecoveryStatus,
-    forecast::{ForecastInput, forecast},
+    forecast::{FailedRecoveries, ForecastInput, forecast},
     notifications::notifier::AlertSource,
     peers::reachability::ReachabilitySnapshot,
     state::{definitions, replica::StateReplica},
@@ -224,11 +224,14 @@ impl OperatorApi {
                 self.readiness.add_readiness(name, group, &mut view.runbooks);
             }
             views::way_back::complete_commands(&mut view, &state, &definition, self.admission());
+            let observed = self.admission().observe(name);
+            let failed = self.log.with(|replica| FailedRecoveries::find(&replica.state, name, &observed));
             view.forecast = forecast(&ForecastInput {
                 state: &state,
                 group,
                 definition: &definition,
-                observed: &self.admission().observe(name),
+                observed: &observed,
+                failed: &failed.unwrap_or_default(),
                 findings: &self.readiness.findings(name),
                 failing_samples: &self.sampler.failing(name),
                 coordinators: &views::cluster::voters(&self.log, survey),

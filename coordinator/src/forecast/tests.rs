@@ -49,6 +49,7 @@ fn forecast_lines(
         definition: &definition,
         observed: &GroupObservation { connected: definition.all_hosts().cloned().collect(), ..Default::default() },
         findings: &DryRunFindings::default(),
+        failed: &FailedRecoveries::default(),
         failing_samples: &[],
         coordinators,
         fencing_obstacle: None,

@@ -1,6 +1,6 @@
 //! Events after which a good copy of the data is left, so the group must serve again.
 
-use std::time::Instant;
+use std::{fs, time::Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::postgresql::NAME;
@@ -42,6 +42,104 @@ fn group_survives_power_loss_during_batch_job() {
 
 mod long {
     use super::*;
+
+    /// Waits until the forecast for the primary's server names a failover to `to`, and returns its arguments.
+    fn wait_for_failover_advice(group: &HealingGroup, to: &str) -> Result<Vec<String>> {
+        poll_until(RECOVERY_TIMEOUT, "advice", || {
+            let forecast = group.status()?["forecast"][0].clone();
+            let line = forecast["command"].as_str().filter(|line| line.contains(&format!("--to {to} --accept")));
+            fill_command(line.with_context(|| forecast.to_string())?, NAME)
+        })
+    }
+
+    #[test]
+    fn forecast_command_replaces_primary_that_cannot_start() {
+        with_group(&HealingOptions::pair(), |group| {
+            group.run("synchronous", &["-i", "on=false"])?;
+            group.sql(0, "ALTER SYSTEM SET shared_preload_libraries = 'missing'")?;
+            group.servers[0].kill()?;
+            group.clients.accept_loss_of(0)?;
+
+            poll_until(RECOVERY_TIMEOUT, "the failover", || {
+                let command = wait_for_failover_advice(group, "a2")?;
+                group.command(&Vec::from_iter(command.iter().map(String::as_str).chain(["--yes"])))
+            })?;
+            ensure!(group.wait_for_writer()? == 1, "a2 is not the primary");
+            Ok(())
+        });
+    }
+
+    #[test]
+    fn group_heals_while_hook_of_earlier_failover_hangs() {
+        let hooks =
+            "hooks: { after_promote: [{ name: Hang, only: forced, on: new.database, wait.pause: { lasts: 9m } }] }";
+        with_group(&HealingOptions::with_overrides(hooks), |group| {
+            group.power_off(0)?;
+            let second = group.wait_for_writer()?;
+            poll_until(RECOVERY_TIMEOUT, "the hook", || {
+                let status = group.status()?;
+                let run = group.cluster.json(&["show", status["open_run"]["id"].as_str().context("no open run")?])?;
+                let mut steps = run["steps"].as_array().into_iter().flatten();
+                ensure!(steps.any(|step| step["name"] == "Hang" && step["state"] == "running"), "{run}");
+                Ok(())
+            })?;
+
+            group.servers[second].kill()?;
+            group.check_commits(group.wait_for_writer()?)?;
+            group.wait_for_output("runs", "the new primary cannot commit")
+        });
+    }
+
+    #[test]
+    fn forecast_names_hook_that_ends_automatic_failovers() {
+        let hooks =
+            "hooks: { fence: [{ name: Power off, on: new.database, exec.run: { argv: [/bin/sh, -c, 'exit 1'] } }] }";
+        with_group(&HealingOptions { overrides: hooks.to_owned(), ..HealingOptions::pair() }, |group| {
+            group.power_off(0)?;
+            poll_until(RECOVERY_TIMEOUT, "advice", || {
+                let forecast = group.status()?["forecast"][1].clone();
+                ensure!(forecast["command"].is_string() && forecast.to_string().contains("Power off"), "{forecast}");
+                Ok(())
+            })
+        });
+    }
+
+    #[test]
+    fn forecast_command_promotes_last_standby_whose_sample_fails() {
+        with_group(&HealingOptions::bare_pair(), |group| {
+            group.power_off(0)?;
+            group.clients.accept_loss_of(0)?;
+            group.servers[1].freeze();
+            group.wait_for_replication(1, "reason", "failed")?;
+
+            let forecast = group.status()?["forecast"][1].clone();
+            let command = fill_command(forecast["command"].as_str().with_context(|| forecast.to_string())?, NAME)?;
+            group.servers[1].thaw();
+            group.command(&Vec::from_iter(command.iter().map(String::as_str).chain(["--yes"])))?;
+            ensure!(group.wait_for_writer()? == 1, "a2 is not the primary");
+            Ok(())
+        });
+    }
+
+    #[test]
+    fn failover_goes_on_after_crash_during_promotion() {
+        with_group(&HealingOptions::pair(), |group| {
+            group.command(&["auto", "pause", NAME])?;
+            fs::write(group.servers[1].data().join("crash"), "")?;
+            group.sql(1, "ALTER SYSTEM SET recovery_end_command = 'rm crash && kill -9 $$'")?;
+            group.sql(1, "SELECT pg_reload_conf()")?;
+
+            let halted = group.run("failover", &["--to", "a2"]);
+            ensure!(format!("{halted:?}").contains("stopped during its promotion"), "{halted:?}");
+            wait_for_failover_advice(group, "a1")?;
+
+            let status = group.status()?;
+            group.command(&["retry", status["open_run"]["id"].as_str().context("no open run")?, "--watch"])?;
+            group.command(&["auto", "resume", NAME])?;
+            ensure!(group.wait_until_healthy()? == 1, "a2 is not the primary");
+            Ok(())
+        });
+    }
 
     #[test]
     #[ignore = "needs other PostgreSQL versions, which tests/long servers downloads"]
@@ -122,7 +220,7 @@ mod long {
             group.clients.accept_loss_of(0)?;
             group.start_agent(1)?;
             let command = poll_until(RECOVERY_TIMEOUT, "advice", || {
-                let forecast = group.status()?["forecast"][1].take();
+                let forecast = group.status()?["forecast"][1].clone();
                 fill_command(forecast["command"].as_str().with_context(|| forecast.to_string())?, NAME)
             })?;
             group.command(&Vec::from_iter(command.iter().map(String::as_str).chain(["--yes"])))?;
