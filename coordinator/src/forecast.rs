@@ -100,14 +100,13 @@ pub fn forecast(input: &ForecastInput<'_>) -> Vec<LossForecast> {
     losses.into_iter().map(forecast_one).collect()
 }
 
-/// Whether the operator may need the command that supersedes the run: the primary's host is lost, or the server that a
-/// failover has chosen is down.
+/// Whether the operator may need the command that supersedes the run, because the primary or its host is down.
 fn is_stuck_in_outage(input: &ForecastInput<'_>, run: &Run) -> bool {
     let ForecastInput { group, observed, .. } = input;
     let is_host_lost = group.primary_database_host().is_some_and(|host| !observed.is_connected(host));
     let is_down = observed.replication.get(&group.primary).is_some_and(|own| own.status.role == ReplicationRole::Down);
     let is_stuck = run.phase.is_halted() || is_in_hook_after_move(run);
-    is_stuck && (is_host_lost || (is_down && run.transferred && run.plan.is_failover()))
+    is_stuck && (is_host_lost || is_down)
 }
 
 fn site_of_host<'a>(definition: &'a Group, host: &HostName) -> Option<&'a SiteName> {

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use baton_system_tests::calls::channel;
+use baton_system_tests::{WAIT_TIMEOUT, calls::channel};
 use bytes::{Buf as _, BufMut as _, Bytes};
 use http::uri::PathAndQuery;
 use prost::Message as _;
@@ -65,7 +65,7 @@ pub fn call_method(installation: &RecordedInstallation, pool: &DescriptorPool, m
     // Call every method as server-streaming. This also works for unary methods, whose reply looks like a stream of one
     // message.
     let answers = runtime().block_on(async {
-        let leader = installation.cluster.leader().expect("a leader");
+        let leader = installation.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
         let identity = installation.cluster.directory().join("operators/operator");
         let mut client = Grpc::new(channel(&installation.cluster, leader, &identity));
         client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
