@@ -213,8 +213,12 @@ mod long {
                 ensure!([1, 2].iter().all(|own| status["members"][own]["standing"] == "detached"));
                 Ok(())
             })?;
-            let early = group.run("failover", &["--to", "a2", &format!("--accept-data-loss={NAME}")]);
-            ensure!(format!("{early:?}").contains("a1 may be serving"), "{early:?}");
+            // The repair of the synchronous standbys may outdate the first plan.
+            poll_until(RECOVERY_TIMEOUT, "the refusal", || {
+                let early = group.run("failover", &["--to", "a2", &format!("--accept-data-loss={NAME}")]);
+                ensure!(format!("{early:?}").contains("a1 may be serving"), "{early:?}");
+                Ok(())
+            })?;
 
             group.power_off(0)?;
             group.clients.accept_loss_of(0)?;
