@@ -55,6 +55,8 @@ fn describe_remains(view: &GroupView) -> Vec<String> {
     }));
 
     let detached = view.members.iter().filter(|member| !member.primary && member.standing != MemberStanding::Standby);
+    // A member under emergency control may be the only one that serves.
+    let detached = detached.filter(|member| view.emergency.values().all(|own| own.member != member.name));
     lines.extend(detached.map(|member| {
         format!(
             "{} is not a standby, and could start as a second primary. Keep it stopped until you have rebuilt it.",

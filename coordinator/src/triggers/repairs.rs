@@ -61,7 +61,7 @@ const EVALUATION_INTERVAL: Duration = Duration::from_millis(200);
 const REFUSAL_DELAY: Duration = Duration::from_secs(5);
 /// How long a run waits for a host that a majority cannot reach. An agent that restarts is back sooner.
 const LOST_HOST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a hook may keep running while the new primary cannot commit. The hook may be restarting it.
+/// How long a hook may keep running while the new primary cannot commit or is silent. The hook may be restarting it.
 const HOOK_OUTAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]

@@ -35,8 +35,8 @@ pub fn can_leave_rest_to_repairs(state: &ReplicatedState, run: &Run) -> bool {
     has_repairs && run.transferred && has_returned(run) && matches!(run.phase, RunPhase::Halted { .. })
 }
 
-/// Whether the run has moved the role, and now works on an independent sequence such as the `after_promote` hook. A
-/// failure of the new primary is then not its doing, and it will not repair one.
+/// Whether the run has moved the role, and now works on an independent sequence such as the `after_promote` hook. Its
+/// remaining steps would not repair a failure of the new primary.
 pub fn is_in_hook_after_move(run: &Run) -> bool {
     let awaits_promotion = run.planned_tasks().any(|(_, task)| {
         matches!(task.spec().replica, Some(ReplicaOperation::Promote | ReplicaOperation::ForcePromote))

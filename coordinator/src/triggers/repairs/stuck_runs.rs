@@ -52,7 +52,10 @@ pub(super) fn end_wait(
 
 /// Returns the command that ends a run whose hook would otherwise prolong an outage until its timeout.
 pub(super) fn end_hook(run: RunId) -> LogCommand {
-    LogCommand::CallOffRun { run, why: format!("left to {CATCH_UP}: the new primary cannot commit") }
+    LogCommand::CallOffRun {
+        run,
+        why: format!("left to {CATCH_UP}: the new primary cannot commit or does not respond"),
+    }
 }
 
 /// Returns the database host of a switchover's target, if its loss rolls the run back. A runbook may reboot its target,

@@ -152,7 +152,7 @@ pub struct GroupView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub endpoints: Vec<ClientEndpointView>,
     /// What would happen if the primary's server, host or site were lost now. Empty while a run moves the role,
-    /// unless that run has halted and the primary's host is lost.
+    /// unless the primary or its host is down and that run has halted or is in a hook.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forecast: Vec<LossForecast>,
     /// [`GroupVerdict::of`] this view, for scripts. Older coordinators do not send it.
