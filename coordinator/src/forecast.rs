@@ -108,7 +108,9 @@ fn is_stuck_in_outage(input: &ForecastInput<'_>, run: &Run) -> bool {
     let role = observed.replication.get(&group.primary).map(|own| own.status.role);
     let is_down = matches!(role, Some(ReplicationRole::Down | ReplicationRole::Standby));
     let is_stuck = run.phase.is_halted() || is_in_hook_after_move(run);
-    is_stuck && (is_host_lost || is_down)
+    // A switchover would wait for the lost host until its step times out.
+    let is_switchover = !run.plan.is_failover() && run.cause.is_none();
+    (is_host_lost && is_switchover) || (is_stuck && (is_host_lost || is_down))
 }
 
 fn site_of_host<'a>(definition: &'a Group, host: &HostName) -> Option<&'a SiteName> {

@@ -10,8 +10,11 @@ use serde::{Deserialize, Serialize};
 use self::remedy::{adopt_command, can_run_on, recovery_command, status_command};
 use crate::{
     assignment::ComponentHealth,
+    forecast::LossScope,
     ids::{GroupName, RunId},
+    plan::RunbookKind,
     time::{Moment, TimeSpan},
+    verdict::is_primary_unreachable,
     view::{
         ClusterView, ComponentView, FailoverDecisionView, GateKind, GroupView, MemberStanding, MemberView,
         QuarantineReason, RollbackRecord, RunPhaseView, SystemStatusView,
@@ -252,10 +255,14 @@ fn blocked_run(group: &GroupView) -> Option<Alert> {
     // has changed nothing yet, or is waiting for a maintenance window.
     let severity = if run.changed && !run.until_window { AlertSeverity::Critical } else { AlertSeverity::Warning };
     let message = format!("{} ({}) is {}{reason}", run.id, run.runbook, run.state());
+
+    // An abort would not bring back a lost primary. A failover supersedes the run.
+    let can_fail_over = group.forecast_for(LossScope::Server).is_some_and(|own| own.command.is_some());
+    let needs_failover = can_fail_over && is_primary_unreachable(group) && run.kind == RunbookKind::Planned;
     needs_attention.then(|| {
         Alert::for_group(group, "run", severity, message)
             .with_since(run.gate.map(|gate| gate.since).or(run.since))
-            .with_command(run.id.show_command())
+            .with_command(if needs_failover { recovery_command(group) } else { run.id.show_command() })
     })
 }
 
