@@ -145,6 +145,9 @@ fn judge_service(group: &GroupView) -> (ServiceState, Option<String>) {
         // The probes may cover only the application.
         _ if problem == Some(StandbyProblem::Down) => (ServiceState::Down, reason),
         _ if problem.is_some() || is_unobserved => (ServiceState::Unknown, reason),
+        _ if let Some(component) = probes::find_unobservable(group) => {
+            (ServiceState::Unknown, Some(format!("no coordinator can reach a host that observes {component}")))
+        }
         _ if let Some(failed) = probes::describe_failed(group).filter(|_| !is_moving || probed.is_some()) => {
             (ServiceState::Degraded, Some(failed))
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Alert, AlertSeverity, format_names, remedy::recovery_command};
 use crate::{
     ids::HostName,
-    verdict::is_primary_unreachable,
+    verdict::{is_primary_unreachable, probes::find_unobservable},
     view::{GroupView, HostView, MemberStanding},
 };
 
@@ -16,8 +16,8 @@ pub(super) fn expected_hosts(group: &GroupView) -> BTreeMap<&HostName, &HostView
     of_members.chain(group.roles.values().flatten()).map(|host| (&host.name, host)).collect()
 }
 
-/// Returns an alert for hosts that no coordinator can reach. If all of the primary's hosts are unreachable, the alert
-/// is critical, because it is unknown whether the primary is serving.
+/// Returns an alert for hosts that no coordinator can reach. It is critical if that leaves it unknown whether clients
+/// are served.
 pub(super) fn unreachable_hosts(group: &GroupView) -> Option<Alert> {
     let is_needed = |host: &HostView| !host.needs_no_agent || is_primary_unreachable(group);
     let unreachable: Vec<&HostView> =
@@ -38,6 +38,10 @@ pub(super) fn unreachable_hosts(group: &GroupView) -> Option<Alert> {
         let unknown = format!("it is unknown whether {} is serving", group.primary);
         Alert::for_group(group, "hosts", AlertSeverity::Critical, message([Some(unknown), replace]))
             .with_command(recovery_command(group))
+    } else if let Some(component) = find_unobservable(group) {
+        let unknown = format!("it is unknown whether {component} is serving");
+        Alert::for_group(group, "hosts", AlertSeverity::Critical, message([Some(unknown), replace]))
+            .with_command("baton hosts".to_owned())
     } else {
         let place = if revoked.is_empty() { "there".to_owned() } else { format!("on {}", names_of(&silent)) };
         let check = (!silent.is_empty()).then(|| format!("check that baton-agent is running {place}"));

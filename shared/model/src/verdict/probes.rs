@@ -118,6 +118,14 @@ pub(super) fn serving_components_are_up(group: &GroupView) -> Option<bool> {
     is_up_by_name.into_values().min()
 }
 
+/// Returns a component that serves clients, if every host that could observe it is unreachable.
+pub(crate) fn find_unobservable(group: &GroupView) -> Option<&ComponentName> {
+    let hosts = || group.members.iter().flat_map(|member| &member.hosts).chain(group.roles.values().flatten());
+    let is_lost = |view: &ComponentView| hosts().any(|host| host.name == view.host && host.is_unreachable());
+    let mut serving = needed_components(group).filter(|view| serves_clients(group, view)).map(|view| &view.component);
+    serving.find(|name| needed_components(group).filter(|view| view.component == **name).all(is_lost))
+}
+
 /// Names a component that the primary needs and that no host can observe.
 pub(super) fn describe_unmonitored(group: &GroupView) -> Option<String> {
     let observed: BTreeSet<&ComponentName> =

@@ -48,6 +48,20 @@ fn exclusive_component_that_serves_no_clients_only_degrades_the_service() {
 }
 
 #[test]
+fn service_without_reachable_observer_is_unknown_and_critical() {
+    let mut pool = component("chat1", "a", "unknown");
+    (pool["component"], pool["exclusive"], pool["serves_clients"]) = (json!("pool"), json!(false), json!(true));
+    let mut view = with_sample(json!({}), json!([component("db1", "a", "healthy"), pool]));
+    let host = json!({ "name": "chat1", "groups": ["shop"], "reached_by": [], "not_reached_by": ["c1"] });
+    view.members[0].hosts.push(serde_json::from_value(host).expect("a host"));
+
+    let (alerts, text) = alert_summary(&view);
+    assert_eq!(GroupVerdict::of(&view).service, ServiceState::Unknown);
+    assert_eq!(alerts[0], "!! shop/hosts baton hosts");
+    assert!(text.contains("it is unknown whether pool is serving"), "{text}");
+}
+
+#[test]
 fn healthy_probe_does_not_outweigh_failed_sample_or_component() {
     let (up, mut web) = (component("db1", "a", "healthy"), component("db1", "a", "failed"));
     (web["component"], web["exclusive"]) = (json!("web"), json!(false));
