@@ -6,6 +6,8 @@ on_failure: rollback
 inputs:
   provider: { type: string, description: "the service provider's primary appliance, for a tenant without depends_on" }
 let:
+  searches_provider: ${is_tenant && !knows_provider && size(vars.provider_hosts) > 0}
+  has_writable_provider: ${provider_state != null && provider_state.rows[0].role != 'subscriber'}
   both: [old.appliance, new.appliance]
   new_server: { name: "${new.appliance.name}", address: "${new.appliance.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${slony_password}" }
 prechecks:
@@ -40,6 +42,19 @@ prechecks:
   # Also fails for a table or sequence outside the set, and for a column that the standby lacks.
   - { name: Check that the standby has caught up, on: old.appliance, slony.caught_up: { subscriber: "${new_server}" } }
   - { include: check_provider, with: "${moved_capabilities}", when: knows_provider }
+  # Without a known provider, the run updates whichever of the provider's appliances is writable.
+  - name: Read whether the fdb of ${item} is writable
+    for: "${searches_provider ? vars.provider_hosts : []}"
+    when: "!has_writable_provider"
+    on: host:${item}
+    unreachable: skip
+    on_failure: continue
+    sql.query: { connection: fdb, sql: "${provider_query}", params: ["_${vars.cluster}", "${old.appliance.name}", "${new.appliance.name}", "${host.name}"] }
+    register: provider_state
+  - name: Check that the provider's primary responds (if not, start its database and its agent)
+    when: searches_provider
+    on: old.appliance
+    sql.query: { connection: fdb, sql: "select $1::boolean as provider_is_writable", params: ["${has_writable_provider}"], expect: "rows[0].provider_is_writable" }
   - { include: read_jdbc_urls, on: "${both}" }
 steps:
   - { include: stop_services, with: { where: both appliances }, on: "${both}" }

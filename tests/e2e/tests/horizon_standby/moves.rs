@@ -109,6 +109,21 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn tenant_switchover_stops_nothing_while_provider_primary_is_lost() {
+        let mut lab = HorizonTestEnvironment::build(true).await;
+        lab.wait_for_standby(TENANT, "b", "ready", "replicating");
+        lab.crash("sp-a");
+        lab.wait_for_alert(PROVIDER, "hosts");
+        let (_, output) = lab.attempt(&["switchover", TENANT]);
+        assert!(lab.service_stops() == 0 && output.contains("provider_is_writable"), "{output}");
+        lab.abort_halted_run(TENANT);
+
+        lab.boot("sp-a").await;
+        lab.run(&["switchover", TENANT]);
+        assert_eq!(lab.count("sp-a", "appliance where name = 'ta-b' and capabilities & 192 = 192").await, 1);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn failed_switchover_leaves_service_running() {
         let lab = HorizonTestEnvironment::build(false).await;
 
