@@ -254,6 +254,7 @@ blocks:
         overwrites_data: true
         mssql.ag.resume: { replicas: "${all_replicas}" }
         undo: ${undo}
+  require_secondaries: { steps: [] }
 cases:
   - when: feature_level >= 9
     let: { backups_to_restore: ["${full_backup}"] }
@@ -275,6 +276,13 @@ cases:
         steps:
           - name: Restore the log backups of ${item} that were taken since the full backup
             mssql.ag.apply_logs: { replicas: "${all_replicas}", database: "${item}" }
+      # The result replaces the failover's, so that a later run leaves the setting alone.
+      require_secondaries:
+        steps:
+          - name: Make commits wait for secondaries again, as before the failover
+            when: has(facts.forced) && has(facts.forced.required_synchronized_secondaries) && facts.forced.required_synchronized_secondaries != null
+            mssql.ag.require_secondaries: { replicas: "${all_replicas}", count: "${facts.forced.required_synchronized_secondaries}" }
+            keep: forced
       demote:
         steps:
           - name: Make the former primary a secondary, which closes its sessions

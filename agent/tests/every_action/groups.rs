@@ -26,6 +26,7 @@ rows! {
     joining_database_to_availability_group_is_idempotent("mssql.ag.join");
     applying_later_log_backups_is_idempotent("mssql.ag.apply_logs");
     demoting_former_primary_is_idempotent("mssql.ag.demote");
+    requiring_secondaries_is_idempotent("mssql.ag.require_secondaries");
     adding_database_to_availability_group_is_idempotent("mssql.ag.add");
     availability_group_checks_are_read_only("mssql.ag.synchronized", "mssql.ag.role", "mssql.ag.sample");
 }
@@ -125,6 +126,7 @@ impl SystemUnderTest for AvailabilityGroupFixture {
                 let _ = writeln!(text, "{name} {database}: in the group {}, suspended {suspended:?}", hadr.is_some());
             }
         }
+        let _ = writeln!(text, "required secondaries: {}", group.store.required_synchronized);
         let _ = writeln!(text, "restores: {}", world.servers["S3"].msdb.restores.len());
         let _ = writeln!(text, "databases: {:?}", group.store.databases.keys().collect::<Vec<_>>());
         text
@@ -229,6 +231,13 @@ async fn demoting_former_primary_is_idempotent(action: &'static str) {
     group.undo().await;
 
     let params = group.params("S2", json!({ "primary": "S1" }));
+    let case = ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &group);
+    run_cycle(&CrashableAgent::new(), &case).await;
+}
+
+async fn requiring_secondaries_is_idempotent(action: &'static str) {
+    let group = AvailabilityGroupFixture::healthy("TO_COMMIT =").await;
+    let params = group.params("S1", json!({ "count": 1 }));
     let case = ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &group);
     run_cycle(&CrashableAgent::new(), &case).await;
 }

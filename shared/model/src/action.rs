@@ -176,6 +176,7 @@ actions! { $
     MssqlAgFailover(mssql::AgFailoverParams),
     MssqlAgForceFailover(mssql::AgForceFailoverParams),
     MssqlAgDemote(mssql::AgDemoteParams),
+    MssqlAgRequireSecondaries(mssql::AgRequireSecondariesParams),
     MssqlAgResume(mssql::AgResumeParams),
     MssqlAgSuspend(mssql::AgSuspendParams),
     MssqlAgSetMode(mssql::AgSetModeParams),

@@ -22,6 +22,7 @@ mod later_logs;
 pub(super) mod log_shipping;
 mod owner;
 mod replica_sessions;
+mod required_secondaries;
 mod returned_primary;
 mod membership;
 mod data_movement;

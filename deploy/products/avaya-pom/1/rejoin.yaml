@@ -20,6 +20,14 @@ steps:
   - include: stop_pom
   # POM must not run while a replica is still catching up.
   - { include: resume_member, with: { undo: { mssql.ag.suspend: { replicas: "${vars.replicas}" } } } }
-  - { name: Wait until the databases are synchronized, on: input.member.database, mssql.ag.synchronized: { state: "${caught_up_state}", wait: true }, timeout: 4h }
+  # The primary's agent waits, so that the loss of the member ends the wait and POM is started again.
+  - name: Wait until the databases are synchronized
+    on: old.database
+    timeout: 4h
+    mssql.ag.synchronized:
+      connection: ${input.member.database.vars.connection}
+      # Replicas in another data centre are asynchronous.
+      state: "${input.member.site == old.site ? 'synchronized' : 'synchronizing'}"
+      wait: true
   - { name: Mark the member as a healthy standby, role.rejoined: { member: "${input.member}" } }
   - { include: start_pom, on_failure: halt }

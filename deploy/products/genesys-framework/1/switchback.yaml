@@ -123,3 +123,4 @@ steps:
     on: new.database
     timeout: 5m
     mssql.ag.role: { is: primary, expect: "${normal_mode}", wait: true }
+  - { include: require_secondaries, on: new.database }

@@ -13,3 +13,4 @@ steps:
   - include: resume_member
   - { include: wait_for_synchronizing, on: input.member.database, timeout: 4h }
   - { name: Mark the member as rejoined, role.rejoined: { member: "${input.member}" } }
+  - { include: require_secondaries, on: old.database }

@@ -200,6 +200,21 @@ of_group! {
 }
 
 of_group! {
+    /// Restores REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT on the primary, after a forced failover has set it to 0.
+    ///
+    /// - Registers: `required_synchronized_secondaries`, which is `count` while the setting remains to be restored, and
+    ///   otherwise null.
+    ///
+    /// The action never blocks commits. It waits for synchronous secondaries that are catching up, and changes nothing
+    /// if too few are left. A setting that is no longer 0 is kept.
+    AgRequireSecondariesParams {
+        /// The former value, as `mssql.ag.force_failover` registers it.
+        pub count: u8,
+    }
+    "mssql.ag.require_secondaries", Mutating, level: 9, timeout: 3600, [ConnectsToDatabase];
+}
+
+of_group! {
     /// Resumes data movement for the instance's suspended databases.
     ///
     /// - Registers: `resumed`, by database.
@@ -260,8 +275,9 @@ of_group! {
     /// cannot help, because a database is damaged, data movement is suspended or the replica is asynchronous. It also
     /// fails for an availability group without databases (BTN-0617).
     ///
-    /// The wait ends after 10 minutes without progress, or after 30 seconds in RECOVERY_PENDING. Seeding, recovery and
-    /// the revert after a forced failover report no progress, so only the step's timeout limits them.
+    /// The wait ends after 10 minutes without progress, after 2 minutes without a response, or after 30 seconds in
+    /// RECOVERY_PENDING. Seeding, recovery and the revert after a forced failover report no progress, so only the step's
+    /// timeout limits them.
     ///
     /// If the check passes but 1 GB or more of log is not yet redone, the action reports this, because a failover has
     /// to wait for the redo.

@@ -56,6 +56,32 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn rejoin_starts_pom_again_if_member_is_lost() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut pom = install(directory.path()).await;
+        writer::prepare(&pom.database(0)).await.expect("a table");
+        db2(&pom).inject(ReplicaFault::Suspended);
+        db2(&pom).inject(ReplicaFault::SendStalled);
+        let mut session = pom.database(0).connect().await.expect("a session");
+        session.run(&format!("UPDATE dbo.{} SET payload = N'x'", writer::TABLE)).await.expect("a commit");
+
+        let operator = GroupCliRunner { cluster: &pom.cluster, group: GROUP };
+        let rejoin = ["run", GROUP, "rejoin", "-i", "member=db2", "--override", "window=a test"];
+        let run = operator.start(&rejoin);
+        operator.follow_until(&run, |step| step["state"] == "running" && step["name"].to_string().contains("Wait"));
+        pom.fleet.crash("pomdb2").expect("a power loss");
+        pom.cluster.kill_agent("pomdb2");
+
+        let ended = poll_until(3 * WAIT_TIMEOUT, "the rollback", || {
+            let view = pom.cluster.json(&["show", &run])?;
+            ensure!(view["over"] == true, "{}", baton_crashes::drive::summarize_run(&view));
+            Ok(())
+        });
+        ended.expect("the run ends by itself");
+        assert_serving(&pom, "POMDB1").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn failed_switchover_restarts_avaya_pom() {
         let directory = tempfile::tempdir().expect("a directory");
         let pom = install(directory.path()).await;

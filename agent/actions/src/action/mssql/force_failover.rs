@@ -238,7 +238,7 @@ fn forced_failover_effect(
     if let Some(required) = previous_requirement {
         summary.push_str(&format!(
             "; commits no longer wait for a secondary (REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT was \
-             {required}: set it again once the other replicas are synchronized)"
+             {required}: a rejoin sets it again)"
         ));
     }
     let data = json!({

@@ -239,8 +239,7 @@ async fn halted_rejoin_does_not_hide_split_brain() {
     wait_for_service(&lab.cluster, GROUP, "split_brain", "both report being primary");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commits_that_wait_for_a_required_secondary_are_an_outage() {
+async fn lab_with_required_secondary() -> PlainLab {
     let lab = PlainLab::start(AvailabilityGroupClusterType::None).await.expect("a lab");
     let master = SqlServerEndpoint { database: "master".to_owned(), ..lab.database(0) };
     let mut session = master.connect().await.expect("a session");
@@ -250,7 +249,29 @@ async fn commits_that_wait_for_a_required_secondary_are_an_outage() {
     ] {
         session.run(&format!("ALTER AVAILABILITY GROUP [Orders] {clause}")).await.expect(clause);
     }
+    lab
+}
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commits_that_wait_for_a_required_secondary_are_an_outage() {
+    let lab = lab_with_required_secondary().await;
     lab.secondary().inject(ReplicaFault::Stopped);
     wait_for_service(&lab.cluster, GROUP, "no_commits", "REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn required_secondary_is_restored_after_failover_and_rejoin() {
+    let mut lab = lab_with_required_secondary().await;
+    let required = |lab: &PlainLab| {
+        lab.instances.control().world().unwrap().groups["orders"].replicas[INSTANCES[1]].known.required_synchronized
+    };
+    lab.check_replicates_from(0).await.expect("b replicates");
+    lab.lose(0, Loss::Server).await.expect("stopped");
+    lab.operator().run_to(&["failover", GROUP, "--accept-data-loss=orders"], "succeeded");
+    assert_eq!(required(&lab), 0);
+
+    lab.restart(0, Loss::Server).await.expect("started");
+    lab.operator().run_to(&["run", GROUP, "rejoin", "-i", "member=a", "--accept-data-loss=orders"], "succeeded");
+    assert_eq!(required(&lab), 1);
+    lab.check_replicates_from(1).await.expect("a replicates");
 }

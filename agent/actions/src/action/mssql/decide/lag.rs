@@ -17,6 +17,8 @@ use super::{
 const LARGE_REDO_QUEUE_KB: i64 = 1 << 20;
 
 const STALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// Long enough for a restart of the instance.
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// A database leaves RECOVERY_PENDING as soon as its replica is connected, unless a file is missing.
 const RECOVERY_PENDING_TIMEOUT: Duration = Duration::from_secs(30);
 pub const RESTORE_REMEDY: &str = "Read the error log of that instance. A damaged database must be restored.";
@@ -144,7 +146,7 @@ pub struct CatchUpPositions {
 pub fn catch_up_positions(state: &AvailabilityGroupState, strict: bool) -> Option<CatchUpPositions> {
     use DatabaseSynchronizationState::{Initializing, Reverting};
     let Ok(replica) = target_replica(state) else {
-        return Some(CatchUpPositions { positions: Vec::new(), stall_timeout: STALL_TIMEOUT });
+        return Some(CatchUpPositions { positions: Vec::new(), stall_timeout: UNREACHABLE_TIMEOUT });
     };
 
     let behind = Vec::from_iter(replica.local_databases().filter(|copy| !has_caught_up(copy, strict)));

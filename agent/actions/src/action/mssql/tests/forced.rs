@@ -56,6 +56,16 @@ async fn forced_failover_requires_dead_primary_and_accepted_data_loss() {
     futures::future::join_all(each).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn requirement_is_restored_only_with_enough_synchronous_secondaries() {
+    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
+    for (count, remaining, setting) in [(2, json!(2), 0), (1, json!(null), 1), (2, json!(null), 1)] {
+        let effect = servers.act("mssql.ag.require_secondaries", "S1", json!({ "count": count }), 30).await;
+        assert_eq!(effect.expect("a result").data["required_synchronized_secondaries"], remaining);
+        assert_eq!(required_secondaries(&servers, "S1"), setting);
+    }
+}
+
 pub(super) fn set_required_secondaries(simulation: &mut SimulationState, secondaries: i32) {
     let group = simulation.groups.get_mut("ag1").expect("the group");
     group.store.required_synchronized = secondaries;
