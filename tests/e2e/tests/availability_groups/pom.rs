@@ -59,11 +59,13 @@ mod long {
     async fn rejoin_starts_pom_again_if_member_is_lost() {
         let directory = tempfile::tempdir().expect("a directory");
         let mut pom = install(directory.path()).await;
-        writer::prepare(&pom.database(0)).await.expect("a table");
         db2(&pom).inject(ReplicaFault::Suspended);
         db2(&pom).inject(ReplicaFault::SendStalled);
         let mut session = pom.database(0).connect().await.expect("a session");
-        session.run(&format!("UPDATE dbo.{} SET payload = N'x'", writer::TABLE)).await.expect("a commit");
+        session
+            .run(&format!("INSERT INTO dbo.{} (number, payload) VALUES (1000000, N'x')", writer::TABLE))
+            .await
+            .expect("a commit");
 
         let operator = GroupCliRunner { cluster: &pom.cluster, group: GROUP };
         let rejoin = ["run", GROUP, "rejoin", "-i", "member=db2", "--override", "window=a test"];
@@ -75,9 +77,10 @@ mod long {
         let ended = poll_until(3 * WAIT_TIMEOUT, "the rollback", || {
             let view = pom.cluster.json(&["show", &run])?;
             ensure!(view["over"] == true, "{}", baton_crashes::drive::summarize_run(&view));
-            Ok(())
+            Ok(view)
         });
-        ended.expect("the run ends by itself");
+        let view = ended.expect("the run ends by itself");
+        assert!(view.to_string().contains("no progress for 120 s"), "{view}");
         assert_serving(&pom, "POMDB1").await;
     }
 

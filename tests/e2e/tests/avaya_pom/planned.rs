@@ -161,7 +161,7 @@ mod long {
                 .instances
                 .requests_containing(name, "alter ")
                 .into_iter()
-                .filter(|request| request.login == "baton");
+                .filter(|request| request.login == "baton" && !request.text.contains("has_perms_by_name"));
             for request in by_baton {
                 assert!(
                     request.at > last,

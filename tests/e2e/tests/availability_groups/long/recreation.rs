@@ -263,7 +263,7 @@ async fn commits_that_wait_for_a_required_secondary_are_an_outage() {
 async fn required_secondary_is_restored_after_failover_and_rejoin() {
     let mut lab = lab_with_required_secondary().await;
     let required = |lab: &PlainLab| {
-        lab.instances.control().world().unwrap().groups["orders"].replicas[INSTANCES[1]].known.required_synchronized
+        lab.instances.control().world().unwrap().groups["Orders"].replicas[INSTANCES[1]].known.required_synchronized
     };
     lab.check_replicates_from(0).await.expect("b replicates");
     lab.lose(0, Loss::Server).await.expect("stopped");
