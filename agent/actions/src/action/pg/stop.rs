@@ -16,7 +16,10 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     checkpoint::{checkpoint_timeout, checkpoint_until_quick},
-    server::{POLL_INTERVAL_MAX, archive::wait_for_archiver, find_and_inspect, wal_end::read_wal_end, wal_end_json},
+    server::{
+        POLL_INTERVAL_MAX, archive::wait_for_archiver, find_and_inspect, open_session, wal_end::read_wal_end,
+        wal_end_json,
+    },
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
@@ -32,6 +35,10 @@ use crate::{
 const WALSENDER_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// During a shutdown, a walsender that may have nothing left to send is terminated after being idle for this long.
 const WALSENDER_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Only the walsenders of logical replication are connected to a database.
+const LOGICAL_SENDERS_QUERY: &str =
+    "SELECT ARRAY(SELECT pid FROM pg_stat_get_activity(NULL) WHERE backend_type = 'walsender' AND datid IS NOT NULL)";
 
 #[async_trait]
 impl HostAction for PgStopParams {
@@ -70,6 +77,7 @@ impl HostAction for PgStopParams {
             let summary = format!("{}: {}", server.name, status.describe());
             return Ok(ActionSuccess::unchanged(summary, data));
         }
+        let mut senders = WalSenderTracker::default();
         if self.checkpoint && status.accepts_connections() {
             let time_limit = checkpoint_timeout(context.time_left());
             match timeout(time_limit, checkpoint_until_quick(&server, &status, time_limit, context)).await {
@@ -96,6 +104,10 @@ impl HostAction for PgStopParams {
             if context.task().is_some() {
                 wait_for_archiver(&server, checkpoint_timeout(context.time_left()), context).await?;
             }
+            match find_logical_senders(&server, &status, context).await {
+                Ok(pids) => senders.logical = pids,
+                Err(fault) => context.output().line(format!("cannot list the logical walsenders: {fault}")),
+            }
         }
         let started = Instant::now();
         // If the step sets `checkpoint: false`, kill the server once the shutdown has taken a third of the remaining
@@ -103,7 +115,7 @@ impl HostAction for PgStopParams {
         // the `stop_within` setting limits the shutdown instead.
         let kill_at = (!self.checkpoint && context.task().is_some()).then(|| started + context.time_left() / 3);
         loop {
-            shut_down_cleanly(&server, status, kill_at, context).await?;
+            shut_down_cleanly(&server, status, kill_at, std::mem::take(&mut senders), context).await?;
             server.mark_as_standby(context.lookup_timeout()).await?;
             let marked = processes::now_ticks();
             status = server.inspect(context.lookup_timeout()).await?;
@@ -131,6 +143,18 @@ impl HostAction for PgStopParams {
     }
 }
 
+async fn find_logical_senders(
+    server: &LocalPgServer,
+    status: &LocalPgServerStatus,
+    context: &ActionContext,
+) -> Result<Vec<i32>, Fault> {
+    // Most servers have no replication slot, and need no session for this.
+    if server.data.join("pg_replslot").read_dir().is_ok_and(|mut slots| slots.next().is_none()) {
+        return Ok(Vec::new());
+    }
+    Ok(open_session(server, status, context).await?.row(LOGICAL_SENDERS_QUERY, &[]).await?.get(0))
+}
+
 /// Determines the state of a server whose files are unreadable. Unless it can count as down, Baton cannot fail over from
 /// a host with a failed disk.
 async fn observe_unreadable_server(
@@ -151,6 +175,7 @@ async fn shut_down_cleanly(
     server: &LocalPgServer,
     mut status: LocalPgServerStatus,
     mut kill_at: Option<Instant>,
+    mut senders: WalSenderTracker,
     context: &ActionContext,
 ) -> Result<(), ActionFailure> {
     match status.postmaster() {
@@ -158,7 +183,7 @@ async fn shut_down_cleanly(
         // The postmaster is gone but some of its children remain. Kill them, because nothing else would.
         None => status.processes.iter().try_for_each(|left| server.signal_process(left, Signal::KILL))?,
     }
-    let (mut backoff, mut senders) = (PollBackoff::up_to(POLL_INTERVAL_MAX), WalSenderTracker::default());
+    let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
     let (mut has_checkpoint, mut is_killed) = (false, false);
     while !status.processes.is_empty() {
         // Once the shutdown checkpoint is written, postpone killing the server so that the standbys can receive the
@@ -249,10 +274,14 @@ fn would_restart_as_primary(status: &LocalPgServerStatus) -> bool {
     status.mode() == PgServerMode::Down && !status.was_standby() && !status.has_standby_signal
 }
 
-/// Tracks the progress of walsender processes to detect hung ones. For each pid, it stores the process title, which
-/// contains the last sent LSN, and the time when that title last changed.
+/// Tracks the progress of walsender processes to detect hung ones.
 #[derive(Default)]
-struct WalSenderTracker(BTreeMap<i32, (String, Instant)>);
+struct WalSenderTracker {
+    /// For each pid, the process title, which contains the last sent LSN, and the time when that title last changed.
+    titles: BTreeMap<i32, (String, Instant)>,
+    /// These delay the shutdown checkpoint until their consumers have confirmed every change.
+    logical: Vec<i32>,
+}
 
 impl WalSenderTracker {
     /// Returns the walsenders that are hung.
@@ -269,10 +298,11 @@ impl WalSenderTracker {
             let stall_timeout = match control.state {
                 PgControlState::Stopping => None,
                 PgControlState::Stopped => Some(WALSENDER_STALL_TIMEOUT),
+                _ if self.logical.contains(&process.pid) => Some(WALSENDER_STALL_TIMEOUT),
                 _ if sent(&title).is_some_and(|sent| Some(sent) < furthest) => Some(WALSENDER_STALL_TIMEOUT),
                 _ => Some(WALSENDER_IDLE_TIMEOUT),
             };
-            let tracked = self.0.entry(process.pid).or_insert_with(|| (title.clone(), now));
+            let tracked = self.titles.entry(process.pid).or_insert_with(|| (title.clone(), now));
             if tracked.0 != title || stall_timeout.is_none() {
                 *tracked = (title, now);
             } else if stall_timeout.is_some_and(|stall_timeout| now.duration_since(tracked.1) >= stall_timeout) {
@@ -396,6 +426,14 @@ mod tests {
         assert_eq!(ended(1_100, "0/3000100"), "", "it is already exiting");
         assert_eq!(ended(1_900, "0/3000100"), "", "it may have nothing left to send");
         assert_eq!(ended(10_900, "0/3000100"), "23");
+    }
+
+    #[test]
+    fn logical_walsender_is_terminated_long_before_an_idle_physical_one() {
+        let (started, mut senders) = (Instant::now(), WalSenderTracker { logical: vec![3], ..Default::default() });
+        let sent = ["0/3000000", "START_REPLICATION"];
+        let mut ended = |ms| stalled_pids(&mut senders, started, PgControlState::InProduction, sent, ms);
+        assert_eq!([0, 900, 1_000].map(&mut ended), ["", "", "3"]);
     }
 
     #[test]
