@@ -19,6 +19,7 @@ use baton_engine::{
 };
 use baton_log::RaftLog;
 use baton_model::{
+    action::ReplicaOperation::{ForcePromote, Promote},
     assignment::ComponentHealth,
     group::Group,
     ids::{ComponentName, Epoch, GroupName, HostName, MemberName},
@@ -163,12 +164,17 @@ fn planned_stop(run: &Run) -> Option<Moment> {
     steps.filter(|step| makes_changes(run, step)).filter_map(|step| run.steps.get(&step.id)?.began).min()
 }
 
-/// Whether the run has moved the role, but has not finished its next change, which promotes or starts the new primary.
+/// Whether the run has moved the role, but has not finished the stage that promotes the new primary. That stage also
+/// connects the synchronous standbys. Without such a step, the run's next change is taken to start the new primary.
 fn is_promoting(run: &Run) -> bool {
     let Some(transfer) = run.plan.transfer_stage().filter(|_| run.transferred) else { return false };
-    let mut later = run.plan.stages.iter().enumerate().skip(transfer + 1);
-    let promotion = later.find(|(_, stage)| stage.steps.iter().any(|step| makes_changes(run, step)));
-    promotion.is_some_and(|(stage, _)| run.stage <= stage)
+    let find_stage = |is_wanted: &dyn Fn(&PlanStep) -> bool| {
+        let mut later = run.plan.stages.iter().enumerate().skip(transfer + 1);
+        later.find(|(_, stage)| stage.steps.iter().any(|step| makes_changes(run, step) && is_wanted(step)))
+    };
+    let promotes =
+        |step: &PlanStep| step.tasks().iter().any(|task| matches!(task.spec().replica, Some(Promote | ForcePromote)));
+    find_stage(&promotes).or_else(|| find_stage(&|_| true)).is_some_and(|(stage, _)| run.stage <= stage)
 }
 
 impl ComponentForMeasuringDowntime {
