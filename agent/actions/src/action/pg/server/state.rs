@@ -182,9 +182,11 @@ pub async fn read_flush_lsn(session: &PgSession) -> Result<Lsn, Fault> {
     Ok(row.get::<_, String>(0).parse().unwrap_or_default())
 }
 
-/// Finds an error that makes PostgreSQL ignore a whole reload. An invalid value affects only its own setting.
+/// Finds an error that makes PostgreSQL ignore a whole reload. An invalid value affects only its own setting. A setting
+/// that was removed and awaits a restart has no name either, but is no such error.
 const CONFIG_ERROR_QUERY: &str = "SELECT min(concat(error, ' in ', sourcefile, ', line ', sourceline))
-    FROM pg_file_settings WHERE error IS NOT NULL AND (name IS NULL OR error LIKE 'unrecognized%')";
+    FROM pg_file_settings WHERE error IS NOT NULL AND (name IS NULL OR error LIKE 'unrecognized%')
+    AND error NOT LIKE '%without restarting%'";
 
 pub async fn read_synchronous_commit(session: &PgSession) -> Result<String, Fault> {
     Ok(session.row(SYNCHRONOUS_COMMIT_QUERY, &[]).await?.get(0))
