@@ -41,10 +41,17 @@ hooks:
         from: "${old.database.vars.pgbouncer_host}"
         primary: "${new.database.vars.pgbouncer_host}"
       refuse: Correct PgBouncer's file or the settings under vars.pgbouncer, or upgrade an older agent
-  # PAUSE waits for open transactions. Those that outlast the wait are ended when the primary stops.
+  # PAUSE waits for open transactions. Those that outlast the wait are ended when the primary stops. Those on a failed
+  # primary never end.
   before_stop:
-    - { include: pause_pgbouncer, only: planned, timeout: 8s, with: { wait: 5s } }
-    - { include: pause_pgbouncer, only: forced, timeout: 3s, with: { wait: 1s } }
+    - name: Pause PgBouncer
+      only: planned
+      on: pgbouncer
+      unreachable: skip
+      on_failure: continue
+      timeout: 8s
+      pgbouncer.pause: { pooler: "${pooler}", primary: "${old.database.vars.pgbouncer_host}", wait: 5s }
+      undo: { pgbouncer.pause: { pooler: "${pooler}", primary: "${old.database.vars.pgbouncer_host}", resume: true } }
   after_promote:
     - name: Point PgBouncer at the new primary
       on: pgbouncer
@@ -54,16 +61,6 @@ hooks:
         pooler: "${pooler}"
         from: "${old.database.vars.pgbouncer_host}"
         primary: "${new.database.vars.pgbouncer_host}"
-blocks:
-  pause_pgbouncer:
-    params: [wait]
-    steps:
-      - name: Pause PgBouncer
-        on: pgbouncer
-        unreachable: skip
-        on_failure: continue
-        pgbouncer.pause: { pooler: "${pooler}", primary: "${old.database.vars.pgbouncer_host}", wait: "${wait}" }
-        undo: { pgbouncer.pause: { pooler: "${pooler}", primary: "${old.database.vars.pgbouncer_host}", resume: true } }
 cases:
   - { when: "!vars.pgbouncer.rewrite", let: { pooler: { config: null } } }
   - when: vars.pgbouncer.login_user != ''

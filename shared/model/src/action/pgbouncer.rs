@@ -108,6 +108,8 @@ spec! {
 
 /// Points entries at the primary, then reloads and resumes PgBouncer. Of a stopped PgBouncer, it changes only the files.
 ///
+/// If connections to the old primary are still busy, it closes all connections of their database with `KILL`.
+///
 /// - Observed by: the files, the admin console, and `login` or a TCP connection to the primary.
 /// - Policy: `psql`, `user`, `config`, and each included file that has such an entry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -46,6 +46,8 @@ pub struct LoadedDatabase {
     /// Whether a client waits, and every server connection that has logged in leads to an earlier host. After a failover,
     /// these can hang and fill the pool.
     pub is_stalled: bool,
+    /// Whether it has server connections that are to be closed once their clients release them.
+    pub has_outdated: bool,
     /// The addresses of its server connections, except those that are about to be closed.
     pub connected_to: Vec<String>,
     /// The addresses that PgBouncer has cached for `host`.
@@ -76,6 +78,7 @@ impl LoadedDatabase {
             is_disabled: is_set(row, "disabled"),
             is_serving: is_set(row, "current_connections") && !in_any_pool("cl_waiting"),
             is_stalled: in_any_pool("cl_waiting") && logged_in <= outdated.len(),
+            has_outdated: !outdated.is_empty(),
             connected_to: servers.iter().filter_map(|server| Some((*server.get("addr")?).to_owned())).collect(),
             cached: cached.filter_map(|own| Some(own.rsplit_once(':')?.0.trim_matches(['[', ']']).into())).collect(),
             is_cache_valid: cache.is_some_and(|row| is_set(row, "ttl")),
@@ -148,6 +151,13 @@ impl AdminConsole<'_> {
     /// Closes the database's server connections once they are released.
     pub async fn reconnect(self, database: &str) -> Result<(), Fault> {
         self.stdout_of("RECONNECT", &self.psql(&[&format!("RECONNECT {}", quote(database))]).await?).map(drop)
+    }
+
+    /// Closes all client and server connections of the database. It stays paused if it was.
+    pub async fn kill(self, database: &LoadedDatabase) -> Result<(), Fault> {
+        let [kill, resume] = ["KILL", "RESUME"].map(|command| format!("{command} {}", quote(&database.name)));
+        let commands: &[&str] = if database.is_paused { &[&kill] } else { &[&kill, &resume] };
+        self.stdout_of("KILL", &self.psql(commands).await?).map(drop)
     }
 
     /// Whether all of PgBouncer is paused, which `SHOW DATABASES` does not show. `SHOW STATE` does, but only from

@@ -30,6 +30,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const EXPIRY_WAIT_MAX: Duration = Duration::from_secs(20);
 /// The time that a step keeps after such a wait, to resume PgBouncer and to report.
 const FINISH_TIME: Duration = Duration::from_secs(5);
+/// How long a connection through an address that follows the primary may stay busy before it counts as dead.
+const RELEASE_WAIT: Duration = Duration::from_millis(200);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// A lock for each `pgbouncer.ini`, because groups that share one may move at the same time.
@@ -75,6 +77,8 @@ async fn find_differences(
         let stale = survey.find_misdirected(|own| &own.connected_to).into_iter().chain(cached).next();
         changes.extend(stale.map(|(own, address)| format!("PgBouncer still sends {} to {address}", own.name)));
     }
+    let blocked = survey.routed().filter(|own| own.is_stalled && own.has_outdated);
+    changes.extend(blocked.map(|own| format!("connections to an earlier primary fill the pool of {}", own.name)));
     changes.extend(is_paused.then(|| "PgBouncer is paused".to_owned()));
     let paused = survey.names_to_resume(is_move(params));
     changes.extend(paused.iter().map(|name| format!("the database {name} is paused")));
@@ -151,10 +155,7 @@ pub async fn probe(params: &PgBouncerRouteParams, context: &ActionContext) -> Re
         // A step cannot check this, because clients have waited for it.
         if let Some(database) = survey.routed().find(|own| own.is_stalled) {
             let message = format!("clients of {} wait, and PgBouncer has no connection to the primary", database.name);
-            let name = &database.name;
-            let remedy =
-                format!("Check its log. If SHOW SERVERS lists a lost host, run KILL {name} and RESUME {name}.");
-            return Err(Fault::new(btn::PGBOUNCER_UNAVAILABLE, message, remedy));
+            return Err(Fault::new(btn::PGBOUNCER_UNAVAILABLE, message, "Check its log."));
         }
         if let Some(login) = &params.pooler.login {
             console.check_login(login).await?;
@@ -254,6 +255,42 @@ async fn drop_old_addresses(
     Ok(())
 }
 
+/// Closes the connections to a lost primary. Without TCP timeouts, they would hang and occupy the pool for hours.
+/// PgBouncer can close a busy connection only together with all others of its database.
+async fn close_dead_connections(
+    params: &PgBouncerRouteParams,
+    first: &PoolerSurvey<'_>,
+    context: &ActionContext,
+) -> Result<(), Fault> {
+    let console = AdminConsole { pooler: &params.pooler, context };
+    let mut suspects = first.affected();
+    suspects.retain(|own| own.has_outdated || !own.connected_to.is_empty());
+    suspects.retain(|own| is_move(params) || own.is_stalled || !first.is_primary(&own.host, own.port));
+    if suspects.is_empty() {
+        return Ok(());
+    }
+
+    // A reload marks a connection as outdated only if its entry has changed.
+    let mut deadline = Instant::now();
+    for database in first.routed().filter(|own| is_move(params) && !first.is_primary(&own.host, own.port)) {
+        console.reconnect(&database.name).await?;
+        deadline = Instant::now() + RELEASE_WAIT;
+    }
+
+    let mut backoff = PollBackoff::up_to(RELEASE_WAIT);
+    loop {
+        let mut dead = console.show().await?.unwrap_or_default().databases;
+        dead.retain(|own| own.has_outdated && suspects.iter().any(|suspect| suspect.name == own.name));
+        dead.retain(|own| is_move(params) || own.is_stalled);
+        if dead.is_empty() || Instant::now() >= deadline || !backoff.pause(context).await {
+            for database in &dead {
+                console.kill(database).await?;
+            }
+            return Ok(());
+        }
+    }
+}
+
 /// Observes after a reload, and also checks the entry `*` and the login.
 async fn verify(params: &PgBouncerRouteParams, context: &ActionContext) -> Result<DryRunObservation, Fault> {
     let (mut survey, console) = (take_survey(params, context).await?, AdminConsole { pooler: &params.pooler, context });
@@ -302,7 +339,11 @@ impl HostAction for PgBouncerRouteParams {
         let RouteDifferences { changes, is_paused } = find_differences(self, &survey, context).await?;
         let reloaded = edit_and_reload(self, &mut survey, context).await;
         drop(editing);
-        let dropped = drop_old_addresses(self, &survey, context).await;
+        let mut dropped = drop_old_addresses(self, &survey, context).await;
+        // PgBouncer refuses KILL while all of it is paused.
+        if reloaded.is_ok() && dropped.is_ok() && !is_paused {
+            dropped = close_dead_connections(self, &survey, context).await;
+        }
         // Even after a failed edit: an error is better for clients than waiting for ever.
         let paused = survey.names_to_resume(is_move(self));
         survey.resume(is_paused, &paused, context).await?;

@@ -1,7 +1,7 @@
 //! The routes by which clients find the primary: a virtual IP, a name in BIND, and PgBouncer.
 
 mod clients;
-mod pgbouncer;
+pub mod pgbouncer;
 
 use std::{
     fmt,

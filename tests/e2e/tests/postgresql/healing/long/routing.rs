@@ -3,11 +3,13 @@
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
+use baton_lab::namespaces::network;
 use baton_test_kit::poll::poll_until;
+use tokio_postgres::NoTls;
 
 use crate::healing::{
     fixture::{HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group},
-    routing::Route,
+    routing::{ROUTING_NODE, Route, pgbouncer},
     witness::{ALERT_DEADLINE, ObservedAlert, Witness, read_alerts},
 };
 
@@ -74,5 +76,28 @@ fn switchover_with_stopped_pgbouncer_makes_old_primary_a_standby() {
         let reports_pgbouncer = |alert: &ObservedAlert| alert.is_critical && alert.text.contains("serving/pgbouncer");
         wait_for_move_without(group, Route::PgBouncer, reports_pgbouncer)?;
         recover(group, 1)
+    });
+}
+
+#[test]
+fn failover_frees_pgbouncer_clients_without_tcp_timeouts() {
+    with_group(&HealingOptions { routes: vec![Route::PgBouncer], ..HealingOptions::default() }, |group| {
+        for command in ["SET tcp_keepalive = 0", "SET tcp_user_timeout = 0", "RECONNECT"] {
+            group.routing_host()?.pgbouncer.run_admin_command(command)?;
+        }
+        let (address, port, password) = (network::address(ROUTING_NODE), pgbouncer::PORT, pgbouncer::PASSWORD);
+        let login = format!("host={address} port={port} dbname=orders user=postgres password={password}");
+        let client = group.runtime.spawn(async move {
+            let (client, connection) = tokio_postgres::connect(&login, NoTls).await?;
+            tokio::join!(client.batch_execute("SELECT pg_sleep(3600)"), connection).0
+        });
+        poll_until(RECOVERY_TIMEOUT, "a running query", || {
+            ensure!(group.query(0, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'")? == "1");
+            Ok(())
+        })?;
+
+        group.power_off(0)?;
+        poll_until(RECOVERY_TIMEOUT, "the query's end", || client.is_finished().then_some(()).context("it hangs"))?;
+        group.wait_for_routes(Instant::now())
     });
 }

@@ -100,7 +100,7 @@ log_disconnections = 0
         self.run_admin_command("RELOAD")
     }
 
-    fn run_admin_command(&self, command: &str) -> Result<()> {
+    pub fn run_admin_command(&self, command: &str) -> Result<()> {
         let mut psql = Command::new("runuser");
         psql.args(["-u", "postgres", "--", "psql", "-Xw", "-U", "pgbouncer", "-p", &PORT.to_string(), "-c", command]);
         run(psql.arg("-h").arg(&self.home).current_dir(&self.home)).map(drop)
