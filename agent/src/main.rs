@@ -447,6 +447,7 @@ fn host_from_config(configuration: &AgentConfig) -> anyhow::Result<HostServiceEn
         value => bail!("BTN-0481 the environment variable BATON_SYSTEMD is {value:?}: set it to \"off\", or unset it"),
     };
     host.https_proxy = configuration.outbound.clone().map(Arc::new);
+    host.state_directory = Some(configuration.state.clone());
     host.powershell_script.clone_from(&configuration.powershell_script);
     if let Some(directory) = &configuration.init_scripts {
         host.init_scripts = directory.clone();

@@ -42,6 +42,7 @@ mod quorum;
 mod restart;
 
 pub use failed_runs::FailedRecoveries;
+pub use power_fence::find_wrong_devices;
 pub use quorum::VotingCoordinator;
 
 const NO_STANDBY: &str = "no usable standby would be left";

@@ -12,6 +12,7 @@ pub mod context;
 pub mod dns;
 pub mod exec;
 pub mod powershell;
+mod fence;
 pub mod file;
 pub mod http;
 pub mod mssql;

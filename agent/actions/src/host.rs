@@ -76,6 +76,8 @@ pub struct HostServiceEnvironment {
     pub other_groups_units: Vec<String>,
     /// For a health probe, which belongs to no run: the directory that its group's runs share.
     pub group_directory: Option<PathBuf>,
+    /// The agent's state directory, for what a sample must remember. A sample belongs to no group.
+    pub state_directory: Option<PathBuf>,
 }
 
 /// Replaces the real machine on a simulated host. It answers health probes and kills services.
@@ -115,6 +117,7 @@ impl Default for HostServiceEnvironment {
             stray_process_detector: None,
             other_groups_units: Vec::new(),
             group_directory: None,
+            state_directory: None,
         }
     }
 }

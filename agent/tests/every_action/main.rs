@@ -49,6 +49,7 @@ mod action;
 mod agent;
 mod cycle;
 mod dns;
+mod fence;
 mod files;
 mod groups;
 mod http;
@@ -77,6 +78,7 @@ use std::{collections::BTreeSet, future::Future, sync::Mutex, thread};
 fn tested_action_names() -> Vec<&'static str> {
     [
         dns::ROWS,
+        fence::ROWS,
         files::ROWS,
         groups::ROWS,
         http::ROWS,

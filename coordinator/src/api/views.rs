@@ -225,6 +225,7 @@ impl OperatorApi {
             }
             views::way_back::complete_commands(&mut view, &state, &definition, self.admission());
             let observed = self.admission().observe(name);
+            view.wrong_power_devices = crate::forecast::find_wrong_devices(&observed.samples).into_iter().collect();
             let failed = self.log.with(|replica| FailedRecoveries::find(&replica.state, name, &observed));
             view.forecast = forecast(&ForecastInput {
                 state: &state,

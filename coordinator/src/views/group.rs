@@ -151,6 +151,7 @@ pub fn view(
         expansion: definitions::expansion(group),
         limits: restrictions(automatic.as_ref(), group),
         warnings,
+        wrong_power_devices: Vec::new(),
         dual_active: health::dual_active(&components, &group.primary),
         // Left empty here. The replication status sampler later reports whether the hosts' actual roles differ from the
         // recorded ones.

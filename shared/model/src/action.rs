@@ -126,6 +126,8 @@ actions! { $
     ExecRun(exec::ExecRunParams),
     ExecCheck(exec::ExecCheckParams),
     ExecPowershell(exec::ExecPowershellParams),
+    FenceStatus(fence::FenceStatusParams),
+    FenceOff(fence::FenceOffParams),
     HttpRequest(http::HttpRequestParams),
     SqlExec(sql::SqlExecParams),
     SqlQuery(sql::SqlQueryParams),
@@ -203,6 +205,7 @@ actions! { $
 
 pub mod dns;
 pub mod exec;
+pub mod fence;
 pub mod file;
 pub mod host;
 pub mod http;

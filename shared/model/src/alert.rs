@@ -200,6 +200,7 @@ fn collect_group_alerts(group: &GroupView) -> Vec<Alert> {
     found.extend(catch_up::skipped(group));
     found.extend(automatic_failover_alerts(group));
     found.extend(host::unreachable_hosts(group));
+    found.extend(host::wrong_power_devices(group));
     found.extend(certificate::expiring_on_hosts(group));
     found.extend(member_alerts(group));
     found.extend(config_drift::drift_alerts(group));

@@ -6,7 +6,7 @@ settings:
     required: true
     description: the fence agent and its options
     fields:
-      command: { type: list, required: true, description: "the fence agent and the options for all devices; the password is the secret power_fence" }
+      command: { type: list, required: true, description: "the fence agent and the options for all devices; the password, if any, is the secret power_fence" }
       required: { type: boolean, default: true, description: stop the failover if the host cannot be powered off }
       timeout: { default: 1m, description: how long powering off may take }
       every: { default: 5m, description: the interval of the check that the device responds }
@@ -14,7 +14,9 @@ settings:
 let:
   # A fence agent reads its password from a program's output, which keeps it off the agent's command line.
   fence_agent: ${vars.power_fence.command + ['-S', '/usr/bin/printenv POWER_FENCE']}
-  fence_environment: { POWER_FENCE: "${secret('power_fence')}" }
+  fence_password: ${secret('power_fence')}
+  fence_environment: { POWER_FENCE: "${fence_password}" }
+  fenced_port: "${has(vars.port) ? vars.port : 22}"
   # A host often cannot reach its own device. The standbys check the one that they would use.
   checked_host: "${host.member == group.primary ? group.others[0].database : group.members[group.primary].database}"
 samples:
@@ -37,16 +39,38 @@ hooks:
       on_failure: continue
       host.room: {}
       register: response
-    - name: Power off the old primary's host
-      only: forced
-      when: response == null
-      on: new.database
-      timeout: ${vars.power_fence.timeout}
-      on_failure: "${vars.power_fence.required ? 'halt' : 'continue'}"
-      exec.run:
-        argv: ${fence_agent + old.database.vars.power_device + ['--action=off']}
-        environment: ${fence_environment}
-        repeatable: true
+    - { include: power_off, only: forced, when: response == null, on: new.database, timeout: "${vars.power_fence.timeout}", on_failure: "${vars.power_fence.required ? 'halt' : 'continue'}" }
+blocks:
+  power_off:
+    steps:
+      - name: Power off the old primary's host
+        exec.run:
+          argv: ${fence_agent + old.database.vars.power_device + ['--action=off']}
+          environment: ${fence_environment}
+          repeatable: true
 cases:
   - when: "!vars.power_fence.required"
     needs: { lease: "add a lease, or remove power_fence.required: without either, nothing stops the old primary" }
+  - when: feature_level >= 9
+    samples:
+      power-fence:
+        action:
+          exec.check: null
+          fence.status:
+            device:
+              argv: ${vars.power_fence.command + checked_host.vars.power_device}
+              password: ${fence_password}
+              host: ${checked_host.name}
+              address: ${checked_host.address}
+              port: ${fenced_port}
+    blocks:
+      power_off:
+        steps:
+          - name: Power off the old primary's host
+            fence.off:
+              device:
+                argv: ${vars.power_fence.command + old.database.vars.power_device}
+                password: ${fence_password}
+                host: ${old.database.name}
+                address: ${old.database.address}
+                port: ${fenced_port}

@@ -1,4 +1,4 @@
-//! Alerts about unreachable hosts.
+//! Alerts about hosts that are unreachable, or could not be fenced.
 
 use std::collections::BTreeMap;
 
@@ -49,4 +49,14 @@ pub(super) fn unreachable_hosts(group: &GroupView) -> Option<Alert> {
             .with_command("baton hosts".to_owned())
     };
     Some(alert.with_since(since))
+}
+
+pub(super) fn wrong_power_devices(group: &GroupView) -> impl Iterator<Item = Alert> {
+    group.wrong_power_devices.iter().map(|host| {
+        let message = format!(
+            "the power device of {host} says \"off\" while that host responds, so it cannot fence it; correct its \
+             power_device, and apply the group file"
+        );
+        Alert::for_group(group, &format!("power/{host}"), AlertSeverity::Critical, message)
+    })
 }

@@ -84,6 +84,9 @@ pub struct GroupView {
     /// group's most severe problem.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dual_active: Vec<String>,
+    /// The hosts whose power device said "off" while they responded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub wrong_power_devices: Vec<HostName>,
     /// Set if there is a second primary, or if the primary was changed outside Baton. It is set only after two
     /// consecutive replication checks have shown this.
     #[serde(default, skip_serializing_if = "Option::is_none")]

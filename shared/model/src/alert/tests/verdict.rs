@@ -62,6 +62,11 @@ fn service_without_reachable_observer_is_unknown_and_critical() {
 }
 
 #[test]
+fn wrong_power_device_is_critical() {
+    assert_eq!(alert_summary(&group(json!({ "wrong_power_devices": ["db1"] }))).0, ["!! shop/power/db1 -"]);
+}
+
+#[test]
 fn healthy_probe_does_not_outweigh_failed_sample_or_component() {
     let (up, mut web) = (component("db1", "a", "healthy"), component("db1", "a", "failed"));
     (web["component"], web["exclusive"]) = (json!("web"), json!(false));

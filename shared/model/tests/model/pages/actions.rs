@@ -14,12 +14,13 @@ use serde_json::Value;
 
 /// The prefix, page title and module of each family. A type that several families use is described on the first page
 /// that needs it.
-const FAMILIES: [(&str, &str, &str); 15] = [
+const FAMILIES: [(&str, &str, &str); 16] = [
     ("exec", "Commands and PowerShell", "exec"),
     ("service", "Services", "service"),
     ("process", "Processes", "process"),
     ("file", "Files", "file"),
     ("host", "Host resources", "host"),
+    ("fence", "Power fencing", "fence"),
     ("net", "Virtual IP addresses", "virtual_ip"),
     ("dns", "DNS records", "dns"),
     ("pgbouncer", "PgBouncer", "pgbouncer"),
