@@ -49,6 +49,7 @@ pub mod apply;
 pub mod remove;
 pub mod product;
 pub mod rehearse;
+pub mod drain;
 pub mod expand;
 pub mod files;
 pub mod policy;
@@ -151,6 +152,7 @@ pub async fn perform(session: &CliSession, command: BatonSubcommand) -> Result<C
         BatonSubcommand::Bookings(command) => command.perform(session).await,
         BatonSubcommand::Unbook(command) => command.perform(session).await,
         BatonSubcommand::Drill(command) => command.perform(session).await,
+        BatonSubcommand::Drain(command) => command.perform(session).await,
         BatonSubcommand::Rehearse(command) => command.perform(session).await,
         BatonSubcommand::Runs(command) => command.perform(session).await,
         BatonSubcommand::Show(command) => command.perform(session).await,

@@ -16,7 +16,7 @@ pub const GROUPS: [(&str, &[&str]); 7] = [
     ("Inspect", &["status", "hosts", "runs", "show", "watch", "output", "explain", "lost-rows", "report", "web"]),
     (
         "Move the primary",
-        &["plan", "switchover", "failover", "adopt", "run", "schedule", "auto", "lost", "rehearse", "drill"],
+        &["plan", "switchover", "failover", "drain", "adopt", "run", "schedule", "auto", "lost", "rehearse", "drill"],
     ),
     (
         "Handle a halted or waiting run",

@@ -20,8 +20,7 @@ pub struct GlobalOptions {
     /// The directory with your ca.pem, cert.pem and key.pem [env: BATON_IDENTITY]
     #[arg(long, global = true, value_name = "DIR")]
     pub identity: Option<PathBuf>,
-    /// The config file that sets `coordinators` and `identity` [default: ~/.config/baton/config.toml] [env:
-    /// BATON_CONFIG]
+    /// The CLI's config file [default: ~/.config/baton/config.toml] [env: BATON_CONFIG]
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// The output format, which also applies to errors

@@ -25,6 +25,7 @@ use crate::{
 };
 
 mod decision;
+mod maintenance;
 mod observation;
 pub mod plan_checks;
 pub mod dry_run;

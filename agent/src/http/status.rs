@@ -152,6 +152,13 @@ impl HostRoleProvider for HttpStatusSource {
     }
 
     async fn check_readable(&self, group: &str, max_lag: Duration) -> Result<(), String> {
+        let is_drained = self.host_state.read(|state, _| {
+            state.assigned().list.iter().any(|of| of.group.as_str() == group && of.supervision.is_drained)
+        });
+        if is_drained {
+            return Err("the member is out of service for maintenance".to_owned());
+        }
+
         let _permit = self.readable_checks.acquire().await.map_err(|error| error.to_string())?;
         let max_lag = TimeSpan(max_lag.as_millis().try_into().unwrap_or(u64::MAX));
         for location in &self.servers_of(group, "readability")? {

@@ -29,6 +29,7 @@ rows! {
     side by side in long;
     pg_promote_and_follow_are_idempotent("pg.promote", "pg.force_promote", "pg.follow");
     pg_stop_and_start_are_idempotent("pg.stop", "pg.start");
+    maintenance_checks_change_nothing("pg.check_restart", "pg.check_databases");
     pg_sync_slots_is_idempotent("pg.sync_slots");
     pg_maintenance_is_idempotent("pg.restart", "pg.archive", "pg.set_password");
     pg_checks_and_synchronous_replication_are_idempotent("pg.state", "pg.ready", "pg.check_login", "pg.synchronous");
@@ -303,6 +304,27 @@ async fn pg_maintenance_is_idempotent(restart: &'static str, archive: &'static s
         agent.perform("1", set_password, &json!({ "server": server, "user": "postgres", "password": "it's" })).await;
     let verifier = QueriedPair(&pair, "SELECT coalesce(rolpassword, '') FROM pg_authid WHERE rolname = 'postgres'");
     assert!(verifier.snapshot(Path::new("")).await.starts_with("SCRAM-SHA-256$"), "{set:?}");
+}
+
+/// A server that is down needs a restart, so only an invalid file makes that check fail.
+struct InvalidConfiguration<'a>(&'a PostgresPairFixture);
+
+#[async_trait]
+impl SystemUnderTest for InvalidConfiguration<'_> {
+    async fn snapshot(&self, _: &Path) -> String {
+        format!("{:?}", self.0.b.postmaster())
+    }
+
+    async fn inject_failure(&self) {
+        self.0.b.run("ALTER SYSTEM SET shared_preload_libraries = 'absent'").await.expect("a setting");
+    }
+}
+
+async fn maintenance_checks_change_nothing(restart: &'static str, databases: &'static str) {
+    let pair = PostgresPairFixture::new().await;
+    let (agent, standby) = (pair.agent(), json!({ "server": pair.b.location(), "role": "standby" }));
+    run_cycle(&agent, &ActionTestCase::checks(restart, standby, SHORT, &InvalidConfiguration(&pair))).await;
+    run_cycle(&agent, &ActionTestCase::checks(databases, json!({ "server": pair.a.location() }), SHORT, &pair)).await;
 }
 
 async fn pg_checks_and_synchronous_replication_are_idempotent(

@@ -373,8 +373,11 @@ pub fn plan_with_window() -> PlanView {
     let because = Some(sentence("site north is gone", false));
     let role = planned("2", "The role moves", StepOperation::Transfer { detach_old: true, because });
     let paused = sentence("${found.why}", true);
-    let detach =
-        planned("3", "What is left", StepOperation::Detach { member: "db1".parse().unwrap(), because: paused });
+    let detach = planned(
+        "3",
+        "What is left",
+        StepOperation::Detach { member: "db1".parse().unwrap(), because: paused, maintenance: false },
+    );
     let stage = |precheck, step| PlanStage { precheck, steps: vec![step] };
     let mut stopped =
         planned("p2", "POM is stopped", StepOperation::Act { tasks: vec![act("db1", "service.stopped")] });

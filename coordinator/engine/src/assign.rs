@@ -103,6 +103,7 @@ pub fn supervision(
         start_steps: Vec::new(),
         is_emergency_recorded: group.emergency.contains_key(host),
         is_primary_lost,
+        is_drained: false,
         followed_lost_primary: is_primary_lost && member.is_some_and(|member| !group.standings.contains_key(member)),
     }
 }

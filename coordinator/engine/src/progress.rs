@@ -334,7 +334,7 @@ fn start_step(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep, autho
             }
             StepOperation::Rearm => role::rearm(state, run, author),
             StepOperation::Rejoin { member } => role::rejoin(state, run, member),
-            StepOperation::Detach { member, because } => role::detach(state, run, step, member, because, author),
+            StepOperation::Detach { member, because, .. } => role::detach(state, run, step, member, because, author),
             StepOperation::ProveUnreachable { guard, .. } => {
                 let overridden = guard.as_ref().and_then(|guard| Some((guard, run.overridden(guard)?)));
                 match overridden {

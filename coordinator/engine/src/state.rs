@@ -36,6 +36,7 @@ pub mod scheduled_run;
 pub mod notifications;
 pub mod failsafe;
 mod fencing;
+mod maintenance;
 mod preemption;
 mod rehearsal;
 pub mod repair;

@@ -64,8 +64,18 @@ pub(crate) struct RunbookStepResolver<'a> {
 pub(crate) fn bind_stages(mut binding: RunbookStepResolver<'_>) -> Result<Vec<PlanStage>, Fault> {
     let runbook = binding.runbook;
     let mut stages = Vec::new();
-    for (id, precheck, block) in blocks(runbook) {
-        binding.bind_block(block, &id, precheck, &mut stages).map_err(|error| error.build_fault(runbook))?;
+    let is_looped = |block: &SingleOrParallelSteps| block.steps().iter().any(|step| step.per_standby);
+    let blocks = Vec::from_iter(blocks(runbook));
+    for sequence in blocks.chunk_by(|one, next| one.1 == next.1 && is_looped(one.2) && is_looped(next.2)) {
+        let mut bound = Vec::new();
+        for (id, precheck, block) in sequence {
+            let mut own = Vec::new();
+            binding.bind_block(block, id, *precheck, &mut own).map_err(|error| error.build_fault(runbook))?;
+            bound.extend(own.into_iter().enumerate());
+        }
+        // Each step has one stage per iteration. The sort is stable, so the steps of an iteration keep their order.
+        bound.sort_by_key(|(iteration, _)| *iteration);
+        stages.extend(bound.into_iter().map(|(_, stage)| stage));
     }
     Ok(stages)
 }
@@ -179,7 +189,8 @@ impl<'a> RunbookStepResolver<'a> {
     ) -> Result<Vec<StepLoopIteration>, StepResolutionError> {
         self.clear_item_and_host();
         let only = |is_unknown| StepLoopIteration { id: StepId(id.to_owned()), item: None, label: None, is_unknown };
-        let Some(for_each) = &step.for_each else { return Ok(vec![only(false)]) };
+        let standbys = step.per_standby.then(|| self.standby_names());
+        let Some(for_each) = standbys.as_ref().or(step.for_each.as_ref()) else { return Ok(vec![only(false)]) };
         let items = match self.evaluate_now(step, for_each, "for")? {
             Some(Value::Array(items)) => items,
             Some(other) => {
@@ -201,6 +212,14 @@ impl<'a> RunbookStepResolver<'a> {
             is_unknown: false,
         };
         Ok(items.into_iter().zip(labels).map(iteration).collect())
+    }
+
+    /// The members other than the primary that are neither detached nor lost.
+    fn standby_names(&self) -> Value {
+        let GroupPlanningState { primary, member_statuses, .. } = self.group_state;
+        let standbys =
+            self.group.members.keys().filter(|name| *name != primary && !member_statuses.contains_key(*name));
+        standbys.map(MemberName::as_str).collect()
     }
 
     /// Removes the current `item` and `host` from the scope.
@@ -330,9 +349,10 @@ impl<'a> RunbookStepResolver<'a> {
                 let because = because.map(|text| self.render_text(step, text)).transpose()?;
                 StepOperation::Transfer { detach_old, because }
             }
-            StepOperationDefinition::Detached { member, because } => StepOperation::Detach {
+            StepOperationDefinition::Detached { member, because, maintenance } => StepOperation::Detach {
                 member: self.resolve_member(step, member)?,
                 because: self.render_text(step, because)?,
+                maintenance: *maintenance,
             },
             StepOperationDefinition::Rejoined { member } => {
                 StepOperation::Rejoin { member: self.resolve_member(step, member)? }

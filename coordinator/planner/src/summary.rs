@@ -88,11 +88,17 @@ fn describe_detached(plan: &ExecutionPlan) -> String {
     let steps = plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_)));
     steps
         .filter_map(|step| match &step.work {
+            StepOperation::Detach { member, maintenance: true, .. } => {
+                let mut rejoins = plan.steps().map(|step| &step.work);
+                let returns =
+                    rejoins.any(|work| matches!(work, StepOperation::Rejoin { member: own } if own == member));
+                (!returns).then(|| format!(" {member} is out of service until it has rejoined."))
+            }
             // Leave the reason out of the summary if it can only be evaluated at run time.
-            StepOperation::Detach { member, because } if because.deferred => {
+            StepOperation::Detach { member, because, .. } if because.deferred => {
                 Some(format!(" {member} is left detached until it has rejoined."))
             }
-            StepOperation::Detach { member, because } => Some(format!(
+            StepOperation::Detach { member, because, .. } => Some(format!(
                 " {member} is left detached until it has rejoined: {}.",
                 because.text.trim_end_matches('.')
             )),

@@ -58,6 +58,7 @@ pub fn ranked_targets(
             !hosts().any(|host| observed.is_connected(host)),
             hosts().any(|host| findings.has_failed_on(host)),
             sampled.is_some_and(|own| own.problem == Some(StandbyProblem::Down)),
+            sampled.is_some_and(|own| own.has_unusable_database()),
             sampled.is_some_and(|own| own.status.lag > Some(LONG_LAG)),
         )
     });

@@ -18,7 +18,7 @@ use baton_model::{
 };
 use baton_planner::prediction::failures_after_transfer;
 
-use crate::admission::{dry_run, role_drift};
+use crate::admission::{dry_run, maintenance, role_drift};
 use crate::leases::fencing::NO_STANDBY_FENCE;
 
 /// The initiator of a run.
@@ -124,6 +124,7 @@ pub(super) fn decide(
     };
     decision.warnings.extend(lease_wait_warning(plan, evidence));
     decision.warnings.extend(asynchronous_afterwards_warning(plan, evidence));
+    decision.warnings.extend(maintenance::durability_warning(plan, &evidence.replication));
     let unforced = plan.tasks().filter(|_| plan.kind != RunbookKind::Forced);
     let losses = unforced.filter_map(|task| task.spec().describe_unforced_loss());
     decision.warnings.extend(losses.map(|(message, remedy)| format!("{message}: {remedy}")).take(1));
@@ -158,6 +159,7 @@ pub(super) fn decide(
         }
     }
     decision.blockers.extend(evidence.slots_refusal.clone());
+    decision.blockers.extend(maintenance::last_server_refusal(plan, &evidence.replication));
     if decision.blockers.is_empty() {
         decision.blockers.extend(unfenced_refusal(plan, evidence));
     }
@@ -232,6 +234,9 @@ fn target_problem<'a>(
     let target = evidence.replication.get(member)?;
     let primary_role = evidence.replication.get(&plan.old).map(|primary| primary.status.role);
     let unready = |problem, reason| Some(UnreadyFailoverTarget { member, role: target.status.role, problem, reason });
+    if plan.kind != RunbookKind::Forced && target.has_unusable_database() {
+        return unready(StandbyProblem::Broken, target.status.reason.clone());
+    }
     let Some(problem) = target.problem else {
         let reason = format!("it did not reach the primary's current position within {:?}", evidence.missed_catch_up?);
         return unready(StandbyProblem::Lagging, reason);

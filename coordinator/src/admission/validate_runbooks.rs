@@ -105,6 +105,8 @@ fn syntax_level(root: &YamlNode) -> FeatureLevel {
         STANDBY_FENCING_LEVEL
     } else if root.get("components").is_some_and(|all| all.entries().iter().any(has_level_9_key)) {
         PROBE_LISTS_LEVEL
+    } else if contains_entry(root, &is_maintenance_syntax) {
+        MAINTENANCE_LEVEL
     } else if steps.any(|step| {
         is_independent(step) || step.get("together").is_some_and(|own| own.items().iter().any(is_independent))
     }) {
@@ -129,6 +131,13 @@ fn syntax_level(root: &YamlNode) -> FeatureLevel {
     } else {
         FeatureLevel::FIRST
     }
+}
+
+const MAINTENANCE_LEVEL: FeatureLevel = FeatureLevel(9);
+
+fn is_maintenance_syntax(entry: &YamlEntry) -> bool {
+    let loops = entry.key == "steps" && entry.node.items().iter().any(|step| step.entry("per_standby").is_some());
+    loops || (entry.key == "role.detached" && entry.node.entry("maintenance").is_some())
 }
 
 /// The level of components that are routes, and of their probes and repairs.

@@ -209,7 +209,9 @@ impl OperatorApi {
 
         let rejoined = self.sampler.reattached_members(name);
         let mut replication = self.sampler.replication(name);
+        let drained = self.log.with(|replica| replica.state.drained_members(name));
         for member in &mut view.members {
+            member.drained = drained.contains(&member.name);
             member.follows = rejoined.contains(&member.name);
             member.replication = replication.remove(&member.name);
             member.lag_history_ms = self.sampler.lag_history(name, &member.name);

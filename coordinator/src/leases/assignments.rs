@@ -146,12 +146,14 @@ impl RoleAssignmentSender {
                 }
                 Ok(parsed) => {
                     let situation = definitions::situation_of(&group);
+                    let drained = log.with(|replica| replica.state.drained_members(&name));
                     let part = |member: Option<&_>| assign::host_role_with(&group, yielding, member);
                     let mut hosts = blocking::run_now(|| baton_planner::assign::assignments(&parsed, &situation, part));
                     hosts.values_mut().for_each(|host| host.forced = forced && host.part == HostRole::Yielding);
                     for (host, assignment) in &mut hosts {
                         assignment.supervision = SupervisionSettings {
                             server_probes: std::mem::take(&mut assignment.supervision.server_probes),
+                            is_drained: assignment.member.as_ref().is_some_and(|member| drained.contains(member)),
                             start_steps: start_steps::plan(&group, &parsed, host, assignment).unwrap_or_default(),
                             ..assign::supervision(&group, level, host, assignment.member.as_ref())
                         };

@@ -285,8 +285,10 @@ impl RepairMonitor {
         .ignoring_standby(open_repair.map(|repair| &repair.member));
         // Owed steps send clients to the primary.
         let mut holding = BTreeSet::from_iter(catch_up.filter(|_| observations.is_primary_up()).cloned());
-        let level = self.log.with(|replica| replica.state.level);
-        for member in definition.members.keys().filter(|member| !observations.may_contradict_file(member)) {
+        let (level, drained) =
+            self.log.with(|replica| (replica.state.level, replica.state.drained_members(&definition.name)));
+        let members = definition.members.keys().filter(|member| !drained.contains(*member));
+        for member in members.filter(|member| !observations.may_contradict_file(member)) {
             let scope = observations.scope(member, level);
             let holds = |rule: &RepairDefinition| {
                 matches!(Expression::parse(&rule.when).and_then(|condition| condition.holds(&scope)), Ok(true))

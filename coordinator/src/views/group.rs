@@ -82,6 +82,7 @@ pub fn view(
                 way_back: rejoin.map(|way| way.command(name)),
                 // Placeholder. `HostStatusSampler` later fills in whether the member replicates from the primary.
                 follows: false,
+                drained: false,
                 replication: None,
                 lag_history_ms: Vec::new(),
                 roles: Default::default(),

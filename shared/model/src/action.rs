@@ -157,6 +157,8 @@ actions! { $
     PgFollow(pg::PgFollowParams),
     PgArchive(pg::PgArchiveParams),
     PgRestart(pg::PgRestartParams),
+    PgCheckRestart(pg::PgCheckRestartParams),
+    PgCheckDatabases(pg::PgCheckDatabasesParams),
     PgCheckLogin(pg::PgCheckLoginParams),
     PgSetPassword(pg::PgSetPasswordParams),
     PgSynchronous(pg::PgSynchronousParams),

@@ -375,7 +375,10 @@ fn member_alerts(group: &GroupView) -> Vec<Alert> {
         } else {
             (format!(" and must rejoin before {blocked}{moves}"), member.way_back.clone())
         };
-        let message = format!("limited: {because}{} is detached{by}{consequence}", member.name);
+        let (message, rejoin_command) = match member.drained {
+            true => (format!("{} is out of service for maintenance{by}", member.name), member.way_back.clone()),
+            false => (format!("limited: {because}{} is detached{by}{consequence}", member.name), rejoin_command),
+        };
         let rejoin_command = rejoin_command.filter(|_| can_run_on(group, &member.hosts));
         Alert::for_group(group, &format!("member/{}", member.name), AlertSeverity::Warning, message)
             .with_since(member.since)

@@ -123,6 +123,8 @@ pub struct ServerReport {
     pub unprotected_commits: Option<UnprotectedCommits>,
     /// This standby could not serve after its promotion, however well it replicates.
     pub cannot_take_over: Option<String>,
+    /// Describes a database that works on the primary, but would not on this standby. That prevents no failover.
+    pub unusable_database: Option<String>,
     /// The server could not serve as a standby after a switchover.
     pub cannot_follow: Option<String>,
     /// A standby keeps the server from truncating its transaction log.

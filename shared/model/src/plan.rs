@@ -89,12 +89,21 @@ impl ExecutionPlan {
         self.tasks().filter(|task| task.spec().needs_forced_run()).map(|task| task.host.clone()).collect()
     }
     /// Whether the plan has an unconditional step that marks `member` as a valid standby again, before the primary role
-    /// is transferred. Steps with a `when` condition do not count.
+    /// is transferred. Steps with a `when` condition do not count, and neither does the end of a maintenance.
     pub fn rejoins_before_transfer(&self, member: &MemberName) -> bool {
         let before = self.steps().take_while(|step| !matches!(step.work, StepOperation::Transfer { .. }));
         before
             .filter(|step| step.condition == StepCondition::Always)
             .any(|step| matches!(&step.work, StepOperation::Rejoin { member: back } if back == member))
+            && self.members_taken_out().all(|own| own != member)
+    }
+    /// The members that the plan may take out of service for maintenance.
+    pub fn members_taken_out(&self) -> impl Iterator<Item = &MemberName> {
+        let steps = self.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_)));
+        steps.filter_map(|step| match &step.work {
+            StepOperation::Detach { member, maintenance: true, .. } => Some(member),
+            _ => None,
+        })
     }
     /// Returns the steps that could halt the run after the primary role transfer. These are the later steps that have
     /// no condition and no `on_failure: continue`. Empty if the plan has no transfer.
@@ -269,7 +278,13 @@ pub enum StepOperation {
     /// Marks the member as a valid standby again.
     Rejoin { member: MemberName },
     /// Marks the member as detached (no longer a valid standby). It must rejoin before the primary role can move again.
-    Detach { member: MemberName, because: PlanDisplayText },
+    Detach {
+        member: MemberName,
+        because: PlanDisplayText,
+        /// Whether the member is taken out of service on purpose.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        maintenance: bool,
+    },
     /// Re-enables automatic failover for the group.
     Rearm,
     /// Verifies that the endpoints are unreachable. `from` is the minimum number of coordinators that must try to

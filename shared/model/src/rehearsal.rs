@@ -9,6 +9,10 @@ use crate::{
     time::{DayCount, TimeSpan, display::format_duration},
 };
 
+/// The names of the built-in checks that a rehearsal may omit.
+pub const TABLE_CHECK: &str = "Read every table";
+pub const INDEX_CHECK: &str = "Verify every B-tree index";
+
 /// When the coordinators start a rehearsal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -62,6 +66,15 @@ impl RehearsalResult {
             ("discarded the copy".to_owned(), self.discard_time),
         ];
         phases.into_iter().filter_map(|(phase, time)| Some(format!("{phase} in {}", format_duration(time?)))).collect()
+    }
+
+    /// The kinds of damage that this rehearsal would not have found.
+    pub fn list_unchecked(&self) -> [&'static str; 2] {
+        let has_run = |name: &str| self.checks.iter().any(|check| check.name == name);
+        [
+            if has_run(TABLE_CHECK) { "truncated table files, and pages without checksums" } else { "tables" },
+            if has_run(INDEX_CHECK) { "indexes other than B-trees" } else { "indexes, which need amcheck" },
+        ]
     }
 
     pub fn describe_data_age(&self) -> String {

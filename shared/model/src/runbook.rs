@@ -188,6 +188,8 @@ pub struct StepDefinition {
     /// The list that the step loops over, or a single `${…}` template that evaluates to a list. In each iteration, the
     /// variable `item` holds the current element.
     pub for_each: Option<Value>,
+    /// Whether the step is part of a loop over the standbys, together with its neighbours that have this option.
+    pub per_standby: bool,
     /// The maximum number of hosts that run the step concurrently. Default: all.
     pub parallel: Option<u32>,
     pub unreachable: UnreachableHostPolicy,
@@ -247,6 +249,7 @@ pub enum StepOperationDefinition {
     Detached {
         member: String,
         because: String,
+        maintenance: bool,
     },
     /// Re-enables automatic failover for the group.
     Rearm,

@@ -131,6 +131,7 @@ mod tests {
         ("postgresql@1/rearm", NO_TASK),
         ("postgresql@1/slots", SELF_HEALING),
         ("postgresql@3/detach", NO_TASK),
+        ("postgresql@3/drain", "its steps are the block with which patch and restart take a member out"),
         ("postgresql@3/rearm", NO_TASK),
         ("rehearsal@1/rehearse", "one action without a lasting effect, whose agent the healing tests kill"),
         ("sqlserver@1/failover", "its steps are the shared blocks of the failover of genesys-framework"),

@@ -5,6 +5,7 @@
 //! Unix socket, as the server's OS user and without a password. Polling starts at one-millisecond intervals.
 
 mod archive;
+mod check_databases;
 mod check_login;
 mod checkpoint;
 mod commit_check;

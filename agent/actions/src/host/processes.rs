@@ -141,6 +141,11 @@ impl ProcessInfo {
         executable.into_iter().chain(script).collect()
     }
 
+    /// Whether the executable was replaced or removed after the program had started.
+    pub fn is_executable_deleted(&self) -> bool {
+        self.executable.as_deref().and_then(Path::to_str) != self.executable()
+    }
+
     /// The path of the executable, if it is readable.
     pub fn executable(&self) -> Option<&str> {
         let executable = self.executable.as_deref().and_then(Path::to_str)?;

@@ -86,7 +86,7 @@ fn abort_reattaches_standby_only_if_all_other_changes_were_undone() {
     let detached = |first: PlanStep| {
         let mut fixture = EngineFixture::at_level(4);
         let because = PlanDisplayText { text: "paused".to_owned(), deferred: false };
-        let detach = step_with("2", StepOperation::Detach { member: name("db2"), because });
+        let detach = step_with("2", StepOperation::Detach { member: name("db2"), because, maintenance: false });
         let mut check = action_step("3", &["h3"]);
         let StepOperation::Act { tasks } = &mut check.work else { panic!("an action") };
         tasks[0].action = "service.running".to_owned();

@@ -20,7 +20,7 @@ fn member_status(fixture: &EngineFixture, member: &str) -> MemberUnavailability 
 
 fn detach(id: &str, member: &str, text: &str, deferred: bool) -> baton_model::plan::PlanStep {
     let because = PlanDisplayText { text: text.to_owned(), deferred };
-    step_with(id, StepOperation::Detach { member: name(member), because })
+    step_with(id, StepOperation::Detach { member: name(member), because, maintenance: false })
 }
 
 #[test]

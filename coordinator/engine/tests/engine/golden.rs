@@ -194,7 +194,10 @@ fn detached_member_state_matches_golden_file() {
     let mut fixture = EngineFixture::new();
     let because = PlanDisplayText { text: "data movement paused on pomdb1".to_owned(), deferred: false };
     let transfer = step_with("1", StepOperation::Transfer { detach_old: true, because: Some(because.clone()) });
-    fixture.start(vec![vec![transfer], vec![step_with("2", StepOperation::Detach { member: name("db1"), because })]]);
+    fixture.start(vec![
+        vec![transfer],
+        vec![step_with("2", StepOperation::Detach { member: name("db1"), because, maintenance: false })],
+    ]);
     let bytes = codec::encode_state(&fixture.state);
     assert_golden("state_detached.json", &bytes);
     assert_eq!(codec::decode_state(&bytes).expect("the encoded value decodes"), fixture.state);

@@ -161,7 +161,14 @@ fn step(id: &str, spec: &RandomStepSpec, alone: bool) -> PlanStep {
         10 | 11 => {
             let text = if spec.register { "paused: ${found}" } else { "paused" }.to_owned();
             let because = PlanDisplayText { text, deferred: spec.register };
-            step_with(id, StepOperation::Detach { member: name(if spec.skips { "db1" } else { "db2" }), because })
+            step_with(
+                id,
+                StepOperation::Detach {
+                    member: name(if spec.skips { "db1" } else { "db2" }),
+                    because,
+                    maintenance: false,
+                },
+            )
         }
         4..7 => undoable(id, &hosts),
         _ => action_step(id, &hosts),

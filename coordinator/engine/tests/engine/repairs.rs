@@ -330,7 +330,10 @@ fn slow_repair_yields_once_to_another_detached_member() {
     fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
     for member in ["db2", "db3"] {
         let because = baton_model::plan::PlanDisplayText { text: "replication stopped".to_owned(), deferred: false };
-        fixture.start(vec![vec![step_with("1", StepOperation::Detach { member: name(member), because })]]);
+        fixture.start(vec![vec![step_with(
+            "1",
+            StepOperation::Detach { member: name(member), because, maintenance: false },
+        )]]);
     }
     let slow = start_repair(&mut fixture, "limited");
     assert_eq!(code(&try_repair(&mut fixture, "limited", "db3")), "BTN-0101");

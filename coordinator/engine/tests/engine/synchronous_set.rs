@@ -314,7 +314,8 @@ fn proof_from_old_primary_still_waits_for_lease() {
 fn detached_member_leaves_set_and_does_not_block_failover() {
     let mut fixture = replicated("quorum", 0);
     let because = PlanDisplayText { text: "it stopped replicating".to_owned(), deferred: false };
-    fixture.start(vec![vec![step_with("1", StepOperation::Detach { member: name("db3"), because })]]);
+    fixture
+        .start(vec![vec![step_with("1", StepOperation::Detach { member: name("db3"), because, maintenance: false })]]);
     change_set(&mut fixture, json!({}), &["h2", "h3"]);
     assert_eq!(recorded_set(&fixture), "1 of h2");
     fail_over(&mut fixture, &[("h2", stopped(120))]);

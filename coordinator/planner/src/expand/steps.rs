@@ -20,10 +20,10 @@ use super::{
 /// Maximum nesting of blocks.
 const BLOCK_DEPTH_MAX: usize = 4;
 /// The options that a step with `include`, `together` or `hook` passes on to the steps that it contains.
-pub const INHERITED_KEYS: [&str; 9] =
-    ["when", "window", "on", "for", "unreachable", "on_failure", "timeout", "retry", "parallel"];
+pub const INHERITED_KEYS: [&str; 10] =
+    ["when", "window", "on", "for", "per_standby", "unreachable", "on_failure", "timeout", "retry", "parallel"];
 /// The inherited keys that also apply to a step without an action, such as `role.transfer`.
-const INHERITED_WITHOUT_ACTION: [&str; 2] = ["when", "window"];
+const INHERITED_WITHOUT_ACTION: [&str; 3] = ["when", "window", "per_standby"];
 /// The step keys whose value may be an expression without `${…}`.
 pub const EXPRESSION_KEYS: [&str; 3] = ["when", "for", "overwrites_data"];
 /// The step keys in which `vars` are substituted during expansion, because the expanded format allows no templates in

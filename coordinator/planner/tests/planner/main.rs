@@ -11,7 +11,7 @@ use baton_model::{
     runbook::Runbook,
     time::{Moment, TimeSpan},
 };
-use baton_planner::{GroupPlanningState, PlanRequest, plan, summary};
+use baton_planner::{GroupPlanningState, MemberUnavailableReason, PlanRequest, plan, summary};
 use serde_json::json;
 
 mod avaya_pom;
@@ -279,6 +279,26 @@ fn detach_step_is_resolved_and_shown_in_plan_summary() {
         json!({ "work": "detach", "member": "db1", "because": { "text": "data movement paused on pomdb1" } })
     );
     assert!(plan_steps("  - { role.detached: { member: db9, because: gone } }\n").contains("has no member db9"));
+}
+
+#[test]
+fn per_standby_steps_finish_one_member_before_the_next() {
+    let group = "group: g\nprimary: a\nhosts: { a: { address: a }, b: { address: b }, c: { address: c }, d: { address: d } }\n\
+                 members: { a: { hosts: { db: a } }, b: { hosts: { db: b } }, c: { hosts: { db: c } }, d: { hosts: { db: d } } }\n";
+    let runbook = test_runbook(
+        "runbook: move\nsteps:\n  \
+         - { per_standby: true, role.detached: { member: '${item}', because: update, maintenance: true } }\n  \
+         - { per_standby: true, role.rejoined: { member: '${item}' } }\n  \
+         - confirm: Done\n",
+    );
+    let mut state = GroupPlanningState { primary: "a".parse().unwrap(), ..group_state() };
+    state.member_statuses.insert("c".parse().unwrap(), MemberUnavailableReason::Lost("lost".to_owned()));
+    let group = parse_group("group.yaml", group).unwrap_or_else(|errors| panic!("{errors:?}"));
+
+    let planned = plan(&group, &runbook, &state, &PlanRequest { inputs: BTreeMap::new(), to: None, ..request() });
+    let planned = planned.unwrap_or_else(|fault| panic!("{fault}"));
+    assert_eq!(Vec::from_iter(planned.steps().map(|step| step.id.0.as_str())), ["1[b]", "2[b]", "1[d]", "2[d]", "3"]);
+    assert!(!planned.rejoins_before_transfer(&"b".parse().unwrap()), "b must still be checked as a target");
 }
 
 #[test]

@@ -2,19 +2,10 @@
 runbook: patch
 description: Install a minor version on all servers, with one short switchover
 on_failure: rollback
-let:
-  install: { argv: "${vars.patch}", environment: { DEBIAN_FRONTEND: noninteractive }, repeatable: true }
 prechecks:
   - { include: check_target, with: { hint: "" } }
 steps:
-  - name: Install the update on the standbys
-    on: [new.database, others.database]
-    parallel: 1
-    timeout: 30m
-    exec.run: "${install}"
-  - name: Start the updated standbys
-    on: [new.database, others.database]
-    pg.start: { role: standby }
+  - include: update_standbys
   - name: Wait for the new primary to catch up
     on: new.database
     timeout: 5m
@@ -31,9 +22,6 @@ steps:
     pg.ready:
       proof: { system: "${position.system}", timeline: "${position.timeline}", wal: "${position.wal}" }
   - include: switch_over
-  - name: Install the update on the old primary
-    on: old.database
-    timeout: 30m
-    exec.run: "${install}"
+  - include: update_old_primary
   - include: restore_synchronous_after_move
   - include: archive_wal

@@ -11,6 +11,7 @@ settings:
   program: { default: postgres, description: "the postmaster's program; edb-postgres for EDB" }
   bin_dir: { default: "/usr/lib/postgresql/${vars.version}/bin", description: the directory of PostgreSQL's programs }
   patch: { type: list, default: [/usr/bin/apt-get, install, -y, --only-upgrade, "postgresql-${vars.version}"], description: the command that installs a minor version }
+  drain_time: { since: 5, default: 5s, description: "how long load balancers get to move readers off a standby before it is stopped" }
   restore: { type: list, default: [], description: "the command that fills a standby's data directory, instead of pg_basebackup from the primary" }
   permanent_slots: { type: list, default: [], description: "the replication slots that survive a move" }
   timing: { type: choice, choices: [standard, fast, distant], default: standard, description: "the timeouts and fencing: fast for a reliable local network, distant for sites far apart" }
@@ -105,6 +106,8 @@ let:
     password: "${replication_password}"
   has_other_standbys: ${size(group.others) > 1}
   member_is_not_primary: ${input.member.name != group.primary}
+  install_update: { argv: "${vars.patch}", environment: { DEBIAN_FRONTEND: noninteractive }, repeatable: true }
+  item_host: ${group.members[item].database.name}
   start_as_primary: { pg.start: { role: primary } }
   # Whether enough synchronous standbys already replicate from the target to confirm its first commit.
   target_has_quorum: >-
@@ -125,6 +128,26 @@ blocks:
           upstream: { host: "${upstream_address}", port: "${vars.port}", user: "${vars.replicator}", password: "${replication_password}" }
         refuse: Correct pg_hba.conf or the certificate of ${new.database.name}, or the host's secret
         guard: login
+      - include: check_databases
+  check_databases: { steps: [] }
+  check_primary:
+    steps:
+      - name: Check that the primary is running
+        on: old.database
+        pg.state: { expect: role == 'primary' }
+        refuse: Run "baton run ${group.name} start"
+  update_standbys:
+    steps:
+      - { name: Install the update on the standbys, on: [new.database, others.database], parallel: 1, timeout: 30m, exec.run: "${install_update}" }
+      - { name: Start the updated standbys, on: [new.database, others.database], pg.start: { role: standby } }
+  update_old_primary:
+    steps:
+      - { name: Install the update on the old primary, on: old.database, timeout: 30m, exec.run: "${install_update}" }
+  restart_standbys:
+    params: [title]
+    steps:
+      - { name: "${title}", on: others.database, unreachable: skip, parallel: 1, timeout: 1h, pg.restart: { role: standby } }
+      - include: restore_synchronous
   repoint_servers:
     steps:
       - { name: Point the other servers to the new primary, on: [old.database, others.database], unreachable: skip, pg.follow: {} }
@@ -182,6 +205,62 @@ blocks:
     steps:
       - { name: Archive the WAL that the old primary did not archive, on: new.database, on_failure: continue, timeout: 30s, pg.archive: {} }
 cases:
+  - when: feature_level >= 9
+    runbooks: { drain: drain.yaml }
+    let:
+      all_servers: [new.database, old.database, others.database]
+      usable_servers: [old.database, others.database]
+    blocks:
+      check_databases:
+        steps:
+          - { name: Check every database on the new primary, on: new.database, pg.check_databases: {}, register: databases }
+          # A problem that both servers have is no reason to keep the role where it is. An operator can skip this step,
+          # for example to move to a newer operating system and reindex there.
+          - name: Check that the new primary can run every database that the old one can
+            when: databases != null && size(databases.problems) > 0
+            on: old.database
+            on_failure: halt
+            pg.check_databases: { target_problems: "${databases.problems}" }
+      update_set:
+        params: [title, primary, servers]
+        steps:
+          - { name: Read the state of the servers, on: "${servers}", unreachable: skip, on_failure: continue, timeout: 5s, replica.status: {} }
+          - { name: "${title}", on: "${primary}", timeout: 30s, replica.set_synchronous: {} }
+      take_out:
+        params: [member, primary, servers]
+        steps:
+          - { name: "Take ${member} out of service", role.detached: { member: "${member}", because: maintenance, maintenance: true } }
+          # No agent can tell when every load balancer has noticed.
+          - { name: "Give readers time to leave ${member}", on: "${primary}", wait.pause: { lasts: "${vars.drain_time}" } }
+          - { include: update_set, with: { title: "Remove ${member} from the synchronous standbys", primary: "${primary}", servers: "${servers}" } }
+      put_back:
+        params: [member, primary, servers]
+        steps:
+          - { name: "Put ${member} back into service", role.rejoined: { member: "${member}" } }
+          - { include: update_set, with: { title: "Add ${member} to the synchronous standbys", primary: "${primary}", servers: "${servers}" } }
+      update_member:
+        params: [member, server, primary]
+        steps:
+          - { include: take_out, with: { member: "${member}", primary: "${primary}", servers: "${all_servers}" } }
+          - { name: "Install the update on ${member}", on: "${server}", timeout: 30m, exec.run: "${install_update}" }
+          - { name: "Start the new version on ${member}, unless its package has", on: "${server}", timeout: 1h, pg.restart: { role: standby } }
+          - { include: put_back, with: { member: "${member}", primary: "${primary}", servers: "${all_servers}" } }
+      update_standbys:
+        steps:
+          - { include: update_member, per_standby: true, with: { member: "${item}", server: "host:${item_host}", primary: old.database } }
+      update_old_primary:
+        steps:
+          - { include: update_member, with: { member: "${old.name}", server: old.database, primary: new.database } }
+      restart_standby:
+        steps:
+          - { include: take_out, with: { member: "${item}", primary: old.database, servers: "${usable_servers}" } }
+          - { name: "Restart ${item}", on: "host:${item_host}", timeout: 1h, pg.restart: { role: standby } }
+          - { include: put_back, with: { member: "${item}", primary: old.database, servers: "${usable_servers}" } }
+      restart_standbys:
+        steps:
+          - { name: "Check whether ${item} needs a restart", per_standby: true, on: "host:${item_host}", unreachable: skip, pg.check_restart: { role: standby }, register: pending }
+          - { include: restart_standby, per_standby: true, when: "pending != null && pending.needed_on == item_host" }
+          - include: restore_synchronous
   - when: vars.timing == 'fast'
     replication: { fencing: quorum }
     automatic: { for: 1ms, unreachable_after: 750ms }

@@ -19,6 +19,8 @@
 //! - `pg.stop` and `pg.start` register that the old primary no longer accepts writes, and where its WAL ends.
 //! - `pg.synchronous` registers that every commit waits for the standby.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
@@ -369,15 +371,40 @@ params! {
 }
 
 params! {
-    /// Restarts a server if one of its settings awaits a restart. A standby is streaming again afterwards.
+    /// Restarts a server if one of its settings awaits a restart, or its binaries were replaced. A standby is streaming
+    /// again afterwards.
     ///
-    /// The server is not stopped if its configuration is invalid. A standby is not restarted for a limit such as
-    /// `max_connections` that is lower than the primary's, because that cannot take effect yet.
+    /// The server is not stopped if its configuration is invalid, or a preloaded library is missing. A standby is not
+    /// restarted for a limit such as `max_connections` that is lower than the primary's, because that cannot take effect
+    /// yet.
     PgRestartParams {
         /// The role that the server has, and keeps.
         pub role: PgRole,
     }
     "pg.restart", Mutating, level: 8, timeout: 60, [UsesLocalServer, StopsServer, StartsServer, LinuxOnly];
+}
+
+params! {
+    /// Finds out whether `pg.restart` would restart the server, and fails if that would refuse it.
+    ///
+    /// - Registers: `needed_on`, which is the host's name, or null if no restart is needed.
+    PgCheckRestartParams {
+        /// The role that the server has.
+        pub role: PgRole,
+    }
+    "pg.check_restart", ReadOnly, level: 9, timeout: 60, [UsesLocalServer, LinuxOnly];
+}
+
+params! {
+    /// Opens every database, checks its locale, collation versions and libraries, and lists its unlogged tables.
+    ///
+    /// - Registers: `problems`, which maps each problem to a database that has it.
+    PgCheckDatabasesParams {
+        /// The `problems` of a move's target. The step fails unless this server has them too.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        pub target_problems: BTreeMap<String, String>,
+    }
+    "pg.check_databases", ReadOnly, level: 9, timeout: 300, [UsesLocalServer, LinuxOnly];
 }
 
 params! {

@@ -46,7 +46,15 @@ pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
         .or_else(|| restarted_standby(group))
         .or_else(|| wrong_site(group));
     let of_primary = [blocked_log_truncation(group), archive_failure(group), shared_standby_name(group), synchronous];
-    unready.chain(of_primary.into_iter().flatten()).collect()
+    unready.chain(unusable_databases(group)).chain(of_primary.into_iter().flatten()).collect()
+}
+
+fn unusable_databases(group: &GroupView) -> impl Iterator<Item = Alert> {
+    group.members.iter().filter_map(|member| {
+        let own = member.replication.as_ref().filter(|own| !own.status.database_problems.is_empty())?;
+        let message = format!("on {}, {}", own.host, own.status.database_problems.join("; "));
+        Some(Alert::for_group(group, &format!("databases/{}", member.name), AlertSeverity::Warning, message))
+    })
 }
 
 fn outdated_primary(group: &GroupView) -> Alert {

@@ -25,6 +25,9 @@ pub struct SupervisionSettings {
     /// The primary is lost, and this member was its standby, neither detached nor lost.
     #[serde(skip_serializing_if = "super::is_false")]
     pub followed_lost_primary: bool,
+    /// This member is out of service for maintenance.
+    #[serde(skip_serializing_if = "super::is_false")]
+    pub is_drained: bool,
     /// This host's part of the `start` runbook, for emergency control. Empty if the agent can reverse every stop action.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub start_steps: Vec<LocalStep>,

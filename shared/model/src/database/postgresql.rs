@@ -43,7 +43,13 @@ impl Database for PostgreSql {
     fn read(&self, sample: &ServerSample<'_>) -> Option<ServerReport> {
         let (server, primary) = (PgServerState::parse(sample.data)?, sample.primary.and_then(PgServerState::parse));
         let cannot_follow = server.hot_standby == Some(false);
+        let unusable_database = primary.as_ref().and_then(|primary| {
+            let mut own = server.database_problems.iter();
+            let (problem, database) = own.find(|(problem, _)| !primary.database_problems.contains_key(*problem))?;
+            Some(format!("database {database} {problem}"))
+        });
         Some(ServerReport {
+            unusable_database,
             status: status(sample.host, &server, primary.as_ref()),
             has_diverged: primary
                 .is_some_and(|primary| server.system != primary.system || server.timeline > primary.timeline),
@@ -121,6 +127,8 @@ fn status(host: &HostName, server: &PgServerState, primary: Option<&PgServerStat
         .chain(unused_slot_warnings(host, server))
         .chain(setting_warnings(host, server, primary))
         .collect();
+    status.database_problems =
+        server.database_problems.iter().map(|(problem, name)| format!("database {name} {problem}")).collect();
     status
 }
 
@@ -152,7 +160,9 @@ fn setting_warnings(host: &HostName, server: &PgServerState, primary: Option<&Pg
             "pg_hba.conf on {host} lacks the primary's rule in line {line}, so it may refuse clients after a move"
         ))
     });
-    pending.into_iter().chain(different).chain(missing).collect()
+    let outdated =
+        server.runs_deleted_binary.then(|| format!("the binaries on {host} were replaced: restart PostgreSQL"));
+    pending.into_iter().chain(outdated).chain(different).chain(missing).collect()
 }
 
 fn positions(wal: Option<u64>) -> BTreeMap<String, u64> {

@@ -212,6 +212,9 @@ fn null_reason(step: &StepDefinition) -> Option<&'static str> {
     if matches!(step.for_each, Some(Value::String(_))) {
         return Some("has a \"for\" list that may be empty");
     }
+    if step.per_standby {
+        return Some("runs only if there is a standby");
+    }
     if step.unreachable == UnreachableHostPolicy::Skip {
         return Some("skips unreachable hosts");
     }

@@ -77,8 +77,8 @@ pub(super) fn read(
     };
     let catalogue = schema::actions();
     let mut reader = StepParser { names: names.clone(), uses, faults };
-    reader.names.item = node.entry("for").is_some();
     let options = reader.options(entries, catalogue);
+    reader.names.item = node.entry("for").is_some() || options.per_standby;
     if let Some(name) = &options.register {
         reader.check_register(name, node);
     }
@@ -124,6 +124,7 @@ pub(super) fn read(
         work,
         when,
         for_each,
+        per_standby: options.per_standby,
         parallel: options.parallel,
         unreachable: options.unreachable.unwrap_or(UnreachableHostPolicy::Fail),
         timeout: options.timeout,
@@ -202,9 +203,8 @@ impl StepParser<'_, '_> {
             }
             "role.detached" => {
                 let detached: Option<MarkMemberDetachedParams> = self.try_decode(first, schema::detached_types());
-                let (member, because) =
-                    detached.map(|detached| (detached.member, detached.because)).unwrap_or_default();
-                StepOperationDefinition::Detached { member: self.expand_member_input(member), because }
+                let MarkMemberDetachedParams { member, because, maintenance } = detached.unwrap_or_default();
+                StepOperationDefinition::Detached { member: self.expand_member_input(member), because, maintenance }
             }
             "automatic.rearm" => {
                 let _: RearmFailoverParams = self.decode_or_default(first, schema::rearm_types());
@@ -474,8 +474,12 @@ impl StepParser<'_, '_> {
             }
             _ => {}
         }
+        if let Some(entry) = node.entry("per_standby").filter(|_| context.together || node.entry("for").is_some()) {
+            let message = "\"per_standby\" is not allowed with \"for\", or inside \"together\"";
+            self.faults.add(entry.at, btn::CONTRADICTION, message, "remove one of them");
+        }
         let is_transfer = matches!(work, StepOperationDefinition::Transfer { .. });
-        for key in ["for", "when"] {
+        for key in ["for", "per_standby", "when"] {
             if is_transfer && let Some(entry) = node.entry(key) {
                 let message = format!("{key:?} is not allowed on role.transfer, which must run exactly once");
                 self.faults.add(

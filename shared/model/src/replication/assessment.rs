@@ -87,6 +87,13 @@ pub enum StandbyProblem {
     Down,
 }
 
+impl MemberReplicationStatus {
+    /// Whether the standby replicates well, but cannot run one of the databases. It is still better than an outage.
+    pub fn has_unusable_database(&self) -> bool {
+        self.problem.is_none() && self.assessment == Some(StandbyPromotionReadiness::NotReady)
+    }
+}
+
 impl StandbyProblem {
     fn assessment(self) -> StandbyPromotionReadiness {
         match self {
@@ -348,6 +355,7 @@ impl<'a> ReplicationAssessor<'a> {
     ) -> MemberReplicationStatus {
         let latest = host.results.and_then(|kept| self.read(host, &kept.latest, primary));
         let has_diverged = latest.as_ref().is_some_and(|report| report.has_diverged);
+        let unusable_database = latest.as_ref().and_then(|report| report.unusable_database.clone());
         let read = self.current_sample(host).and_then(|sampled| {
             let too_old = || (StandbyProblem::NotSampled, format!("the agent on {} reports no status", host.host));
             Ok((sampled, latest.ok_or_else(too_old)?))
@@ -369,7 +377,14 @@ impl<'a> ReplicationAssessor<'a> {
             status.reason = reason;
             problem
         });
-        let assessment = Some(problem.map_or(StandbyPromotionReadiness::Ready, StandbyProblem::assessment));
+        let assessment = Some(match (problem, unusable_database) {
+            (Some(problem), _) => problem.assessment(),
+            (None, Some(reason)) => {
+                status.reason = reason;
+                StandbyPromotionReadiness::NotReady
+            }
+            (None, None) => StandbyPromotionReadiness::Ready,
+        });
         let has_own_writes = has_diverged || problem == Some(StandbyProblem::Writable);
         MemberReplicationStatus { assessment, problem, has_own_writes, ..self.member(host, status) }
     }

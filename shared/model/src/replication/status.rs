@@ -53,6 +53,9 @@ pub struct ReplicationStatus {
     /// status GROUP`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// Describes each database that would not work on this host.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub database_problems: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -129,6 +129,9 @@ pub(crate) struct StepOptions {
     /// the sequence, performs all other steps, and only then halts.
     #[serde(default)]
     pub(crate) independent: Option<String>,
+    /// Consecutive steps with this option all run for one standby, and then for the next. `item` is the member's name.
+    #[serde(default)]
+    pub(crate) per_standby: bool,
 }
 
 /// When a precheck is expected to pass.
@@ -202,13 +205,17 @@ pub(crate) struct MarkMemberRejoinedParams {
 }
 
 /// Parameters of `role.detached`.
-#[derive(Debug, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct MarkMemberDetachedParams {
     /// The member to mark as detached (no longer a valid standby) until it rejoins.
     pub(crate) member: String,
     /// The reason, shown until the member rejoins.
     pub(crate) because: String,
+    /// Takes the member out of service: no repair touches it, and its agent sends readers away. This lasts until the
+    /// member rejoins, or until this run ends without success.
+    #[serde(default)]
+    pub(crate) maintenance: bool,
 }
 
 /// Parameters of `automatic.rearm`.

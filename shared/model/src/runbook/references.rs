@@ -28,7 +28,9 @@ impl StepDefinition {
             StepOperationDefinition::Unreachable { params } => values.push(params),
             StepOperationDefinition::Transfer { because, .. } => texts.extend(because.as_deref()),
             StepOperationDefinition::Rejoined { member } => texts.push(member),
-            StepOperationDefinition::Detached { member, because } => texts.extend([member.as_str(), because.as_str()]),
+            StepOperationDefinition::Detached { member, because, .. } => {
+                texts.extend([member.as_str(), because.as_str()])
+            }
             StepOperationDefinition::Confirm(text) | StepOperationDefinition::Approval(text) => texts.push(text),
             StepOperationDefinition::Rearm => {}
         }

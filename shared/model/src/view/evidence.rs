@@ -101,6 +101,8 @@ impl GroupEvidence {
         if !passed().any(|rehearsal| rehearsal.result.is_restore) {
             untested.push("a restore from backup".to_owned());
         }
+        let unchecked = BTreeSet::from_iter(passed().flat_map(|rehearsal| rehearsal.result.list_unchecked()));
+        untested.extend(unchecked.into_iter().map(|kind| format!("the integrity of {kind}")));
         untested.push(match drilled {
             Some(_) => "any client or application that the drill's runbook does not move".to_owned(),
             None => {

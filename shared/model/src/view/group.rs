@@ -476,6 +476,9 @@ pub struct MemberView {
     /// replicating). This happens if an operator restored its replication outside Baton.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows: bool,
+    /// Whether the member is detached because it is out of service for maintenance.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drained: bool,
     /// The member's replication status, or `None` if the group does not monitor its replication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<MemberReplicationStatus>,

@@ -166,7 +166,10 @@ impl<'a> PlanStepWriter<'a> {
                     add(Warn, describe_detach(plan, &plan.old, because.as_ref()));
                 }
             }
-            StepOperation::Detach { member, because } => add(Warn, describe_detach(plan, member, Some(because))),
+            StepOperation::Detach { member, maintenance: true, .. } => {
+                add(Plain, format!("{member} gets no readers and no repairs, and cannot take over"));
+            }
+            StepOperation::Detach { member, because, .. } => add(Warn, describe_detach(plan, member, Some(because))),
             StepOperation::Rejoin { member } => add(Plain, format!("{member} is marked as a healthy standby again")),
             StepOperation::Rearm => add(Plain, "automatic failover is re-armed".to_owned()),
             StepOperation::ProveUnreachable { endpoints, from, guard } => {

@@ -15,6 +15,7 @@ mod interrupted_moves;
 mod layouts;
 mod loop_disk;
 mod forecast;
+mod maintenance;
 mod manual_changes;
 mod operations;
 mod partitions;
@@ -35,6 +36,7 @@ mod workload;
 
 mod long {
     mod aliases;
+    mod databases;
     mod distance;
     mod faults;
     mod name_service;

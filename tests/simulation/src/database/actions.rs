@@ -149,6 +149,7 @@ impl ModelServers {
                 return Ok(json!({ "reachable": upstream.map(|upstream| self.can_connect(host, upstream)) }));
             }
             Action::PgReady(_) => ensure!(self.streams_from(host).is_some(), "it is not streaming"),
+            Action::PgCheckDatabases(_) => return Ok(json!({ "problems": {} })),
             Action::PgCheckLogin(_) | Action::PgArchive(_) => {}
             Action::PgStop(_) | Action::ReplicaStop(_) => return Ok(json!({ REPLICA_KEY: self.stop(host) })),
             Action::PgStart(start) => self.start(host, start.role)?,

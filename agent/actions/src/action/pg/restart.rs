@@ -1,10 +1,10 @@
-//! `pg.restart`: applies the settings of a server that await a restart.
+//! `pg.restart` and `pg.check_restart`: apply the settings and binaries of a server that await a restart.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use baton_model::{
-    action::pg::{PgRestartParams, PgRole, PgStopParams},
+    action::pg::{PgCheckRestartParams, PgRestartParams, PgRole, PgServer, PgStopParams},
     outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
@@ -14,7 +14,7 @@ use super::{
     checkpoint::checkpoint,
     follow::WAL_RETRY_INTERVAL,
     server::{
-        ConnectedServer, POLL_INTERVAL_MAX, find_and_inspect,
+        ConnectedServer, POLL_INTERVAL_MAX, find_and_inspect, libraries, log,
         program::read_configured_value,
         recovery_limits::{describe_low_limit, find_low_limits},
         settings::read_settings,
@@ -70,11 +70,7 @@ impl ConnectedServer<'_> {
         if role == PgRole::Standby {
             self.wait_for_upstream(RECONNECT_TIMEOUT.min(context.time_left() / 2)).await?;
         }
-        let error = match read_configured_value(server, "port", context).await {
-            Ok(_) => session.row(HBA_ERROR_QUERY, &[]).await?.get(0),
-            Err(error) => Some(error.message),
-        };
-        if let Some(error) = error {
+        if let Some(error) = self.find_start_obstacle().await? {
             let message = format!("{} would not start with its configuration: {error}", server.name);
             return Err(Fault::new(btn::PG_START_FAILED, message, "Correct the file. The server was not stopped."));
         }
@@ -85,27 +81,66 @@ impl ConnectedServer<'_> {
             pending.retain(|name| low.iter().all(|(limit, _)| limit != name));
             pending.extend(describe_low_limit(server, session, context).await);
         }
+        let is_outdated = self.status.postmaster().is_some_and(|postmaster| postmaster.is_executable_deleted());
+        pending.extend(is_outdated.then(|| "its new binaries".to_owned()));
         Ok(pending)
+    }
+
+    async fn find_start_obstacle(&self) -> Result<Option<String>, Fault> {
+        let Self { server, session, context, .. } = self;
+        let preloaded = match read_configured_value(server, "shared_preload_libraries", context).await {
+            Ok(value) => libraries::parse_list(&value).collect(),
+            Err(error) => return Ok(Some(error.message)),
+        };
+        Ok(match libraries::find_missing(preloaded, session, context).await?.first() {
+            Some(name) => Some(format!("shared_preload_libraries lists {name}, which is not installed")),
+            None => session.row(HBA_ERROR_QUERY, &[]).await?.get(0),
+        })
+    }
+}
+
+/// Returns what `pg.restart` would do, or `None` if nothing.
+async fn plan_restart(location: &PgServer, role: PgRole, context: &ActionContext) -> Result<Option<String>, Fault> {
+    let (server, status) = find_and_inspect(location, context).await?;
+    let name = server.name.clone();
+    if !is_running_as(role, &status) {
+        return Ok(Some(format!("start {name}: {}", status.describe())));
+    }
+    let reasons = ConnectedServer::connect(server, status, context).await?.find_reasons_to_restart(role).await?;
+    Ok((!reasons.is_empty()).then(|| format!("restart {name} for {}", reasons.join(", "))))
+}
+
+fn describe_unneeded(location: &PgServer) -> String {
+    format!("{} needs no restart", location.name())
+}
+
+#[async_trait]
+impl HostAction for PgCheckRestartParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let change = plan_restart(&self.server, self.role, context).await?;
+        Ok(DryRunObservation::InPlace { note: change.unwrap_or_else(|| describe_unneeded(&self.server)) })
+    }
+
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        let change = plan_restart(&self.server, self.role, context).await?;
+        let data = json!({ "needed_on": context.task().filter(|_| change.is_some()).map(|task| &task.host) });
+        Ok(ActionSuccess::unchanged(change.unwrap_or_else(|| describe_unneeded(&self.server)), data))
     }
 }
 
 #[async_trait]
 impl HostAction for PgRestartParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let (server, status) = find_and_inspect(&self.server, context).await?;
-        let name = server.name.clone();
-        if !is_running_as(self.role, &status) {
-            return Ok(DryRunObservation::Differs { change: format!("start {name}: {}", status.describe()) });
-        }
-        Ok(match ConnectedServer::connect(server, status, context).await?.find_reasons_to_restart(self.role).await? {
-            reasons if reasons.is_empty() => DryRunObservation::InPlace { note: format!("{name} needs no restart") },
-            reasons => DryRunObservation::Differs { change: format!("restart {name} for {}", reasons.join(", ")) },
+        Ok(match plan_restart(&self.server, self.role, context).await? {
+            Some(change) => DryRunObservation::Differs { change },
+            None => DryRunObservation::InPlace { note: describe_unneeded(&self.server) },
         })
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         shorten_retry_interval(self, context).await?;
         let (server, status) = find_and_inspect(&self.server, context).await?;
+        log::remember_location(&server, &status);
         // Otherwise an earlier attempt has stopped the server, or it has another role and the start refuses it.
         if is_running_as(self.role, &status) {
             match self.role {

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 
 use super::{
     server::{
-        POLL_INTERVAL_MAX, closed_standby::wait_until_stuck, find_and_inspect, recovery_limits::find_low_limits,
-        standby_end::read_standby_wal_end, wal_end_json,
+        POLL_INTERVAL_MAX, closed_standby::wait_until_stuck, find_and_inspect, log::LogPositions,
+        recovery_limits::find_low_limits, standby_end::read_standby_wal_end, wal_end_json,
     },
     stop::{kill_processes, state_timeout_failure},
 };
@@ -129,11 +129,19 @@ async fn start_with(
     urgency: StartUrgency,
     context: &ActionContext,
 ) -> Result<LocalPgServerStatus, ActionFailure> {
+    let mut log = LogPositions::read(server);
     let mut started = start_as_configured(server, role, urgency, context).await;
     // Checking the limits beforehand would prolong every switchover. Replay may also find several changes in a row.
     while role == PgRole::Standby && started.is_err() && raise_low_limits(server, context).await? {
+        log = LogPositions::read(server);
         started = start_as_configured(server, role, urgency, context).await;
     }
+    if let Err(ActionFailure::Failed(fault)) = &mut started
+        && let Some(error) = log.find_fatal_error(server)
+    {
+        fault.message = format!("{}; its log says: {}", fault.message.trim_end_matches('.'), context.redact(&error));
+    }
+
     let removed = server.remove_temporary_settings();
     started.and_then(|status| Ok(removed.map(|()| status)?))
 }

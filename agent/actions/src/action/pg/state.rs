@@ -12,7 +12,8 @@ use super::server::{
     archive::describe_archive_failure,
     conflict::lasting_conflict,
     conninfo::standby_name,
-    find_and_inspect,
+    databases::{DatabaseSurvey, SurveyDepth},
+    find_and_inspect, log,
     obstacles::{describe_full_disk, find_commit_obstacle, find_promotion_obstacles, with_disk_diagnosis},
     open_session,
     recovery_limits::describe_low_limit,
@@ -93,6 +94,7 @@ async fn query_state(
     }
 
     let session = open_session(server, snapshot, context).await?;
+    log::remember_location(server, snapshot);
     let row = session.row(ROLE_QUERY, &[]).await?;
     state.synchronous = row.get(1);
     state.synchronous_commit = Some(read_synchronous_commit(&session).await?);
@@ -105,6 +107,10 @@ async fn query_state(
     state.pending_restart = Some(settings.pending_restart);
     state.settings = Some(settings.compared);
     state.client_rules = Some(read_client_rules(&session).await?);
+    state.runs_deleted_binary = snapshot.postmaster().is_some_and(|postmaster| postmaster.is_executable_deleted());
+
+    let depth = if context.task().is_none() { SurveyDepth::Background } else { SurveyDepth::Known };
+    state.database_problems = DatabaseSurvey::take(depth, server, snapshot, &session, context).await?.problems();
 
     let (end, summary, replication) = if row.get(0) {
         let conflict = lasting_conflict(&session).await?.map(|conflict| conflict.to_string());

@@ -60,6 +60,11 @@ pub struct PgServerState {
     pub config_error: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pending_restart: Option<Vec<String>>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub runs_deleted_binary: bool,
+    /// What keeps a database from working on this host, each with a database that it concerns.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub database_problems: BTreeMap<String, String>,
     /// The settings that should be equal on all servers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<BTreeMap<String, String>>,

@@ -70,7 +70,8 @@ mod long {
     #[test]
     fn primary_that_fails_to_restart_is_replaced() {
         with_group(&HealingOptions::default(), |group| {
-            group.sql(0, "ALTER SYSTEM SET shared_preload_libraries = 'absent'")?;
+            group.sql(0, "ALTER SYSTEM SET huge_pages = on")?;
+            group.sql(0, "ALTER SYSTEM SET huge_page_size = '1GB'")?;
             ensure!(group.run("restart", &[]).is_err());
             group.check_commits(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?)
         });

@@ -1,16 +1,23 @@
-//! Tests the promoted copy: a write, a read of every table, and the user's checks.
+//! Tests the promoted copy: a write, every table, the user's checks, libraries and indexes.
 
 use std::path::Path;
 
 use baton_encoding::{join_truncated, truncate_bytes};
-use baton_model::{action::pg::PgRehearsalCheck, outcome::Fault, rehearsal::RehearsalCheckResult};
+use baton_model::{
+    action::pg::PgRehearsalCheck,
+    outcome::Fault,
+    rehearsal::{INDEX_CHECK, RehearsalCheckResult, TABLE_CHECK},
+};
 use tokio::time::{Instant, timeout};
 
 use super::{Rehearsal, failed, time_since};
-use crate::host::{
-    postgres::{PgSession, PgSocketLogin},
-    program::{ProgramError, ProgramOutput, ProgramSpec},
-    sandbox::Sandbox,
+use crate::{
+    action::pg::server::databases,
+    host::{
+        postgres::{PgSession, PgSocketLogin},
+        program::{ProgramError, ProgramOutput, ProgramSpec},
+        sandbox::Sandbox,
+    },
 };
 
 /// The results of all checks must fit into the task's report.
@@ -22,6 +29,13 @@ const OPEN_DATABASES: &str = "UPDATE pg_database SET datallowconn = true WHERE d
                               RETURNING datname::text";
 const LIST_TABLES: &str = "SELECT oid::regclass::text FROM pg_class \
                            WHERE relkind IN ('r', 'm') AND relispopulated AND relpersistence <> 't'";
+const HAS_AMCHECK: &str = "SELECT EXISTS (SELECT FROM pg_available_extensions WHERE name = 'amcheck')";
+const INSTALL_AMCHECK: &str = "CREATE EXTENSION IF NOT EXISTS amcheck SCHEMA pg_catalog";
+const AMCHECK_SCHEMA: &str = "SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'amcheck'";
+const LIST_INDEXES: &str = "SELECT c.oid, c.oid::regclass::text FROM pg_class c JOIN pg_index i ON indexrelid = c.oid \
+                            JOIN pg_am a ON a.oid = relam JOIN pg_class t ON t.oid = indrelid \
+                            WHERE amname = 'btree' AND c.relkind = 'i' AND c.relpersistence <> 't' \
+                            AND indisvalid AND t.relispopulated";
 
 impl Rehearsal<'_> {
     pub(super) async fn connect(&self, database: &str) -> Result<PgSession, Fault> {
@@ -39,11 +53,16 @@ impl Rehearsal<'_> {
     ) -> Result<(), Fault> {
         results.push(self.measure("Accept a write", self.write()).await);
         if self.params.read_tables {
-            results.push(self.measure("Read every table", self.read_tables()).await);
+            results.push(self.measure(TABLE_CHECK, self.read_tables()).await);
         }
         for check in &self.params.checks {
             results.push(self.measure(&check.name, self.run_check(sandbox, check)).await);
         }
+        results.push(self.measure("Find every library and collation", self.check_databases()).await);
+        if self.params.read_tables && self.connect("postgres").await?.row(HAS_AMCHECK, &[]).await?.get(0) {
+            results.push(self.measure(INDEX_CHECK, self.check_indexes()).await);
+        }
+
         let describe =
             |check: &RehearsalCheckResult| Some(format!("{:?} failed: {}", check.name, check.failure.as_ref()?));
         let failures = join_truncated(results.iter().filter_map(describe), NAMED_FAILURES_MAX);
@@ -76,6 +95,36 @@ impl Rehearsal<'_> {
                 let table: &str = table.get(0);
                 let read = session.batch(&format!("SELECT count(ROW(t.*)::text) FROM ONLY {table} AS t")).await;
                 read.map_err(|error| failed(format!("{table} in {database}: {}", Fault::from(error).message)))?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_databases(&self) -> Result<(), Fault> {
+        let session = self.connect("postgres").await?;
+        for database in session.rows(OPEN_DATABASES, &[]).await? {
+            let database: &str = database.get(0);
+            let findings = databases::inspect(Ok(self.connect(database).await?), &session, self.context).await?;
+            let findings = findings.ok_or_else(|| failed(format!("cannot read the catalog of database {database}")))?;
+            if let Some(problem) = findings.problems.first() {
+                return Err(failed(format!("database {database} {problem}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the order of each B-tree, and that it has an entry for every row of its table.
+    async fn check_indexes(&self) -> Result<(), Fault> {
+        for database in self.connect("postgres").await?.rows(OPEN_DATABASES, &[]).await? {
+            let database: &str = database.get(0);
+            let session = self.connect(database).await?;
+            session.batch("SET default_transaction_read_only = off").await?;
+            session.batch(INSTALL_AMCHECK).await?;
+            let schema: String = session.row(AMCHECK_SCHEMA, &[]).await?.get(0);
+            for index in session.rows(LIST_INDEXES, &[]).await? {
+                let (oid, name): (u32, &str) = (index.get(0), index.get(1));
+                let checked = session.batch(&format!("SELECT {schema}.bt_index_check('{oid}'::regclass, true)")).await;
+                checked.map_err(|error| failed(format!("{name} in {database}: {}", Fault::from(error).message)))?;
             }
         }
         Ok(())

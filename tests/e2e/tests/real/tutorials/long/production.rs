@@ -49,7 +49,7 @@ fn hosts_reboot_in_turn_without_a_failover() {
         return;
     }
     TutorialSite::run_scenario(|site| {
-        let [switchover, reboot] = &read_code_blocks("how-to/production.md")[..] else {
+        let [drain, reboot, rejoin] = &read_code_blocks("how-to/production.md")[..] else {
             anyhow::bail!("the page has changed")
         };
         install(site, &group_file())?;
@@ -63,8 +63,7 @@ fn hosts_reboot_in_turn_without_a_failover() {
             site.hosts[host].enable(&UNITS)?;
             let refusal = site.run_on(host, &reboot.text).err().context("the primary was rebooted")?;
             ensure!(refusal.to_string().contains("BTN-0485"), "{refusal}");
-            site.follow(switchover)?;
-            wait_until_protected(site, other, 1)?;
+            site.run(&drain.text.replace("db1", host))?;
 
             let init = Path::new("/proc").join(&site.hosts[host].command(&[])[2]);
             // The shutdown may end the command before it returns.
@@ -75,6 +74,7 @@ fn hosts_reboot_in_turn_without_a_failover() {
             let stopped = site.hosts.get_mut(host).context("unknown host")?;
             stopped.cut_power();
             stopped.boot()?;
+            site.run(&rejoin.text.replace("db1", host))?;
             wait_until_protected(site, other, 1)?;
             write_and_replicate(site, other, host, rows)?;
         }

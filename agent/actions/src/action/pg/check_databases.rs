@@ -1,0 +1,58 @@
+//! `pg.check_databases`: checks before a move that the target can run every database that the primary can.
+
+use async_trait::async_trait;
+use baton_encoding::join_truncated;
+use baton_model::{
+    action::pg::PgCheckDatabasesParams,
+    outcome::{DryRunObservation, Fault},
+};
+use serde_json::json;
+
+use super::server::{
+    databases::{DatabaseSurvey, SurveyDepth},
+    find_and_inspect, open_session,
+};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
+
+const NAMED_TABLES_MAX: usize = 10;
+
+async fn check(
+    params: &PgCheckDatabasesParams,
+    depth: SurveyDepth,
+    context: &ActionContext,
+) -> Result<ActionSuccess, Fault> {
+    let (server, status) = find_and_inspect(&params.server, context).await?;
+    let session = open_session(&server, &status, context).await?;
+    let survey = DatabaseSurvey::take(depth, &server, &status, &session, context).await?;
+    let problems = survey.problems();
+    if let Some((problem, database)) = params.target_problems.iter().find(|(own, _)| !problems.contains_key(*own)) {
+        let message = format!("on the target of the move, database {database} {problem}");
+        return Err(Fault::new(
+            btn::PG_STANDBY_UNFIT,
+            message,
+            "Correct that and retry the step, or skip it to move anyway.",
+        ));
+    }
+
+    let mut notes = vec![format!("checked {} databases", survey.0.len())];
+    notes.extend(problems.iter().map(|(problem, database)| format!("database {database} {problem}")));
+    let unlogged = survey.0.iter().flat_map(|(database, findings)| {
+        findings.unlogged_tables.iter().map(move |table| format!("{table} in {database}"))
+    });
+    let unlogged = join_truncated(unlogged, NAMED_TABLES_MAX);
+    if !unlogged.is_empty() {
+        notes.push(format!("these unlogged tables are empty after a move: {unlogged}"));
+    }
+    Ok(ActionSuccess::unchanged(notes.join("; "), json!({ "problems": problems })))
+}
+
+#[async_trait]
+impl HostAction for PgCheckDatabasesParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        Ok(DryRunObservation::InPlace { note: check(self, SurveyDepth::Quick, context).await?.summary })
+    }
+
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        Ok(check(self, SurveyDepth::Full, context).await?)
+    }
+}

@@ -1,0 +1,74 @@
+//! Reads from a server's log why it did not start. A service manager reports only that it failed.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::{Read as _, Seek as _, SeekFrom},
+    path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
+};
+
+use crate::host::postmaster::{LocalPgServer, LocalPgServerStatus};
+
+const READ_BYTES_MAX: u64 = 64 * 1024;
+/// Starts the message for a client that connects too early.
+const REFUSED_CLIENT: &str = "the database system is ";
+
+/// The standard error of each server when it last ran, by data directory.
+static STANDARD_ERROR: Mutex<BTreeMap<PathBuf, PathBuf>> = Mutex::new(BTreeMap::new());
+
+/// Notes where a running server logs, because only its service's definition says so.
+pub fn remember_location(server: &LocalPgServer, status: &LocalPgServerStatus) {
+    let link = status.postmaster().and_then(|postmaster| fs::read_link(format!("/proc/{}/fd/2", postmaster.pid)).ok());
+    if let Some(path) = link.filter(|path| path.is_absolute()) {
+        STANDARD_ERROR.lock().unwrap_or_else(PoisonError::into_inner).insert(server.data.clone(), path);
+    }
+}
+
+/// The length of each file that the server may log to.
+pub struct LogPositions(BTreeMap<PathBuf, u64>);
+
+impl LogPositions {
+    pub fn read(server: &LocalPgServer) -> Self {
+        let remembered = STANDARD_ERROR.lock().unwrap_or_else(PoisonError::into_inner).get(&server.data).cloned();
+        let debian = format!("/var/log/postgresql/postgresql-{}.log", server.name.replace('/', "-"));
+        // The logging collector writes this file.
+        let collected = fs::read_to_string(server.data.join("current_logfiles")).unwrap_or_default();
+        let collected = collected.lines().find_map(|line| Some(server.data.join(line.strip_prefix("stderr ")?)));
+
+        let paths = [remembered, Some(debian.into()), collected].into_iter().flatten();
+        let length = |path: PathBuf| Some((path.clone(), fs::metadata(path).ok().filter(|file| file.is_file())?.len()));
+        Self(paths.filter_map(length).collect())
+    }
+
+    /// Returns the first fatal error that the server has logged since.
+    pub fn find_fatal_error(&self, server: &LocalPgServer) -> Option<String> {
+        Self::read(server).0.keys().find_map(|path| {
+            let text = read_from(path, self.0.get(path).copied().unwrap_or(0))?;
+            first_fatal_error(&text).map(str::to_owned)
+        })
+    }
+}
+
+fn read_from(path: &Path, offset: u64) -> Option<String> {
+    let (mut file, mut bytes) = (File::open(path).ok()?, Vec::new());
+    file.seek(SeekFrom::Start(offset)).ok()?;
+    file.take(READ_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+fn first_fatal_error(log: &str) -> Option<&str> {
+    let errors = log.lines().filter_map(|line| Some(&line[line.find("FATAL:").or_else(|| line.find("PANIC:"))?..]));
+    errors.into_iter().find(|error| !error.contains(REFUSED_CLIENT))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refused_clients_are_not_the_cause_of_a_failed_start() {
+        let log = "1 LOG:  starting\n2 FATAL:  the database system is starting up\n3 FATAL:  no memory\n";
+        assert_eq!(first_fatal_error(log), Some("FATAL:  no memory"));
+    }
+}

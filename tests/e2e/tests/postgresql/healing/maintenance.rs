@@ -1,0 +1,173 @@
+//! A member that is out of service blocks no commit, gets no readers, and is left alone by the repairs.
+
+use std::{fs, process::Command};
+
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::{postgresql::NAME, processes::TestChildProcess};
+use baton_model::view::RunView;
+use baton_test_kit::poll::poll_until;
+use rustix::process::Signal;
+
+use super::fixture::{HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
+
+fn wait_for_endpoint(group: &HealingGroup, host: usize, status: u16) -> Result<()> {
+    poll_until(RECOVERY_TIMEOUT, "the read endpoint", || group.check_endpoint(host, "readable", status))
+}
+
+/// Each installation lasts until a commit has succeeded while its server was stopped.
+fn check_patch(options: &HealingOptions) {
+    with_group(options, |group| {
+        let signal = group.cluster.directory().join("installing");
+        let script = format!("touch {0}; while [ -e {0} ]; do sleep 0.1; done", signal.display());
+        group.reconfigure(&format!("vars: {{ drain_time: 1s, patch: [/bin/sh, -c, '{script}'] }}"))?;
+        group.wait_until_healthy()?;
+
+        let group = &*group;
+        let install = |host: usize| {
+            poll_until(RECOVERY_TIMEOUT, "the installer", || {
+                signal.exists().then_some(()).context("it has not begun")
+            })?;
+            group.check_endpoint(host, "readable", 503)?;
+            group.servers[host].run_init_script("stop")?;
+            let primary = group.wait_for_writer()?;
+            let synchronous =
+                group.query(primary, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'")?;
+            ensure!(synchronous == (group.servers.len() - 2).to_string(), "{synchronous} standbys are synchronous");
+            Ok(fs::remove_file(&signal)?)
+        };
+        group.run("patch", &["--to", "a2", "--detach"])?;
+        (1..group.servers.len()).chain([0]).try_for_each(install)?;
+
+        ensure!(group.wait_until_healthy()? == 1, "a2 is not the primary");
+        wait_for_endpoint(group, 0, 200)?;
+        group.wait_for_clean_status()
+    });
+}
+
+#[test]
+fn patch_of_a_pair_blocks_no_commit_during_installations() {
+    check_patch(&HealingOptions::pair());
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn patch_of_three_servers_keeps_one_standby_synchronous() {
+        check_patch(&HealingOptions::default());
+    }
+
+    #[test]
+    fn reported_downtime_lasts_until_the_promotion_has_ended() {
+        with_group(&HealingOptions::pair(), |group| {
+            let id = group.command(&["switchover", NAME, "--yes", "--detach"])?;
+            poll_until(RECOVERY_TIMEOUT, "the end of the outage", || {
+                let run: RunView = serde_json::from_value(group.cluster.json(&["show", &id])?)?;
+                let promotion = run.steps.iter().find(|step| step.name.starts_with("Promote")).context("no step")?;
+                let end = run.outage.and_then(|outage| outage.to).filter(|_| run.summary.over).context("no end")?;
+                ensure!(Some(end) >= promotion.ended, "{end:?} is before {:?}", promotion.ended);
+                Ok(())
+            })
+        });
+    }
+
+    #[test]
+    fn drained_primary_gets_no_readers_and_no_repairs() {
+        with_group(&HealingOptions::with_overrides("vars: { drain_time: 1s }"), |group| {
+            group.command(&["drain", NAME, "a1", "--to", "a2", "--yes"])?;
+            group.wait_for_output("status", "a1 is out of service for maintenance")?;
+            group.check_endpoint(0, "readable", 503)?;
+            group.expect_no_harm(|group| group.servers[0].run_init_script("stop"))?;
+
+            // A repair of a1 would have been due before this one.
+            group.servers[2].run_init_script("stop")?;
+            wait_for_endpoint(group, 2, 200)?;
+            poll_until(RECOVERY_TIMEOUT, "the end of the repair", || {
+                let status = group.status()?;
+                ensure!(status["members"][2]["standing"] == "standby" && status["open_run"].is_null(), "{status}");
+                Ok(())
+            })?;
+            ensure!(group.servers[0].postmaster().is_none(), "a repair has started a1");
+
+            group.run("rejoin", &["-i", "member=a1"])?;
+            ensure!(group.wait_until_healthy()? == 1, "a2 is not the primary");
+            wait_for_endpoint(group, 0, 200)
+        });
+    }
+
+    #[test]
+    fn restart_of_the_standby_in_a_pair_blocks_no_commit() {
+        with_group(&HealingOptions::pair(), |group| {
+            group.sql(1, "ALTER SYSTEM SET shared_buffers = '24MB'")?;
+            let plan = String::from_utf8(group.cluster.baton(&["plan", NAME, "restart"])?.stdout)?;
+            ensure!(plan.contains("no standby is left while a2"), "{plan}");
+
+            group.expect_no_harm(|group| group.run("restart", &[]))?;
+            ensure!(group.query(1, "current_setting('shared_buffers')")? == "24MB");
+            group.wait_until_healthy().map(drop)
+        });
+    }
+
+    #[test]
+    fn restart_stops_neither_the_last_server_nor_one_without_its_library() {
+        with_group(
+            &HealingOptions { overrides: "vars: { drain_time: 1s }".into(), ..HealingOptions::pair() },
+            |group| {
+                let expect_error = |group: &HealingGroup, text: &str| {
+                    let error = group.run("restart", &[]).err().context("the restart succeeds")?.to_string();
+                    ensure!(error.split_whitespace().collect::<Vec<_>>().join(" ").contains(text), "{error}");
+                    Ok(())
+                };
+                group.configure_all("shared_preload_libraries = 'absent'")?;
+                group.expect_no_harm(|group| expect_error(group, "lists absent, which is not installed"))?;
+                ensure!(group.wait_until_healthy()? == 0);
+
+                group.configure_all("shared_preload_libraries = ''\nhuge_pages = on\nhuge_page_size = 1GB")?;
+                expect_error(group, "FATAL: could not map anonymous shared memory")?;
+                group.wait_for_writer()?;
+                group.expect_no_harm(|group| expect_error(group, "a1 is the only running server"))
+            },
+        );
+    }
+
+    #[test]
+    fn removed_setting_awaits_a_restart_and_detaches_no_standby() {
+        let setting = "shared_preload_libraries = 'pg_stat_statements'";
+        with_group(&HealingOptions { server_settings: setting.into(), ..HealingOptions::pair() }, |group| {
+            for (host, server) in group.servers.iter().enumerate() {
+                let file = server.data().join("postgresql.conf");
+                fs::write(&file, fs::read_to_string(&file)?.replace(setting, ""))?;
+                group.sql(host, "SELECT pg_reload_conf()")?;
+            }
+            group.wait_for_output("status", "pg2 must be restarted to apply shared_preload_libraries")?;
+            group.check_servers()?;
+
+            group.run("restart", &[])?;
+            group.wait_until_healthy()?;
+            ensure!(group.query(1, "current_setting('shared_preload_libraries')")?.is_empty());
+            Ok(())
+        });
+    }
+
+    #[test]
+    fn frozen_logical_consumer_does_not_defeat_a_switchover() {
+        let options = HealingOptions { server_settings: "wal_level = logical".into(), ..HealingOptions::pair() };
+        with_group(&options, |group| {
+            group.sql(0, "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")?;
+            let mut command = Command::new(options.bin_dir().join("pg_recvlogical"));
+            command.args(["-h", &group.servers[0].address, "-U", "postgres", "-d", "postgres"]);
+            command.args(["--slot=cdc", "--start", "--file=/dev/null"]);
+            let log = group.cluster.directory().join("consumer.log");
+            let consumer = TestChildProcess::start(&group.registry, "consumer", None, command, &log)?;
+            poll_until(RECOVERY_TIMEOUT, "a streaming consumer", || {
+                ensure!(group.query(0, "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'")? == "2");
+                Ok(())
+            })?;
+
+            ensure!(consumer.signal(Signal::STOP), "the consumer has exited");
+            group.run("switchover", &[])?;
+            ensure!(group.wait_until_healthy()? == 1, "a2 is not the primary");
+            Ok(())
+        });
+    }
+}
