@@ -425,7 +425,7 @@ async fn probe_fails_if_clients_do_not_get_through() {
 }
 
 #[tokio::test]
-async fn probe_fails_if_connections_to_a_lost_primary_fill_the_pool() {
+async fn repair_frees_pool_that_connections_to_a_lost_primary_fill() {
     /// AuthenticationOk, ParameterStatus and ReadyForQuery.
     const LOGGED_IN: &[u8] = b"R\0\0\0\x08\0\0\0\0S\0\0\0\x18server_version\x0015.0\0Z\0\0\0\x05I";
     let databases = "orders = host=OLD port=PORT user=app pool_size=1\n[pgbouncer]\nserver_tls_sslmode = disable\n";
@@ -439,12 +439,11 @@ async fn probe_fails_if_connections_to_a_lost_primary_fill_the_pool() {
     until("the second client waits", || pooler.admin("SHOW CLIENTS").contains("|waiting|")).await;
     let busy = pooler.probe(&agent, OLD).await;
     assert!(matches!(busy, ProbeResult::Healthy(_)), "{busy:?}");
-    pooler.move_entries(&agent, OLD, NEW).await;
-    let stalled = pooler.probe(&agent, NEW).await;
-    for remedy in ["KILL orders", "RESUME orders"] {
-        assert_unhealthy(&stalled, remedy);
-        assert!(!pooler.admin(remedy).contains("ERROR"), "{remedy}");
-    }
+
+    pooler.write(&databases.replace("OLD", "NEW"));
+    pooler.admin("RELOAD");
+    assert_unhealthy(&pooler.probe(&agent, NEW).await, "fill the pool of orders");
+    pooler.move_entries(&agent, NEW, NEW).await;
     assert_eq!(pooler.connect_client().await.1, NEW);
 }
 

@@ -136,7 +136,8 @@ fn syntax_level(root: &YamlNode) -> FeatureLevel {
 const MAINTENANCE_LEVEL: FeatureLevel = FeatureLevel(9);
 
 fn is_maintenance_syntax(entry: &YamlEntry) -> bool {
-    let loops = entry.key == "steps" && entry.node.items().iter().any(|step| step.entry("per_standby").is_some());
+    let has_steps = ["prechecks", "steps", "together"].contains(&entry.key.as_str());
+    let loops = has_steps && entry.node.items().iter().any(|step| step.entry("per_standby").is_some());
     loops || (entry.key == "role.detached" && entry.node.entry("maintenance").is_some())
 }
 

@@ -267,6 +267,16 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn start_accepts_database_that_the_group_file_omits() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let lab = install(directory.path()).await;
+        lab.group_file.apply_overrides(&lab.cluster, "vars: { databases: [config, logs1] }").expect("applied");
+
+        operator(&lab).run_to(&["run", NAME, "start"], "succeeded");
+        assert_serving(&lab, GenesysSite::One);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn database_removed_from_availability_group_is_not_replicated() {
         let directory = tempfile::tempdir().expect("a directory");
         let lab = install(directory.path()).await;

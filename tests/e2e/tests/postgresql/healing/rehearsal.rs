@@ -155,7 +155,7 @@ fn check_production_is_untouched(version: u32) {
 
         let report = rehearse(group, true)?;
         let result = &report["rehearsal"]["result"];
-        ensure!(report["member"] == "a3" && result["checks"].as_array().map(Vec::len) == Some(8), "{report:#}");
+        ensure!(report["member"] == "a3" && result["checks"].as_array().map(Vec::len) == Some(10), "{report:#}");
         ensure!(["copy_time", "recovery_time", "data_age"].iter().all(|key| !result[key].is_null()), "{report:#}");
         wait_until_discarded(group)?;
         ensure!(group.query(0, state)? == before, "the senders or the synchronous set changed");
