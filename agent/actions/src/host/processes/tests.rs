@@ -81,6 +81,7 @@ fn process_is_matched_by_executable_path_file_name_or_script() {
         unreadable: false,
     };
     let slon = process("/usr/lib/slon (deleted)", &["slon", "-f", "/etc/slon.conf"]);
+    assert!(slon.is_executable_deleted() && !process("/usr/lib/slon", &["slon"]).is_executable_deleted());
     assert!(slon.is_program("slon", None) && slon.is_program("/usr/lib/slon", None));
     assert!(!slon.is_program("slo", None) && !slon.is_program("/usr/bin/slon", None));
     let script = process("/usr/bin/bash", &["/bin/bash", "-e", "/opt/app/watchdog.sh", "slon"]);
