@@ -93,7 +93,7 @@ async fn is_known_wrong(device: &PowerDevice, verdict: Option<bool>, context: &A
         }
     });
     updated.await.map_err(|error| {
-        let message = format!("cannot use the agent's notes on the power device of {}: {error}", device.host);
+        let message = format!("cannot read or save the last check of the power device of {}: {error}", device.host);
         Fault::new(btn::ORIGINAL_FILE_IO, message, "Check the disk of the agent's state directory.")
     })
 }

@@ -1,7 +1,7 @@
 //! `pg.check_databases`: checks before a move that the target can run every database that the primary can.
 
 use async_trait::async_trait;
-use baton_encoding::join_truncated;
+use baton_encoding::{count, join_truncated};
 use baton_model::{
     action::pg::PgCheckDatabasesParams,
     outcome::{DryRunObservation, Fault},
@@ -25,7 +25,9 @@ async fn check(
     let session = open_session(&server, &status, context).await?;
     let survey = DatabaseSurvey::take(depth, &server, &status, &session, context).await?;
     let problems = survey.problems();
-    if let Some((problem, database)) = params.target_problems.iter().find(|(own, _)| !problems.contains_key(*own)) {
+    if let Some((problem, database)) =
+        params.target_problems.iter().find(|(problem, _)| !problems.contains_key(*problem))
+    {
         let message = format!("on the target of the move, database {database} {problem}");
         return Err(Fault::new(
             btn::PG_STANDBY_UNFIT,
@@ -34,7 +36,7 @@ async fn check(
         ));
     }
 
-    let mut notes = vec![format!("checked {} databases", survey.0.len())];
+    let mut notes = vec![format!("checked {}", count(survey.0.len(), "database"))];
     notes.extend(problems.iter().map(|(problem, database)| format!("database {database} {problem}")));
     let unlogged = survey.0.iter().flat_map(|(database, findings)| {
         findings.unlogged_tables.iter().map(move |table| format!("{table} in {database}"))
