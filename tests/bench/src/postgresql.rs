@@ -26,7 +26,6 @@ mod compared_tool;
 mod external_process;
 mod load;
 mod patroni;
-mod pgbouncer;
 pub mod rehearsal;
 mod repmgr;
 mod results;
@@ -96,12 +95,8 @@ impl Tool {
     }
 
     fn takes_part(self, scenario: Scenario) -> bool {
-        match scenario {
-            Scenario::Pgbouncer => self == Self::Baton,
-            // The script has no timeouts.
-            Scenario::Defaults => self != Self::Script,
-            Scenario::Tuned | Scenario::Loaded | Scenario::Distant => true,
-        }
+        // The script has no timeouts.
+        (self, scenario) != (Self::Script, Scenario::Defaults)
     }
 }
 

@@ -16,12 +16,14 @@ use crate::table::BenchmarkReport;
 mod baton;
 mod client;
 mod cluster;
+mod debian;
 mod fault;
 mod hosts;
 mod patroni;
+mod pgbouncer;
 mod results;
 
-use client::CommitRecorder;
+use client::{ClientKind, CommitRecorder};
 use cluster::ManagedCluster;
 use fault::Fault;
 use hosts::Hosts;
@@ -56,12 +58,34 @@ enum Setup {
     Baton,
     /// The same, with the client at the address of virtual-ip@1
     BatonVirtualIp,
+    /// As baton, with new clients that connect directly, and others behind PgBouncer
+    BatonPgbouncer,
     /// Two servers and a witness
     BatonPair,
+    /// The same, with the servers under Debian's systemd unit
+    BatonDebianPair,
     /// Three servers, with asynchronous replication and no automatic failover
     BatonBare,
     /// Three servers, quorum commit and three etcd members
     Patroni,
+}
+
+impl Setup {
+    fn standbys(self) -> u8 {
+        if matches!(self, Self::BatonPair | Self::BatonDebianPair) { 1 } else { 2 }
+    }
+
+    fn supports(self, fault: Fault) -> bool {
+        match self {
+            Self::Baton | Self::BatonVirtualIp | Self::BatonPair => true,
+            Self::BatonPgbouncer | Self::BatonDebianPair => {
+                matches!(fault, Fault::Switchover | Fault::ServerKilled | Fault::HostLost)
+            }
+            Self::BatonBare => !matches!(fault, Fault::ServerKilled | Fault::HostLost),
+            // The benchmark `postgresql` compares these.
+            Self::Patroni => !matches!(fault, Fault::Switchover | Fault::ServerKilled),
+        }
+    }
 }
 
 /// The name of a value on the command line.
@@ -77,7 +101,7 @@ pub async fn run(options: AvailabilityBenchmarkOptions, report: &mut BenchmarkRe
     let mut outcomes = FaultOutcomes::new();
     let mut errors = Vec::new();
     for &setup in &options.tools {
-        let faults = faults.iter().filter(|&&fault| (setup, fault) != (Setup::BatonBare, Fault::HostLost));
+        let faults = faults.iter().filter(|&&fault| setup.supports(fault));
         let pending = faults.flat_map(|&fault| std::iter::repeat_n(fault, options.rounds)).collect();
         let mut series = FaultSeries { setup, pending, outcomes: &mut outcomes, description: None };
         while !series.pending.is_empty() {
@@ -115,7 +139,7 @@ impl FaultSeries<'_> {
         eprintln!("{}: setting up a cluster in {}", argument_name(self.setup), root.display());
 
         Hosts::run(async |hosts: &Hosts| {
-            let world = hosts.build_servers(root, programs, if self.setup == Setup::BatonPair { 1 } else { 2 }).await?;
+            let world = hosts.build_servers(root, programs, self.setup.standbys()).await?;
             match self.setup {
                 Setup::Patroni => {
                     self.run_on(patroni::PatroniCluster::start(hosts, world, root, programs).await?, hosts).await
@@ -156,7 +180,14 @@ async fn measure(cluster: &mut impl ManagedCluster, hosts: &Hosts, fault: Fault)
     let old = cluster.find_primary().await?;
     let postmaster = servers[old].postmaster();
     cluster.prepare(old).await?;
-    let client = CommitRecorder::start(&servers[old], cluster.endpoints()).await?;
+
+    let (kind, pooled) = match cluster.pooler() {
+        Some(pooler) => {
+            (ClientKind::New, Some(CommitRecorder::start(&servers[old], vec![pooler], ClientKind::New).await?))
+        }
+        None => (ClientKind::Established, None),
+    };
+    let client = CommitRecorder::start(&servers[old], cluster.endpoints(), kind).await?;
 
     let began = Instant::now();
     eprintln!("{}: the primary is {}, at Unix time {} ms", argument_name(fault), servers[old].name, unix_ms(began));
@@ -165,11 +196,12 @@ async fn measure(cluster: &mut impl ManagedCluster, hosts: &Hosts, fault: Fault)
         cluster.supervise_for(OBSERVATION_PERIOD).await?;
         service = service.and(wait_until_healthy(cluster).await).and(cluster.check_service(&client).await);
     }
-    let gaps = client.gaps_since(began);
-
-    for gap in &gaps {
-        eprintln!("  no commits from {:.2?} to {:.2?}", gap.start, gap.end);
+    if let Some(pooled) = &pooled {
+        service = service.and(cluster.check_service(pooled).await);
     }
+
+    let downtime = sum_gaps(&client, began, "commits");
+    let pooled_downtime = pooled.as_ref().map(|pooled| sum_gaps(pooled, began, "commits through PgBouncer"));
     if fault != Fault::Removed
         && let Some(steps) = cluster.step_timings(began)
     {
@@ -180,14 +212,28 @@ async fn measure(cluster: &mut impl ManagedCluster, hosts: &Hosts, fault: Fault)
     }
 
     let primary = cluster.find_primary().await.ok();
+    let mut lost = 0;
+    if let Some(primary) = primary {
+        for recorder in pooled.iter().chain([&client]) {
+            lost += recorder.count_lost(&servers[primary]).await?;
+        }
+    }
+
     Ok(FaultOutcome {
-        downtime: gaps.iter().map(|gap| gap.end - gap.start).sum(),
+        downtime,
+        pooled_downtime,
         role_moved: primary.is_some_and(|primary| primary != old),
         primary_stopped: servers[old].postmaster() != postmaster,
         needs_operator: service.is_err(),
-        lost: match primary {
-            Some(primary) => client.count_lost(&servers[primary]).await?,
-            None => 0,
-        },
+        lost,
     })
+}
+
+/// Prints the intervals without commits, and returns their total length.
+fn sum_gaps(client: &CommitRecorder, origin: Instant, label: &str) -> Duration {
+    let gaps = client.gaps_since(origin);
+    for gap in &gaps {
+        eprintln!("  no {label} from {:.2?} to {:.2?}", gap.start, gap.end);
+    }
+    gaps.iter().map(|gap| gap.end - gap.start).sum()
 }

@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, ensure};
 use baton_lab::{
     cluster::{TestBatonCluster, TestClusterNetwork},
     group_file::LabGroupFile,
-    postgresql::{NAME, PostgresServer, PostgresServersWithBaton, PostgresTestServers},
+    postgresql::{NAME, PostgresServersWithBaton, PostgresTestServers},
     story::command,
 };
 use rustix::process::Signal;
@@ -22,7 +22,6 @@ use serde_json::Value;
 use super::{
     compared_tool::{FailoverTool, OutageEvent},
     external_process::in_own_session,
-    pgbouncer::{self, PgBouncer},
     scenario::{Scenario, Timing},
 };
 use crate::installation::binaries;
@@ -45,7 +44,6 @@ const COORDINATOR_WARM_UP: Duration = Duration::from_secs(10);
 
 pub struct BatonBenchmarkDriver {
     pub lab: PostgresServersWithBaton,
-    pgbouncer: Option<PgBouncer>,
     description: String,
     /// When a coordinator last started.
     started: Instant,
@@ -63,10 +61,6 @@ impl BatonBenchmarkDriver {
     ) -> Result<Self> {
         let mut baton = Self::install(world, directory, scenario.timing())?;
         baton.lab.group_file.merge(QUICK_ROUNDS)?;
-        if scenario == Scenario::Pgbouncer {
-            baton.pgbouncer = Some(PgBouncer::install(&mut baton.lab, &directory.join("pgbouncer"))?);
-            baton.lab.cluster.wait_for_agents(&[pgbouncer::HOST], COORDINATOR_WARM_UP)?;
-        }
         if let Some(overrides) = overrides {
             baton.lab.group_file.merge(overrides)?;
             baton.description += &format!("; {}", overrides.split_whitespace().collect::<Vec<_>>().join(" "));
@@ -100,7 +94,7 @@ impl BatonBenchmarkDriver {
 automatic: { mode: on }",
         )?;
         let (lab, now) = (PostgresServersWithBaton { cluster, world, group_file }, Instant::now());
-        Ok(Self { lab, pgbouncer: None, description, started: now, elected: now })
+        Ok(Self { lab, description, started: now, elected: now })
     }
 
     pub fn apply(&self) -> Result<()> {
@@ -172,10 +166,6 @@ impl FailoverTool for BatonBenchmarkDriver {
 
     fn world(&self) -> &PostgresTestServers {
         &self.lab.world
-    }
-
-    fn pooler(&self) -> Option<&PostgresServer> {
-        self.pgbouncer.as_ref().map(|pgbouncer| &pgbouncer.endpoint)
     }
 
     fn prepare(&mut self, event: OutageEvent, primary: usize) -> Result<Duration> {

@@ -8,10 +8,7 @@ use std::{
 };
 
 use anyhow::Result;
-use baton_lab::{
-    packages::DatabaseBinaries,
-    postgresql::{PostgresServer, PostgresTestServers},
-};
+use baton_lab::{packages::DatabaseBinaries, postgresql::PostgresTestServers};
 
 pub const STANDBYS: u8 = 2;
 /// The host number of a tool's own server, such as etcd. It follows those of the PostgreSQL servers.
@@ -57,11 +54,6 @@ pub trait FailoverTool {
     fn description(&self) -> String;
 
     fn world(&self) -> &PostgresTestServers;
-
-    /// The connection pooler that clients use instead of the servers.
-    fn pooler(&self) -> Option<&PostgresServer> {
-        None
-    }
 
     /// Prepares the event. Returns how long the benchmark must wait, because the tool would ignore it until then.
     fn prepare(&mut self, _event: OutageEvent, _primary: usize) -> Result<Duration> {

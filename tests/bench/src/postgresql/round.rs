@@ -56,10 +56,7 @@ pub async fn measure_event(
     let is_loaded = scenario == Scenario::Loaded;
     let warm_up = if is_loaded { load::WARM_UP } else { WARM_UP };
     tokio::time::sleep(tool.prepare(event, old)?.saturating_sub(warm_up)).await;
-    let writer = match tool.pooler() {
-        Some(pooler) => PostgresWriteClients::start(std::slice::from_ref(pooler), 0).await?,
-        None => PostgresWriteClients::start(&servers, old).await?,
-    };
+    let writer = PostgresWriteClients::start(&servers, old).await?;
     let load = is_loaded.then(|| load::start(tool.world(), &servers[old], LOAD_CLIENTS)).transpose()?;
     tokio::time::sleep(warm_up).await;
     let failed = if event == OutageEvent::StandbyLost { confirming_standby(&servers, old).await? } else { old };
@@ -75,7 +72,7 @@ pub async fn measure_event(
     let observed_until = Instant::now();
     drop(load);
     let primary = find_primary(&servers).await?;
-    let lost = writer.lost(if tool.pooler().is_some() { 0 } else { primary }).await?.len();
+    let lost = writer.lost(primary).await?.len();
     drop(writer);
     // A tool may have restarted a killed server as the primary.
     if event != OutageEvent::Switchover && primary != failed {
@@ -100,9 +97,6 @@ async fn switch_over(tool: &mut dyn FailoverTool, writer: &PostgresWriteClients,
     tool.switch_over(old, (old + 1) % servers.len())?;
     until(FAILOVER_TIMEOUT, "new primary", async || Ok(find_primary(&servers).await? != old)).await?;
     let new = find_primary(&servers).await?;
-    if tool.pooler().is_some() {
-        return longest_pause(writer, begun).await;
-    }
     writer.wait_for_ack(new, begun, FAILOVER_TIMEOUT).await?;
     writer.outage(old, new, begun)
 }
@@ -144,13 +138,9 @@ async fn wait_for_failover(
     wait_for_write(writer, failed_at).await
 }
 
+/// Returns the longest time without commits after a standby has failed.
 async fn measure_blocked_commits(writer: &PostgresWriteClients, since: Instant) -> Result<ObservedOutage> {
     tokio::time::sleep(STANDBY_LOSS_PERIOD).await;
-    longest_pause(writer, since).await
-}
-
-/// Waits for one more write, and returns the longest time without any.
-async fn longest_pause(writer: &PostgresWriteClients, since: Instant) -> Result<ObservedOutage> {
     wait_for_write(writer, Instant::now()).await?;
     writer.longest_pause(since).context("no write was acknowledged")
 }

@@ -38,12 +38,10 @@ pub enum Scenario {
     Loaded,
     /// As tuned, but with "timing: distant" and round trips of 30 ms
     Distant,
-    /// As defaults, with clients behind PgBouncer. Only Baton is measured
-    Pgbouncer,
 }
 
 impl Scenario {
-    pub const ALL: [Self; 5] = [Self::Defaults, Self::Tuned, Self::Loaded, Self::Distant, Self::Pgbouncer];
+    pub const ALL: [Self; 4] = [Self::Defaults, Self::Tuned, Self::Loaded, Self::Distant];
 
     pub fn label(self) -> &'static str {
         match self {
@@ -51,13 +49,12 @@ impl Scenario {
             Self::Tuned => "tuned",
             Self::Loaded => "under load",
             Self::Distant => "30 ms apart",
-            Self::Pgbouncer => "through PgBouncer",
         }
     }
 
     pub fn timing(self) -> Timing {
         match self {
-            Self::Defaults | Self::Pgbouncer => Timing::Standard,
+            Self::Defaults => Timing::Standard,
             Self::Tuned | Self::Loaded => Timing::Fast,
             Self::Distant => Timing::Distant,
         }
@@ -75,7 +72,6 @@ impl Scenario {
             Self::Tuned => &[Switchover, ServerKilled, HostLost, StandbyLost],
             Self::Loaded => &[Switchover, ServerKilled],
             Self::Distant => &[HostLost],
-            Self::Pgbouncer => &[Switchover, HostLost],
         }
     }
 

@@ -11,6 +11,7 @@ use anyhow::Result;
 use baton_lab::{
     cluster::{PORT, TestClusterNetwork},
     postgresql::{NAME, PostgresServer, PostgresTestServers},
+    virtual_host::VirtualHost,
 };
 use rustix::process::Signal;
 use serde_json::Value;
@@ -18,7 +19,9 @@ use serde_json::Value;
 use super::{
     RECOVERY_TIMEOUT, Setup,
     cluster::{Daemon, ManagedCluster, issue_certificate},
+    debian,
     hosts::{self, ALL_HOSTS, Hosts, SmallDisk, VIRTUAL_IP},
+    pgbouncer::PgBouncer,
 };
 use crate::postgresql::{
     baton::{BatonBenchmarkDriver, run_command, unix_ms},
@@ -33,6 +36,9 @@ const GRACE_MS: u64 = 11_000;
 const COOLDOWN_MS: u64 = 31_000;
 
 pub struct BatonCluster {
+    /// The hosts on which systemd runs the server and the agent.
+    systemd_hosts: Vec<VirtualHost>,
+    pgbouncer: Option<PgBouncer>,
     driver: BatonBenchmarkDriver,
     disks: Vec<SmallDisk>,
     setup: Setup,
@@ -45,11 +51,15 @@ impl BatonCluster {
         let mount = |host: usize| SmallDisk::mount(&root.join(format!("baton/c{}/data", host + 1)));
         let disks = ALL_HOSTS.into_iter().map(mount).collect::<Result<_>>()?;
         let driver = BatonBenchmarkDriver::install_on(build_network(hosts), world, root, Timing::Standard)?;
-        let baton = Self { driver, disks, setup, changed: Instant::now() };
+        let mut baton =
+            Self { systemd_hosts: Vec::new(), pgbouncer: None, driver, disks, setup, changed: Instant::now() };
 
-        let lab = &baton.driver.lab;
-        if setup == Setup::BatonBare {
-            lab.group_file.write(&lab.world.minimal_group_text())?;
+        let lab = &mut baton.driver.lab;
+        match setup {
+            Setup::BatonBare => lab.group_file.write(&lab.world.minimal_group_text())?,
+            Setup::BatonPgbouncer => baton.pgbouncer = Some(PgBouncer::install(lab, &root.join("pgbouncer"))?),
+            Setup::BatonDebianPair => baton.systemd_hosts = debian::move_to_systemd(lab, hosts, root).await?,
+            Setup::Baton | Setup::BatonVirtualIp | Setup::BatonPair | Setup::Patroni => {}
         }
         baton.driver.apply()?;
         if setup == Setup::BatonVirtualIp {
@@ -90,7 +100,7 @@ fn host_name(host: usize) -> String {
     format!("pg{}", host + 1)
 }
 
-/// Runs c1 and pg1 on the first host, and so on. The CLI stays with the client.
+/// Runs c1 and pg1 on the first host, and so on. The CLI and PgBouncer's agent stay with the client.
 fn build_network(hosts: &Hosts) -> TestClusterNetwork {
     let namespaces = ALL_HOSTS.map(|host| hosts.namespace(host));
     let addresses = ALL_HOSTS.map(|host| SocketAddr::from((hosts::address(host), PORT)));
@@ -121,7 +131,7 @@ impl ManagedCluster for BatonCluster {
     }
 
     fn log_tail(&self) -> String {
-        self.driver.log_tail()
+        self.systemd_hosts.iter().map(VirtualHost::journal).chain([self.driver.log_tail()]).collect()
     }
 
     fn is_ready(&self, primary: usize) -> Result<bool> {
@@ -206,6 +216,21 @@ impl ManagedCluster for BatonCluster {
 
     fn remove(&self) -> Result<()> {
         self.run(&["remove", NAME, "--yes"])
+    }
+
+    fn switch_over(&mut self, old: usize) -> Result<()> {
+        let new = (old + 1) % self.servers().len();
+        self.driver.switch_over(old, new)
+    }
+
+    fn boot(&mut self, host: usize) -> Result<()> {
+        let Some(machine) = self.systemd_hosts.get_mut(host) else { return self.start_daemon(Daemon::Agent(host)) };
+        machine.cut_power();
+        machine.boot()
+    }
+
+    fn pooler(&self) -> Option<PostgresServer> {
+        self.pgbouncer.as_ref().map(|pgbouncer| pgbouncer.endpoint.clone())
     }
 
     fn endpoints(&self) -> Vec<PostgresServer> {

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use baton_lab::postgresql::PostgresServer;
 use baton_platform::{
     ca::{CertificateAuthority, CertificateOptions, IssuedCertificate},
@@ -55,6 +55,20 @@ pub trait ManagedCluster {
     fn resume(&self) -> Result<()>;
     /// Ends the tool's management of the servers.
     fn remove(&self) -> Result<()>;
+
+    fn switch_over(&mut self, _old: usize) -> Result<()> {
+        bail!("the benchmark has no switchover for this tool")
+    }
+
+    /// Starts the agent of a host that has lost power.
+    fn boot(&mut self, host: usize) -> Result<()> {
+        self.start_daemon(Daemon::Agent(host))
+    }
+
+    /// The address of PgBouncer, if further clients write through it.
+    fn pooler(&self) -> Option<PostgresServer> {
+        None
+    }
 
     /// The addresses that the client writes to.
     fn endpoints(&self) -> Vec<PostgresServer> {

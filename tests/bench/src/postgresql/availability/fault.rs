@@ -49,6 +49,8 @@ pub enum Fault {
     HostPaused3,
     #[value(name = "host-paused-8s")]
     HostPaused8,
+    Switchover,
+    ServerKilled,
     HostLost,
     CertificatesExpired,
     AgentRevoked,
@@ -83,6 +85,8 @@ impl Fault {
             Self::NetworkDown15 => injector.disconnect(&ALL_HOSTS, seconds(15)).await,
             Self::HostPaused3 => injector.pause_host(seconds(3)).await,
             Self::HostPaused8 => injector.pause_host(seconds(8)).await,
+            Self::Switchover => injector.cluster.switch_over(primary),
+            Self::ServerKilled => injector.cluster.servers()[primary].kill(),
             Self::HostLost => injector.lose_host().await,
             Self::CertificatesExpired => injector.expire_certificates().await,
             Self::AgentRevoked => injector.revoke_agent().await,
@@ -163,7 +167,7 @@ impl<C: ManagedCluster> FaultInjector<'_, C> {
         registry::clean_up_dead_server(&self.cluster.servers()[self.primary].data());
         self.hosts.connect(self.primary)?;
         self.cluster.start_daemon(Daemon::Coordinator(self.primary))?;
-        self.cluster.start_daemon(Daemon::Agent(self.primary))
+        self.cluster.boot(self.primary)
     }
 
     async fn expire_certificates(&mut self) -> Result<()> {

@@ -4,12 +4,14 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 
 use super::{Fault, Setup, argument_name};
 use crate::{
-    sample::LatencyDistribution,
+    sample::{LatencyDistribution, median},
     table::{BenchmarkReport, BenchmarkResultRow},
 };
 
 /// By how many seconds Baton's downtime may exceed Patroni's.
 const TOLERANCE: f64 = 1.0;
+/// By how many seconds the downtime behind PgBouncer may exceed that of direct clients, after a lost host.
+const POOLER_TOLERANCE: f64 = 0.5;
 
 /// The outcome of each round.
 pub(super) type FaultOutcomes = BTreeMap<(Fault, Setup), Vec<FaultOutcome>>;
@@ -17,6 +19,8 @@ pub(super) type FaultOutcomes = BTreeMap<(Fault, Setup), Vec<FaultOutcome>>;
 #[derive(Debug, Clone, Copy)]
 pub struct FaultOutcome {
     pub downtime: Duration,
+    /// The downtime of the clients behind PgBouncer.
+    pub pooled_downtime: Option<Duration>,
     pub role_moved: bool,
     pub primary_stopped: bool,
     pub needs_operator: bool,
@@ -25,7 +29,8 @@ pub struct FaultOutcome {
 
 impl fmt::Display for FaultOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:.2} s without commits, {}", self.downtime.as_secs_f64(), describe_effects(&[*self]))
+        write!(f, "{:.2} s without commits, {}", self.downtime.as_secs_f64(), describe_effects(&[*self]))?;
+        self.pooled_downtime.map_or(Ok(()), |pooled| write!(f, "; {:.2} s behind PgBouncer", pooled.as_secs_f64()))
     }
 }
 
@@ -70,5 +75,16 @@ pub(super) fn add_to_report(outcomes: &FaultOutcomes, report: &mut BenchmarkRepo
 
         let row = BenchmarkResultRow::new("availability", measure, downtime, "s").with_target(target, is_met);
         report.rows.push(BenchmarkResultRow { beside: patroni.map(|seconds| (seconds, "Patroni")), ..row });
+        report.rows.extend(build_pooler_row(fault, rounds));
     }
+}
+
+/// Compares the two kinds of clients within each round, because failovers differ more than they do.
+fn build_pooler_row(fault: Fault, rounds: &[FaultOutcome]) -> Option<BenchmarkResultRow> {
+    let delay = |round: &FaultOutcome| Some(round.pooled_downtime?.as_secs_f64() - round.downtime.as_secs_f64());
+    let delays: Vec<f64> = rounds.iter().map(delay).collect::<Option<_>>()?;
+
+    let measure = format!("{}: longer behind PgBouncer than direct", argument_name(fault));
+    let row = BenchmarkResultRow::new("availability", measure, median(delays), "s");
+    Some(if fault == Fault::HostLost { row.at_most(POOLER_TOLERANCE, "s") } else { row })
 }
