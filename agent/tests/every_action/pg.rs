@@ -29,7 +29,8 @@ rows! {
     side by side in long;
     pg_promote_and_follow_are_idempotent("pg.promote", "pg.force_promote", "pg.follow");
     pg_stop_and_start_are_idempotent("pg.stop", "pg.start");
-    maintenance_checks_change_nothing("pg.check_restart", "pg.check_databases");
+    maintenance_checks_change_nothing("pg.check_restart", "pg.check_databases", "pg.check_consumers");
+    pg_shut_down_keeps_the_role("pg.shut_down");
     pg_sync_slots_is_idempotent("pg.sync_slots");
     pg_maintenance_is_idempotent("pg.restart", "pg.archive", "pg.set_password");
     pg_checks_and_synchronous_replication_are_idempotent("pg.state", "pg.ready", "pg.check_login", "pg.synchronous");
@@ -320,11 +321,22 @@ impl SystemUnderTest for InvalidConfiguration<'_> {
     }
 }
 
-async fn maintenance_checks_change_nothing(restart: &'static str, databases: &'static str) {
+async fn maintenance_checks_change_nothing(restart: &'static str, databases: &'static str, consumers: &'static str) {
     let pair = PostgresPairFixture::new().await;
     let (agent, standby) = (pair.agent(), json!({ "server": pair.b.location(), "role": "standby" }));
     run_cycle(&agent, &ActionTestCase::checks(restart, standby, SHORT, &InvalidConfiguration(&pair))).await;
     run_cycle(&agent, &ActionTestCase::checks(databases, json!({ "server": pair.a.location() }), SHORT, &pair)).await;
+    run_cycle(&agent, &ActionTestCase::checks(consumers, json!({ "server": pair.a.location() }), SHORT, &pair)).await;
+}
+
+async fn pg_shut_down_keeps_the_role(shut_down: &'static str) {
+    let pair = PostgresPairFixture::new().await;
+    let (agent, params) = (pair.agent(), json!({ "server": pair.a.location() }));
+    let undo = ActionUndoMethod::Action("pg.start", json!({ "server": pair.a.location(), "role": "primary" }));
+    run_cycle(&agent, &ActionTestCase::changes(shut_down, params.clone(), undo, &pair)).await;
+
+    agent.prepare(shut_down, &params).await;
+    assert!(pair.a.postmaster().is_none() && !pair.a.data().join("standby.signal").exists());
 }
 
 async fn pg_checks_and_synchronous_replication_are_idempotent(

@@ -242,7 +242,8 @@ fn collect_run_work(
         work.probes.extend(probes(run));
     }
     let superseded = run.plan.supersedes.as_ref().and_then(|id| state.runs.get(id));
-    work.cancellations.extend(superseded.into_iter().flat_map(cancellations));
+    let is_in_service = |request: &PendingFenceRequest| !state.is_host_drained(run, &request.host);
+    work.cancellations.extend(superseded.into_iter().flat_map(cancellations).filter(is_in_service));
     let level = state.level;
     // Maps each host to the position of its fence request in `work.fences`.
     let mut fence_positions: BTreeMap<&HostName, usize> = BTreeMap::new();

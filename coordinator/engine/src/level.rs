@@ -170,6 +170,8 @@ pub enum GatedClusterFeature {
     ReturnedMembers,
     /// The queries of `baton init` are in the audit trail.
     AuditedDiscovery,
+    /// A primary that was shut down cleanly starts again on its timeline, and a planned run measures its own downtime.
+    PlannedStops,
 }
 
 impl GatedClusterFeature {
@@ -234,7 +236,8 @@ impl GatedClusterFeature {
             | Self::UnreplayedPositions
             | Self::EmergencyControl
             | Self::ReturnedMembers
-            | Self::AuditedDiscovery => FeatureLevel(9),
+            | Self::AuditedDiscovery
+            | Self::PlannedStops => FeatureLevel(9),
         }
     }
 }
@@ -411,6 +414,8 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(9), "command[command=record_lost_primary]"),
     (FeatureLevel(9), "command[command=record_discovery]"),
     (FeatureLevel(9), "state.groups.*.emergency"),
+    (FeatureLevel(9), "state.groups.*.automatic.is_group_stopped"),
+    (FeatureLevel(9), "state.removed.*.automatic.is_group_stopped"),
     (FeatureLevel(9), "state.groups.*.primary_lost_in"),
     (FeatureLevel(9), "state.runs.*.aborted_at"),
     (FeatureLevel(9), "state.groups.*.owed.held"),

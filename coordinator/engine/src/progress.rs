@@ -27,6 +27,7 @@ use crate::{
 
 mod attempt;
 mod unknown_outcome;
+mod downtime;
 mod effect;
 mod gate;
 mod results;
@@ -37,17 +38,20 @@ mod messages;
 mod scope;
 mod undo;
 mod outdated_primary;
+mod planned_stop;
 mod postponement;
 mod proof;
 mod synchronous_set;
 mod unattended;
 
 pub(crate) use attempt::{fence, set_task_status};
+pub use downtime::measures_downtime;
 pub(crate) use effect::changes_host;
 pub use effect::{changing_tasks, may_have_changed};
 pub(crate) use gate::apply_gate_decision;
 pub use gate::{GateDecision, decide_gate, pending_gate_decision};
 pub(crate) use outdated_primary::detect_outdated_primary;
+pub(crate) use planned_stop::{pause_if_stopped, resume_if_started};
 pub(crate) use results::previous_result;
 pub(crate) use rollback::begin as begin_rollback;
 pub(crate) use rollback::fence_open_tasks;
@@ -65,6 +69,7 @@ pub(crate) use undo::{outstanding_undo, skip_undo};
 /// Advances the run as far as possible without external input.
 pub(crate) fn advance(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAuthor, index: u64) {
     advance_stages(state, run, author, index);
+    downtime::record(state, run);
     if let RunPhase::Halted { why } | RunPhase::AbortHalted { why } = &run.phase
         && is_unattended(state, run)
     {

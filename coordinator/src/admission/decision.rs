@@ -46,6 +46,8 @@ pub(super) struct RunAdmissionEvidence<'a> {
     /// When the target stopped being a standby, if this failover promotes it as it is.
     pub target_detached_at: Option<Moment>,
     pub replication: BTreeMap<MemberName, MemberReplicationStatus>,
+    /// The members that are detached or lost. Their servers may still be replicating.
+    pub out_of_service: BTreeSet<MemberName>,
     /// Members that may hold acknowledged writes which the primary lacks.
     pub with_unreplicated_writes: BTreeSet<MemberName>,
     /// Members that have served under emergency control. A saved copy of their data does not replace consent.
@@ -124,7 +126,8 @@ pub(super) fn decide(
     };
     decision.warnings.extend(lease_wait_warning(plan, evidence));
     decision.warnings.extend(asynchronous_afterwards_warning(plan, evidence));
-    decision.warnings.extend(maintenance::durability_warning(plan, &evidence.replication));
+    decision.warnings.extend(maintenance::durability_warning(plan, &evidence.replication, &evidence.out_of_service));
+    decision.warnings.extend(maintenance::omission_warning(plan, &evidence.out_of_service));
     let unforced = plan.tasks().filter(|_| plan.kind != RunbookKind::Forced);
     let losses = unforced.filter_map(|task| task.spec().describe_unforced_loss());
     decision.warnings.extend(losses.map(|(message, remedy)| format!("{message}: {remedy}")).take(1));

@@ -32,12 +32,27 @@ pub(super) fn last_server_refusal(plan: &ExecutionPlan, members: &Members) -> Op
     })
 }
 
+/// Warns that a run which works on one member after another omits those that are out of service already.
+pub(super) fn omission_warning(plan: &ExecutionPlan, out_of_service: &BTreeSet<MemberName>) -> Option<String> {
+    let is_rolling =
+        plan.members_taken_out().next().is_some() && plan.tasks().any(|task| task.spec().has(Capability::StopsServer));
+    let omitted = Vec::from_iter(out_of_service.iter().map(MemberName::as_str));
+
+    (is_rolling && !omitted.is_empty()).then(|| format!("the run omits {}: rejoin it first", omitted.join(" and ")))
+}
+
 /// Warns if a member that the run takes out is the only synchronous standby at that time.
-pub(super) fn durability_warning(plan: &ExecutionPlan, members: &Members) -> Option<String> {
-    let standbys = Vec::from_iter(members.iter().filter(|(name, own)| **name != plan.old && own.problem.is_none()));
+pub(super) fn durability_warning(
+    plan: &ExecutionPlan,
+    members: &Members,
+    out_of_service: &BTreeSet<MemberName>,
+) -> Option<String> {
+    let is_in_service = |name: &&MemberName| {
+        !out_of_service.contains(*name) && members.get(*name).is_some_and(|own| own.problem.is_none())
+    };
+    let standbys = Vec::from_iter(members.iter().filter(|(name, _)| **name != plan.old && is_in_service(name)));
     let [(_, only)] = standbys[..] else { return None };
-    let is_standby = |member: &&MemberName| members.get(*member).is_some_and(|own| own.problem.is_none());
-    let taken_out = BTreeSet::from_iter(plan.members_taken_out().filter(is_standby).map(MemberName::as_str));
+    let taken_out = BTreeSet::from_iter(plan.members_taken_out().filter(is_in_service).map(MemberName::as_str));
     let taken_out = Vec::from_iter(taken_out);
 
     (only.status.mode == Some(ReplicationMode::Synchronous) && !taken_out.is_empty()).then(|| {

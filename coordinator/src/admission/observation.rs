@@ -129,6 +129,7 @@ impl GroupObservation {
                 .map(|group| group.replication.possibly_diverged.clone())
                 .unwrap_or_default(),
             target_detached_at: group.and_then(|group| target_detached_at(group, plan)),
+            out_of_service: group.map(|group| group.standings.keys().cloned().collect()).unwrap_or_default(),
             missed_catch_up: None,
             unreachable_target_host: self.unreachable_target_host(plan).cloned(),
             unfenced_primary: group.and_then(|group| self.unfenced_primary(group, plan)).cloned(),

@@ -222,6 +222,13 @@ impl OperatorApi {
             if definition.replication.as_ref().is_some_and(|rule| !rule.permanent_slots.is_empty()) {
                 view.warnings.extend(permanent_slots::warnings(group, &self.sampler.samples(name)));
             }
+            if group.replication.is_disabled
+                && group.definition.replication.as_ref().is_some_and(|rule| rule.synchronous.min > 0)
+            {
+                view.warnings.push(format!(
+                    "synchronous replication is turned off despite replication.synchronous.min: run \"baton run {name} synchronous\""
+                ));
+            }
             if definition.readiness_interval().is_some() {
                 self.readiness.add_readiness(name, group, &mut view.runbooks);
             }

@@ -392,7 +392,8 @@ impl AgentTaskDispatcher {
                 let mut high_water_marks = Vec::new();
                 let mut floors = Vec::new();
                 for (name, _) in groups {
-                    floors.push(v1::RunFloor { group: name.to_string(), number: replica.state.run_number_floor(name) });
+                    let number = replica.state.run_number_floor_on(name, &host);
+                    floors.push(v1::RunFloor { group: name.to_string(), number });
                     if let Some(run) = replica.state.open_run(name) {
                         let mark = |index| v1::RunMark { run: run.id.to_string(), index };
                         high_water_marks.extend(due::fence_on_host(run, &host).map(mark));

@@ -1,5 +1,5 @@
 //! Measures the downtime of a failover or switchover: from the last successful health check on the old primary to the
-//! first on the new primary.
+//! first on the new primary. A planned run of a group with a `replication` section measures its own instead.
 //!
 //! Every coordinator measures, so that a new leader also knows when the old primary was last healthy. Only the leader
 //! records the result.
@@ -15,6 +15,7 @@ use std::{collections::BTreeMap, time::Duration};
 use baton_engine::{
     command::LogCommand,
     level::GatedClusterFeature,
+    progress::measures_downtime,
     state::{ReplicatedState, Run, run::StepStatus},
 };
 use baton_log::RaftLog;
@@ -233,7 +234,7 @@ impl PrimaryUptimeByEpoch {
         let unserved: Vec<&Run> = state.runs_with_open_outage(group).collect();
         // A primary that was never seen healthy continues the outage before it.
         let since = unserved.first().and_then(|run| run.outage).map(|outage| outage.from);
-        let latest = state.promoting_run(group).filter(|run| run.outage.is_none());
+        let latest = state.promoting_run(group).filter(|run| run.outage.is_none() && !measures_downtime(state, run));
         let updates = unserved.into_iter().chain(latest).filter_map(|run| {
             let from = self.0.get(&run.plan.epoch).map(|interval| interval.earliest_end(planned_stop(run)));
             let outage = self.outage(run.plan.epoch, run.outage.as_ref(), from.or(since), within)?;

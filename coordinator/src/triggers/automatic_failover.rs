@@ -379,7 +379,8 @@ impl AutomaticFailoverMonitor {
             if run.transferred { Some(run.plan.old.clone()) } else { run.plan.new.clone() }
         });
         let is_ready = |member: &MemberName| {
-            observed.replication.get(member).is_none_or(|own| own.status.role == ReplicationRole::Standby)
+            let status = observed.replication.get(member).map(|own| &own.status);
+            status.is_none_or(|own| own.role == ReplicationRole::Standby && own.database_problems.is_empty())
         };
         targets.sort_by_key(|target| !(*target == chosen && chosen.as_ref().is_some_and(is_ready)));
         for to in targets {

@@ -178,16 +178,16 @@ impl RepairMonitor {
             &mut memory.unreachable,
             definition.all_hosts().filter(|host| survey.unreachable(host).is_some()).cloned(),
         );
-        let (is_busy, is_stalled, open_repair, level) = self.log.with(|replica| {
+        let (is_busy, gives_way, open_repair, level) = self.log.with(|replica| {
             let state = &replica.state;
-            (state.suspends_automation(name), state.has_stalled_switchover(name), state.open_repair(name), state.level)
+            (state.suspends_automation(name), state.gives_way_in_outage(name), state.open_repair(name), state.level)
         });
         let catch_up = catch_up::find(&group, |host| silence::is_responsive(&group, &self.sessions, host))
-            .filter(|_| level.has(GatedClusterFeature::OwedSteps) && !is_stalled);
+            .filter(|_| level.has(GatedClusterFeature::OwedSteps) && !gives_way);
         let rule_of =
             |repair: &RepairTarget| policy.repairs.get(&repair.name).or(catch_up.as_ref().map(|(_, rule)| rule));
-        // While clients can commit, leave a halted switchover to the operator, who may want to retry it.
-        let mut holding = if is_busy || (is_stalled && !self.has_write_outage(name, &group)) {
+        // While clients can commit, leave such a run to the operator, who may want to retry or finish it.
+        let mut holding = if is_busy || (gives_way && !self.can_end_write_outage(name, &group)) {
             BTreeSet::new()
         } else {
             let catch_up = catch_up.as_ref().map(|(repair, _)| repair);
@@ -254,6 +254,21 @@ impl RepairMonitor {
         })?;
         let is_silent = self.sampler.replication(name).get(&group.primary).is_some_and(|own| own.problem.is_some());
         (is_silent || self.has_write_outage(name, group)).then_some(run)
+    }
+
+    /// Below `synchronous.min`, no repair unblocks commits, but the run does when it puts its member back into service.
+    fn can_end_write_outage(&self, name: &GroupName, group: &state::Group) -> bool {
+        let members = self.sampler.replication(name);
+        let is_primary_up = members.get(&group.primary).is_some_and(|own| own.status.role == ReplicationRole::Primary);
+        let standbys = members.iter().filter(|(member, own)| {
+            **member != group.primary && !group.standings.contains_key(*member) && own.problem.is_none()
+        });
+        let min = group.definition.replication.as_ref().map_or(0, |rule| usize::from(rule.synchronous.min));
+
+        let needs_run = is_primary_up
+            && standbys.count() < min
+            && self.log.with(|replica| replica.state.awaits_drained_member(name));
+        self.has_write_outage(name, group) && !needs_run
     }
 
     fn has_write_outage(&self, name: &GroupName, group: &state::Group) -> bool {

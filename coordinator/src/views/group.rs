@@ -233,8 +233,8 @@ fn skipped_hosts(group: &Group) -> Vec<SkippedHostView> {
 
 /// Returns the downtime caused by the most recent role transfer whose downtime was measured.
 fn outage(state: &ReplicatedState, name: &GroupName, group: &Group) -> Option<Outage> {
-    let open = state.open_run(name).and_then(|run| run.outage);
-    open.or_else(|| group.ended.iter().rev().find_map(|run| run.outage))
+    let open = state.open_run(name).filter(|run| run.transferred).and_then(|run| run.outage);
+    open.or_else(|| group.ended.iter().rev().filter(|run| run.moved_to.is_some()).find_map(|run| run.outage))
 }
 
 /// The last successful run of this runbook that moved the role.

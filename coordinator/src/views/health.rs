@@ -171,6 +171,7 @@ pub fn automatic(state: &ReplicatedState, group: &state::Group, definition: &Gro
         mode,
         what: description,
         paused: stored.paused.clone(),
+        group_stopped: stored.is_group_stopped,
         limited: stored.limited.as_ref().map(|limited| FailoverDisarmedView {
             by: limited.by.clone(),
             since: limited.since,

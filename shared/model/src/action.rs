@@ -159,6 +159,8 @@ actions! { $
     PgRestart(pg::PgRestartParams),
     PgCheckRestart(pg::PgCheckRestartParams),
     PgCheckDatabases(pg::PgCheckDatabasesParams),
+    PgShutDown(pg::PgShutDownParams),
+    PgCheckConsumers(pg::PgCheckConsumersParams),
     PgCheckLogin(pg::PgCheckLoginParams),
     PgSetPassword(pg::PgSetPasswordParams),
     PgSynchronous(pg::PgSynchronousParams),

@@ -296,10 +296,19 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
     let paused = automatic.paused.as_ref().map(|paused| {
         let subject =
             if group.repairs.is_empty() { "automatic failover is" } else { "automatic failover and repairs are" };
-        let message = format!("{subject} paused by {}: {}", paused.who, paused.why);
+        let (message, command) = match automatic.group_stopped {
+            true => (
+                format!("{subject} paused until the primary runs again, because {} {}", paused.who, paused.why),
+                format!("baton run {} start", group.name),
+            ),
+            false => (
+                format!("{subject} paused by {}: {}", paused.who, paused.why),
+                format!("baton auto resume {}", group.name),
+            ),
+        };
         let alert =
             Alert::for_group(group, "automatic/paused", AlertSeverity::Warning, message).with_since(Some(paused.when));
-        alert.with_command(format!("baton auto resume {}", group.name))
+        alert.with_command(command)
     });
     // When an automatic failover starts, further automatic failovers are disabled. Do not alert about that while the
     // failover is still running.

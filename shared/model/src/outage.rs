@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::{Moment, TimeSpan};
 
+/// The key in a task's result for the milliseconds that a primary kept serving before the task began to stop it.
+pub const SERVED_MS_KEY: &str = "served_ms";
+
 /// An upper bound on the downtime during a role change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Outage {

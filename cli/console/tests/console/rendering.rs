@@ -230,6 +230,7 @@ fn public_status_page_hides_user_names_and_free_text() {
         mode: "on".into(),
         what: String::new(),
         paused: Some(documents::ana(40, "the disk is full")),
+        group_stopped: false,
         limited: None,
         judged: vec![],
         watches: vec![],

@@ -85,6 +85,9 @@ fn left_by(group: &Group, run: &Run, level: FeatureLevel) -> Option<OwedSteps> {
     if group.definition.replication.is_some() {
         retain_steps(&mut stages, |step| !step.tasks().iter().any(|task| task.spec().acts_on_local_server()));
     }
+    // These are safe only while their member is out of service, and an installer must not start unattended.
+    retain_steps(&mut stages, |step| run.maintenance_steps().all(|(own, _)| own.id != step.id));
+
     let mut scope = run.plan.scope.clone();
     scope.extend(run.registered.clone());
     Some(OwedSteps {

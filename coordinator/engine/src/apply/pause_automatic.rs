@@ -76,6 +76,7 @@ pub(super) fn set_automatic(
             }
         }
     }
+    group.automatic.is_group_stopped &= action == AutomaticFailoverAction::Rearm;
     record_history(group, level, context, format!("automatic failover: {}", action.as_str()));
     if let Some(id) = aborted_run
         && let Some(run) = state.runs.get_mut(&id)

@@ -51,6 +51,7 @@ pub(super) fn record(
         return Ok(ProposalResult::Already);
     }
     crate::progress::detect_outdated_primary(group, host, sampled);
+    crate::progress::resume_if_started(group, host, sampled);
     let counts_senders = level.has(GatedClusterFeature::StandbyIdentityChecks);
     crate::progress::weaken_contradicted_set(group, host, sampled, counts_senders);
     crate::progress::clear_disproved_divergence(group, host, sampled);

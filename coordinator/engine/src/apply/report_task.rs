@@ -89,6 +89,7 @@ pub(super) fn report(
         task.report = Some(stored);
         if report.outcome.is_success() {
             progress::record_replica_report(state, run, id, &report.data, context.author.when);
+            progress::pause_if_stopped(state, run, id, context.author.when);
         } else {
             let reason = report.fault.as_ref().map_or_else(|| report.summary.clone(), ToString::to_string);
             run.record_event(context.author, format!("{id} {}: {reason}", report.outcome.as_str()));

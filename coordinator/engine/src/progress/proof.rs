@@ -4,7 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    data_loss::HostSamples, database::CommitEvidence, ids::HostName, replication::ReplicationPosition, runbook::ADOPT,
+    data_loss::HostSamples,
+    database::CommitEvidence,
+    ids::HostName,
+    replication::{ReplicaState, ReplicationPosition},
+    runbook::ADOPT,
 };
 
 use crate::{
@@ -106,10 +110,21 @@ pub(super) fn quorum_fence(state: &ReplicatedState, run: &Run) -> Option<BTreeSe
     (group.has_quorum_fencing() && !standbys.is_empty()).then_some(standbys)
 }
 
-/// Returns the position from which the current primary may be promoted again after it has run as a standby.
-pub(super) fn for_restart(group: &Group, run: &Run, host: &HostName) -> Result<ReplicationPosition, String> {
+/// Whether the server is a primary that was shut down cleanly. No other server has a position while it is down.
+pub(super) fn is_shut_down(level: FeatureLevel, state: &ReplicaState) -> bool {
+    level.has(GatedClusterFeature::PlannedStops) && state.incarnation.is_none() && state.position.is_some()
+}
+
+/// Returns the position from which the current primary may accept writes again.
+pub(super) fn for_restart(
+    level: FeatureLevel,
+    group: &Group,
+    run: &Run,
+    host: &HostName,
+) -> Result<ReplicationPosition, String> {
     let replicas = &run.replication.replicas;
-    let own = replicas.get(host).filter(|state| state.is_final).and_then(|state| state.position.clone());
+    let own = replicas.get(host).filter(|state| state.is_final || is_shut_down(level, state));
+    let own = own.and_then(|state| state.position.clone());
     let own = own.ok_or_else(|| format!("no earlier replica.stop_replication step reported the position of {host}"))?;
     if !group.replication.set.has_baseline(&own) {
         return Err(format!("{host} is behind its last recorded position, so its data may come from an old copy"));

@@ -62,7 +62,7 @@ pub(super) fn prepare_step(state: &mut ReplicatedState, run: &mut Run, step: &Pl
             }
             Promote if !run.transferred => {
                 outdated_primary::require_current_data(group, &task.host)?;
-                params["until"] = json!(proof::for_restart(group, run, &task.host)?);
+                params["until"] = json!(proof::for_restart(state.level, group, run, &task.host)?);
                 let next = set_after_restart(group, &rule, run);
                 params["quorum"] = begin_change(group, run, next);
             }
@@ -82,7 +82,7 @@ pub(super) fn prepare_step(state: &mut ReplicatedState, run: &mut Run, step: &Pl
             }
         }
         if matches!(operation, Promote | ForcePromote) {
-            params["last_timeline"] = json!(allocate_timeline(group, run, &task.host));
+            params["last_timeline"] = json!(allocate_timeline(state.level, group, run, &task.host));
         }
         if let Some(step) = run.steps.get_mut(&step.id) {
             step.tasks[index].params = params;
@@ -92,10 +92,14 @@ pub(super) fn prepare_step(state: &mut ReplicatedState, run: &mut Run, step: &Pl
 }
 
 /// Records the timeline that the promotion of `host` will start. Returns the highest one that is already taken.
-fn allocate_timeline(group: &mut Group, run: &Run, host: &HostName) -> u64 {
-    let own = run.replication.replicas.get(host).and_then(|state| state.position.as_ref());
-    let last = own.map(ReplicationPosition::timeline).max(group.replication.last_timeline).unwrap_or(1);
-    group.replication.last_timeline = Some(last + 1);
+fn allocate_timeline(level: FeatureLevel, group: &mut Group, run: &Run, host: &HostName) -> u64 {
+    let state = run.replication.replicas.get(host);
+    let own = state.and_then(|state| state.position.as_ref()).map(ReplicationPosition::timeline);
+    let last = own.max(group.replication.last_timeline).unwrap_or(1);
+
+    let keeps_timeline =
+        !run.transferred && own == Some(last) && state.is_some_and(|state| proof::is_shut_down(level, state));
+    group.replication.last_timeline = Some(last + u64::from(!keeps_timeline));
     last
 }
 

@@ -25,6 +25,9 @@ pub struct AutomaticFailoverState {
     /// Set while automatic failover is paused. Records who paused it and why.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<ChangeAuthor>,
+    /// Whether `paused` comes from a planned stop, and ends when a primary accepts writes again. Since feature level 9.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_group_stopped: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limited: Option<AutomaticFailoverLockout>,
     /// When the most recent automatic failover was confirmed and began its first step.

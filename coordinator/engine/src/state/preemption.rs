@@ -43,7 +43,7 @@ impl ReplicatedState {
 
     /// Whether the group's unfinished run keeps failovers and repairs from starting.
     pub fn suspends_automation(&self, group: &GroupName) -> bool {
-        self.active_run(group).is_some() && self.open_repair(group).is_none() && !self.has_stalled_switchover(group)
+        self.active_run(group).is_some() && self.open_repair(group).is_none() && !self.gives_way_in_outage(group)
     }
 
     /// Whether the group's unfinished run keeps an automatic failover from starting, even if the primary has failed.
@@ -62,9 +62,13 @@ impl ReplicatedState {
         !(can_supersede && self.level.has(GatedClusterFeature::Supersession))
     }
 
-    /// Whether a switchover has halted so late that a failover or a repair can take over from it. The new primary may
-    /// have failed since, and the outage must not last until an operator aborts the run.
-    pub fn has_stalled_switchover(&self, name: &GroupName) -> bool {
+    /// Whether a failover or a repair can take over from an operator's run. An outage must not last until that run ends.
+    pub fn gives_way_in_outage(&self, name: &GroupName) -> bool {
+        self.has_stalled_switchover(name) || self.awaits_drained_member(name)
+    }
+
+    /// Whether a switchover has halted so late that its new primary may have failed since.
+    fn has_stalled_switchover(&self, name: &GroupName) -> bool {
         self.open_run(name).is_some_and(|run| {
             self.level.has(GatedClusterFeature::RunFollowUp)
                 && run.plan.kind == RunbookKind::Planned
@@ -93,8 +97,7 @@ impl ReplicatedState {
 
     /// Whether `repair` may end the group's unfinished run.
     pub fn can_repair_preempt(&self, name: &GroupName, repair: &RepairTarget, now: Moment) -> bool {
-        if self.has_stalled_switchover(name) || self.groups.get(name).is_some_and(|own| own.open_rehearsal().is_some())
-        {
+        if self.gives_way_in_outage(name) || self.groups.get(name).is_some_and(|own| own.open_rehearsal().is_some()) {
             return true;
         }
         let (Some(group), Some(run), Some(open)) = (self.groups.get(name), self.open_run(name), self.open_repair(name))

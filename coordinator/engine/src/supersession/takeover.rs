@@ -165,7 +165,8 @@ fn cancel_step(state: &ReplicatedState, run: &Run) -> Option<PlanStep> {
     let holders: BTreeSet<&HostName> = assign::hosts_to_fence(state.groups.get(&run.id.group)?).collect();
     let tasks = run.steps.values().flat_map(|step| &step.tasks);
     let running = tasks.filter(|task| task.may_be_running() && !task.spec().is_read_only());
-    let hosts: BTreeSet<&HostName> = running.map(|task| &task.host).collect();
+    let is_in_service = |host: &&HostName| !state.is_host_drained(run, host);
+    let hosts: BTreeSet<&HostName> = running.map(|task| &task.host).filter(is_in_service).collect();
     let task = |host: &&HostName| PlannedTask {
         host: (*host).clone(),
         action: WaitPauseParams::SPEC.name.to_owned(),

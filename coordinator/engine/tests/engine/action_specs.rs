@@ -6,16 +6,18 @@ use std::{fs, path::Path};
 use baton_engine::level::FeatureLevel;
 use baton_model::action::{ActionSpec, Capability, SPECS};
 
-const READ_BY_ENGINE: [Capability; 12] = [
+const READ_BY_ENGINE: [Capability; 14] = [
     Capability::ConcernsStandby,
     Capability::ConnectsToDatabase,
     Capability::Follows,
     Capability::PromotesWithProof,
     Capability::RestoresFiles,
+    Capability::RoutesClients,
     Capability::RunsOnce,
     Capability::RunsProgram,
     Capability::StartsServer,
     Capability::StartsService,
+    Capability::StopsGroup,
     Capability::StopsServer,
     Capability::StopsService,
     Capability::UsesLocalServer,

@@ -71,8 +71,9 @@ pub fn expand(
     let mut expansion = ExpandedFiles::new(site.at);
     expansion.products = products.iter().map(|product| product.history.clone()).collect();
     expansion.record_settings(SettingIndex::new(site, &products));
+    let as_written = site;
     let site = if products.is_empty() { site.clone() } else { settings::resolve(site, &products, &reads)? };
-    warnings.extend(settings::upstream_warnings(&site, &products)?);
+    warnings.extend(settings::host_setting_warnings(&site, &products)?);
     expansion.warnings = sources.diagnostics(warnings);
     let vars = site.get("vars").map_or_else(|| json!({}), |vars| settings::unescape(&vars.to_json()));
     let has_drills = site.get("drills").is_some_and(tree::is_map);
@@ -84,6 +85,7 @@ pub fn expand(
     let (mut of_products, mut needs) = (Vec::new(), Vec::new());
     for product in &products {
         let manifest = apply_cases(&product.manifest, &outer)?;
+        manifest::check_refused_keys(&product.id, &manifest, as_written)?;
         needs.extend(tree::entries_of(&manifest, "needs")?.iter().map(|need| (&product.id, need.clone())));
         let file = tree::without(&manifest, &PRODUCT_KEYS);
         of_products.push((file, product.name.as_str(), product.directory.clone()));

@@ -123,7 +123,6 @@ pub fn load_products(
                 return Err(error(reference.at, btn::CONTRADICTION, message, remedy));
             }
         }
-        manifest::check_refused_keys(&product.id, &product.manifest, group)?;
         products.push(product);
     }
     Ok(products)

@@ -19,8 +19,8 @@ use super::{
     variables::ReferencedVariables,
 };
 
-const DECLARATION_KEYS: [&str; 9] =
-    ["type", "required", "default", "choices", "description", "fields", "map_of", "since", "on"];
+const DECLARATION_KEYS: [&str; 10] =
+    ["type", "required", "default", "choices", "description", "fields", "map_of", "since", "on", "unique"];
 const TYPES: [&str; 7] = ["string", "integer", "boolean", "list", "choice", "any", UPSTREAM];
 /// The type of a host's setting that is empty or names another host with the same role, without forming a cycle.
 pub const UPSTREAM: &str = "upstream";
@@ -81,17 +81,35 @@ pub fn resolve(group: &YamlNode, products: &[LoadedProduct], reads: &ReferencedV
     if resolver.errors.is_empty() { Ok(resolved) } else { Err(resolver.errors) }
 }
 
-/// Finds unknown hosts and cycles in the settings of the type [`UPSTREAM`]. They are not errors, because release
-/// cb1120f4 accepted them, and only the steps that read such a setting fail.
-pub fn upstream_warnings(resolved: &YamlNode, products: &[LoadedProduct]) -> ExpandResult<Vec<ExpansionError>> {
+/// Finds unknown hosts and cycles in the settings of the type [`UPSTREAM`], and repeated values of `unique` ones. They are
+/// not errors, because earlier releases accepted them, and only the steps that read such a setting fail.
+pub fn host_setting_warnings(resolved: &YamlNode, products: &[LoadedProduct]) -> ExpandResult<Vec<ExpansionError>> {
     let (roles, mut warnings) = (hosts_by_role(resolved), Vec::new());
-    for setting in collect_declarations(products)?.into_iter().filter(|setting| type_of(&setting.node) == UPSTREAM) {
+    for setting in collect_declarations(products)? {
+        let check = match setting.node.get("unique").is_some_and(|unique| unique.to_json() == true) {
+            true => check_unique,
+            false if type_of(&setting.node) == UPSTREAM => check_upstream,
+            false => continue,
+        };
         let hosts = setting.node.get("on").and_then(YamlNode::text).and_then(|role| roles.get(role));
         let hosts = hosts.map_or(&[][..], Vec::as_slice);
-        let checked = hosts.iter().map(|host| check_upstream(resolved, &setting.key, host, hosts));
+        let checked = hosts.iter().map(|host| check(resolved, &setting.key, host, hosts));
         warnings.extend(checked.filter_map(Result::err).flatten());
     }
     Ok(warnings)
+}
+
+/// Fails if an earlier one of `hosts` has the same value.
+fn check_unique(group: &YamlNode, setting: &str, host: &str, hosts: &[String]) -> ExpandResult<()> {
+    let value_of = |host: &str| group.get("hosts")?.get(host)?.get("vars")?.get(setting);
+    let Some(own) = value_of(host) else { return Ok(()) };
+
+    let mut earlier = hosts.iter().take_while(|other| *other != host);
+    let twin = earlier.find(|other| value_of(other).is_some_and(|value| value.to_json() == own.to_json()));
+    twin.map_or(Ok(()), |twin| {
+        let message = format!("{twin} and {host} have the same {setting}");
+        Err(error(own.at, btn::CONTRADICTION, message, "give each host its own value"))
+    })
 }
 
 /// Checks a host's setting of the type [`UPSTREAM`]. `hosts` are all hosts that have the setting.
@@ -171,8 +189,10 @@ fn check_declaration(setting: &YamlEntry, is_top_level: bool) -> ExpandResult<()
             ));
         }
     }
-    if let Some(required) = declaration.get("required").filter(|required| !required.to_json().is_boolean()) {
-        return Err(error(required.at, btn::WRONG_VALUE, "\"required\" must be true or false", ""));
+    for key in ["required", "unique"] {
+        if let Some(flag) = declaration.get(key).filter(|flag| !flag.to_json().is_boolean()) {
+            return Err(error(flag.at, btn::WRONG_VALUE, format!("{key:?} must be true or false"), ""));
+        }
     }
     if let Some(since) = declaration.get("since").filter(|since| !since.to_json().is_u64()) {
         return Err(error(since.at, btn::WRONG_VALUE, "\"since\" must be a revision number", ""));

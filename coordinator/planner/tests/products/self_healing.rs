@@ -102,3 +102,19 @@ fn unknown_host_or_cycle_in_replicate_from_is_a_warning() {
         assert!(warnings.contains(message) && warnings.contains("orders.yaml:7:"), "{warnings}");
     }
 }
+
+#[test]
+fn two_hosts_with_one_power_device_are_a_warning() {
+    let example = repository::read("deploy/products/power-fence/1/example.yaml");
+    let warnings = |site: &str| expand(&[("orders.yaml", site)]).unwrap().warnings;
+    assert_eq!(warnings(&example), []);
+
+    let shared = warnings(&example.replace("10.9.0.12", "10.9.0.11"));
+    assert!(shared[0].to_string().contains("pg1 and pg2 have the same power_device"), "{shared:?}");
+}
+
+#[test]
+fn hold_consumers_is_refused_before_version_17() {
+    let errors = expand_with("postgresql@3", "permanent_slots: [cdc], hold_consumers: true", "").err().unwrap();
+    assert!(errors.contains("needs PostgreSQL 17 or later"), "{errors}");
+}

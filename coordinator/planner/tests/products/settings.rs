@@ -98,7 +98,7 @@ fn product_errors_report_their_position_in_the_group_file() {
     for (rest, expected) in [
         ("use: postgresql", "8:6: BTN-0005 product postgresql needs a version; write postgresql@3"),
         (
-            "use: postgresql@3\nreplication: { fencing: quorum }",
+            "use: postgresql@3\nreplication: { fencing: quorum }\nvars: { version: 15 }",
             "9:25: BTN-0009 postgresql@3 does not allow replication.fencing",
         ),
         ("use: postgresql@9", "8:6: BTN-0007 this baton does not have postgresql@9"),

@@ -14,6 +14,7 @@ settings:
   drain_time: { since: 5, default: 5s, description: "how long load balancers get to move readers off a standby before it is stopped" }
   restore: { type: list, default: [], description: "the command that fills a standby's data directory, instead of pg_basebackup from the primary" }
   permanent_slots: { type: list, default: [], description: "the replication slots that survive a move" }
+  hold_consumers: { since: 6, type: boolean, default: false, description: "from PostgreSQL 17: logical consumers with the option failover get a commit only after the synchronous standbys" }
   timing: { type: choice, choices: [standard, fast, distant], default: standard, description: "the timeouts and fencing: fast for a reliable local network, distant for sites far apart" }
   replicate_from: { on: database, type: upstream, default: "", description: "the host that this cascading standby replicates from" }
   local_server: { on: database, type: any, default: "${vars.server}", description: "this host's server, if it differs from the others" }
@@ -108,6 +109,7 @@ let:
   member_is_not_primary: ${input.member.name != group.primary}
   install_update: { argv: "${vars.patch}", environment: { DEBIAN_FRONTEND: noninteractive }, repeatable: true }
   item_host: ${group.members[item].database.name}
+  is_shut_down: false
   start_as_primary: { pg.start: { role: primary } }
   # Whether enough synchronous standbys already replicate from the target to confirm its first commit.
   target_has_quorum: >-
@@ -130,6 +132,8 @@ blocks:
         guard: login
       - include: check_databases
   check_databases: { steps: [] }
+  check_consumers: { steps: [] }
+  prepare_standbys: { steps: [] }
   check_primary:
     steps:
       - name: Check that the primary is running
@@ -206,8 +210,9 @@ blocks:
       - { name: Archive the WAL that the old primary did not archive, on: new.database, on_failure: continue, timeout: 30s, pg.archive: {} }
 cases:
   - when: feature_level >= 9
-    runbooks: { drain: drain.yaml }
+    runbooks: { drain: drain.yaml, stop: stop.yaml }
     let:
+      is_shut_down: ${found != null && has(found.starts_without_recovery)}
       all_servers: [new.database, old.database, others.database]
       usable_servers: [old.database, others.database]
     blocks:
@@ -251,6 +256,10 @@ cases:
       update_old_primary:
         steps:
           - { include: update_member, with: { member: "${old.name}", server: old.database, primary: new.database } }
+      # No restart is pending on them any more, so this only shortens their wal_retrieve_retry_interval.
+      prepare_standbys:
+        steps:
+          - { name: Prepare the standbys to reconnect at once, on: others.database, unreachable: skip, parallel: 1, pg.restart: { role: standby } }
       restart_standby:
         steps:
           - { include: take_out, with: { member: "${item}", primary: old.database, servers: "${usable_servers}" } }
@@ -318,8 +327,27 @@ cases:
       # The "slots" repair would wait for the old primary to rejoin, which can take hours.
       finish_failover:
         steps:
+          - include: check_consumers
           - hook: after_promote
           - { include: sync_slots, with: { primary: new.database, standbys: others.database, unreachable: skip, on_failure: continue } }
+  - when: size(vars.permanent_slots) > 0 && feature_level >= 9
+    runbooks: { confirm-consumers: confirm-consumers.yaml }
+    blocks:
+      # Only a proof from the old primary's own WAL covers everything that it has sent.
+      check_consumers:
+        steps:
+          - name: List the logical consumers that may be ahead
+            when: accepted_data_loss || size(proof.fenced_by) > 0
+            on: new.database
+            on_failure: continue
+            timeout: 10s
+            pg.check_consumers: { has_synchronous_wal: "${!accepted_data_loss}" }
+            keep: consumers_ahead
+  - when: vars.hold_consumers
+    defaults:
+      pg.sync_slots: { hold_consumers: true }
+  - when: vars.hold_consumers && (vars.version < 17 || size(vars.permanent_slots) == 0)
+    refuses: { vars.hold_consumers: "remove it: it needs PostgreSQL 17 or later, and permanent_slots" }
 changelog:
   1:
     summary: Unlike the runbooks of earlier releases, a failover does not rely on synchronous replication from before a promotion.

@@ -8,5 +8,6 @@ prechecks:
   - include: check_primary
 steps:
   - { include: restart_standbys, with: { title: Restart the standbys } }
+  - include: prepare_standbys
   - { name: Restart the primary, on: old.database, timeout: 10m, pg.restart: { role: primary } }
   - { include: restart_standbys, with: { title: Restart the standbys for limits that the primary has lowered } }

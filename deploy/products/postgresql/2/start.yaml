@@ -1,20 +1,29 @@
-# The server starts as a standby, so that it accepts no writes if its data comes from an old copy.
+# The server accepts no writes before its position shows that its data does not come from an old copy. A server that was
+# shut down cleanly has that position in its files. Any other starts as a standby to find it.
 runbook: start
 description: Start PostgreSQL on the member that has the primary role
 let:
   is_down: ${found == null || !found.replica.is_primary}
-steps:
-  - { name: Read the server state, on: old.database, on_failure: continue, timeout: 5s, replica.status: {}, register: found }
-  - { name: Start the server as a standby, when: is_down, on: old.database, timeout: 1h, pg.start: { role: standby } }
-  - { name: Read the final position of the server, when: is_down, on: old.database, timeout: 1h, replica.stop_replication: {} }
-  - { name: Read the positions of the standbys, when: is_down, on: others.database, unreachable: skip, on_failure: continue, timeout: 5s, replica.status: {} }
-  - together:
-      - { name: Promote the server, when: is_down, on: old.database, replica.promote: {} }
+  needs_recovery: ${is_down && !is_shut_down}
+blocks:
+  point_standbys:
+    steps:
       - name: Point the standbys to the server
-        when: is_down
         on: others.database
         unreachable: skip
         on_failure: continue
         timeout: 10s
         pg.follow: { upstream: "${current_upstream}" }
+steps:
+  - { name: Read the server state, on: old.database, on_failure: continue, timeout: 5s, replica.status: {}, register: found }
+  - { name: Start the server as a standby, when: needs_recovery, on: old.database, timeout: 1h, pg.start: { role: standby } }
+  - { name: Read the final position of the server, when: needs_recovery, on: old.database, timeout: 1h, replica.stop_replication: {} }
+  - { name: Start the standbys, when: is_shut_down, on: others.database, unreachable: skip, on_failure: continue, timeout: 30s, pg.start: { role: standby } }
+  - { name: Read the positions of the standbys, when: is_down, on: others.database, unreachable: skip, on_failure: continue, timeout: 5s, replica.status: {} }
+  - together:
+      - { name: Promote the server, when: is_down, on: old.database, timeout: 10m, replica.promote: {} }
+      - { include: point_standbys, when: needs_recovery }
+  # They cannot connect before the server has started.
+  - { include: point_standbys, when: is_shut_down }
   - hook: after_promote
+  - { include: restore_synchronous, when: is_shut_down, on_failure: continue }

@@ -10,7 +10,7 @@ settings:
       required: { type: boolean, default: true, description: stop the failover if the host cannot be powered off }
       timeout: { default: 1m, description: how long powering off may take }
       every: { default: 5m, description: the interval of the check that the device responds }
-  power_device: { on: database, type: list, required: true, description: "the options that select this host's device, such as [--ip=10.9.0.11]" }
+  power_device: { on: database, unique: true, type: list, required: true, description: "the options that select this host's device, such as [--ip=10.9.0.11]" }
 let:
   # A fence agent reads its password from a program's output, which keeps it off the agent's command line.
   fence_agent: ${vars.power_fence.command + ['-S', '/usr/bin/printenv POWER_FENCE']}

@@ -75,7 +75,7 @@ pub struct DnsRecordParams {
 }
 
 spec! {
-    DnsRecordParams = "dns.record", Mutating, level: 7, timeout: 60, [];
+    DnsRecordParams = "dns.record", Mutating, level: 7, timeout: 60, [RoutesClients];
     policy: |p, needs| {
         needs.declared.push(PolicyRequirement::DnsName(normalize_dns_name(&p.name)));
         needs.text(&p.key.secret);

@@ -408,6 +408,30 @@ params! {
 }
 
 params! {
+    /// Shuts a primary or a standby down cleanly. Unlike after `pg.stop`, it has the same role at its next start.
+    ///
+    /// On the primary, this also pauses automatic failover and repairs until a primary accepts writes again.
+    PgShutDownParams {}
+    "pg.shut_down", Mutating, level: 9, timeout: 600, [UsesLocalServer, StopsServer, StopsGroup, LinuxOnly];
+}
+
+params! {
+    /// After a failover, lists the permanent logical slots whose consumers may have changes that this server lacks.
+    ///
+    /// - Registers: `slots`, or nothing if there are none. With `keep: consumers_ahead`, they raise an alert.
+    PgCheckConsumersParams {
+        /// Whether this server has all WAL of the old primary's synchronous standbys. Consumers that waited for them
+        /// cannot be ahead. Default: false.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub has_synchronous_wal: bool,
+        /// Registers an empty list, because an operator has checked the consumers. Default: false.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub confirmed: bool,
+    }
+    "pg.check_consumers", ReadOnly, level: 9, timeout: 60, [UsesLocalServer, LinuxOnly];
+}
+
+params! {
     /// Checks that a server could replicate from another one: it opens a replication connection with the options in
     /// its `primary_conninfo`, as `pg.follow` would. The server need not be running.
     PgCheckLoginParams {
@@ -475,6 +499,10 @@ params! {
         /// On a standby, the result that this action registered on the primary.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub primary: Option<Value>,
+        /// Keeps `synchronized_standby_slots` at the slots of the synchronous standbys. Needs PostgreSQL 17.
+        /// Default: false.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub hold_consumers: bool,
     }
     "pg.sync_slots", Mutating, level: 7, timeout: 60,
         [UsesLocalServer, ConcernsStandby, CopiesSlots, LinuxOnly];

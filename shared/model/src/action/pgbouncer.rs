@@ -125,7 +125,7 @@ pub struct PgBouncerRouteParams {
 }
 
 spec! {
-    PgBouncerRouteParams = "pgbouncer.route", Mutating, level: 8, timeout: 30, [];
+    PgBouncerRouteParams = "pgbouncer.route", Mutating, level: 8, timeout: 30, [RoutesClients];
     policy: |p, needs| p.pooler.require(needs);
     check: |p, _| p.find_invalid_address();
 }

@@ -75,10 +75,14 @@ pub enum Capability {
     StartsServer,
     /// Stops a local database server.
     StopsServer,
+    /// On the primary, stops the group on purpose, so that neither a failover nor a repair may react.
+    StopsGroup,
     /// May be the `stop` action of a component, because it can verify that the component has stopped.
     StopsComponent,
     /// Assigns an address, or removes it with `absent`.
     HoldsAddress,
+    /// Sends clients to a host. After a move, they have no service before it has finished.
+    RoutesClients,
     EditsFiles,
     /// Reads files that its run has saved. In a later run, the `origin` parameter names that run.
     RestoresFiles,

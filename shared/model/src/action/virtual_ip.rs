@@ -39,7 +39,8 @@ pub struct VirtualIpParams {
 }
 
 spec! {
-    VirtualIpParams = "net.virtual_ip", Mutating, level: 7, timeout: 60, [HoldsAddress, StopsComponent, LinuxOnly];
+    VirtualIpParams = "net.virtual_ip", Mutating, level: 7, timeout: 60,
+        [HoldsAddress, RoutesClients, StopsComponent, LinuxOnly];
     policy: |p, needs| needs.declared.push(PolicyRequirement::VirtualIp(CidrAddress::policy_entry(&p.address)));
     check: |p, _| CidrAddress::parse_virtual(&p.address).err();
 }

@@ -45,7 +45,13 @@ pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
         .or_else(|| asynchronous_fallback(group))
         .or_else(|| restarted_standby(group))
         .or_else(|| wrong_site(group));
-    let of_primary = [blocked_log_truncation(group), archive_failure(group), shared_standby_name(group), synchronous];
+    let of_primary = [
+        blocked_log_truncation(group),
+        archive_failure(group),
+        shared_standby_name(group),
+        consumers_ahead(group),
+        synchronous,
+    ];
     unready.chain(unusable_databases(group)).chain(of_primary.into_iter().flatten()).collect()
 }
 
@@ -114,6 +120,22 @@ fn blocked_log_truncation(group: &GroupView) -> Option<Alert> {
         Alert::for_group(group, LOG_TRUNCATION_KEY, AlertSeverity::Warning, message)
             .with_command(status_command(group)),
     )
+}
+
+fn consumers_ahead(group: &GroupView) -> Option<Alert> {
+    const RUNBOOK: &str = "confirm-consumers";
+
+    let slots = Some(&group.replication.as_ref()?.consumers_ahead).filter(|slots| !slots.is_empty())?;
+    // The group loses this runbook with its last permanent slot.
+    group.runbooks.iter().find(|runbook| runbook.name.as_str() == RUNBOOK)?;
+
+    let message = format!(
+        "the logical consumer of slot {} may be ahead of the primary since a failover: it may have rows that were \
+         never acknowledged, and skip new changes. Compare its data or resynchronize it, and then confirm that",
+        slots.join(", ")
+    );
+    let alert = Alert::for_group(group, "consumers-ahead", AlertSeverity::Warning, message);
+    Some(alert.with_command(format!("baton run {} {RUNBOOK}", group.name)))
 }
 
 fn archive_failure(group: &GroupView) -> Option<Alert> {

@@ -38,13 +38,20 @@ fn is_commit_delay_expected(group: &GroupView) -> bool {
     let is_reconnecting = super::replication::moving_run(group).is_some_and(|run| {
         group.primary_since < run.started.when || group.now.since(group.primary_since) < RECONNECT_TIME
     });
-    is_outdated || is_reconnecting
+    is_outdated || (is_reconnecting && !works_on_drained_member(group))
 }
 
 /// A run that stops the service raises its own alert if it halts.
 fn is_outage_expected(group: &GroupView) -> bool {
-    group.open_run.as_ref().is_some_and(|run| run.changed)
-        || group.components.iter().any(|view| view.expected_down == Some(ExpectedDowntimeReason::ByRun))
+    let is_stopped = group.open_run.as_ref().is_some_and(|run| run.changed)
+        || group.components.iter().any(|view| view.expected_down == Some(ExpectedDowntimeReason::ByRun));
+    is_stopped && !works_on_drained_member(group)
+}
+
+/// A run takes a member out of service so that clients do not notice its work.
+fn works_on_drained_member(group: &GroupView) -> bool {
+    let run = group.open_run.as_ref().map(|run| &run.id);
+    run.is_some() && group.members.iter().any(|member| member.drained && member.by.as_ref() == run)
 }
 
 /// Returns an alert for the smallest loss whose forecast contradicts the group's objective.

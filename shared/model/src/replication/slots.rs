@@ -1,5 +1,7 @@
 //! Names PostgreSQL replication slots, and compares a standby's copies of permanent slots with the primary's.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
 
 use crate::database::{PgServerState, ReplicationSlot, WalSender};
@@ -13,6 +15,12 @@ pub const LAG_BYTES_MAX: u64 = 1 << 30;
 /// The state of all permanent slots must fit into the result of one task.
 const PERMANENT_SLOTS_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 63;
+
+/// Returns the slots that the last failover has recorded, with `pg.check_consumers`, in the group's facts.
+pub fn consumers_ahead(facts: &BTreeMap<String, Value>) -> Vec<String> {
+    let slots = facts.get("consumers_ahead").and_then(|fact| fact["slots"].as_array());
+    slots.into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
+}
 
 /// Checks a list of permanent slots.
 pub fn check_names(names: &[String]) -> Result<(), String> {

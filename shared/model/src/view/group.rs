@@ -329,6 +329,9 @@ pub struct AutoFailoverView {
     pub what: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<ChangeAuthor>,
+    /// Whether the pause is that of a planned stop, which ends when a primary accepts writes again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub group_stopped: bool,
     /// Set if automatic failover is disabled because one has already happened. It stays disabled until a failback, or
     /// until an operator runs `baton auto rearm`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -244,6 +244,13 @@ impl ModelServers {
     }
 
     fn promote(&mut self, host: &str, until: Option<&ReplicationPosition>, last_timeline: Option<u32>) -> Result<()> {
+        let own = &self.servers[host];
+        if self.server_state(host).starts_without_recovery {
+            let needs_no_recovery = until.is_some_and(|until| own.position().covers(until))
+                && last_timeline.is_some_and(|last| last <= own.timeline());
+            self.start(host, if needs_no_recovery { PgRole::Primary } else { PgRole::Standby })?;
+        }
+
         if !self.servers[host].is_primary() {
             self.check_position(host, until)?;
             self.write(host, self.servers[host].timeline().max(last_timeline.unwrap_or(0)) + 1);

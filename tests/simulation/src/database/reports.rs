@@ -59,6 +59,7 @@ impl ModelServers {
         };
 
         PgServerState {
+            starts_without_recovery: role == PgServerRole::StoppedPrimary,
             role,
             system: SYSTEM.to_owned(),
             timeline: own.timeline(),

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::server::{
     ConnectedServer, find_and_inspect,
     state::{WalSenderState, is_name_shared},
+    wal_reader::find_wal_end,
 };
 use crate::{
     action::{ActionContext, ActionSuccess},
@@ -92,6 +93,20 @@ fn read_incarnation(server: &LocalPgServer, status: &LocalPgServerStatus) -> Res
 fn position(status: &LocalPgServerStatus, timeline: u32, lsn: Lsn) -> ReplicationPosition {
     let wal = StreamPosition { timeline: timeline.into(), offset: lsn.0 };
     ReplicationPosition { system_id: status.control.system.to_string(), streams: [(WAL_STREAM.to_owned(), wal)].into() }
+}
+
+/// The position of a primary that was shut down cleanly: the end of its checkpoint record, where its standbys end too.
+async fn shutdown_position(
+    server: &LocalPgServer,
+    status: &LocalPgServerStatus,
+    context: &ActionContext,
+) -> Result<Option<ReplicationPosition>, Fault> {
+    if status.wal_end().is_none() {
+        return Ok(None);
+    }
+    let (timeline, checkpoint) = (server.timeline(&status.control), status.control.checkpoint);
+    let end = find_wal_end(server, timeline, checkpoint, checkpoint, context).await?;
+    Ok(end.map(|end| position(status, timeline, end)))
 }
 
 /// The position of a standby. It may have received WAL of a timeline that its replay has not reached, and `pg_control`

@@ -5,6 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use baton_model::{
     action::pg::{PgCheckRestartParams, PgRestartParams, PgRole, PgServer, PgStopParams},
+    outage::SERVED_MS_KEY,
     outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
@@ -13,14 +14,15 @@ use tokio::time::Instant;
 use super::{
     checkpoint::checkpoint,
     follow::WAL_RETRY_INTERVAL,
+    replica::quorum::read_setting,
     server::{
         ConnectedServer, POLL_INTERVAL_MAX, find_and_inspect, libraries, log,
         program::read_configured_value,
         recovery_limits::{describe_low_limit, find_low_limits},
         settings::read_settings,
-        state::read_standby_state,
+        state::{read_standby_state, read_wal_senders},
     },
-    start::{is_running_as, start},
+    start::{is_running_as, start, start_primary},
     stop::stop_standby,
 };
 use crate::{
@@ -64,6 +66,21 @@ impl ConnectedServer<'_> {
         }
     }
 
+    /// Waits until commits succeed again. If the standbys stay away, a later step replaces them.
+    async fn wait_for_synchronous_standbys(&self) -> Result<(), Fault> {
+        let needed = usize::from(read_setting(&self.session).await?.quorum().required_acks);
+        let deadline = Instant::now() + RECONNECT_TIMEOUT.min(self.context.time_left() / 2);
+        let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
+
+        loop {
+            let senders = read_wal_senders(&self.session).await?;
+            let confirming = senders.iter().filter(|sender| sender.state == "streaming" && sender.sync != "async");
+            if confirming.count() >= needed || Instant::now() >= deadline || !backoff.pause(self.context).await {
+                return Ok(());
+            }
+        }
+    }
+
     /// Returns the settings that a restart would change now.
     async fn find_reasons_to_restart(&self, role: PgRole) -> Result<Vec<String>, Fault> {
         let Self { server, session, context, .. } = self;
@@ -92,8 +109,8 @@ impl ConnectedServer<'_> {
             Ok(value) => libraries::parse_list(&value).collect(),
             Err(error) => return Ok(Some(error.message)),
         };
-        Ok(match libraries::find_missing(preloaded, session, context).await?.first() {
-            Some(name) => Some(format!("shared_preload_libraries lists {name}, which is not installed")),
+        Ok(match libraries::find_unusable(preloaded, server, session, context).await?.first() {
+            Some(library) => Some(format!("shared_preload_libraries lists {library}")),
             None => session.row(HBA_ERROR_QUERY, &[]).await?.get(0),
         })
     }
@@ -141,25 +158,25 @@ impl HostAction for PgRestartParams {
         shorten_retry_interval(self, context).await?;
         let (server, status) = find_and_inspect(&self.server, context).await?;
         log::remember_location(&server, &status);
+        let summary = format!("restarted {}", server.name);
+
         // Otherwise an earlier attempt has stopped the server, or it has another role and the start refuses it.
-        if is_running_as(self.role, &status) {
-            match self.role {
-                PgRole::Primary => {
-                    PgStopParams { server: self.server.clone(), checkpoint: true, read_log: false }
-                        .act(context)
-                        .await?;
-                }
-                PgRole::Standby => {
-                    // Commits may wait for this standby, so flush its buffers while it still confirms them.
-                    checkpoint(&server, &status, context).await?;
-                    stop_standby(&server, context).await?;
-                }
-            }
+        let is_running = is_running_as(self.role, &status);
+        if self.role == PgRole::Primary {
+            let stop = PgStopParams { server: self.server.clone(), checkpoint: true, read_log: false };
+            let served = if is_running { stop.act(context).await?.data[SERVED_MS_KEY].take() } else { json!(0) };
+            let status = start_primary(&server, context).await?;
+            ConnectedServer::connect(server, status, context).await?.wait_for_synchronous_standbys().await?;
+            return Ok(ActionSuccess::changed(summary, json!({ SERVED_MS_KEY: served })));
         }
-        let (status, summary) = (start(&server, self.role, context).await?, format!("restarted {}", server.name));
-        if self.role == PgRole::Standby
-            && !ConnectedServer::connect(server, status, context).await?.wait_for_upstream(context.time_left()).await?
-        {
+
+        if is_running {
+            // Commits may wait for this standby, so flush its buffers while it still confirms them.
+            checkpoint(&server, &status, context).await?;
+            stop_standby(&server, context).await?;
+        }
+        let status = start(&server, self.role, context).await?;
+        if !ConnectedServer::connect(server, status, context).await?.wait_for_upstream(context.time_left()).await? {
             let message = format!("{summary}, but it has not caught up with its upstream");
             return Err(Fault::new(btn::PG_CANNOT_FOLLOW, message, "Check the PostgreSQL log on the host.").into());
         }

@@ -106,6 +106,14 @@ pub(super) async fn start(
     start_with(server, role, StartUrgency::OutsideOutage, context).await
 }
 
+/// Starts a primary, and returns as soon as it accepts writes.
+pub(super) async fn start_primary(
+    server: &LocalPgServer,
+    context: &ActionContext,
+) -> Result<LocalPgServerStatus, ActionFailure> {
+    start_with(server, PgRole::Primary, StartUrgency::InOutage, context).await
+}
+
 /// Waits for the start of a standby, or until it has replayed its WAL and still accepts no connections.
 pub(super) async fn or_closed(
     started: impl Future<Output = Result<LocalPgServerStatus, ActionFailure>>,

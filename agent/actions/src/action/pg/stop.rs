@@ -9,9 +9,10 @@ use std::{collections::BTreeMap, time::Duration};
 use async_trait::async_trait;
 use baton_model::{
     action::pg::{PgServer, PgStopParams},
+    outage::SERVED_MS_KEY,
     outcome::{DryRunObservation, Fault},
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use super::{
@@ -68,6 +69,7 @@ impl HostAction for PgStopParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        let begun = Instant::now();
         let (server, mut status) = find_and_inspect(&self.server, context).await?;
         let was_down = status.mode() == PgServerMode::Down;
         if status.mode() == PgServerMode::ReadOnly
@@ -77,38 +79,11 @@ impl HostAction for PgStopParams {
             let summary = format!("{}: {}", server.name, status.describe());
             return Ok(ActionSuccess::unchanged(summary, data));
         }
-        let mut senders = WalSenderTracker::default();
-        if self.checkpoint && status.accepts_connections() {
-            let time_limit = checkpoint_timeout(context.time_left());
-            match timeout(time_limit, checkpoint_until_quick(&server, &status, time_limit, context)).await {
-                Ok(Ok(())) => {}
-                // A failed checkpoint is not fatal: it only makes the shutdown take longer.
-                Ok(Err(fault)) if !context.is_cancelled() => {
-                    context.output().line(format!("checkpoint before the shutdown failed: {fault}"));
-                }
-                // The checkpoint timed out. Fail now, while the server is still serving clients, because a shutdown
-                // would not finish before the step's timeout.
-                Ok(Err(_)) | Err(_) => {
-                    let message = format!(
-                        "PostgreSQL server {} was not stopped: the checkpoint before the shutdown did not \
-                         finish in time",
-                        server.name
-                    );
-                    let remedy = "Retry the step: the next checkpoint will have less data to flush. Or increase the \
-                     step's timeout.";
-                    return Err(Fault::new(btn::PG_STOP_TIMED_OUT, message, remedy).into());
-                }
-            }
-            // Only a runbook step waits for WAL archiving. When the agent fences a server, it stops the server
-            // regardless of archiving.
-            if context.task().is_some() {
-                wait_for_archiver(&server, checkpoint_timeout(context.time_left()), context).await?;
-            }
-            match find_logical_senders(&server, &status, context).await {
-                Ok(pids) => senders.logical = pids,
-                Err(fault) => context.output().line(format!("cannot list the logical walsenders: {fault}")),
-            }
-        }
+        let is_planned = self.checkpoint && status.accepts_connections();
+        let mut senders = match is_planned {
+            true => prepare_shutdown(&server, &status, context).await?,
+            false => WalSenderTracker::default(),
+        };
         let started = Instant::now();
         // If the step sets `checkpoint: false`, kill the server once the shutdown has taken a third of the remaining
         // time. The rest of the time is needed to find the end of the server's WAL. When the agent is fencing the host,
@@ -130,7 +105,12 @@ impl HostAction for PgStopParams {
             true => format!("{} will now start as a standby: {description}", server.name),
             false => format!("stopped {} in {} ms: {description}", server.name, started.elapsed().as_millis()),
         };
-        Ok(ActionSuccess::changed(summary, build_stop_result(&server, &status, self.read_log, context).await))
+
+        let mut data = build_stop_result(&server, &status, self.read_log, context).await;
+        if is_planned {
+            data[SERVED_MS_KEY] = json!(started.duration_since(begun).as_millis());
+        }
+        Ok(ActionSuccess::changed(summary, data))
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
@@ -141,6 +121,58 @@ impl HostAction for PgStopParams {
     fn repeatable_without_check(&self) -> bool {
         true
     }
+}
+
+/// Does the slow work of a shutdown while the primary still serves clients.
+async fn prepare_shutdown(
+    server: &LocalPgServer,
+    status: &LocalPgServerStatus,
+    context: &ActionContext,
+) -> Result<WalSenderTracker, ActionFailure> {
+    let mut senders = WalSenderTracker::default();
+    let time_limit = checkpoint_timeout(context.time_left());
+    match timeout(time_limit, checkpoint_until_quick(server, status, time_limit, context)).await {
+        Ok(Ok(())) => {}
+        // A failed checkpoint is not fatal: it only makes the shutdown take longer.
+        Ok(Err(fault)) if !context.is_cancelled() => {
+            context.output().line(format!("checkpoint before the shutdown failed: {fault}"));
+        }
+        // The checkpoint timed out. Fail now, while the server is still serving clients, because a shutdown
+        // would not finish before the step's timeout.
+        Ok(Err(_)) | Err(_) => {
+            let message = format!(
+                "PostgreSQL server {} was not stopped: the checkpoint before the shutdown did not \
+                         finish in time",
+                server.name
+            );
+            let remedy = "Retry the step: the next checkpoint will have less data to flush. Or increase the \
+                     step's timeout.";
+            return Err(Fault::new(btn::PG_STOP_TIMED_OUT, message, remedy).into());
+        }
+    }
+    // Only a runbook step waits for WAL archiving. When the agent fences a server, it stops the server
+    // regardless of archiving.
+    if context.task().is_some() {
+        wait_for_archiver(server, checkpoint_timeout(context.time_left()), context).await?;
+    }
+    match find_logical_senders(server, status, context).await {
+        Ok(pids) => senders.logical = pids,
+        Err(fault) => context.output().line(format!("cannot list the logical walsenders: {fault}")),
+    }
+    Ok(senders)
+}
+
+/// Shuts a primary down, and leaves it a primary.
+pub(super) async fn stop_primary(
+    server: &LocalPgServer,
+    status: LocalPgServerStatus,
+    context: &ActionContext,
+) -> Result<(), ActionFailure> {
+    let senders = match status.accepts_connections() {
+        true => prepare_shutdown(server, &status, context).await?,
+        false => WalSenderTracker::default(),
+    };
+    shut_down_cleanly(server, status, None, senders, context).await
 }
 
 async fn find_logical_senders(

@@ -76,7 +76,7 @@ pub fn render_downtime(facts: &RunFacts) -> Markup {
             span.unit { "of " (format::duration(rto)) " RTO" (verdict(outage.meets_objective(rto, run.now))) }
             (widgets::meter(downtime, rto))
         }
-        small { "Upper bound, from probes" @if facts.rto.is_none() { ". No RTO is set." } }
+        small { "Upper bound" @if facts.rto.is_none() { ". No RTO is set." } }
     }
 }
 

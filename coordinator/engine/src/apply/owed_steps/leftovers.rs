@@ -84,7 +84,8 @@ fn changes_without_undo(superseded: &Run, run: &Run) -> Vec<PlanStep> {
         return Vec::new();
     }
 
-    let changes = changing_tasks(superseded).filter(|(step, _)| !is_takeover_step(&step.id));
+    let is_maintenance = |step: &PlanStep| superseded.maintenance_steps().any(|(own, _)| own.id == step.id);
+    let changes = changing_tasks(superseded).filter(|(step, _)| !is_takeover_step(&step.id) && !is_maintenance(step));
     let tasks = changes.filter_map(|(step, task)| Some((step, step.tasks().iter().find(|own| own.host == task.host)?)));
     let forgotten =
         tasks.filter(|(step, task)| (step.undo.is_empty() || is_statement(task)) && is_forgotten(step, task, run));

@@ -62,6 +62,9 @@ pub struct PgServerState {
     pub pending_restart: Option<Vec<String>>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub runs_deleted_binary: bool,
+    /// Whether `replica.promote` can start this stopped primary without recovery, which would empty unlogged tables.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub starts_without_recovery: bool,
     /// What keeps a database from working on this host, each with a database that it concerns.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub database_problems: BTreeMap<String, String>,

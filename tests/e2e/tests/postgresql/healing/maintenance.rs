@@ -57,6 +57,88 @@ mod long {
         check_patch(&HealingOptions::default());
     }
 
+    /// Loses a host while the installer runs on a2. It must neither block commits nor be cut short.
+    fn lose_host_during_installation(lost: usize) {
+        with_group(&HealingOptions::default(), |group| {
+            let [running, done] = ["running", "done"].map(|name| group.cluster.directory().join(name));
+            let script = format!(
+                "touch {0}; while [ -e {0} ]; do sleep 0.1; done; touch {1}",
+                running.display(),
+                done.display()
+            );
+            group.reconfigure(&format!("vars: {{ drain_time: 1s, patch: [/bin/sh, -c, '{script}'] }}"))?;
+            group.wait_until_healthy()?;
+            group.run("patch", &["--to", "a2", "--detach"])?;
+            poll_until(RECOVERY_TIMEOUT, "the installer", || running.exists().then_some(()).context("none"))?;
+
+            group.power_off(lost)?;
+            let primary = group.wait_for_writer()?;
+            group.end_faults()?;
+            poll_until(RECOVERY_TIMEOUT, "the rejoin of the lost host", || {
+                let status = group.status()?;
+                ensure!(status["members"][lost]["standing"] == "standby" && status["open_run"].is_null(), "{status}");
+                ensure!(status["members"][1]["drained"] == true && status["owed"].is_null(), "{status}");
+                Ok(())
+            })?;
+
+            fs::remove_file(&running)?;
+            poll_until(RECOVERY_TIMEOUT, "the installer's end", || done.exists().then_some(()).context("killed"))?;
+            poll_until(RECOVERY_TIMEOUT, "the rejoin", || group.run("rejoin", &["-i", "member=a2"]))?;
+            ensure!(group.wait_until_healthy()? == primary, "the role has moved again");
+            group.wait_for_clean_status()
+        });
+    }
+
+    #[test]
+    fn installer_outlives_a_failover() {
+        lose_host_during_installation(0);
+    }
+
+    #[test]
+    fn standby_lost_during_an_installation_blocks_no_commit() {
+        lose_host_during_installation(2);
+    }
+
+    #[test]
+    fn primary_that_crashes_during_an_installation_is_reported_or_restarted() {
+        with_group(&HealingOptions::pair(), |group| {
+            let running = group.cluster.directory().join("running");
+            let script = format!("touch {0}; while [ -e {0} ]; do sleep 0.1; done", running.display());
+            group.reconfigure(&format!("vars: {{ drain_time: 1s, patch: [/bin/sh, -c, '{script}'] }}"))?;
+            group.wait_until_healthy()?;
+            group.run("patch", &["--detach"])?;
+            poll_until(RECOVERY_TIMEOUT, "the installer", || running.exists().then_some(()).context("none"))?;
+
+            group.command(&["auto", "pause", NAME])?;
+            group.servers[0].kill()?;
+            group.wait_for_output("status", r#""critical""#)?;
+
+            group.command(&["auto", "resume", NAME])?;
+            ensure!(group.wait_for_writer()? == 0, "the drained member was promoted");
+            Ok(fs::remove_file(&running)?)
+        });
+    }
+
+    #[test]
+    fn failed_installer_is_not_owed() {
+        with_group(&HealingOptions::pair(), |group| {
+            let first = group.cluster.directory().join("first");
+            group.reconfigure(&format!(
+                "vars: {{ drain_time: 1s, patch: [/bin/sh, -c, 'mkdir {}'] }}",
+                first.display()
+            ))?;
+            group.wait_until_healthy()?;
+            group.run("patch", &[]).err().context("the second installation has succeeded")?;
+
+            let run = group.status()?["open_run"]["id"].as_str().context("the run has not halted")?.to_owned();
+            group.command(&["abort", &run])?;
+            ensure!(group.wait_until_healthy()? == 1, "a2 is not the primary");
+            let owed = &group.status()?["owed"];
+            ensure!(owed.is_null(), "{owed}");
+            Ok(())
+        });
+    }
+
     #[test]
     fn reported_downtime_lasts_until_the_promotion_has_ended() {
         with_group(&HealingOptions::pair(), |group| {
@@ -72,11 +154,36 @@ mod long {
     }
 
     #[test]
+    fn reported_downtime_includes_commits_that_the_minimum_blocks() {
+        let overrides = "replication: { synchronous: { count: 1, min: 1 } }\n\
+                         vars: { drain_time: 1s, patch: [/bin/sh, -c, 'true'] }";
+        with_group(&HealingOptions { overrides: overrides.into(), ..HealingOptions::pair() }, |group| {
+            group.sql(1, "ALTER SYSTEM SET shared_buffers = '24MB'")?;
+            let id = group.command(&["run", NAME, "patch", "--yes", "--detach"])?;
+            poll_until(RECOVERY_TIMEOUT, "the downtime", || {
+                let run: RunView = serde_json::from_value(group.cluster.json(&["show", &id])?)?;
+                let restart =
+                    run.steps.iter().find(|step| step.name.contains("new version on a2")).context("no step")?;
+                let outage = run.outage.filter(|_| run.summary.over).context("none")?;
+                ensure!(Some(outage.from) < restart.ended, "{outage:?} begins after {:?}", restart.ended);
+                Ok(())
+            })?;
+
+            group.run("synchronous", &["-i", "on=false"])?;
+            group.wait_for_output("status", "turned off despite replication.synchronous.min")
+        });
+    }
+
+    #[test]
     fn drained_primary_gets_no_readers_and_no_repairs() {
         with_group(&HealingOptions::with_overrides("vars: { drain_time: 1s }"), |group| {
             group.command(&["drain", NAME, "a1", "--to", "a2", "--yes"])?;
             group.wait_for_output("status", "a1 is out of service for maintenance")?;
             group.check_endpoint(0, "readable", 503)?;
+            let plan = String::from_utf8(group.cluster.baton(&["plan", NAME, "drain", "-i", "member=a3"])?.stdout)?;
+            ensure!(plan.contains("no standby is left while a3"), "{plan}");
+            let plan = String::from_utf8(group.cluster.baton(&["plan", NAME, "restart"])?.stdout)?;
+            ensure!(plan.contains("the run omits a1"), "{plan}");
             group.expect_no_harm(|group| group.servers[0].run_init_script("stop"))?;
 
             // A repair of a1 would have been due before this one.

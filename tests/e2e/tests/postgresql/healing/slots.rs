@@ -290,6 +290,65 @@ mod long {
     }
 
     #[test]
+    fn failover_but_no_switchover_warns_that_a_consumer_may_be_ahead() {
+        with_consumers(15, "", |group, _| {
+            switch_over(group, 1)?;
+            group.wait_for_clean_status()?;
+
+            fail_over(group, 1)?;
+            group.end_faults()?;
+            wait_for_copies(group)?;
+            group.wait_for_output("status", "consumer of slot cdc may be ahead")?;
+
+            poll_until(RECOVERY_TIMEOUT, "the confirmation", || group.run("confirm-consumers", &[]))?;
+            group.wait_for_clean_status()
+        });
+    }
+
+    #[test]
+    #[ignore = "needs other PostgreSQL versions, which tests/long servers downloads"]
+    fn held_consumer_is_never_ahead_on_version_17() {
+        with_consumers(17, "", |group, consumers| {
+            let wait_for_slots = |group: &HealingGroup, host, expected: &str| {
+                poll_until(RECOVERY_TIMEOUT, expected, || {
+                    let slots = group.query(host, "current_setting('synchronized_standby_slots')")?;
+                    ensure!(slots == expected, "consumers wait for [{slots}]");
+                    Ok(())
+                })
+            };
+            // The copies were made before the slot had the option.
+            consumers.sql(group, "ALTER SUBSCRIPTION cdc SET (failover = true)")?;
+            consumers.sql(group, "ALTER SUBSCRIPTION cdc ENABLE")?;
+            group.reconfigure("vars: { hold_consumers: true }")?;
+            poll_until(RECOVERY_TIMEOUT, "the slots runbook", || group.run("slots", &[]))?;
+            wait_for_slots(group, 0, "baton_pg2,baton_pg3")?;
+
+            // A lost standby does not hold the consumer.
+            group.power_off(2)?;
+            wait_for_slots(group, 0, "baton_pg2")?;
+            group.sql(0, "INSERT INTO events DEFAULT VALUES")?;
+            consumers.wait_for_rows(group, 0)?;
+            group.end_faults()?;
+            wait_for_copies(group)?;
+            wait_for_slots(group, 0, "baton_pg2,baton_pg3")?;
+
+            group.isolate(0)?;
+            group.sql(0, "SET synchronous_commit = local; INSERT INTO events DEFAULT VALUES")?;
+            let primary = poll_until(RECOVERY_TIMEOUT, "failover", || {
+                group.clients.current_writer().filter(|&host| host != 0).context("no other server accepts writes")
+            })?;
+            group.end_faults()?;
+            group.wait_until_healthy()?;
+            consumers.receive_wal(group, primary)?;
+            wait_for_copies(group)?;
+            group.sql(primary, "INSERT INTO events DEFAULT VALUES")?;
+            consumers.wait_for_rows(group, primary)?;
+            wait_for_slots(group, 0, "")?;
+            group.wait_for_clean_status()
+        });
+    }
+
+    #[test]
     fn stopped_consumers_resume_after_three_moves_on_version_15() {
         with_consumers(15, "", move_while_consumers_are_stopped);
     }

@@ -104,7 +104,8 @@ impl Rehearsal<'_> {
         let session = self.connect("postgres").await?;
         for database in session.rows(OPEN_DATABASES, &[]).await? {
             let database: &str = database.get(0);
-            let findings = databases::inspect(Ok(self.connect(database).await?), &session, self.context).await?;
+            let connected = self.connect(database).await?;
+            let findings = databases::inspect(Ok(connected), &self.source.server, &session, self.context).await?;
             let findings = findings.ok_or_else(|| failed(format!("cannot read the catalog of database {database}")))?;
             if let Some(problem) = findings.problems.first() {
                 return Err(failed(format!("database {database} {problem}")));

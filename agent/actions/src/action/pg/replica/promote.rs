@@ -14,7 +14,7 @@ use baton_model::{
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::{closed_standby, format_position, missing_parameter, read_unverified_state};
+use super::{closed_standby, format_position, missing_parameter, read_unverified_state, shutdown_position};
 use crate::{
     action::{
         ActionContext, ActionFailure, ActionSuccess, HostAction,
@@ -22,7 +22,7 @@ use crate::{
             hung_restore::despite_hung_restore_command,
             promote::{checkpoint_new_timeline, observe_promotion, promote_and_wait},
             server::{ConnectedServer, find_and_inspect},
-            start::{or_closed, start},
+            start::{or_closed, start, start_primary},
             sync_slots::drop_unverified_copies,
         },
     },
@@ -42,12 +42,22 @@ pub(super) async fn promote(
     let quorum = quorum.ok_or_else(|| missing_parameter("quorum"))?;
     let (server, mut status) = find_and_inspect(location, context).await?;
 
+    // Recovery would empty the unlogged tables. It is needed for a new timeline if another server may have a later one.
+    let timeline = server.timeline(&status.control);
+    let shut_down_at = shutdown_position(&server, &status, context).await?;
+    let needs_no_recovery = shut_down_at.as_ref().zip(until).is_some_and(|(own, until)| own.covers(until))
+        && last_timeline.is_some_and(|last| last <= timeline);
     // The server may have exited during the last attempt, and a retry does not repeat the step that started it.
-    if status.mode() == PgServerMode::Down && context.task().is_some_and(|task| task.attempt > 1) {
+    let has_exited = status.mode() == PgServerMode::Down && context.task().is_some_and(|task| task.attempt > 1);
+
+    let mut promoted = None;
+    if needs_no_recovery {
+        status = start_primary(&server, context).await?;
+        promoted = Some(ActionSuccess::changed(format!("started {} as a primary", server.name), Value::Null));
+    } else if has_exited || shut_down_at.is_some() {
         status = or_closed(start(&server, PgRole::Standby, context), &server, context).await?;
     }
 
-    let mut promoted = None;
     if status.is_closed_standby() {
         promoted = Some(closed_standby::promote(&server, &status, until, quorum, last_timeline, context).await?);
         status = server.inspect(context.lookup_timeout()).await?;

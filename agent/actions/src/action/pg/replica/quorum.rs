@@ -15,6 +15,7 @@ use super::{missing_parameter, position, read_unverified_state, streaming_standb
 use crate::{
     action::{
         ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff,
+        pg::consumers,
         pg::server::{
             ConnectedServer, POLL_INTERVAL_MAX, find_and_inspect, open_session,
             state::{WalSenderState, read_synchronous_commit, read_wal_senders},
@@ -148,6 +149,8 @@ impl ConnectedServer<'_> {
             self.server.write_settings(&self.status, &[(STANDBY_NAMES, "")])?;
             return Err(fault);
         }
+        consumers::update_settings(consumers::are_held(&self.server), &self.server, &self.status, &self.session)
+            .await?;
         Ok(changed)
     }
 

@@ -3,13 +3,13 @@
 use async_trait::async_trait;
 use baton_model::{
     action::replica::ReplicaStatusParams,
-    database::PgServerState,
+    database::{PgServerRole, PgServerState},
     outcome::{DryRunObservation, Fault},
     replication::ReplicaState,
 };
 use serde_json::json;
 
-use super::{position, quorum, read_incarnation, replay_position, streaming_standbys};
+use super::{position, quorum, read_incarnation, replay_position, shutdown_position, streaming_standbys};
 use crate::action::{
     ActionContext, ActionFailure, ActionSuccess, HostAction,
     pg::{
@@ -17,7 +17,10 @@ use crate::action::{
         state::{ServerReplication, collect_state},
     },
 };
-use crate::host::{postgres::PgSession, postmaster::LocalPgServer};
+use crate::host::{
+    postgres::PgSession,
+    postmaster::{LocalPgServer, LocalPgServerStatus},
+};
 
 /// The first version in which a reload applies `restore_command`.
 const RELOADS_RESTORE_COMMAND: u32 = 14;
@@ -36,6 +39,12 @@ async fn check_restore_command(server: &LocalPgServer, session: &PgSession) -> R
     Err(Fault::new(btn::PG_NOT_SYNCHRONOUS, message, ""))
 }
 
+/// Such a server serves no client. If it counted as the primary, that would end a planned stop.
+fn is_private(status: &LocalPgServerStatus) -> bool {
+    let mut arguments = status.postmaster().into_iter().flat_map(|postmaster| &postmaster.arguments);
+    arguments.any(|argument| argument.ends_with("listen_addresses="))
+}
+
 async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> Result<ActionSuccess, Fault> {
     let (server, status) = find_and_inspect(&params.server, context).await?;
     let (data, summary, warnings, replication) = collect_state(&server, &status, context).await?;
@@ -47,9 +56,15 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
     if server.version < RELOADS_RESTORE_COMMAND && matches!(replication, ServerReplication::Standby { .. }) {
         check_restore_command(&server, &open_session(&server, &status, context).await?).await?;
     }
+    if data.role == PgServerRole::Primary && is_private(&status) {
+        let message = format!("{} was started without a TCP address, as pg_upgrade does", server.name);
+        return Err(Fault::new(btn::PG_UNEXPECTED_STATE, message, ""));
+    }
     let own_position = |lsn| position(&status, server.timeline(&status.control), lsn);
     let state = match replication {
-        ServerReplication::Down => ReplicaState { position: status.wal_end().map(own_position), ..Default::default() },
+        ServerReplication::Down => {
+            ReplicaState { position: shutdown_position(&server, &status, context).await?, ..Default::default() }
+        }
         ServerReplication::Standby { standby, senders } => ReplicaState {
             position: Some(replay_position(&server, &status, standby.replayed)),
             // A standby that is ahead of its upstream has diverged, although it stays connected.
@@ -76,7 +91,9 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
         }
     };
     let state = ReplicaState { incarnation: read_incarnation(&server, &status)?, ..state };
-    Ok(ActionSuccess::unchanged(summary + &warnings, json!(PgServerState { replica: Some(state), ..data })))
+    let starts_without_recovery = state.incarnation.is_none() && state.position.is_some();
+    let data = PgServerState { replica: Some(state), starts_without_recovery, ..data };
+    Ok(ActionSuccess::unchanged(summary + &warnings, json!(data)))
 }
 
 #[async_trait]

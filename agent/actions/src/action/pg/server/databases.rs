@@ -98,7 +98,7 @@ impl DatabaseSurvey {
             for name in due.into_iter().take_while(|_| Instant::now() < deadline) {
                 let inspected = async {
                     let connected = PgSession::open_local_database(&login, &name, context.limits()).await;
-                    inspect(connected, session, context).await
+                    inspect(connected, server, session, context).await
                 };
                 let found = if locked.contains(&name) { None } else { timeout(limit, inspected).await.ok() };
                 // Without new findings, the earlier ones stand. A sample must not fail: its standby would be detached.
@@ -146,6 +146,7 @@ fn select_due(
 /// Returns `None` if the database cannot be examined now. `session` is one in the database `postgres`.
 pub async fn inspect(
     connected: Result<PgSession, PgError>,
+    server: &LocalPgServer,
     session: &PgSession,
     context: &ActionContext,
 ) -> Result<Option<DatabaseFindings>, Fault> {
@@ -156,8 +157,8 @@ pub async fn inspect(
             return Ok(problems.map(|problems| DatabaseFindings { problems, ..DatabaseFindings::default() }));
         }
     };
-    let missing = libraries::find_missing(used, session, context).await?;
-    findings.problems.extend(missing.iter().map(|name| format!("needs the library {name}, which is not installed")));
+    let unusable = libraries::find_unusable(used, server, session, context).await?;
+    findings.problems.extend(unusable.iter().map(|library| format!("needs the library {library}")));
     Ok(Some(findings))
 }
 

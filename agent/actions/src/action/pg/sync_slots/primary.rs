@@ -62,7 +62,7 @@ pub(super) async fn prepare(local: &SlotServer<'_>) -> Result<(), Fault> {
         local.query("SELECT pg_create_physical_replication_slot($1)", &[name]).await?;
         local.context.output().line(format!("created replication slot {name}"));
     }
-    Ok(())
+    local.update_consumer_settings().await
 }
 
 pub(super) async fn export(local: &SlotServer<'_>) -> Result<PrimarySlots, Fault> {

@@ -9,6 +9,7 @@ use tokio_postgres::{Row, types::ToSql};
 use crate::{
     action::{
         ActionContext, PollBackoff,
+        pg::consumers,
         pg::server::{POLL_INTERVAL_MAX, find_and_inspect, open_session},
     },
     host::{
@@ -24,12 +25,12 @@ pub(super) const PERMANENT_SETTING: &str = "baton.permanent_slots";
 const KEEP_SIZE_SETTING: &str = "max_slot_wal_keep_size";
 const KEEP_SIZE_BYTES_MIN: u64 = 1 << 30;
 
-/// A logical slot without `confirmed_flush_lsn` is still being created. `two_phase` and `synced` are in newer versions.
+/// A logical slot without `confirmed_flush_lsn` is still being created. Some columns are only in newer versions.
 const SLOTS_QUERY: &str = "SELECT slot_name::text, (restart_lsn - '0/0')::int8, (confirmed_flush_lsn - '0/0')::int8,
     database::text, plugin::text, coalesce((to_jsonb(s) ->> 'two_phase')::bool, false),
     active OR coalesce((to_jsonb(s) ->> 'synced')::bool AND pg_is_in_recovery(), false),
     coalesce(wal_status = 'lost', false), slot_type = 'physical' AND (xmin IS NOT NULL OR catalog_xmin IS NOT NULL),
-    catalog_xmin::text::int8
+    catalog_xmin::text::int8, coalesce((to_jsonb(s) ->> 'failover')::bool, false)
     FROM pg_replication_slots s WHERE NOT temporary AND (slot_type = 'physical' OR confirmed_flush_lsn IS NOT NULL)
     ORDER BY 1";
 
@@ -38,6 +39,8 @@ pub(super) struct LogicalDecoding {
     pub database: String,
     pub plugin: String,
     pub two_phase: bool,
+    #[serde(default)]
+    pub failover: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,7 +74,12 @@ impl ReplicationSlot {
             name: row.get(0),
             restart: position(1),
             confirmed: position(2).or(position(1)),
-            logical: decoding.map(|(database, plugin)| LogicalDecoding { database, plugin, two_phase: row.get(5) }),
+            logical: decoding.map(|(database, plugin)| LogicalDecoding {
+                database,
+                plugin,
+                two_phase: row.get(5),
+                failover: row.get(10),
+            }),
             state: None,
             snapshot: None,
             is_in_use: row.get(6),
@@ -164,7 +172,15 @@ impl<'a> SlotServer<'a> {
     pub async fn pending_settings(&self) -> Result<Vec<String>, Fault> {
         let is_list_changed = self.setting(PERMANENT_SETTING).await? != self.params.permanent.join(",");
         let settings = [(PERMANENT_SETTING, is_list_changed), (KEEP_SIZE_SETTING, self.needs_keep_size().await?)];
-        Ok(settings.iter().filter(|(_, is_pending)| *is_pending).map(|(name, _)| format!("set {name}")).collect())
+        let own = settings.into_iter().filter(|(_, is_pending)| *is_pending).map(|(name, _)| name);
+
+        let of_consumers = consumers::pending_settings(self.params.hold_consumers, &self.server, &self.session).await?;
+        Ok(own.chain(of_consumers.into_iter().map(|(name, _)| name)).map(|name| format!("set {name}")).collect())
+    }
+
+    /// Call this after any change of the `baton_HOST` slots.
+    pub async fn update_consumer_settings(&self) -> Result<(), Fault> {
+        consumers::update_settings(self.params.hold_consumers, &self.server, &self.status, &self.session).await
     }
 
     /// Records the permanent slots, and limits the WAL that slots retain.

@@ -135,6 +135,7 @@ pub(super) async fn synchronize(mut local: SlotServer<'_>, primary: &PrimarySlot
         local.drop_slot(name).await?;
     }
     local.configure().await?;
+    local.update_consumer_settings().await?;
     // What the primary has reported says nothing about a copy, or a connection, that is newer than the report.
     let is_new = |slot: &&ReplicationSlot| !changes.settings.is_empty() || changes.create.contains(slot);
     let new: Vec<&str> =

@@ -52,11 +52,28 @@ fn switchover_waits_until_the_target_has_the_library() {
 }
 
 #[test]
+fn library_without_its_dependency_is_not_ready() {
+    with_group(&HealingOptions::pair(), |group| {
+        use_library(group)?;
+        install_library(group, 1)?;
+        let file = group.servers[1].home.join("own.so");
+        let mut library = fs::read(&file)?;
+        let name = library.windows(9).position(|bytes| bytes == b"libc.so.6").context("it does not need libc")?;
+        library[name + 3] = b'?';
+        fs::write(&file, library)?;
+
+        group.expect_no_harm(|group| expect_no_switchover(group))?;
+        group.wait_for_replication(1, "reason", "own, which cannot be loaded without lib?.so.6")
+    });
+}
+
+#[test]
 fn failover_prefers_a_standby_with_the_library_but_takes_any() {
     with_group(&HealingOptions::with_overrides(NO_RESTART), |group| {
         install_library(group, 2)?;
         use_library(group)?;
-        expect_no_switchover(group)?;
+        // The switchover may stay halted at its check. The failover must not take over its target.
+        group.run("switchover", &["--to", "a2"]).err().context("the role has moved")?;
         group.wait_for_replication(1, "reason", MISSING)?;
         group.servers[0].kill()?;
         ensure!(group.wait_for_writer()? == 2, "a3 is not the primary");

@@ -1,0 +1,42 @@
+//! `pg.shut_down`: stops a server for a planned stop of its group.
+
+use async_trait::async_trait;
+use baton_model::{
+    action::pg::PgShutDownParams,
+    outcome::{DryRunObservation, Fault},
+};
+use serde_json::Value;
+
+use super::{
+    server::find_and_inspect,
+    stop::{stop_primary, stop_standby},
+};
+use crate::{
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
+    host::postmaster::PgServerMode,
+};
+
+#[async_trait]
+impl HostAction for PgShutDownParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let (server, status) = find_and_inspect(&self.server, context).await?;
+        let description = format!("{}: {}", server.name, status.describe());
+        Ok(match status.mode() {
+            PgServerMode::Down => DryRunObservation::InPlace { note: description },
+            _ => DryRunObservation::Differs { change: format!("shut down {description}") },
+        })
+    }
+
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        let (server, status) = find_and_inspect(&self.server, context).await?;
+        match status.mode() {
+            PgServerMode::Writable => stop_primary(&server, status, context).await?,
+            PgServerMode::ReadOnly | PgServerMode::Down => drop(stop_standby(&server, context).await?),
+        }
+        Ok(ActionSuccess::changed(format!("shut down {}", server.name), Value::Null))
+    }
+
+    fn repeatable_without_check(&self) -> bool {
+        true
+    }
+}
