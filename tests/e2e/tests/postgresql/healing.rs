@@ -39,7 +39,9 @@ mod long {
     mod databases;
     mod distance;
     mod faults;
+    mod haproxy;
     mod name_service;
+    mod planned_stop;
     mod routing;
     mod saturation;
     mod special_standbys;

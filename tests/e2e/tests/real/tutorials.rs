@@ -8,6 +8,7 @@ mod long {
     mod ansible;
     mod emergency;
     mod lab;
+    mod maintenance;
     mod power_fencing;
     mod production;
     mod services;

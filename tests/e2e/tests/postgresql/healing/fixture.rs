@@ -143,7 +143,7 @@ impl HealingGroup {
             (!options.routes.is_empty()).then(|| RoutingHost::start(root, &registry, &network, &servers));
         let clients = WriteClients::start(&runtime, &servers);
         Ok(Self {
-            route_clients: RouteClients::start(&runtime, &options.routes, &clients),
+            route_clients: RouteClients::start(&runtime, options, &servers, &clients),
             clients,
             routing_host: routing_host.transpose()?,
             runtime,

@@ -1,6 +1,7 @@
 //! The routes by which clients find the primary: a virtual IP, a name in BIND, and PgBouncer.
 
 mod clients;
+mod established;
 pub mod pgbouncer;
 
 use std::{
@@ -17,8 +18,8 @@ use baton_lab::{
     processes::TestProcessRegistry,
 };
 
-pub use self::clients::RouteClients;
 use self::pgbouncer::PgBouncer;
+pub use self::{clients::RouteClients, established::EstablishedClient};
 use super::fixture::in_namespace;
 
 /// The host of BIND and PgBouncer. It never fails, and reaches every host that has power.

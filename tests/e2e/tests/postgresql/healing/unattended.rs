@@ -115,6 +115,10 @@ fn run_round(
         true => {
             let writer = wait_for_commit(group, witness)?;
             witness.wait_for_routes(group, fault.fault.stopped_route())?;
+            // The host stays silent until they have recovered, so that no reset can help them.
+            if group.has_host_without_power() {
+                witness.wait_for_established(group, fault.fault.stopped_route())?;
+            }
             writer
         }
         false => witness.wait_for_alert(group).map(|()| primary)?,

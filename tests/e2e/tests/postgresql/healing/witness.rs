@@ -204,11 +204,20 @@ impl Witness {
         })
     }
 
+    /// Waits until the clients that kept their connections commit again.
+    pub fn wait_for_established(&mut self, group: &HealingGroup, stopped: Option<Route>) -> Result<()> {
+        let since = Instant::now();
+        self.watch_until(group, RECOVERY_TIMEOUT, "established clients", |_| {
+            group.route_clients.check_established(since, stopped)
+        })
+    }
+
     /// Call this once all faults have ended. Waits for the servers and routes to recover, and then for all alerts to
     /// clear.
     pub fn wait_for_recovery(&mut self, group: &HealingGroup) -> Result<()> {
         self.watch_until(group, RECOVERY_TIMEOUT, "healthy servers", |_| group.check_servers())?;
         self.wait_for_routes(group, None)?;
+        self.wait_for_established(group, None)?;
         let recovered = Instant::now();
         self.watch_until(group, CLEAR_DEADLINE, "the end of all alerts", |witness| {
             ensure!(witness.alerts.is_empty(), "these have outlived their cause: {:#?}", witness.alerts);

@@ -31,7 +31,7 @@ pub const PASSWORD: &str = "change-me";
 pub const DATABASE_HOSTS: [&str; 2] = ["db1", "db2"];
 /// Each host, and its node in the test network.
 const NODES: [(&str, &str); 4] = [("db1", "h1"), ("db2", "h2"), ("witness", "c1"), (SPARE_HOST, "c2")];
-/// A host that exists only in a site of bare hosts.
+/// A host that exists only in a site of bare hosts or of three servers.
 pub const SPARE_HOST: &str = "db3";
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 const EXIT_HALTED: i32 = 3;
@@ -57,26 +57,30 @@ pub struct TutorialSite {
 impl TutorialSite {
     /// Boots the hosts and runs the test. Prints the hosts' journals if it fails.
     pub fn run_scenario(scenario: impl FnOnce(&mut Self) -> Result<()>) {
-        Self::run_with(false, scenario);
+        Self::run_with(false, false, scenario);
+    }
+
+    pub fn run_with_three_servers(scenario: impl FnOnce(&mut Self) -> Result<()>) {
+        Self::run_with(false, true, scenario);
     }
 
     pub fn run_on_bare_hosts(scenario: impl FnOnce(&mut Self) -> Result<()>) {
-        Self::run_with(true, scenario);
+        Self::run_with(true, true, scenario);
     }
 
-    fn run_with(is_bare: bool, scenario: impl FnOnce(&mut Self) -> Result<()>) {
-        let mut site = Self::build(is_bare).unwrap_or_else(|error| panic!("{error:#}"));
+    fn run_with(is_bare: bool, has_spare: bool, scenario: impl FnOnce(&mut Self) -> Result<()>) {
+        let mut site = Self::build(is_bare, has_spare).unwrap_or_else(|error| panic!("{error:#}"));
         if let Err(error) = scenario(&mut site) {
             site.hosts.iter().for_each(|(name, host)| eprintln!("--- {name}\n{}", host.journal()));
             panic!("{error:#}");
         }
     }
 
-    fn build(is_bare: bool) -> Result<Self> {
+    fn build(is_bare: bool, has_spare: bool) -> Result<Self> {
         let (binaries, network) = (BatonBinaries::locate()?, LinuxNamespaceNetwork::create()?);
         let mut site = Self { hosts: BTreeMap::new(), network, home: tempfile::tempdir()? };
         let mut ssh = format!("#!/bin/sh\ntarget=$1\nshift\nexport PATH={PATH}\ncase $target in\n");
-        for (name, node) in NODES.into_iter().filter(|(name, _)| is_bare || *name != SPARE_HOST) {
+        for (name, node) in NODES.into_iter().filter(|(name, _)| has_spare || *name != SPARE_HOST) {
             let host = install_host(name, site.network.file(node), (!is_bare).then_some(&binaries))?;
             ssh += &format!("root@{name}) exec {} \"$*\" ;;\n", host.command(&["sh", "-c"]).join(" "));
             site.hosts.insert(name, host);
@@ -95,6 +99,11 @@ impl TutorialSite {
     /// Returns the path of a file in the operator's working directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.home.path().join(name)
+    }
+
+    /// The network namespace of the workstation.
+    pub fn workstation_network(&self) -> PathBuf {
+        self.network.file(OUTSIDE)
     }
 
     /// Does what a block tells the reader to do: runs its commands on the machines that it names, or saves its file.
@@ -194,7 +203,7 @@ fn install_host(name: &str, network: PathBuf, binaries: Option<&BatonBinaries>) 
     }
     let mut services = Vec::from_iter(binaries.map(|own| ("baton-coordinator", &own.coordinator, COORDINATOR_UNIT)));
     match binaries {
-        Some(binaries) if DATABASE_HOSTS.contains(&name) => {
+        Some(binaries) if DATABASE_HOSTS.contains(&name) || name == SPARE_HOST => {
             services.push(("baton-agent", &binaries.agent, AGENT_UNIT));
             host.write("/etc/systemd/system/baton-agent.service.d/watchdog.conf", NO_WATCHDOG)?;
         }

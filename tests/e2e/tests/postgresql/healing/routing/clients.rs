@@ -1,4 +1,5 @@
-//! Clients that commit through the routes. Each commit has a new connection, so that a wrong route shows at once.
+//! Clients that commit through the routes. One has a new connection for each commit, so that a wrong route shows at
+//! once. Another keeps its connection open.
 
 use std::{
     collections::BTreeMap,
@@ -8,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::namespaces::network;
+use baton_lab::{namespaces::network, postgresql::PostgresServer};
 use tokio::{
     net::UdpSocket,
     runtime::Runtime,
@@ -16,8 +17,11 @@ use tokio::{
 };
 use tokio_postgres::{Config, NoTls};
 
-use super::{ROUTING_NODE, Route, VIRTUAL_IP, dns_name, dns_server, pgbouncer};
-use crate::healing::clients::{WriteClients, longest_gap};
+use super::{EstablishedClient, ROUTING_NODE, Route, VIRTUAL_IP, dns_name, dns_server, pgbouncer};
+use crate::healing::{
+    clients::{WriteClients, longest_gap},
+    fixture::HealingOptions,
+};
 
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,13 +40,30 @@ struct RouteHistory {
 #[derive(Clone)]
 pub struct RouteClients {
     histories: Arc<Mutex<BTreeMap<Route, RouteHistory>>>,
+    /// A group with routes also has one with a list of hosts.
+    established: Vec<(Option<Route>, EstablishedClient)>,
 }
 
 impl RouteClients {
     /// The commits are recorded in `writes`.
-    pub fn start(runtime: &Runtime, routes: &[Route], writes: &WriteClients) -> Self {
+    pub fn start(
+        runtime: &Runtime,
+        options: &HealingOptions,
+        servers: &[PostgresServer],
+        writes: &WriteClients,
+    ) -> Self {
+        let routes = &options.routes;
+        let hosts = Vec::from_iter(servers.iter().map(|server| server.address.as_str())).join(",");
+        let start_established = |route: Option<Route>| {
+            let (name, hosts) = (route.map_or_else(|| hosts.clone(), |route| route.to_string()), hosts.clone());
+            let locate = move || locate(route, hosts.clone());
+            (route, EstablishedClient::start(runtime, &name, &options.bin_dir(), locate))
+        };
+        let established = routes.iter().copied().map(Some).chain((!routes.is_empty()).then_some(None));
+        let established = established.map(start_established).collect();
+
         let histories = routes.iter().map(|&route| (route, RouteHistory::default())).collect();
-        let clients = Self { histories: Arc::new(Mutex::new(histories)) };
+        let clients = Self { histories: Arc::new(Mutex::new(histories)), established };
         for &route in routes {
             runtime.spawn(clients.clone().write_forever(route, writes.clone()));
         }
@@ -83,10 +104,27 @@ impl RouteClients {
         self.routes().into_iter().try_for_each(|route| self.check(route, since))
     }
 
+    /// Fails unless each established client has committed after `since`, except behind a route that is `stopped`.
+    pub fn check_established(&self, since: Instant, stopped: Option<Route>) -> Result<()> {
+        let mut running = self.established.iter().filter(|(route, _)| route.is_none() || *route != stopped);
+        running.try_for_each(|(_, client)| client.check(since))
+    }
+
     /// Returns the longest time without a commit through the route between `since` and now.
     pub fn longest_outage(&self, route: Route, since: Instant) -> Duration {
         longest_gap(since, self.histories()[&route].successes.iter().copied())
     }
+}
+
+async fn locate(route: Option<Route>, hosts: String) -> Result<String> {
+    Ok(match route {
+        None => format!("host={hosts} target_session_attrs=read-write"),
+        Some(Route::VirtualIp) => format!("host={VIRTUAL_IP}"),
+        Some(Route::Dns) => format!("host={}", timeout(CONNECT_TIMEOUT, resolve()).await??),
+        Some(Route::PgBouncer) => {
+            format!("host={} port={} dbname={}", network::address(ROUTING_NODE), pgbouncer::PORT, pgbouncer::ENTRIES[0])
+        }
+    })
 }
 
 async fn commit_through(route: Route, writes: &WriteClients) -> Result<()> {

@@ -61,7 +61,7 @@ unix_socket_dir = {home}
 auth_type = md5
 auth_file = {home}/userlist.txt
 pool_mode = transaction
-server_login_retry = 1
+server_login_retry = 0.1
 ; Detect a lost primary, so that clients do not hang.
 tcp_keepidle = 5
 tcp_keepintvl = 1

@@ -1,0 +1,78 @@
+//! Runs the HAProxy backends of `docs/how-to/route-clients.md`.
+
+use std::{fs, process::Command, time::Instant};
+
+use anyhow::{Result, ensure};
+use baton_lab::{postgresql::NAME, processes::TestChildProcess};
+use baton_system_tests::code_blocks::read_page;
+use baton_test_kit::poll::poll_until;
+use tokio::time::timeout;
+use tokio_postgres::NoTls;
+
+use crate::healing::{
+    fixture::{HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group},
+    routing::EstablishedClient,
+};
+
+/// The timeouts are too long to help a client.
+const FRONTENDS: &str = "defaults\n mode tcp\n timeout connect 2s\n timeout client 1h\n timeout server 1h\n\
+    frontend writes\n bind 127.0.0.1:5000\n default_backend orders\n\
+    frontend reads\n bind 127.0.0.1:5001\n default_backend orders-read\n";
+
+fn start_haproxy(group: &HealingGroup) -> Result<TestChildProcess> {
+    let page = read_page("how-to/route-clients.md");
+    let backends: String = page
+        .split("```")
+        .filter_map(|block| block.strip_prefix("text\n   backend"))
+        .map(|rest| format!("backend{rest}\n"))
+        .collect();
+    let backends = backends
+        .replace("10.0.0.11", &group.servers[0].address)
+        .replace("10.0.0.12", &group.servers[1].address)
+        .replace("/groups/orders/", &format!("/groups/{NAME}/"));
+
+    let file = group.cluster.directory().join("haproxy.cfg");
+    fs::write(&file, format!("{FRONTENDS}{backends}"))?;
+    let mut command = Command::new("/usr/sbin/haproxy");
+    command.arg("-f").arg(&file);
+    Ok(TestChildProcess::start(&group.registry, "haproxy", None, command, &file.with_extension("log"))?)
+}
+
+/// Waits until several readers in a row reach this server.
+fn wait_for_readers(group: &HealingGroup, host: usize) -> Result<()> {
+    let read = || async {
+        let (client, connection) = tokio_postgres::connect("host=127.0.0.1 port=5001 user=postgres", NoTls).await?;
+        tokio::spawn(connection);
+        anyhow::Ok(client.query_one("SELECT host(inet_server_addr())", &[]).await?.get::<_, String>(0))
+    };
+    poll_until(RECOVERY_TIMEOUT, "readers", || {
+        (0..4).try_for_each(|_| {
+            let address = group.runtime.block_on(async { timeout(RECOVERY_TIMEOUT / 10, read()).await })??;
+            ensure!(address == group.servers[host].address, "a reader has reached {address}");
+            Ok(())
+        })
+    })
+}
+
+#[test]
+fn haproxy_moves_writers_and_readers_off_a_lost_host() {
+    let options = HealingOptions::pair();
+    with_group(&options, |group| {
+        let _haproxy = start_haproxy(group)?;
+        let locate = || async { Ok("host=127.0.0.1 port=5000".to_owned()) };
+        let writer = EstablishedClient::start(&group.runtime, "HAProxy", &options.bin_dir(), locate);
+        let wait_for_writer = || {
+            let since = Instant::now();
+            poll_until(RECOVERY_TIMEOUT, "a commit", || writer.check(since))
+        };
+        wait_for_readers(group, 1)?;
+        wait_for_writer()?;
+
+        group.power_off(0)?;
+        wait_for_writer()?;
+        wait_for_readers(group, 1)?;
+
+        group.end_faults()?;
+        wait_for_readers(group, 0)
+    });
+}
