@@ -92,7 +92,8 @@ fn failover_frees_pgbouncer_clients_without_tcp_timeouts() {
             tokio::join!(client.batch_execute("SELECT pg_sleep(3600)"), connection).0
         });
         poll_until(RECOVERY_TIMEOUT, "a running query", || {
-            ensure!(group.query(0, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'")? == "1");
+            let running = "SELECT count(*) FROM pg_stat_activity WHERE query = 'SELECT pg_sleep(3600)'";
+            ensure!(group.query(0, running)? == "1");
             Ok(())
         })?;
 
