@@ -16,8 +16,8 @@ use crate::{
     state::{ReplicatedState, Run, RunPhase, TaskState, TaskStatus},
 };
 
-/// The time that orders and reports take.
-const PRECISION: TimeSpan = TimeSpan::from_secs(1);
+/// The time that orders and reports may take on busy hosts.
+const PRECISION: TimeSpan = TimeSpan::from_secs(3);
 
 /// A time without commits. `to` is `None` while its end is unknown.
 struct Interruption {

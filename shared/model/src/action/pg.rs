@@ -505,7 +505,8 @@ params! {
         pub hold_consumers: bool,
     }
     "pg.sync_slots", Mutating, level: 7, timeout: 60,
-        [UsesLocalServer, ConcernsStandby, CopiesSlots, LinuxOnly];
+        [UsesLocalServer, ConcernsStandby, CopiesSlots, LinuxOnly],
+        parameter_levels: &[(9, &["hold_consumers"])];
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
