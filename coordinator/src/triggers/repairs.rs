@@ -256,17 +256,18 @@ impl RepairMonitor {
         (is_silent || self.has_write_outage(name, group)).then_some(run)
     }
 
-    /// Below `synchronous.min`, no repair unblocks commits, but the run does when it puts its member back into service.
+    /// While a run works on a drained member, blocked commits need a repair only if another standby has failed. Below
+    /// `synchronous.min`, no repair unblocks them, but the run does when it puts its member back into service.
     fn can_end_write_outage(&self, name: &GroupName, group: &state::Group) -> bool {
         let members = self.sampler.replication(name);
         let is_primary_up = members.get(&group.primary).is_some_and(|own| own.status.role == ReplicationRole::Primary);
-        let standbys = members.iter().filter(|(member, own)| {
-            **member != group.primary && !group.standings.contains_key(*member) && own.problem.is_none()
-        });
+        let in_service =
+            members.iter().filter(|(member, _)| **member != group.primary && !group.standings.contains_key(*member));
+        let (healthy, failed): (Vec<_>, Vec<_>) = in_service.partition(|(_, own)| own.problem.is_none());
         let min = group.definition.replication.as_ref().map_or(0, |rule| usize::from(rule.synchronous.min));
 
         let needs_run = is_primary_up
-            && standbys.count() < min
+            && (failed.is_empty() || healthy.len() < min)
             && self.log.with(|replica| replica.state.awaits_drained_member(name));
         self.has_write_outage(name, group) && !needs_run
     }
