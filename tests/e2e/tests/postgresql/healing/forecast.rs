@@ -11,7 +11,7 @@ use self::{
     case::{Automation, Case, Degradation, Replication},
     comparison::{Comparison, compare},
 };
-use super::fixture::{HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
+use super::fixture::{HOSTS, HealingGroup, HealingOptions, MEMBERS, RECOVERY_TIMEOUT, with_group};
 
 mod case;
 mod comparison;
@@ -34,24 +34,35 @@ fn healthy_case(sites: &[&'static str], replication: Replication, loss: &'static
     Case { sites: sites.to_vec(), third_site: "north", replication, automation, degradation, loss }
 }
 
+/// Waits until the alert that contains `text` recommends a command that starts with `prefix`.
+fn wait_for_advice(group: &HealingGroup, text: &str, prefix: &str) -> Result<String> {
+    poll_until(RECOVERY_TIMEOUT, prefix, || {
+        let alert = wait_for_alert(group, text)?;
+        let command = alert["command"].as_str().filter(|command| command.starts_with(prefix));
+        command.map(str::to_owned).with_context(|| alert.to_string())
+    })
+}
+
 #[test]
 fn advice_after_loss_of_asynchronous_primary_restores_service() {
     let case = healthy_case(&["east"; 3], Replication::Asynchronous, "host");
     with_group(&case.options(), |group| {
+        // The target is the standby with the least lag in its last sample, which either of them can be.
         let forecast = case.prepare(group)?;
+        let expected = forecast["to"].as_str().context("the forecast has no target")?;
+        ensure!(forecast["command"] == format!("baton run {NAME} force --to {expected} --accept-data-loss"));
+
         case.cause_loss(group)?;
-        let advice = wait_for_alert(group, "no coordinator can reach pg1")?["command"].clone();
-        ensure!(advice == format!("baton plan {NAME} force --to a2"), "the alert recommends {advice}");
-        ensure!(forecast["command"] == format!("baton run {NAME} force --to a2 --accept-data-loss"), "{forecast}");
-        let refusal = group.run("failover", &["--to", "a2"]).err().context("there is no proof")?.to_string();
-        ensure!(refusal.contains("Nothing was stopped") && refusal.contains("force --to a2"), "{refusal}");
-        group.run("force", &["--to", "a2", &format!("--accept-data-loss={NAME}")])?;
-        ensure!(group.clients.wait_for_commit(std::time::Instant::now(), RECOVERY_TIMEOUT)? == 1, "a2 does not commit");
+        let advice = wait_for_advice(group, "no coordinator can reach pg1", &format!("baton plan {NAME} force --to"))?;
+        let host = MEMBERS.iter().position(|member| advice.ends_with(member)).context("the advice has no target")?;
+        let refusal = group.run("failover", &["--to", MEMBERS[host]]).err().context("there is no proof")?.to_string();
+        ensure!(refusal.contains("Nothing was stopped") && refusal.contains("force --to"), "{refusal}");
+        group.run("force", &["--to", MEMBERS[host], &format!("--accept-data-loss={NAME}")])?;
+        ensure!(group.clients.wait_for_commit(std::time::Instant::now(), RECOVERY_TIMEOUT)? == host, "{advice}");
         ensure!(wait_for_alert(group, "a1 is detached")?["command"].is_null(), "an unreachable member cannot rejoin");
+
         group.boot(0)?;
-        let rejoin = poll_until(RECOVERY_TIMEOUT, "advice to rejoin", || {
-            Ok(wait_for_alert(group, "a1 is detached")?["command"].as_str().context("no command")?.to_owned())
-        })?;
+        let rejoin = wait_for_advice(group, "a1 is detached", &format!("baton run {NAME} rejoin"))?;
         let rejoin = rejoin.replace("--accept-data-loss", &format!("--accept-data-loss={NAME}"));
         group.command(&rejoin.split(' ').skip(1).chain(["--yes"]).collect::<Vec<_>>()).map(drop)
     });
