@@ -568,3 +568,11 @@ async fn server_with_partial_wal_record_becomes_standby_without_rewind() {
     pair.b.run("INSERT INTO t VALUES (0)").await.expect("it takes writes");
     pair.b.wait_for_standbys(1).await.expect("the old primary has that write");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn consumers_that_cannot_be_checked_count_as_ahead() {
+    let agent = CrashableAgent::new();
+    agent.next_run();
+    let params = json!({ "server": { "data": "/nonexistent", "service": "none" }, "slots": ["audit"] });
+    assert_eq!(agent.perform("1", "pg.check_consumers", &params).await.data, json!({ "slots": ["audit"] }));
+}

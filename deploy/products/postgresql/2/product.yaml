@@ -341,7 +341,7 @@ cases:
             on: new.database
             on_failure: continue
             timeout: 10s
-            pg.check_consumers: { has_synchronous_wal: "${!accepted_data_loss}" }
+            pg.check_consumers: { has_synchronous_wal: "${!accepted_data_loss}", slots: "${vars.permanent_slots}" }
             keep: consumers_ahead
   - when: vars.hold_consumers
     defaults:

@@ -424,6 +424,9 @@ params! {
         /// cannot be ahead. Default: false.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub has_synchronous_wal: bool,
+        /// The slots to register if the server does not respond. Default: the check fails.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub slots: Vec<String>,
         /// Registers an empty list, because an operator has checked the consumers. Default: false.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub confirmed: bool,

@@ -80,10 +80,20 @@ async fn check_consumers(params: &PgCheckConsumersParams, context: &ActionContex
         ));
     }
 
-    let (server, status) = find_and_inspect(&params.server, context).await?;
-    let have_waited = params.has_synchronous_wal && are_held(&server);
-    let session = open_session(&server, &status, context).await?;
-    let slots: Vec<String> = session.row(CONSUMERS_QUERY, &[&have_waited]).await?.get(0);
+    let list = async {
+        let (server, status) = find_and_inspect(&params.server, context).await?;
+        let have_waited = params.has_synchronous_wal && are_held(&server);
+        let session = open_session(&server, &status, context).await?;
+        Ok::<Vec<String>, Fault>(session.row(CONSUMERS_QUERY, &[&have_waited]).await?.get(0))
+    };
+    let no_response = |_| Err(Fault::new(btn::PG_LOCAL_CONNECTION, "the server does not respond", ""));
+    let slots = match tokio::time::timeout(context.time_left() / 2, list).await.unwrap_or_else(no_response) {
+        Err(fault) if !params.slots.is_empty() => {
+            context.output().line(format!("Cannot check the consumers, so each of them counts: {fault}"));
+            params.slots.clone()
+        }
+        listed => listed?,
+    };
 
     // An empty result keeps the list of an earlier failover.
     Ok(match slots.is_empty() {
