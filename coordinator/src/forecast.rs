@@ -302,7 +302,8 @@ impl Loss<'_> {
             let tried = self.plan(runbook, to.clone(), false).and_then(try_plan);
             let tried = tried.or_else(|reason| {
                 // The runbook may do without a proof once an operator accepts the loss.
-                let lossy = self.plan(runbook, to, true).ok().filter(|plan| policy.is_none() && plan.loses_data);
+                let lossy = self.plan(runbook, to, true).ok().filter(|_| policy.is_none());
+                let lossy = lossy.filter(|plan| plan.loses_data || plan.overrides.contains_key("detached"));
                 let (outcome, is_ready) = try_plan(lossy.ok_or_else(|| reason.clone())?)?;
                 let reason = match outcome.reason.clone() {
                     Some(own) if group.is_fenced_by_standbys() && outcome.command.is_some() => {

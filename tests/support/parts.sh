@@ -99,6 +99,8 @@ endurance() { BATON_MINUTES=${BATON_MINUTES:-60} run_tests 'test(/::endurance::/
 
 moves() { BATON_MOVES=50 run_tests 'binary(real) & test(/^long::postgresql::/)'; }
 
+mysql() { BATON_MOVES=${BATON_MOVES:-50} run_tests 'test(/^mysql_hosts::random_faults::/)' --success-output final; }
+
 pgbouncer() { run_tests 'binary(real) & test(/^pgbouncer::long::/)' --success-output final; }
 
 # Prints each round as it finishes. BATON_SEED=NUMBER replays the faults of an earlier one. An extra 25% of failovers

@@ -16,6 +16,7 @@ mod fence;
 pub mod file;
 pub mod http;
 pub mod mssql;
+pub mod mysql;
 pub mod poll;
 pub mod pg;
 pub mod pgbouncer;

@@ -4,14 +4,14 @@
 //! to react. A check that could not be performed never counts as "not running".
 
 use baton_model::{
-    action::{pgbouncer::PgBouncerRouteParams, sql::SqlQueryParams, wait},
+    action::{mysql::MySqlProbe, pgbouncer::PgBouncerRouteParams, sql::SqlQueryParams, wait},
     group::ComponentProbe,
     outcome::Fault,
     policy::{PolicyRequirement, probe_actions},
 };
 
 use crate::{
-    action::{ActionContext, HostAction, bind, pgbouncer},
+    action::{ActionContext, HostAction, bind, mysql, pgbouncer},
     host::resources::is_out_of_files,
     policy::policy_requirements,
 };
@@ -93,6 +93,7 @@ enum HealthProbeKind {
     VirtualIp(VirtualIpMonitor),
     DnsRecord(Box<dyn HostAction>),
     PgBouncer(Box<PgBouncerRouteParams>),
+    MySql(Box<MySqlProbe>),
     List(ProbeList),
 }
 
@@ -115,6 +116,7 @@ impl HealthProbe {
             ComponentProbe::VirtualIp(probe) => HealthProbeKind::VirtualIp(VirtualIpMonitor::new(&probe.address)?),
             ComponentProbe::DnsRecord(_) => HealthProbeKind::DnsRecord(actions.remove(0)),
             ComponentProbe::Pgbouncer(route) => HealthProbeKind::PgBouncer(route.clone()),
+            ComponentProbe::Mysql(probe) => HealthProbeKind::MySql(probe.clone()),
             ComponentProbe::All(list) => HealthProbeKind::List(ProbeList::new(list, list.len())?),
             ComponentProbe::Any(list) => HealthProbeKind::List(ProbeList::new(list, 1)?),
         };
@@ -149,6 +151,7 @@ impl HealthProbe {
             (Ok(()), HealthProbeKind::Process(process)) => process.check().await,
             (Ok(()), HealthProbeKind::Program(program)) => program.check(context).await,
             (Ok(()), HealthProbeKind::Endpoint(endpoint)) => endpoint.check(context).await,
+            (Ok(()), HealthProbeKind::MySql(params)) => mysql::probe(params, context).await,
             (Ok(()), HealthProbeKind::List(list)) => list.check(context).await,
             (Ok(()), HealthProbeKind::Query(query)) => query::check(query, context).await,
             (Ok(()), HealthProbeKind::VirtualIp(address)) => {
@@ -206,6 +209,7 @@ impl HealthProbe {
             | HealthProbeKind::Query(_)
             | HealthProbeKind::DnsRecord(_)
             | HealthProbeKind::PgBouncer(_)
+            | HealthProbeKind::MySql(_)
             | HealthProbeKind::List(_)
             | HealthProbeKind::VirtualIp(_) => std::future::pending().await,
         }

@@ -13,7 +13,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use baton_model::{
-    action::{Action, pg::PgServer},
+    action::{Action, mysql::MySqlServer, pg::PgServer},
     assignment::{AssignedComponent, GROUPS_MAX, HostRole, LeaseSuspension, RoleAssignment, RoleAssignmentList},
     group::Lease,
     ids::GroupName,
@@ -142,13 +142,13 @@ pub fn is_former(assignment: &RoleAssignment) -> bool {
 }
 
 /// Whether the component can count as stopped while its process still runs, for example as a read-only replica. This is
-/// the case if its stop action defines "stopped" in its own way. `pg.stop` does so, and so does a command that has an
+/// the case if its stop action defines "stopped" in its own way. `pg.stop` and `mysql.stop` do so, and so does a command that has an
 /// `unless` or `creates` parameter.
 pub fn may_serve_stopped(component: &AssignedComponent) -> bool {
     let stop = component.stop.as_ref().and_then(|stop| Action::parse(&stop.action, &stop.params).ok());
     match stop {
         Some(Action::ExecRun(run)) => run.unless.is_some() || run.creates.is_some(),
-        Some(Action::PgStop(_)) => true,
+        Some(Action::PgStop(_) | Action::MySqlStop(_)) => true,
         _ => false,
     }
 }
@@ -158,6 +158,14 @@ pub fn may_serve_stopped(component: &AssignedComponent) -> bool {
 pub fn server_of(component: &AssignedComponent) -> Option<PgServer> {
     match component.stop.as_ref().and_then(|stop| Action::parse(&stop.action, &stop.params).ok()) {
         Some(Action::PgStop(stop)) => Some(stop.server),
+        _ => None,
+    }
+}
+
+/// Returns the component's MariaDB or MySQL server, if its stop action is `mysql.stop`.
+pub fn mysql_server_of(component: &AssignedComponent) -> Option<MySqlServer> {
+    match component.stop.as_ref().and_then(|stop| Action::parse(&stop.action, &stop.params).ok()) {
+        Some(Action::MySqlStop(stop)) => Some(stop.server),
         _ => None,
     }
 }

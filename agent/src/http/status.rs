@@ -8,8 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use baton_model::{
-    action::pg::PgServer,
-    assignment::{HostRole, RoleAssignment},
+    assignment::{AssignedComponent, HostRole, RoleAssignment},
     ids::HostName,
     time::{Moment, TimeSpan},
 };
@@ -18,8 +17,8 @@ use baton_web::{HostRoleProvider, UNCONFIRMED_MAX};
 use tokio::sync::Semaphore;
 
 use crate::{
-    action::pg::check_readable,
-    assignments::{is_former, server_of},
+    action::{mysql, pg},
+    assignments::{is_former, mysql_server_of, server_of},
     host::postmaster::LocalPgServer,
     http::metrics::AgentMetrics,
     runner::ActionRunner,
@@ -29,9 +28,9 @@ use crate::{
 /// Timeout for reading a PostgreSQL server's files.
 const FILE_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Below the HTTP server's own timeout, so that the response has a reason.
-const READABLE_TIMEOUT: Duration = Duration::from_millis(1800);
-/// Anyone can send a request, and each check of a standby takes one of the server's connections.
-const READABLE_CHECKS_MAX: usize = 2;
+const LOGIN_TIMEOUT: Duration = Duration::from_millis(1800);
+/// Anyone can send a request, and each login takes one of the server's connections.
+const LOGINS_MAX: usize = 2;
 
 /// Serves the HTTP status endpoints from this host's state.
 pub struct HttpStatusSource {
@@ -41,7 +40,7 @@ pub struct HttpStatusSource {
     clock: Arc<dyn Clock>,
     metrics: Option<AgentMetrics>,
     runner: ActionRunner,
-    readable_checks: Semaphore,
+    logins: Semaphore,
 }
 
 impl HttpStatusSource {
@@ -54,19 +53,22 @@ impl HttpStatusSource {
         metrics: Option<AgentMetrics>,
         runner: ActionRunner,
     ) -> Arc<Self> {
-        let readable_checks = Semaphore::new(READABLE_CHECKS_MAX);
-        Arc::new(Self { host_state, host, confirmations, clock, metrics, runner, readable_checks })
+        let logins = Semaphore::new(LOGINS_MAX);
+        Arc::new(Self { host_state, host, confirmations, clock, metrics, runner, logins })
     }
 
-    /// The group's PostgreSQL servers on this host. `purpose` completes the error if there is none.
-    fn servers_of(&self, group: &str, purpose: &str) -> Result<Vec<PgServer>, String> {
-        let servers: Vec<PgServer> = self.host_state.read(|state, _| {
+    /// The group's components on this host that are database servers. `purpose` completes the error if there is none.
+    fn servers_of(&self, group: &str, purpose: &str) -> Result<Vec<AssignedComponent>, String> {
+        let is_server = |own: &&AssignedComponent| server_of(own).is_some() || mysql_server_of(own).is_some();
+        let servers: Vec<AssignedComponent> = self.host_state.read(|state, _| {
             let assignment = state.assigned().list.iter().find(|of| of.group.as_str() == group);
             let components = assignment.into_iter().flat_map(|of| &of.components);
-            components.filter(|watched| watched.exclusive).filter_map(server_of).collect()
+            components.filter(|watched| watched.exclusive).filter(is_server).cloned().collect()
         });
         match servers.is_empty() {
-            true => Err(format!("cannot check for {purpose}: no exclusive component on this host uses pg.stop")),
+            true => Err(format!(
+                "cannot check for {purpose}: no exclusive component on this host uses pg.stop or mysql.stop"
+            )),
             false => Ok(servers),
         }
     }
@@ -138,10 +140,14 @@ impl HostRoleProvider for HttpStatusSource {
         })
     }
 
-    /// Checks that the database is writable by inspecting only its files and processes. A load balancer health check
-    /// must not cause a database login.
+    /// PostgreSQL's files and processes show whether it is writable. MariaDB and MySQL need a login.
     async fn check_writable(&self, group: &str) -> Result<(), String> {
-        for location in &self.servers_of(group, "writability")? {
+        let servers = self.servers_of(group, "writability")?;
+        for server in servers.iter().filter_map(mysql_server_of) {
+            let _permit = self.logins.acquire().await.map_err(|error| error.to_string())?;
+            mysql::check_writable(&server, &self.runner.context(LOGIN_TIMEOUT)).await?;
+        }
+        for location in &Vec::from_iter(servers.iter().filter_map(server_of)) {
             let server = LocalPgServer::find(location, FILE_READ_TIMEOUT).await.map_err(|fault| fault.message)?;
             let status = server.inspect(FILE_READ_TIMEOUT).await.map_err(|fault| fault.message)?;
             if !status.accepts_writes() {
@@ -159,10 +165,14 @@ impl HostRoleProvider for HttpStatusSource {
             return Err("the member is out of service for maintenance".to_owned());
         }
 
-        let _permit = self.readable_checks.acquire().await.map_err(|error| error.to_string())?;
+        let _permit = self.logins.acquire().await.map_err(|error| error.to_string())?;
+        let servers = self.servers_of(group, "readability")?;
+        for server in servers.iter().filter_map(mysql_server_of) {
+            mysql::check_readable(&server, max_lag, &self.runner.context(LOGIN_TIMEOUT)).await?;
+        }
         let max_lag = TimeSpan(max_lag.as_millis().try_into().unwrap_or(u64::MAX));
-        for location in &self.servers_of(group, "readability")? {
-            check_readable(location, max_lag, &self.runner.context(READABLE_TIMEOUT)).await?;
+        for location in servers.iter().filter_map(server_of) {
+            pg::check_readable(&location, max_lag, &self.runner.context(LOGIN_TIMEOUT)).await?;
         }
         Ok(())
     }

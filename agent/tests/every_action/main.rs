@@ -55,6 +55,7 @@ mod groups;
 mod http;
 mod agent_process;
 mod logical;
+mod mysql;
 mod pg;
 mod pg_commits;
 mod pg_leftovers;
@@ -83,6 +84,7 @@ fn tested_action_names() -> Vec<&'static str> {
         groups::ROWS,
         http::ROWS,
         logical::ROWS,
+        mysql::ROWS,
         pg::ROWS,
         pg_rehearse::ROWS,
         pgbouncer::ROWS,

@@ -20,7 +20,7 @@ mod availability_group;
 mod draft;
 mod log_shipping;
 mod login;
-mod mariadb;
+mod mysql;
 mod postgresql;
 mod replication;
 mod slony;
@@ -32,7 +32,7 @@ use replication::ReplicationDiscovery;
 
 /// Inspect hosts, and write a group file and their policies
 ///
-/// The agents discover the primary and the database's settings, for PostgreSQL, SQL Server, Slony-I and MariaDB. The
+/// The agents discover the primary and the database's settings, for PostgreSQL, SQL Server, Slony-I, MariaDB and MySQL. The
 /// file lists the other required settings for you to fill in. Applies nothing and overwrites no file. Requires the
 /// admin role, and "discovery = true" in each host's policy.
 ///

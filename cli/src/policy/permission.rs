@@ -85,6 +85,7 @@ pub(super) fn list_permissions(action: &Action) -> Vec<Permission> {
         RunTimeRequirement::FilePattern(pattern) => Permission::FilePattern(pattern),
         RunTimeRequirement::Directory(path) => Permission::Directory(path),
         RunTimeRequirement::ServerDirectory(path) => Permission::ServerDirectory(path),
+        RunTimeRequirement::Process(name) => Permission::ProcessName(name.to_owned()),
         RunTimeRequirement::UnnamedProcesses => Permission::UnnamedProcesses,
     });
     listed.filter_map(declared).chain(at_run_time).collect()

@@ -149,6 +149,7 @@ fn plan_shipped_failover(product: &str) -> PlanView {
         facts: Default::default(),
         member_statuses: Default::default(),
         dependencies: Default::default(),
+        primary_settings: None,
     };
     let request = PlanRequest {
         runbook: runbook.name.clone(),

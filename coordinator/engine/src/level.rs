@@ -423,6 +423,9 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(9), "state.runs.*.replication.replicas.*.is_replaying"),
     (FeatureLevel(9), "command[command=define_group].definition.replication.fencing=standbys"),
     (FeatureLevel(9), "state.groups.*.definition.replication.fencing=standbys"),
+    (FeatureLevel(9), "command[command=record_sample].sampled.progress.differs_since"),
+    (FeatureLevel(9), "state.groups.*.samples.*.*.latest.progress.differs_since"),
+    (FeatureLevel(9), "state.groups.*.samples.*.*.as_primary.progress.differs_since"),
 ];
 
 /// Returns the feature level required to apply this proposal.

@@ -23,6 +23,7 @@ impl GroupPlanningState {
     /// The state of a group that has just been created.
     pub fn initial(group: &Group) -> Self {
         Self {
+            primary_settings: None,
             primary: group.primary.clone(),
             epoch: Epoch(1),
             revision: 1,

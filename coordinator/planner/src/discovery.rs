@@ -7,15 +7,20 @@ use baton_model::{
     action::{
         ActionParams as _,
         exec::ExecCheckParams,
+        mysql::{MySqlServer, MySqlStateParams},
         sql::{Connection, SqlQueryParams},
     },
+    database::mysql::MySqlFlavor,
     outcome::Fault,
     text::{TextSegment, TextWithSecrets},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-pub const MARIADB_CLIENT: &str = "/usr/bin/mariadb";
+/// The path of the client program.
+pub fn mysql_client(flavor: MySqlFlavor, bin_dir: Option<&str>) -> String {
+    format!("{}/{}", bin_dir.unwrap_or("/usr/bin"), flavor.pick("mariadb", "mysql"))
+}
 
 /// The data of the query's action, or the reason why the host could not run it.
 pub type DiscoveryQueryResult = Result<Value, Fault>;
@@ -28,6 +33,15 @@ pub enum DiscoveryQuery {
         query: CatalogQuery,
     },
     /// Reads the settings and the replication status. Without `port`, the client's option files decide.
+    MySqlState {
+        flavor: MySqlFlavor,
+        bin_dir: Option<String>,
+        host: String,
+        port: Option<u16>,
+        user: String,
+        secret: String,
+    },
+    /// The same for MariaDB, as earlier releases of `baton` ask for it.
     MariaDb {
         host: String,
         port: Option<u16>,
@@ -74,8 +88,24 @@ impl DiscoveryQuery {
                 SqlQueryParams::SPEC.name,
                 json!({ "connection": connection, "sql": query.text(), "rows_max": u32::MAX }),
             ),
+            Self::MySqlState { flavor, bin_dir, host, port, user, secret } => {
+                let server = MySqlServer {
+                    flavor: *flavor,
+                    client: mysql_client(*flavor, bin_dir.as_deref()),
+                    host: host.clone(),
+                    port: *port,
+                    user: user.clone(),
+                    password: secret_reference(secret),
+                    environment: Default::default(),
+                };
+                (
+                    MySqlStateParams::SPEC.name,
+                    json!(MySqlStateParams { server, tables: false, servers: Vec::new(), expect: None }),
+                )
+            }
             Self::MariaDb { host, port, user, secret } => {
-                let mut argv = vec![MARIADB_CLIENT.to_owned(), format!("--host={host}"), format!("--user={user}")];
+                let mut argv =
+                    vec![mysql_client(MySqlFlavor::MariaDb, None), format!("--host={host}"), format!("--user={user}")];
                 argv.extend(port.map(|port| format!("--port={port}")));
                 argv.extend(["--connect-timeout=3", "--vertical"].map(str::to_owned));
                 let environment = json!({ "MYSQL_PWD": secret_reference(secret) });

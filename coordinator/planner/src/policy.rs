@@ -108,5 +108,6 @@ fn state_with_primary(primary: &MemberName) -> GroupPlanningState {
         facts: BTreeMap::new(),
         member_statuses: BTreeMap::new(),
         dependencies: Default::default(),
+        primary_settings: None,
     }
 }

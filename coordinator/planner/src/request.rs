@@ -44,6 +44,8 @@ pub struct GroupPlanningState {
     /// Members that are not usable standbys, with their status: `detached` or `lost`.
     pub member_statuses: BTreeMap<MemberName, MemberUnavailableReason>,
     pub dependencies: DependencyPrimaries,
+    /// The database settings that move with the role, as last sampled on a primary.
+    pub primary_settings: Option<Value>,
 }
 
 /// Parses the inputs according to their declared types. Reports all errors at once.

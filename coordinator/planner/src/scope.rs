@@ -3,7 +3,7 @@
 //!
 //! | name | contents |
 //! | --- | --- |
-//! | `group` | `name`, `primary`, `epoch`, `members` (by name), `others` (every member but the primary) |
+//! | `group` | `name`, `primary`, `epoch`, `members` (by name), `others` (every member but the primary), `primary_settings` |
 //! | `old`, `new` | a member: `name`, `site`, `vars`, `hosts` (role → list), and each role's first host by role name |
 //! | `host` | the task's host: `name`, `address`, `site`, `member`, `vars` |
 //! | `accepted_data_loss` | whether an operator accepted data loss for this run |
@@ -18,6 +18,7 @@ use baton_model::{
     expression::ExpressionScope,
     group::{DEPENDENCIES, Group},
     ids::{HostName, MemberName},
+    plan::RunbookKind,
     runbook::{Runbook, RunbookInputType},
 };
 use serde_json::{Map, Value, json};
@@ -34,6 +35,11 @@ pub(crate) fn runbook_scope(
     let mut vars: Map<String, Value> = runbook.vars.clone().into_iter().collect();
     vars.extend(group.vars.clone());
     let mut scope = group_scope(group, group_state, vars);
+    // A planned move can ask the primary, and its digest must not change with the first sample.
+    let settings = group_state.primary_settings.clone().filter(|_| runbook.kind != RunbookKind::Planned);
+    if let Some((settings, value)) = settings.zip(scope.get_mut("group")) {
+        value["primary_settings"] = settings;
+    }
     scope.insert("old".to_owned(), member(group, &group_state.primary));
     if let Some(new) = new {
         scope.insert("new".to_owned(), member(group, new));

@@ -149,8 +149,8 @@ const PROBE_LISTS_LEVEL: FeatureLevel = FeatureLevel(9);
 const REHEARSAL_LEVEL: FeatureLevel = FeatureLevel(8);
 
 fn has_level_9_key(component: &YamlEntry) -> bool {
-    let is_list = |probe: &YamlNode| probe.entry("all").or(probe.entry("any")).is_some();
-    component.node.entry("serves_clients").is_some() || component.node.get("probe").is_some_and(is_list)
+    let is_new = |probe: &YamlNode| ["all", "any", "mysql"].iter().any(|kind| probe.entry(kind).is_some());
+    component.node.entry("serves_clients").is_some() || component.node.get("probe").is_some_and(is_new)
 }
 
 fn is_route_syntax(entry: &YamlEntry) -> bool {

@@ -55,6 +55,7 @@ impl OperatorApi {
             DiscoveryQuery::Sql { connection, query } => {
                 format!("{query:?} on {}:{}/{}", connection.host, connection.port(), connection.database)
             }
+            DiscoveryQuery::MySqlState { flavor, host, .. } => format!("{}'s settings on {host}", flavor.name()),
             DiscoveryQuery::MariaDb { host, .. } => format!("MariaDB's settings on {host}"),
         };
         tracing::info!(who = %actor, %host, query, "running a discovery query");

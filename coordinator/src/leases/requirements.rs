@@ -89,6 +89,7 @@ runbooks: { move: move.yaml }
             facts: BTreeMap::new(),
             member_statuses: BTreeMap::new(),
             dependencies: Default::default(),
+            primary_settings: None,
         };
         let hosts = hosts_with_no_stricter_requirements(&group(FILE), &group(&FILE.replace(old, new)), &situation);
         hosts.iter().map(HostName::as_str).collect::<Vec<_>>().join(" ")

@@ -290,6 +290,7 @@ pub fn situation_of(group: &state::Group) -> GroupPlanningState {
         facts: group.facts.clone(),
         member_statuses: group.standings.iter().map(status).collect(),
         dependencies: Default::default(),
+        primary_settings: baton_model::database::last_primary_settings(&group.samples),
     }
 }
 

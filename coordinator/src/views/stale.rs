@@ -61,6 +61,7 @@ fn without_sample(known: MemberReplicationStatus, is_primary: bool) -> MemberRep
         problem,
         blocked_commits: None,
         cannot_commit: None,
+        asynchronous_fallback: None,
         cannot_follow: None,
         blocked_log_truncation: None,
         archive_failure: None,

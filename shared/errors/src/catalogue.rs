@@ -35,6 +35,7 @@ const SUBJECT_FILES: &[(&str, &str)] = subject_files![
     "network",
     "windows",
     "postgresql",
+    "mysql",
     "sql",
     "sql-server",
     "availability-groups",

@@ -176,6 +176,21 @@ actions! { $
     ReplicaPromote(replica::ReplicaPromoteParams),
     ReplicaForcePromote(replica::ReplicaForcePromoteParams),
     ReplicaSetSynchronous(replica::ReplicaSetSynchronousParams),
+    MySqlState(mysql::MySqlStateParams),
+    MySqlReadOptions(mysql::MySqlReadOptionsParams),
+    MySqlStop(mysql::MySqlStopParams),
+    MySqlEndSessions(mysql::MySqlEndSessionsParams),
+    MySqlStart(mysql::MySqlStartParams),
+    MySqlPromote(mysql::MySqlPromoteParams),
+    MySqlFollow(mysql::MySqlFollowParams),
+    MySqlWaitForSource(mysql::MySqlWaitForSourceParams),
+    MySqlCatchUp(mysql::MySqlCatchUpParams),
+    MySqlSaveEvents(mysql::MySqlSaveEventsParams),
+    MySqlDisableEvents(mysql::MySqlDisableEventsParams),
+    MySqlRestoreEvents(mysql::MySqlRestoreEventsParams),
+    MySqlChooseRejoin(mysql::MySqlChooseRejoinParams),
+    MySqlDisconnect(mysql::MySqlDisconnectParams),
+    MySqlClone(mysql::MySqlCloneParams),
     MssqlAgSynchronized(mssql::AgSynchronizedParams),
     MssqlAgRole(mssql::AgRoleParams),
     MssqlAgSample(mssql::AgSampleParams),
@@ -214,6 +229,7 @@ pub mod file;
 pub mod host;
 pub mod http;
 pub mod mssql;
+pub mod mysql;
 pub mod pg;
 pub mod pgbouncer;
 pub mod process;

@@ -163,7 +163,7 @@ mod asked {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         route_probe: Option<ComponentProbe>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        list_probe: Option<ComponentProbe>,
+        newer_probe: Option<ComponentProbe>,
     }
 
     pub fn serialize<S: Serializer>(probe: &Result<ComponentProbe, Fault>, serializer: S) -> Result<S::Ok, S::Error> {
@@ -173,26 +173,26 @@ mod asked {
             _ => None,
         };
         let is_route = matches!(probe, Ok(ComponentProbe::DnsRecord(_) | ComponentProbe::Pgbouncer(_)));
-        let is_list = matches!(probe, Ok(ComponentProbe::All(_) | ComponentProbe::Any(_)));
+        let is_newer = matches!(probe, Ok(ComponentProbe::All(_) | ComponentProbe::Any(_) | ComponentProbe::Mysql(_)));
         let mut hide = |message: &str| {
             let too_old = Fault::new(btn::ORDER_NOT_UNDERSTOOD, message, "Upgrade baton-agent on this host.");
             std::mem::replace(&mut probe, Err(too_old)).ok()
         };
-        let (route_probe, list_probe) = match (is_route, is_list) {
+        let (route_probe, newer_probe) = match (is_route, is_newer) {
             (true, _) => (hide("this agent is too old for the probe, and for the steps that restore the route."), None),
             (_, true) => (None, hide("this agent is too old for the probe.")),
             _ => (None, None),
         };
-        SerializedProbe { probe, stopped, route_probe, list_probe }.serialize(serializer)
+        SerializedProbe { probe, stopped, route_probe, newer_probe }.serialize(serializer)
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Result<ComponentProbe, Fault>, D::Error> {
-        let SerializedProbe { mut probe, stopped, route_probe, list_probe } =
+        let SerializedProbe { mut probe, stopped, route_probe, newer_probe } =
             SerializedProbe::deserialize(deserializer)?;
         if let Ok(ComponentProbe::Command(command)) = &mut probe {
             command.stopped = stopped;
         }
-        Ok(route_probe.or(list_probe).map_or(probe, Ok))
+        Ok(route_probe.or(newer_probe).map_or(probe, Ok))
     }
 }
 

@@ -1,8 +1,7 @@
 //! The interface to a replication technology. Only these modules know what a database's samples look like; everything
 //! else asks a [`Database`].
 //!
-//! An action names its database in its spec. A sample with a `healthy` key uses the group file's expressions instead,
-//! as MariaDB does.
+//! An action names its database in its spec. A sample with a `healthy` key uses the group file's expressions instead.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
-    data_loss::{DataLossEstimate, FailoverHosts, HostSamples},
+    data_loss::{DataLossEstimate, FailoverHosts, GroupSamples, HostSamples},
     group::HostSampleDefinition,
     ids::{HostName, SampleName},
     outcome::Fault,
@@ -24,6 +23,7 @@ use crate::{
 
 mod availability_group;
 mod expressions;
+pub mod mysql;
 mod postgresql;
 mod reported;
 
@@ -37,7 +37,7 @@ pub use postgresql::{
 pub use reported::Reported;
 
 /// The databases that recognize their own samples. A stored sample does not name the action that produced it.
-pub(crate) const SELF_DESCRIBING: [&dyn Database; 2] = [&PostgreSql, &AvailabilityGroup];
+pub(crate) const SELF_DESCRIBING: [&dyn Database; 3] = [&PostgreSql, &AvailabilityGroup, &mysql::MySql];
 
 pub trait Database: Debug + Send + Sync {
     fn rules(&self) -> DatabaseRules;
@@ -61,11 +61,25 @@ pub trait Database: Debug + Send + Sync {
         None
     }
 
+    /// Returns the settings in a primary's result that its successor must take over.
+    fn primary_settings(&self, _data: &Value) -> Option<Value> {
+        None
+    }
+
     /// Adds to a result what the server has forgotten since `previous`, its last result as primary.
     fn carry_over(&self, _data: &mut Value, _previous: Option<&Value>) {}
 
     /// Drops the least useful parts of a result that is too large to store.
     fn shrink(&self, _data: &mut Value) {}
+}
+
+/// Returns the settings that move with the role, from the newest stored sample of a primary.
+pub fn last_primary_settings(samples: &GroupSamples) -> Option<Value> {
+    let of_primaries = samples.values().flat_map(BTreeMap::values).filter_map(HostSamples::primary);
+    let settings = of_primaries.filter_map(|sample| {
+        Some((sample.seen, SELF_DESCRIBING.iter().find_map(|database| database.primary_settings(&sample.data))?))
+    });
+    settings.max_by_key(|(seen, _)| *seen).map(|(_, settings)| settings)
 }
 
 impl dyn Database {
@@ -83,6 +97,8 @@ pub struct DatabaseRules {
     pub identifies_primary: bool,
     /// The reported lag keeps growing while the primary is down.
     pub lag_is_age: bool,
+    /// Schema changes replicate, so a standby may have a newer schema than the primary's last sample.
+    pub replicates_schema: bool,
     /// A delayed standby is not ready. False for log shipping, which is always delayed and has its own limit.
     pub delay_blocks_promotion: bool,
     /// Commits block while a synchronous standby is disconnected, so it misses no writes. SQL Server resumes commits
@@ -121,6 +137,8 @@ pub struct ServerReport {
     /// As primary, the server responds but cannot commit for another reason.
     pub cannot_commit: Option<String>,
     pub unprotected_commits: Option<UnprotectedCommits>,
+    /// The server has stopped waiting for its synchronous standbys by itself.
+    pub asynchronous_fallback: Option<String>,
     /// This standby could not serve after its promotion, however well it replicates.
     pub cannot_take_over: Option<String>,
     /// Describes a database that works on the primary, but would not on this standby. That prevents no failover.

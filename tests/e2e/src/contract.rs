@@ -1,7 +1,7 @@
 //! The contract of all products: after a planned move, a failover or an abort, the commands that status recommends
 //! bring the group back to protected, and a further move succeeds. Once the role is back, so are all settings.
 //!
-//! The lab's group has two members, the first of which is primary, and no automatic failover.
+//! The lab's group has two or more members, the first of which is primary, and no automatic failover.
 
 use std::{
     collections::BTreeMap,
@@ -143,18 +143,18 @@ pub async fn check(lab: &mut impl ProductLab, case: Case) -> Result<()> {
                 RecordedForecast::wait_for_data_loss(lab.cluster(), lab.group(), row, lab.may_lose_data(loss))?;
             lab.lose(0, loss).await?;
             forecast.check_event(lab.cluster())?;
+            primary = find_primary(lab)?;
             lab.restart(0, loss).await?;
             restore_protection(lab, primary).await?;
         }
         Case::ReturnedStandby => {
             lab.lose(1, Loss::Host).await?;
-            promote_last_member(lab, 1).await?;
+            primary = lose_primary_while_down(lab, 0, 1).await?;
         }
         Case::ReturnedPrimary => {
             lab.lose(0, Loss::Host).await?;
-            fail_over_as_forecast(lab, 1)?;
-            primary = 0;
-            promote_last_member(lab, primary).await?;
+            let successor = fail_over_as_forecast(lab, 0)?;
+            primary = lose_primary_while_down(lab, successor, 0).await?;
         }
         Case::AbortsAfterTransfer => primary = abort_at_each_stage(lab).await?,
         Case::StoppedServices => return stopped_services::check(lab).await,
@@ -164,8 +164,18 @@ pub async fn check(lab: &mut impl ProductLab, case: Case) -> Result<()> {
         }
     }
 
-    move_to(lab, 1 - primary).await?;
-    if primary == 1 { check_settings(lab, &settings).await } else { Ok(()) }
+    move_to(lab, next_after(primary)).await?;
+    if primary != 0 { check_settings(lab, &settings).await } else { Ok(()) }
+}
+
+/// The member that a planned move goes to: the first one, or from there the second.
+fn next_after(primary: usize) -> usize {
+    usize::from(primary == 0)
+}
+
+fn find_primary(lab: &impl ProductLab) -> Result<usize> {
+    let status = command::group(lab.cluster(), lab.group())?;
+    entries(&status["members"]).position(|member| member["primary"] == true).context("no member is primary")
 }
 
 async fn check_settings(lab: &impl ProductLab, before: &str) -> Result<()> {
@@ -174,22 +184,24 @@ async fn check_settings(lab: &impl ProductLab, before: &str) -> Result<()> {
     Ok(())
 }
 
-/// Loses the primary while the other member is down. The primary returns only after that member has taken over.
-async fn promote_last_member(lab: &mut impl ProductLab, last: usize) -> Result<()> {
-    lab.lose(1 - last, Loss::Host).await?;
-    lab.restart(last, Loss::Host).await?;
-    fail_over_as_forecast(lab, last)?;
+/// Loses the primary while another member is down. The primary returns only after the failover, whose target is returned.
+async fn lose_primary_while_down(lab: &mut impl ProductLab, primary: usize, down: usize) -> Result<usize> {
+    lab.lose(primary, Loss::Host).await?;
+    lab.restart(down, Loss::Host).await?;
+    let successor = fail_over_as_forecast(lab, primary)?;
 
-    lab.restart(1 - last, Loss::Host).await?;
-    restore_protection(lab, last).await.map(drop)
+    lab.restart(primary, Loss::Host).await?;
+    restore_protection(lab, successor).await?;
+    Ok(successor)
 }
 
-fn fail_over_as_forecast(lab: &impl ProductLab, to: usize) -> Result<()> {
+/// Returns the new primary.
+fn fail_over_as_forecast(lab: &impl ProductLab, lost: usize) -> Result<usize> {
     let mut shown: Option<(String, Instant)> = None;
     let line = poll_until(TIMEOUT, "a failover in the forecast", || {
         let earlier = shown.take();
         let status = command::group(lab.cluster(), lab.group())?;
-        ensure!(status["members"][1 - to]["replication"]["role"] != "primary", "the loss is not noticed");
+        ensure!(status["members"][lost]["replication"]["role"] != "primary", "the loss is not noticed");
 
         let forecast = entries(&status["forecast"]).find(|own| own["loss"] == "host").context("no forecast")?;
         let line = forecast["command"].as_str().with_context(|| forecast.to_string())?.to_owned();
@@ -200,7 +212,11 @@ fn fail_over_as_forecast(lab: &impl ProductLab, to: usize) -> Result<()> {
     })?;
 
     let words = fill_command(&line, lab.group())?;
-    run(lab, &Vec::from_iter(words.iter().map(String::as_str))).with_context(|| format!("status recommended {line}"))
+    run(lab, &Vec::from_iter(words.iter().map(String::as_str)))
+        .with_context(|| format!("status recommended {line}"))?;
+    let primary = find_primary(lab)?;
+    ensure!(primary != lost, "{line} has not moved the role");
+    Ok(primary)
 }
 
 async fn move_to(lab: &mut impl ProductLab, to: usize) -> Result<()> {
@@ -212,8 +228,8 @@ async fn move_to(lab: &mut impl ProductLab, to: usize) -> Result<()> {
 /// Types the commands that status recommends, until it has no alert. Returns the primary, which one of them may move.
 async fn restore_protection(lab: &mut impl ProductLab, mut primary: usize) -> Result<usize> {
     let mut typed = Vec::new();
-    let to = member_name(lab, 1 - primary)?;
-    let way_back = format!("baton plan {} {} --to {to}", lab.group(), lab.planned_runbook(1 - primary));
+    let to = member_name(lab, next_after(primary))?;
+    let way_back = format!("baton plan {} {} --to {to}", lab.group(), lab.planned_runbook(next_after(primary)));
     let way_back = (!lab.can_replicate_from(primary)).then_some(way_back.as_str());
     while let Some(line) = wait_for_advice(lab, way_back).with_context(|| format!("after {typed:?}"))? {
         ensure!(typed.len() < COMMANDS_MAX, "status still recommends {line} after {typed:?}");
@@ -225,7 +241,7 @@ async fn restore_protection(lab: &mut impl ProductLab, mut primary: usize) -> Re
         };
         result.with_context(|| format!("status recommended {line} after {typed:?}"))?;
         if words.contains(&"failover") && words.windows(2).any(|pair| pair == ["--to", &to]) {
-            primary = 1 - primary;
+            primary = next_after(primary);
         }
         typed.push(line);
     }

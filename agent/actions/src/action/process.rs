@@ -232,6 +232,19 @@ async fn terminate_all(
     Ok(())
 }
 
+/// Sends SIGKILL without SIGTERM, and waits until the process has exited.
+pub async fn kill_at_once(process: &ProcessInfo, policy: &Arc<Policy>) -> Result<(), Fault> {
+    check_terminate_permitted(policy, process).await?;
+    let cannot_kill = |error: std::io::Error| cannot_terminate_fault(process, &error.to_string());
+    let Some(handle) = ProcessHandle::open(process).map_err(cannot_kill)? else { return Ok(()) };
+
+    handle.signal(Signal::KILL).map_err(cannot_kill)?;
+    match exits_by(&handle, Instant::now() + KILL_TIMEOUT).await {
+        true => Ok(()),
+        false => Err(cannot_terminate_fault(process, "it still exists 5s after SIGKILL, so it is stuck in the kernel")),
+    }
+}
+
 /// The systemd service units that own the processes to be stopped. `process.stop` asks systemd whether it would restart
 /// these units. Watching for a restart is not enough, because systemd may restart a unit after the step's `settle` time
 /// has ended.

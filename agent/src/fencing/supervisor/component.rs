@@ -328,10 +328,14 @@ impl ComponentSupervisor {
         if is_changed(inputs) {
             return self.abandon_stop();
         }
-        let kill_target = self.kill_target();
+        // A database that does not respond may be writable on a host that must give up the role. On a standby it may
+        // only be busy, and would lose its relay log.
+        let may_be_running = is_running || stopping.reason != ComponentStopReason::Standby;
+        let kill_target = self.kill_target().filter(|target| may_be_running || !target.needs_login());
         let is_overdue = self.is_stop_overdue(stopping);
         // If the kill fails too, retry the graceful stop.
-        if let Some(kill_target) = kill_target.as_ref().filter(|_| is_running && is_overdue)
+        if let Some(kill_target) =
+            kill_target.as_ref().filter(|target| is_overdue && (is_running || target.needs_login()))
             && let Ok(summary) = self.kill(stopping, kill_target, Some(host_action.as_ref())).await
         {
             return self.mark_stopped(stopping, &summary).min(EXIT_TIMEOUT);

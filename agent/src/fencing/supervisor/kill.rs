@@ -12,6 +12,7 @@ use std::time::Duration;
 use baton_model::{
     action::{
         Action,
+        mysql::MySqlServer,
         pg::PgServer,
         process::{self, ProcessSelector},
         service,
@@ -23,7 +24,7 @@ use baton_model::{
 
 use crate::{
     action::{
-        self, ActionContext, pg,
+        self, ActionContext, mysql, pg,
         process::{StoppedProcesses, find_matching},
     },
     assignments::ComponentHostResources,
@@ -38,12 +39,17 @@ use crate::{
 /// Timeout for the policy check. If a program is on an unresponsive network share, its path is used unresolved.
 const POLICY_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// What a component's stop action names.
+enum NamedKillTarget {
+    Service(service::ServiceStopParams),
+    Processes(process::ProcessStopParams),
+    Postgres(PgServer),
+    MySql(MySqlServer),
+}
+
 /// The service or processes to kill for a component.
 pub(super) struct ComponentKillTarget {
-    /// The service named by the stop action. At most one of `service`, `processes` and `postgres` is set.
-    service: Option<service::ServiceStopParams>,
-    processes: Option<process::ProcessStopParams>,
-    postgres: Option<PgServer>,
+    named: Option<NamedKillTarget>,
     /// The probe's process selector, used if the stop action names no processes.
     probed: Option<ProcessSelector>,
     /// The components that other groups may run on this host.
@@ -57,43 +63,49 @@ impl ComponentKillTarget {
         probe: Option<&ComponentProbe>,
         others: Vec<(ComponentKey, ComponentHostResources)>,
     ) -> Option<Self> {
-        let (service, processes, postgres) = match stop {
-            Some(Action::ServiceStop(stop)) => (Some(stop.clone()), None, None),
-            Some(Action::ProcessStop(stop)) => (None, Some(without_grace(stop.clone())), None),
-            Some(Action::PgStop(stop)) => (None, None, Some(stop.server.clone())),
-            _ => (None, None, None),
+        let named = match stop {
+            Some(Action::ServiceStop(stop)) => Some(NamedKillTarget::Service(stop.clone())),
+            Some(Action::ProcessStop(stop)) => Some(NamedKillTarget::Processes(without_grace(stop.clone()))),
+            Some(Action::PgStop(stop)) => Some(NamedKillTarget::Postgres(stop.server.clone())),
+            Some(Action::MySqlStop(stop)) => Some(NamedKillTarget::MySql(stop.server.clone())),
+            _ => None,
         };
-        let probed = match probe {
-            Some(ComponentProbe::Process(selector)) if processes.is_none() && postgres.is_none() => {
+        let probed = match (probe, &named) {
+            (Some(ComponentProbe::Process(selector)), None | Some(NamedKillTarget::Service(_))) => {
                 Some(selector.clone())
             }
             _ => None,
         };
-        let is_any = service.is_some() || processes.is_some() || postgres.is_some() || probed.is_some();
-        is_any.then_some(Self { service, processes, postgres, probed, others })
+        (named.is_some() || probed.is_some()).then_some(Self { named, probed, others })
+    }
+
+    /// Whether the component's state is known only from a login, so that a server which hangs is never seen running.
+    pub fn needs_login(&self) -> bool {
+        matches!(self.named, Some(NamedKillTarget::MySql(_)))
     }
 
     /// Kills the target and returns a description of what was killed.
     pub async fn kill(&self, context: &ActionContext) -> Result<String, Fault> {
-        if let Some(server) = &self.postgres {
-            return pg::kill(server, context).await;
-        }
-        if let Some(service) = &self.service {
-            match kill_service(service, context).await {
+        let killed = match &self.named {
+            Some(NamedKillTarget::Postgres(server)) => return pg::kill(server, context).await,
+            Some(NamedKillTarget::MySql(server)) => return mysql::kill(server, context).await,
+            Some(NamedKillTarget::Processes(named)) => kill_processes(named, context).await?,
+            Some(NamedKillTarget::Service(service)) => match kill_service(service, context).await {
                 Ok(()) => return Ok(format!("killed {}", service.name)),
-                Err(fault) if fault.code == btn::PROCESSES_UNTRACKED && self.probed.is_some() => {}
+                Err(fault) if fault.code == btn::PROCESSES_UNTRACKED && self.probed.is_some() => {
+                    self.kill_probed(context).await?
+                }
                 Err(fault) => return Err(fault),
-            }
-        }
-        let killed = match (&self.processes, &self.probed) {
-            (Some(named), _) => kill_processes(named, context).await?,
-            (None, Some(probed)) => {
-                self.check_no_other_group_matches(probed).await?;
-                kill_processes(&stop_for_selector(probed), context).await?
-            }
-            (None, None) => None,
+            },
+            None => self.kill_probed(context).await?,
         };
         Ok(killed.unwrap_or_else(|| "found nothing to kill".to_owned()))
+    }
+
+    async fn kill_probed(&self, context: &ActionContext) -> Result<Option<String>, Fault> {
+        let Some(probed) = &self.probed else { return Ok(None) };
+        self.check_no_other_group_matches(probed).await?;
+        kill_processes(&stop_for_selector(probed), context).await
     }
 
     /// Returns an error if the probe's process selector matches a process that belongs to another group.

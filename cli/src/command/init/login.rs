@@ -2,8 +2,14 @@
 
 use std::num::NonZeroU16;
 
-use baton_model::{action::sql::SqlTlsMode, database::output_scope, expression::escape, ids::HostName, outcome::Fault};
-use baton_planner::discovery::{CatalogQuery, DiscoveryQuery, DiscoveryQueryResult, MARIADB_CLIENT, secret_reference};
+use baton_model::{
+    action::sql::SqlTlsMode,
+    database::mysql::{MySqlFlavor, MySqlState},
+    expression::escape,
+    ids::HostName,
+    outcome::Fault,
+};
+use baton_planner::discovery::{CatalogQuery, DiscoveryQuery, DiscoveryQueryResult, mysql_client, secret_reference};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
@@ -22,7 +28,7 @@ pub enum ReplicationKind {
     AvailabilityGroup,
     LogShipping,
     Slony,
-    MariaDb,
+    MySql(MySqlFlavor),
 }
 
 /// How a product's agents log in to its database servers.
@@ -39,7 +45,7 @@ pub struct ProductLogin {
     host_setting: Option<&'static str>,
 }
 
-const LOGINS: [ProductLogin; 6] = [
+const LOGINS: [ProductLogin; 7] = [
     ProductLogin {
         product: "sqlserver",
         replication: ReplicationKind::AvailabilityGroup,
@@ -92,11 +98,20 @@ const LOGINS: [ProductLogin; 6] = [
     },
     ProductLogin {
         product: "mariadb",
-        replication: ReplicationKind::MariaDb,
+        replication: ReplicationKind::MySql(MySqlFlavor::MariaDb),
         role: "db",
         secret: "mariadb",
         user: "baton",
         settings: &[("port", "port")],
+        host_setting: None,
+    },
+    ProductLogin {
+        product: "mysql",
+        replication: ReplicationKind::MySql(MySqlFlavor::MySql),
+        role: "db",
+        secret: "mysql",
+        user: "baton",
+        settings: &[("port", "port"), ("bin_dir", "bin_dir")],
         host_setting: None,
     },
 ];
@@ -113,7 +128,7 @@ impl ProductLogin {
             let invalid = |problem: &str, remedy: String| {
                 argument_error(format!("--connection {}: {problem}.", text.split('=').next().unwrap_or(text)), remedy)
             };
-            let Some(login) = login.filter(|login| login.replication != ReplicationKind::MariaDb) else {
+            let Some(login) = login.filter(|login| !matches!(login.replication, ReplicationKind::MySql(_))) else {
                 return Err(invalid("this product's discovery uses no connection", "Remove it.".to_owned()));
             };
             let pair = text.split_once('=').filter(|(key, value)| CONNECTION_KEYS.contains(key) && !value.is_empty());
@@ -150,12 +165,12 @@ impl ProductLogin {
             ReplicationKind::AvailabilityGroup => host.name.as_str().contains('.'),
             // All hosts share one connection, which uses either their names or their addresses.
             ReplicationKind::LogShipping => !draft.hosts.iter().any(|host| host.is_address_given),
-            ReplicationKind::Slony | ReplicationKind::MariaDb => false,
+            ReplicationKind::Slony | ReplicationKind::MySql(_) => false,
         };
         if uses_name && !host.is_address_given { Some(host.name.to_string()) } else { host.address.clone().ok() }
     }
 
-    /// The keys of the connection to `address`. MariaDB's client uses only the user and the port.
+    /// The keys of the connection to `address`. The clients of MariaDB and MySQL use only the user and the port.
     pub fn connection(&self, address: &str, draft: &GroupDraft, overrides: &Map<String, Value>) -> Value {
         let mut connection = json!({ "host": address, "user": self.user, "password": secret_reference(self.secret) });
         if self.is_sql_server() {
@@ -197,7 +212,7 @@ impl ProductLogin {
             }
             ReplicationKind::Slony if slony::is_tenant(draft) => vec!["fdb", "provider"],
             ReplicationKind::Slony => vec!["fdb"],
-            ReplicationKind::MariaDb => Vec::new(),
+            ReplicationKind::MySql(_) => Vec::new(),
         };
         names.into_iter().filter(|_| keys != json!({})).map(|name| (name.to_owned(), keys.clone())).collect()
     }
@@ -207,7 +222,9 @@ impl ProductLogin {
         let access = match self.replication {
             ReplicationKind::AvailabilityGroup | ReplicationKind::LogShipping => "databases = [\"master\"]".to_owned(),
             ReplicationKind::Slony => format!("databases = {:?}", slony::DATABASES),
-            ReplicationKind::MariaDb => format!("programs = [{MARIADB_CLIENT:?}]"),
+            ReplicationKind::MySql(flavor) => {
+                format!("programs = [{:?}]", mysql_client(flavor, draft.setting("bin_dir").and_then(Value::as_str)))
+            }
         };
         let credentials = match uses_windows_account(draft) {
             true => "the server under windows_auth_hosts".to_owned(),
@@ -253,15 +270,17 @@ impl ServerInspector<'_> {
         parse_result(self.run(&query).await?["rows"].take())
     }
 
-    /// The columns of MariaDB's settings and replication status.
-    pub async fn mariadb_fields<T: DeserializeOwned>(&mut self) -> Result<T, Fault> {
-        let query = DiscoveryQuery::MariaDb {
+    pub async fn mysql_state(&mut self) -> Result<MySqlState, Fault> {
+        let is_mariadb = self.login.replication == ReplicationKind::MySql(MySqlFlavor::MariaDb);
+        let query = DiscoveryQuery::MySqlState {
+            flavor: if is_mariadb { MySqlFlavor::MariaDb } else { MySqlFlavor::MySql },
+            bin_dir: parse_login(self.connection["bin_dir"].clone())?,
             host: parse_login(self.connection["host"].clone())?,
             port: parse_login(self.connection["port"].clone())?,
             user: self.login.user.to_owned(),
             secret: self.login.secret.to_owned(),
         };
-        parse_result(json!(output_scope(&self.run(&query).await?).get("fields")))
+        parse_result(self.run(&query).await?)
     }
 
     async fn run(&mut self, query: &DiscoveryQuery) -> DiscoveryQueryResult {

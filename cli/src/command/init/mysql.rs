@@ -1,9 +1,6 @@
-//! Discovers a MariaDB primary and its replica, and checks the server settings that the product requires.
+//! Discovers a MariaDB or MySQL primary and its replicas, and checks the server settings that the products require.
 
-use std::collections::BTreeMap;
-
-use baton_model::{ids::HostName, outcome::Fault};
-use serde::Deserialize;
+use baton_model::{database::mysql::MySqlState, ids::HostName, outcome::Fault};
 use serde_json::{Value, json};
 
 use super::{
@@ -12,38 +9,34 @@ use super::{
     replication::{ReplicatedServer, ReplicationFindings},
 };
 
-const VERSION_MIN: [u32; 2] = [10, 10];
-const PARALLEL_THREADS_MIN: u32 = 8;
-
-/// The server's variables, and the columns of `SHOW SLAVE STATUS`.
-#[derive(Deserialize)]
-pub struct MariaDbServer(BTreeMap<String, String>);
-
-impl ReplicatedServer for MariaDbServer {
+impl ReplicatedServer for MySqlState {
     async fn inspect(inspector: &mut ServerInspector<'_>, _: &GroupDraft) -> Result<Self, Fault> {
-        inspector.mariadb_fields().await
+        inspector.mysql_state().await
     }
 
     fn complete_draft(servers: &[(HostName, Self)], draft: &mut GroupDraft, product: &Value) -> ReplicationFindings {
         let mut findings = ReplicationFindings::default();
         for (index, (host, server)) in servers.iter().enumerate() {
-            let description = format!("MariaDB {} on port {}", server.version(), server.field("port"));
-            findings.add_server(host, &description, server.is_writable());
-            let unmet = server.find_unmet_requirements();
+            let description = format!("{} {} on port {}", server.flavor.name(), server.version, server.port);
+            findings.add_server(host, &description, server.is_writable);
+            let unmet = find_unmet_requirements(server);
             findings.warnings.extend(unmet.into_iter().map(|requirement| format!("{host}: {requirement}.")));
-            let id = server.field("server_id");
-            if let Some((other, _)) = servers[..index].iter().find(|(_, other)| other.field("server_id") == id) {
+            let unsupported = server.unsupported.iter();
+            findings
+                .problems
+                .extend(unsupported.map(|kind| format!("{host} uses {kind}, which Baton does not handle.")));
+
+            let id = server.server_id;
+            if let Some((other, _)) = servers[..index].iter().find(|(_, other)| other.server_id == id) {
                 findings.problems.push(format!("{other} and {host} both have server-id {id}, which must be unique."));
             }
             check_upstream(host, server, servers, draft, &mut findings);
         }
-        let (first, port) = (&servers[0].0, servers[0].1.field("port"));
-        match servers.iter().find(|(_, server)| server.field("port") != port) {
+
+        let (first, port) = (&servers[0].0, servers[0].1.port);
+        match servers.iter().find(|(_, server)| server.port != port) {
             Some((other, _)) => findings.warnings.push(format!("{first} and {other} must listen on the same port.")),
-            None => port
-                .parse::<u16>()
-                .into_iter()
-                .for_each(|port| draft.add_discovered(product, "port", json!(port), first)),
+            None => draft.add_discovered(product, "port", json!(port), first),
         }
         findings
     }
@@ -51,20 +44,25 @@ impl ReplicatedServer for MariaDbServer {
 
 fn check_upstream(
     host: &HostName,
-    server: &MariaDbServer,
-    servers: &[(HostName, MariaDbServer)],
+    server: &MySqlState,
+    servers: &[(HostName, MySqlState)],
     draft: &GroupDraft,
     findings: &mut ReplicationFindings,
 ) {
-    let address = server.field("Master_Host");
-    let is_replicating = server.field("Slave_IO_Running") == "Yes" && server.field("Slave_SQL_Running") == "Yes";
-    let upstream = servers.iter().find(|(_, other)| other.field("server_id") == server.field("Master_Server_Id"));
-    match (server.is_writable(), is_replicating, upstream) {
+    let channel = server.replica.clone().unwrap_or_default();
+    let address = channel.source_host.as_str();
+    let upstream = servers.iter().find(|(_, other)| other.server_id == channel.source_server_id);
+    match (server.is_writable, server.is_replicating(), upstream) {
         (true, false, _) => {}
         (true, true, _) => findings.problems.push(format!("{host} replicates from {address}, but is not read-only.")),
-        (false, false, _) => findings.problems.push(format!("{host} is read-only, but does not replicate.")),
+        (false, false, _) => {
+            findings.problems.push(format!("{host} is read-only, but does not replicate on the default channel."));
+        }
         (false, true, None) => {
             findings.problems.push(format!("{host} replicates from {address}, which is no inspected server."));
+        }
+        (false, true, Some((upstream, source))) if !source.is_writable => {
+            findings.warnings.push(format!("{host} replicates from the replica {upstream}. Point it at the primary."));
         }
         (false, true, Some((upstream, _))) => {
             if draft.hosts.iter().any(|known| known.name == *upstream && known.address.as_deref() != Ok(address)) {
@@ -77,50 +75,24 @@ fn check_upstream(
     }
 }
 
-impl MariaDbServer {
-    /// Empty if the server has no such column, as one that is no replica.
-    fn field(&self, name: &str) -> &str {
-        self.0.get(name).map_or("", String::as_str)
+fn find_unmet_requirements(server: &MySqlState) -> Vec<String> {
+    let mut unmet = Vec::new();
+    let version: Vec<u32> = server.version.split('.').map_while(|number| number.parse().ok()).collect();
+    let [major, minor] = server.flavor.pick([10, 10], [8, 4]);
+    if version[..] < [major, minor][..] {
+        unmet.push(format!("upgrade {} to {major}.{minor} or later", server.flavor.name()));
     }
 
-    fn version(&self) -> &str {
-        self.field("version").split('-').next().unwrap_or_default()
+    let options = [&server.missing_options[..], &server.recommended_options].concat();
+    if !options.is_empty() {
+        unmet.push(format!("add {} to the server's configuration", options.join(", ")));
     }
-
-    fn is_writable(&self) -> bool {
-        self.field("writable") == "1"
+    if server.replica.as_ref().is_some_and(|channel| !channel.uses_gtids) {
+        let change = server
+            .flavor
+            .pick("CHANGE MASTER TO MASTER_USE_GTID=slave_pos", "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION=1");
+        unmet.push(format!("replication does not use GTIDs. Run {change}"));
     }
-
-    fn find_unmet_requirements(&self) -> Vec<String> {
-        let mut unmet = Vec::new();
-        let version: Vec<u32> = self.version().split('.').map_while(|number| number.parse().ok()).collect();
-        if version[..] < VERSION_MIN[..] {
-            unmet.push(format!("upgrade MariaDB to {}.{} or later", VERSION_MIN[0], VERSION_MIN[1]));
-        }
-        let switches = ["log_bin", "log_slave_updates", "gtid_strict_mode"].into_iter();
-        let mut options: Vec<String> = switches
-            .filter(|name| !matches!(self.field(name), "1" | "ON"))
-            .map(|name| name.replace('_', "-"))
-            .collect();
-        if self.is_writable() && self.field("read_only_origin") != "SQL" {
-            options.push("read-only".to_owned());
-        }
-        if !self.field("slave_parallel_threads").parse().is_ok_and(|threads: u32| threads >= PARALLEL_THREADS_MIN) {
-            options.push(format!("slave-parallel-threads={PARALLEL_THREADS_MIN}"));
-        }
-        if !options.is_empty() {
-            unmet.push(format!("add {} to the server's configuration", options.join(", ")));
-        }
-        if self.field("Using_Gtid") == "No" {
-            unmet.push("replication does not use GTIDs. Run CHANGE MASTER TO MASTER_USE_GTID=slave_pos".to_owned());
-        }
-        if self.field("gtid_current_pos").contains(',') {
-            unmet.push(format!("the GTID position {} must have only one domain", self.field("gtid_current_pos")));
-        }
-        let admins = self.field("read_only_admins");
-        if !admins.is_empty() {
-            unmet.push(format!("{admins} can write on a read-only server. Revoke READ_ONLY ADMIN from client users"));
-        }
-        unmet
-    }
+    unmet.extend(server.warnings.clone());
+    unmet
 }

@@ -2,7 +2,7 @@
 //!
 //! The primary is never guessed. It is left empty unless every server was inspected and all of them agree.
 
-use baton_model::{discovery::DiscoveryResponse, ids::HostName, outcome::Fault};
+use baton_model::{database::mysql::MySqlState, discovery::DiscoveryResponse, ids::HostName, outcome::Fault};
 use serde_json::{Map, Value};
 
 use super::{
@@ -11,7 +11,6 @@ use super::{
     format_host_error,
     log_shipping::LogShippingServer,
     login::{ProductLogin, ReplicationKind, ServerInspector},
-    mariadb::MariaDbServer,
     slony::SlonyServer,
 };
 use crate::{client::CoordinatorClient, exit::CliExitStatus, failure::CliError};
@@ -59,7 +58,7 @@ impl ReplicationDiscovery<'_> {
             ReplicationKind::AvailabilityGroup => self.inspect::<AvailabilityGroupServer>(draft).await,
             ReplicationKind::LogShipping => self.inspect::<LogShippingServer>(draft).await,
             ReplicationKind::Slony => self.inspect::<SlonyServer>(draft).await,
-            ReplicationKind::MariaDb => self.inspect::<MariaDbServer>(draft).await,
+            ReplicationKind::MySql(_) => self.inspect::<MySqlState>(draft).await,
         };
         draft.connections = self.login.connection_overrides(draft, self.overrides);
         if findings.primaries.len() > 1 {

@@ -72,7 +72,8 @@ pub fn expand(
     expansion.products = products.iter().map(|product| product.history.clone()).collect();
     expansion.record_settings(SettingIndex::new(site, &products));
     let as_written = site;
-    let site = if products.is_empty() { site.clone() } else { settings::resolve(site, &products, &reads)? };
+    let site = manifest::add_role_aliases(site, &products)?;
+    let site = if products.is_empty() { site } else { settings::resolve(&site, &products, &reads)? };
     warnings.extend(settings::host_setting_warnings(&site, &products)?);
     expansion.warnings = sources.diagnostics(warnings);
     let vars = site.get("vars").map_or_else(|| json!({}), |vars| settings::unescape(&vars.to_json()));
@@ -329,7 +330,9 @@ pub fn merge(under: &YamlNode, over: &YamlNode) -> ExpandResult<YamlNode> {
                 return Err(unknown_name(entry.at, btn::UNKNOWN_NAME, message, &entry.key, known));
             }
             Some(_) if entry.node.is_null() => {}
-            Some(existing) if is_other_probe(existing, entry) => tree::set(&mut merged, &entry.key, entry.node.clone()),
+            Some(existing) if let Some(other) = other_kind(existing, entry) => {
+                tree::set(&mut merged, &entry.key, other)
+            }
             Some(existing) => tree::set(&mut merged, &entry.key, merge(existing, &entry.node)?),
             None => merged = tree::map(merged.at, [merged.entries(), std::slice::from_ref(entry)].concat()),
         }
@@ -337,7 +340,10 @@ pub fn merge(under: &YamlNode, over: &YamlNode) -> ExpandResult<YamlNode> {
     Ok(merged)
 }
 
-/// Whether `entry` is a probe of another kind than `existing`. A component has only one, so they cannot be merged.
-fn is_other_probe(existing: &YamlNode, entry: &YamlEntry) -> bool {
-    entry.key == "probe" && matches!((existing.entries(), entry.node.entries()), ([old], [new]) if old.key != new.key)
+/// Returns the probe or action of `entry` if it is of another kind than `existing`. A component or sample has only one, so
+/// they cannot be merged.
+fn other_kind(existing: &YamlNode, entry: &YamlEntry) -> Option<YamlNode> {
+    let given = Vec::from_iter(entry.node.entries().iter().filter(|own| !own.node.is_null()).cloned());
+    let differs = matches!((existing.entries(), &given[..]), ([old], [new]) if old.key != new.key);
+    (differs && ["probe", "stop", "action"].contains(&entry.key.as_str())).then(|| tree::map(entry.node.at, given))
 }

@@ -4,7 +4,8 @@ use baton_model::yaml::YamlNode;
 
 use super::{
     group::merge,
-    product::BuiltInProduct,
+    product::{BuiltInProduct, LoadedProduct},
+    settings::hosts_by_role,
     source::{ExpandResult, SourceFiles, error},
     tree,
 };
@@ -44,4 +45,31 @@ pub fn check_refused_keys(id: &str, manifest: &YamlNode, site: &YamlNode) -> Exp
         }
     }
     Ok(())
+}
+
+/// Gives the members' hosts the role that add-ons expect, where a product has another name for it. A group without
+/// add-ons, or with that role, stays as it is.
+pub fn add_role_aliases(site: &YamlNode, products: &[LoadedProduct]) -> ExpandResult<YamlNode> {
+    let mut site = site.clone();
+    for product in products.iter().filter(|_| products.len() > 1) {
+        for alias in tree::entries_of(&product.manifest, "role_aliases")? {
+            let role = tree::text_of(&alias.node, "a host role")?;
+            let Some(members) = site.get("members").filter(|_| !hosts_by_role(&site).contains_key(&alias.key)) else {
+                continue;
+            };
+
+            let members = tree::map_values(members, |member| {
+                let mut member = member.node.clone();
+                if let Some(mut hosts) = member.get("hosts").cloned()
+                    && let Some(own) = hosts.get(role).cloned()
+                {
+                    tree::set(&mut hosts, &alias.key, own);
+                    tree::set(&mut member, "hosts", hosts);
+                }
+                Ok(member)
+            })?;
+            tree::set(&mut site, "members", members);
+        }
+    }
+    Ok(site)
 }

@@ -25,7 +25,8 @@ use super::{
 };
 
 /// The keys of `product.yaml` that describe the product and do not become part of the group.
-pub const PRODUCT_KEYS: [&str; 12] = [
+pub const PRODUCT_KEYS: [&str; 13] = [
+    "role_aliases",
     "extends",
     "refuses",
     "note",

@@ -126,6 +126,7 @@ impl<'a> ValidationScenario<'a> {
             facts: self.known_facts().cloned().unwrap_or_default(),
             member_statuses: BTreeMap::new(),
             dependencies: self.validator.dependencies.clone(),
+            primary_settings: None,
         };
         let request = PlanRequest {
             runbook: self.validator.name.clone(),

@@ -106,6 +106,7 @@ fn group_state() -> GroupPlanningState {
         facts: BTreeMap::from([("kept".to_owned(), json!(1))]),
         member_statuses: BTreeMap::from([("db3".parse().expect("a name"), unavailable("lost"))]),
         dependencies: Default::default(),
+        primary_settings: None,
     }
 }
 fn request() -> PlanRequest {

@@ -28,6 +28,7 @@ fn horizon_tenant_finds_provider_primary_without_input() {
             facts: [].into(),
             member_statuses: [].into(),
             dependencies: [(provider.name.clone(), scope::dependency(&provider, member, member))].into(),
+            primary_settings: None,
         };
         let request = PlanRequest {
             runbook: runbook.name.clone(),

@@ -49,7 +49,11 @@ pub(super) fn progress(
     let before = stored(query).map(|stored| &stored.latest).filter(|latest| latest.seen >= times.last_success);
     let before_seen = before.map_or(times.last_success.max(times.primary_since), |latest| latest.seen);
     let before = before.map(|latest| latest.progress.clone()).unwrap_or_default();
-    Some(before.advance(before_seen, &status, primary_status.as_ref().map(|(status, seen)| (status, *seen)), now))
+    let primary_status = primary_status.as_ref().map(|(status, seen)| (status, *seen));
+
+    let differs = primary_status.is_some_and(|(primary, _)| !primary.objects.is_subset(&status.objects));
+    let differs_since = (differs && database.rules().replicates_schema).then(|| before.differs_since.unwrap_or(now));
+    Some(ReplicationProgress { differs_since, ..before.advance(before_seen, &status, primary_status, now) })
 }
 
 /// Assesses the replication of each member. `failure` returns the error of a host's latest request.

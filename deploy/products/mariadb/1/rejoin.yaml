@@ -1,17 +1,25 @@
-# Makes a member a replica again. Its databases are saved to a file, and then replaced by the primary's.
+# Makes a member a replica again. Unless it has only missed a move, its databases are saved to a file, and then replaced by the primary's.
 runbook: rejoin
 inputs: { member: { type: member, required: true, description: the member to rejoin } }
 require:
   - { expect: input.member.name != group.primary, because: "${input.member.name} is the primary and cannot follow itself" }
 let:
+  client:
+    argv: [/usr/bin/mariadb, -h, "${host.address}", "--port=${vars.port}", -u, baton, --default-character-set=utf8mb4]
+    environment: "${password_environment}"
+  system_schemas: "('information_schema', 'mysql', 'performance_schema', 'sys')"
   # The number of columns, and a checksum of their names.
   column_checksum_query: |-
     SELECT COUNT(*), SUM(CRC32(CONCAT_WS('.', table_schema, table_name, column_name))) FROM information_schema.columns
       WHERE table_schema NOT IN ${system_schemas};
   # The client of MariaDB 10.10 lacks this option, and ignores it with the prefix "loose".
-  history_option: "--loose-dump-history=${tables.output.contains('history') ? 1 : 0}"
+  history_option: "--loose-dump-history=${tables != null && tables.output.contains('history') ? 1 : 0}"
   # It must be the first argument. The alternative is any option without an effect.
   option_files: "${login != null && login.exit_code == 0 ? '--no-defaults' : '--quick'}"
+defaults:
+  exec.*: "${client}"
+  exec.run: { repeatable: true }
+  wait.until: "${client}"
 blocks:
   # An argv that begins with an absolute path takes none of the defaults.
   dump:
@@ -28,7 +36,7 @@ blocks:
               AND NOT EXISTS (SELECT 1 FROM information_schema.columns WHERE generation_expression = 'ROW START' AND data_type = 'bigint');
         register: tables
       - name: "${title}"
-        when: "!tables.output.contains('lock')"
+        when: tables != null && !tables.output.contains('lock')
         timeout: 4h
         exec.run:
           argv: [/usr/bin/mariadb-dump, "${option_files}", -h, "${address}", "--port=${vars.port}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys,
@@ -36,121 +44,104 @@ blocks:
           environment: "${password_environment}"
           repeatable: true
       - name: "${title}, blocking its writes because of non-transactional tables"
-        when: tables.output.contains('lock')
+        when: tables != null && tables.output.contains('lock')
         timeout: 4h
         exec.run:
           argv: [/usr/bin/mariadb-dump, "${option_files}", -h, "${address}", "--port=${vars.port}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys,
             --routines, --events, "${history_option}", --lock-all-tables, --max-allowed-packet=1G, "--master-data=${master_data}", --gtid, "--result-file=${file}"]
           environment: "${password_environment}"
           repeatable: true
-prechecks:
-  - { include: check_password, on: input.member.db }
+  copy_primary:
+    steps:
+      # An option file that was written for another job can omit tables or rows, so the dumps ignore it if they safely can.
+      # --print-defaults would show passwords. From MariaDB 11.4, the client verifies the server by default.
+      - name: Check that no option file configures certificates, or else the dumps obey all of its options
+        on_failure: continue
+        exec.check:
+          argv: [/usr/bin/mariadb-dump, --help]
+          environment: "${password_environment}"
+          expect: >-
+            !output.matches('\nssl-(ca|capath|cert) +[^ (]')
+            && !(output.contains('Distrib 10.') && output.matches('\nssl-verify-server-cert +TRUE'))
+        register: no_certificates
+      - name: Find out whether the login works without the option files
+        when: no_certificates != null
+        exec.check:
+          argv: [/usr/bin/mariadb, --no-defaults, -h, "${old.db.address}", "--port=${vars.port}", -u, baton, -e, DO 0]
+          environment: "${password_environment}"
+          expect: exit_code >= 0
+        register: login
+      # Directly before the data, because replication applies the changes after that dump began.
+      - name: Dump the primary's accounts
+        exec.run:
+          argv: [/usr/bin/mariadb-dump, "${option_files}", -h, "${old.db.address}", "--port=${vars.port}", -u, baton, "--result-file=${vars.dump}.accounts",
+            mysql, global_priv, db, tables_priv, columns_priv, procs_priv, proxies_priv, roles_mapping]
+          environment: "${password_environment}"
+          repeatable: true
+      - include: dump
+        with: { title: Dump the primary, address: "${old.db.address}", file: "${vars.dump}", master_data: 1 }
+      - include: dump
+        with: { title: Save the member's own data, address: "${host.address}", file: "${vars.dump}.saved-${time.output}", master_data: 0 }
+      - { name: Read whether the member's event scheduler is on, mysql.state: {}, register: member_state }
+      - include: disconnect_member
+      # The dump creates the events enabled, so the scheduler is off meanwhile. It stays off if the restore fails, so the primary's
+      # state also turns it on.
+      # Without --abort-source-on-error the client continues after an error in the dump, and exits with 0.
+      # The primary may have tables that only innodb_strict_mode = 0 accepts.
+      - name: Replace the member's data with the primary's dump
+        timeout: 4h
+        overwrites_data: true
+        saved_to: ${vars.dump}.saved-TIME
+        exec.run:
+          argv: [--safe-updates=0, --abort-source-on-error, --max-allowed-packet=1G]
+          stdin: |
+            EXECUTE IMMEDIATE IF(@@event_scheduler = 'ON', 'SET GLOBAL event_scheduler = OFF', 'DO 0');
+            STOP SLAVE; RESET SLAVE ALL; RESET MASTER;
+            SET sql_log_bin = 0, innodb_strict_mode = 0, foreign_key_checks = 0;
+            DELIMITER //
+            FOR db IN (SELECT schema_name AS name FROM information_schema.schemata
+                       WHERE schema_name NOT IN ${system_schemas} AND schema_name NOT LIKE '#mysql50#%')
+            DO EXECUTE IMMEDIATE CONCAT('DROP DATABASE `', REPLACE(db.name, '`', '``'), '`'); END FOR//
+            DELIMITER ;
+            SOURCE ${vars.dump}
+      - { name: Disable the restored events, mysql.disable_events: {} }
+      - name: Turn the event scheduler on again
+        when: "[member_state, primary_state].exists(state, state != null && state.events.is_scheduler_on)"
+        exec.run: { stdin: "EXECUTE IMMEDIATE IF(@@event_scheduler = 'OFF', 'SET GLOBAL event_scheduler = ON', 'DO 0')" }
+      # The member keeps root, Baton's user, its loopback accounts, and accounts that the primary lacks. An anonymous account could
+      # take precedence over these. Root still needs the roles that it administers. The grant tables' columns depend on the version.
+      # global_priv comes last, so that a retry does not take a partly copied account for the member's own.
+      - name: Copy the primary's accounts
+        exec.run:
+          argv: [--safe-updates=0, --abort-source-on-error]
+          stdin: |
+            SET sql_log_bin = 0, sql_mode = '';
+            CREATE OR REPLACE DATABASE baton_accounts;
+            USE baton_accounts;
+            SOURCE ${vars.dump}.accounts
+            CREATE TEMPORARY TABLE copied SELECT user, host FROM global_priv WHERE user NOT IN ('', 'root', 'baton')
+              AND (user, host) NOT IN (SELECT user, host FROM mysql.global_priv WHERE host IN ('localhost', '127.0.0.1', '::1'));
+            DELIMITER //
+            FOR t IN (SELECT table_name AS name, GROUP_CONCAT('`', column_name, '`') AS shared FROM information_schema.columns
+                      WHERE table_schema = 'baton_accounts' AND (table_name, column_name) IN
+                        (SELECT table_name, column_name FROM information_schema.columns WHERE table_schema = 'mysql')
+                      GROUP BY table_name ORDER BY table_name = 'global_priv') DO
+              EXECUTE IMMEDIATE CONCAT('DELETE FROM mysql.', t.name, ' WHERE (user, host) IN (SELECT * FROM copied)');
+              EXECUTE IMMEDIATE CONCAT('INSERT INTO mysql.', t.name, ' (', t.shared, ') SELECT ', t.shared, ' FROM ', t.name, ' JOIN copied USING (user, host)');
+            END FOR//
+            DELIMITER ;
+            INSERT IGNORE INTO mysql.roles_mapping SELECT roles_mapping.* FROM roles_mapping JOIN mysql.global_priv USING (user, host);
+            DROP DATABASE baton_accounts;
+            FLUSH PRIVILEGES;
 steps:
-  # An option file that was written for another job can omit tables or rows, so the dumps ignore it if they safely can.
-  # --print-defaults would show passwords. From MariaDB 11.4, the client verifies the server by default.
-  - name: Check that no option file configures certificates, or else the dumps obey all of its options
-    on: input.member.db
-    on_failure: continue
-    exec.check:
-      argv: [/usr/bin/mariadb-dump, --help]
-      environment: "${password_environment}"
-      expect: >-
-        !output.matches('\nssl-(ca|capath|cert) +[^ (]')
-        && !(output.contains('Distrib 10.') && output.matches('\nssl-verify-server-cert +TRUE'))
-    register: no_certificates
-  - name: Find out whether the login works without the option files
-    when: no_certificates != null
-    on: input.member.db
-    exec.check:
-      argv: [/usr/bin/mariadb, --no-defaults, -h, "${old.db.address}", "--port=${vars.port}", -u, baton, -e, DO 0]
-      environment: "${password_environment}"
-      expect: exit_code >= 0
-    register: login
-  # Directly before the data, because replication applies the changes after that dump began.
-  - name: Dump the primary's accounts
-    on: input.member.db
-    exec.run:
-      argv: [/usr/bin/mariadb-dump, "${option_files}", -h, "${old.db.address}", "--port=${vars.port}", -u, baton, "--result-file=${vars.dump}.accounts",
-        mysql, global_priv, db, tables_priv, columns_priv, procs_priv, proxies_priv, roles_mapping]
-      environment: "${password_environment}"
-      repeatable: true
-  - include: dump
-    on: input.member.db
-    with: { title: Dump the primary, address: "${old.db.address}", file: "${vars.dump}", master_data: 1 }
-  - { include: save_options, on: input.member.db }
-  - { name: Make the member read-only, on: input.member.db, exec.run: "${make_read_only}" }
+  - { include: choose_rejoin, on: input.member.db }
   # Each run writes a new file. A second run would otherwise replace the only copy with what the first one has restored.
   - name: Choose a file name
     on: input.member.db
     exec.check: { argv: [-Ne, "SELECT DATE_FORMAT(UTC_TIMESTAMP(6), '%Y%m%dT%H%i%s.%fZ')"] }
     register: time
-  - include: dump
-    on: input.member.db
-    with: { title: Save the member's own data, address: "${host.address}", file: "${vars.dump}.saved-${time.output}", master_data: 0 }
-  - { name: Read whether the member's event scheduler is on, on: input.member.db, exec.check: "${read_scheduler}", register: own_scheduler }
-  - { name: Read whether the primary's event scheduler is on, on: old.db, exec.check: "${read_scheduler}", register: scheduler }
-  # The dump creates the events enabled, so the scheduler is off meanwhile. It stays off if the restore fails, so the primary's
-  # state also turns it on.
-  # Without --abort-source-on-error the client continues after an error in the dump, and exits with 0.
-  # The primary may have tables that only innodb_strict_mode = 0 accepts.
-  - name: Replace the member's data with the primary's dump
-    on: input.member.db
-    timeout: 4h
-    overwrites_data: true
-    saved_to: ${vars.dump}.saved-TIME
-    exec.run:
-      argv: [--safe-updates=0, --abort-source-on-error, --max-allowed-packet=1G]
-      stdin: |
-        EXECUTE IMMEDIATE IF(@@event_scheduler = 'ON', 'SET GLOBAL event_scheduler = OFF', 'DO 0');
-        STOP SLAVE; RESET SLAVE ALL; RESET MASTER;
-        SET sql_log_bin = 0, innodb_strict_mode = 0, foreign_key_checks = 0;
-        DELIMITER //
-        FOR db IN (SELECT schema_name AS name FROM information_schema.schemata
-                   WHERE schema_name NOT IN ${system_schemas} AND schema_name NOT LIKE '#mysql50#%')
-        DO EXECUTE IMMEDIATE CONCAT('DROP DATABASE `', REPLACE(db.name, '`', '``'), '`'); END FOR//
-        DELIMITER ;
-        SOURCE ${vars.dump}
-        ${disable_events}
-        EXECUTE IMMEDIATE IF(@@event_scheduler = 'OFF' AND 'ON' IN ('${own_scheduler.output}', '${scheduler.output}'),
-          'SET GLOBAL event_scheduler = ON', 'DO 0');
-  # The member keeps root, Baton's user, its loopback accounts, and accounts that the primary lacks. An anonymous account could
-  # take precedence over these. Root still needs the roles that it administers. The grant tables' columns depend on the version.
-  # global_priv comes last, so that a retry does not take a partly copied account for the member's own.
-  - name: Copy the primary's accounts
-    on: input.member.db
-    exec.run:
-      argv: [--safe-updates=0, --abort-source-on-error]
-      stdin: |
-        SET sql_log_bin = 0, sql_mode = '';
-        CREATE OR REPLACE DATABASE baton_accounts;
-        USE baton_accounts;
-        SOURCE ${vars.dump}.accounts
-        CREATE TEMPORARY TABLE copied SELECT user, host FROM global_priv WHERE user NOT IN ('', 'root', 'baton')
-          AND (user, host) NOT IN (SELECT user, host FROM mysql.global_priv WHERE host IN ('localhost', '127.0.0.1', '::1'));
-        DELIMITER //
-        FOR t IN (SELECT table_name AS name, GROUP_CONCAT('`', column_name, '`') AS shared FROM information_schema.columns
-                  WHERE table_schema = 'baton_accounts' AND (table_name, column_name) IN
-                    (SELECT table_name, column_name FROM information_schema.columns WHERE table_schema = 'mysql')
-                  GROUP BY table_name ORDER BY table_name = 'global_priv') DO
-          EXECUTE IMMEDIATE CONCAT('DELETE FROM mysql.', t.name, ' WHERE (user, host) IN (SELECT * FROM copied)');
-          EXECUTE IMMEDIATE CONCAT('INSERT INTO mysql.', t.name, ' (', t.shared, ') SELECT ', t.shared, ' FROM ', t.name, ' JOIN copied USING (user, host)');
-        END FOR//
-        DELIMITER ;
-        INSERT IGNORE INTO mysql.roles_mapping SELECT roles_mapping.* FROM roles_mapping JOIN mysql.global_priv USING (user, host);
-        DROP DATABASE baton_accounts;
-        FLUSH PRIVILEGES;
-  - { include: replicate_from, on: input.member.db, with: { title: Start replication, primary: "${old}", extra_options: ", MASTER_DELAY=0" } }
-  - name: Wait until the member has caught up or failed
-    on: input.member.db
-    timeout: 1h
-    wait.until:
-      argv: [-e, 'SHOW SLAVE STATUS\G']
-      expect: >-
-        output.contains('Slave_IO_Running: Yes') && output.matches('Seconds_Behind_Master: [0-9][^0-9]')
-        || output.matches('Last_SQL_Errno: [1-9]')
-  - name: Verify that the member is replicating
-    on: input.member.db
-    exec.check: { argv: "${show_replica_status}", expect: "output.contains('Slave_SQL_Running: Yes')" }
+  - { include: copy_primary, on: input.member.db, when: chosen.method != 'follow' }
+  - { include: catch_up, on: input.member.db }
   # The same query on the member and then on the primary.
   - name: Verify that the member has the primary's tables
     on: input.member.db
@@ -163,9 +154,4 @@ steps:
         CONNECT information_schema ${old.db.address};
         ${column_checksum_query}
       expect: size(lines) == 2 && lines[0] == lines[1]
-  - include: replicate_from
-    on: input.member.db
-    when: options.output.matches('MASTER_DELAY=[1-9]')
-    with: { title: Restore the replication delay, primary: "${old}" }
-  - role.rejoined: { member: "${input.member}" }
-  - automatic.rearm: {}
+  - include: finish_rejoin

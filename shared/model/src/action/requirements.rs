@@ -82,6 +82,8 @@ pub enum RunTimeRequirement {
     ServerDirectory(String),
     /// The processes of a selector that names no program.
     UnnamedProcesses,
+    /// The processes of a program with this file name, which the action kills as a last resort.
+    Process(&'static str),
 }
 
 #[derive(Default)]

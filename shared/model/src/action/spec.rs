@@ -79,6 +79,8 @@ pub enum Capability {
     StopsGroup,
     /// May be the `stop` action of a component, because it can verify that the component has stopped.
     StopsComponent,
+    /// As a component's `stop`, names a server that the agent can kill if the action does not succeed in time.
+    KillsServer,
     /// Assigns an address, or removes it with `absent`.
     HoldsAddress,
     /// Sends clients to a host. After a move, they have no service before it has finished.

@@ -48,6 +48,7 @@ impl ComponentProbe {
             ComponentProbe::VirtualIp(probe) => CidrAddress::parse_virtual(&probe.address).err(),
             ComponentProbe::DnsRecord(record) => record.find_invalid_params(),
             ComponentProbe::Pgbouncer(route) => route.find_invalid_address(),
+            ComponentProbe::Mysql(probe) => check_program("the probe", std::slice::from_ref(&probe.server.client)),
             ComponentProbe::Http(probe) => check_http_probe(probe),
             ComponentProbe::Command(command) => check_program("the probe", &command.argv)
                 .or_else(|| invalid_expression("stopped", command.stopped.as_deref()?)),

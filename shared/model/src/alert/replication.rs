@@ -43,6 +43,7 @@ pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
     });
     let synchronous = synchronous_off(group)
         .or_else(|| asynchronous_fallback(group))
+        .or_else(|| server_fallback(group))
         .or_else(|| restarted_standby(group))
         .or_else(|| wrong_site(group));
     let of_primary = [
@@ -185,6 +186,12 @@ fn asynchronous_fallback(group: &GroupView) -> Option<Alert> {
     let message = format!("{problem}: a failover without data loss requires the primary's host to be reachable");
     let command = enable_synchronous_command(group);
     Some(Alert::for_group(group, "synchronous", AlertSeverity::Warning, message).with_command(command))
+}
+
+fn server_fallback(group: &GroupView) -> Option<Alert> {
+    let reason = group.members.iter().find_map(|member| member.replication.as_ref()?.asynchronous_fallback.as_ref())?;
+    let message = format!("{} has fallen back to asynchronous replication: {reason}", group.primary);
+    Some(Alert::for_group(group, "synchronous", AlertSeverity::Warning, message).with_command(status_command(group)))
 }
 
 /// Returns an alert if a synchronous standby has restarted, and no repair will record that.

@@ -49,6 +49,7 @@ impl Database for PostgreSql {
             Some(format!("database {database} {problem}"))
         });
         Some(ServerReport {
+            asynchronous_fallback: None,
             unusable_database,
             status: status(sample.host, &server, primary.as_ref()),
             has_diverged: primary

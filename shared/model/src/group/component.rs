@@ -15,6 +15,7 @@ use crate::{
         coerce_scalars,
         dns::DnsRecordParams,
         exec::CommandSpec,
+        mysql::MySqlProbe,
         pgbouncer::PgBouncerRouteParams,
         process::ProcessSelector,
         service::ServiceManagerSpec,
@@ -56,8 +57,8 @@ pub struct MonitoredComponent {
     #[serde(default = "checks")]
     #[schemars(range(min = 1, max = 100))]
     pub checks: u32,
-    /// The action that stops the component: service.stop, process.stop, exec.run, pg.stop or net.virtual_ip. Default:
-    /// stop the probed service or process, or remove the probed virtual IP.
+    /// The action that stops the component: service.stop, process.stop, exec.run, pg.stop, mysql.stop or
+    /// net.virtual_ip. Default: stop the probed service or process, or remove the probed virtual IP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Value>")]
     pub stop: Option<BTreeMap<String, Value>>,
@@ -171,6 +172,8 @@ pub enum ComponentProbe {
     DnsRecord(Box<DnsRecordParams>),
     /// Healthy while PgBouncer runs and sends clients to the primary.
     Pgbouncer(Box<PgBouncerRouteParams>),
+    /// Healthy while a MariaDB or MySQL server passes a check.
+    Mysql(Box<MySqlProbe>),
     /// Healthy while all of these probes pass.
     All(Vec<ListedProbe>),
     /// Healthy while at least one of these probes passes.

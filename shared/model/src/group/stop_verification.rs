@@ -18,8 +18,20 @@ impl Group {
     /// with a lease are checked.
     pub fn unverifiable_stops(&self) -> Vec<GroupConfigIssue> {
         let exclusive = self.components.iter().filter(|(_, component)| self.lease.is_some() && component.exclusive);
-        exclusive.filter_map(|(name, component)| check_stop(name, component)).collect()
+        exclusive.filter_map(|(name, own)| check_stop(name, own).or_else(|| check_kill_target(name, own))).collect()
     }
+}
+
+fn check_kill_target(name: &ComponentName, component: &MonitoredComponent) -> Option<GroupConfigIssue> {
+    component.stop_action_that(Capability::RunsProgram)?;
+    let can_kill =
+        component.stop_action_that(Capability::KillsServer).is_some() || component.probe.get("process").is_some();
+    (!can_kill).then(|| GroupConfigIssue {
+        code: btn::NOTHING_TO_KILL,
+        key_path: ["components", name.as_str(), "stop"].map(str::to_owned).to_vec(),
+        message: format!("if the stop command of {name} hangs, the agent has nothing to kill when the lease expires"),
+        remedy: "stop it with service.stop, process.stop, pg.stop or mysql.stop, or give it a process probe".to_owned(),
+    })
 }
 
 fn check_stop(name: &ComponentName, component: &MonitoredComponent) -> Option<GroupConfigIssue> {
@@ -107,7 +119,11 @@ mod tests {
                  stop: {{ exec.run: {{ argv: [/bin/stop], {stop} }} }}\n"
             );
             let group = parse_group("shop.yaml", &text).unwrap_or_else(|faults| panic!("{text}{faults:#?}"));
-            assert_eq!(group.unverifiable_stops().len(), expected, "{text}");
+            let count = |code| group.unverifiable_stops().iter().filter(|issue| issue.code == code).count();
+            assert_eq!(count(btn::UNVERIFIABLE_STOP), expected, "{text}");
+
+            let has_nothing_to_kill = lease == LEASE && expected == 0 && !probe.starts_with("process");
+            assert_eq!(count(btn::NOTHING_TO_KILL), usize::from(has_nothing_to_kill), "{text}");
         }
     }
 }

@@ -95,7 +95,7 @@ fn read_component(
             true => Ok(()),
             false => Err((
                 format!("{name} cannot stop a component"),
-                "use service.stop, process.stop, exec.run, pg.stop or net.virtual_ip",
+                "use service.stop, process.stop, exec.run, pg.stop, mysql.stop or net.virtual_ip",
             )),
         };
         let action = read_single_action(stop, &format!("stop of {label}"), &permitted, root, uses, faults);

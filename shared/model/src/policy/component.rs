@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::{
     action::{
         Action, exec,
+        mysql::MySqlStateParams,
         process::ProcessRunningParams,
         service::{self, ServiceManagerSpec},
         virtual_ip::VirtualIpParams,
@@ -68,6 +69,12 @@ pub fn probe_actions(probe: &ComponentProbe) -> Vec<Action> {
         ComponentProbe::Sql(query) => Action::SqlQuery(query.clone()),
         ComponentProbe::DnsRecord(record) => Action::DnsRecord((**record).clone()),
         ComponentProbe::Pgbouncer(route) => Action::PgBouncerRoute((**route).clone()),
+        ComponentProbe::Mysql(probe) => Action::MySqlState(MySqlStateParams {
+            server: probe.server.clone(),
+            tables: false,
+            servers: Vec::new(),
+            expect: None,
+        }),
         ComponentProbe::VirtualIp(probe) => {
             Action::NetVirtualIp(VirtualIpParams { address: probe.address.clone(), interface: None, absent: false })
         }

@@ -141,6 +141,9 @@ pub struct MemberReplicationStatus {
     /// Set on the primary if a setting lets it acknowledge commits that a failover can lose.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unprotected_commits: Option<UnprotectedCommits>,
+    /// Set on the primary if it has stopped waiting for its synchronous standbys by itself. Holds the explanation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub asynchronous_fallback: Option<String>,
     /// Set on the primary if it could not become a standby after a switchover. Holds the explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cannot_follow: Option<String>,
@@ -310,6 +313,7 @@ impl<'a> ReplicationAssessor<'a> {
             blocked_commits: None,
             cannot_commit: None,
             unprotected_commits: None,
+            asynchronous_fallback: None,
             cannot_follow: None,
             blocked_log_truncation: None,
             archive_failure: None,
@@ -340,6 +344,7 @@ impl<'a> ReplicationAssessor<'a> {
             blocked_commits: report.blocked_commits,
             cannot_commit: report.cannot_commit,
             unprotected_commits: report.unprotected_commits,
+            asynchronous_fallback: report.asynchronous_fallback,
             cannot_follow: report.cannot_follow,
             blocked_log_truncation: report.blocked_log_truncation,
             archive_failure: report.archive_failure,
@@ -364,7 +369,10 @@ impl<'a> ReplicationAssessor<'a> {
             Err(problem) => (ReplicationStatus::default(), Some(problem)),
             Ok((sampled, ServerReport { mut status, cannot_take_over, .. })) => {
                 status.lag = self.lag(sampled, &status, primary);
-                add_missing_objects(&mut status, primary);
+                let has_older_schema = |primary: &&LastKnownPrimaryStatus<'_>| {
+                    !primary.is_up && sampled.progress.differs_since.is_some_and(|since| since > primary.sampled.seen)
+                };
+                add_missing_objects(&mut status, primary.filter(|primary| !has_older_schema(primary)));
                 let obstacle = cannot_take_over.map(|reason| (StandbyProblem::Broken, reason));
                 let problems = self.problem(sampled, &status, primary).into_iter().chain(obstacle);
                 let problem = problems.reduce(|worst, next| if next.0 > worst.0 { next } else { worst });

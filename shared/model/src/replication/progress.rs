@@ -31,6 +31,9 @@ pub struct ReplicationProgress {
     /// reported lag from dropping to zero at that point, although the standby is still behind.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous_lag: Option<TimeSpan>,
+    /// Since this time, the standby's objects have differed from the primary's, although schema changes replicate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub differs_since: Option<Moment>,
 }
 
 impl ReplicationProgress {
@@ -60,11 +63,11 @@ impl ReplicationProgress {
                 // everything that the primary wrote since the standby's previous report.
                 let unobserved = (!is_replicating).then(|| primary_seen.since(seen));
                 Self {
-                    primary: false,
                     interrupted_since,
                     behind_since: Some(primary_seen),
                     awaited_positions: primary.positions.clone(),
                     previous_lag: self.behind_since.map(|since| seen.since(since)).max(unobserved),
+                    ..Self::default()
                 }
             }
             _ => Self { interrupted_since, ..Self::default() },

@@ -218,9 +218,9 @@ impl RunbookFixture for MariaDbFixture {
         args(&[machine])
     }
 
-    /// Returns the error codes of a client that cannot connect or loses its session, in `exec.run` and `exec.check`.
+    /// Returns the error codes of a client that cannot connect or loses its session, or that finds a restarted replica.
     fn tolerated_error_codes(&self) -> &'static [&'static str] {
-        &["BTN-0533", "BTN-0555", "BTN-0559"]
+        &["BTN-0533", "BTN-0555", "BTN-0559", "BTN-0860", "BTN-0861", "BTN-0862", "BTN-0863"]
     }
 
     fn needs_operator_after_database_crash(&self) -> bool {

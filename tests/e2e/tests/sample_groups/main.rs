@@ -9,6 +9,7 @@ mod mariadb_lived_in;
 mod mariadb_pair;
 mod mariadb_silent_agent;
 mod mysql;
+mod mysql_hosts;
 mod policies;
 mod redis;
 mod sample_group;

@@ -120,9 +120,12 @@ fn rejoin_copies_table_that_innodb_strict_mode_would_reject(db: &MariaDbPair) {
 
 fn failed_switchover_rolls_back(db: &MariaDbPair) {
     let (primary, _) = roles(db);
-    // Make the switchover wait for a GTID that the replica never reaches. That step then fails after the primary has
-    // become read-only.
-    db.apply(&[("'${last.output}', 30", "'0-1-999999' /* ${last.output} */, 0.1")]);
+    // This step fails after the primary has become read-only.
+    let wait = "  - name: Wait until the replica has every transaction";
+    db.apply(&[(
+        wait,
+        &format!("  - {{ name: Fail, on: new.db, exec.check: {{ argv: [/usr/bin/mariadb, --wrong] }} }}\n{wait}"),
+    )]);
     db.group.wait_until_healthy();
     assert_exit(&db.group.switchover(), 1);
     db.group.wait_for_alert("rollback");
@@ -144,7 +147,7 @@ fn failover_waits_for_replica_to_apply_its_relay_log(db: &mut MariaDbPair) {
     let run = db.group.world.start_run(&["failover", "shopdb"]);
     db.group.world.wait_for_run(&run, "waits for the relay log", |view| {
         let mut steps = view["steps"].as_array().into_iter().flatten();
-        steps.any(|step| step["name"] == "Apply the relay log" && step["state"] == "running")
+        steps.any(|step| step["name"] == "Apply the relay log, and fetch missing commits" && step["state"] == "running")
     });
     assert_eq!(db.group.primary(), old);
     db.unlock(new, session);
@@ -203,7 +206,7 @@ mod long {
         db.servers[replica].kill();
         check_case_with_remedy(&mut db, "unknown", "Start MariaDB", |db| {
             db.restart(replica);
-            db.group.wait_for_assessment(replica, "lagging", "");
+            db.group.wait_for_assessment(replica, "not_ready", "relay log");
         });
     }
 

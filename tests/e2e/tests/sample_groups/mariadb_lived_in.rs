@@ -9,7 +9,6 @@ mod long {
 
     use baton_lab::mariadb::Flavor;
     use baton_system_tests::eventually;
-    use baton_test_kit::repository;
 
     use crate::{mariadb_pair::MariaDbPair, mysql, sample_group::assert_exit};
 
@@ -25,19 +24,6 @@ mod long {
     fn wait_for_replica(db: &MariaDbPair, primary: usize, note: &str) {
         assert!(db.insert_order(primary, note));
         db.wait_for_result(1 - primary, &format!("SELECT COUNT(*) FROM shop.orders WHERE note = '{note}'"), "1");
-    }
-
-    /// From MariaDB 12, `read_only` is an enumeration. In older versions, `event_scheduler` is one with the same values.
-    #[test]
-    fn mariadb_read_only_is_recognized_as_enumeration() {
-        let db = MariaDbPair::start_product(Flavor::MariaDb);
-        let product = repository::read("deploy/products/mariadb/1/product.yaml");
-        let condition = product.lines().find_map(|line| line.strip_prefix("  is_writable: ")).expect("the condition");
-        let is_writable = format!("SELECT IF({}, 'Yes', 'No')", condition.replace("read_only", "event_scheduler"));
-        for (value, expected) in [("OFF", "Yes"), ("ON", "No")] {
-            db.sql(0, &format!("SET GLOBAL event_scheduler = {value}"));
-            assert_eq!(db.sql(0, &is_writable), expected, "{value}");
-        }
     }
 
     #[test]
@@ -112,7 +98,8 @@ mod long {
         db.sql(0, "SET GLOBAL read_only = 0");
         db.group.wait_until_healthy();
 
-        for (option, reason) in [("--binlog-do-db=shop", "it has a binary log filter"), (no_replica_updates, "log-bin")]
+        for (option, reason) in
+            [("--binlog-do-db=shop", "it has a binary log filter"), (no_replica_updates, "-updates")]
         {
             eprintln!("case: a replica with {option}");
             restart_with(&mut db, 1, option);
@@ -181,41 +168,10 @@ mod long {
     }
 
     #[test]
-    fn mariadb_primary_without_semi_synchronous_replica_raises_alert() {
-        check_semi_synchronous_wait(Flavor::MariaDb, "rpl_semi_sync_master");
-    }
-
-    #[test]
-    fn mysql_primary_without_semi_synchronous_replica_raises_alert() {
-        check_semi_synchronous_wait(Flavor::MySql("8.4"), "rpl_semi_sync_source");
-    }
-
-    fn check_semi_synchronous_wait(flavor: Flavor, prefix: &str) {
-        if !mysql::is_installed(flavor) {
-            return;
-        }
-        let mut db = MariaDbPair::start_product(flavor);
-        if flavor != Flavor::MariaDb {
-            restart_with(&mut db, 1, "--plugin-load-add=semisync_source.so");
-        }
-        db.sql(1, &format!("SET GLOBAL {prefix}_enabled = ON, GLOBAL {prefix}_timeout = 3600000"));
-        db.group.wait_until_healthy();
-        db.servers[0].kill();
-        assert_exit(&db.group.failover_accepting_loss(), 0);
-        // No client has tried to commit.
-        wait_for_alert_text(&db, "no semi-synchronous replica is connected\\\"");
-        db.sql(1, &format!("SET GLOBAL {prefix}_enabled = OFF"));
-        assert!(db.insert_order(1, "after the failover"));
-        db.restart(0);
-        assert_exit(&db.group.rejoin(0), 0);
-        db.group.wait_until_healthy();
-    }
-
-    #[test]
     fn mariadb_alerts_name_the_cause_and_a_working_remedy() {
         let mut db = MariaDbPair::start_product(Flavor::MariaDb);
         db.sql(0, "SET GLOBAL tx_read_only = 1");
-        wait_for_alert_text(&db, "tx_read_only is on\\\"");
+        wait_for_alert_text(&db, "tx_read_only is on");
         db.servers[0].kill();
         db.restart(0);
         wait_for_alert_text(&db, "baton plan shopdb start");

@@ -74,7 +74,7 @@ impl MariaDbPair {
             server
         });
         let options = format!(", MASTER_SSL=1, MASTER_SSL_CA='{certificate}', MASTER_SSL_VERIFY_SERVER_CERT=1");
-        mariadb::install_pair(&group.world.registry, &mut servers, PASSWORD, &options).expect("two servers");
+        mariadb::install_group(&group.world.registry, &mut servers, PASSWORD, &options).expect("two servers");
         let db = Self { servers, group, files };
         db.sql(0, "ALTER USER baton@'127.%' REQUIRE SSL");
         db.group.apply(&[], &[]);

@@ -33,6 +33,9 @@ impl HostChecks {
         if let Action::MssqlLogShippingCopy(copy) = action {
             found.extend([&copy.source, &copy.destination].map(file_in));
         }
+        if let Action::MySqlStop(stop) = action {
+            found.push(PolicyRequirement::Process(stop.server.flavor.server_program().to_owned()));
+        }
         found.retain(|requirement| !self.requirements.contains(requirement));
         self.requirements.extend(found);
     }
@@ -84,6 +87,7 @@ fn collect_checks(files: &[(String, String)]) -> BTreeMap<HostName, HostChecks> 
             facts: BTreeMap::from([("evidence".to_owned(), serde_json::json!({}))]),
             member_statuses: BTreeMap::new(),
             dependencies: Default::default(),
+            primary_settings: None,
         };
         for (host, assignment) in assign::assignments(&group, &state, |_| HostRole::Standby) {
             let checks = checks.entry(host).or_default();

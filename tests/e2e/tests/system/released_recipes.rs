@@ -93,7 +93,7 @@ fn ambiguous_variable_is_the_sites_unless_stored_as_setting() {
         assert_eq!(applied.code, 0, "{applied:?}");
 
         let plan = plan(&world, &format!("{group} switchover")).to_string();
-        assert!(plan.contains(&format!("--port={port}")) && plan.contains("hook-6032"), "{group} lacks port {port}");
+        assert!(plan.contains(&format!("\"port\":{port}")) && plan.contains("hook-6032"), "{group} lacks port {port}");
         assert!(applied.stderr.contains("product__port"), "{applied:?}");
     }
 }

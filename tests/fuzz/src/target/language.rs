@@ -120,6 +120,7 @@ fn runbook(case: &[u8]) -> u64 {
         facts: BTreeMap::new(),
         member_statuses: BTreeMap::new(),
         dependencies: Default::default(),
+        primary_settings: None,
     };
     let request = PlanRequest {
         runbook: runbook.name.clone(),

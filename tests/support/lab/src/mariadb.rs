@@ -1,4 +1,4 @@
-//! Two real MariaDB or MySQL servers, set up as `docs/products/mariadb.md` says. They do not depend on Baton.
+//! Real MariaDB or MySQL servers, set up as `docs/products/mariadb.md` says. They do not depend on Baton.
 
 use std::{
     fs,
@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use baton_test_kit::poll::poll_until;
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::processes::{TestChildProcess, TestProcessRegistry};
 
@@ -17,7 +17,7 @@ mod flavor;
 mod writer;
 
 pub use flavor::Flavor;
-pub use writer::MariaDbWriteClients;
+pub use writer::{AcknowledgedOrder, MariaDbWriteClients};
 
 const STANDARD_PORT: u16 = 3306;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -34,6 +34,8 @@ pub struct MariaDbServer {
     process: Option<TestChildProcess>,
     /// Further options of the server, from its next start.
     pub options: Vec<String>,
+    /// The file of the network namespace in which the server runs, unless that is the caller's.
+    pub namespace: Option<PathBuf>,
 }
 
 /// Starts a MariaDB primary with the table `shop.orders`, and its replica. `password` is that of Baton's user.
@@ -46,26 +48,27 @@ pub fn build_pair(
     let [primary, replica] = addresses;
     let mut servers = [(1, primary), (2, replica)]
         .map(|(id, address)| MariaDbServer::new(Flavor::MariaDb, directory, id, address, STANDARD_PORT));
-    install_pair(registry, &mut servers, password, "")?;
+    install_group(registry, &mut servers, password, "")?;
     Ok(servers)
 }
 
-/// Installs and starts a primary with the table `shop.orders`, and its replica. `options` end its `CHANGE MASTER`.
-pub fn install_pair(
+/// Installs and starts a primary with the table `shop.orders`, and its replicas. `options` end their `CHANGE MASTER`.
+pub fn install_group(
     registry: &TestProcessRegistry,
-    [primary, replica]: &mut [MariaDbServer; 2],
+    servers: &mut [MariaDbServer],
     password: &str,
     options: &str,
 ) -> Result<()> {
-    primary.install(registry, password)?;
-    replica.install(registry, password)?;
+    servers.iter_mut().try_for_each(|server| server.install(registry, password))?;
+    let (primary, replicas) = servers.split_first().context("there is no server")?;
     primary.sql("SET GLOBAL read_only = 0; CREATE DATABASE shop; CREATE TABLE shop.orders (id SERIAL, note TEXT)")?;
-    replica.sql(&replica.flavor.translate(&format!(
+
+    let follow = primary.flavor.translate(&format!(
         "CHANGE MASTER TO MASTER_HOST='{}', MASTER_PORT={}, MASTER_USER='baton', MASTER_PASSWORD='{password}',
          MASTER_CONNECT_RETRY=2, MASTER_USE_GTID=slave_pos{options}; START SLAVE",
         primary.address, primary.port
-    )))?;
-    Ok(())
+    ));
+    replicas.iter().try_for_each(|replica| replica.sql(&follow).map(drop))
 }
 
 /// An application's client of one server.
@@ -79,10 +82,15 @@ pub struct OrderClient {
 impl OrderClient {
     /// Inserts an order. Returns whether the server acknowledged it.
     pub fn insert(&self, note: &str) -> Result<bool> {
-        let mut client = self.flavor.client();
-        client.args(["--user=app", "--host", &self.address, &format!("--port={}", self.port), "-e"]);
-        client.arg(format!("INSERT INTO shop.orders (note) VALUES ('{note}')"));
+        let mut client = self.command(&format!("INSERT INTO shop.orders (note) VALUES ('{note}')"));
         Ok(client.output().context("start the database client")?.status.success())
+    }
+
+    /// Returns a client command that runs these statements.
+    pub fn command(&self, sql: &str) -> Command {
+        let mut client = self.flavor.client();
+        client.args(["--user=app", "--host", &self.address, &format!("--port={}", self.port), "-Nne", sql]);
+        client
     }
 }
 
@@ -90,7 +98,7 @@ impl MariaDbServer {
     /// Describes a server that is not installed yet.
     pub fn new(flavor: Flavor, directory: &Path, id: usize, address: String, port: u16) -> Self {
         let home = directory.join(format!("{}{id}", flavor.name()));
-        Self { flavor, address, port, id, home, process: None, options: Vec::new() }
+        Self { flavor, address, port, id, home, process: None, options: Vec::new(), namespace: None }
     }
 
     /// Starts the server on an empty data directory, with the users of Baton and of the application.
@@ -106,9 +114,10 @@ impl MariaDbServer {
             Flavor::MariaDb => ("", "RESET MASTER"),
             Flavor::MySql(_) => ("SET GLOBAL super_read_only = 0;", "SET GLOBAL super_read_only = 1"),
         };
+        let from = format!("'{}.%'", self.address.split('.').next().unwrap_or_default());
         self.sql(&format!(
-            "{before} SET sql_log_bin = 0; CREATE USER baton@'127.%' IDENTIFIED BY '{password}';
-             GRANT ALL ON *.* TO baton@'127.%'; CREATE USER app@'127.%'; GRANT ALL ON shop.* TO app@'127.%'; {after}"
+            "{before} SET sql_log_bin = 0; CREATE USER baton@{from} IDENTIFIED BY '{password}';
+             GRANT ALL ON *.* TO baton@{from}; CREATE USER app@{from}; GRANT ALL ON shop.* TO app@{from}; {after}"
         ))?;
         Ok(())
     }
@@ -135,10 +144,15 @@ impl MariaDbServer {
     /// Starts the server unless it is running, and waits until it accepts connections. It starts read-only.
     pub fn start(&mut self, registry: &TestProcessRegistry) -> Result<()> {
         let log = self.home.join("log");
-        if !self.is_running() {
+        if self.has_exited() {
             let mut command = self.with_directories(self.flavor.server());
             command.args(&self.options).arg(self.path_option("socket")).arg(format!("--port={}", self.port));
             command.arg(format!("--server-id={}", self.id)).arg(format!("--bind-address={}", self.address));
+            command.arg(self.path_option("pid-file"));
+            if let Some(namespace) = &self.namespace {
+                let server = std::mem::replace(&mut command, Command::new("nsenter"));
+                command.arg(format!("--net={}", namespace.display())).arg(server.get_program()).args(server.get_args());
+            }
             let name = format!("{}{}", self.flavor.name(), self.id);
             self.process = Some(TestChildProcess::start(registry, &name, None, command, &log)?);
         }
@@ -149,6 +163,11 @@ impl MariaDbServer {
     /// Whether the server was started, and has not been killed since.
     pub fn is_running(&self) -> bool {
         self.process.is_some()
+    }
+
+    /// Also true if another process has killed the server.
+    pub fn has_exited(&mut self) -> bool {
+        self.process.as_mut().is_none_or(|process| process.exit_status().is_some())
     }
 
     /// Kills the server with SIGKILL. Returns `false` if it was not running.
@@ -165,9 +184,11 @@ impl MariaDbServer {
         true
     }
 
-    /// Sends a signal to a MariaDB server. Returns `false` if it is not running.
-    pub fn signal(&self, signal: Signal) -> bool {
-        self.process.as_ref().is_some_and(|process| process.signal(signal))
+    /// Sends a signal to the server, and not to MySQL's supervisor. Returns `false` if it is not running.
+    pub fn signal(&mut self, signal: Signal) -> bool {
+        let text = fs::read_to_string(self.home.join("pid-file")).unwrap_or_default();
+        let pid = text.trim().parse().ok().and_then(Pid::from_raw);
+        !self.has_exited() && pid.is_some_and(|pid| kill_process(pid, signal).is_ok())
     }
 
     /// Returns a client command that logs in as root, which can write on a read-only MariaDB server.

@@ -144,6 +144,7 @@ async fn probe_targets_this_host(probe: &ComponentProbe) -> bool {
         | ComponentProbe::Process(_)
         | ComponentProbe::Command(_)
         | ComponentProbe::Pgbouncer(_)
+        | ComponentProbe::Mysql(_)
         | ComponentProbe::VirtualIp(_) => return true,
         ComponentProbe::DnsRecord(_) | ComponentProbe::All(_) | ComponentProbe::Any(_) => return false,
         ComponentProbe::Tcp(port) => (port.host.clone(), port.port),

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 /// The prefix, page title and module of each family. A type that several families use is described on the first page
 /// that needs it.
-const FAMILIES: [(&str, &str, &str); 16] = [
+const FAMILIES: [(&str, &str, &str); 17] = [
     ("exec", "Commands and PowerShell", "exec"),
     ("service", "Services", "service"),
     ("process", "Processes", "process"),
@@ -29,6 +29,7 @@ const FAMILIES: [(&str, &str, &str); 16] = [
     ("sql", "SQL statements", "sql"),
     ("pg", "PostgreSQL replication", "pg"),
     ("replica", "Managed replication", "replica"),
+    ("mysql", "MariaDB and MySQL", "mysql"),
     ("mssql", "SQL Server", "mssql"),
     ("slony", "Slony-I", "slony"),
 ];

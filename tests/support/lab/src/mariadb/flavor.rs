@@ -35,7 +35,9 @@ impl Flavor {
 
     /// Translates a statement or a column name about replication from MariaDB's terms.
     pub fn translate(self, text: &str) -> String {
-        const MYSQL_TERMS: [(&str, &str); 6] = [
+        const MYSQL_TERMS: [(&str, &str); 8] = [
+            ("_master", "_source"),
+            ("_slave", "_replica"),
             ("CHANGE MASTER", "CHANGE REPLICATION SOURCE"),
             ("MASTER_USE_GTID=slave_pos", "SOURCE_AUTO_POSITION=1, SOURCE_RETRY_COUNT=1000000"),
             ("MASTER_", "SOURCE_"),
@@ -70,7 +72,7 @@ impl Flavor {
             Self::MariaDb => {
                 command = Command::new("/usr/sbin/mariadbd");
                 command.args(["--no-defaults", "--log-bin=binlog", "--log-slave-updates", "--gtid-strict-mode"]);
-                command.args(["--read-only", "--slave-parallel-threads=8"]);
+                command.args(["--read-only", "--slave-parallel-threads=8", "--sync-binlog=1"]);
             }
             Self::MySql(_) => {
                 command = Command::new("sh");

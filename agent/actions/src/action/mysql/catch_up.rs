@@ -1,0 +1,206 @@
+//! `mysql.catch_up`: gives the target of a failover every commit that a reachable server has.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use baton_model::{
+    action::mysql::MySqlCatchUpParams,
+    database::mysql::{GtidSet, MySqlState, OldPrimary, ReceiverState},
+    outcome::{DryRunObservation, Fault},
+};
+use futures::future::join_all;
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::{
+    POLL_INTERVAL_MAX, channel::default_options, client::Client, follow::RESPONSE_TIMEOUT, not_previewed,
+    self_verifying, state::parse_gtids,
+};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff};
+
+/// After this time without progress, the replica reconnects. Another replica may still receive the commits meanwhile.
+const RECONNECT_AFTER: Duration = Duration::from_secs(5);
+/// After this time without progress, a source is given up.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long fetching may take once the operator has accepted data loss.
+const LOSSY_FETCH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What has been tried with the current source.
+struct FetchAttempt {
+    source: String,
+    /// Changes with every byte that the target receives, and every transaction that either server applies.
+    progress: (u64, u64, u64),
+    last_progress: Instant,
+    has_reconnected: bool,
+}
+
+struct CommitFetcher<'a> {
+    params: &'a MySqlCatchUpParams,
+    client: Client<'a>,
+    old_primary: OldPrimary,
+    /// The servers that respond, and have not been given up.
+    others: Vec<MySqlState>,
+    attempt: Option<FetchAttempt>,
+    /// Why servers were given up.
+    failures: Vec<String>,
+}
+
+impl CommitFetcher<'_> {
+    async fn read_others(&mut self, addresses: Vec<String>) {
+        let read = async |address: &String| {
+            let other = self.client.at(address);
+            other.within(RESPONSE_TIMEOUT, other.read_state()).await
+        };
+        let results = join_all(addresses.iter().map(read)).await;
+
+        self.others.clear();
+        for result in results {
+            match result {
+                Ok(state) => self.others.push(state),
+                Err(fault) => self.failures.push(fault.message),
+            }
+        }
+    }
+
+    /// Without a lease or an agent, nothing else has stopped the old primary.
+    async fn fence_old_primary(&mut self) -> Result<(), Fault> {
+        let address = &self.params.old_primary;
+        let Some(old) = self.others.iter_mut().find(|own| own.address == *address && own.is_writable) else {
+            return Ok(());
+        };
+        let client = self.client.at(address);
+        match client.fence_in_time().await {
+            Ok(_) => *old = client.read_state().await?,
+            // Its commits wait for a replica or hang, but they may complete later.
+            Err(fault) if self.params.accept_data_loss => client.context.output().line(&fault.message),
+            Err(fault) => return Err(Fault::new(btn::MYSQL_NOT_FENCED, fault.message, "Kill it, and retry the step.")),
+        }
+        Ok(())
+    }
+
+    /// Fetches until the target has `goal`, and returns what it lacks and why.
+    async fn fetch(&mut self, goal: &GtidSet) -> Result<Option<String>, Fault> {
+        let (started, mut backoff) = (Instant::now(), PollBackoff::up_to(POLL_INTERVAL_MAX));
+        let mut had_source = started;
+        loop {
+            let target = self.client.read_state().await?;
+            let missing = goal.minus(&target.executed);
+            if missing.is_empty() {
+                return Ok(None);
+            }
+            let describe = |reasons: &[String]| Some(format!("{missing} ({})", reasons.join("; ")));
+            self.client.context.progress(format!("waiting for {missing}"), None);
+
+            if target.unapplied().overlaps(&missing) {
+                if let Some(obstacle) = target.applier_obstacle() {
+                    return Ok(describe(&[obstacle]));
+                }
+                had_source = Instant::now();
+            } else if self.params.accept_data_loss && started.elapsed() > LOSSY_FETCH_TIMEOUT {
+                return Ok(describe(&[format!("not fetched within {LOSSY_FETCH_TIMEOUT:?}")]));
+            } else {
+                match target.choose_source(&missing, &self.others, &self.old_primary).cloned() {
+                    Ok(source) => {
+                        self.replicate_from(&target, &source).await?;
+                        had_source = Instant::now();
+                    }
+                    Err(reasons) if had_source.elapsed() > RECONNECT_AFTER => {
+                        return Ok(describe(&[reasons, self.failures.clone()].concat()));
+                    }
+                    Err(_) => {}
+                }
+                self.read_others(self.others.iter().map(|other| other.address.clone()).collect()).await;
+            }
+
+            if !backoff.pause(self.client.context).await {
+                return Err(self.client.fault(&format!("it has not applied {missing} in time")));
+            }
+        }
+    }
+
+    /// The target has applied its relay log, so a new connection discards at most an incomplete transaction.
+    async fn replicate_from(&mut self, target: &MySqlState, source: &MySqlState) -> Result<(), Fault> {
+        let channel = target.replica.clone().unwrap_or_default();
+        let progress = (channel.received_bytes, target.executed.count(), source.executed.count());
+        let is_connected = channel.source_server_id == source.server_id && target.is_replicating();
+
+        let attempt = self.attempt.take().filter(|own| own.source == source.address);
+        let attempt = self.attempt.insert(attempt.unwrap_or_else(|| FetchAttempt {
+            source: source.address.clone(),
+            progress,
+            last_progress: Instant::now(),
+            has_reconnected: false,
+        }));
+        if attempt.progress != progress {
+            (attempt.progress, attempt.last_progress) = (progress, Instant::now());
+        }
+        let stalled = attempt.last_progress.elapsed();
+
+        if !attempt.has_reconnected && (!is_connected || stalled > RECONNECT_AFTER) {
+            attempt.has_reconnected = true;
+            let own = self.client.read_options(target).await?.or(self.params.options.clone());
+            let options = own.unwrap_or_else(|| default_options(target.flavor)).output + self.client.no_delay_option();
+            return self.client.change_source(target, &source.address, &options).await;
+        }
+
+        let has_failed =
+            attempt.has_reconnected && (channel.receiver == ReceiverState::Stopped || !channel.is_applying);
+        if has_failed || stalled > STALL_TIMEOUT {
+            let error = channel.receiver_error.or(channel.applier_error).unwrap_or_else(|| "no progress".to_owned());
+            self.failures.push(format!("cannot replicate from {}: {error}", source.address));
+            self.others.retain(|other| other.address != source.address);
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl HostAction for MySqlCatchUpParams {
+    async fn observe(&self, _: &ActionContext) -> Result<DryRunObservation, Fault> {
+        not_previewed("fetch the commits that other servers have")
+    }
+
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        let client = Client::new(&self.server, context);
+        let inherited = parse_gtids(client, &self.inherited)?;
+        let old_primary = OldPrimary { address: self.old_primary.clone(), inherited };
+        let mut fetcher = CommitFetcher {
+            params: self,
+            client,
+            old_primary,
+            others: Vec::new(),
+            attempt: None,
+            failures: Vec::new(),
+        };
+        fetcher.read_others(self.servers.iter().filter(|other| **other != self.server.host).cloned().collect()).await;
+        if self.fence {
+            fetcher.fence_old_primary().await?;
+        }
+
+        let before = client.read_state().await?;
+        if before.replica.as_ref().is_some_and(|own| !own.is_applying && own.applier_error.is_none()) {
+            client.execute(&client.channel_statement("START", "SQL_THREAD")).await?;
+        }
+
+        let reported = self.states.as_object().into_iter().flat_map(|states| states.values());
+        let reported = Vec::from_iter(reported.filter_map(|state| MySqlState::deserialize(state).ok()));
+        let others = reported.iter().chain(&fetcher.others).filter(|other| other.address != before.address);
+        let commits = others.map(|other| before.commits_to_fetch(other, &fetcher.old_primary));
+        let goal = commits.fold(before.unapplied(), |all, own| all.union(&own));
+
+        let summary = match fetcher.fetch(&goal).await? {
+            None => "it has every commit that a reachable server has".to_owned(),
+            Some(missing) if self.accept_data_loss => format!("continuing without {missing}"),
+            Some(missing) => {
+                let message = format!("{} cannot get {missing}", client.host);
+                let remedy = "Correct that, or fail over to a server that has these commits. To lose them, add \
+                              --accept-data-loss, or skip this step if the role has moved.";
+                return Err(Fault::new(btn::MYSQL_COMMITS_MISSING, message, remedy).into());
+            }
+        };
+        Ok(ActionSuccess::changed_if(!before.executed.contains(&goal), summary, Value::Null))
+    }
+
+    self_verifying!();
+}

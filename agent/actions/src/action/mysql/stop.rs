@@ -1,0 +1,177 @@
+//! `mysql.stop` and `mysql.end_sessions`: fence a server by `read_only`, by ending its sessions, and by killing it.
+
+use std::{net::IpAddr, time::Duration};
+
+use async_trait::async_trait;
+use baton_model::{
+    action::{
+        mysql::{MySqlEndSessionsParams, MySqlServer, MySqlStopMode, MySqlStopParams},
+        process::ProcessSelector,
+    },
+    outcome::{DryRunObservation, Fault},
+};
+use serde_json::Value;
+use tokio::{net::lookup_host, time::timeout};
+
+use super::{
+    client::{Client, DEFAULT_PORT, Row, ServerError},
+    not_previewed, self_verifying,
+    state::is_writable,
+};
+use crate::{
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, process},
+    host::{addresses, tcp_peer},
+};
+
+/// How long running writes may take to finish before their sessions are ended.
+const DISCONNECT_AFTER: Duration = Duration::from_millis(500);
+/// How long the server may take to become read-only. An ended session must first roll back.
+const LOCK_WAIT_SECONDS: u64 = 5;
+const FENCE_TIMEOUT: Duration = Duration::from_secs(LOCK_WAIT_SECONDS + 2);
+
+const CLIENT_SESSIONS: &str = "SELECT id FROM information_schema.processlist
+    WHERE user NOT IN ('system user', 'event_scheduler', 'unauthenticated user', SUBSTRING_INDEX(USER(), '@', 1))
+    AND command != 'Daemon' AND command NOT LIKE 'Binlog Dump%'";
+
+impl Client<'_> {
+    pub fn may_kill(self) -> bool {
+        self.context.policy().check_process(self.flavor().server_program()).is_ok()
+    }
+
+    /// False for a server that is down.
+    pub async fn accepts_writes(self) -> Result<bool, Fault> {
+        match self.query(["SELECT @@global.read_only AS value"]).await {
+            Ok([rows]) => Ok(rows.iter().all(|row| is_writable(row.text("value")))),
+            Err(fault) if fault.code == btn::MYSQL_NOT_RUNNING => Ok(false),
+            Err(fault) => Err(fault),
+        }
+    }
+
+    async fn end_sessions(self) -> Result<usize, Fault> {
+        let [sessions] = self.query([CLIENT_SESSIONS]).await?;
+        self.kill_sessions(&sessions).await.map(|()| sessions.len())
+    }
+
+    pub async fn kill_sessions(self, sessions: &[Row]) -> Result<(), Fault> {
+        if sessions.is_empty() {
+            return Ok(());
+        }
+        let script = String::from_iter(sessions.iter().map(|row| format!("KILL {};", row.number::<u64>("id"))));
+        self.execute_despite(&script, ServerError::UnknownThread).await.map(drop)
+    }
+
+    /// Returns whether the server was writable. The pending change blocks new writes, so none can replace an ended one.
+    pub async fn fence(self, mode: MySqlStopMode) -> Result<bool, Fault> {
+        if !self.accepts_writes().await? {
+            return Ok(false);
+        }
+
+        // MySQL's variable also stops administrators and scheduled events.
+        let variable = self.flavor().pick("read_only", "super_read_only");
+        let statement = format!("SET lock_wait_timeout = {LOCK_WAIT_SECONDS}; SET GLOBAL {variable} = 1");
+        let mut change = std::pin::pin!(self.execute(&statement));
+        match mode {
+            MySqlStopMode::Wait => change.await?,
+            MySqlStopMode::Disconnect | MySqlStopMode::Kill => match timeout(DISCONNECT_AFTER, &mut change).await {
+                Ok(changed) => changed?,
+                Err(_) => drop(tokio::try_join!(change, self.end_sessions())?),
+            },
+        }
+
+        self.end_sessions().await.map(|_| true)
+    }
+
+    pub async fn fence_in_time(self) -> Result<bool, Fault> {
+        self.within(FENCE_TIMEOUT, self.fence(MySqlStopMode::Disconnect)).await
+    }
+}
+
+/// Kills the process that listens at the server's address. After SIGTERM, it would acknowledge the commits that wait for
+/// a semi-synchronous replica.
+pub async fn kill(server: &MySqlServer, context: &ActionContext) -> Result<String, Fault> {
+    let (host, port) = (server.host.as_str(), server.port.unwrap_or(DEFAULT_PORT));
+    let program = server.flavor.server_program();
+    let not_found = || {
+        let message = format!("cannot kill the server: no {program} of this host listens at {host}, port {port}");
+        Fault::new(btn::MYSQL_NOT_FENCED, message, "Kill it by hand.")
+    };
+    if addresses::resolves_to_this_host(host, port).await != Some(true) {
+        return Err(not_found());
+    }
+    let addresses = Vec::from_iter(lookup_host((host, port)).await.map_err(|_| not_found())?.map(|own| own.ip()));
+
+    let selector = ProcessSelector { program: Some(program.to_owned()), arguments_contain: None, user: None };
+    let is_at_address = |address: &IpAddr| address.is_unspecified() || addresses.contains(address);
+    let mut processes = process::find_matching(&selector).await?.into_iter();
+    let process = processes.find(|own| tcp_peer::listening_addresses(own.pid, port).iter().any(is_at_address));
+    let process = process.ok_or_else(not_found)?;
+
+    process::kill_at_once(&process, context.policy()).await?;
+    Ok(format!("killed {process}"))
+}
+
+#[async_trait]
+impl HostAction for MySqlStopParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let name = self.server.flavor.name();
+        let client = Client::new(&self.server, context);
+        Ok(match client.accepts_writes().await {
+            Ok(true) => DryRunObservation::Differs { change: format!("make {name} read-only, and end its sessions") },
+            Ok(false) => DryRunObservation::InPlace { note: format!("{name} is read-only or down") },
+            Err(fault) if self.mode != MySqlStopMode::Wait && client.may_kill() => {
+                DryRunObservation::CannotTell { why: fault.message }
+            }
+            Err(fault) => return Err(fault),
+        })
+    }
+
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        let name = self.server.flavor.name();
+        let client = Client::new(&self.server, context);
+        let fenced = match self.mode {
+            MySqlStopMode::Wait => client.fence(self.mode).await,
+            MySqlStopMode::Disconnect | MySqlStopMode::Kill => client.fence_in_time().await,
+        };
+
+        let summary = match fenced {
+            Ok(false) => return Ok(ActionSuccess::unchanged(format!("{name} is read-only or down"), Value::Null)),
+            Ok(true) => format!("made {name} read-only, and ended its sessions"),
+            Err(fault) if self.mode == MySqlStopMode::Kill && !context.is_cancelled() => {
+                match kill(&self.server, context).await {
+                    Ok(killed) => format!("{killed}, because it did not become read-only ({})", fault.message),
+                    // The agent's own fence may have killed it.
+                    Err(_) if client.accepts_writes().await == Ok(false) => format!("{name} is read-only or down"),
+                    Err(denied) => {
+                        let message = format!("{}; {}", fault.message, denied.message);
+                        return Err(Fault::new(btn::MYSQL_NOT_FENCED, message, denied.remedy).into());
+                    }
+                }
+            }
+            Err(fault) => {
+                let remedy = "Let the long write or table lock end, and try again.";
+                return Err(Fault::new(btn::MYSQL_NOT_FENCED, fault.message, remedy).into());
+            }
+        };
+        Ok(ActionSuccess::changed(summary, Value::Null))
+    }
+
+    self_verifying!();
+}
+
+#[async_trait]
+impl HostAction for MySqlEndSessionsParams {
+    async fn observe(&self, _: &ActionContext) -> Result<DryRunObservation, Fault> {
+        not_previewed("end the clients' sessions")
+    }
+
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        let client = Client::new(&self.server, context);
+        let count = match client.within(FENCE_TIMEOUT, client.end_sessions()).await {
+            Err(fault) if fault.code == btn::MYSQL_NOT_RUNNING => 0,
+            ended => ended?,
+        };
+        Ok(ActionSuccess::changed_if(count > 0, format!("ended {count} session(s)"), Value::Null))
+    }
+
+    self_verifying!();
+}

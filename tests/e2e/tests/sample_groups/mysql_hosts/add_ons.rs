@@ -1,0 +1,99 @@
+//! Tests the add-ons for routes and power fencing, and the agents' endpoints.
+
+mod long {
+    use std::{fs, net::SocketAddrV4, os::unix::fs::PermissionsExt as _, process::Command};
+
+    use anyhow::{Result, ensure};
+    use baton_lab::{
+        bind::{BindTestServer, ZONE},
+        mariadb::{Flavor, MariaDbServer},
+        namespaces::network::{self, OUTSIDE},
+    };
+    use baton_test_kit::poll::poll_until;
+    use rustix::process::Signal;
+
+    use super::super::{
+        fixture::{GROUP, HTTP_PORT, HostOptions, MySqlHosts, PAIR, TIMEOUT, with_hosts},
+        flavor_tests,
+    };
+
+    const VIRTUAL_IP: &str = "10.77.0.100";
+    /// Like a real one, it reads its options from standard input. The state of a host is a file.
+    const FENCE_AGENT: &str = r#"#!/bin/sh
+options=$(cat)
+off=$(dirname "$0")/$(echo "$options" | sed -n 's/^plug=//p').off
+case $options in
+*action=off) touch "$off" ;;
+*) [ ! -e "$off" ] || exit 2 ;;
+esac
+"#;
+
+    flavor_tests!(routes_and_endpoints_follow_the_primary);
+
+    fn get(address: &str, path: &str) -> Result<String> {
+        let url = format!("http://{address}:{HTTP_PORT}/groups/{GROUP}/{path}");
+        let output =
+            Command::new("curl").args(["-s", "--noproxy", "*", "-m", "5", "-w", " %{http_code}", &url]).output()?;
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
+    fn wait_for_code(server: &MariaDbServer, path: &str, code: &str) -> Result<()> {
+        poll_until(TIMEOUT, path, || {
+            let response = get(&server.address, path)?;
+            ensure!(response.ends_with(code), "{}: {response}", server.address);
+            Ok(())
+        })
+    }
+
+    fn check_routes(hosts: &MySqlHosts, dns: &BindTestServer, primary: usize) -> Result<()> {
+        let address = &hosts.servers[primary].address;
+        ensure!(dns.dig(&format!("shop.{ZONE}"), "A")? == [format!("5 A {address}")]);
+        poll_until(TIMEOUT, "the virtual IP", || {
+            let response = get(VIRTUAL_IP, "writable")?;
+            ensure!(response.ends_with("200") && response.contains(&format!("\"h{}\"", primary + 1)), "{response}");
+            Ok(())
+        })
+    }
+
+    fn routes_and_endpoints_follow_the_primary(flavor: Flavor) -> Result<()> {
+        let devices = tempfile::tempdir()?;
+        let agent = devices.path().join("fence_file");
+        fs::write(&agent, FENCE_AGENT)?;
+        fs::set_permissions(&agent, fs::Permissions::from_mode(0o755))?;
+        let name_server = network::address(OUTSIDE);
+        let overrides = format!(
+            "hosts: {{ h1: {{ vars: {{ power_device: [--plug=h1] }} }}, h2: {{ vars: {{ power_device: [--plug=h2] }} }} }}
+vars:
+  virtual_ip: {VIRTUAL_IP}/24
+  dns: {{ name: shop.{ZONE}, zone: {ZONE}, server: {name_server} }}
+  power_fence: {{ command: [{}] }}",
+            agent.display()
+        );
+        let options =
+            HostOptions { add_ons: &["virtual-ip@1", "dns@1", "power-fence@1"], overrides: &overrides, ..PAIR };
+
+        with_hosts(flavor, options, |hosts| {
+            let dns = BindTestServer::start_at(SocketAddrV4::new(name_server, 53), &[])?;
+            hosts.run("run start", 0)?;
+            check_routes(hosts, &dns, 0)?;
+            hosts.run("switchover", 0)?;
+            check_routes(hosts, &dns, 1)?;
+            wait_for_code(&hosts.servers[0], "writable", "503")?;
+            wait_for_code(&hosts.servers[0], "readable", "200")?;
+
+            hosts.sql(0, "STOP SLAVE SQL_THREAD")?;
+            wait_for_code(&hosts.servers[0], "readable", "503")?;
+            hosts.sql(0, "START SLAVE")?;
+            ensure!(hosts.servers[1].signal(Signal::STOP));
+            wait_for_code(&hosts.servers[1], "writable", "503")?;
+            ensure!(hosts.servers[1].signal(Signal::CONT));
+            hosts.wait_until_ready()?;
+
+            hosts.power_off(1)?;
+            hosts.network.unplug(network::HOSTS[1])?;
+            hosts.run("failover", 0)?;
+            ensure!(devices.path().join("h2.off").exists(), "the old primary's host was not powered off");
+            check_routes(hosts, &dns, 0)
+        })
+    }
+}

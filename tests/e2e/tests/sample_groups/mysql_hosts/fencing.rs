@@ -1,0 +1,110 @@
+//! Tests that an old primary is fenced although it cannot be made read-only.
+
+mod long {
+    use std::{
+        io::{BufRead as _, BufReader},
+        process::Stdio,
+    };
+
+    use anyhow::{Context as _, Result, ensure};
+    use baton_lab::mariadb::Flavor;
+    use rustix::process::Signal;
+
+    use super::super::{
+        fixture::{AUTOMATIC, HostOptions, PAIR, with_hosts},
+        flavor_tests,
+    };
+
+    flavor_tests!(
+        isolated_primary_ends_a_batch_job,
+        hung_primary_is_killed_by_failover,
+        hung_primary_is_killed_under_a_lease,
+        old_policy_keeps_working_and_status_asks_for_the_new,
+    );
+
+    fn isolated_primary_ends_a_batch_job(flavor: Flavor) -> Result<()> {
+        with_hosts(flavor, HostOptions { overrides: AUTOMATIC, ..PAIR }, |hosts| {
+            let batch = "CREATE TABLE shop.batch (id INT); LOCK TABLES shop.batch WRITE; SELECT 'locked';
+                DO SLEEP(600); INSERT INTO shop.batch VALUES (1)";
+            let mut job = hosts.servers[0].order_client().command(batch).stdout(Stdio::piped()).spawn()?;
+            BufReader::new(job.stdout.take().context("no output")?).lines().next().context("no lock")??;
+
+            hosts.isolate(0)?;
+            hosts.wait_for_writer(Some(0))?;
+            let has_ended = job.try_wait()?.is_some();
+            job.kill().and_then(|()| job.wait())?;
+            ensure!(has_ended, "the batch job still has its session on the old primary");
+            ensure!(hosts.sql(0, "SELECT @@read_only + 0")? == "1", "ending the session was enough");
+            Ok(())
+        })
+    }
+
+    fn hung_primary_is_killed_by_failover(flavor: Flavor) -> Result<()> {
+        with_hosts(flavor, PAIR, |hosts| {
+            ensure!(hosts.servers[0].signal(Signal::STOP));
+            hosts.run("failover", 0)?;
+            ensure!(hosts.wait_for_writer(Some(0))? == 1 && hosts.servers[0].has_exited());
+
+            hosts.boot(0)?;
+            hosts.rejoin(0)?;
+            hosts.check_follows(0, 1)
+        })
+    }
+
+    fn hung_primary_is_killed_under_a_lease(flavor: Flavor) -> Result<()> {
+        with_hosts(flavor, HostOptions { overrides: AUTOMATIC, ..PAIR }, |hosts| {
+            ensure!(hosts.servers[1].signal(Signal::STOP));
+            hosts.wait_for_status("standby h2 is in an unknown state")?;
+            hosts.wait_for_status("stopping it as a precaution")?;
+            hosts.wait_for_status("BTN-0863")?;
+            ensure!(hosts.servers[1].signal(Signal::CONT), "a replica that hangs was killed");
+            hosts.wait_until_ready()?;
+
+            ensure!(hosts.servers[0].signal(Signal::STOP));
+            hosts.cut_from_coordinators(0)?;
+            ensure!(hosts.wait_for_writer(Some(0))? == 1);
+            ensure!(hosts.servers[0].has_exited(), "the old primary would commit when it continues");
+            Ok(())
+        })
+    }
+
+    fn old_policy_keeps_working_and_status_asks_for_the_new(flavor: Flavor) -> Result<()> {
+        with_hosts(flavor, HostOptions { has_old_policy: true, ..PAIR }, |hosts| {
+            hosts.wait_for_status("so a server that hangs cannot be fenced")?;
+            hosts.run("switchover", 0)?;
+            hosts.wait_until_ready()?;
+
+            ensure!(hosts.servers[1].signal(Signal::STOP));
+            let halted = hosts.run("failover", 3)?;
+            ensure!(halted.contains("BTN-0863") && hosts.servers[1].signal(Signal::CONT), "{halted}");
+            Ok(())
+        })
+    }
+
+    #[test]
+    fn mariadb_failover_stops_an_administrators_events() -> Result<()> {
+        with_hosts(Flavor::MariaDb, HostOptions { is_semi_sync: true, ..PAIR }, |hosts| {
+            let event =
+                "CREATE EVENT shop.tick ON SCHEDULE EVERY 1 SECOND DO INSERT INTO shop.orders (note) VALUES ('tick')";
+            hosts.sql(0, &format!("SET GLOBAL event_scheduler = ON; {event}"))?;
+            hosts.run("failover", 0)?;
+            ensure!(hosts.sql(0, "SELECT status FROM information_schema.events")? == "SLAVESIDE_DISABLED");
+            hosts.rejoin(0)?;
+            hosts.check_follows(0, 1)
+        })
+    }
+
+    #[test]
+    fn mysql_in_offline_mode_is_neither_ready_nor_healthy() -> Result<()> {
+        with_hosts(Flavor::MySql("8.4"), PAIR, |hosts| {
+            hosts.sql(1, "SET GLOBAL offline_mode = 1")?;
+            hosts.wait_for_status("offline_mode is on, so it could not commit")?;
+            hosts.run("switchover", 5)?;
+            hosts.sql(1, "SET GLOBAL offline_mode = 0")?;
+            hosts.wait_until_ready()?;
+
+            hosts.sql(0, "SET GLOBAL offline_mode = 1")?;
+            hosts.wait_for_status("offline_mode is on")
+        })
+    }
+}

@@ -1,0 +1,99 @@
+//! Tests moves that a third server cannot follow, and a primary that returns behind its replicas.
+
+mod long {
+    use std::{fs::OpenOptions, process::Stdio};
+
+    use anyhow::{Context as _, Result, ensure};
+    use baton_lab::mariadb::Flavor;
+
+    use super::super::{
+        fixture::{AUTOMATIC, GROUP, HostOptions, MySqlHosts, SEMI_SYNC_TRIO, with_hosts},
+        flavor_tests,
+    };
+
+    flavor_tests!(locked_replica_does_not_halt_a_move_and_rejoins_without_a_copy);
+
+    fn locked_replica_does_not_halt_a_move_and_rejoins_without_a_copy(flavor: Flavor) -> Result<()> {
+        with_hosts(flavor, SEMI_SYNC_TRIO, |hosts| {
+            // A new copy would remove the mark.
+            let mark = "SET sql_log_bin = 0; CREATE DATABASE mark;";
+            let unprotected = format!("SET GLOBAL super_read_only = 0; {mark} SET GLOBAL super_read_only = 1");
+            hosts.sql(2, if flavor == Flavor::MariaDb { mark } else { &unprotected })?;
+            let mut backup = hosts.servers[2].root_client();
+            let backup = backup.args(["-e", "FLUSH TABLES WITH READ LOCK; DO SLEEP(600)"]);
+            let mut backup = backup.stderr(Stdio::null()).spawn()?;
+            let session = "FROM information_schema.processlist WHERE info = 'DO SLEEP(600)'";
+            hosts.wait_for_result(2, &format!("SELECT COUNT(*) {session}"), "1")?;
+
+            hosts.run("switchover --to h2", 0)?;
+            ensure!(hosts.wait_for_writer(None)? == 1);
+            hosts.sql(2, &format!("KILL {}", hosts.sql(2, &format!("SELECT id {session}"))?))?;
+            backup.wait()?;
+
+            hosts.wait_for_status("which is not the primary; run the rejoin runbook")?;
+            hosts.rejoin(2)?;
+            ensure!(hosts.sql(2, "SHOW DATABASES LIKE 'mark'")? == "mark", "the intact replica was copied");
+            hosts.check_follows(2, 1)
+        })
+    }
+
+    /// Restarts the primary without the end of its binary log, as after a power failure without `sync_binlog`.
+    fn lose_end_of_binary_log(hosts: &mut MySqlHosts) -> Result<()> {
+        let status = {
+            let _paused = hosts.clients.pause();
+            hosts.sql(0, "SHOW MASTER STATUS")?
+        };
+        let mut fields = status.split('\t');
+        let file = hosts.sql(0, "SELECT @@datadir")? + fields.next().context("no file")?;
+        let length = fields.next().context("no position")?.parse()?;
+
+        hosts.wait_for_writer(None)?;
+        hosts.servers[0].kill();
+        OpenOptions::new().write(true).open(file)?.set_len(length)?;
+        hosts.boot(0)
+    }
+
+    #[test]
+    fn mariadb_primary_behind_its_replicas_is_not_started() -> Result<()> {
+        with_hosts(Flavor::MariaDb, SEMI_SYNC_TRIO, |hosts| {
+            lose_end_of_binary_log(hosts)?;
+            let refusal = hosts.run("run start", 5)?;
+            ensure!(refusal.contains("lacks its own") && hosts.sql(0, "SELECT @@read_only + 0")? == "1", "{refusal}");
+
+            for replica in [1, 2] {
+                hosts.wait_for_status("1236")?;
+                hosts.wait_for_result(replica, "SHOW STATUS LIKE 'slave_running'", "OFF")?;
+            }
+            hosts.run("failover --to h2", 0)?;
+            ensure!(hosts.wait_for_writer(None)? == 1);
+            hosts.check_no_loss(1)?;
+            hosts.rejoin(0)?;
+            hosts.check_follows(0, 1)
+        })
+    }
+
+    #[test]
+    fn mariadb_primary_behind_its_replicas_is_replaced_automatically() -> Result<()> {
+        let overrides = AUTOMATIC.replace("for: 1s", "for: 15s");
+        with_hosts(Flavor::MariaDb, HostOptions { overrides: &overrides, ..SEMI_SYNC_TRIO }, |hosts| {
+            lose_end_of_binary_log(hosts)?;
+            hosts.check_no_loss(hosts.wait_for_writer(Some(0))?)
+        })
+    }
+
+    #[test]
+    fn mysql_failover_fetches_the_commits_of_an_earlier_primary() -> Result<()> {
+        with_hosts(Flavor::MySql("8.4"), SEMI_SYNC_TRIO, |hosts| {
+            hosts.cluster.kill_agent("h3");
+            hosts.sql(2, "STOP SLAVE IO_THREAD")?;
+            hosts.wait_for_writer(None)?;
+            hosts.run("switchover --to h2", 0)?;
+            hosts.cluster.start_agent(&hosts.registry, "h3")?;
+            hosts.wait_for_status("which is not the primary")?;
+
+            hosts.servers[1].kill();
+            hosts.run(&format!("failover --to h3 --accept-data-loss={GROUP}"), 0)?;
+            hosts.check_no_loss(2)
+        })
+    }
+}
