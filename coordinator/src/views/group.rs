@@ -98,6 +98,8 @@ pub fn view(
     // To keep these warnings short, omit how to fix the problem. The manual page for the error code explains that, and
     // `baton check` shows the location in the file.
     let gaps = definition.fencing_gaps().into_iter().chain(definition.unverifiable_stops());
+    // A stop command may be all that a product offers, and an alert that nobody can end would hide the others.
+    let gaps = gaps.filter(|gap| gap.code != btn::NOTHING_TO_KILL);
     let gaps = gaps.map(|gap| format!("{} ({})", gap.message, gap.code));
     // Also warn about stop commands whose effect the agent cannot verify. New group files may not contain such
     // commands, but groups applied earlier still can.
