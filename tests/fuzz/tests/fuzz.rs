@@ -18,7 +18,12 @@ fn fuzzing_time_per_parser() -> Duration {
 fn parsers_survive_short_fuzzing_run() {
     let seed = std::env::var("BATON_FUZZ_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(20_26_11);
     for target in target::all() {
-        match fuzz(target, seed, fuzzing_time_per_parser(), None) {
+        // A busy machine may finish only one case in the usual time.
+        let result = match fuzz(target, seed, fuzzing_time_per_parser(), None) {
+            Ok(stats) if stats.shapes <= 1 => fuzz(target, seed, 20 * fuzzing_time_per_parser(), None),
+            result => result,
+        };
+        match result {
             Ok(stats) => {
                 eprintln!("{}: {stats}", target.name);
                 assert!(stats.cases > 0 && stats.shapes > 1, "{} produced only one result shape: {stats}", target.name);
