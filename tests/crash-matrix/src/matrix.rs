@@ -111,10 +111,10 @@ mod tests {
         ("dns@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
         ("genesys-framework@1/rejoin", "the steps of reseed, and a step of switchback"),
         ("horizon-daas@1/adopt", "its changes are the steps of switchover that edit files and restart services"),
-        ("mysql@1/failover", "only repeatable commands and checks, whose actions are killed in the cells of mariadb"),
-        ("mysql@1/rejoin", "only repeatable commands and checks, whose actions are killed in the cells of mariadb"),
-        ("mysql@1/start", "only repeatable commands and checks, whose actions are killed in the cells of mariadb"),
-        ("mysql@1/switchover", "only repeatable commands and checks, whose actions are killed in the cells of mariadb"),
+        ("mysql@1/failover", "the same file as that of mariadb"),
+        ("mysql@1/rejoin", "the blocks of mariadb, and a clone that is killed in every_action"),
+        ("mysql@1/start", "the same file as that of mariadb"),
+        ("mysql@1/switchover", "the same file as that of mariadb"),
         ("persistent-chat@1/adopt", "its actions are those of failover that remove log shipping and move the pool"),
         ("persistent-chat@1/force", "its actions are those of failover"),
         ("persistent-chat@1/rejoin", "its changes are the blocks of failback that save and replace a database"),
@@ -161,7 +161,8 @@ mod tests {
         for (product, directory) in products::versions().into_iter().filter(|(id, _)| id != "postgresql@2") {
             for (file, path) in products::product_files(&directory).unwrap() {
                 if repository::read(path).lines().any(|line| line.starts_with("runbook:")) {
-                    shipped.insert(format!("{product}/{}", file.trim_end_matches(".yaml")));
+                    let name = file.trim_start_matches("mysql-family-").trim_end_matches(".yaml");
+                    shipped.insert(format!("{product}/{name}"));
                 }
             }
         }

@@ -51,7 +51,6 @@ mod long {
     };
 
     flavor_tests!(
-        pair_commits_after_failover_and_becomes_semi_sync_again,
         rejoin_of_the_last_replica_does_not_block_commits,
         emergency_start_releases_several_blocked_clients,
         rolled_back_failover_leaves_commits_waiting,
@@ -67,6 +66,16 @@ mod long {
     #[test]
     fn mysql_9_switchover_moves_semi_sync_and_keeps_other_channels() -> Result<()> {
         switchover_moves_semi_sync(Flavor::MySql("9"))
+    }
+
+    #[test]
+    fn mariadb_pair_commits_after_failover_and_becomes_semi_sync_again() -> Result<()> {
+        pair_commits_after_failover_and_becomes_semi_sync_again(Flavor::MariaDb)
+    }
+
+    #[test]
+    fn mysql_pair_commits_after_failover_and_becomes_semi_sync_again() -> Result<()> {
+        pair_commits_after_failover_and_becomes_semi_sync_again(Flavor::MySql("8.4"))
     }
 
     fn pair_commits_after_failover_and_becomes_semi_sync_again(flavor: Flavor) -> Result<()> {
