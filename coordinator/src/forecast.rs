@@ -303,7 +303,7 @@ impl Loss<'_> {
             let tried = tried.or_else(|reason| {
                 // The runbook may do without a proof once an operator accepts the loss.
                 let lossy = self.plan(runbook, to, true).ok().filter(|_| policy.is_none());
-                let lossy = lossy.filter(|plan| plan.loses_data || plan.overrides.contains_key("detached"));
+                let lossy = lossy.filter(|plan| requires_accepted_loss(plan));
                 let (outcome, is_ready) = try_plan(lossy.ok_or_else(|| reason.clone())?)?;
                 let reason = match outcome.reason.clone() {
                     Some(own) if group.is_fenced_by_standbys() && outcome.command.is_some() => {
@@ -391,7 +391,7 @@ impl Loss<'_> {
         let is_ready = decision.data_at_risk.is_empty();
         let is_lossless = !plan.may_lose_writes();
         // Nothing is known about the data of a target that the run itself marks as rejoined.
-        let needs_acceptance = plan.loses_data || !is_ready || plan.rejoins_before_transfer(target);
+        let needs_acceptance = requires_accepted_loss(&plan) || !is_ready || plan.rejoins_before_transfer(target);
         let (guards, reasons): (Vec<String>, Vec<String>) = self.required_overrides(&plan)?.into_iter().unzip();
         let reason = reasons.into_iter().next().or_else(|| power_fence::obstacle(self, target));
         if let Some(reason) = reason.clone().filter(|_| policy.is_some()) {
@@ -485,6 +485,11 @@ impl Loss<'_> {
             .map(|reason| Ok(("lease".to_owned(), reason)));
         checks.chain(lease).collect()
     }
+}
+
+/// Accepting data loss also lets a failover pass a member that has not rejoined.
+fn requires_accepted_loss(plan: &ExecutionPlan) -> bool {
+    plan.loses_data || plan.overrides.contains_key("detached")
 }
 
 fn describe(fault: &Fault) -> String {
