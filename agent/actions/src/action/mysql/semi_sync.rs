@@ -37,7 +37,7 @@ pub(super) struct SemiSyncPlugin {
 }
 
 impl SemiSyncPlugin {
-    fn word(self, side: Side) -> &'static str {
+    fn role_name(self, side: Side) -> &'static str {
         match (side, self.has_old_names) {
             (Side::Source, true) => "master",
             (Side::Source, false) => "source",
@@ -47,12 +47,12 @@ impl SemiSyncPlugin {
     }
 
     pub fn set(self, variable: &str, value: impl std::fmt::Display) -> String {
-        format!("SET GLOBAL rpl_semi_sync_{}_{variable} = {value};", self.word(self.side))
+        format!("SET GLOBAL rpl_semi_sync_{}_{variable} = {value};", self.role_name(self.side))
     }
 
     /// Enables the source side. Turning it off first ends a fallback to asynchronous replication.
     pub fn enable_source(self, settings: &SemiSyncSettings) -> String {
-        let replica = self.word(Side::Replica);
+        let replica = self.role_name(Side::Replica);
         let count = self.set(&format!("wait_for_{replica}_count"), settings.replica_count.max(1));
         [
             self.set("enabled", 0),
@@ -67,7 +67,7 @@ impl SemiSyncPlugin {
 
     /// Sets how long commits wait, without ending a fallback.
     pub fn restore_source(self, settings: &SemiSyncSettings) -> String {
-        let no_wait = self.set(&format!("wait_no_{}", self.word(Side::Replica)), 0);
+        let no_wait = self.set(&format!("wait_no_{}", self.role_name(Side::Replica)), 0);
         self.set("timeout", settings.timeout_ms) + if settings.waits_without_replica { "" } else { &no_wait }
     }
 }
@@ -83,9 +83,9 @@ impl Client<'_> {
         let query =
             "SELECT plugin_name AS name FROM information_schema.plugins WHERE plugin_name LIKE 'rpl_semi_sync%'";
         let [rows] = self.query([query]).await?;
-        let has = |word: &str| rows.iter().any(|row| row.text("name").ends_with(word));
-        plugin.has_old_names = has(plugin.word(side));
-        Ok((plugin, has(plugin.word(side))))
+        let has = |role_name: &str| rows.iter().any(|row| row.text("name").ends_with(role_name));
+        plugin.has_old_names = has(plugin.role_name(side));
+        Ok((plugin, has(plugin.role_name(side))))
     }
 
     /// MySQL's manual installs only one side on each server. The server must be read-only.
@@ -98,8 +98,8 @@ impl Client<'_> {
     }
 
     pub async fn install_plugin(self, plugin: SemiSyncPlugin) -> Result<(), Fault> {
-        let word = plugin.word(plugin.side);
-        let install = format!("INSTALL PLUGIN rpl_semi_sync_{word} SONAME 'semisync_{word}.so'");
+        let role_name = plugin.role_name(plugin.side);
+        let install = format!("INSTALL PLUGIN rpl_semi_sync_{role_name} SONAME 'semisync_{role_name}.so'");
         let installed = self.execute(&format!("SET GLOBAL super_read_only = 0; {install}")).await;
         installed.and(self.execute("SET GLOBAL super_read_only = 1").await)
     }

@@ -28,8 +28,8 @@ pub enum MySqlRejoinMethod {
 impl MySqlRejoinMethod {
     pub fn choose(member: &RejoinFacts, primary: &RejoinFacts) -> Self {
         let own = &member.state;
-        // A filter or an unlogged write leaves no trace in the GTIDs. So whoever rejoins a replica of the primary
-        // wants a new copy. A replica of another server has only missed a move.
+        // A filter or an unlogged write leaves no trace in the GTIDs. So a replica of the primary always
+        // gets a new copy. A replica of another server has only missed a move.
         let is_sound = own.replica.as_ref().is_none_or(|channel| {
             !own.follows(&primary.state) && !channel.has_filter && channel.applier_error.is_none() && channel.uses_gtids
         });
