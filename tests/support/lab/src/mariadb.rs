@@ -88,8 +88,14 @@ impl OrderClient {
 
     /// Returns a client command that runs these statements.
     pub fn command(&self, sql: &str) -> Command {
+        let mut client = self.session();
+        client.args(["-ne", sql]);
+        client
+    }
+
+    fn session(&self) -> Command {
         let mut client = self.flavor.client();
-        client.args(["--user=app", "--host", &self.address, &format!("--port={}", self.port), "-Nne", sql]);
+        client.args(["--user=app", "--host", &self.address, &format!("--port={}", self.port), "-N"]);
         client
     }
 }
