@@ -8,7 +8,7 @@ use baton_model::{
     database::mysql::{GtidSet, MySqlState, OldPrimary, ReceiverState},
     outcome::{DryRunObservation, Fault},
 };
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -155,6 +155,15 @@ impl CommitFetcher<'_> {
     }
 }
 
+/// The servers that accept a login.
+async fn find_reachable<'a>(client: Client<'_>, addresses: &'a [String]) -> Vec<&'a String> {
+    let log_in = async |address: &'a String| {
+        let other = client.at(address);
+        other.within(RESPONSE_TIMEOUT, other.execute("DO 0")).await.ok().map(|()| address)
+    };
+    join_all(addresses.iter().map(log_in)).await.into_iter().flatten().collect()
+}
+
 #[async_trait]
 impl HostAction for MySqlCatchUpParams {
     async fn observe(&self, _: &ActionContext) -> Result<DryRunObservation, Fault> {
@@ -173,7 +182,8 @@ impl HostAction for MySqlCatchUpParams {
             attempt: None,
             failures: Vec::new(),
         };
-        fetcher.read_others(self.servers.iter().filter(|other| **other != self.server.host).cloned().collect()).await;
+        let addresses = Vec::from_iter(self.servers.iter().filter(|other| **other != self.server.host).cloned());
+        let (reachable, ()) = join(find_reachable(client, &addresses), fetcher.read_others(addresses.clone())).await;
         if self.fence {
             fetcher.fence_old_primary().await?;
         }
@@ -186,10 +196,12 @@ impl HostAction for MySqlCatchUpParams {
         let reported = self.states.as_object().into_iter().flat_map(|states| states.values());
         let reported = Vec::from_iter(reported.filter_map(|state| MySqlState::deserialize(state).ok()));
         let others = reported.iter().chain(&fetcher.others).filter(|other| other.address != before.address);
+        let unread = reachable.into_iter().find(|address| others.clone().all(|other| other.address != **address));
         let commits = others.map(|other| before.commits_to_fetch(other, &fetcher.old_primary));
         let goal = commits.fold(before.unapplied(), |all, own| all.union(&own));
 
-        let summary = match fetcher.fetch(&goal).await? {
+        let unknown = unread.map(|address| format!("what {address} may have ({})", fetcher.failures.join("; ")));
+        let summary = match fetcher.fetch(&goal).await?.or(unknown) {
             None => "it has every commit that a reachable server has".to_owned(),
             Some(missing) if self.accept_data_loss => format!("continuing without {missing}"),
             Some(missing) => {

@@ -36,7 +36,8 @@ const SEPARATOR: &str = "SELECT 1 AS baton_result, 1 AS baton_separator";
 const SEPARATOR_OUTPUT: &str = "baton_result\tbaton_separator\n1\t1\n";
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 const REPORT_TIME: Duration = Duration::from_millis(500);
-const TOO_MANY_CONNECTIONS: &str = "ERROR 1040 ";
+/// MariaDB's client only quotes an error that the server sends before the TLS handshake.
+const TOO_MANY_CONNECTIONS: [&str; 2] = ["ERROR 1040 ", "cannot be verified: 1040 "];
 const SPARE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The server's error numbers that an action expects.
@@ -183,8 +184,8 @@ impl<'a> Client<'a> {
             (Instant::now() + SPARE_CONNECTION_TIMEOUT, PollBackoff::up_to(POLL_INTERVAL_MAX));
         let output = loop {
             let output = program.run(self.context).await.map_err(ProgramError::fault)?;
-            let is_full =
-                String::from_utf8_lossy(&output.stderr).lines().any(|line| line.starts_with(TOO_MANY_CONNECTIONS));
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            let is_full = output.stdout.is_empty() && TOO_MANY_CONNECTIONS.iter().any(|text| stderr.contains(text));
             if !is_full || Instant::now() >= deadline || !backoff.pause(self.context).await {
                 break output;
             }

@@ -7,7 +7,7 @@ mod long {
     use baton_lab::mariadb::Flavor;
 
     use super::super::{
-        fixture::{AUTOMATIC, GROUP, HostOptions, MySqlHosts, SEMI_SYNC_TRIO, with_hosts},
+        fixture::{AUTOMATIC, GROUP, HostOptions, MySqlHosts, NODES, SEMI_SYNC_TRIO, with_hosts},
         flavor_tests,
     };
 
@@ -78,6 +78,44 @@ mod long {
         with_hosts(Flavor::MariaDb, HostOptions { overrides: &overrides, ..SEMI_SYNC_TRIO }, |hosts| {
             lose_end_of_binary_log(hosts)?;
             hosts.check_no_loss(hosts.wait_for_writer(Some(0))?)
+        })
+    }
+
+    #[test]
+    fn mariadb_failover_refuses_to_ignore_a_replica_that_it_cannot_read() -> Result<()> {
+        with_hosts(Flavor::MariaDb, SEMI_SYNC_TRIO, |hosts| {
+            hosts.network.cut(NODES[0], NODES[1])?;
+            hosts.wait_for_writer(None)?;
+            hosts.servers[0].kill();
+            let user = hosts.sql(2, "SELECT CONCAT('baton@', QUOTE(host)) FROM mysql.user WHERE user = 'baton'")?;
+            hosts.sql(2, &format!("SET sql_log_bin = 0; REVOKE ALL ON *.* FROM {user}"))?;
+
+            let refusal = hosts.run("failover --to h2", 1)?;
+            ensure!(refusal.contains("BTN-0864") && hosts.sql(1, "SELECT @@read_only + 0")? == "1", "{refusal}");
+
+            hosts.sql(2, &format!("SET sql_log_bin = 0; GRANT ALL ON *.* TO {user}"))?;
+            hosts.run(&format!("failover --to h2 --accept-data-loss={GROUP}"), 0)?;
+            hosts.check_no_loss(1)
+        })
+    }
+
+    #[test]
+    fn mariadb_primary_at_max_connections_is_switched_over() -> Result<()> {
+        with_hosts(Flavor::MariaDb, SEMI_SYNC_TRIO, |hosts| {
+            let hold = |_| hosts.servers[0].order_client().command("DO SLEEP(600)").stderr(Stdio::null()).spawn();
+            let sessions = (0..7).map(hold).collect::<Result<Vec<_>, _>>()?;
+            let sleepers = "SELECT COUNT(*) FROM information_schema.processlist WHERE info = 'DO SLEEP(600)'";
+            hosts.wait_for_result(0, sleepers, "7")?;
+            // With those of the replicas and the writer, they take all slots but the administrator's.
+            hosts.sql(0, "SET GLOBAL max_connections = 10")?;
+            hosts.wait_for_status("max_connections is reached")?;
+
+            hosts.run("switchover --to h2", 0)?;
+            ensure!(hosts.wait_for_writer(None)? == 1);
+            for mut session in sessions {
+                session.kill().and_then(|()| session.wait())?;
+            }
+            hosts.check_no_loss(1)
         })
     }
 
