@@ -35,7 +35,8 @@ const SESSION_SETUP: &str = "SET autocommit = 1; SET SESSION TRANSACTION READ WR
 const SEPARATOR: &str = "SELECT 1 AS baton_result, 1 AS baton_separator";
 const SEPARATOR_OUTPUT: &str = "baton_result\tbaton_separator\n1\t1\n";
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
-const REPORT_TIME: Duration = Duration::from_millis(500);
+/// Enough to end the client and report, also on an overloaded host.
+const REPORT_TIME: Duration = Duration::from_secs(2);
 /// MariaDB's client only quotes an error that the server sends before the TLS handshake.
 const TOO_MANY_CONNECTIONS: [&str; 2] = ["ERROR 1040 ", "cannot be verified: 1040 "];
 const SPARE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
