@@ -15,6 +15,7 @@ use crate::{
 
 pub mod status;
 pub mod hosts;
+pub mod doctor;
 pub mod notifications;
 
 pub mod plan_arguments;
@@ -50,6 +51,8 @@ pub mod remove;
 pub mod product;
 pub mod rehearse;
 pub mod drain;
+pub mod rejoin;
+pub mod restart;
 pub mod expand;
 pub mod files;
 pub mod policy;
@@ -153,6 +156,9 @@ pub async fn perform(session: &CliSession, command: BatonSubcommand) -> Result<C
         BatonSubcommand::Unbook(command) => command.perform(session).await,
         BatonSubcommand::Drill(command) => command.perform(session).await,
         BatonSubcommand::Drain(command) => command.perform(session).await,
+        BatonSubcommand::Rejoin(command) => command.perform(session).await,
+        BatonSubcommand::Restart(command) => command.perform(session).await,
+        BatonSubcommand::Doctor(command) => command.perform(session).await,
         BatonSubcommand::Rehearse(command) => command.perform(session).await,
         BatonSubcommand::Runs(command) => command.perform(session).await,
         BatonSubcommand::Show(command) => command.perform(session).await,

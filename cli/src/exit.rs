@@ -26,7 +26,7 @@ pub enum CliExitStatus {
 pub const HELP: &str = "\
 Exit codes:
     0  success
-    1  the run failed or was aborted
+    1  the run failed or was aborted, or a check failed
     2  invalid arguments or invalid file
     3  halted, or waiting for an operator
     4  group, runbook or run not found

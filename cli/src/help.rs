@@ -12,11 +12,41 @@ use clap::{
 use crate::arguments::BatonCliArgs;
 
 /// The visible top-level commands, in the order of `baton --help`.
-pub const GROUPS: [(&str, &[&str]); 7] = [
-    ("Inspect", &["status", "hosts", "runs", "show", "watch", "output", "explain", "lost-rows", "report", "web"]),
+pub const GROUPS: [(&str, &[&str]); 5] = [
     (
-        "Move the primary",
-        &["plan", "switchover", "failover", "drain", "adopt", "run", "schedule", "auto", "lost", "rehearse", "drill"],
+        "Inspect",
+        &[
+            "status",
+            "doctor",
+            "hosts",
+            "runs",
+            "show",
+            "watch",
+            "output",
+            "explain",
+            "lost-rows",
+            "report",
+            "web",
+            "version",
+        ],
+    ),
+    (
+        "Move the primary and maintain the servers",
+        &[
+            "plan",
+            "switchover",
+            "failover",
+            "drain",
+            "rejoin",
+            "restart",
+            "adopt",
+            "run",
+            "schedule",
+            "auto",
+            "lost",
+            "rehearse",
+            "drill",
+        ],
     ),
     (
         "Handle a halted or waiting run",
@@ -24,11 +54,21 @@ pub const GROUPS: [(&str, &[&str]); 7] = [
     ),
     (
         "Configure",
-        &["init", "check", "apply", "files", "remove", "product", "expand", "policy", "schema", "notifications"],
+        &[
+            "init",
+            "check",
+            "apply",
+            "files",
+            "remove",
+            "product",
+            "expand",
+            "policy",
+            "schema",
+            "notifications",
+            "completion",
+        ],
     ),
-    ("Manage the coordinators", &["cluster", "audit"]),
-    ("Manage certificates", &["ca", "revoke"]),
-    ("Other", &["completion", "version"]),
+    ("Manage the coordinators and certificates", &["cluster", "audit", "ca", "revoke"]),
 ];
 
 /// Example command lines, one per line. Each command's help shows the first three examples that start with that
@@ -86,7 +126,7 @@ pub fn with_hint(mut error: clap::Error, arguments: &[OsString]) -> clap::Error 
         }
         ("cancel", _) => "use 'baton abort RUN' for an open run, or 'baton schedule cancel GROUP' for a scheduled one",
         ("error" | "errors", _) => "use 'baton explain CODE' for the cause and remedy of an error",
-        ("rejoin", _) => "use 'baton run GROUP rejoin -i member=MEMBER'; 'baton status GROUP' shows the exact command",
+        ("list", _) => "use 'baton status' for the groups, or 'baton runs' for the runs",
         (_, "--json") => "use '-o json'",
         _ if error.kind() == ErrorKind::ValueValidation
             && rejected(ContextKind::InvalidArg) == "<RUN>"

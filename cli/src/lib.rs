@@ -11,6 +11,7 @@ pub mod values;
 pub mod settings;
 
 pub mod diff;
+pub mod doctor;
 pub mod exit;
 pub mod failure;
 

@@ -23,6 +23,8 @@ pub mod changes;
 
 pub mod alerts;
 pub mod groups;
+pub mod summary;
+pub mod doctor;
 pub mod health;
 pub mod readiness;
 pub mod cluster;

@@ -18,7 +18,7 @@ const RUNBOOK: &str = "drain";
 /// Take a member out of service, for example before a reboot
 ///
 /// Switches over first if the member is the primary, and then runs the group's `drain` runbook. The server keeps
-/// running. The `rejoin` runbook puts the member back into service.
+/// running. `baton rejoin` puts the member back into service.
 #[derive(Debug, Args)]
 pub struct DrainArgs {
     group: GroupName,

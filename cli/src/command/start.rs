@@ -28,7 +28,7 @@ use crate::{
     failure::CliError,
     output::{plan, scheduled_runs},
     terminal,
-    values::OutputFormat,
+    values::{KeyValueArg, OutputFormat},
 };
 
 #[derive(Debug, Clone, Default, Args)]
@@ -50,6 +50,37 @@ pub struct StartRunArgs {
     /// a maintenance window
     #[arg(short, long)]
     pub(super) detach: bool,
+}
+
+/// The options of a run that does not move the role.
+#[derive(Debug, Clone, Args)]
+pub struct InPlaceRunArgs {
+    /// Set a runbook input; can be repeated
+    #[arg(short, long = "input", value_name = "NAME=VALUE")]
+    inputs: Vec<KeyValueArg>,
+    /// The reason, for the audit trail
+    #[arg(short, long, default_value = "", hide_default_value = true)]
+    reason: String,
+    /// Override a safety check for this run, and give a reason; can be repeated
+    #[arg(long = "override", value_name = "GUARD=REASON")]
+    overrides: Vec<KeyValueArg>,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+    /// Accept the data loss that the plan shows. Without =GROUP, prompts for the group name
+    #[arg(long, value_name = "GROUP", num_args = 0..=1, require_equals = true, default_missing_value = "")]
+    accept_data_loss: Option<String>,
+    /// Print the run ID and exit instead of watching
+    #[arg(short, long)]
+    detach: bool,
+}
+
+impl InPlaceRunArgs {
+    pub(super) fn to_start_args(&self) -> StartRunArgs {
+        let Self { inputs, reason, overrides, yes, accept_data_loss, detach } = self.clone();
+        let arguments = RunbookPlanArgs { to: None, inputs, reason, overrides };
+        StartRunArgs { arguments, anyway: false, yes, accept_data_loss, detach }
+    }
 }
 
 /// The CLI command that was used to start a run. `switchover` and `failover` each accept only certain kinds of runbook.

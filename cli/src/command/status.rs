@@ -10,35 +10,45 @@ use super::CliSession;
 use crate::{
     exit::CliExitStatus,
     failure::CliError,
-    output::groups,
+    output::{groups, summary},
     products::warnings::{StoredGroupWarning, check_stored_groups},
+    terminal::StdOutputStream,
     values::OutputFormat,
 };
 
 /// Maximum number of groups named in one warning; the rest are counted.
 const NAMED_GROUPS_MAX: usize = 8;
 
-/// Show alerts and each group's primary, or the details of one group
+/// Show whether clients are served, and whether you must act
 #[derive(Debug, Args)]
 pub struct StatusArgs {
-    /// Show this group with its members, hosts and runbooks
+    /// Show this group with its members
     group: Option<GroupName>,
+    /// Show every alert, host, probe and runbook. This is the default in a pipe or file
+    #[arg(long)]
+    full: bool,
+    /// Show only the summary. This is the default on a terminal
+    #[arg(long, conflicts_with = "full")]
+    short: bool,
 }
 
 impl StatusArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
+        let is_short = self.short || (!self.full && StdOutputStream::Stdout.is_terminal());
         // Compute the alerts here, because older coordinators do not send them.
         let stale = match &self.group {
             None => {
                 let view = client.last_known_status().await?.with_alerts();
-                print_status(session, &view, &view.groups, || groups::status(&view, &session.style))?;
+                let render = if is_short && !view.groups.is_empty() { summary::status } else { groups::status };
+                print_status(session, &view, &view.groups, || render(&view, &session.style))?;
                 view.stale
             }
             Some(group) => {
                 let mut view = client.last_known_group(group).await?;
                 view.matters = alert::group_alerts(&view);
-                print_status(session, &view, std::slice::from_ref(&view), || groups::group(&view, &session.style))?;
+                let render = if is_short { summary::group } else { groups::group };
+                print_status(session, &view, std::slice::from_ref(&view), || render(&view, &session.style))?;
                 view.stale
             }
         };

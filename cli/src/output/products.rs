@@ -8,10 +8,21 @@ use super::{
     table::TextTable,
 };
 
+/// Lists the current versions first. `products` has each product's versions in order.
 pub fn list(products: &[Value], style: &OutputStyle) -> String {
+    let name = |product: &Value| format_value(&product["product"]).split('@').next().map(str::to_owned);
+    let versions =
+        Vec::from_iter(products.chunk_by(|one, other| name(one) == name(other)).filter_map(<[_]>::split_last));
+
     let mut table = TextTable::new(&["PRODUCT", "DESCRIPTION"]);
-    for product in products {
-        table.row(["product", "description"].map(|key| (TextColor::Plain, format_value(&product[key]))));
+    for (current, _) in &versions {
+        table.row(["product", "description"].map(|key| (TextColor::Plain, format_value(&current[key]))));
+    }
+    for (current, earlier) in &versions {
+        let note = format!("Superseded by {}", format_value(&current["product"]));
+        for product in *earlier {
+            table.row([(TextColor::Dim, format_value(&product["product"])), (TextColor::Dim, note.clone())]);
+        }
     }
     table.draw(style)
 }

@@ -63,7 +63,7 @@ fn command_names_from_other_tools_get_a_hint() {
         ("baton cancel shop-17", "baton abort RUN"),
         ("baton switchover shop --dry-run", "baton plan GROUP switchover"),
         ("baton status --json", "-o json"),
-        ("baton rejoin shop", "baton run GROUP rejoin"),
+        ("baton list", "baton status"),
         ("baton pause shop -r patching", "baton auto pause GROUP"),
     ] {
         let arguments: Vec<_> = line.split(' ').map(Into::into).collect();

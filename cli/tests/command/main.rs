@@ -4,10 +4,12 @@ mod baton;
 mod coordinator;
 mod documents;
 mod clusters;
+mod situations;
 
 mod help;
 mod messages;
 mod rendering;
+mod summary;
 mod plan_text;
 mod signing;
 mod data_loss;

@@ -41,6 +41,33 @@ fn plan_options_are_forwarded_by_all_start_commands() {
 }
 
 #[test]
+fn rejoin_and_restart_forward_their_options_to_the_runbook() {
+    const OPTIONS: [&str; 9] = [
+        "--input",
+        "mode=fast",
+        "--reason",
+        "patching",
+        "--override",
+        "window=tonight",
+        "--yes",
+        "--detach",
+        "--accept-data-loss=pom",
+    ];
+    let env = CliTestEnv::new();
+    for (args, member) in [(&["rejoin", "pom", "db1"][..], Some("db1")), (&["restart", "pom"], None)] {
+        let plan = Some(documents::plan(RunbookKind::Maintenance));
+        let leader = MockCoordinator::start(&env, MockCoordinatorState { plan, ..MockCoordinatorState::default() });
+        assert_eq!(env.run(&[&leader], &[args, &OPTIONS].concat()).expect(0).stdout, "pom-17\n");
+
+        let script = leader.state.lock().unwrap();
+        let plan = &script.plans[0];
+        assert_eq!((plan.runbook.as_str(), plan.inputs.get("member").map(String::as_str)), (args[0], member));
+        assert_eq!([&plan.inputs["mode"], &plan.reason, &plan.overrides["window"]], ["fast", "patching", "tonight"]);
+        assert_eq!(script.starts[0].accepted_data_loss, "pom");
+    }
+}
+
+#[test]
 fn run_predicted_to_halt_after_promotion_requires_anyway_flag() {
     let env = CliTestEnv::new();
     let leader = MockCoordinator::start(

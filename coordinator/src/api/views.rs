@@ -352,16 +352,20 @@ impl OperatorApi {
     }
 }
 
-/// Notifications report the same alerts as `baton status`.
 #[async_trait]
 impl AlertSource for OperatorApi {
     async fn alerts(&self) -> Vec<Alert> {
         self.with_status(&VisibleGroups::default(), |status| status.matters).await
     }
 
+    async fn notified_alerts(&self) -> Vec<Alert> {
+        self.with_status(&VisibleGroups::default(), |status| alert::NotifiedAlerts::of(&status).alerts).await
+    }
+
     async fn unverified_keys(&self) -> BTreeSet<String> {
         self.with_status(&VisibleGroups::default(), |status| {
-            status.groups.iter().flat_map(alert::unverified_keys).collect()
+            let folded = alert::NotifiedAlerts::of(&status).folded_keys;
+            status.groups.iter().flat_map(alert::unverified_keys).chain(folded).collect()
         })
         .await
     }

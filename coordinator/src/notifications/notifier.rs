@@ -65,6 +65,11 @@ const PEER_TEST_TIMEOUT: Duration = Duration::from_secs(22);
 pub trait AlertSource: Send + Sync {
     async fn alerts(&self) -> Vec<Alert>;
 
+    /// The alerts to send. One of them may stand for several.
+    async fn notified_alerts(&self) -> Vec<Alert> {
+        self.alerts().await
+    }
+
     /// Returns the keys of alerts that must stay open for now, because no health check result has arrived yet for the
     /// affected components.
     async fn unverified_keys(&self) -> BTreeSet<String>;
@@ -194,7 +199,7 @@ impl AlertNotifier {
 
     /// Records the alerts that were raised or resolved since the last scan.
     async fn record_alerts(&self, file: &NotificationConfig, alert_source: &dyn AlertSource) {
-        let alerts = &alert_source.alerts().await;
+        let alerts = &alert_source.notified_alerts().await;
         let now = self.proposer.now();
         let recorded = self.log.with(|replica| {
             let notices = replica.state.notices.as_ref()?;

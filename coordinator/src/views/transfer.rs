@@ -3,7 +3,10 @@
 use std::ops::Range;
 
 use baton_engine::state::{Run, StepState};
-use baton_model::{plan::StepOperation, view::RoleTransferView};
+use baton_model::{
+    plan::StepOperation,
+    view::{AutomaticFailoverView, RoleTransferView},
+};
 
 pub fn view(run: &Run) -> Option<RoleTransferView> {
     let (plan, transfer) = (&run.plan, run.plan.transfer_stage()?);
@@ -22,6 +25,20 @@ pub fn view(run: &Run) -> Option<RoleTransferView> {
         stop_ended: ended(first_step..transfer),
         at: run.steps.get(&step.id).and_then(|step| step.ended).filter(|_| run.transferred),
         outage: run.outage,
+    })
+}
+
+/// Returns `None` for any other run than an automatic failover that has moved the role and ended.
+pub fn automatic_failover(run: &Run) -> Option<AutomaticFailoverView> {
+    let cause = run.cause.as_ref().filter(|_| run.transferred && run.repair.is_none())?;
+    Some(AutomaticFailoverView {
+        run: run.id.clone(),
+        from: run.plan.old.clone(),
+        to: run.plan.new.clone()?,
+        cause: cause.clone(),
+        ended: run.ended?,
+        outage: run.outage,
+        may_have_lost_data: run.plan.may_lose_writes(),
     })
 }
 

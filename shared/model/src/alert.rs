@@ -30,6 +30,10 @@ mod component;
 mod drill;
 mod emergency;
 mod host;
+mod incident;
+mod notified;
+mod summary;
+mod title;
 mod config_drift;
 mod debounce;
 mod readiness;
@@ -43,7 +47,10 @@ mod stale;
 mod service;
 
 pub use debounce::reminder_interval;
+pub use incident::{Incident, IncidentKind, OperatorAction};
+pub use notified::NotifiedAlerts;
 pub use recovery::describe_missed_recovery;
+pub use summary::GroupSummary;
 
 /// Maximum number of names listed in a message; the rest are counted.
 const NAMED_MAX: usize = 4;

@@ -33,6 +33,7 @@ mod stale;
 mod states;
 mod endpoint;
 mod evidence;
+mod failover;
 mod rehearsal;
 mod run_summary;
 mod line;
@@ -43,6 +44,7 @@ mod run_waits;
 pub use display::{UNKNOWN_OUTCOME_ADVICE, describe_options, format_unquoted};
 pub use endpoint::{ClientEndpointKind, ClientEndpointView};
 pub use evidence::{GroupEvidence, SiteEvidence};
+pub use failover::AutomaticFailoverView;
 pub use files::{GroupFilesView, StoredFileView};
 pub use group::{
     AgentInterventionView, AutoFailoverView, ComponentView, ConfigDriftView, ExpansionStamp, ExpectedDowntimeReason,

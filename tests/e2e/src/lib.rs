@@ -11,6 +11,7 @@ pub mod growth;
 pub mod manual;
 pub mod namespaces;
 pub mod procedure;
+pub mod receivers;
 pub mod search;
 pub mod small_disk;
 pub mod fake_agent;

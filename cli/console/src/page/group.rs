@@ -1,7 +1,7 @@
 //! The group page: alerts, the topology, the actions, the members and the recent runs.
 
 use baton_model::{
-    alert,
+    alert::{self, GroupSummary, Incident, IncidentKind},
     view::{GroupView, RunSummary, RunView},
 };
 use maud::{Markup, html};
@@ -10,7 +10,7 @@ use super::{PageBody, PageRenderContext, Tab, alerts::AlertList, runs, widgets};
 use crate::{
     diagram::topology,
     format, health,
-    status::{Icon, Status},
+    status::{Icon, Status, Tone},
 };
 
 mod actions;
@@ -28,7 +28,12 @@ pub fn render(
     context: &PageRenderContext,
 ) -> PageBody {
     // Compute the alerts here, because older coordinators do not send them.
-    let alerts = alert::group_alerts(view);
+    let summary = GroupSummary::of(view);
+    // The banner explains a lost quorum, and other incidents that consist of one alert have a row with a link.
+    let is_told = |own: &&Incident| !matches!(own.kind, IncidentKind::NoQuorum | IncidentKind::Other);
+    let incident = summary.incident.as_ref().filter(is_told);
+    let alerts = if incident.is_some() { summary.other_alerts.clone() } else { alert::group_alerts(view) };
+    let is_failing_over = incident.is_some_and(|own| own.kind == IncidentKind::FailingOver);
     let list = AlertList { groups: std::slice::from_ref(view), run: halted, is_on_group_page: true, now: view.now };
     let sampled = view.members.iter().filter_map(|member| member.replication.as_ref()?.seen).min();
     let picture = html! {
@@ -46,7 +51,7 @@ pub fn render(
                 (tables::render_members(view, context))
             }
             div #actions .stack {
-                @if view.stale.is_none() { (actions::render_moves(view, context)) }
+                @if view.stale.is_none() && !is_failing_over { (actions::render_moves(view, context)) }
                 (actions::render_protection(view, context))
             }
         }
@@ -74,11 +79,44 @@ pub fn render(
         (widgets::history(&view.record, view.now, context))
     };
     let alerts = html! {
+        @if let Some(incident) = incident { (render_incident(&summary, incident, &list, context)) }
         @if !alerts.is_empty() { section.card.tinted aria-label="Alerts" { (list.render(&alerts, context)) } }
     };
     let parts =
         vec![("head", render_head(view, context)), ("alerts", alerts), ("picture", picture), ("details", details)];
     PageBody::new(Tab::Overview, view.name.as_str(), view.now, parts).with_form(true)
+}
+
+fn render_incident(
+    summary: &GroupSummary,
+    incident: &Incident,
+    list: &AlertList<'_>,
+    context: &PageRenderContext,
+) -> Markup {
+    let (color, action) = summary.describe_action();
+    let command = incident.action.as_ref().and_then(|own| own.command.as_ref());
+    html! {
+        section.card aria-label="Incident" {
+            header {
+                h2 { (format::capitalize(&summary.headline)) }
+                @if let Some(since) = incident.since { p.end { (context.timestamp(since, list.now)) } }
+            }
+            dl.body.facts.listed {
+                dt { "Event" } dd { (incident.event) }
+                dt { "Baton" } dd { (incident.response) }
+                dt { "Action" } dd {
+                    b.toned.(Tone::of_color(color).unwrap_or(Tone::Idle)) { (action) }
+                    @if let Some(command) = command { (widgets::command(command)) }
+                }
+            }
+            @if !incident.alerts.is_empty() {
+                details {
+                    summary { (format::count(incident.alerts.len(), "alert")) " with this cause" }
+                    (list.render(&incident.alerts, context))
+                }
+            }
+        }
+    }
 }
 
 fn render_head(view: &GroupView, context: &PageRenderContext) -> Markup {

@@ -8,7 +8,7 @@ use baton_model::{
 use maud::{DOCTYPE, Markup, html};
 
 use super::{
-    ICONS_SVG, PageBody, PageRenderContext, Tab, alerts,
+    ICONS_SVG, PageBody, PageRenderContext, Tab,
     overview::groups::{groups_by_severity, render_member},
     render_connection, render_html,
 };
@@ -63,7 +63,7 @@ fn render_top_alert(view: &SystemStatusView, context: &PageRenderContext) -> Mar
             h1 {
                 (severity.symbol()) " "
                 @if let Some(group) = &alert.group { (group) ": " }
-                (alerts::title(alert, &view.groups))
+                (alert.title(&view.groups))
             }
             p {
                 @if let Some(since) = alert.since { "for " (context.since(since, view.cluster.now)) " " }
@@ -75,9 +75,7 @@ fn render_top_alert(view: &SystemStatusView, context: &PageRenderContext) -> Mar
 
 fn render_group_card(group: &GroupView, worst: Option<&Alert>) -> Markup {
     let status = match worst {
-        Some(alert) => {
-            Status { label: alerts::title(alert, std::slice::from_ref(group)), ..Status::of_severity(alert.grade) }
-        }
+        Some(alert) => Status { label: alert.title(std::slice::from_ref(group)), ..Status::of_severity(alert.grade) },
         None => health::readiness(group).0,
     };
     html! {

@@ -6,6 +6,8 @@ mod clusters;
 #[path = "../../../tests/command/documents.rs"]
 #[allow(dead_code)]
 mod documents;
+#[path = "../../../tests/command/situations.rs"]
+mod situations;
 
 mod browser;
 mod text;

@@ -21,7 +21,7 @@ use baton_platform::identity::OperatorRole;
 
 use crate::{
     browser::{TestBrowser, page_context},
-    clusters, documents, text,
+    clusters, documents, situations, text,
 };
 
 pub fn render_text(body: &PageBody) -> String {
@@ -30,6 +30,17 @@ pub fn render_text(body: &PageBody) -> String {
 
 fn render_run(view: &RunView, context: &PageRenderContext) -> String {
     render_text(&run::render(view, None, &PageQuery::default(), context))
+}
+
+#[test]
+fn group_page_tells_the_incident_and_offers_no_second_failover() {
+    let render = |view: &GroupView| render_text(&group::render(view, &[], None, &page_context(OperatorRole::Operator)));
+    let page = render(&situations::named("failing over"));
+    assert!(page.contains("failing over from db1 to db2") && page.contains("none needed"), "{page}");
+    assert!(!page.contains("Forced failover") && !page.contains("Disarmed"), "{page}");
+
+    let page = render(&situations::named("operator needed"));
+    assert!(page.contains("needed now") && page.contains("Forced failover"), "{page}");
 }
 
 #[tokio::test]

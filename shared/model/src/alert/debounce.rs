@@ -9,8 +9,12 @@ const CRITICAL: TimeSpan = TimeSpan::from_secs(30);
 const WARNING: TimeSpan = TimeSpan::from_secs(60);
 /// Notification delays that override the default for specific alert kinds. Kinds that tend to flap get a longer delay,
 /// and the most urgent kind gets a shorter one.
-const KINDS: [(&str, TimeSpan); 3] =
-    [("active", TimeSpan::from_secs(5)), ("hosts", TimeSpan::from_secs(120)), ("ready", TimeSpan::from_secs(30 * 60))];
+const KINDS: [(&str, TimeSpan); 4] = [
+    ("failover", TimeSpan(0)),
+    ("active", TimeSpan::from_secs(5)),
+    ("hosts", TimeSpan::from_secs(120)),
+    ("ready", TimeSpan::from_secs(30 * 60)),
+];
 /// Notification delay for alerts about coordinators. It is longer than upgrading a coordinator takes.
 const COORDINATORS: TimeSpan = TimeSpan::from_secs(120);
 

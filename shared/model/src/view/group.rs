@@ -129,6 +129,9 @@ pub struct GroupView {
     /// The last measured downtime of a role transfer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
+    /// The last automatic failover that has moved the role and ended, while its run is kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_failover: Option<super::AutomaticFailoverView>,
     /// When the next drill is due, if the objective sets a drill interval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill_due: Option<Moment>,

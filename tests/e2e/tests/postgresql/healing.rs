@@ -11,6 +11,7 @@ mod failsafe;
 mod faults;
 mod fixture;
 mod harm;
+mod incidents;
 mod interrupted_moves;
 mod layouts;
 mod loop_disk;

@@ -4,89 +4,22 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::OpenOptions,
-    io::{BufRead as _, BufReader, Read as _, Write as _},
-    net::{TcpListener, TcpStream},
+    io::Write as _,
+    net::Ipv4Addr,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
-    thread,
 };
 
-use baton_system_tests::{TestInstallation, WAIT_TIMEOUT, eventually, procedure::define};
+use baton_system_tests::{
+    TestInstallation, WAIT_TIMEOUT, eventually,
+    procedure::define,
+    receivers::{ReceivedMessages, mail_server, webhook_server},
+};
 use serde_json::Value;
 
 const WORK: &str = "runbook: work\nsteps:\n  - confirm: Is everybody out?\n";
-
-/// The messages that a test webhook or mail server has received, in order of arrival.
-type ReceivedMessages<T> = Arc<Mutex<Vec<T>>>;
-
-/// Listens on a free loopback port and returns the port number. Each connection is passed to `serve` on its own thread.
-fn listen(serve: impl Fn(TcpStream) + Clone + Send + 'static) -> u16 {
-    let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port");
-    let port = listener.local_addr().expect("an address").port();
-    thread::spawn(move || {
-        for stream in listener.incoming().map_while(Result::ok) {
-            let serve = serve.clone();
-            thread::spawn(move || serve(stream));
-        }
-    });
-    port
-}
-
-/// Starts a webhook server and returns its port. While `responds` is false it records notifications without replying,
-/// so the sender cannot tell that they arrived.
-pub fn webhook_server(received: ReceivedMessages<Value>, responds: Arc<AtomicBool>) -> u16 {
-    listen(move |mut stream| {
-        let mut reader = BufReader::new(stream.try_clone().expect("a second handle"));
-        let (mut line, mut length) = (String::new(), 0);
-        while reader.read_line(&mut line).is_ok_and(|bytes| bytes > 2) {
-            length =
-                line.strip_prefix("content-length: ").map_or(length, |value| value.trim().parse().expect("a number"));
-            line.clear();
-        }
-        let mut body = vec![0; length];
-        if reader.read_exact(&mut body).is_err() {
-            return;
-        }
-        received.lock().expect("the mutex is not poisoned").push(serde_json::from_slice(&body).expect("a notice"));
-        if responds.load(Ordering::SeqCst) {
-            let _ = stream.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n");
-        } else {
-            // Block without replying until the sender closes the connection.
-            let _ = stream.read(&mut [0]);
-        }
-    })
-}
-
-/// Starts a minimal SMTP server that records each mail in `received`. Returns its port.
-fn mail_server(received: ReceivedMessages<String>) -> u16 {
-    listen(move |mut stream| {
-        let reader = BufReader::new(stream.try_clone().expect("a second handle"));
-        let (mut message, mut in_data) = (String::new(), false);
-        let _ = stream.write_all(b"220 here\r\n");
-        for line in reader.lines().map_while(Result::ok) {
-            let reply = match line.as_str() {
-                "." => {
-                    received.lock().expect("the mutex is not poisoned").push(std::mem::take(&mut message));
-                    "250 taken"
-                }
-                line if in_data => {
-                    message.push_str(line);
-                    message.push('\n');
-                    continue;
-                }
-                "DATA" => "354 go on",
-                "QUIT" => "221 bye",
-                _ => "250 well",
-            };
-            in_data = line == "DATA";
-            if stream.write_all(format!("{reply}\r\n").as_bytes()).is_err() {
-                return;
-            }
-        }
-    })
-}
 
 /// Adds `/bin/sh` to the programs that may be run to send notifications, and restarts the coordinators. This list can
 /// only be set in each coordinator's configuration file.
@@ -120,7 +53,8 @@ fn notifications_reach_every_channel_despite_leader_crash() {
     define(&world, &[("work", WORK)]);
     let (posted, mailed, responds) =
         (ReceivedMessages::default(), ReceivedMessages::default(), Arc::new(AtomicBool::new(false)));
-    let (page, mail) = (webhook_server(posted.clone(), responds.clone()), mail_server(mailed.clone()));
+    let (page, mail) =
+        (webhook_server(Ipv4Addr::LOCALHOST, posted.clone(), responds.clone()), mail_server(mailed.clone()));
     let file = world.path("told").display().to_string();
     let channels = format!(
         "notices: test\nchannels:\n  page: {{ webhook: \"http://127.0.0.1:{page}/\", from: info }}\n  \

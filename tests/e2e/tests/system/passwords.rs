@@ -3,6 +3,7 @@
 use std::{
     fmt::Write as _,
     io::{BufRead as _, BufReader, Read as _, Write as _},
+    net::Ipv4Addr,
     net::TcpStream,
     process::Stdio,
     sync::{Arc, Mutex, atomic::AtomicBool},
@@ -12,13 +13,12 @@ use baton_platform::identity::OperatorRole;
 use baton_system_tests::{
     TestInstallation, eventually,
     procedure::{HOSTS, gate, write},
+    receivers::webhook_server,
     search::find_encoding,
     seed::seed,
     world::in_background,
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
-
-use crate::notifications::webhook_server;
 
 const NAMES: [&str; 5] = ["db_password", "api_token", "PGPASSWORD", "client_secret", "pwd"];
 /// The places where a password belongs, in the arguments of a command. `@` stands for it.
@@ -179,7 +179,7 @@ fn planted_passwords_are_hidden_from_viewers_and_operators() {
     println!("BATON_SEED={seed}");
     let group = PlantedGroup::write(&world, seed);
     let received = Arc::new(Mutex::new(Vec::new()));
-    let port = webhook_server(received.clone(), Arc::new(AtomicBool::new(true)));
+    let port = webhook_server(Ipv4Addr::LOCALHOST, received.clone(), Arc::new(AtomicBool::new(true)));
     world.write(
         "notices.yaml",
         &format!("notices: test\nchannels: {{ all: {{ webhook: 'http://127.0.0.1:{port}/', from: info }} }}\n"),
@@ -260,7 +260,7 @@ fn password_is_hidden_once_access_file_lowers_role() {
 fn password_is_hidden_in_shortened_and_joined_text() {
     let world = TestInstallation::start(&HOSTS);
     let received = Arc::new(Mutex::new(Vec::new()));
-    let port = webhook_server(received.clone(), Arc::new(AtomicBool::new(true)));
+    let port = webhook_server(Ipv4Addr::LOCALHOST, received.clone(), Arc::new(AtomicBool::new(true)));
     let channel = format!("webhook: 'http://127.0.0.1:{port}/', from: info");
     world.write("notices.yaml", &format!("notices: test\nchannels: {{ all: {{ {channel} }} }}\n"));
     world.apply("notices");

@@ -2,6 +2,7 @@
 
 use baton_model::{
     forecast::{DataLoss, ForecastOutcome, LossScope, Recovery},
+    ids::RunId,
     plan::RunbookKind,
     readiness::RunbookReadiness,
     runbook::ADOPT,
@@ -160,8 +161,10 @@ pub fn render_other_runbooks(view: &GroupView, context: &PageRenderContext) -> M
 }
 
 pub fn render_protection(view: &GroupView, context: &PageRenderContext) -> Markup {
+    let is_open = |run: &RunId| view.open_run.as_ref().is_some_and(|open| open.id == *run);
     let automatic = match &view.automatic {
         Some(own) if own.paused.is_some() => Status::warning("Paused"),
+        Some(own) if own.limited.as_ref().is_some_and(|limited| is_open(&limited.by)) => Status::running("Running"),
         Some(own) if own.limited.is_some() => Status::warning("Disarmed"),
         Some(own) if own.mode == AutoFailoverMode::On => Status::ok("On"),
         own => Status::new(

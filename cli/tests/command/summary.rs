@@ -1,0 +1,142 @@
+//! Tests the short status, the notifications of the same situations, and `baton doctor`.
+
+use baton_cli::{
+    doctor::DoctorReport,
+    output::{doctor, style::OutputStyle, summary},
+};
+use baton_model::{
+    alert::{AlertSeverity, GroupSummary, NotifiedAlerts},
+    notifications::NotificationSeverity,
+    time::TimeSpan,
+    view::{ExternalMonitorHeartbeatView, GroupView, LastPrimaryChangeView, SystemStatusView},
+};
+
+use crate::{
+    clusters::cluster_view,
+    coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
+    rendering::notices_view,
+    situations,
+};
+
+fn style() -> OutputStyle {
+    OutputStyle { width: 100, color: false, unicode: true, zone: jiff::tz::TimeZone::UTC }
+}
+
+fn status_of(groups: Vec<GroupView>) -> SystemStatusView {
+    let mut cluster = cluster_view();
+    for member in &mut cluster.members {
+        (member.silent, member.behind, member.certificate_ends) = (false, None, None);
+    }
+    SystemStatusView::new(cluster, groups)
+}
+
+fn notified(group: GroupView) -> Vec<String> {
+    NotifiedAlerts::of(&status_of(vec![group])).alerts.into_iter().map(|alert| alert.key).collect()
+}
+
+fn urgency(group: &GroupView) -> Option<AlertSeverity> {
+    Some(GroupSummary::of(group).incident?.action?.severity)
+}
+
+#[test]
+fn short_status_of_each_situation_matches_snapshot() {
+    let render = |(name, view)| format!("=== {name}\n{}\n", summary::group(&view, &style()));
+    insta::assert_snapshot!("situations", String::from_iter(situations::all().into_iter().map(render)));
+    assert!(summary::group(&situations::named("healthy"), &style()).lines().count() <= 12);
+
+    let groups = ["healthy", "maintenance", "operator needed"].map(situations::named);
+    insta::assert_snapshot!("overview", summary::status(&status_of(groups.into()), &style()));
+}
+
+#[test]
+fn automatic_recovery_needs_a_person_once_it_is_overdue() {
+    let mut waiting = situations::named("failing over");
+    waiting.open_run.as_mut().unwrap().why = "step 3 waits until the old primary is fenced".into();
+    let mut undecided = situations::named("agent dead");
+    undecided.automatic.as_mut().unwrap().judged.clear();
+
+    for mut group in [waiting, undecided] {
+        assert_eq!(urgency(&group), None);
+        group.now = group.now.plus(TimeSpan::from_secs(120));
+        assert_eq!(urgency(&group), Some(AlertSeverity::Critical));
+    }
+}
+
+#[test]
+fn unrelated_alert_is_neither_folded_nor_called_harmless() {
+    for name in ["failing over", "failed over", "healed"] {
+        let mut group = situations::named(name);
+        group.wrong_power_devices.push("db2".parse().unwrap());
+        assert!(GroupSummary::of(&group).describe_action().1.starts_with("needed now"), "{name}");
+        assert!(notified(group).contains(&"orders/power/db2".to_owned()), "{name}");
+    }
+}
+
+#[test]
+fn lost_host_has_one_notified_alert_until_it_has_rejoined() {
+    assert_eq!(notified(situations::named("failed over")), ["orders/failover/orders-2"]);
+    assert_eq!(notified(situations::named("standby lost")), ["orders/member/db1"]);
+    assert!(notified(situations::named("healed")).is_empty());
+
+    let mut just_healed = situations::named("healed");
+    just_healed.now = just_healed.last_failover.as_ref().unwrap().ended;
+    assert_eq!(notified(just_healed), ["orders/failover/orders-2"]);
+}
+
+#[test]
+fn member_that_needs_an_operator_is_notified_beside_the_failover() {
+    let mut group = situations::named("failed over");
+    group.replication.as_mut().unwrap().possibly_diverged.push("db1".parse().unwrap());
+
+    let text = summary::group(&group, &style());
+    assert!(text.contains("may have diverged") && !text.contains("will rejoin"), "{text}");
+    let keys = notified(group);
+    assert!(["orders/failover/orders-2", "orders/member/db1"].iter().all(|key| keys.iter().any(|own| own == key)));
+}
+
+#[test]
+fn pipe_gets_the_full_status_unless_a_flag_says_otherwise() {
+    let env = CliTestEnv::new();
+    let leader = MockCoordinator::start(&env, MockCoordinatorState::default());
+    for command in [&["status"][..], &["status", "pom"]] {
+        let run = |flags: &[&str]| env.run(&[&leader], &[command, flags].concat()).expect(0).stdout;
+        assert_eq!(run(&[]), run(&["--full"]));
+        assert!(run(&["--short"]).contains("  Action: ") && !run(&[]).contains("  Action: "));
+    }
+}
+
+#[test]
+fn doctor_passes_a_prepared_installation_and_names_each_miss() {
+    let mut group = situations::named("healthy");
+    let (run, at) = ("orders-1".parse().unwrap(), group.now);
+    group.runbooks[0].practised = Some(LastPrimaryChangeView { run, at, drill: true, outage: None });
+    group.product = None;
+    let mut notifications = notices_view();
+    notifications.channels[0].from = NotificationSeverity::Warning;
+    notifications.alive = Some(ExternalMonitorHeartbeatView::default());
+    let status = status_of(vec![group]);
+    let report = DoctorReport::of(&status, &status.groups, Some(&notifications), "0.5.0");
+    assert!(report.passed, "{report:#?}");
+
+    let mut group = situations::named("maintenance");
+    group.forecast[2].outcome.loses_quorum = true;
+    group.tests.rehearsal_runbooks.push("rehearse".parse().unwrap());
+    let host = &mut group.members[0].hosts[0];
+    (host.version, host.certificate_ends) = (Some("0.4.0".into()), Some(status.cluster.now));
+    (notifications.channels[0].from, notifications.alive) = (NotificationSeverity::Critical, None);
+    let status = status_of(vec![group]);
+    let report = DoctorReport::of(&status, &status.groups, Some(&notifications), "0.5.0");
+    assert!(!report.passed && report.checks.iter().all(|check| !check.misses.is_empty()), "{report:#?}");
+    insta::assert_snapshot!("doctor", doctor::render(&report, &style()));
+}
+
+#[test]
+fn doctor_exits_with_1_and_reports_misses_as_json() {
+    let env = CliTestEnv::new();
+    let leader = MockCoordinator::start(&env, MockCoordinatorState::default());
+    let output = env.run(&[&leader], &["doctor", "-o", "json"]).expect(1).stdout;
+
+    let report: serde_json::Value = serde_json::from_str(&output).unwrap();
+    let alerts = report["checks"].as_array().unwrap().iter().find(|check| check["name"] == "alerts").unwrap();
+    assert!(report["passed"] == false && alerts["misses"][0]["remedy"].is_string(), "{report}");
+}

@@ -1,0 +1,97 @@
+//! What an operator is told about a lost host.
+
+mod long {
+    use std::{
+        fs,
+        sync::{Arc, atomic::AtomicBool},
+        time::Duration,
+    };
+
+    use anyhow::{Context as _, Result, ensure};
+    use baton_lab::{
+        namespaces::network::{self, OUTSIDE},
+        postgresql::NAME,
+    };
+    use baton_system_tests::receivers::{ReceivedMessages, webhook_server};
+    use baton_test_kit::poll::poll_until;
+
+    use super::super::fixture::{HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
+
+    /// Longer than the notification delay of any alert that a lost host causes.
+    const ABSENCE_MS: u64 = 135_000;
+    const TIMEOUT: Duration = Duration::from_secs(240);
+
+    fn wait_for_summary(group: &HealingGroup, texts: &[&str]) -> Result<()> {
+        poll_until(RECOVERY_TIMEOUT, "the summary", || {
+            let status = String::from_utf8(group.cluster.baton(&["status", NAME, "--short"])?.stdout)?;
+            ensure!(texts.iter().all(|text| status.contains(text)), "{status}");
+            Ok(())
+        })
+    }
+
+    fn check_lost_host(host: usize, event: &'static str) {
+        with_group(&HealingOptions::pair(), |group| {
+            let (received, address) = (ReceivedMessages::default(), network::address(OUTSIDE));
+            let port = webhook_server(address, received.clone(), Arc::new(AtomicBool::new(true)));
+            let file = group.cluster.directory().join("notices.yaml");
+            fs::write(
+                &file,
+                format!("notices: test\nchannels: {{ chat: {{ webhook: 'http://{address}:{port}/' }} }}"),
+            )?;
+            group.command(&["apply", &file.display().to_string()])?;
+            // The host also runs a coordinator, which has an alert of its own.
+            let heard = || {
+                let all = received.lock().expect("the mutex is not poisoned");
+                Vec::from_iter(all.iter().filter(|own| own["group"] == NAME).cloned())
+            };
+
+            group.power_off(host)?;
+            group.wait_for_writer()?;
+            wait_for_summary(group, &["serving from", "not protected", event, "once reachable", "not urgent"])?;
+            poll_until(TIMEOUT, "a long absence", || {
+                let status = group.status()?;
+                let since = status["members"][host]["since"].as_u64().context("it is not detached")?;
+                ensure!(status["now"].as_u64() > Some(since + ABSENCE_MS));
+                Ok(())
+            })?;
+
+            group.boot(host)?;
+            group.wait_until_healthy()?;
+            wait_for_summary(group, &[", protected"])?;
+            poll_until(TIMEOUT, "the resolution", || {
+                heard().iter().any(|own| own["state"] == "ended").then_some(()).context("none has arrived")
+            })?;
+
+            let all = heard();
+            ensure!(all.len() == 2 && all[0]["says"].as_str().is_some_and(|text| text.contains(event)), "{all:#?}");
+            Ok(())
+        });
+    }
+
+    #[test]
+    fn lost_primary_sends_one_notification_and_its_resolution() {
+        check_lost_host(0, "a1 failed; automatic failover to a2");
+    }
+
+    #[test]
+    fn lost_standby_sends_one_notification_and_its_resolution() {
+        check_lost_host(1, "no coordinator can reach the standby a2");
+    }
+
+    #[test]
+    fn rejoin_and_restart_commands_run_their_runbooks() {
+        with_group(&HealingOptions::bare_pair(), |group| {
+            group.servers[0].stop_immediately()?;
+            group.command(&["failover", NAME, "--yes"])?;
+            wait_for_summary(group, &["rejoin a1"])?;
+            group.command(&["rejoin", "--site", "east", "--yes"])?;
+            ensure!(group.wait_until_healthy()? == 1);
+
+            group.sql(0, "ALTER SYSTEM SET max_files_per_process = 900")?;
+            group.query(0, "SELECT pg_reload_conf()")?;
+            group.command(&["restart", NAME, "--yes"])?;
+            ensure!(group.query(0, "SELECT current_setting('max_files_per_process')")? == "900");
+            group.wait_for_writer().map(drop)
+        });
+    }
+}
