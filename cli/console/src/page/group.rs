@@ -30,8 +30,8 @@ pub fn render(
     // Compute the alerts here, because older coordinators do not send them.
     let summary = GroupSummary::of(view);
     // The banner explains a lost quorum, and other incidents that consist of one alert have a row with a link.
-    let is_told = |own: &&Incident| !matches!(own.kind, IncidentKind::NoQuorum | IncidentKind::Other);
-    let incident = summary.incident.as_ref().filter(is_told);
+    let has_card = |own: &&Incident| !matches!(own.kind, IncidentKind::NoQuorum | IncidentKind::Other);
+    let incident = summary.incident.as_ref().filter(has_card);
     let alerts = if incident.is_some() { summary.other_alerts.clone() } else { alert::group_alerts(view) };
     let is_failing_over = incident.is_some_and(|own| own.kind == IncidentKind::FailingOver);
     let list = AlertList { groups: std::slice::from_ref(view), run: halted, is_on_group_page: true, now: view.now };
