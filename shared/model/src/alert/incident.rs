@@ -19,7 +19,7 @@ use crate::{
 
 /// How long a failover is reported after the group has healed.
 const HEALED_DISPLAY_TIME: TimeSpan = TimeSpan::from_secs(86_400);
-/// An automatic recovery needs a person once it takes this much longer than the lease.
+/// An automatic recovery that exceeds the lease duration by this much requires an operator.
 const RECOVERY_MARGIN: TimeSpan = TimeSpan::from_secs(60);
 const NOTHING: &str = "nothing";
 /// The alerts that any missing or failed member causes, by the start of their key.

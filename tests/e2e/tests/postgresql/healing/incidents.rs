@@ -1,4 +1,4 @@
-//! What an operator is told about a lost host.
+//! Tests the status summary and the notifications after a lost host, and the rejoin and restart commands.
 
 mod long {
     use std::{
