@@ -52,11 +52,12 @@ const SETTINGS_QUERY: &str = "SELECT current_setting('wal_level'), current_setti
     OR EXISTS (SELECT FROM pg_db_role_setting WHERE setconfig::text LIKE '%default_transaction_read_only=%')";
 
 /// Returns the connection slots that ordinary roles may use, how many clients hold one, and a database that has reached
-/// the limit at which PostgreSQL assigns no more transaction IDs.
+/// the limit at which PostgreSQL assigns no more transaction IDs. Only Baton's long-lived sessions count as clients.
 const LIMITS_QUERY: &str = "SELECT current_setting('max_connections')::int8
         - current_setting('superuser_reserved_connections')::int8
         - coalesce(current_setting('reserved_connections', true)::int8, 0),
-    (SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend' AND application_name <> 'baton'),
+    (SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
+        AND (application_name <> 'baton' OR backend_start < now() - interval '5 seconds')),
     (SELECT min(datname::text) FROM pg_database WHERE age(datfrozenxid) >= 2147483647
         - CASE WHEN current_setting('server_version_num')::int4 < 140000 THEN 1000000 ELSE 3000000 END)";
 
