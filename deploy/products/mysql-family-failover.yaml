@@ -46,6 +46,8 @@ steps:
     mysql.catch_up: { states: "${states}", options: "${options}" }
     undo: { mysql.follow: { source: "${old.db.address}", options: "${options}" } }
   - role.transfer: {}
+  # In MariaDB, an administrator's events also write on a read-only server.
+  - { name: Disable the old primary's events, on: old.db, unreachable: skip, on_failure: continue, timeout: 10s, mysql.disable_events: {} }
   # An old primary that the coordinators cannot reach has committed until its lease expired.
   - include: read_servers
   - name: Fetch the last commits
@@ -56,7 +58,5 @@ steps:
       - { name: Promote the replica, on: new.db, mysql.promote: { semi_sync: "${sampled_semi_sync}", alone: "${is_pair}" } }
       - { include: repoint_others, timeout: 8s }
   - hook: after_promote
-  # In MariaDB, an administrator's events also write on a read-only server.
-  - { name: Disable the old primary's events, on: old.db, unreachable: skip, on_failure: continue, timeout: 10s, mysql.disable_events: {} }
   - include: disconnect_old_clients
   - include: repoint_others
