@@ -136,7 +136,9 @@ fn wrap_clients(bin_dir: &Path, home: &Path) -> PathBuf {
     let wrappers = home.join("bin");
     fs::create_dir(&wrappers).expect("a new directory");
     for name in ["mysql", "mysqldump", "mysqlbinlog"] {
-        let script = format!("#!/bin/sh\nMYSQL_HOME={} exec {}/{name} \"$@\"\n", home.display(), bin_dir.display());
+        // Parsing the system's CA certificates would take most of a client's CPU time.
+        let environment = format!("MYSQL_HOME={} SSL_CERT_FILE=/dev/null", home.display());
+        let script = format!("#!/bin/sh\n{environment} exec {}/{name} \"$@\"\n", bin_dir.display());
         fs::write(wrappers.join(name), script).expect("a new file");
         fs::set_permissions(wrappers.join(name), fs::Permissions::from_mode(0o755)).expect("made executable");
     }

@@ -172,6 +172,16 @@ samples: {{ replication: {{ every: 2s }} }}\ncomponents: {{ writes: {{ every: 1s
         poll_until(TIMEOUT, text, || self.status()?.to_string().contains(text).then_some(()).context("status lacks it"))
     }
 
+    /// Waits for a sample of the host that began after this call.
+    pub fn wait_for_new_sample(&self, host: usize) -> Result<()> {
+        let mut samples = BTreeSet::new();
+        poll_until(TIMEOUT, "a new sample", || {
+            samples.extend(self.status()?["members"][host]["replication"]["seen"].as_u64());
+            ensure!(samples.len() > 2, "the samples are from {samples:?}");
+            Ok(())
+        })
+    }
+
     pub fn wait_until_ready(&self) -> Result<()> {
         poll_until(TIMEOUT, "ready replicas", || {
             let status = self.status()?;

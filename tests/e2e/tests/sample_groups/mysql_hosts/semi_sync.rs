@@ -151,6 +151,7 @@ mod long {
             hosts.network.cut(NODES[0], NODES[1])?;
             ensure!(hosts.servers[0].order_client().insert("alone")?);
             hosts.set_semi_sync(0, true)?;
+            hosts.wait_for_new_sample(0)?;
 
             hosts.run("failover", 1)?;
             ensure!(hosts.sql(0, "SELECT @@read_only + 0")? == "0");
