@@ -4,6 +4,7 @@
 
 pub mod auto_start;
 mod catch_up;
+mod cause;
 mod conditions;
 mod stuck_runs;
 mod needed;
@@ -236,10 +237,18 @@ impl RepairMonitor {
         });
         let Some((repair, _)) = due.min_by_key(|(repair, _)| Reverse(priority(repair))) else { return };
         let Some(rule) = rule_of(repair).cloned() else { return };
+        // The condition of a built-in repair is in words already.
+        let cause = match policy.repairs.contains_key(&repair.name) {
+            true => {
+                let observations = self.observe(&group, &definition, policy, survey);
+                cause::describe(&rule.when, &observations.scope(&repair.member, level))
+            }
+            false => rule.when.clone(),
+        };
         let (monitor, repair, is_recorded) = (self.clone(), repair.clone(), memory.refused.contains_key(repair));
         memory.starting = Some(repair.clone());
         memory.attempt = Some(spawn_attempt(async move {
-            let refusal = monitor.start(&group, &definition, &repair, &rule).await.err()?;
+            let refusal = monitor.start(&group, &definition, &repair, &rule, &cause).await.err()?;
             if !is_recorded {
                 monitor.record_decision(&definition.name, refusal).await;
             }
@@ -279,6 +288,16 @@ impl RepairMonitor {
         })
     }
 
+    fn observe<'a>(
+        &'a self,
+        group: &'a state::Group,
+        definition: &'a Group,
+        policy: &'a FailoverPolicy,
+        survey: &'a ReachabilitySnapshot,
+    ) -> GroupObservations<'a> {
+        GroupObservations::new(group, definition, policy, survey, &self.sampler, &self.sessions, self.proposer.now())
+    }
+
     /// Returns the repairs whose condition holds now. A condition that reads an unknown value does not hold.
     fn evaluate(
         &self,
@@ -289,16 +308,8 @@ impl RepairMonitor {
         open_repair: Option<&RepairTarget>,
         catch_up: Option<&RepairTarget>,
     ) -> BTreeSet<RepairTarget> {
-        let observations = GroupObservations::new(
-            group,
-            definition,
-            policy,
-            survey,
-            &self.sampler,
-            &self.sessions,
-            self.proposer.now(),
-        )
-        .ignoring_standby(open_repair.map(|repair| &repair.member));
+        let observations =
+            self.observe(group, definition, policy, survey).ignoring_standby(open_repair.map(|repair| &repair.member));
         // Owed steps send clients to the primary.
         let mut holding = BTreeSet::from_iter(catch_up.filter(|_| observations.is_primary_up()).cloned());
         let (level, drained) =
@@ -322,14 +333,16 @@ impl RepairMonitor {
         definition: &Group,
         repair: &RepairTarget,
         rule: &RepairDefinition,
+        cause: &str,
     ) -> Result<(), String> {
         let RepairTarget { name, member } = repair;
         let blocked = |fault: Fault| format!("{}: {fault}", FailoverDecisionView::refusal_prefix(name, member));
 
-        let plan = blocking::run_now(|| self.plan(group, definition, rule, repair)).map_err(blocked)?;
+        let reason = format!("repair {name} of {member}: {cause}");
+        let plan = blocking::run_now(|| self.plan(group, definition, rule, repair, &reason)).map_err(blocked)?;
         // The engine has no rules for the repairs of a group that only observes.
         if group.repair_rule(name).is_none() {
-            return Err(format!("would have started repair {name} of {member}: {}", rule.when));
+            return Err(format!("would have started {reason}"));
         }
         let admission = RunAdmissionChecker { log: &self.log, sampler: &self.sampler, sessions: &self.sessions };
         if let Some(fault) = admission.check_start(&plan, RunTrigger::Automatic).await.first_blocker() {
@@ -343,7 +356,6 @@ impl RepairMonitor {
             return Ok(());
         }
 
-        let reason = plan.reason.clone();
         let command = LogCommand::StartRepair { digest: plan.digest(), plan: Box::new(plan), repair: repair.clone() };
         match self.proposer.propose(self.proposer.local_actor(), &reason, None, command).await {
             Ok(_) => tracing::info!(group = %definition.name, "started {reason}"),
@@ -360,13 +372,14 @@ impl RepairMonitor {
         definition: &Group,
         rule: &RepairDefinition,
         repair: &RepairTarget,
+        reason: &str,
     ) -> Result<ExecutionPlan, Fault> {
         let name = rule.runbook.as_ref().unwrap_or(&repair.name);
         let mut request = PlanRequest {
             runbook: name.clone(),
             to: None,
             inputs: rule.inputs.clone(),
-            reason: format!("repair {} of {}: {}", repair.name, repair.member, rule.when),
+            reason: reason.to_owned(),
             overrides: BTreeMap::new(),
             accepted_data_loss: false,
             now: self.proposer.now(),

@@ -187,7 +187,7 @@ impl AutoStartMonitor {
                 "{}: the service has run on {host} since, which may have newer data",
                 FailoverDecisionView::refusal_prefix(&repair.name, &repair.member)
             )),
-            None => self.0.start(&group, &definition, &repair, &rule).await.err(),
+            None => self.0.start(&group, &definition, &repair, &rule, &rule.when).await.err(),
         };
         if let Some(refusal) = refusal.filter(|_| last.is_none()) {
             self.0.record_decision(name, refusal).await;
