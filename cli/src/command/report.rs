@@ -6,7 +6,7 @@ use baton_console::page;
 use baton_model::{
     ids::{GroupName, RunId},
     quarter::CalendarQuarter,
-    view::{GroupView, QuarterlyReportView, RunView, SiteEvidence, SiteMoveView, SystemStatusView},
+    view::{GroupView, QuarterlyReportView, RunSummary, RunView, SiteEvidence, SiteMoveView, SystemStatusView},
 };
 use clap::Args;
 
@@ -58,7 +58,8 @@ impl ReportCommandArgs {
         let report = match id {
             RunOrSiteMove::Run(id) => {
                 let (run, group) = fetch_run(&mut client, &id).await?;
-                page::report::render_document(&run, &group, zone)
+                let runs: Vec<RunSummary> = client.list("runs", id.group.as_str()).await?;
+                page::report::render_document(&run, &group, &runs, zone)
             }
             RunOrSiteMove::SiteMove(id) => {
                 let (site_move, mut runs): (SiteMoveView, _) =

@@ -133,11 +133,14 @@ pub(super) fn download(name: &str, file: String) -> Response {
 
 pub(super) async fn report(State(console): State<Arc<WebConsole>>, Path((_, run)): Path<(String, String)>) -> Response {
     let Ok(run) = run.parse::<RunId>() else { return console.not_found_page() };
-    let both = async { Ok::<_, Fault>((console.backend.run(&run).await?, console.backend.group(&run.group).await?)) };
-    match both.await {
-        Ok((view, group)) => {
-            download(&run.to_string(), page::report::render_document(&view, &group, &console.render_context.zone))
-        }
+    let document = async {
+        let view = console.backend.run(&run).await?;
+        let group = console.backend.group(&run.group).await?;
+        let runs = console.backend.runs(Some(&run.group)).await?;
+        Ok::<_, Fault>(page::report::render_document(&view, &group, &runs, &console.render_context.zone))
+    };
+    match document.await {
+        Ok(document) => download(&run.to_string(), document),
         Err(fault) => console.error_page(&fault, &format!("run/{run}"), None),
     }
 }

@@ -9,7 +9,7 @@ use baton_model::{
     author::{ChangeActor, ChangeAuthor},
     plan::RunbookKind,
     time::{Moment, display},
-    view::{GroupView, RunView, SiteEvidence, SiteMoveView, TaskView, site_move_kind},
+    view::{GroupView, RunSummary, RunTriggerKind, RunView, SiteEvidence, SiteMoveView, TaskView, site_move_kind},
 };
 use jiff::tz::TimeZone;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
@@ -17,13 +17,15 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 use super::{ICONS_SVG, drills, is_hidden, render_html, run::figures, widgets};
 use crate::{diagram::timeline, format, run_facts::RunFacts, status::Status};
 
+mod post_mortem;
+
 /// The hosts named for a step. The embedded document has all of them.
 const HOSTS_MAX: usize = 12;
 
 /// Renders the report of `run` as a complete HTML document. `group` is the group's current state, which supplies the
-/// alerts that are still active.
-pub fn render_document(run: &RunView, group: &GroupView, zone: &TimeZone) -> String {
-    render_frame(&run.summary.id.to_string(), run.now, zone, &render_run(run, group, zone), run)
+/// alerts that are still active. `runs` supplies the repairs that followed an automatic failover.
+pub fn render_document(run: &RunView, group: &GroupView, runs: &[RunSummary], zone: &TimeZone) -> String {
+    render_frame(&run.summary.id.to_string(), run.now, zone, &render_run(run, group, runs, zone), run)
 }
 
 /// Renders the report of a site move: a summary, and then the report of each run that has not been pruned.
@@ -60,7 +62,7 @@ pub fn render_site_document(site_move: &SiteMoveView, runs: &[(RunView, GroupVie
         @if !site_move.left_behind.is_empty() {
             (card("Left behind", html! { @for (group, reason) in &site_move.left_behind { p { b { (group) } ": " (reason) } } }))
         }
-        @for (run, group) in runs { (render_run(run, group, zone)) }
+        @for (run, group) in runs { (render_run(run, group, &[], zone)) }
     };
     let document =
         serde_json::json!({ "site_move": site_move, "runs": Vec::from_iter(runs.iter().map(|(run, _)| run)) });
@@ -115,7 +117,7 @@ fn render_request(started: &ChangeAuthor, ended: Option<Moment>, reason: &str, z
     }
 }
 
-fn render_run(run: &RunView, group: &GroupView, zone: &TimeZone) -> Markup {
+fn render_run(run: &RunView, group: &GroupView, runs: &[RunSummary], zone: &TimeZone) -> Markup {
     let (summary, facts) = (&run.summary, RunFacts::new(run, Some(group)));
     let title = html! { h1 { (title(run)) } (Status::of_run(summary).badge()) };
     let rehearsal = group.tests.rehearsals.iter().find(|rehearsal| rehearsal.run == summary.id);
@@ -131,6 +133,7 @@ fn render_run(run: &RunView, group: &GroupView, zone: &TimeZone) -> Markup {
             Some(rehearsal) => (card("Rehearsal", widgets::text_lines(&rehearsal.lines(rpo, zone)))),
             None => (figures::render(&facts, zone)),
         }
+        @if summary.trigger == Some(RunTriggerKind::AutomaticFailover) { (post_mortem::render(run, group, runs, zone)) }
         (timeline::render(&facts, None, zone))
         (card("Operator decisions", render_decisions(run, zone)))
         (render_steps(&facts))

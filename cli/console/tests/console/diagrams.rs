@@ -165,7 +165,7 @@ fn timeline_draws_transfer_and_downtime_against_rto() {
         tags(page, PLOT, &["title", "rect class=\"b", "rect class=\"axis", "line class=\"marker"]).join("\n")
     };
     let drawn = shapes(&run_page(&run, &group, ""));
-    assert_eq!(shapes(&report::render_document(&run, &group, &jiff::tz::TimeZone::UTC)), drawn);
+    assert_eq!(shapes(&report::render_document(&run, &group, &[], &jiff::tz::TimeZone::UTC)), drawn);
     insta::assert_snapshot!("timeline", drawn);
 }
 
@@ -194,7 +194,7 @@ fn markup_stays_text_in_every_diagram() {
     for page in [
         group_page(&group),
         run_page(&run, &group, ""),
-        report::render_document(&run, &group, &jiff::tz::TimeZone::UTC),
+        report::render_document(&run, &group, &[], &jiff::tz::TimeZone::UTC),
         document(&overview::render(&status, None, &page_context(OperatorRole::Operator))),
     ] {
         assert!(!page.contains("<img") && page.contains("&quot;&gt;&lt;img"), "{page}");

@@ -11,10 +11,10 @@ use baton_model::{
     outcome::Fault,
     plan::RunbookKind,
     readiness::RunbookReadiness,
-    time::TimeSpan,
+    time::{Moment, TimeSpan},
     view::{
-        AutoFailoverView, ComponentView, GroupView, LeaseView, MemberView, RunView, RunbookReadinessView,
-        SystemStatusView,
+        AutoFailoverView, ComponentView, GroupView, LeaseView, MemberView, RunTriggerKind, RunView,
+        RunbookReadinessView, SystemStatusView,
     },
 };
 use baton_platform::identity::OperatorRole;
@@ -128,7 +128,7 @@ fn alert_unrelated_to_a_run_links_to_plan_or_group_page() {
 fn run_report_title_says_that_failover_was_forced() {
     let mut view = documents::finished(documents::transferred(), "succeeded", "");
     view.summary.kind = RunbookKind::Forced;
-    let file = report::render_document(&view, &clusters::group_view(), &jiff::tz::TimeZone::UTC);
+    let file = report::render_document(&view, &clusters::group_view(), &[], &jiff::tz::TimeZone::UTC);
     let page = text::extract_text(&file);
     assert!(page.contains("\npom moved from db1 to db2 (forced)\n"), "{page}");
     assert!(
@@ -139,11 +139,42 @@ fn run_report_title_says_that_failover_was_forced() {
 }
 
 #[test]
+fn report_of_automatic_failover_has_one_timeline_until_the_group_has_healed() {
+    let mut view = documents::finished(documents::transferred(), "succeeded", "");
+    view.summary.trigger = Some(RunTriggerKind::AutomaticFailover);
+    let began = view.summary.started.when;
+    let after = |seconds: u64| began.plus(TimeSpan::from_secs(seconds));
+    view.outage = Some(Outage { from: Moment(began.0 - 2000), to: Some(after(1)), within: TimeSpan::from_secs(1) });
+    let repair = |number: u64, runbook: &str, seconds: u64| {
+        let mut run = view.summary.clone();
+        (run.id, run.runbook) = (format!("pom-{number}").parse().unwrap(), runbook.parse().unwrap());
+        (run.started.when, run.ended) = (after(seconds), Some(after(seconds + 5)));
+        (run.transfer, run.repaired_member) = (None, Some(view.old.clone()));
+        run.started.why = format!("repair {runbook} of db1");
+        run
+    };
+    let runs = [repair(20, "slots", 3600), repair(19, "rearm", 610), repair(18, "rejoin", 600), view.summary.clone()];
+
+    let file = report::render_document(&view, &situations::named("healed"), &runs, &jiff::tz::TimeZone::UTC);
+    let page = text::extract_text(&file);
+    let events = [
+        "db1 was last known to serve",
+        "pom-17 started",
+        "db2 was first seen to serve",
+        "pom-18: repair rejoin of db1 (succeeded after 5",
+        "pom-19: repair rearm of db1",
+    ];
+    let positions = events.map(|event| page.find(event).unwrap_or_else(|| panic!("no {event:?} in {page}")));
+    assert!(positions.is_sorted() && !page.contains("pom-20"), "{page}");
+}
+
+#[test]
 fn report_compares_downtime_and_data_loss_with_objectives() {
     let mut view = documents::finished(documents::transferred(), "succeeded", "");
     let mut group = clusters::group_view();
     group.objective = serde_json::from_str(r#"{"served_by":"db","back_within":"5m","lose_at_most":"30s"}"#).unwrap();
-    let render = |view: &RunView| text::extract_text(&report::render_document(view, &group, &jiff::tz::TimeZone::UTC));
+    let render =
+        |view: &RunView| text::extract_text(&report::render_document(view, &group, &[], &jiff::tz::TimeZone::UTC));
     assert!(render(&view).contains("Not measured No probe saw"), "{}", render(&view));
     let outage =
         |to: u64| Outage { from: documents::at(10), to: Some(documents::at(to)), within: TimeSpan::from_secs(5) };
@@ -217,7 +248,7 @@ fn group_is_ready_only_after_a_check_has_passed() {
 fn run_report_lists_operator_decisions_and_embeds_json() {
     let mut view = documents::halted();
     view.reason = "</script><b>\u{202e}patching \u{e0041}".into();
-    let file = report::render_document(&view, &clusters::group_view(), &jiff::tz::TimeZone::UTC);
+    let file = report::render_document(&view, &clusters::group_view(), &[], &jiff::tz::TimeZone::UTC);
     let (_, document) = file.split_once("id=\"document\">").unwrap();
     let (document, _) = document.split_once("</script>").unwrap();
     assert_eq!(serde_json::from_str::<RunView>(document).unwrap(), view);
