@@ -84,6 +84,22 @@ fn lost_host_has_one_notified_alert_until_it_has_rejoined() {
 }
 
 #[test]
+fn coordinator_on_the_lost_host_is_not_notified_separately() {
+    let mut cluster = status_of(Vec::new()).cluster;
+    cluster.members[1].silent = true;
+    let mut notify = |address: &str| {
+        let mut group = situations::named("failed over");
+        group.members[0].hosts[0].address = Some("10.0.0.11".to_owned());
+        cluster.members[1].address = format!("{address}:7400");
+        NotifiedAlerts::of(&SystemStatusView::new(cluster.clone(), vec![group])).alerts
+    };
+
+    let together = notify("10.0.0.11");
+    assert!(together.len() == 1 && together[0].says.contains("on that host is down too"), "{together:#?}");
+    assert_eq!(notify("10.0.0.13").len(), 2);
+}
+
+#[test]
 fn member_that_needs_an_operator_is_notified_beside_the_failover() {
     let mut group = situations::named("failed over");
     group.replication.as_mut().unwrap().possibly_diverged.push("db1".parse().unwrap());

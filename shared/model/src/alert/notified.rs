@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     time::TimeSpan,
-    view::{GroupView, SystemStatusView},
+    view::{ClusterView, CoordinatorView, GroupView, HostView, SystemStatusView},
 };
 
 /// How long the alert of a failover stays open at least, so that a new leader still finds it.
@@ -31,9 +31,14 @@ impl NotifiedAlerts {
             // Where a person must rejoin the member, each alert has its own advice.
             let is_self_healing = |own: &Incident| own.kind == IncidentKind::MembersMissing { is_self_healing: true };
             let lead = incident.filter(is_self_healing).and_then(|incident| {
-                let lead = failover.clone().or_else(|| member_alert(group, &incident))?;
+                let mut lead = failover.clone().or_else(|| member_alert(group, &incident))?;
                 let folded = incident.alerts.into_iter().map(|alert| alert.key);
                 folded_keys.extend(folded.filter(|key| *key != lead.key));
+
+                for CoordinatorView { name, .. } in find_lost_coordinators(group, &status.cluster) {
+                    lead.says += &format!(". Coordinator {name} on that host is down too");
+                    folded_keys.push(format!("coordinators/{name}"));
+                }
                 Some(lead)
             });
 
@@ -44,6 +49,16 @@ impl NotifiedAlerts {
         }
         Self { alerts: sort_alerts(alerts), folded_keys }
     }
+}
+
+/// The coordinators that run on an unreachable host of a member, judging by their name or address.
+fn find_lost_coordinators<'a>(group: &GroupView, cluster: &'a ClusterView) -> Vec<&'a CoordinatorView> {
+    let runs_on = |coordinator: &CoordinatorView, host: &HostView| {
+        let address = coordinator.address.rsplit_once(':').map(|(address, _)| address.trim_matches(['[', ']']));
+        coordinator.name == host.name.as_str() || address.is_some_and(|own| host.address.as_deref() == Some(own))
+    };
+    let lost_hosts = || group.members.iter().flat_map(|member| &member.hosts).filter(|host| host.is_unreachable());
+    cluster.members.iter().filter(|own| own.silent && lost_hosts().any(|host| runs_on(own, host))).collect()
 }
 
 fn describe_response(incident: &Incident) -> String {

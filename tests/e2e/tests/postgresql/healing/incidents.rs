@@ -39,12 +39,9 @@ mod long {
                 format!("notices: test\nchannels: {{ chat: {{ webhook: 'http://{address}:{port}/' }} }}"),
             )?;
             group.command(&["apply", &file.display().to_string()])?;
-            // The host also runs a coordinator, which has an alert of its own.
-            let heard = || {
-                let all = received.lock().expect("the mutex is not poisoned");
-                Vec::from_iter(all.iter().filter(|own| own["group"] == NAME).cloned())
-            };
+            let heard = || received.lock().expect("the mutex is not poisoned").clone();
 
+            // The host also runs a coordinator.
             group.power_off(host)?;
             group.wait_for_writer()?;
             wait_for_summary(group, &["serving from", "not protected", event, "once reachable", "not urgent"])?;
@@ -76,6 +73,24 @@ mod long {
     #[test]
     fn lost_standby_sends_one_notification_and_its_resolution() {
         check_lost_host(1, "no coordinator can reach the standby a2");
+    }
+
+    #[test]
+    fn report_of_a_failover_lists_the_repairs_with_their_causes() {
+        with_group(&HealingOptions::pair(), |group| {
+            group.power_off(0)?;
+            group.wait_for_writer()?;
+            group.boot(0)?;
+            group.wait_until_healthy()?;
+
+            let status = group.status()?;
+            let run = status["last_failover"]["run"].as_str().context("no failover")?;
+            let report = String::from_utf8(group.cluster.baton(&["report", run])?.stdout)?;
+            for event in ["a1 was last known to serve", "role moved to a2", "repair rejoin of a1: it is detached"] {
+                ensure!(report.contains(event), "no {event:?} in {report}");
+            }
+            Ok(())
+        });
     }
 
     #[test]
