@@ -22,6 +22,8 @@ use super::{
 /// The width of the labels of an incident's lines.
 const LABEL_WIDTH: usize = 10;
 const CONSEQUENCES_MAX: usize = 6;
+/// An event of this age is shown with its date.
+const DATED_AGE_MIN: TimeSpan = TimeSpan::from_secs(3600);
 
 /// Renders `baton status`: a line for each group, and its incident.
 pub fn status(view: &SystemStatusView, style: &OutputStyle) -> String {
@@ -83,7 +85,10 @@ fn head(view: &GroupView, summary: &GroupSummary, style: &OutputStyle) -> String
 
     let is_current = |kind: IncidentKind| kind != IncidentKind::Healed || view.open_run.is_none();
     if let Some(incident) = summary.incident.as_ref().filter(|own| is_current(own.kind)) {
-        let since = incident.since.map(|since| format!("{} ", time::format_time(since, &style.zone)));
+        let since = incident.since.map(|since| match view.now.since(since) < DATED_AGE_MIN {
+            true => format!("{} ", time::format_time(since, &style.zone)),
+            false => format!("{} ", time::format_datetime(since, &style.zone)),
+        });
         let (color, action) = summary.describe_action();
         let command = incident.action.as_ref().and_then(|own| own.command.as_ref());
         lines.extend(labelled("Event:", TextColor::Plain, &(since.unwrap_or_default() + &incident.event)));

@@ -53,7 +53,7 @@ fn describe_service(group: &GroupView, incident: Option<IncidentKind>) -> (TextC
     let GroupVerdict { service, protection, .. } = GroupVerdict::of(group);
     let primary = &group.primary;
     let (color, protection) = match protection {
-        _ if incident == Some(IncidentKind::NoQuorum) => (TextColor::Warn, " when last seen, not protected"),
+        _ if incident == Some(IncidentKind::NoQuorum) => (TextColor::Warn, " when last seen"),
         Protection::Automatic => (TextColor::Good, ", protected"),
         Protection::Manual => (TextColor::Good, ", failover is manual"),
         Protection::Lossy => (TextColor::Warn, ", a failover may lose commits"),
@@ -65,6 +65,9 @@ fn describe_service(group: &GroupView, incident: Option<IncidentKind>) -> (TextC
     match (service, incident) {
         (_, Some(IncidentKind::FailingOver)) if !is_up => (TextColor::Warn, "not serving during a failover".to_owned()),
         (_, Some(IncidentKind::SwitchingOver)) if !is_up => (TextColor::Active, "switchover in progress".to_owned()),
+        (_, Some(IncidentKind::NoQuorum)) if is_up => {
+            (color, format!("unknown without a quorum; {primary} was up{protection}"))
+        }
         (ServiceState::Serving, _) => (color, format!("serving from {primary}{protection}")),
         (ServiceState::PrimaryUp, _) => (color, format!("primary {primary} is up{protection}")),
         (ServiceState::NoProbes, _) => (TextColor::Dim, format!("primary {primary} is not monitored")),
