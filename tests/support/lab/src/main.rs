@@ -214,6 +214,8 @@ async fn run_lab<World>(
     }
     if options.keep || options.web {
         keep_running(isolated, cluster(&world), options.web).await?;
+    } else if passed && !options.json {
+        eprintln!("Next: add --keep to try commands yourself, or set up real hosts with docs/tutorials/postgresql.md");
     }
     Ok(passed)
 }

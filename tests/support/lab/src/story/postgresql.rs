@@ -1,5 +1,5 @@
 //! The PostgreSQL scenario: the same switchover by a plain script and by Baton, a group that heals itself after a
-//! killed server and a lost host, and a rehearsal.
+//! killed server and a lost host, a failure of Baton itself, and a rehearsal.
 //! The clients measure each outage, and all acknowledged writes are verified afterwards.
 
 use std::time::{Duration, Instant};
@@ -22,6 +22,8 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 const WARM_UP: Duration = Duration::from_millis(500);
 /// Longer than the group's grace period after a run, in which Baton restarts a failed primary instead of replacing it.
 const AFTER_GRACE: Duration = Duration::from_secs(5);
+/// How long the clients write while Baton is down.
+const ABSENCE: Duration = Duration::from_secs(5);
 const SELF_HEALING: [&str; 2] = ["replication: { synchronous: { count: 1 } }", "automatic: { mode: on }"];
 
 /// Switches over and back without Baton.
@@ -90,7 +92,7 @@ async fn run_chapters(
     show: RunOutputVerbosity,
 ) -> Result<()> {
     reporter.chapter("Baton is installed on the running servers");
-    command::run_and_print(&lab.cluster, reporter, show, &["status", NAME])?;
+    print_status(lab, reporter, show)?;
     command::plan(&lab.cluster, reporter, show, &["plan", NAME, "switchover"])?;
 
     reporter.chapter("Switchovers by Baton");
@@ -117,6 +119,10 @@ async fn run_chapters(
 
     reporter.chapter("The primary's host is lost, and the group heals without an operator");
     run_failover(lab, reporter, show, (1, 0), true).await?;
+    print_status(lab, reporter, show)?;
+
+    reporter.chapter("Baton itself is killed, and clients keep writing");
+    run_without_baton(lab, reporter).await?;
 
     reporter.chapter("A failover is rehearsed on a copy of the standby, without an outage");
     if !rustix::process::geteuid().is_root() {
@@ -131,6 +137,41 @@ async fn run_chapters(
     let observed = format!("{} acknowledged writes, {} missing", writer.acknowledged(), lost.len());
     reporter.check("no write failed", lost.is_empty() && interruption.is_none(), observed);
     command::run_and_print(&lab.cluster, reporter, show, &["report", "--evidence"]).map(drop)
+}
+
+fn print_status(lab: &PostgresServersWithBaton, reporter: &ScenarioReporter, show: RunOutputVerbosity) -> Result<()> {
+    command::run_and_print(&lab.cluster, reporter, show, &["status", NAME, "--short"]).map(drop)
+}
+
+/// Kills all coordinators and agents while the first server is the primary, and starts them again.
+async fn run_without_baton(lab: &mut PostgresServersWithBaton, reporter: &mut ScenarioReporter) -> Result<()> {
+    let writer = PostgresWriteClients::start(&lab.world.servers, 0).await?;
+    let postmaster = lab.world.servers[0].postmaster();
+    let coordinators = 0..lab.cluster.coordinator_count();
+
+    reporter.log("kill -9 of every coordinator and agent");
+    coordinators.clone().for_each(|number| lab.cluster.kill_coordinator(number));
+    HOSTS.iter().for_each(|host| lab.cluster.kill_agent(host));
+    let before = writer.acknowledged();
+    writer.wait_for_ack(0, Instant::now() + ABSENCE, FAILOVER_TIMEOUT).await?;
+    let count = writer.acknowledged() - before;
+    reporter.check("clients commit without Baton", count > 0, format!("{count} writes in {ABSENCE:?}"));
+
+    reporter.log("Baton starts again");
+    for number in coordinators {
+        lab.cluster.start_coordinator(&lab.world.registry, number)?;
+    }
+    for server in 0..HOSTS.len() {
+        lab.boot(server)?;
+    }
+    wait_until_protected(lab, reporter, 0).await?;
+
+    writer.wait_for_ack(0, Instant::now(), FAILOVER_TIMEOUT).await?;
+    let lost = writer.lost(0).await?;
+    let is_untouched = lab.world.servers[0].postmaster() == postmaster && lost.is_empty();
+    let observed = format!("{} acknowledged writes, {} missing", writer.acknowledged(), lost.len());
+    reporter.check("the primary was not restarted", is_untouched, observed);
+    Ok(())
 }
 
 /// Kills the primary PostgreSQL server, and optionally its whole host. Baton must fail over and rejoin the old
