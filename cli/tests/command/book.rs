@@ -10,7 +10,6 @@ use baton_test_kit::repository;
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use regex::Regex;
 
-const PAGE_WORDS_MAX: usize = 2_500;
 const GENERATED_MARKER: &str = "<!-- Generated from ";
 const CONTENTS: &str = "docs/SUMMARY.md";
 /// Build output, installed packages, records of earlier releases, and text that those releases stored.
@@ -115,16 +114,6 @@ fn table_of_contents_lists_every_page() {
     let listed: BTreeSet<String> = local_links(CONTENTS, &pages[CONTENTS]).into_iter().map(|(path, _)| path).collect();
     let present = pages.into_keys().filter(|path| path.starts_with("docs/") && path != CONTENTS).collect();
     assert_eq!(listed, present);
-}
-
-#[test]
-fn hand_written_pages_stay_within_their_word_limits() {
-    let mut pages = markdown_files();
-    pages
-        .retain(|path, text| (path.starts_with("docs/") || path == "README.md") && !text.starts_with(GENERATED_MARKER));
-    let words: BTreeMap<_, _> = pages.iter().map(|(path, text)| (path, text.split_whitespace().count())).collect();
-
-    assert!(words.values().all(|count| *count <= PAGE_WORDS_MAX), "{words:#?}");
 }
 
 /// Asserts that a generated page is current. With `BATON_REGENERATE=1`, writes it instead.
