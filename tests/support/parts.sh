@@ -146,7 +146,8 @@ install_postgresql() {
 servers() {
     install_postgresql /usr/lib/postgresql 10 12 13 17 18 && install_postgresql /opt 13 18 &&
         BATON_POSTGRESQL=$PWD/target/postgresql-versions NEXTEST_SUCCESS_OUTPUT=final \
-            run_healing_tests 'binary(postgresql) & not test(/::interrupted_moves::/)' --run-ignored only
+            run_healing_tests '(binary(postgresql) & not test(/::interrupted_moves::/)) | test(/::major_upgrade::/)' \
+            --run-ignored only
 }
 
 packages() { run_tests 'binary(real) & test(/::packages::/)'; }

@@ -9,6 +9,7 @@ mod long {
     mod emergency;
     mod lab;
     mod maintenance;
+    mod major_upgrade;
     mod power_fencing;
     mod production;
     mod services;

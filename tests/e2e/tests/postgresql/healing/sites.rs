@@ -1,9 +1,11 @@
-//! Two servers at each of two sites: each loss ends as forecast, before and after a site move.
+//! Two servers at each of two sites: each loss ends as forecast, before and after a site move. The outcomes are
+//! those of `docs/how-to/two-data-centres.md`.
 
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::postgresql::NAME;
+use baton_system_tests::code_blocks::read_code_blocks;
 use baton_test_kit::poll::poll_until;
 
 use super::{
@@ -106,7 +108,8 @@ fn check_loss(group: &mut HealingGroup, wanted: &str, loss: Loss) -> Result<()> 
 fn check_before_and_after_move(wanted: &str, loss: Loss) {
     let options = HealingOptions { sites: SITES.to_vec(), ..HealingOptions::with_overrides(NO_COOLDOWN) };
     with_group(&options, |group| {
-        group.reconfigure(&format!("replication: {{ synchronous: {{ site: {wanted} }} }}"))?;
+        let setting = &read_code_blocks("how-to/two-data-centres.md")[0].text;
+        group.reconfigure(&setting.replace("site: other", &format!("site: {wanted}")))?;
         check_loss(group, wanted, loss)?;
         let primary = wait_until_protected(group, wanted)?;
         let to = (0..SITES.len()).find(|&host| SITES[host] != SITES[primary]).context("another site")?;

@@ -37,7 +37,7 @@ pub fn install_postgresql(site: &TutorialSite, host: &str) -> Result<()> {
 }
 
 pub fn query(site: &TutorialSite, host: &str, sql: &str) -> Result<String> {
-    site.run_on(host, &format!("runuser -u postgres -- psql -XAt -p 5433 -c '{sql}'"))
+    site.run_on(host, &format!("runuser -u postgres -- psql -XAt -h /run/postgresql -p 5433 -c '{sql}'"))
 }
 
 /// Writes the row with this number on `primary`, and waits until `standby` has all rows.
