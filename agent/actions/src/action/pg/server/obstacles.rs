@@ -52,7 +52,9 @@ const SETTINGS_QUERY: &str = "SELECT current_setting('wal_level'), current_setti
     OR EXISTS (SELECT FROM pg_db_role_setting WHERE setconfig::text LIKE '%default_transaction_read_only=%')";
 
 /// Returns the connection slots that ordinary roles may use, how many clients hold one, and a database that has reached
-/// the limit at which PostgreSQL assigns no more transaction IDs. Only Baton's long-lived sessions count as clients.
+/// the limit at which PostgreSQL assigns no more transaction IDs.
+///
+/// Baton's brief sessions are left out of the count. One that stays open takes a slot from the application.
 const LIMITS_QUERY: &str = "SELECT current_setting('max_connections')::int8
         - current_setting('superuser_reserved_connections')::int8
         - coalesce(current_setting('reserved_connections', true)::int8, 0),
