@@ -25,6 +25,16 @@ fn examples_of_products_are_short() {
     }
 }
 
+#[test]
+fn examples_of_add_ons_use_the_current_postgresql() {
+    let is_postgresql = |id: &str| id.starts_with("postgresql@");
+    let current = products::versions().into_iter().map(|(id, _)| id).rfind(|id| is_postgresql(id)).expect("a version");
+    for (id, path) in products::examples().into_iter().filter(|(id, _)| !is_postgresql(id)) {
+        let text = repository::read(&path);
+        assert!(!text.contains("postgresql@") || text.contains(&current), "{id}");
+    }
+}
+
 /// Returns the expanded examples and the sample for users' own software, each with its path.
 fn shipped_groups() -> Vec<(String, Group)> {
     let examples = products::examples().into_iter().map(|(_, path)| {

@@ -1,5 +1,5 @@
 group: orders
-use: [postgresql@1, pgbouncer@1]
+use: [postgresql@3, pgbouncer@1]
 primary: a1
 members:
   a1: { site: east, hosts: { database: pg1 } }

@@ -1,6 +1,6 @@
 # After the first apply, "baton run orders start" assigns the address.
 group: orders
-use: [postgresql@1, virtual-ip@1]
+use: [postgresql@3, virtual-ip@1]
 primary: a1
 members:
   a1: { site: east, hosts: { database: pg1 } }

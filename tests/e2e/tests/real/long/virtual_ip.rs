@@ -24,6 +24,11 @@ hooks:
   fence: [{ name: Fail, on: new.database, timeout: 1s, wait.tcp: { host: 127.0.0.1, port: 1 } }]
 ";
 
+/// The first version has no repairs, which would hide the states that this test checks.
+fn example() -> String {
+    EXAMPLE.replace("postgresql@3", "postgresql@1")
+}
+
 fn apply(world: &VirtualHostTestEnvironment, group: &str) -> Result<()> {
     let file = world.cluster.directory().join("orders.yaml");
     fs::write(&file, localize(group))?;
@@ -68,7 +73,7 @@ fn run_to_failure(world: &VirtualHostTestEnvironment, runbook: &str) -> Result<S
 }
 
 fn assign_for_first_time(world: &VirtualHostTestEnvironment) -> Result<()> {
-    apply(world, &format!("{EXAMPLE}{AUTOMATIC}"))?;
+    apply(world, &(example() + AUTOMATIC))?;
     wait_for_standby(world, 1)?;
     wait_for_component(world, HOSTS[0], "failed")?;
     run(world, "synchronous")?;
@@ -85,12 +90,12 @@ fn roll_back_switchover(world: &VirtualHostTestEnvironment) -> Result<()> {
     let directory = world.cluster.directory().join("failing");
     fs::create_dir(&directory)?;
     fs::write(directory.join("product.yaml"), FAILING_ADD_ON)?;
-    apply(world, &EXAMPLE.replace("virtual-ip@1", "./failing, virtual-ip@1"))?;
+    apply(world, &example().replace("virtual-ip@1", "./failing, virtual-ip@1"))?;
     let output = run_to_failure(world, "switchover")?;
     ensure!(output.contains(&format!("removed {VIRTUAL_IP}/")), "{output}");
     wait_for_primary(world, "a1")?;
     wait_for_holders(world, &[HOSTS[0]])?;
-    apply(world, EXAMPLE)
+    apply(world, &example())
 }
 
 fn reboot_primary(world: &mut VirtualHostTestEnvironment) -> Result<()> {
@@ -109,14 +114,14 @@ fn reboot_primary(world: &mut VirtualHostTestEnvironment) -> Result<()> {
 fn fail_over_from_isolated_primary(world: &mut VirtualHostTestEnvironment) -> Result<()> {
     wait_for_standby(world, 1)?;
     run(world, "synchronous")?;
-    apply(world, &format!("{EXAMPLE}{AUTOMATIC}"))?;
+    apply(world, &(example() + AUTOMATIC))?;
     wait_for_component(world, HOSTS[0], "healthy")?;
     world.network.unplug(HOSTS[0])?;
     wait_for_primary(world, "a2")?;
     wait_for_holders(world, &[HOSTS[1]])?;
     world.network.heal()?;
     wait_for_component(world, HOSTS[0], "stopped")?;
-    apply(world, EXAMPLE)?;
+    apply(world, &example())?;
     world.run_cli(&[
         "run",
         "orders",
