@@ -30,6 +30,11 @@ impl<'a> ExpiringCertificates<'a> {
         Some(Self { names: soon.into_iter().map(|(_, name)| name).collect(), first, severity })
     }
 
+    /// Until its certificate expires, a host keeps requesting a new one. After that it needs `replacement`.
+    fn remedy(&self, now: Moment, replacement: String) -> String {
+        if self.first < now { replacement } else { "baton ca sign".to_owned() }
+    }
+
     fn describe(&self) -> String {
         let (of, end) = match self.names.len() {
             1 => ("the certificate of", "expires at"),
@@ -51,20 +56,21 @@ pub(super) fn expiring_on_hosts(group: &GroupView) -> Option<Alert> {
     } else {
         format!("{}: coordinators will then reject these agents", expiring.describe())
     };
-    let command = format!("baton ca agent {} --replace", expiring.names[0]);
+    let command = expiring.remedy(group.now, format!("baton ca agent {} --replace", expiring.names[0]));
     Some(Alert::for_group(group, "certificates", expiring.severity, message).with_command(command))
 }
 
 pub(super) fn expiring_on_coordinators(cluster: &ClusterView) -> Option<Alert> {
     let all = cluster.members.iter().map(|member| (member.name.as_str(), member.certificate_ends));
     let expiring = ExpiringCertificates::of(cluster.now, all)?;
+    let replacement = format!("baton ca coordinator {} --address … --replace", expiring.names[0]);
     Some(Alert {
         key: "coordinators/certificates".to_owned(),
         grade: expiring.severity,
         group: None,
         since: None,
         says: format!("{}: agents, clients and peers will then reject these coordinators", expiring.describe()),
-        command: Some(format!("baton ca coordinator {} --address … --replace", expiring.names[0])),
+        command: Some(expiring.remedy(cluster.now, replacement)),
     })
 }
 

@@ -380,9 +380,10 @@ fn certificate_expiry_escalates_from_warning_to_critical() {
     };
     assert_eq!(summarize(79).0, [""; 0]);
     let (lines, message) = summarize(81);
-    assert_eq!(lines, ["! shop/certificates baton ca agent db2 --replace"]);
+    assert_eq!(lines, ["! shop/certificates baton ca sign"]);
     assert!(message.starts_with("the certificates of db2, db1 expire from 1970-04-11 00:00 UTC onwards:"), "{message}");
-    assert_eq!(summarize(99).0, ["!! shop/certificates baton ca agent db2 --replace"]);
+    assert_eq!(summarize(99).0, ["!! shop/certificates baton ca sign"]);
+    assert_eq!(summarize(101).0, ["!! shop/certificates baton ca agent db2 --replace"]);
     let mut cluster: ClusterView = serde_json::from_value(json!({
         "leader": "c1", "term": 1, "generation": 1, "applied": 1, "now": 99 * DAY,
         "members": [{ "name": "c1", "address": "c1:7400", "leader": true, "certificate_ends": 100 * DAY }],
