@@ -2,7 +2,7 @@
 
 use baton_model::{
     ids::{GroupName, MemberName, SiteName},
-    view::{MemberStanding, MemberView, SystemStatusView},
+    view::{GroupView, MemberStanding, MemberView, SystemStatusView},
 };
 use clap::Args;
 
@@ -42,6 +42,16 @@ impl RejoinArgs {
         group: &GroupName,
         member: &MemberName,
     ) -> Result<CliExitStatus, CliError> {
+        // The run would wait for the member's hosts, and then halt.
+        let view: GroupView = session.client()?.get("group", group.as_str()).await?;
+        let hosts = view.members.iter().filter(|own| own.name == *member).flat_map(|own| &own.hosts);
+        let hosts = Vec::from_iter(hosts.filter(|host| !host.needs_no_agent));
+        if !hosts.is_empty() && hosts.iter().all(|host| host.is_unreachable()) {
+            let message = format!("cannot rejoin {member} of {group}: no coordinator can reach it.");
+            let remedy = "Start its host and baton-agent, and repeat the command.";
+            return Err(CliError::new(CliExitStatus::Refused, btn::HOST_UNREACHABLE, message, remedy));
+        }
+
         let mut start = self.run.to_start_args();
         start.arguments.inputs.push(KeyValueArg { name: "member".to_owned(), value: member.to_string() });
         start.perform(session, RunStartSubcommand::Run, group, "rejoin").await

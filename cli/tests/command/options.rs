@@ -54,7 +54,7 @@ fn rejoin_and_restart_forward_their_options_to_the_runbook() {
         "--accept-data-loss=pom",
     ];
     let env = CliTestEnv::new();
-    for (args, member) in [(&["rejoin", "pom", "db1"][..], Some("db1")), (&["restart", "pom"], None)] {
+    for (args, member) in [(&["rejoin", "pom", "db2"][..], Some("db2")), (&["restart", "pom"], None)] {
         let plan = Some(documents::plan(RunbookKind::Maintenance));
         let leader = MockCoordinator::start(&env, MockCoordinatorState { plan, ..MockCoordinatorState::default() });
         assert_eq!(env.run(&[&leader], &[args, &OPTIONS].concat()).expect(0).stdout, "pom-17\n");
@@ -65,6 +65,15 @@ fn rejoin_and_restart_forward_their_options_to_the_runbook() {
         assert_eq!([&plan.inputs["mode"], &plan.reason, &plan.overrides["window"]], ["fast", "patching", "tonight"]);
         assert_eq!(script.starts[0].accepted_data_loss, "pom");
     }
+}
+
+#[test]
+fn rejoin_of_an_unreachable_member_starts_no_run() {
+    let env = CliTestEnv::new();
+    let leader = MockCoordinator::start(&env, MockCoordinatorState::default());
+    let refusal = env.run(&[&leader], &["rejoin", "pom", "db1", "--yes"]).expect(5).stderr;
+    assert!(refusal.contains("no coordinator can reach it"), "{refusal}");
+    assert!(leader.state.lock().unwrap().starts.is_empty());
 }
 
 #[test]
