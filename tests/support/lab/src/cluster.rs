@@ -176,7 +176,9 @@ impl TestBatonCluster {
                 &SystemClock::new(),
             )?
             .write(&directory.join("identity"))?;
-        let mut text = format!(
+        let site = self.network.sites.get(usize::from(number)).map(|site| format!("site = \"{site}\"\n"));
+        let mut text = site.unwrap_or_default();
+        text += &format!(
             "id = {}\nlisten = \"{}\"\nidentity = \"{}\"\ndata = \"{}\"\n\n{}",
             number + 1,
             self.address(number),

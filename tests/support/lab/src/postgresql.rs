@@ -12,7 +12,7 @@ use anyhow::{Result, ensure};
 use baton_test_kit::postgresql::{find_programs, major_version};
 
 use crate::{
-    cluster::{BatonBinaries, TestAgentConfig, TestBatonCluster},
+    cluster::{BatonBinaries, TestAgentConfig, TestBatonCluster, TestClusterNetwork},
     group_file::LabGroupFile,
     horizon::LoopbackAddressRange,
     packages::DatabaseBinaries,
@@ -216,8 +216,9 @@ impl PostgresServersWithBaton {
         let before: Vec<Option<i32>> = world.servers.iter().map(PostgresServer::postmaster).collect();
         let range = world.network.address(1).octets();
         progress("starting three coordinators and an agent for each server");
-        let mut cluster =
-            TestBatonCluster::start(&world.registry, &directory.join("baton"), [range[1], range[2]], binaries)?;
+        let mut network = TestClusterNetwork::loopback([range[1], range[2]]);
+        network.sites = &["east", "west", "north"];
+        let mut cluster = TestBatonCluster::start_on(network, &world.registry, &directory.join("baton"), binaries)?;
         world.add_agents(&mut cluster)?;
         let installation = Self { cluster, world, group_file: LabGroupFile::new(directory.join("files/group.yaml")) };
         progress(&format!("applying the group, which uses postgresql@{}", installation.world.product_version));

@@ -28,6 +28,8 @@ pub struct TestClusterNetwork {
     extra_coordinators: Vec<SocketAddr>,
     /// The `raft` and `delivery` TOML tables for every coordinator.
     pub timing_config: String,
+    /// The sites of the first coordinators. The others have none.
+    pub sites: &'static [&'static str],
     /// Builds the command that runs a program on the named node. If `None`, programs run directly.
     node_command: Option<NodeCommandBuilder>,
 }
@@ -40,6 +42,7 @@ impl TestClusterNetwork {
             coordinators: [0, 1, 2].map(|number| SocketAddr::from((address(number), ports::actual(PORT)))),
             extra_coordinators: Vec::new(),
             timing_config: "[delivery]\nunreachable_after_ms = 5000\n".to_owned(),
+            sites: &[],
             node_command: None,
         }
     }
@@ -51,7 +54,13 @@ impl TestClusterNetwork {
         timing_config: String,
         enter: impl Fn(&str, &Path) -> Command + Send + Sync + 'static,
     ) -> Self {
-        Self { coordinators, extra_coordinators: Vec::new(), timing_config, node_command: Some(Box::new(enter)) }
+        Self {
+            coordinators,
+            extra_coordinators: Vec::new(),
+            timing_config,
+            sites: &[],
+            node_command: Some(Box::new(enter)),
+        }
     }
 
     /// Adds addresses for coordinators that are added later.
