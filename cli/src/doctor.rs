@@ -4,12 +4,16 @@ use std::collections::BTreeSet;
 
 use baton_encoding::join_truncated;
 use baton_model::{
-    forecast::{LossForecast, LossScope},
+    forecast::{DataLoss, LossForecast, LossScope},
     notifications::NotificationSeverity,
-    time::{Moment, TimeSpan},
+    time::TimeSpan,
     verdict::{GroupVerdict, Protection},
-    view::{FeatureLevelUpgradeBlocker, GroupView, NotificationChannelView, NotificationsView, SystemStatusView},
+    view::{
+        AutoFailoverMode, FeatureLevelUpgradeBlocker, GroupView, NotificationChannelView, NotificationsView,
+        SystemStatusView,
+    },
 };
+use baton_planner::expand::ProductLabel;
 use serde::Serialize;
 
 use crate::products::warnings::check_stored_groups;
@@ -17,6 +21,10 @@ use crate::products::warnings::check_stored_groups;
 const VOTERS_MIN: usize = 3;
 /// `baton ca serve` renews a certificate of 90 days when 60 are left.
 const RENEWED_VALIDITY_MIN: TimeSpan = TimeSpan::from_secs(55 * 86_400);
+/// A certificate that is valid for longer does not come from `baton ca serve`.
+const RENEWED_VALIDITY_MAX: TimeSpan = TimeSpan::from_secs(91 * 86_400);
+/// The product that the add-on `rehearsal` requires.
+const REHEARSED_PRODUCT: &str = "postgresql";
 const NAMED_MAX: usize = 4;
 
 #[derive(Debug, Serialize)]
@@ -71,7 +79,7 @@ impl DoctorReport {
         let checks = Vec::from(checks.map(|(name, misses)| ChecklistItem { name, misses }));
 
         let passed = checks.iter().all(|check| check.misses.is_empty());
-        Self { passed, checks, not_checked: list_unchecked(groups) }
+        Self { passed, checks, not_checked: list_unchecked(status, groups) }
     }
 }
 
@@ -84,6 +92,13 @@ fn check_coordinators(status: &SystemStatusView, groups: &[GroupView]) -> Vec<Ch
     if voters < VOTERS_MIN {
         let problem = format!("only {voters} of {VOTERS_MIN} coordinators exist, so losing one stops all failovers");
         return vec![ChecklistMiss::new(problem, "Add coordinators: docs/how-to/coordinators.md")];
+    }
+
+    let silent = status.cluster.members.iter().filter(|member| member.silent).map(|member| &member.name);
+    if let Some(miss) =
+        ChecklistMiss::naming("coordinators do not respond", silent, "Start them, or repair the network")
+    {
+        return vec![miss];
     }
 
     // With all members at one site, losing it leaves nothing to fail over to.
@@ -99,18 +114,26 @@ fn check_coordinators(status: &SystemStatusView, groups: &[GroupView]) -> Vec<Ch
     ))
 }
 
-fn check_certificates(status: &SystemStatusView, groups: &[GroupView]) -> Vec<ChecklistMiss> {
-    let is_overdue = |ends: Option<Moment>| ends.is_some_and(|at| at.since(status.cluster.now) < RENEWED_VALIDITY_MIN);
+/// Returns each coordinator and host with the remaining validity of its certificate.
+fn list_certificates<'a>(
+    status: &'a SystemStatusView,
+    groups: &'a [GroupView],
+) -> impl Iterator<Item = (&'a str, TimeSpan)> {
     let coordinators = status.cluster.members.iter().map(|member| (member.name.as_str(), member.certificate_ends));
     let hosts = groups.iter().flat_map(GroupView::hosts).map(|(name, host)| (name.as_str(), host.certificate_ends));
-    let mut overdue = Vec::from_iter(coordinators.chain(hosts).filter(|(_, ends)| is_overdue(*ends)).map(|own| own.0));
+    coordinators.chain(hosts).filter_map(|(name, ends)| Some((name, ends?.since(status.cluster.now))))
+}
+
+fn check_certificates(status: &SystemStatusView, groups: &[GroupView]) -> Vec<ChecklistMiss> {
+    let overdue = list_certificates(status, groups).filter(|(_, validity)| *validity < RENEWED_VALIDITY_MIN);
+    let mut overdue = Vec::from_iter(overdue.map(|(name, _)| name));
     overdue.sort_unstable();
     overdue.dedup();
 
     Vec::from_iter(ChecklistMiss::naming(
         "certificates should have been renewed on",
         overdue,
-        "Run \"baton ca sign\", and install \"baton ca serve\": docs/how-to/certificates.md",
+        "Run \"baton ca sign\" or the Ansible playbook, and wait five minutes. Then automate it: docs/how-to/certificates.md",
     ))
 }
 
@@ -131,7 +154,12 @@ fn check_failover(groups: &[GroupView]) -> Vec<ChecklistMiss> {
         };
         Some(ChecklistMiss::new(format!("{}: {forecast}", group.name), remedy))
     };
-    groups.iter().filter_map(check).collect()
+    let observed = ChecklistMiss::naming(
+        "failures are only observed in",
+        names_where(groups, |group| group.automatic.as_ref().is_some_and(|own| own.mode == AutoFailoverMode::Observe)),
+        "Set \"automatic: { mode: on }\", or \"off\" for manual failovers: docs/how-to/automatic-failover.md",
+    );
+    groups.iter().filter_map(check).chain(observed).collect()
 }
 
 fn check_notifications(groups: &[GroupView], notifications: Option<&NotificationsView>) -> Vec<ChecklistMiss> {
@@ -140,22 +168,36 @@ fn check_notifications(groups: &[GroupView], notifications: Option<&Notification
         return vec![ChecklistMiss::new("no channel is configured", format!("Apply a notification file: {PAGE}"))];
     };
 
+    let warned = Vec::from_iter(channels.iter().filter(|channel| channel.from >= NotificationSeverity::Warning));
     let hears = |channel: &NotificationChannelView, group: &GroupView| {
-        channel.from >= NotificationSeverity::Warning
-            && (channel.groups.is_empty() || channel.groups.contains(&group.name))
+        channel.groups.is_empty() || channel.groups.contains(&group.name)
     };
     let unheard = ChecklistMiss::naming(
         "no channel would report an automatic failover or a lost standby of",
-        names_where(groups, |group| !channels.iter().any(|channel| hears(channel, group))),
+        names_where(groups, |group| !warned.iter().any(|channel| hears(channel, group))),
         &format!("Add a channel with \"from: warning\": {PAGE}"),
     );
+    let is_restricted = !warned.is_empty() && warned.iter().all(|channel| !channel.groups.is_empty());
+    let restricted = is_restricted.then(|| {
+        let remedy = format!("Add a channel without \"groups\": {PAGE}");
+        ChecklistMiss::new("no channel would report a lost coordinator", remedy)
+    });
+
+    let untested = channels.iter().filter_map(|NotificationChannelView { name, test_passed, .. }| {
+        let problem = match test_passed {
+            Some(true) => return None,
+            Some(false) => format!("channel {name} has failed its last test"),
+            None => format!("channel {name} has not been tested since the file was applied"),
+        };
+        Some(ChecklistMiss::new(problem, format!("Run \"baton notifications test {name}\"")))
+    });
     let silent = match alive {
         None => Some(ChecklistMiss::new("nothing would report a lost quorum", format!("Set \"alive\": {PAGE}"))),
         Some(alive) => alive.why.as_ref().map(|why| {
             ChecklistMiss::new(format!("the request to \"alive\" fails: {why}"), "Correct its URL or secret")
         }),
     };
-    unheard.into_iter().chain(silent).collect()
+    unheard.into_iter().chain(restricted).chain(untested).chain(silent).collect()
 }
 
 fn check_rehearsals(groups: &[GroupView]) -> Vec<ChecklistMiss> {
@@ -163,18 +205,21 @@ fn check_rehearsals(groups: &[GroupView]) -> Vec<ChecklistMiss> {
         let mut moves = group.runbooks.iter().filter(|runbook| runbook.transfers).peekable();
         moves.peek().is_some() && moves.all(|runbook| runbook.practised.is_none())
     };
-    let is_unscheduled =
-        |group: &GroupView| !group.tests.rehearsal_runbooks.is_empty() && group.tests.rehearsal_schedule.is_none();
+    let can_rehearse = |group: &GroupView| {
+        let products = ProductLabel::parse_all(group.product.as_deref().unwrap_or_default());
+        !group.tests.rehearsal_runbooks.is_empty() || products.iter().any(|own| own.origin().name == REHEARSED_PRODUCT)
+    };
+    let is_unscheduled = |group: &GroupView| can_rehearse(group) && group.tests.rehearsal_schedule.is_none();
     let misses = [
         ChecklistMiss::naming(
             "the primary role has never moved in",
             names_where(groups, is_untested),
-            "Run \"baton drill start GROUP --reason …\", or a switchover: docs/how-to/drills.md",
+            "Run \"baton switchover GROUP --reason …\", or set up drills: docs/how-to/drills.md",
         ),
         ChecklistMiss::naming(
             "no rehearsal is scheduled for",
             names_where(groups, is_unscheduled),
-            "Add \"rehearsal\" to the group file: docs/how-to/rehearsal.md",
+            "Set up and schedule rehearsals: docs/how-to/rehearsal.md",
         ),
     ];
     misses.into_iter().flatten().collect()
@@ -207,15 +252,46 @@ fn check_alerts(status: &SystemStatusView) -> Vec<ChecklistMiss> {
     Vec::from_iter(ChecklistMiss::naming("alerts are active for", subjects, "Follow the advice of \"baton status\""))
 }
 
-fn list_unchecked(groups: &[GroupView]) -> Vec<String> {
+fn list_unchecked(status: &SystemStatusView, groups: &[GroupView]) -> Vec<String> {
+    const ALWAYS: [&str; 3] = [
+        "backups of the coordinators and of the CA key, and the coordinators' disks and memory",
+        "that unattended upgrades exclude the database",
+        "the timeouts of clients, your RPO and RTO, and that each operator has their own access",
+    ];
     let named = |text: &str, names: Vec<&str>| {
         (!names.is_empty()).then(|| format!("{text} {}", join_truncated(names, NAMED_MAX)))
     };
-    let unrouted = names_where(groups, |group| group.endpoints.is_empty());
-    let leased = names_where(groups, |group| group.lease.is_some());
 
-    let general = "backups of the coordinators and of the CA key, and the timeouts of clients".to_owned();
+    let site_losses = Vec::from_iter(groups.iter().filter_map(|group| group.forecast_for(LossScope::Site)));
+    let sites = site_losses.is_empty().then(|| "that the coordinators are at three sites".to_owned());
+    let assumptions = BTreeSet::from_iter(site_losses.iter().filter_map(|outcome| outcome.assumes.as_ref()));
+    let assumptions = assumptions.into_iter().map(|own| format!("that after the loss of a primary's site, {own}"));
+
+    let mut certificates = list_certificates(status, groups);
+    let renewal = certificates
+        .any(|(_, validity)| validity > RENEWED_VALIDITY_MAX)
+        .then(|| "that \"baton ca serve\" or Ansible will renew the certificates".to_owned());
+
+    let unrouted = names_where(groups, |group| group.endpoints.is_empty());
     let routes = named("how clients find the primary, because Baton moves no route of", unrouted);
-    let watchdogs = named("the watchdog, unless its mode is \"required\", on the hosts of", leased);
-    [Some(general), routes, watchdogs].into_iter().flatten().collect()
+    let leased = names_where(groups, |group| group.lease.is_some());
+    let watchdogs =
+        named("the start conditions, and the watchdog unless its mode is \"required\", on the hosts of", leased);
+
+    let with_protection =
+        |protection: Protection| names_where(groups, |group| GroupVerdict::of(group).protection == protection);
+    let manual = named("that a person is on call for the manual failover of", with_protection(Protection::Manual));
+    let lossy = named("that the RPO allows a failover to lose commits of", with_protection(Protection::Lossy));
+
+    let loses_site_data = |group: &GroupView| {
+        group.forecast_for(LossScope::Site).is_some_and(|outcome| outcome.data_loss != Some(DataLoss::None))
+    };
+    let site_loss = named(
+        "that you accept that losing the primary's site may lose commits or the service of",
+        names_where(groups, loses_site_data),
+    );
+
+    let specific =
+        [manual, lossy, site_loss, sites, renewal, routes, watchdogs].into_iter().flatten().chain(assumptions);
+    specific.chain(ALWAYS.map(str::to_owned)).collect()
 }

@@ -324,6 +324,7 @@ pub fn notices_view() -> NotificationsView {
         groups: vec![],
         quiet: None,
         heard: Some(delivery),
+        test_passed: Some(true),
         owed: 0,
         mute: None,
     };

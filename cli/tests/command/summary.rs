@@ -127,19 +127,22 @@ fn doctor_passes_a_prepared_installation_and_names_each_miss() {
     let (run, at) = ("orders-1".parse().unwrap(), group.now);
     group.runbooks[0].practised = Some(LastPrimaryChangeView { run, at, drill: true, outage: None });
     group.product = None;
+    group.forecast[2].outcome.assumes = Some("the quorum survives with witness (no site)".into());
     let mut notifications = notices_view();
     notifications.channels[0].from = NotificationSeverity::Warning;
     notifications.alive = Some(ExternalMonitorHeartbeatView::default());
     let status = status_of(vec![group]);
     let report = DoctorReport::of(&status, &status.groups, Some(&notifications), "0.5.0");
     assert!(report.passed, "{report:#?}");
+    assert!(report.not_checked.iter().any(|item| item.ends_with("with witness (no site)")), "{report:#?}");
 
     let mut group = situations::named("maintenance");
     group.forecast[2].outcome.loses_quorum = true;
-    group.tests.rehearsal_runbooks.push("rehearse".parse().unwrap());
+    group.automatic.as_mut().unwrap().mode = "observe".into();
     let host = &mut group.members[0].hosts[0];
     (host.version, host.certificate_ends) = (Some("0.4.0".into()), Some(status.cluster.now));
     (notifications.channels[0].from, notifications.alive) = (NotificationSeverity::Critical, None);
+    notifications.channels[0].test_passed = None;
     let status = status_of(vec![group]);
     let report = DoctorReport::of(&status, &status.groups, Some(&notifications), "0.5.0");
     assert!(!report.passed && report.checks.iter().all(|check| !check.misses.is_empty()), "{report:#?}");

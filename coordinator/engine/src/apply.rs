@@ -282,6 +282,7 @@ fn dispatch(
             Ok(notifications::record_alerts(state, context, begun, ended, forgotten))
         }
         LogCommand::RecordTold { channel, taken } => Ok(notifications::record_delivery(state, context, channel, taken)),
+        LogCommand::RecordChannelTest { channel, passed } => Ok(notifications::record_test(state, channel, *passed)),
         LogCommand::RecordDiscovery { .. } => Ok(ProposalResult::Done),
         LogCommand::RaiseGeneration { generation } => raise_generation::raise(state, *generation),
         LogCommand::BeginAnew { generation, leap, provisional, .. } => {

@@ -491,6 +491,11 @@ pub enum LogCommand {
         channel: ChannelName,
         taken: Vec<DeliveredNotification>,
     },
+    /// Records whether every coordinator delivered its test notification to a channel.
+    RecordChannelTest {
+        channel: ChannelName,
+        passed: bool,
+    },
     /// Records for the audit trail that an operator has made an agent log in to a server for `baton init`.
     RecordDiscovery {
         host: HostName,
@@ -643,6 +648,7 @@ impl LogCommand {
             | LogCommand::DefineNotices { .. }
             | LogCommand::NoteMatters { .. }
             | LogCommand::RecordTold { .. }
+            | LogCommand::RecordChannelTest { .. }
             | LogCommand::RecordDiscovery { .. }
             | LogCommand::RaiseGeneration { .. }
             | LogCommand::BeginAnew { .. }

@@ -413,6 +413,8 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(9), "command[command=record_emergency]"),
     (FeatureLevel(9), "command[command=record_lost_primary]"),
     (FeatureLevel(9), "command[command=record_discovery]"),
+    (FeatureLevel(9), "command[command=record_channel_test]"),
+    (FeatureLevel(9), "state.notices.tests"),
     (FeatureLevel(9), "state.groups.*.emergency"),
     (FeatureLevel(9), "state.groups.*.automatic.is_group_stopped"),
     (FeatureLevel(9), "state.removed.*.automatic.is_group_stopped"),

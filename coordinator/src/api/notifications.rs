@@ -95,10 +95,18 @@ impl OperatorApi {
     /// Makes every coordinator send a test notification to a channel.
     pub(super) async fn test_channel(&self, channel: &str) -> Result<Bytes, Status> {
         let (source, file) = self.stored_notifications()?;
-        if !file.channels.contains_key(channel) {
+        let Some((name, _)) = file.channels.get_key_value(channel) else {
             return Err(to_status(&unknown_channel_error(&file, channel)));
+        };
+        let results = self.notifier.test_channel(&source.text, channel).await;
+
+        // The test must also work while older coordinators cannot store its result.
+        let passed = results.iter().all(|result| result.fault.is_none());
+        let command = LogCommand::RecordChannelTest { channel: name.clone(), passed };
+        if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
+            tracing::warn!(%error, channel, "the result of the channel's test is not recorded");
         }
-        document(&self.notifier.test_channel(&source.text, channel).await)
+        document(&results)
     }
 
     /// The notification channels with their last deliveries.

@@ -34,6 +34,7 @@ pub fn view(
             .heard
             .get(name)
             .map(|delivery| LastNotificationDeliveryView { at: delivery.at, says: delivery.says.clone() }),
+        test_passed: notices.tests.get(name).copied(),
         owed: notifications::pending_notifications(state, &file.notices, name, channel, now).len(),
         mute: failing.iter().find(|failing| failing.channel == *name).cloned(),
     };

@@ -1,6 +1,6 @@
 //! Stores the notification configuration file, and records open alerts and their delivery to each channel.
 //!
-//! The file is stored as text, like a group file. The leader parses it ([`crate::telling`]).
+//! The file is stored as text, like a group file. The leader parses it ([`crate::notifications`]).
 
 use baton_model::ids::ChannelName;
 
@@ -34,9 +34,22 @@ pub(super) fn define(
         None => (1, Default::default(), Default::default()),
     };
     let by = context.author.clone();
-    state.notices =
-        Some(NotificationState { source: source.clone(), events, by, revision, noted: alerts, heard: deliveries });
+    state.notices = Some(NotificationState {
+        source: source.clone(),
+        events,
+        by,
+        revision,
+        noted: alerts,
+        heard: deliveries,
+        tests: Default::default(),
+    });
     ProposalResult::Defined { revision }
+}
+
+pub(super) fn record_test(state: &mut ReplicatedState, channel: &ChannelName, passed: bool) -> ProposalResult {
+    let Some(notifications) = &mut state.notices else { return ProposalResult::Already };
+    notifications.tests.insert(channel.clone(), passed);
+    ProposalResult::Done
 }
 
 /// Records raised and resolved alerts. `forgotten` lists alerts that need no further notification on any channel.

@@ -47,6 +47,9 @@ pub struct NotificationState {
     /// The last delivery to each channel.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub heard: BTreeMap<ChannelName, LastNotificationDelivery>,
+    /// Whether each channel passed its last test. A change of the file discards the results.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tests: BTreeMap<ChannelName, bool>,
 }
 
 /// An alert that has persisted long enough to be reported.

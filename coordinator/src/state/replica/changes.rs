@@ -25,7 +25,10 @@ impl LastChangeIndexByGroup {
         // Notifications do not change any group.
         if matches!(
             command,
-            LogCommand::DefineNotices { .. } | LogCommand::NoteMatters { .. } | LogCommand::RecordTold { .. }
+            LogCommand::DefineNotices { .. }
+                | LogCommand::NoteMatters { .. }
+                | LogCommand::RecordTold { .. }
+                | LogCommand::RecordChannelTest { .. }
         ) {
             return;
         }

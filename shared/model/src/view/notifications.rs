@@ -46,6 +46,9 @@ pub struct NotificationChannelView {
     /// The last successfully delivered notification.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heard: Option<LastNotificationDeliveryView>,
+    /// Whether every coordinator delivered the last test. Absent if there was none since the file changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub test_passed: Option<bool>,
     /// The number of pending notifications.
     pub owed: usize,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -103,3 +103,27 @@ fn notifications_reach_every_channel_despite_leader_crash() {
         if channels.len() == 3 && channels.iter().all(is_delivered) { Ok(()) } else { Err(view.to_string()) }
     });
 }
+
+#[test]
+fn doctor_requires_a_passed_test_of_each_channel() {
+    let mut world = TestInstallation::start(&[]);
+    let port = webhook_server(Ipv4Addr::LOCALHOST, ReceivedMessages::default(), Arc::new(AtomicBool::new(true)));
+    let apply = |world: &TestInstallation, url: &str| {
+        world.write("notices.yaml", &format!("notices: test\nchannels:\n  chat: {{ webhook: \"{url}\" }}\n"));
+        world.apply("notices");
+    };
+    let doctor = |world: &TestInstallation| world.baton(&["doctor"]).stdout;
+
+    apply(&world, "${secret('never-stored')}");
+    assert_eq!(world.baton(&["notifications", "test", "chat"]).code, 1);
+    assert!(doctor(&world).contains("channel chat has failed its last test"), "{}", doctor(&world));
+
+    apply(&world, &format!("http://127.0.0.1:{port}/"));
+    assert!(doctor(&world).contains("channel chat has not been tested"), "{}", doctor(&world));
+
+    assert_eq!(world.baton(&["notifications", "test", "chat"]).code, 0);
+    let leader = world.cluster.leader().expect("a leader");
+    world.cluster.kill_coordinator(leader);
+    let report = doctor(&world);
+    assert!(report.contains("notifications") && !report.contains("channel chat"), "{report}");
+}
