@@ -275,7 +275,11 @@ web() {
     command -v npm >/dev/null || missing="$missing npm"
     [ -z "$missing" ] || install_for_this "$missing" 'a browser and its test driver' || return
     install_conda oauth2-proxy:oauth2-proxy || return
-    programs && (cd tests/e2e/browser && npm ci --ignore-scripts --no-audit --no-fund --silent) &&
+    export BATON_SITUATIONS="$PWD/target/situations"
+    # A resumed part must save the pages again.
+    progress=
+    mkdir -p "$BATON_SITUATIONS" && run_tests 'package(baton-console) & test(/each_situation/)' &&
+        (cd tests/e2e/browser && npm ci --ignore-scripts --no-audit --no-fund --silent) &&
         node --test --test-concurrency=1 tests/e2e/browser/*.test.mjs || return
     [ -z "${BATON_PICTURES:-}" ] || node tests/e2e/browser/screenshots.mjs "$BATON_PICTURES"
 }

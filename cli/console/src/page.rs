@@ -21,6 +21,7 @@ use crate::{
 
 mod widgets;
 mod alerts;
+mod incident;
 mod runbook_form;
 pub mod overview;
 pub mod group;

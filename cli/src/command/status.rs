@@ -47,8 +47,15 @@ impl StatusArgs {
             Some(group) => {
                 let mut view = client.last_known_group(group).await?;
                 view.matters = alert::group_alerts(&view);
+
+                // A coordinator that is down explains such a forecast.
+                let mut shown = view.clone();
+                if is_short && view.stale.is_none() && view.forecast.iter().any(|own| own.outcome.loses_quorum) {
+                    let alerts = client.last_known_status().await?.with_alerts().matters;
+                    shown.matters.extend(alerts.into_iter().filter(|alert| alert.group.is_none()));
+                }
                 let render = if is_short { summary::group } else { groups::group };
-                print_status(session, &view, std::slice::from_ref(&view), || render(&view, &session.style))?;
+                print_status(session, &view, std::slice::from_ref(&view), || render(&shown, &session.style))?;
                 view.stale
             }
         };

@@ -44,9 +44,12 @@ pub fn status(view: &SystemStatusView, style: &OutputStyle) -> String {
     output
 }
 
-/// Renders `baton status GROUP`.
+/// Renders `baton status GROUP`, with the alerts about coordinators that are in `view.matters`.
 pub fn group(view: &GroupView, style: &OutputStyle) -> String {
-    let summary = GroupSummary::of(view);
+    let mut summary = GroupSummary::of(view);
+    let of_coordinators = view.matters.iter().filter(|alert| alert.group.is_none() && view.stale.is_none());
+    summary.other_alerts.extend(of_coordinators.cloned());
+    summary.other_alerts.sort_by_key(|alert| alert.grade);
 
     let mut members = TextTable::new(&["MEMBER", "SITE", "ROLE", "STATE", "LAG"]);
     for member in &view.members {

@@ -114,6 +114,7 @@ pub fn view(phase: &str, steps: Vec<StepView>) -> RunView {
         stage: 0,
         stages: 4,
         outage: None,
+        verifies_no_loss: false,
         accepted_loss: None,
         catch_up: None,
         steps,

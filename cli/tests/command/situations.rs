@@ -4,7 +4,7 @@ use baton_model::view::GroupView;
 use serde_json::{Value, json};
 
 const NOW: u64 = 1_790_000_000_000;
-const CAUSE: &str = "writes on db1: unreachable (reported by 2 of 3 coordinators)";
+const CAUSE: &str = "probe writes on db1: unreachable (reported by 2 of 3 coordinators)";
 const COORDINATORS: [&str; 3] = ["db1", "db2", "witness"];
 
 fn ago(seconds: u64) -> u64 {

@@ -6,9 +6,11 @@ use baton_cli::{
 };
 use baton_model::{
     alert::{AlertSeverity, GroupSummary, NotifiedAlerts},
+    assignment::ComponentHealth,
     notifications::NotificationSeverity,
+    plan::RunbookKind,
     time::TimeSpan,
-    view::{ExternalMonitorHeartbeatView, GroupView, LastPrimaryChangeView, SystemStatusView},
+    view::{ExpectedDowntimeReason, ExternalMonitorHeartbeatView, GroupView, LastPrimaryChangeView, SystemStatusView},
 };
 
 use crate::{
@@ -79,8 +81,76 @@ fn lost_host_has_one_notified_alert_until_it_has_rejoined() {
     assert!(notified(situations::named("healed")).is_empty());
 
     let mut just_healed = situations::named("healed");
-    just_healed.now = just_healed.last_failover.as_ref().unwrap().ended;
+    just_healed.now = just_healed.last_failover.as_ref().unwrap().ended.plus(TimeSpan::from_secs(10));
     assert_eq!(notified(just_healed), ["orders/failover/orders-2"]);
+}
+
+#[test]
+fn host_that_is_lost_after_the_notification_is_notified_too() {
+    let mut group = situations::named("failed over");
+    group.members[0].hosts[0].away_since = Some(group.now);
+    assert!(notified(group).contains(&"orders/hosts".to_owned()));
+}
+
+#[test]
+fn failing_rejoin_adds_one_notification_with_its_error() {
+    let mut group = situations::named("failed over");
+    group.members[0].hosts = situations::named("healed").members.remove(0).hosts;
+    group.members[0].replication = None;
+    let attempts =
+        serde_json::json!({ "db1": { "failures": 4, "failed_run": "orders-6", "error": "no such library" } });
+    group.repairs[0].attempts = serde_json::from_value(attempts).unwrap();
+
+    let text = summary::group(&group, &style());
+    for fact in ["will retry the rejoin of db1", "baton show orders-6", "no such library"] {
+        assert!(text.contains(fact), "no {fact:?} in {text}");
+    }
+    let mut keys = notified(group);
+    keys.sort();
+    assert_eq!(keys, ["orders/failover/orders-2", "orders/repair/rejoin/db1"]);
+}
+
+#[test]
+fn starting_standby_is_left_to_the_repair() {
+    let mut group = situations::named("standby lost");
+    group.members[0].hosts = situations::named("healed").members.remove(0).hosts;
+
+    let text = summary::group(&group, &style());
+    assert!(text.contains("once its state can be read") && !text.contains("Action: needed soon: rejoin"), "{text}");
+    assert_eq!(notified(group), ["orders/member/db1"]);
+}
+
+#[test]
+fn earlier_failover_is_not_shown_while_the_service_is_unknown() {
+    let mut group = situations::named("healed");
+    (group.components[1].health, group.members[1].replication) = (None, None);
+    let text = summary::group(&group, &style());
+    assert!(text.contains("unknown whether") && !text.contains("none needed"), "{text}");
+}
+
+#[test]
+fn planned_restart_needs_nobody_despite_an_earlier_refusal() {
+    let mut group = situations::named("healthy");
+    group.automatic = situations::named("agent dead").automatic;
+    let mut run = situations::named("failing over").open_run.unwrap();
+    (run.runbook, run.kind) = ("restart".parse().unwrap(), RunbookKind::Maintenance);
+    (run.transfer, run.trigger) = (None, None);
+    group.open_run = Some(run);
+    let server = &mut group.components[0];
+    (server.health, server.expected_down) = (Some(ComponentHealth::Failed), Some(ExpectedDowntimeReason::ByRun));
+    group.members[0].replication = None;
+
+    let text = summary::group(&group, &style());
+    assert!(text.contains("which has stopped db1") && text.contains("none needed"), "{text}");
+    assert!(notified(group).is_empty());
+}
+
+#[test]
+fn second_failover_does_not_resolve_the_first() {
+    let mut group = situations::named("failed over");
+    group.last_failover.as_mut().unwrap().run = "orders-9".parse().unwrap();
+    let kept = NotifiedAlerts::of(&status_of(vec![group])).folded_keys;
+    assert!(kept.contains(&"orders/failover/orders-2".to_owned()), "{kept:?}");
 }
 
 #[test]

@@ -95,7 +95,7 @@ fn majority_failure(
     let description: BTreeSet<&String> = failures.values().collect();
     let description: Vec<&str> = description.into_iter().map(String::as_str).collect();
     Some(format!(
-        "{component} on {host}: {} (reported by {} of {} coordinators)",
+        "probe {component} on {host}: {} (reported by {} of {} coordinators)",
         description.join("; "),
         failures.len(),
         input.coordinators
@@ -360,7 +360,7 @@ mod tests {
             |daemon: char, agents: &str| ["c1", "c2", "c3"].map(|name| report_for_all_components(name, daemon, agents));
         assert_eq!(detect(&unanimous('+', "+++"), 3), None);
         let failures = detect(&unanimous('-', "+++"), 3).expect("the daemon is dead");
-        assert_eq!(failures, "daemon on dm1: it is dead (reported by 3 of 3 coordinators)");
+        assert_eq!(failures, "probe daemon on dm1: it is dead (reported by 3 of 3 coordinators)");
         assert_eq!(detect(&unanimous('?', "+++"), 3), None, "unknown is not failed");
         assert_eq!(detect(&unanimous('+', "-++"), 3), None, "one agent of three");
         assert_eq!(detect(&unanimous('+', "--+"), 3), None, "two agents of three");
@@ -481,7 +481,7 @@ mod tests {
     fn host_is_lost_when_majority_and_standbys_cannot_reach_it() {
         assert_eq!(
             host_loss("  ", &[false, false]).as_deref(),
-            Some("daemon on dm1: unreachable (reported by 2 of 3 coordinators); s1 and s2 cannot log in to dm1")
+            Some("probe daemon on dm1: unreachable (reported by 2 of 3 coordinators); s1 and s2 cannot log in to dm1")
         );
         assert!(host_loss(" + ", &[false]).is_some());
     }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    alert::{Alert, reminder_interval},
+    alert::{Alert, reminder_interval, without_response},
     author::ChangeActor,
     ids::{ChannelName, GroupName, RunId, WatchName},
     notifications::{AlertEscalation, AlertNotification, NotificationChannel, NotificationSeverity, NotificationState},
@@ -170,7 +170,7 @@ pub fn pending_notifications(
             group,
             since,
             until,
-            message: says,
+            message: if ended.is_some() { without_response(&says).to_owned() } else { says },
             run: command.as_deref().and_then(RunId::from_show_command),
             command,
             link: None,

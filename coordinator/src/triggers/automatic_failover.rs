@@ -103,6 +103,8 @@ struct GroupFailureDetector {
     /// The decision already written to the Raft log for this failure. It says why the failover is blocked. If the
     /// policy is in observe mode, it says what a failover would have done.
     recorded_decision: Option<String>,
+    /// Whether the last recorded decision is a refusal. It raises an alert until the end of its failure is recorded.
+    is_refusal_open: bool,
     /// The earliest time of the next attempt to start a failover, after an attempt was rejected.
     retry_at: Moment,
     rejections: u32,
@@ -214,6 +216,7 @@ impl AutomaticFailoverMonitor {
                 detector,
                 planned,
                 recorded_decision: None,
+                is_refusal_open: false,
                 retry_at: Moment(0),
                 rejections: 0,
                 shared_until: BTreeMap::new(),
@@ -257,6 +260,9 @@ impl AutomaticFailoverMonitor {
                 let finding = watched.detector.check(epoch, now, verdict, busy, holds_for, policy.grace);
                 if healthy || busy {
                     (watched.recorded_decision, watched.retry_at, watched.rejections) = (None, Moment(0), 0);
+                }
+                if healthy && !busy && std::mem::take(&mut watched.is_refusal_open) {
+                    spawn_child(self.clone().record_end_of_failure(name.clone()));
                 }
                 if now < watched.retry_at { FailureDetectionResult::NoFailure } else { finding }
             };
@@ -456,6 +462,7 @@ impl AutomaticFailoverMonitor {
                 return;
             }
             watched.recorded_decision = Some(kind.to_owned());
+            watched.is_refusal_open = description.starts_with(FailoverDecisionView::BLOCKED_PREFIX);
         }
         tracing::warn!(group = %name, "{description}");
         let command = LogCommand::RecordJudgement { group: name.clone(), what: description };
@@ -463,6 +470,17 @@ impl AutomaticFailoverMonitor {
             tracing::debug!(%error, "failed to record the automatic failover decision");
             if let Some(watched) = self.lock().watched.get_mut(name) {
                 watched.recorded_decision = None;
+            }
+        }
+    }
+
+    async fn record_end_of_failure(self, name: GroupName) {
+        let what = "the failure has ended".to_owned();
+        let command = LogCommand::RecordJudgement { group: name.clone(), what };
+        if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
+            tracing::debug!(%error, "failed to record the end of the failure");
+            if let Some(watched) = self.lock().watched.get_mut(&name) {
+                watched.is_refusal_open = true;
             }
         }
     }

@@ -14,7 +14,7 @@ use baton_model::{
     history::{self, HistoryLineKind},
     ids::{HostName, RunId, StepId},
     outcome::TaskOutcome,
-    plan::{PlanStep, PlannedCommandStdin, StepOperation},
+    plan::{PlanStep, PlannedCommandStdin, RunbookKind, StepOperation},
     time::{Moment, TimeSpan},
     view::{
         CatchUpProgress, ChangeHistoryEntry, RunPhaseView, RunSummary, RunTriggerKind, RunView, StepDisplayState,
@@ -168,6 +168,7 @@ pub fn view(run: &Run, level: FeatureLevel, sessions: &AgentSessionRegistry, now
         stage: run.stage,
         stages: run.plan.stages.len(),
         outage: run.outage,
+        verifies_no_loss: run.plan.kind == RunbookKind::Forced && run.plan.verifies_no_loss(),
         accepted_loss: run.accepted_loss.clone(),
         catch_up: None,
         steps,

@@ -16,8 +16,8 @@ use crate::{
     time::{Moment, TimeSpan},
     verdict::is_primary_unreachable,
     view::{
-        ClusterView, ComponentView, FailoverDecisionView, GateKind, GroupView, MemberStanding, MemberView,
-        QuarantineReason, RollbackRecord, RunPhaseView, SystemStatusView,
+        ClusterView, ComponentView, ExpectedDowntimeReason, FailoverDecisionView, GateKind, GroupView, MemberStanding,
+        MemberView, QuarantineReason, RollbackRecord, RunPhaseView, SystemStatusView,
     },
 };
 
@@ -48,7 +48,7 @@ mod service;
 
 pub use debounce::reminder_interval;
 pub use incident::{Incident, IncidentKind, OperatorAction};
-pub use notified::NotifiedAlerts;
+pub use notified::{NotifiedAlerts, without_response};
 pub use recovery::describe_missed_recovery;
 pub use summary::GroupSummary;
 
@@ -338,7 +338,9 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
         // Consider the components on the primary's hosts, and those on shared hosts, which belong to no member.
         is_watched && view.member.as_ref().is_none_or(|member| *member == group.primary)
     };
-    let healthy = group.components.iter().filter(is_relevant).all(|view| view.health == Some(ComponentHealth::Healthy));
+    let healthy = group.components.iter().filter(is_relevant).all(|view| {
+        view.health == Some(ComponentHealth::Healthy) || view.expected_down == Some(ExpectedDowntimeReason::ByRun)
+    });
     let missed = automatic.judged.iter().rfind(|judged| !judged.is_about_repair()).filter(|judged| {
         !healthy && judged.at > group.primary_since && judged.what.starts_with(FailoverDecisionView::BLOCKED_PREFIX)
     });

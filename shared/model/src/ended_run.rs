@@ -84,8 +84,9 @@ impl RunResultCounts {
 }
 
 /// Returns the maximum time span of commits that a run lost by moving the primary role, or `None` if that is unknown.
-pub fn loss(kind: RunbookKind, accepted: Option<&DataLossAcceptance>) -> Option<TimeSpan> {
+pub fn loss(kind: RunbookKind, verifies_no_loss: bool, accepted: Option<&DataLossAcceptance>) -> Option<TimeSpan> {
     match (kind, accepted) {
+        _ if verifies_no_loss => Some(TimeSpan(0)),
         // Planned and maintenance runs cannot contain an action that loses data.
         (RunbookKind::Planned | RunbookKind::Maintenance, _) => Some(TimeSpan(0)),
         (RunbookKind::Forced, accepted) => accepted?.bill.max_loss(),

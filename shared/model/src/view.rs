@@ -192,6 +192,9 @@ pub struct RunView {
     /// RPO).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
+    /// Whether the run is a failover whose promotion needs a proof that no data is lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub verifies_no_loss: bool,
     /// The data loss that the operator accepted when starting the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accepted_loss: Option<DataLossAcceptance>,

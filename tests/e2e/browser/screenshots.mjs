@@ -20,6 +20,7 @@ async function forManual(page, base, world) {
   world.json("switchover", "orders", "--reason", "kernel update", "--yes", "--detach");
   const { id } = await until("the downtime", () => world.json("runs", "orders").find((run) => run.started.why === "kernel update" && run.over && run.transfer.outage?.to));
   await until("the end of all alerts", () => !world.json("status", "orders").matters?.length);
+  console.log(`For the README:\n${world.baton("status", "orders", "--short")}`);
   for (const [name, path, part] of [["group", "group/orders", "#picture > *"], ["run", `run/${id}`, "#timeline > *"]]) {
     await page.goto(base + path);
     const { y, height } = await page.locator(part).boundingBox();

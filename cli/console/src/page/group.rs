@@ -1,16 +1,16 @@
 //! The group page: alerts, the topology, the actions, the members and the recent runs.
 
 use baton_model::{
-    alert::{self, GroupSummary, Incident, IncidentKind},
+    alert::{self, GroupSummary, IncidentKind},
     view::{GroupView, RunSummary, RunView},
 };
 use maud::{Markup, html};
 
-use super::{PageBody, PageRenderContext, Tab, alerts::AlertList, runs, widgets};
+use super::{PageBody, PageRenderContext, Tab, alerts::AlertList, incident, runs, widgets};
 use crate::{
     diagram::topology,
     format, health,
-    status::{Icon, Status, Tone},
+    status::{Icon, Status},
 };
 
 mod actions;
@@ -29,9 +29,7 @@ pub fn render(
 ) -> PageBody {
     // Compute the alerts here, because older coordinators do not send them.
     let summary = GroupSummary::of(view);
-    // The banner explains a lost quorum, and other incidents that consist of one alert have a row with a link.
-    let has_card = |own: &&Incident| !matches!(own.kind, IncidentKind::NoQuorum | IncidentKind::Other);
-    let incident = summary.incident.as_ref().filter(has_card);
+    let incident = incident::of(&summary);
     let alerts = if incident.is_some() { summary.other_alerts.clone() } else { alert::group_alerts(view) };
     let is_failing_over = incident.is_some_and(|own| own.kind == IncidentKind::FailingOver);
     let list = AlertList { groups: std::slice::from_ref(view), run: halted, is_on_group_page: true, now: view.now };
@@ -47,7 +45,7 @@ pub fn render(
                     }
                     (topology::render(view, context))
                 }
-                (actions::render_forecast(view))
+                @if incident.is_none() || summary.shows_forecast() { (actions::render_forecast(view)) }
                 (tables::render_members(view, context))
             }
             div #actions .stack {
@@ -79,53 +77,29 @@ pub fn render(
         (widgets::history(&view.record, view.now, context))
     };
     let alerts = html! {
-        @if let Some(incident) = incident { (render_incident(&summary, incident, &list, context)) }
+        (incident::render(view, &summary, &list, context))
         @if !alerts.is_empty() { section.card.tinted aria-label="Alerts" { (list.render(&alerts, context)) } }
     };
-    let parts =
-        vec![("head", render_head(view, context)), ("alerts", alerts), ("picture", picture), ("details", details)];
+    let parts = vec![
+        ("head", render_head(view, is_failing_over, context)),
+        ("alerts", alerts),
+        ("picture", picture),
+        ("details", details),
+    ];
     PageBody::new(Tab::Overview, view.name.as_str(), view.now, parts).with_form(true)
 }
 
-fn render_incident(
-    summary: &GroupSummary,
-    incident: &Incident,
-    list: &AlertList<'_>,
-    context: &PageRenderContext,
-) -> Markup {
-    let (color, action) = summary.describe_action();
-    let command = incident.action.as_ref().and_then(|own| own.command.as_ref());
-    html! {
-        section.card aria-label="Incident" {
-            header {
-                h2 { (format::capitalize(&summary.headline)) }
-                @if let Some(since) = incident.since { p.end { (context.timestamp(since, list.now)) } }
-            }
-            dl.body.facts.listed {
-                dt { "Event" } dd { (incident.event) }
-                dt { "Baton" } dd { (incident.response) }
-                dt { "Action" } dd {
-                    b.toned.(Tone::of_color(color).unwrap_or(Tone::Idle)) { (action) }
-                    @if let Some(command) = command { (widgets::command(command)) }
-                }
-            }
-            @if !incident.alerts.is_empty() {
-                details {
-                    summary { (format::count(incident.alerts.len(), "alert")) " with this cause" }
-                    (list.render(&incident.alerts, context))
-                }
-            }
-        }
-    }
-}
-
-fn render_head(view: &GroupView, context: &PageRenderContext) -> Markup {
+/// The badges are omitted during a failover and without a quorum, when the samples behind them are outdated.
+fn render_head(view: &GroupView, is_failing_over: bool, context: &PageRenderContext) -> Markup {
     let (ready, standbys) = (health::ready_standbys(view), health::standbys(view).count());
     let label = format!("{ready} of {} ready", format::count(standbys, "standby"));
     let readiness = if ready == standbys { Status::ok(label) } else { Status::warning(label) };
     let title = html! {
-        h1 { (view.name) } (health::service(view).badge())
-        @if health::standbys(view).any(|member| member.replication.is_some()) { (readiness.badge()) }
+        h1 { (view.name) }
+        @if !is_failing_over && view.stale.is_none() {
+            (health::service(view).badge())
+            @if health::standbys(view).any(|member| member.replication.is_some()) { (readiness.badge()) }
+        }
     };
     let subtitle = html! {
         @for text in [&view.description].into_iter().chain(&view.product).filter(|text| !text.is_empty()) {

@@ -1,17 +1,18 @@
-//! The overview page: open alerts, the coordinators' quorum, and where each group's primary is.
+//! The overview page: incidents, open alerts, the coordinators' quorum, and where each group's primary is.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
+    alert::{GroupSummary, IncidentKind},
     ids::RunId,
-    view::{ClusterView, CoordinatorView, GroupView, RunView, SystemStatusView},
+    view::{ClusterView, CoordinatorView, GroupView, RunView, SystemStatusView, TextColor},
 };
 use maud::{Markup, html};
 
 use super::{
     PageBody, PageRenderContext, Tab,
     alerts::{self, AlertList},
-    widgets,
+    incident, widgets,
 };
 use crate::{
     format, health,
@@ -19,6 +20,9 @@ use crate::{
 };
 
 pub(super) mod groups;
+
+/// The alerts of further incidents are listed with the others.
+const INCIDENTS_MAX: usize = 3;
 
 /// Returns the run of the most severe alert that refers to one. The page names that run's failed step.
 pub fn top_alert_run(view: &SystemStatusView) -> Option<&RunId> {
@@ -32,12 +36,20 @@ pub fn render(view: &SystemStatusView, run: Option<&RunView>, context: &PageRend
         number => format!("({number}) Overview"),
     };
     let list = AlertList { groups: &view.groups, run, is_on_group_page: false, now };
+
+    let incidents = list_incidents(view);
+    let explained = incidents.iter().filter_map(|(_, summary)| summary.incident.as_ref()).flat_map(|own| &own.alerts);
+    let explained = BTreeSet::from_iter(explained.map(|alert| &alert.key));
+    let others = Vec::from_iter(view.matters.iter().filter(|alert| !explained.contains(&alert.key)).cloned());
+    let (heading, none) =
+        if incidents.is_empty() { ("Open alerts", "No open alerts") } else { ("Other alerts", "No other alerts") };
+
     let alerts = html! {
+        @for (group, summary) in &incidents { (incident::render(group, summary, &list, context)) }
         div.columns {
             section.card.alerts {
-                header { h2 { "Open alerts" } span.count aria-live="assertive" { (view.matters.len()) } }
-                @if view.matters.is_empty() { p.empty { (Status::ok("No open alerts")) } }
-                @else { (list.render(&view.matters, context)) }
+                header { h2 { (heading) } span.count aria-live="assertive" { (others.len()) } }
+                @if others.is_empty() { p.empty { (Status::ok(none)) } } @else { (list.render(&others, context)) }
             }
             (render_quorum(&view.cluster))
         }
@@ -45,6 +57,16 @@ pub fn render(view: &SystemStatusView, run: Option<&RunView>, context: &PageRend
     let parts =
         vec![("head", render_head(view, context)), ("alerts", alerts), ("groups", groups::render(view, context))];
     PageBody::new(Tab::Overview, title, now, parts)
+}
+
+/// Returns the incidents that have not healed, the urgent ones first.
+fn list_incidents(view: &SystemStatusView) -> Vec<(&GroupView, GroupSummary)> {
+    let is_open = |summary: &GroupSummary| incident::of(summary).is_some_and(|own| own.kind != IncidentKind::Healed);
+    let summaries = view.groups.iter().map(|group| (group, GroupSummary::of(group)));
+    let mut incidents = Vec::from_iter(summaries.filter(|(_, summary)| is_open(summary)));
+    incidents.sort_by_key(|(_, summary)| summary.describe_action().0 != TextColor::Bad);
+    incidents.truncate(INCIDENTS_MAX);
+    incidents
 }
 
 /// Returns each site with its number of primaries.

@@ -6,6 +6,7 @@ use baton_console::{
     query::PageQuery,
 };
 use baton_model::{
+    alert::GroupSummary,
     assignment::ComponentHealth,
     outage::Outage,
     outcome::Fault,
@@ -38,9 +39,39 @@ fn group_page_tells_the_incident_and_offers_no_second_failover() {
     let page = render(&situations::named("failing over"));
     assert!(page.contains("failing over from db1 to db2") && page.contains("none needed"), "{page}");
     assert!(!page.contains("Forced failover") && !page.contains("Disarmed"), "{page}");
+    assert!(!page.contains("standby ready") && !render(&situations::named("no quorum")).contains("standby ready"));
 
     let page = render(&situations::named("operator needed"));
     assert!(page.contains("needed now") && page.contains("Forced failover"), "{page}");
+}
+
+/// `tests/long web` sets `BATON_SITUATIONS`, and opens the saved pages in a browser.
+#[test]
+fn pages_lead_with_the_incident_of_each_situation() {
+    let context = page_context(OperatorRole::Operator);
+    for (name, view) in situations::all() {
+        let status = SystemStatusView::new(clusters::cluster_view(), vec![view.clone()]);
+        let pages = [
+            ("group", group::render(&view, &[], None, &context)),
+            ("overview", overview::render(&status, None, &context)),
+        ];
+
+        // The banner explains a lost quorum, and the overview omits what has healed.
+        let summary = GroupSummary::of(&view);
+        let incident = summary.incident.as_ref().filter(|_| name != "no quorum");
+        for (page, body) in pages {
+            let text = render_text(&body);
+            if let Some(incident) = incident.filter(|_| (page, name) != ("overview", "healed")) {
+                let facts = [&incident.event, &incident.response, &summary.describe_action().1];
+                text::assert_contains(&text, &facts.map(String::as_str));
+            }
+            if let Some(directory) = std::env::var_os("BATON_SITUATIONS") {
+                let file = format!("{page}-{}.html", name.replace(' ', "-"));
+                std::fs::write(std::path::Path::new(&directory).join(file), render_document(&body, None, &context))
+                    .unwrap();
+            }
+        }
+    }
 }
 
 #[tokio::test]
@@ -184,6 +215,11 @@ fn report_compares_downtime_and_data_loss_with_objectives() {
     assert!(page.contains("None RPO 30 s: met\n"), "{page}");
     view.outage = Some(outage(900));
     assert!(render(&view).contains("5 min RTO: missed"), "{}", render(&view));
+
+    view.summary.kind = RunbookKind::Forced;
+    assert!(render(&view).contains("Unknown RPO 30 s"), "{}", render(&view));
+    view.verifies_no_loss = true;
+    assert!(render(&view).contains("None RPO 30 s: met"), "{}", render(&view));
 }
 
 /// Returns a group without alerts.

@@ -48,6 +48,7 @@ pub(super) fn record_summary(state: &mut ReplicatedState, id: &RunId) {
     if group.ended.len() == RUN_SUMMARIES_MAX {
         group.ended.pop_front();
     }
+    let verifies_no_loss = level >= FeatureLevel(9) && run.plan.verifies_no_loss();
     group.ended.push_back(FinishedRunSummary {
         number: id.number,
         runbook: run.plan.runbook.clone(),
@@ -59,7 +60,7 @@ pub(super) fn record_summary(state: &mut ReplicatedState, id: &RunId) {
         skipped_failure: run.drill.is_some() && level >= FeatureLevel(8) && has_skipped_failure(run),
         moved_to: run.plan.new.clone().filter(|_| run.transferred),
         outage: run.outage,
-        loss: if run.transferred { loss(run.plan.kind, run.accepted_loss.as_ref()) } else { None },
+        loss: if run.transferred { loss(run.plan.kind, verifies_no_loss, run.accepted_loss.as_ref()) } else { None },
     });
 }
 

@@ -12,8 +12,8 @@ use crate::{
     time::{Moment, TimeSpan},
     verdict::{GroupVerdict, ServiceState, is_primary_unreachable, probes::is_unexpectedly_down},
     view::{
-        AutomaticFailoverView, FailoverDecisionView, GroupView, HostView, MemberStanding, MemberView, RunSummary,
-        RunTriggerKind,
+        AutomaticFailoverView, ExpectedDowntimeReason, FailoverDecisionView, GroupView, HostView, MemberStanding,
+        MemberView, RunSummary, RunTriggerKind,
     },
 };
 
@@ -21,7 +21,7 @@ use crate::{
 const HEALED_DISPLAY_TIME: TimeSpan = TimeSpan::from_secs(86_400);
 /// An automatic recovery that exceeds the lease duration by this much requires an operator.
 const RECOVERY_MARGIN: TimeSpan = TimeSpan::from_secs(60);
-const NOTHING: &str = "nothing";
+const NO_RESPONSE: &str = "no automatic action";
 /// The alerts that any missing or failed member causes, by the start of their key.
 const CONSEQUENCES: [&str; 8] = [
     "automatic/limited",
@@ -54,6 +54,8 @@ pub enum IncidentKind {
     FailingOver,
     SwitchingOver,
     PrimaryFailed,
+    /// A run has stopped the primary without moving its role.
+    PlannedStop,
     /// The primary serves, and other members are missing.
     MembersMissing {
         /// Whether repairs will rejoin all of them.
@@ -96,12 +98,13 @@ impl Incident {
         role_transfer(group, alerts)
             .or_else(|| failed_primary(group, service, alerts))
             .or_else(|| critical_alert(group, alerts))
+            .or_else(|| planned_stop(group, service))
             .or_else(|| missing_members(group, alerts))
-            .or_else(|| healed(group))
+            .or_else(|| healed(group).filter(|_| service.accepts_commits() == Some(true)))
     }
 
     fn new(kind: IncidentKind, event: String, since: Option<Moment>) -> Self {
-        Self { kind, event, since, response: NOTHING.to_owned(), action: None, alerts: Vec::new() }
+        Self { kind, event, since, response: NO_RESPONSE.to_owned(), action: None, alerts: Vec::new() }
     }
 }
 
@@ -146,7 +149,7 @@ fn critical_alert(group: &GroupView, alerts: &mut Vec<Alert>) -> Option<Incident
     let command = alert.command.filter(|command| *command != status_command(group));
     let task = if command.is_some() { "continue with" } else { "resolve this" };
     Some(Incident {
-        response: running.map_or_else(|| NOTHING.to_owned(), |run| describe_run(group, run)),
+        response: running.map_or_else(|| NO_RESPONSE.to_owned(), |run| describe_run(group, run)),
         action: OperatorAction::now(task, command),
         ..Incident::new(IncidentKind::Other, alert.says, alert.since)
     })
@@ -226,6 +229,21 @@ fn failed_primary(group: &GroupView, service: ServiceState, alerts: &mut Vec<Ale
     })
 }
 
+fn planned_stop(group: &GroupView, service: ServiceState) -> Option<Incident> {
+    let run = group.open_run.as_ref().filter(|_| service == ServiceState::Down)?;
+    let stopped = group.components.iter().find(|view| {
+        view.expected_down == Some(ExpectedDowntimeReason::ByRun) && view.member.as_ref() == Some(&group.primary)
+    })?;
+
+    let is_stuck = is_overdue(group, stopped.since.unwrap_or(run.started.when));
+    let event = format!("{} started {}, which has stopped {}", run.started.who, run.runbook, group.primary);
+    Some(Incident {
+        response: describe_run(group, run),
+        action: OperatorAction::now("see what the run waits for", Some(run.id.show_command())).filter(|_| is_stuck),
+        ..Incident::new(IncidentKind::PlannedStop, event, Some(run.started.when))
+    })
+}
+
 fn explain_inaction(group: &GroupView, is_blocked: bool) -> &str {
     let mut decisions = group.automatic.iter().flat_map(|own| &own.judged).rev();
     let refusal = decisions.find_map(|own| own.what.strip_prefix(FailoverDecisionView::BLOCKED_PREFIX));
@@ -251,10 +269,8 @@ fn is_missing(member: &MemberView) -> bool {
 fn will_rejoin(group: &GroupView, member: &MemberView) -> bool {
     let may_have_diverged = group.replication.as_ref().is_some_and(|own| own.possibly_diverged.contains(&member.name))
         || member.replication.as_ref().is_some_and(|own| own.has_own_writes);
-    !member.drained
-        && !may_have_diverged
-        && repair::will_rejoin(group, &member.name)
-        && repair::rejoin_obstacle(group, member).is_none()
+    let has_repair = repair::will_rejoin(group, &member.name) || repair::failing_rejoin(group, &member.name).is_some();
+    !member.drained && !may_have_diverged && has_repair && repair::rejoin_refusal(group, member).is_none()
 }
 
 fn missing_members(group: &GroupView, alerts: &mut Vec<Alert>) -> Option<Incident> {
@@ -275,19 +291,32 @@ fn missing_members(group: &GroupView, alerts: &mut Vec<Alert>) -> Option<Inciden
         missing.iter().partition(|member| will_rejoin(group, member));
     let lost = Vec::from_iter(missing.iter().copied().filter(|member| !member.drained && is_unreachable(member)));
     let running = group.open_run.as_ref().filter(|run| !run.waiting);
+    let failing = repaired.iter().find_map(|own| Some((&own.name, repair::failing_rejoin(group, &own.name)?)));
+    let unreadable = repaired.iter().find(|member| repair::rejoin_obstacle(group, member).is_some());
     let response = match running {
         Some(run) => describe_run(group, run),
-        None if repaired.is_empty() => NOTHING.to_owned(),
+        None if failing.is_some() => format!("will retry the rejoin of {}", names(&repaired)),
+        None if repaired.is_empty() => NO_RESPONSE.to_owned(),
+        None if unreadable.is_some() => format!("will rejoin {} once its state can be read", names(&repaired)),
         None if lost.is_empty() => format!("will rejoin {}", names(&repaired)),
         None => format!("will rejoin {} once reachable", names(&repaired)),
     };
-    let action = match manual.first() {
-        _ if !lost.is_empty() => OperatorAction::soon(format!("bring back {}, and its agent", names(&lost)), None),
-        Some(member) if running.is_none() => {
+    let action = match (manual.first(), failing) {
+        _ if !lost.is_empty() => {
+            let agents = if lost.len() == 1 { "its agent" } else { "their agents" };
+            OperatorAction::soon(format!("bring back {}, and {agents}", names(&lost)), None)
+        }
+        (_, Some((member, attempts))) => OperatorAction::soon(
+            format!("fix what makes the rejoin of {member} fail"),
+            Some(repair::inspect_command(group, attempts)),
+        ),
+        (Some(member), None) if running.is_none() => {
             let task = if member.drained { "after the maintenance, rejoin" } else { "rejoin" };
             OperatorAction::soon(format!("{task} {}", member.name), member.way_back.clone())
         }
-        _ => None,
+        _ => unreadable.and_then(|member| {
+            OperatorAction::soon(format!("check {}, unless its server is still starting", member.name), None)
+        }),
     };
 
     let own_hosts = Vec::from_iter(missing.iter().flat_map(|member| &member.hosts).map(|host| &host.name));
@@ -304,7 +333,9 @@ fn missing_members(group: &GroupView, alerts: &mut Vec<Alert>) -> Option<Inciden
         let mut members = group.members.iter().filter(|member| !member.primary && !member.drained);
         alert.is_any_of(&["member/", "standby/"])
             && members.any(|member| {
-                alert.key.ends_with(&format!("/{}", member.name)) && !repaired.iter().any(|own| own.name == member.name)
+                let is_repaired = repaired.iter().any(|own| own.name == member.name);
+                let has_obstacle = repair::rejoin_obstacle(group, member).is_some() && alert.is_any_of(&["member/"]);
+                alert.key.ends_with(&format!("/{}", member.name)) && (!is_repaired || has_obstacle)
             })
     };
     let follows = |alert: &Alert| {

@@ -12,8 +12,10 @@ use crate::{
 
 /// How long the alert of a failover stays open at least, so that a new leader still finds it.
 const FAILOVER_OPEN_MIN: TimeSpan = TimeSpan::from_secs(120);
-/// How long that alert waits for the downtime to be measured.
-const MEASUREMENT_TIMEOUT: TimeSpan = TimeSpan::from_secs(10);
+/// How long that alert waits, so that the downtime is measured and a lost host is known to be unreachable.
+const SETTLING_TIME: TimeSpan = TimeSpan::from_secs(10);
+/// Starts the last part of a message, which is true only while the alert is open.
+const RESPONSE_PREFIX: &str = ". Baton: ";
 
 #[derive(Debug, Default)]
 pub struct NotifiedAlerts {
@@ -27,25 +29,27 @@ impl NotifiedAlerts {
         let (mut alerts, mut folded_keys) = (status.matters.clone(), Vec::new());
         for group in &status.groups {
             let incident = Incident::take_from(group, &mut group_alerts(group));
-            let failover = failover_alert(group, incident.as_ref());
+            folded_keys.extend(list_earlier_failovers(group));
+
             // Where a person must rejoin the member, each alert has its own advice.
-            let is_self_healing = |own: &Incident| own.kind == IncidentKind::MembersMissing { is_self_healing: true };
-            let lead = incident.filter(is_self_healing).and_then(|incident| {
-                let mut lead = failover.clone().or_else(|| member_alert(group, &incident))?;
-                let folded = incident.alerts.into_iter().map(|alert| alert.key);
-                folded_keys.extend(folded.filter(|key| *key != lead.key));
+            let is_self_healing = |own: &&Incident| own.kind == IncidentKind::MembersMissing { is_self_healing: true };
+            let healing = incident.as_ref().filter(is_self_healing);
+            let Some(mut lead) = failover_alert(group).or_else(|| member_alert(group, healing?)) else { continue };
+
+            if let Some(incident) = healing {
+                let later_loss = has_lost_host_after(group, &lead).then(|| format!("{}/hosts", group.name));
+                let folded = incident.alerts.iter().map(|alert| alert.key.clone());
+                folded_keys.extend(folded.filter(|key| *key != lead.key && Some(key) != later_loss.as_ref()));
 
                 for CoordinatorView { name, .. } in find_lost_coordinators(group, &status.cluster) {
                     lead.says += &format!(". Coordinator {name} on that host is down too");
                     folded_keys.push(format!("coordinators/{name}"));
                 }
-                Some(lead)
-            });
-
-            if let Some(alert) = lead.or(failover) {
-                alerts.retain(|other| other.key != alert.key && !folded_keys.contains(&other.key));
-                alerts.push(alert);
             }
+            lead.says += &incident.as_ref().and_then(describe_response).unwrap_or_default();
+
+            alerts.retain(|other| other.key != lead.key && !folded_keys.contains(&other.key));
+            alerts.push(lead);
         }
         Self { alerts: sort_alerts(alerts), folded_keys }
     }
@@ -61,23 +65,40 @@ fn find_lost_coordinators<'a>(group: &GroupView, cluster: &'a ClusterView) -> Ve
     cluster.members.iter().filter(|own| own.silent && lost_hosts().any(|host| runs_on(own, host))).collect()
 }
 
-fn describe_response(incident: &Incident) -> String {
+/// Returns the keys that earlier runs' failover alerts would have, while those runs' members have not rejoined.
+fn list_earlier_failovers(group: &GroupView) -> impl Iterator<Item = String> {
+    let last = group.last_failover.as_ref().map(|failover| &failover.run);
+    let runs = group.members.iter().filter_map(|member| member.by.as_ref()).filter(move |run| Some(*run) != last);
+    runs.map(|run| format!("{}/failover/{run}", group.name))
+}
+
+/// Whether a host became unreachable too late for this alert's notification to mention it.
+fn has_lost_host_after(group: &GroupView, alert: &Alert) -> bool {
+    let sent = alert.since.map(|since| since.plus(SETTLING_TIME.max(alert.notification_delay())));
+    let mut lost = group.members.iter().flat_map(|member| &member.hosts).filter(|host| host.is_unreachable());
+    lost.any(|host| host.away_since > sent)
+}
+
+fn describe_response(incident: &Incident) -> Option<String> {
+    let is_aftermath = matches!(incident.kind, IncidentKind::MembersMissing { .. } | IncidentKind::Healed);
     let action = incident.action.as_ref().map_or("none needed", |action| &action.task);
-    format!(". Baton: {}. Action: {action}", incident.response)
+    is_aftermath.then(|| format!("{RESPONSE_PREFIX}{}. Action: {action}", incident.response))
+}
+
+/// Returns an alert's message as its resolution repeats it: without what Baton and the operator had to do.
+pub fn without_response(message: &str) -> &str {
+    message.rsplit_once(RESPONSE_PREFIX).map_or(message, |(event, _)| event)
 }
 
 /// Only notifications have this alert. It lasts until the old primary has rejoined.
-fn failover_alert(group: &GroupView, incident: Option<&Incident>) -> Option<Alert> {
+fn failover_alert(group: &GroupView) -> Option<Alert> {
     let failover = group.last_failover.as_ref()?;
     let age = group.now.since(failover.ended);
-    let is_measured = failover.outage.is_some_and(|outage| outage.to.is_some()) || age >= MEASUREMENT_TIMEOUT;
-    if !is_measured || (age >= FAILOVER_OPEN_MIN && !failover.is_unhealed(group)) {
+    if age < SETTLING_TIME || (age >= FAILOVER_OPEN_MIN && !failover.is_unhealed(group)) {
         return None;
     }
 
-    let is_aftermath = |own: &&Incident| matches!(own.kind, IncidentKind::MembersMissing { .. } | IncidentKind::Healed);
-    let response = incident.filter(is_aftermath).map(describe_response).unwrap_or_default();
-    let message = format!("{}{response}. Cause: {}", failover.describe(), failover.cause);
+    let message = format!("{}. Cause: {}", failover.describe(), failover.cause);
     let alert = Alert::for_group(group, &format!("failover/{}", failover.run), AlertSeverity::Warning, message);
     Some(alert.with_since(Some(failover.ended)).with_command(failover.run.show_command()))
 }
@@ -85,6 +106,8 @@ fn failover_alert(group: &GroupView, incident: Option<&Incident>) -> Option<Aler
 /// The alert of a detached member lasts from its loss until it has rejoined, unlike the others.
 fn member_alert(group: &GroupView, incident: &Incident) -> Option<Alert> {
     let prefix = format!("{}/member/", group.name);
-    let alert = incident.alerts.iter().find(|alert| alert.key.starts_with(&prefix))?;
-    Some(Alert { says: incident.event.clone() + &describe_response(incident), ..alert.clone() })
+    let alert = group_alerts(group).into_iter().find(|alert| alert.key.starts_with(&prefix))?;
+    // An alert that the incident does not explain names an obstacle.
+    let says = if incident.alerts.contains(&alert) { incident.event.clone() } else { alert.says.clone() };
+    Some(Alert { says, ..alert })
 }

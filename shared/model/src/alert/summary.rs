@@ -36,8 +36,8 @@ impl GroupSummary {
                 (TextColor::Bad, format!("needed now: {}", action.task))
             }
             (_, Some(AlertSeverity::Critical)) => (TextColor::Bad, "needed now: see the alerts below".to_owned()),
-            (Some(action), _) => (TextColor::Warn, format!("needed, not urgent: {}", action.task)),
-            (None, Some(_)) => (TextColor::Warn, "needed, not urgent: see the alerts below".to_owned()),
+            (Some(action), _) => (TextColor::Warn, format!("needed soon: {}", action.task)),
+            (None, Some(_)) => (TextColor::Warn, "needed soon: see the alerts below".to_owned()),
             (None, None) => (TextColor::Good, "none needed".to_owned()),
         }
     }

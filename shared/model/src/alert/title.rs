@@ -29,7 +29,7 @@ impl Alert {
             "serving" if is_critical => format!("service is down: probe {subject} has failed"),
             "service" => "service is down".to_owned(),
             "forecast" => "the next failure would miss an objective".to_owned(),
-            "serving" => format!("probe {subject} has failed on a host"),
+            "serving" => format!("a probe has failed on a host: {subject}"),
             "unclear" => format!("the state of {subject} is unknown"),
             "unstopped" => format!("{subject} is running where it must be stopped"),
             "drift" if is_critical => "two members report being primary".to_owned(),

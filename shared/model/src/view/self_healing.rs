@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     group::{FencingMode, RepairRateLimit},
-    ids::{HostName, MemberName, RunbookName},
+    ids::{HostName, MemberName, RunId, RunbookName},
     time::Moment,
 };
 
@@ -87,6 +87,12 @@ pub struct RepairAttemptsView {
     /// When the rate limit allows another start, if it does not now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exhausted_until: Option<Moment>,
+    /// The run of the last of these failures, unless it has been pruned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_run: Option<RunId>,
+    /// Why that run failed.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub error: String,
 }
 
 impl RepairAttemptsView {

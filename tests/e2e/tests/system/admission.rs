@@ -118,6 +118,17 @@ fn unhealthy_standby_blocks_switchover_and_automatic_failover() {
     assert_eq!(wait_for_alert(&world, "shop/automatic/missed")["grade"], "critical");
     assert_eq!(world.json(&["runs", "shop"]), serde_json::json!([]));
 
+    // The refusal must not be taken for that of the next failure.
+    fs::write(world.path("db1.up"), "").expect("written");
+    wait_for(&world, "the end of the failure is recorded", |status| {
+        status["automatic"]["judged"]
+            .as_array()
+            .and_then(|all| all.last())
+            .is_some_and(|last| last["what"] == "the failure has ended")
+    });
+    fs::remove_file(world.path("db1.up")).expect("removed");
+    wait_for_alert(&world, "shop/automatic/missed");
+
     set_state(&world, "db2", "standby", "", 6);
     wait_for(&world, "the failover has moved the role", |status| status["primary"] == "b");
     world.wait_for_end("shop-1", "succeeded");

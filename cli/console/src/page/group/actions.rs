@@ -181,9 +181,6 @@ pub fn render_protection(view: &GroupView, context: &PageRenderContext) -> Marku
             h2.visually-hidden { "Protection" }
             dl.body.facts {
                 dt { "Automatic failover" } dd { (automatic) }
-                @if let Some(own) = view.automatic.as_ref().filter(|own| !own.what.is_empty()) {
-                    dd.wide-field { small { (own.what) } }
-                }
                 @if let Some(replication) = &view.replication {
                     dt { "Synchronous" } dd { (replication.describe_set()) }
                 }
@@ -212,6 +209,9 @@ fn render_commands(view: &GroupView, context: &PageRenderContext) -> Markup {
             details {
                 summary { "Change automation" }
                 form.body method="post" action=(context.url(format_args!("group/{}/command", view.name))) {
+                    @if let Some(own) = view.automatic.as_ref().filter(|own| !own.what.is_empty()) {
+                        p { small { (own.what) } }
+                    }
                     (widgets::ignore_enter())
                     input type="hidden" name="scheduled" value=(scheduled_run_token(view));
                     (widgets::reason_field("", true))

@@ -23,7 +23,7 @@ pub(super) fn render(failover: &RunView, group: &GroupView, runs: &[RunSummary],
 
     html! {
         section.card {
-            header { h2 { "Timeline" } }
+            header { h2 { "Failure and recovery" } }
             table.reflow {
                 thead { tr { th { "Time" } th { "Elapsed" } th { "Event" } } }
                 @for (at, event) in &events {

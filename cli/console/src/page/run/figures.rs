@@ -82,7 +82,7 @@ pub fn render_downtime(facts: &RunFacts) -> Markup {
 
 /// The loss of transactions that the old primary committed.
 pub fn render_data_loss(facts: &RunFacts) -> Markup {
-    let lost = ended_run::loss(facts.run.summary.kind, facts.run.accepted_loss.as_ref());
+    let lost = ended_run::loss(facts.run.summary.kind, facts.run.verifies_no_loss, facts.run.accepted_loss.as_ref());
     html! {
         @match lost {
             _ if !facts.run.transferred => { "–" small { "No role transfer" } }

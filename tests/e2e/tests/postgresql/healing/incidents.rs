@@ -44,7 +44,7 @@ mod long {
             // The host also runs a coordinator.
             group.power_off(host)?;
             group.wait_for_writer()?;
-            wait_for_summary(group, &["serving from", "not protected", event, "once reachable", "not urgent"])?;
+            wait_for_summary(group, &["serving from", "not protected", event, "once reachable", "needed soon"])?;
             poll_until(TIMEOUT, "a long absence", || {
                 let status = group.status()?;
                 let since = status["members"][host]["since"].as_u64().context("it is not detached")?;
@@ -60,7 +60,9 @@ mod long {
             })?;
 
             let all = heard();
-            ensure!(all.len() == 2 && all[0]["says"].as_str().is_some_and(|text| text.contains(event)), "{all:#?}");
+            let says = |number: usize, text: &str| all[number]["says"].as_str().is_some_and(|own| own.contains(text));
+            ensure!(all.len() == 2 && says(0, event) && says(0, "Action: bring back"), "{all:#?}");
+            ensure!(says(1, event) && !says(1, "Action"), "{all:#?}");
             Ok(())
         });
     }
@@ -89,7 +91,16 @@ mod long {
             for event in ["a1 was last known to serve", "role moved to a2", "repair rejoin of a1: it is detached"] {
                 ensure!(report.contains(event), "no {event:?} in {report}");
             }
+            ensure!(group.cluster.json(&["show", run])?["verifies_no_loss"] == true);
             Ok(())
+        });
+    }
+
+    #[test]
+    fn status_of_a_group_names_a_stopped_coordinator() {
+        with_group(&HealingOptions::pair(), |group| {
+            group.cluster.kill_coordinator(2);
+            wait_for_summary(group, &["serving from a1", "coordinator c3"])
         });
     }
 
