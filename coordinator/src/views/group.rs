@@ -115,8 +115,7 @@ pub fn view(
         .chain(fencing_warnings);
     let warnings =
         warnings.chain(at_boot).chain(health::policy_errors(name, &group.definition.hosts, sessions)).collect();
-    let replication = self_healing::replication(group);
-    let repairs = self_healing::repairs(group, &Vec::from_iter(state.runs_of(name)), &runbooks, now);
+    let (replication, repairs) = (self_healing::replication(group), self_healing::repairs(group, &runbooks, now));
     let tests = failover_tests::view(name, group, &definition, &runbooks);
     let runbooks = runbooks.iter().map(|(runbook_name, runbook)| RunbookView {
         name: (*runbook_name).clone(),

@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, sync::Arc};
 
-use baton_engine::state::{Group, MemberUnavailability, RepairRule, Run};
+use baton_engine::state::{Group, MemberUnavailability, RepairRule};
 use baton_model::{
     group::FencingMode,
     ids::{HostName, MemberName, RunbookName},
@@ -45,13 +45,7 @@ pub fn replication(group: &Group) -> Option<GroupReplicationView> {
     })
 }
 
-/// `runs` are the group's runs, oldest first.
-pub fn repairs(
-    group: &Group,
-    runs: &[&Run],
-    runbooks: &[(&RunbookName, Arc<Runbook>)],
-    now: Moment,
-) -> Vec<RepairView> {
+pub fn repairs(group: &Group, runbooks: &[(&RunbookName, Arc<Runbook>)], now: Moment) -> Vec<RepairView> {
     let mut rules: Vec<_> = group.definition.automatic.iter().flat_map(|automatic| &automatic.repairs).collect();
     rules.sort_by_key(|(_, rule)| Reverse(rule.priority));
     let view = |(name, rule): (&RunbookName, &RepairRule)| {
@@ -59,17 +53,8 @@ pub fn repairs(
         let steps = || runbook.into_iter().flat_map(|(_, runbook)| runbook.all_steps()).map(|step| &step.work);
         let histories = group.repairs.get(name).into_iter().flatten();
         let attempts = histories.filter_map(|(member, history)| {
-            let failures = history.recent_failures(now);
-            let is_attempt = |run: &&&Run| {
-                run.phase.is_finished()
-                    && run.repair.as_ref().is_some_and(|own| own.name == *name && own.member == *member)
-            };
-            let failed_run = runs.iter().rev().find(is_attempt).filter(|_| failures > 0);
-
             let attempts = RepairAttemptsView {
-                failures,
-                failed_run: failed_run.map(|run| run.id.clone()),
-                error: failed_run.map(|run| super::run::summary(run, now).why).unwrap_or_default(),
+                failures: history.recent_failures(now),
                 exhausted_until: history.exhausted_until(rule.rate_limit, now),
             };
             let is_shown = attempts != RepairAttemptsView::default() && group.definition.members.contains(member);
