@@ -78,7 +78,9 @@ fn error_codes(reason: &str) -> impl Iterator<Item = &str> {
 
 /// Whether the reason for a halted run contains at least one error code, and only codes from `tolerated_codes`.
 fn is_tolerated_halt(reason: &str, tolerated_codes: &[&str]) -> bool {
-    error_codes(reason).next().is_some() && error_codes(reason).all(|code| tolerated_codes.contains(&code))
+    // A rollback cancels the tasks that still run on other hosts.
+    let causes = || error_codes(reason).filter(|code| *code != "BTN-0462");
+    causes().next().is_some() && causes().all(|code| tolerated_codes.contains(&code))
 }
 
 impl CrashInjector {
