@@ -2,7 +2,7 @@
 //! and not cached.
 
 pub mod schedule;
-mod self_healing;
+pub mod self_healing;
 pub mod cluster;
 pub mod stale;
 mod expected_down;

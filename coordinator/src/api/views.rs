@@ -203,6 +203,7 @@ impl OperatorApi {
         if stale.is_none() {
             view.warnings.extend(self.sampler.warnings(name, now));
         }
+        self.log.with(|replica| views::self_healing::add_finished_runs(&mut view, &replica.state));
         self.needed_repairs.hide_past_failures(name, &mut view.repairs);
         let access = self.access();
         view.warnings.extend(self.log.with(|replica| host_access::warning(&replica.state, access.as_deref(), name)));

@@ -25,7 +25,7 @@ use crate::{
     agents::sessions::AgentSessionRegistry,
     peers::reachability::ReachabilitySnapshot,
     state::definitions,
-    views::{expected_down, failover_tests, health, run, schedule, self_healing, transfer, way_back::WayBack},
+    views::{expected_down, failover_tests, health, run, schedule, self_healing, way_back::WayBack},
 };
 
 pub fn view(
@@ -172,7 +172,7 @@ pub fn view(
         alike: Vec::new(),
         objective: definition.objective.clone(),
         outage: outage(state, name, group),
-        last_failover: state.runs_of(name).rev().find_map(transfer::automatic_failover),
+        last_failover: None,
         drill_due: drill_due(definition.objective.as_ref(), group),
         tests,
         booking: group.booking.as_ref().map(|booking| schedule::view(name, booking)),

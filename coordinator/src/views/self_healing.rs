@@ -2,13 +2,13 @@
 
 use std::{cmp::Reverse, sync::Arc};
 
-use baton_engine::state::{Group, MemberUnavailability, RepairRule};
+use baton_engine::state::{Group, MemberUnavailability, RepairRule, ReplicatedState, Run};
 use baton_model::{
     group::FencingMode,
     ids::{HostName, MemberName, RunbookName},
     runbook::{Runbook, StepOperationDefinition},
     time::Moment,
-    view::{GroupReplicationView, RepairAttemptsView, RepairView},
+    view::{GroupReplicationView, GroupView, RepairAttemptsView, RepairView},
 };
 
 use crate::admission::unattended_promotion::latest_replicas;
@@ -56,6 +56,7 @@ pub fn repairs(group: &Group, runbooks: &[(&RunbookName, Arc<Runbook>)], now: Mo
             let attempts = RepairAttemptsView {
                 failures: history.recent_failures(now),
                 exhausted_until: history.exhausted_until(rule.rate_limit, now),
+                ..RepairAttemptsView::default()
             };
             let is_shown = attempts != RepairAttemptsView::default() && group.definition.members.contains(member);
             is_shown.then(|| (member.clone(), attempts))
@@ -70,4 +71,23 @@ pub fn repairs(group: &Group, runbooks: &[(&RunbookName, Arc<Runbook>)], now: Mo
         }
     };
     rules.into_iter().map(view).collect()
+}
+
+/// Adds the last automatic failover, and the run behind each failing repair. `state` must have all runs, unlike the copy
+/// that the view was built from.
+pub fn add_finished_runs(view: &mut GroupView, state: &ReplicatedState) {
+    view.last_failover = state.runs_of(&view.name).rev().find_map(super::transfer::automatic_failover);
+
+    for repair in &mut view.repairs {
+        for (member, attempts) in repair.attempts.iter_mut().filter(|(_, own)| own.failures > 0) {
+            let is_attempt = |run: &&Run| {
+                let target = run.repair.as_ref().filter(|_| run.phase.is_finished());
+                target.is_some_and(|own| own.name == repair.name && own.member == *member)
+            };
+            if let Some(run) = state.runs_of(&view.name).rfind(is_attempt) {
+                attempts.failed_run = Some(run.id.clone());
+                attempts.error = super::run::summary(run, view.now).why;
+            }
+        }
+    }
 }

@@ -97,6 +97,29 @@ mod long {
     }
 
     #[test]
+    fn failing_rejoin_names_its_last_run_and_hides_no_failover() {
+        with_group(&HealingOptions::pair(), |group| {
+            let file = group.servers[0].data().join("postgresql.conf");
+            let settings = fs::read_to_string(&file)?;
+            fs::write(&file, format!("{settings}shared_preload_libraries = 'no_such_library'\n"))?;
+            group.power_off(0)?;
+            group.wait_for_writer()?;
+            group.boot(0)?;
+            poll_until(TIMEOUT, "advice that names the last attempt", || {
+                let runs = group.cluster.json(&["runs", NAME])?;
+                let command = format!("baton show {}", runs[0]["id"].as_str().context("no run")?);
+                let status = String::from_utf8(group.cluster.baton(&["status", NAME, "--short"])?.stdout)?;
+                ensure!(status.contains("times in a row") && status.contains(&command), "{status}");
+                Ok(())
+            })?;
+
+            fs::write(&file, settings)?;
+            group.wait_until_healthy()?;
+            wait_for_summary(group, &["automatic failover to a2", "a1 is a standby again"])
+        });
+    }
+
+    #[test]
     fn status_of_a_group_names_a_stopped_coordinator() {
         with_group(&HealingOptions::pair(), |group| {
             group.cluster.kill_coordinator(2);
