@@ -113,7 +113,9 @@ mod long {
                 Ok(())
             })?;
 
+            // The next repair is a minute away.
             fs::write(&file, settings)?;
+            group.command(&["rejoin", NAME, "a1", "--yes"])?;
             group.wait_until_healthy()?;
             wait_for_summary(group, &["automatic failover to a2", "a1 is a standby again"])
         });
