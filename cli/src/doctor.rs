@@ -155,7 +155,7 @@ fn check_failover(groups: &[GroupView]) -> Vec<ChecklistMiss> {
         Some(ChecklistMiss::new(format!("{}: {forecast}", group.name), remedy))
     };
     let observed = ChecklistMiss::naming(
-        "failures are only observed in",
+        "automatic failover is in observe mode for",
         names_where(groups, |group| group.automatic.as_ref().is_some_and(|own| own.mode == AutoFailoverMode::Observe)),
         "Set \"automatic: { mode: on }\", or \"off\" for manual failovers: docs/how-to/automatic-failover.md",
     );
@@ -281,13 +281,13 @@ fn list_unchecked(status: &SystemStatusView, groups: &[GroupView]) -> Vec<String
     let with_protection =
         |protection: Protection| names_where(groups, |group| GroupVerdict::of(group).protection == protection);
     let manual = named("that a person is on call for the manual failover of", with_protection(Protection::Manual));
-    let lossy = named("that the RPO allows a failover to lose commits of", with_protection(Protection::Lossy));
+    let lossy = named("that your RPO allows data loss in a failover of", with_protection(Protection::Lossy));
 
     let loses_site_data = |group: &GroupView| {
         group.forecast_for(LossScope::Site).is_some_and(|outcome| outcome.data_loss != Some(DataLoss::None))
     };
     let site_loss = named(
-        "that you accept that losing the primary's site may lose commits or the service of",
+        "that your RPO and RTO allow data loss or an outage if the primary's site fails, for",
         names_where(groups, loses_site_data),
     );
 

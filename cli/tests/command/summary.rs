@@ -129,7 +129,7 @@ fn earlier_failover_is_not_shown_while_the_service_is_unknown() {
 }
 
 #[test]
-fn planned_restart_needs_nobody_despite_an_earlier_refusal() {
+fn planned_restart_raises_no_alert_after_an_earlier_refusal() {
     let mut group = situations::named("healthy");
     group.automatic = situations::named("agent dead").automatic;
     let mut run = situations::named("failing over").open_run.unwrap();

@@ -97,7 +97,7 @@ mod long {
     }
 
     #[test]
-    fn failing_rejoin_names_its_last_run_and_hides_no_failover() {
+    fn status_names_the_last_failed_rejoin_and_the_failover() {
         with_group(&HealingOptions::pair(), |group| {
             let file = group.servers[0].data().join("postgresql.conf");
             let settings = fs::read_to_string(&file)?;
