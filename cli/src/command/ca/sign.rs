@@ -104,6 +104,8 @@ impl CaServeArgs {
                     last_error.clear();
                     signed.iter().try_for_each(|outcome| session.print_result(outcome, || outcome.format_line()))?;
                 }
+                // No retry can succeed, and a running service would look healthy.
+                Err(failure) if failure.fault.code.as_str() == btn::CERTIFICATE_REVOKED => return Err(failure),
                 // Report a repeated error only once.
                 Err(failure) if failure.fault.to_string() != last_error => {
                     last_error = failure.fault.to_string();

@@ -214,15 +214,18 @@ mod long {
     }
 
     /// It leaves out the commands that need root. The service's user cannot read the admin's home, so that is deleted.
+    /// The service must outlive that admin, and must exit once its own identity is revoked.
     #[test]
     fn documented_renewal_service_needs_nothing_from_the_admins_home() {
         let world = TestInstallation::start(&["db1"]);
         let [configure, configuration] =
             ["sh", "toml"].map(|language| code_block("install.md", "Configure the CLI\n", language));
         let recipe = code_block("certificates.md", "## Renew certificates", "sh").replace("/var/lib/", "../");
-        let copies = |line: &&str| ["mv ", "mkdir ", "cp -r "].iter().any(|command| line.starts_with(*command));
+        let copies =
+            |line: &&str| ["mv ", "mkdir ", "cp $HOME", "baton "].iter().any(|command| line.starts_with(*command));
         let recipe = Vec::from_iter(recipe.lines().filter(copies)).join("\n");
 
+        let baton = BatonBinaries::locate().expect("the programs are built").baton;
         let script = format!(
             "set -e; unset BATON_IDENTITY XDG_CONFIG_HOME
              mkdir dba; cp -r ca dba/ca; cp -r operators/operator dba/operator-dba; cd dba; export HOME=$PWD
@@ -230,7 +233,12 @@ mod long {
              echo '{configuration}' >$HOME/.config/baton/config.toml
              {recipe}
              cd ../baton-ca; rm -r ../dba; export HOME=$PWD
-             baton ca sign --ca ."
+             baton ca operator successor --role admin --ca . --out ../successor
+             baton --identity ../successor revoke operator/operator --reason left
+             baton ca sign --ca .
+             baton --identity ../successor revoke operator/baton-ca --reason retired
+             code=0; timeout 60 {baton:?} ca serve --ca . || code=$?
+             test $code != 0; test $code != 124"
         );
         shell(&world, &script);
     }
