@@ -427,7 +427,7 @@ impl Loss<'_> {
     /// Fails if the promoted target could not commit, because too few standbys would be left to confirm. Returns a
     /// remark if it could only after a repair has rejoined the old primary.
     fn check_enough_standbys(&self, target: &MemberName) -> Result<Option<String>, String> {
-        let ForecastInput { group, definition, .. } = self.input;
+        let ForecastInput { group, definition, findings, .. } = self.input;
         let Some(rule) = group.definition.replication.as_ref().filter(|_| !group.replication.is_disabled) else {
             return Ok(None);
         };
@@ -439,16 +439,20 @@ impl Loss<'_> {
             let is_up = self.observed.is_connected(host) && (can_follow || **member == group.primary);
             *member != target && is_usable && is_up
         };
-        let left: Vec<&MemberName> = rule.hosts.iter().filter(can_confirm).map(|(member, _)| member).collect();
+        let standbys = rule.hosts.iter().filter(can_confirm);
+        let (refused, left): (Vec<_>, Vec<_>) =
+            standbys.partition(|(_, host)| findings.has_failed_login(definition, host, target));
         let (min, old) = (usize::from(rule.synchronous.min), &group.primary);
-        if left.iter().filter(|member| **member != old).count() >= min {
+        if left.iter().filter(|(member, _)| *member != old).count() >= min {
             Ok(None)
         } else if left.len() >= min && self.repairs().is_some() {
             Ok(Some(format!("commits then wait until {old} has rejoined")))
         } else {
+            let login = refused.first().map(|(_, host)| format!("{host} can log in to {target} or "));
             Err(format!(
-                "after a failover, replication.synchronous.min would block commits until you run \"baton run {} \
+                "after a failover, replication.synchronous.min would block commits until {}you run \"baton run {} \
                  synchronous -i on=false\"",
+                login.unwrap_or_default(),
                 definition.name
             ))
         }

@@ -56,8 +56,31 @@ pub(super) fn find_failed_targets(state: &ReplicatedState, name: &GroupName) -> 
     runs.filter(|run| run.cause.is_some() && !run.transferred).filter_map(|run| run.plan.new.clone()).collect()
 }
 
+/// Whether failed replication logins would leave `target` without a standby, or with too few to commit.
+fn admits_too_few_standbys(
+    group: &state::Group,
+    definition: &Group,
+    target: &MemberName,
+    observed: &GroupObservation,
+    findings: &DryRunFindings,
+) -> bool {
+    let rule = group.definition.replication.as_ref();
+    let is_standby = |member: &MemberName| {
+        let is_candidate = rule.is_none_or(|rule| rule.synchronous.is_candidate(member));
+        is_candidate && member != target && *member != group.primary && !group.standings.contains_key(member)
+    };
+    let standbys = observed.replication.iter().filter(|(member, own)| {
+        is_standby(member) && observed.is_connected(&own.host) && own.problem != Some(StandbyProblem::Down)
+    });
+    let (refused, admitted): (Vec<_>, Vec<_>) =
+        standbys.partition(|(_, own)| findings.has_failed_login(definition, &own.host, target));
+
+    let min = rule.map_or(0, |rule| usize::from(rule.synchronous.min));
+    !refused.is_empty() && admitted.len() < min.max(1)
+}
+
 /// Returns the failover targets, best first. A member comes last if it is unreachable, has failed a dry run or a
-/// failover, is down or lags, so that it is neither chosen nor blamed while there is another.
+/// failover, is down, refuses its standbys or lags, so that it is neither chosen nor blamed while there is another.
 pub fn ranked_targets(
     group: &state::Group,
     definition: &Group,
@@ -75,6 +98,8 @@ pub fn ranked_targets(
             sampled.is_some_and(|own| own.problem == Some(StandbyProblem::Down)),
             observed.failed_targets.iter().rposition(|failed| Some(failed) == target.as_ref()),
             sampled.is_some_and(|own| own.has_unusable_database()),
+            // This ranks below a failed failover: the member that refuses logins may be the only one with all the WAL.
+            target.as_ref().is_some_and(|own| admits_too_few_standbys(group, definition, own, observed, findings)),
             sampled.is_some_and(|own| own.status.lag > Some(LONG_LAG)),
         )
     });

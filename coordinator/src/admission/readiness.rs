@@ -53,6 +53,9 @@ pub struct DryRunFindings {
     /// The error at which a runbook would halt, by runbook and target.
     halts: BTreeMap<(RunbookName, MemberName), Fault>,
     failed_hosts: BTreeSet<HostName>,
+    /// The replication logins that fail, by host and upstream address. Either side may be misconfigured, but it is the
+    /// upstream that would be left without that standby.
+    failed_logins: BTreeSet<(HostName, String)>,
 }
 
 impl DryRunFindings {
@@ -64,9 +67,27 @@ impl DryRunFindings {
         self.failed_hosts.contains(host)
     }
 
+    /// Whether `host` has failed to open a replication connection to a host of `target`.
+    pub fn has_failed_login(&self, definition: &Group, host: &HostName, target: &MemberName) -> bool {
+        let mut upstreams = definition.hosts.iter().filter(|(name, _)| definition.member_of(name) == Some(target));
+        upstreams.any(|(_, upstream)| self.failed_logins.contains(&(host.clone(), upstream.address.clone())))
+    }
+
+    /// Replaces what is known about the task's replication login. Any other error says nothing about it.
+    pub fn update_login(&mut self, task: &PlannedTask, result: &Result<DryRunObservation, Fault>) {
+        let Some(upstream) = upstream_address(task) else { return };
+        let login = (task.host.clone(), upstream.to_owned());
+        if result.is_ok() {
+            self.failed_logins.remove(&login);
+        } else if result.as_ref().is_err_and(is_failed_login) {
+            self.failed_logins.insert(login);
+        }
+    }
+
     pub fn merge(mut self, other: &Self) -> Self {
         self.halts.extend(other.halts.clone());
         self.failed_hosts.extend(other.failed_hosts.iter().cloned());
+        self.failed_logins.extend(other.failed_logins.iter().cloned());
         self
     }
 }
@@ -244,7 +265,11 @@ impl RunbookReadinessPlan {
             let Some(target) = plan.new.clone().filter(|_| plan.transfer_stage().is_some() && !self.is_optional) else {
                 continue;
             };
-            findings.failed_hosts.insert(check.task.host.clone());
+            let host = check.task.host.clone();
+            match upstream_address(&check.task).filter(|_| is_failed_login(&fault)) {
+                Some(upstream) => findings.failed_logins.insert((host, upstream.to_owned())),
+                None => findings.failed_hosts.insert(host),
+            };
             if step.on_failure != StepFailurePolicy::Continue {
                 findings.halts.entry((plan.runbook.clone(), target)).or_insert(fault);
             }
@@ -347,6 +372,15 @@ fn would_recur(plan: &ExecutionPlan, step: &PlanStep, task: &PlannedTask, fault:
 /// Whether the task's dry run logs in to another server as a standby does.
 pub fn logs_in(task: &PlannedTask) -> bool {
     task.spec().has(Capability::Follows)
+}
+
+/// The address of the server to which the task opens a replication connection.
+pub fn upstream_address(task: &PlannedTask) -> Option<&str> {
+    task.params.pointer("/upstream/host")?.as_str()
+}
+
+fn is_failed_login(fault: &Fault) -> bool {
+    fault.code == btn::REPLICATION_CONNECTION_FAILED
 }
 
 /// Returns an error if a host of the target member lacks configuration items that the primary's host has.

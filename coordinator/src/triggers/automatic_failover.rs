@@ -377,7 +377,8 @@ impl AutomaticFailoverMonitor {
         let state = self.log.with(|replica| replica.group_with_dependencies(name));
         let group = state.groups.get(name).ok_or_else(|| (Some(group_not_found(name)), false))?;
         let (mut blocker, mut waits_for_target) = (None, false);
-        let (observed, findings) = (self.admission().observe(name), self.readiness.findings(name));
+        let observed = self.admission().observe(name);
+        let findings = self.readiness.findings_for_failover(&state, definition, &policy.runbook, &observed).await;
         let mut targets = automatic_plan::ranked_targets(group, definition, &policy.to, &observed, &findings);
         // An operator has chosen the members of an interrupted move, and other groups may be waiting for one of them.
         let chosen = self.log.with(|replica| {

@@ -2,24 +2,36 @@
 //!
 //! A standby keeps its connection after a password has changed, so no sample shows that it could not connect again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
+use baton_engine::state::ReplicatedState;
 use baton_model::{
     action::Capability,
-    ids::{GroupName, HostName},
+    group::Group,
+    ids::{GroupName, HostName, RunbookName},
+    readiness::RunbookReadiness,
     time::{Moment, TimeSpan},
 };
 use baton_platform::supervisor::spawn_child;
+use futures::future::join_all;
 use serde_json::Value;
 
-use super::RunbookReadinessChecker;
+use super::{MAX_QUERIES_PER_CHECK, RunbookReadinessChecker};
 use crate::{
-    admission::readiness::{self, HostCheckKey},
+    admission::{
+        GroupObservation,
+        readiness::{self, DryRunFindings, HostCheckKey},
+    },
     blocking,
     state::definitions,
 };
 
 const LOGIN_INTERVAL: TimeSpan = TimeSpan::from_secs(10);
+/// How long a failover waits for the logins. Clients are waiting too.
+const FAILOVER_LOGIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 type LoginQueries = BTreeMap<HostCheckKey, Value>;
 
@@ -39,6 +51,45 @@ impl LoginChecks {
 }
 
 impl RunbookReadinessChecker {
+    /// Returns the findings for the choice of a failover's target. They are lost with the leader, which may have run on
+    /// the primary's host. So if the log says that a runbook is not ready, the surviving standbys try their logins again.
+    pub async fn findings_for_failover(
+        &self,
+        state: &ReplicatedState,
+        definition: &Group,
+        runbook: &RunbookName,
+        observed: &GroupObservation,
+    ) -> DryRunFindings {
+        let mut findings = self.findings(&definition.name);
+        let Some(group) = state.groups.get(&definition.name) else { return findings };
+        if !group.readiness.values().any(|own| matches!(own.readiness, RunbookReadiness::NotReady { .. })) {
+            return findings;
+        }
+
+        let survives =
+            |host: &HostName| observed.is_connected(host) && definition.member_of(host) != Some(&group.primary);
+        let plan = blocking::run_now(|| readiness::plan(state, definition, runbook, |_| None, self.proposer.now()));
+        let mut tasks = Vec::new();
+        for check in plan.map(|plan| plan.checks).unwrap_or_default() {
+            let Some(address) = readiness::upstream_address(&check.task) else { continue };
+            let has_upstream = definition.hosts.iter().any(|(name, host)| host.address == address && survives(name));
+            if has_upstream && survives(&check.task.host) && readiness::logs_in(&check.task) {
+                tasks.push(check.task);
+            }
+        }
+        tasks.truncate(MAX_QUERIES_PER_CHECK);
+
+        let mut logins = Vec::new();
+        for task in &tasks {
+            logins.push(self.sessions.observe(&task.host, &task.action, &task.params, FAILOVER_LOGIN_TIMEOUT));
+        }
+        let results = join_all(logins).await;
+        for (task, result) in tasks.iter().zip(&results) {
+            findings.update_login(task, result);
+        }
+        findings
+    }
+
     pub(super) fn start_login_checks(&self, now: Moment) {
         for (name, schedule) in self.lock().groups.iter_mut().filter(|(_, schedule)| schedule.can_check()) {
             let logins = &mut schedule.logins;

@@ -69,7 +69,7 @@ fn advice_after_loss_of_asynchronous_primary_restores_service() {
 }
 
 mod long {
-    use std::{env, panic, sync::Mutex, thread};
+    use std::{env, panic, sync::Mutex, thread, time::Instant};
 
     use baton_system_tests::seed;
     use rand::{SeedableRng as _, rngs::StdRng};
@@ -153,13 +153,55 @@ mod long {
             let alert = wait_for_alert(group, "BTN-0840")?;
             ensure!(alert["says"].to_string().contains(HOSTS[1]), "{alert}");
             let forecast = group.status()?["forecast"][1].clone();
-            ensure!(forecast["to"] == "a3", "the standby that can log in is not preferred: {forecast}");
+            ensure!(forecast["to"] == "a2", "the target would be left without a standby: {forecast}");
             fs::write(&secret, correct)?;
             poll_until(RECOVERY_TIMEOUT, "end of the alert", || {
                 let alerts = group.status()?["matters"].clone();
                 ensure!(alerts.is_null(), "{alerts}");
                 Ok(())
             })
+        });
+    }
+
+    #[test]
+    fn failover_avoids_target_that_refuses_other_standby() {
+        let replication = Replication::SelfHealing { count: 1, min: 1, fencing: "standbys" };
+        let case = healthy_case(&["east"; 3], replication, "host");
+        with_group(&case.options(), |group| {
+            // The results of the readiness checks are lost with the leader.
+            case.prepare(group)?;
+            let primary = group.cluster.leader()?;
+            if primary != 0 {
+                group.run("switchover", &["--to", MEMBERS[primary]])?;
+                group.wait_until_healthy()?;
+            }
+
+            let (first, second) = [(1, 2), (0, 2), (0, 1)][primary];
+            let rules = |host: usize| group.servers[host].data().join("pg_hba.conf");
+            let correct = fs::read_to_string(rules(second))?;
+            for (host, refused) in [(first, second), (second, first)] {
+                let rejection = format!("host replication all {}/32 reject", group.servers[refused].address);
+                fs::write(rules(host), format!("{rejection}\n{correct}"))?;
+                group.sql(host, "SELECT pg_reload_conf()")?;
+            }
+            let blocked = format!("block commits until {} can log in to {}", HOSTS[second], MEMBERS[first]);
+            group.wait_for_output("status", &blocked)?;
+
+            fs::write(rules(second), correct)?;
+            group.sql(second, "SELECT pg_reload_conf()")?;
+            poll_until(RECOVERY_TIMEOUT, "forecast of the target that admits its standby", || {
+                let forecast = group.status()?["forecast"][1].clone();
+                ensure!(forecast["recovery"] == "automatic" && forecast["to"] == MEMBERS[second], "{forecast}");
+                Ok(())
+            })?;
+
+            // The target could not fetch missing WAL from the standby that refuses it, so it must be ahead.
+            group.cut_one_way(primary, first)?;
+            group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
+            group.power_off(primary)?;
+            let writer = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
+            ensure!(writer == second, "{} has taken over", MEMBERS[writer]);
+            group.check_commits(writer)
         });
     }
 
