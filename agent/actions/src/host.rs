@@ -35,6 +35,7 @@ pub mod scratch;
 pub mod services;
 pub mod sqlserver;
 pub mod start_condition;
+pub mod tcp_listeners;
 pub mod tcp_peer;
 pub mod tls_client;
 #[cfg_attr(windows, path = "host/users/windows.rs")]

@@ -56,6 +56,7 @@ const ENTRY: &str = "orders = host=OLD port=PORT\n";
 struct TestPooler {
     directory: tempfile::TempDir,
     process: Option<Child>,
+    listen_port: u16,
     /// Stand-ins for the servers `OLD` and `NEW`.
     servers: [TcpListener; 2],
 }
@@ -69,7 +70,7 @@ impl TestPooler {
         fs::set_permissions(directory.path(), Permissions::from_mode(0o777)).expect("opened to PgBouncer's user");
         let new = TcpListener::bind((NEW, 0)).expect("a port");
         let old = TcpListener::bind((OLD, new.local_addr().expect("bound").port())).expect("the same port");
-        let mut pooler = Self { directory, process: None, servers: [old, new] };
+        let mut pooler = Self { directory, process: None, listen_port: 6432, servers: [old, new] };
         pooler.write(databases);
         pooler.restart().await;
         Some(pooler)
@@ -123,7 +124,8 @@ impl TestPooler {
     /// Returns the output and the error of a command on the admin console.
     fn admin(&self, statement: &str) -> String {
         let mut command = Command::new("runuser");
-        command.args(["-u", "postgres", "--", PSQL, "-XwAt", "-p", "6432", "-U", "pgbouncer", "-c", statement, "-h"]);
+        command.args(["-u", "postgres", "--", PSQL, "-XwAt", "-U", "pgbouncer", "-c", statement]);
+        command.args(["-p", &self.listen_port.to_string(), "-h"]);
         let output = command.arg(self.directory.path()).current_dir("/").output().expect("psql runs");
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     }
@@ -159,7 +161,7 @@ impl TestPooler {
 
     fn params(&self, mut own: Value) -> Value {
         own["pooler"] = json!({
-            "psql": PSQL, "user": "postgres", "socket_dir": self.directory.path(), "port": 6432,
+            "psql": PSQL, "user": "postgres", "socket_dir": self.directory.path(), "port": self.listen_port,
             "config": self.path("pgbouncer.ini"), "database": "orders", "servers": [OLD, NEW, THIRD],
             "server_port": self.port(), "aliases": ["127.0.0.10/8"],
         });
@@ -445,6 +447,43 @@ async fn repair_frees_pool_that_connections_to_a_lost_primary_fill() {
     assert_unhealthy(&pooler.probe(&agent, NEW).await, "fill the pool of orders");
     pooler.move_entries(&agent, NEW, NEW).await;
     assert_eq!(pooler.connect_client().await.1, NEW);
+}
+
+#[tokio::test]
+async fn processes_that_share_a_port_are_moved_or_reported() {
+    let (Some(mut first), Some(mut second)) = (TestPooler::start(ENTRY).await, TestPooler::start(ENTRY).await) else {
+        return;
+    };
+    let port = TcpListener::bind((OLD, 0)).expect("a port").local_addr().expect("bound").port();
+    let shared = format!("[pgbouncer]\nlisten_addr = OLD\nlisten_port = {port}\nso_reuseport = 1\n");
+    first.write(&format!("{ENTRY}{shared}"));
+    second.write(&format!("%include {}\n{shared}", first.path("pgbouncer.ini").display()));
+    for pooler in [&mut first, &mut second] {
+        pooler.listen_port = port;
+        pooler.restart().await;
+    }
+
+    let (agent, moving) = (CrashableAgent::new(), json!({ "from": OLD, "primary": NEW }));
+    assert_unhealthy(&first.probe(&agent, OLD).await, "2 processes share");
+    assert_fails(&first.perform(&agent, "pgbouncer.check", moving.clone()).await, "socket_dir");
+
+    let both = format!("{}, {}", first.directory.path().display(), second.directory.path().display());
+    let perform = async |action: &str, own: Value| {
+        let mut params = first.params(own);
+        params["pooler"]["socket_dir"] = json!(both);
+        agent.next_run();
+        let report = agent.perform("1", action, &params).await;
+        assert!(report.outcome.is_success(), "{report:?}");
+    };
+    perform("pgbouncer.check", moving.clone()).await;
+    perform("pgbouncer.pause", json!({ "primary": OLD })).await;
+    assert_eq!([first.loaded(), second.loaded()], [first.localize("orders@OLD!"), first.localize("orders@OLD!")]);
+    perform("pgbouncer.route", moving).await;
+    assert_eq!([first.loaded(), second.loaded()], [first.localize("orders@NEW"), first.localize("orders@NEW")]);
+
+    second.stop();
+    perform("pgbouncer.route", json!({ "from": NEW, "primary": OLD })).await;
+    assert_eq!(first.loaded(), first.localize("orders@OLD"));
 }
 
 #[tokio::test]

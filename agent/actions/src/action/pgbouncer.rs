@@ -27,7 +27,8 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(5);
 
 async fn check(params: &PgBouncerCheckParams, context: &ActionContext) -> Result<String, Fault> {
     let leaving = PoolerSurvey::take(&params.pooler, &params.from, &params.primary, context).await?;
-    if let Some(fault) = leaving.find_unusable_entry().or_else(|| leaving.find_unsafe_move()) {
+    let unlisted = leaving.find_unlisted_process(context).await;
+    if let Some(fault) = leaving.find_unusable_entry().or_else(|| leaving.find_unsafe_move()).or(unlisted) {
         // A refusal shows the runbook's remedy instead of the fault's.
         let message = format!("{}. {}", fault.message.trim_end_matches('.'), fault.remedy.trim_end_matches('.'));
         return Err(Fault { message, ..fault });

@@ -11,7 +11,7 @@ settings:
       rewrite: { type: boolean, default: true, description: "false if the entry names an address that follows the primary" }
       config: { default: /etc/pgbouncer/pgbouncer.ini, description: the file that contains the entry }
       port: { type: integer, default: 6432, description: the port of the admin console }
-      socket_dir: { default: /var/run/postgresql, description: the directory of PgBouncer's socket }
+      socket_dir: { default: /var/run/postgresql, description: "the directory of PgBouncer's socket, or of each process's, separated by commas" }
       user: { default: postgres, description: "the user that PgBouncer runs as, who needs no password for the admin console" }
       psql: { default: "${vars.bin_dir}/psql", description: psql on the PgBouncer hosts }
       login_user: { default: "", description: "a user who must reach the primary through the entry, with the secret pgbouncer_password" }

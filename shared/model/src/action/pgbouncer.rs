@@ -3,6 +3,8 @@
 //! To keep PgBouncer on the primary, use the add-on [`pgbouncer@1`](../../products/postgresql-clients.md), which
 //! describes the entries that these actions change.
 
+use std::collections::BTreeSet;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +23,7 @@ pub struct Pooler {
     pub psql: String,
     /// The user that PgBouncer runs as.
     pub user: String,
-    /// The directory of PgBouncer's socket.
+    /// The directory of PgBouncer's socket. For several processes, the directory of each, separated by commas.
     pub socket_dir: String,
     /// PgBouncer's port.
     pub port: u16,
@@ -55,6 +57,11 @@ pub struct PoolerLogin {
 }
 
 impl Pooler {
+    /// The socket directory of each process.
+    pub fn socket_dirs(&self) -> BTreeSet<&str> {
+        self.socket_dir.split(',').map(str::trim).collect()
+    }
+
     fn require(&self, needs: &mut PolicyRequirements) {
         needs.program(std::slice::from_ref(&self.psql));
         needs.declared.push(PolicyRequirement::User(self.user.clone()));

@@ -1,4 +1,6 @@
 //! PgBouncer's admin console. It is reached through psql, because only PgBouncer's own user needs no password.
+//!
+//! Each process of a PgBouncer has its own console. A command goes to all that are running.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,6 +8,7 @@ use baton_model::{
     action::pgbouncer::{Pooler, PoolerLogin},
     outcome::Fault,
 };
+use futures::future::join_all;
 
 use crate::{
     action::ActionContext,
@@ -28,6 +31,8 @@ type Row<'a> = BTreeMap<&'a str, &'a str>;
 /// What the admin console shows.
 #[derive(Debug, Default)]
 pub struct RunningPooler {
+    pub process_count: usize,
+    /// Each database appears once for each process that has it.
     pub databases: Vec<LoadedDatabase>,
     /// Every setting that this version of PgBouncer has, with its value.
     pub settings: BTreeMap<String, String>,
@@ -97,30 +102,36 @@ impl AdminConsole<'_> {
     pub async fn show(self) -> Result<Option<RunningPooler>, Fault> {
         // The longest table is last, because only so much output is captured.
         let commands = ["SHOW DATABASES", "SHOW POOLS", "SHOW CONFIG", "SHOW DNS_HOSTS", "SHOW SERVERS"];
-        let output = self.psql(&commands).await?;
-        let reasons = ["No such file or directory", "Connection refused"];
-        if output.code() == Some(NO_CONNECTION) && reasons.iter().any(|reason| has_error(&output, reason)) {
+        let outputs = self.psql(&commands).await?;
+        if outputs.iter().all(is_stopped) {
             return Ok(None);
         }
-        let text = self.stdout_of("SHOW DATABASES", &output)?;
-        let mut lines = text.lines();
-        let [databases, pools, settings, names, servers] = commands.map(|_| read_table(&mut lines));
-        let databases = databases.iter().filter(|row| row.get("name") != Some(&ADMIN_DATABASE));
-        let databases =
-            databases.map(|row| LoadedDatabase::parse(row, &pools, &names, &servers)).collect::<Option<_>>();
-        let databases = databases.ok_or_else(|| self.fault("its answer to SHOW DATABASES has an unknown format"))?;
-        let setting = |row: &Row<'_>| Some(((*row.get("key")?).to_owned(), (*row.get("value")?).to_owned()));
-        Ok(Some(RunningPooler { databases, settings: settings.iter().filter_map(setting).collect() }))
+
+        let mut running = RunningPooler { process_count: outputs.len(), ..RunningPooler::default() };
+        for text in self.stdout_of("SHOW DATABASES", &outputs)? {
+            let mut lines = text.lines();
+            let [databases, pools, settings, names, servers] = commands.map(|_| read_table(&mut lines));
+            for row in databases.iter().filter(|row| row.get("name") != Some(&ADMIN_DATABASE)) {
+                let database = LoadedDatabase::parse(row, &pools, &names, &servers)
+                    .ok_or_else(|| self.fault("its answer to SHOW DATABASES has an unknown format"))?;
+                running.databases.push(database);
+            }
+            let setting = |row: &Row<'_>| Some(((*row.get("key")?).to_owned(), (*row.get("value")?).to_owned()));
+            running.settings.extend(settings.iter().filter_map(setting));
+        }
+        Ok(Some(running))
     }
 
-    /// Returns the host of the loaded entry `*`, which only a database that was created from it shows. PgBouncer soon
-    /// hides such a database again.
-    pub async fn wildcard_host(self) -> Result<Option<String>, Fault> {
-        let output = self.psql(&[&format!("RECONNECT {WILDCARD_SAMPLE}"), "SHOW DATABASES"]).await?;
-        let text = self.stdout_of("SHOW DATABASES", &output)?;
-        let databases = read_table(&mut text.lines());
-        let sample = databases.iter().find(|row| row.get("name") == Some(&WILDCARD_SAMPLE));
-        Ok(sample.and_then(|row| row.get("host")).map(|host| (*host).to_owned()))
+    /// Returns each process's host of the loaded entry `*`, which only a database that was created from it shows.
+    /// PgBouncer soon hides such a database again.
+    pub async fn wildcard_hosts(self) -> Result<Vec<String>, Fault> {
+        let outputs = self.psql(&[&format!("RECONNECT {WILDCARD_SAMPLE}"), "SHOW DATABASES"]).await?;
+        let find_host = |text: String| {
+            let databases = read_table(&mut text.lines());
+            let sample = databases.iter().find(|row| row.get("name") == Some(&WILDCARD_SAMPLE));
+            sample.and_then(|row| row.get("host")).map(|host| (*host).to_owned())
+        };
+        Ok(self.stdout_of("SHOW DATABASES", &outputs)?.into_iter().filter_map(find_host).collect())
     }
 
     /// Connects as a client, and fails unless that reaches a primary.
@@ -164,7 +175,8 @@ impl AdminConsole<'_> {
     /// version 1.19. This command is always refused, and the reason tells.
     pub async fn is_paused(self) -> Result<bool, Fault> {
         self.context.output().line("Checking whether all of PgBouncer is paused. The next error is expected.");
-        Ok(has_error(&self.psql(&[&format!("PAUSE {ADMIN_DATABASE}")]).await?, "already suspended/paused"))
+        let outputs = self.psql(&[&format!("PAUSE {ADMIN_DATABASE}")]).await?;
+        Ok(outputs.iter().any(|output| has_error(output, "already suspended/paused")))
     }
 
     pub async fn reload(self) -> Result<(), Fault> {
@@ -183,13 +195,10 @@ impl AdminConsole<'_> {
         if commands.is_empty() {
             return Ok(());
         }
-        let output = self.psql(&commands.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+        let mut outputs = self.psql(&commands.iter().map(String::as_str).collect::<Vec<_>>()).await?;
         // Another group that shares this PgBouncer may have been faster, or the database may have expired.
-        if has_error(&output, "not paused") || has_error(&output, "no such database") {
-            Ok(())
-        } else {
-            self.stdout_of("RESUME", &output).map(drop)
-        }
+        outputs.retain(|output| !has_error(output, "not paused") && !has_error(output, "no such database"));
+        self.stdout_of("RESUME", &outputs).map(drop)
     }
 
     pub fn not_running(self) -> Fault {
@@ -198,9 +207,22 @@ impl AdminConsole<'_> {
         Fault::new(btn::PGBOUNCER_UNAVAILABLE, message, "Start PgBouncer, or correct \"socket_dir\" and \"port\".")
     }
 
+    /// Returns the output of each process. Stopped processes are omitted, unless all are stopped.
+    async fn psql(self, commands: &[&str]) -> Result<Vec<ProgramOutput>, Fault> {
+        let mut calls = Vec::new();
+        for socket_dir in self.pooler.socket_dirs() {
+            calls.push(self.psql_at(socket_dir, commands));
+        }
+        let mut outputs = join_all(calls).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+        if !outputs.iter().all(is_stopped) {
+            outputs.retain(|output| !is_stopped(output));
+        }
+        Ok(outputs)
+    }
+
     /// Runs every command, even after one has failed.
-    async fn psql(self, commands: &[&str]) -> Result<ProgramOutput, Fault> {
-        let Pooler { psql, user, socket_dir, port, .. } = self.pooler;
+    async fn psql_at(self, socket_dir: &str, commands: &[&str]) -> Result<ProgramOutput, Fault> {
+        let Pooler { psql, user, port, .. } = self.pooler;
         let port = port.to_string();
         let options = [psql, "-XwA", "-F", FIELD_SEPARATOR, "-h", socket_dir, "-p", &port, "-U", ADMIN_DATABASE];
         let argv = options.into_iter().chain(commands.iter().flat_map(|command| ["-c", command]));
@@ -212,17 +234,23 @@ impl AdminConsole<'_> {
         })
     }
 
-    fn stdout_of(self, command: &str, output: &ProgramOutput) -> Result<String, Fault> {
-        match output.is_success() {
+    fn stdout_of(self, command: &str, outputs: &[ProgramOutput]) -> Result<Vec<String>, Fault> {
+        let read = |output: &ProgramOutput| match output.is_success() {
             true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
             false => Err(self.fault(&format!("{command} failed{}", output.quoted_last_line(self.context)))),
-        }
+        };
+        outputs.iter().map(read).collect()
     }
 
     fn fault(self, reason: &str) -> Fault {
         let message = format!("cannot use the admin console of PgBouncer on port {}: {reason}", self.pooler.port);
         Fault::new(btn::PGBOUNCER_UNAVAILABLE, message, "Check PgBouncer's log, and that it runs as \"user\".")
     }
+}
+
+fn is_stopped(output: &ProgramOutput) -> bool {
+    let reasons = ["No such file or directory", "Connection refused"];
+    output.code() == Some(NO_CONNECTION) && reasons.iter().any(|reason| has_error(output, reason))
 }
 
 fn has_error(output: &ProgramOutput, text: &str) -> bool {

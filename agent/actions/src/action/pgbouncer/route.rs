@@ -128,6 +128,13 @@ async fn observe(
         (Some(_), Some(host)) => format!("PgBouncer sends clients to {host}, which does not lead to the primary yet"),
         (None, _) => "PgBouncer is not running; its files need no change".to_owned(),
     };
+    if let Some(fault) = survey.find_unlisted_process(context).await {
+        // A move must go on, because the other clients depend on it.
+        if !is_move(params) {
+            return Err(fault);
+        }
+        note = format!("{}. {}", fault.message, fault.remedy.trim_end_matches('.'));
+    }
     let staying = survey.names_not_following();
     if !staying.is_empty() {
         note += &format!("; not following the primary: {}", staying.join(", "));
@@ -145,6 +152,7 @@ pub async fn probe(params: &PgBouncerRouteParams, context: &ActionContext) -> Re
     }
     let observed = observe(params, &survey, context).await?;
     if let DryRunObservation::InPlace { .. } = observed {
+        survey.find_stopped_process().map_or(Ok(()), Err)?;
         // No step checks this, so that the key of a newer PgBouncer cannot block a move.
         if let Some((entry, key)) = survey.config.entries.iter().find_map(|own| Some((own, own.unknown_key.as_ref()?)))
         {
@@ -301,7 +309,7 @@ async fn verify(params: &PgBouncerRouteParams, context: &ActionContext) -> Resul
     }
     if let Some(entry) = survey.config.entries.iter().find(|entry| entry.name == WILDCARD)
         && survey.reaches_primary(&entry.host, entry.port)
-        && let Some(host) = console.wildcard_host().await?.filter(|host| *host != entry.host)
+        && let Some(host) = console.wildcard_hosts().await?.into_iter().find(|host| *host != entry.host)
     {
         return Ok(DryRunObservation::Differs {
             change: format!("PgBouncer still sends * to {host}, unlike its file"),

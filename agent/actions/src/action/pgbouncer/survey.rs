@@ -17,7 +17,10 @@ use super::{
     ini::{DatabaseEntry, PoolerConfig},
     memory::PoolerMemory,
 };
-use crate::action::{ActionContext, file::run_file_operation};
+use crate::{
+    action::{ActionContext, file::run_file_operation},
+    host::{blocking, tcp_listeners},
+};
 
 pub const WILDCARD: &str = "*";
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,6 +34,8 @@ pub struct PoolerSurvey<'a> {
     pub config: PoolerConfig,
     /// `None` if PgBouncer is not running.
     pub loaded: Option<Vec<LoadedDatabase>>,
+    /// The number of running processes whose admin console is configured.
+    process_count: usize,
     /// The running settings.
     settings: BTreeMap<String, String>,
     /// Why the files cannot be used. PgBouncer can still be paused and resumed.
@@ -43,9 +48,9 @@ pub struct PoolerSurvey<'a> {
 
 impl<'a> PoolerSurvey<'a> {
     pub async fn take(pooler: &'a Pooler, from: &'a str, to: &'a str, context: &ActionContext) -> Result<Self, Fault> {
-        let (loaded, settings) = match (AdminConsole { pooler, context }).show().await? {
-            Some(RunningPooler { databases, settings }) => (Some(databases), settings),
-            None => (None, BTreeMap::new()),
+        let (loaded, process_count, settings) = match (AdminConsole { pooler, context }).show().await? {
+            Some(RunningPooler { process_count, databases, settings }) => (Some(databases), process_count, settings),
+            None => (None, 0, BTreeMap::new()),
         };
         let (config, config_fault) = match read_config(pooler, context).await {
             Ok(config) => (config, None),
@@ -58,8 +63,19 @@ impl<'a> PoolerSurvey<'a> {
         let in_use = databases.flat_map(|database| database.connected_to.iter().chain(&database.cached));
         let addresses = resolve(pooler, hosts.chain(in_use.map(String::as_str)).collect()).await;
         let memory = PoolerMemory::load(pooler, context).await?;
-        let mut survey =
-            Self { pooler, to, from, config, loaded, settings, config_fault, addresses, memory, main: BTreeSet::new() };
+        let mut survey = Self {
+            pooler,
+            to,
+            from,
+            config,
+            loaded,
+            process_count,
+            settings,
+            config_fault,
+            addresses,
+            memory,
+            main: BTreeSet::new(),
+        };
         survey.main = survey.find_main_entries();
         Ok(survey)
     }
@@ -210,7 +226,7 @@ impl<'a> PoolerSurvey<'a> {
     pub fn find_unloaded(&self) -> Option<String> {
         let loaded = self.loaded.as_ref()?;
         let mut main = self.main.iter().filter(|name| *name != WILDCARD);
-        let missing = main.find(|name| loaded.iter().all(|database| database.name != **name));
+        let missing = main.find(|name| loaded.iter().filter(|own| own.name == **name).count() < self.process_count);
         missing.map(|name| format!("PgBouncer has not loaded the entry {name}")).or_else(|| {
             let stale = loaded.iter().find(|database| {
                 self.entry_of(&database.name).is_some_and(|entry| {
@@ -280,6 +296,38 @@ impl<'a> PoolerSurvey<'a> {
         ))
     }
 
+    /// Finds processes that share PgBouncer's port, but whose admin console is not configured. No move reaches them.
+    pub async fn find_unlisted_process(&self, context: &ActionContext) -> Option<Fault> {
+        let port = self.pooler.port;
+        let read = blocking::run_blocking_io(context.lookup_timeout(), move |_| Ok(tcp_listeners::addresses(port)));
+        let mut listeners: Vec<IpAddr> = read.await.ok()?;
+        // An unrelated PgBouncer may have the same port on another address.
+        let configured = self.settings.get("listen_addr").map_or("", String::as_str);
+        if let Ok(own) = configured.split(',').map(|text| text.trim().parse()).collect::<Result<Vec<IpAddr>, _>>() {
+            listeners.retain(|address| own.contains(address));
+        }
+
+        let sharing = listeners.iter().map(|one| listeners.iter().filter(|other| *other == one).count()).max()?;
+        // A single listener is not shared, and may belong to another program while PgBouncer is stopped.
+        (sharing > self.process_count.max(1)).then(|| {
+            let message = format!(
+                "{sharing} processes share PgBouncer's port {port}, but a move reaches only {} of them",
+                self.process_count
+            );
+            let remedy = "List the unix_socket_dir of each process in \"socket_dir\", separated by commas.";
+            Fault::new(btn::PGBOUNCER_UNAVAILABLE, message, remedy)
+        })
+    }
+
+    /// Finds that only some of the configured processes are running.
+    pub fn find_stopped_process(&self) -> Option<Fault> {
+        let (running, listed) = (self.process_count, self.pooler.socket_dirs().len());
+        (running < listed).then(|| {
+            let message = format!("only {running} of {listed} PgBouncer processes are running");
+            Fault::new(btn::PGBOUNCER_UNAVAILABLE, message, "Start the others, or correct \"socket_dir\".")
+        })
+    }
+
     /// Finds a reason why clients that get through now might not after the move.
     pub fn find_unsafe_move(&self) -> Option<Fault> {
         if let Some(fault) = self.find_unread_include().filter(|_| self.main.contains(WILDCARD)) {
@@ -340,13 +388,19 @@ impl<'a> PoolerSurvey<'a> {
     }
 
     pub fn names_to_pause(&self) -> Vec<String> {
-        self.affected().into_iter().filter(|own| !own.is_paused).map(|own| own.name.clone()).collect()
+        let running = self.affected().into_iter().filter(|own| !own.is_paused);
+        let names: BTreeSet<&String> = running.map(|own| &own.name).collect();
+        names.into_iter().cloned().collect()
     }
 
     /// With `only_own`, a database that an operator has paused stays paused.
     pub fn names_to_resume(&self, only_own: bool) -> Vec<String> {
         let Some(loaded) = &self.loaded else { return Vec::new() };
-        let is_running = |name: &String| loaded.iter().any(|own| own.name == *name && !own.is_paused);
+        let is_running = |name: &String| {
+            let running = loaded.iter().filter(|own| own.name == *name && !own.is_paused).count();
+            let listed = loaded.iter().filter(|own| own.name == *name).count();
+            running > 0 && running == listed
+        };
         let affected = self.affected().into_iter().filter(|_| !only_own).map(|own| &own.name);
         let names: BTreeSet<&String> = affected.chain(&self.memory.paused).collect();
         names.into_iter().filter(|name| !is_running(name)).cloned().collect()
