@@ -74,9 +74,11 @@ impl PgSession {
         let mut config = Config::new();
         config.user(&login.user).dbname(database).application_name("baton");
         let statement_ms = (limits.time_left() + SERVER_GRACE).as_millis().min(i32::MAX as u128);
-        // A standby refuses serializable transactions.
-        config
-            .options(format!(r"-c statement_timeout={statement_ms} -c default_transaction_isolation=read\ committed"));
+        // A standby refuses serializable transactions. With the default search path, any role that can create a function
+        // could make this superuser session call it.
+        config.options(format!(
+            r"-c statement_timeout={statement_ms} -c default_transaction_isolation=read\ committed -c search_path=pg_catalog"
+        ));
         let connecting = async {
             config.connect_raw(stream, NoTls).await.map(|(client, connection)| (client, spawn_connection(connection)))
         };

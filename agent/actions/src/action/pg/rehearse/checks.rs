@@ -32,6 +32,10 @@ const LIST_TABLES: &str = "SELECT oid::regclass::text FROM pg_class \
 const HAS_AMCHECK: &str = "SELECT EXISTS (SELECT FROM pg_available_extensions WHERE name = 'amcheck')";
 const INSTALL_AMCHECK: &str = "CREATE EXTENSION IF NOT EXISTS amcheck SCHEMA pg_catalog";
 const AMCHECK_SCHEMA: &str = "SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'amcheck'";
+/// The functions in an index's expressions may rely on the database's search path.
+const USE_DATABASE_SEARCH_PATH: &str = r#"SELECT set_config('search_path', coalesce(min(substr(setting, 13)), '"$user", public'), false)
+    FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) AS setting
+    WHERE setrole = 0 AND datname = current_database() AND setting LIKE 'search_path=%'"#;
 const LIST_INDEXES: &str = "SELECT c.oid, c.oid::regclass::text FROM pg_class c JOIN pg_index i ON indexrelid = c.oid \
                             JOIN pg_am a ON a.oid = relam JOIN pg_class t ON t.oid = indrelid \
                             WHERE amname = 'btree' AND c.relkind = 'i' AND c.relpersistence <> 't' \
@@ -122,7 +126,9 @@ impl Rehearsal<'_> {
             session.batch("SET default_transaction_read_only = off").await?;
             session.batch(INSTALL_AMCHECK).await?;
             let schema: String = session.row(AMCHECK_SCHEMA, &[]).await?.get(0);
-            for index in session.rows(LIST_INDEXES, &[]).await? {
+            let indexes = session.rows(LIST_INDEXES, &[]).await?;
+            session.batch(USE_DATABASE_SEARCH_PATH).await?;
+            for index in indexes {
                 let (oid, name): (u32, &str) = (index.get(0), index.get(1));
                 let checked = session.batch(&format!("SELECT {schema}.bt_index_check('{oid}'::regclass, true)")).await;
                 checked.map_err(|error| failed(format!("{name} in {database}: {}", Fault::from(error).message)))?;

@@ -177,8 +177,6 @@ pub async fn inspect(
 
 /// Also returns the libraries that the database's functions are in.
 async fn read_catalog(session: &PgSession) -> Result<(DatabaseFindings, Vec<String>), PgError> {
-    // The database's owner could otherwise make this superuser session call the owner's functions.
-    session.batch("SET search_path = pg_catalog").await?;
     let contents = session.row(CONTENTS_QUERY, &[]).await?;
     let mut collations = session.rows(COLLATIONS_QUERY, &[]).await?;
     if session.is_version_at_least(RECORDS_DEFAULT_COLLATION) {
