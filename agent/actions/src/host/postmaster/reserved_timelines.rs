@@ -22,6 +22,8 @@ impl LocalPgServer {
 
     /// Makes the next promotion start a timeline after `last`.
     pub fn reserve_timelines(&self, control: &PgControlData, last: u32) -> Result<(), Fault> {
+        // A promotion takes the first free number, although the archive may have every one up to the newest.
+        let last = last.max(self.newest_timeline());
         for timeline in (self.timeline(control) + 1..=last).filter(|timeline| !self.history_file(*timeline).exists()) {
             // Archive the file too, because a restore looks for the latest timeline only up to the first gap.
             self.write_file(&self.history_file(timeline), PLACEHOLDER.as_bytes(), 0o600)

@@ -287,6 +287,31 @@ mod long {
     }
 
     #[test]
+    fn promotion_skips_the_timelines_of_an_earlier_cluster() {
+        let archive = Archive::new(Tool::Copy).expect("an archive");
+        let mut options = HealingOptions { sites: vec!["east"; 2], ..archive.options() };
+        options.server_settings += &format!("\nrestore_command = '{}'", archive.restore_command());
+        with_group(&options, |group| {
+            // What the cluster before a pg_upgrade has left after two switchovers.
+            let second = "1\t0/1000100\tno recovery target specified\n";
+            let third = format!("{second}\n2\t0/1000200\tno recovery target specified\n");
+            fs::write(archive.directory.path().join("00000002.history"), second)?;
+            fs::write(archive.directory.path().join("00000003.history"), third)?;
+            group.servers[1].run_init_script("stop")?;
+            group.wait_until_healthy()?;
+
+            archive.power_off(group, 0)?;
+            ensure!(group.wait_for_writer()? == 1);
+            switch_wal(group, 1)?;
+            poll_until(RECOVERY_TIMEOUT, "an archived segment of the new timeline", || {
+                let last = group.query(1, "SELECT last_archived_wal FROM pg_stat_archiver")?;
+                ensure!(last.starts_with("00000004") && last.len() == 24, "{last}");
+                Ok(())
+            })
+        });
+    }
+
+    #[test]
     fn failing_archiver_raises_alert_until_it_works() {
         let archive = Archive::new(Tool::Copy).expect("an archive");
         with_group(&archive.options(), |group| {

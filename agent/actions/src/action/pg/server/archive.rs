@@ -14,9 +14,10 @@ use crate::{
 /// Maximum interval between polls of the archiver.
 const ARCHIVER_POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
-/// Returns the oldest file that is overdue, and whether the last attempt failed. A failure counts after 15 s, because
-/// the archiver retries, and a hung or slow command after 5 minutes.
-const OVERDUE_QUERY: &str = "SELECT min(name), bool_or(has_failed) FROM pg_ls_archive_statusdir(),
+/// Returns the first file that is overdue, in the archiver's order, and whether the last attempt failed. A failure counts
+/// after 15 s, because the archiver retries, and a hung or slow command after 5 minutes.
+const OVERDUE_QUERY: &str = "SELECT coalesce(min(name) FILTER (WHERE name LIKE '%.history.ready'), min(name)),
+    bool_or(has_failed) FROM pg_ls_archive_statusdir(),
     (SELECT coalesce(last_failed_time > coalesce(last_archived_time, '-infinity'), false) AS has_failed
         FROM pg_stat_archiver) AS archiver
     WHERE name LIKE '%.ready' AND modification < now() - CASE WHEN has_failed THEN interval '15 s' ELSE '5 min' END";
