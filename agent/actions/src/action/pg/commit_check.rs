@@ -5,11 +5,12 @@
 use std::{net::SocketAddr, time::Duration};
 
 use baton_model::{action::pg::PgServer, outcome::Fault, replication::CommitQuorum};
+use tokio::time::Instant;
 
 use super::{
     heartbeat::commit_heartbeat,
     replica::quorum::read_setting,
-    server::{find_and_inspect, open_session, reserved_session::SessionReservation},
+    server::{FALLBACK_DATABASE, find_and_inspect, open_session, reserved_session::SessionReservation},
 };
 use crate::{
     host::{postgres::PgSession, postmaster::LocalPgServer},
@@ -20,11 +21,14 @@ const LIST_FLUSHED: &str = "SELECT application_name, sync_priority > 0 FROM pg_s
     WHERE flush_lsn BETWEEN $1::text::pg_lsn AND pg_current_wal_flush_lsn()";
 const LIST_ADDRESSES: &str = "SELECT DISTINCT client_addr, current_setting('port')::int FROM pg_stat_replication \
     WHERE sync_priority > 0 AND client_addr IS NOT NULL ORDER BY 1";
+const FALLBACK_SESSION_TIME: Duration = Duration::from_secs(2);
 
 /// A session for test commits.
 pub struct CommitTester {
     server: LocalPgServer,
     session: PgSession,
+    /// A session in the fallback database must not stay open.
+    close_at: Option<Instant>,
 }
 
 impl CommitTester {
@@ -34,7 +38,9 @@ impl CommitTester {
         let context = runner.context(timeout);
         let (server, status) = find_and_inspect(server, &context).await?;
         let session = open_session(&server, &status, &context).await?;
-        Ok(Self { server, session })
+        let is_fallback: bool =
+            session.row("SELECT current_database()::text = $1", &[&FALLBACK_DATABASE]).await?.get(0);
+        Ok(Self { server, session, close_at: is_fallback.then(|| Instant::now() + FALLBACK_SESSION_TIME) })
     }
 
     /// Lets the agent's other work use this session whenever the server has no free connection slot.
@@ -43,11 +49,12 @@ impl CommitTester {
     }
 
     /// Makes the session usable for another `timeout`. Returns `false` if it must be closed instead, because the server
-    /// is no running primary: a smart shutdown waits for every session.
+    /// is no running primary (a smart shutdown waits for every session), or it is in the fallback database.
     pub async fn renew(&mut self, runner: &ActionRunner, timeout: Duration) -> Result<bool, Fault> {
         let context = runner.context(timeout);
         self.session.replace_limits(context.limits().clone());
-        Ok(self.server.inspect(context.lookup_timeout()).await?.accepts_writes())
+        let is_due = self.close_at.is_some_and(|at| Instant::now() >= at);
+        Ok(!is_due && self.server.inspect(context.lookup_timeout()).await?.accepts_writes())
     }
 
     /// Returns the LSN of a new commit that is on the primary's disk.

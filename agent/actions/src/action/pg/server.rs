@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::{
     action::ActionContext,
     host::{
-        postgres::{PgSession, PgSocketLogin},
+        postgres::PgSession,
         postmaster::{LocalPgServer, LocalPgServerStatus, Lsn},
     },
 };
@@ -39,6 +39,8 @@ pub mod wal_reader;
 
 /// Maximum interval between polls.
 pub const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
+/// `CREATE DATABASE` waits at most five seconds for the sessions in this database to end.
+pub const FALLBACK_DATABASE: &str = "template1";
 
 /// A running server and a session with it.
 pub struct ConnectedServer<'a> {
@@ -95,18 +97,19 @@ pub async fn open_session(
             let message = format!("all connection slots of {} are in use. {}", server.name, obstacles::SLOTS_REMEDY);
             Fault::new(btn::PG_OUT_OF_RESOURCES, message, "")
         }),
-        Err(error) if error.is_system_failure_at_login() && fails_in_other_database(&socket, context).await => {
-            let message = format!("every login fails: {error}");
-            Err(Fault::new(btn::PG_LOGINS_FAIL, message, "Correct that and restart the server, or fail over."))
+        // Damage to the agent's database alone does not concern the clients, and must not keep Baton from serving them.
+        Err(error) if error.is_system_failure_at_login() => {
+            let fallback = PgSession::open_local_database(&socket, FALLBACK_DATABASE, context.limits()).await;
+            fallback.map_err(|other| match other.is_system_failure_at_login() {
+                true => {
+                    let message = format!("every login fails: {error}");
+                    Fault::new(btn::PG_LOGINS_FAIL, message, "Correct that and restart the server, or fail over.")
+                }
+                false => Fault::new(btn::PG_LOCAL_CONNECTION, error.to_string(), remedy),
+            })
         }
         Err(error) => Err(Fault::new(btn::PG_LOCAL_CONNECTION, error.to_string(), remedy)),
     }
-}
-
-/// Damage to the agent's database alone does not concern the clients.
-async fn fails_in_other_database(socket: &PgSocketLogin, context: &ActionContext) -> bool {
-    let opened = PgSession::open_local_database(socket, "template1", context.limits()).await;
-    opened.is_err_and(|error| error.is_system_failure_at_login())
 }
 
 /// Builds the result data for a server whose WAL ends at the LSN `end`. A later promotion step uses this data to check

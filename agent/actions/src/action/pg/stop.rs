@@ -406,11 +406,16 @@ pub(super) async fn stop_standby(
         None => status.processes.iter().try_for_each(|left| server.signal_process(left, Signal::KILL))?,
     }
     let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
+    let mut sessions = SessionExitTracker::new(Instant::now());
     while !status.processes.is_empty() {
         if !wait_for_exit_or_poll(&status, &mut backoff, context).await {
             return Err(state_timeout_failure(server, &status));
         }
         status = server.inspect(context.lookup_timeout()).await?;
+        if let Some(session) = sessions.find_stuck(&status.processes, Instant::now()) {
+            context.output().line(format!("killing {}: {session}", server.name));
+            kill_processes(server, &status)?;
+        }
     }
     Ok(status)
 }

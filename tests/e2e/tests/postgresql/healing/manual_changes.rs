@@ -172,6 +172,37 @@ mod long {
     }
 
     #[test]
+    fn standby_whose_replay_blocks_remote_apply_leaves_the_set() {
+        let server_settings = "max_standby_streaming_delay = -1\nsynchronous_commit = remote_apply".to_owned();
+        with_group(&HealingOptions { server_settings, ..HealingOptions::pair() }, |group| {
+            group.sql(0, "CREATE TABLE report ()")?;
+            let report = group.runtime.block_on(group.servers[1].client())?;
+            group.runtime.block_on(report.batch_execute("BEGIN; SELECT FROM report"))?;
+            group.sql(0, "SET synchronous_commit = local; ALTER TABLE report ADD total int")?;
+            wait_for_standby_names(group, "")?;
+            ensure!(group.wait_for_writer()? == 0);
+
+            group.runtime.block_on(report.batch_execute("COMMIT"))?;
+            ensure!(group.wait_until_healthy()? == 0);
+            Ok(())
+        });
+    }
+
+    #[test]
+    fn agent_calls_no_function_outside_the_catalog() {
+        with_group(&HealingOptions::pair(), |group| {
+            // The agent lists such settings with `unnest`. For them, the new function is the closer match.
+            group.sql(0, "ALTER DATABASE postgres SET work_mem = '8MB'")?;
+            group.sql(0, "CREATE SEQUENCE calls")?;
+            group.sql(0, "CREATE FUNCTION unnest(text[]) RETURNS text RETURN nextval('calls')::text")?;
+
+            group.run("switchover", &["--to", "a2"])?;
+            ensure!(group.wait_until_healthy()? == 1 && group.query(1, "SELECT is_called FROM calls")? == "false");
+            Ok(())
+        });
+    }
+
+    #[test]
     fn standby_that_cannot_reload_leaves_the_set() {
         with_group(&HealingOptions::default(), |group| {
             break_configuration(group, 2)?;

@@ -154,7 +154,8 @@ pub struct WalSenderState {
     pub sync: String,
     pub flushed: Lsn,
     pub replayed: Lsn,
-    /// Whether it has been sent WAL, and has confirmed none for [`SENDER_STALL_TIMEOUT`].
+    /// Whether it has been sent WAL, and has confirmed none for [`SENDER_STALL_TIMEOUT`]. With `remote_apply`, only its
+    /// replay confirms WAL.
     pub is_stalled: bool,
 }
 
@@ -165,10 +166,15 @@ pub fn is_name_shared(name: &str, senders: &[WalSenderState]) -> bool {
     senders.iter().filter(|sender| sender.name.eq_ignore_ascii_case(name) && sender.flushed > Lsn(0)).count() > 1
 }
 
+/// The last columns identify a wait for a flush and for replay, and say whether a commit needs that replay.
 const WAL_SENDERS_QUERY: &str =
     "SELECT application_name, coalesce(host(client_addr), 'socket'), coalesce(state, ''), coalesce(sync_state, ''),
     coalesce(flush_lsn, '0/0')::text, coalesce(replay_lsn, '0/0')::text,
-    CASE WHEN sent_lsn > flush_lsn THEN concat_ws(' ', pid, backend_start, flush_lsn) END
+    CASE WHEN sent_lsn > flush_lsn THEN concat_ws(' ', pid, backend_start, flush_lsn) END,
+    CASE WHEN flush_lsn > replay_lsn THEN concat_ws(' ', pid, backend_start, 'replay', replay_lsn) END,
+    coalesce(sync_priority > 0, false) AND (current_setting('synchronous_commit') = 'remote_apply'
+        OR EXISTS (SELECT FROM pg_db_role_setting WHERE setconfig::text ILIKE '%synchronous_commit=remote_apply%'))
+        AND EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep')
     FROM pg_stat_replication ORDER BY 1, 2";
 
 /// PostgreSQL itself waits for `wal_sender_timeout`, which is a minute by default.
@@ -181,9 +187,14 @@ pub async fn read_wal_senders(session: &PgSession) -> Result<Vec<WalSenderState>
     let rows = session.rows(WAL_SENDERS_QUERY, &[]).await?;
     let mut servers = UNCONFIRMED_SINCE.lock().unwrap_or_else(PoisonError::into_inner);
     let since = servers.entry(session.label().to_owned()).or_default();
-    let waiting = rows.iter().filter_map(|row| row.get::<_, Option<&str>>(6));
+    let waiting = rows.iter().flat_map(|row| {
+        // The wait for replay lasts beyond the release of the commits. Otherwise the standby would block them again.
+        let replay = row.get::<_, Option<&str>>(7).filter(|key| row.get::<_, bool>(8) || since.contains_key(*key));
+        row.get::<_, Option<&str>>(6).into_iter().chain(replay)
+    });
     *since = waiting.map(|key| (key.to_owned(), since.get(key).copied().unwrap_or_else(Instant::now))).collect();
 
+    let is_overdue = |key: &str| since.get(key).is_some_and(|since| since.elapsed() >= SENDER_STALL_TIMEOUT);
     let standby = |row: &tokio_postgres::Row| WalSenderState {
         name: row.get(0),
         address: row.get(1),
@@ -191,7 +202,7 @@ pub async fn read_wal_senders(session: &PgSession) -> Result<Vec<WalSenderState>
         sync: row.get(3),
         flushed: row.get::<_, String>(4).parse().unwrap_or_default(),
         replayed: row.get::<_, String>(5).parse().unwrap_or_default(),
-        is_stalled: row.get::<_, Option<&str>>(6).is_some_and(|key| since[key].elapsed() >= SENDER_STALL_TIMEOUT),
+        is_stalled: [6, 7].into_iter().any(|column| row.get::<usize, Option<&str>>(column).is_some_and(is_overdue)),
     };
     Ok(rows.iter().map(standby).collect())
 }
