@@ -152,6 +152,34 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn clients_keep_writing_while_init_waits_for_transaction() {
+        let fixture = SlonyFixture::start().await;
+        let a = &fixture.a;
+        let (holder, client) = (a.client("fdb").await, a.client("fdb").await);
+        holder.batch_execute("BEGIN; INSERT INTO session (note) VALUES ('a batch job')").await.expect("a transaction");
+
+        let clients = async {
+            // Queue behind slonik's lock request. On a slow machine, the action sees the transaction and makes none.
+            let is_blocked =
+                "SELECT EXISTS (SELECT 1 FROM pg_locks WHERE relation = 'session'::regclass AND NOT granted)
+                OR EXISTS (SELECT 1 FROM pg_stat_activity WHERE xact_start < now() - interval '10 seconds')";
+            while !client.query_one(is_blocked, &[]).await.expect("a row").get::<_, bool>(0) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            let insert = "SET lock_timeout = '15s'; INSERT INTO session (note) VALUES ('a client')";
+            let written = client.batch_execute(insert).await;
+            holder.batch_execute("COMMIT").await.expect("ended");
+            written
+        };
+        let init = json!({ "origin": a.server(), "primary": "A" });
+        let (initialized, written) = tokio::join!(fixture.act("slony.init", init.clone()), clients);
+
+        written.expect("the client does not wait for the open transaction");
+        initialized.expect("the action continues after the commit");
+        fixture.assert_unchanged("slony.init", init).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn blocked_slony_schema_drop_reports_blocking_session() {
         let fixture = SlonyFixture::replicated().await;
         let b = &fixture.b;

@@ -324,7 +324,7 @@ params! {
 
 params! {
     /// Subscribes the second node, and waits until the initial copy is complete. **This replaces the subscriber's data
-    /// with the origin's.**
+    /// with the origin's.** Slony does not replicate large objects, so `pg_restore` copies them once.
     ///
     /// - Registers: `saved_to`.
     ///

@@ -1,9 +1,9 @@
-//! Finds the sessions whose locks would block MOVE SET.
+//! Finds the sessions whose locks would block SET ADD TABLE or MOVE SET.
 //!
 //! The subscriber's slon applies MOVE SET after the old origin has committed it, and without a lock timeout. While it
 //! waits, neither node accepts writes. Applying a SYNC needs none of these locks, so replication looks healthy.
 
-use baton_model::outcome::Fault;
+use baton_model::{outcome::Fault, time::TimeSpan};
 
 use super::{catalogue::activity_view, coverage::abbreviate, node::SlonyNode, state::SET_ID};
 use crate::host::postgres::PgSession;
@@ -40,7 +40,31 @@ pub(super) async fn find_blockers(
                        AND ({readers_block} OR mode NOT IN ('AccessShareLock', 'RowShareLock'))))
           ORDER BY pid"
     );
-    let rows = session.rows(&sql, &[]).await?;
+    describe_sessions(session, node, &sql).await
+}
+
+/// Describes each session that has a lock on an application's table, in a transaction of at least `age`.
+pub(super) async fn find_long_transactions(
+    session: &PgSession,
+    node: &SlonyNode,
+    tables: &[String],
+    age: TimeSpan,
+) -> Result<Vec<String>, Fault> {
+    let oids = session.row("SELECT $1::text[]::regclass[]::oid[]::text", &[&tables]).await?;
+    let oids: String = oids.get(0);
+    let (activity, age_ms) = (activity_view(session), age.as_millis());
+    let sql = format!(
+        "SELECT pid, coalesce(usename::text, '-'), coalesce(nullif(application_name, ''), '-') FROM {activity}
+          WHERE datname = current_database() AND query NOT LIKE 'autovacuum:%'
+            AND xact_start <= now() - interval '{age_ms} milliseconds'
+            AND pid IN (SELECT l.pid FROM pg_locks l WHERE granted AND relation = ANY ('{oids}'::oid[]))
+          ORDER BY pid"
+    );
+    describe_sessions(session, node, &sql).await
+}
+
+async fn describe_sessions(session: &PgSession, node: &SlonyNode, sql: &str) -> Result<Vec<String>, Fault> {
+    let rows = session.rows(sql, &[]).await?;
 
     let descriptions = rows.iter().map(|row| {
         let (pid, user, application): (i32, String, String) = (row.get(0), row.get(1), row.get(2));

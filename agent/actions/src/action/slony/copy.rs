@@ -224,10 +224,37 @@ impl HostAction for SlonyCopyParams {
     }
 }
 
+/// Replaces the large objects of `to` with those of `from`. The caller must have backed up `to`.
+pub(super) async fn replace_large_objects(
+    (from, source): (&SlonyNode, &PgSession),
+    (to, target): (&SlonyNode, &PgSession),
+    context: &ActionContext,
+) -> Result<(), ActionFailure> {
+    // Each deletion takes a lock, so a single transaction could fill the lock table.
+    let unlink = "SELECT lo_unlink(oid) FROM (SELECT oid FROM pg_largeobject_metadata LIMIT 500) AS batch";
+    while !target.rows(unlink, &[]).await.map_err(Fault::from)?.is_empty() {}
+    if !lacks_large_objects(source, target).await? {
+        return Ok(());
+    }
+
+    context.progress(format!("{to}: copying large objects"), None);
+    let file = dump_file(from, context)?;
+    let (path, from_conninfo, to_conninfo) = (path_string(&file)?, from.conninfo(), to.conninfo());
+    let arguments = ["-Fc", "--no-password", "--data-only", "--blobs", "-N", "*", "-f", &path, &from_conninfo];
+    run_pg_tool("pg_dump", &arguments, from, context).await?;
+    let arguments = ["-d", &to_conninfo, "--no-password", "--exit-on-error", &path];
+    run_pg_tool("pg_restore", &arguments, to, context).await?;
+    Ok(fs::remove_file(&file).map_err(|error| file_error(&file, &error))?)
+}
+
+fn dump_file(from: &SlonyNode, context: &ActionContext) -> Result<PathBuf, Fault> {
+    let dry_run_fault = || Fault::new(btn::DUMP_FILE_IO, "internal error: pg_dump was requested during a dry run", "");
+    Ok(context.directory().ok_or_else(dry_run_fault)?.join(format!("copy-{}.dump", from.database)))
+}
+
 /// Dumps a database into a file in the task's directory that only the agent can read. Returns the file and its digest.
 async fn dump(from: &SlonyNode, context: &ActionContext) -> Result<(PathBuf, String), ActionFailure> {
-    let dry_run_fault = || Fault::new(btn::DUMP_FILE_IO, "internal error: pg_dump was requested during a dry run", "");
-    let file = context.directory().ok_or_else(dry_run_fault)?.join(format!("copy-{}.dump", from.database));
+    let file = dump_file(from, context)?;
     context.progress(format!("{from}: pg_dump"), None);
     // Pass the database to `pg_dump` as the last argument, because versions before 9.3 have no `--dbname` option.
     let (schema, path, conninfo) = (from.schema(), path_string(&file)?, from.conninfo());
@@ -306,7 +333,7 @@ pub(super) async fn run_pg_tool(
 
 fn tool_failure(program: &str, node: &SlonyNode, ended: &ProgramOutput, context: &ActionContext) -> Fault {
     let (exit_status, last_output) = (ended.format_status(), ended.last_line_suffix(context));
-    let message = format!("{node}: {program} failed with {exit_status} and left the database unchanged{last_output}");
+    let message = format!("{node}: {program} failed with {exit_status}{last_output}");
     Fault::new(btn::DUMP_PROGRAM_FAILED, message, "Fix the reported problem, then retry.")
 }
 

@@ -23,7 +23,11 @@ use crate::{
 };
 
 use super::{
-    advance, canary, check_origin_is_primary, combine_observations, join, join_summaries,
+    advance,
+    blockers::find_long_transactions,
+    canary, check_origin_is_primary, combine_observations,
+    coverage::abbreviate,
+    join, join_summaries,
     node::SlonyNode,
     removal::drop_schema,
     slonik::SlonikScript,
@@ -34,6 +38,9 @@ use super::{
 };
 
 const INIT_TIMEOUT: Duration = Duration::from_secs(120);
+/// Adding a table to the set locks it, and the primary's clients queue behind that lock request.
+pub(super) const LOCK_TIMEOUT: TimeSpan = TimeSpan::from_secs(5);
+const BLOCKER_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The origin's node id in a new cluster.
 pub(super) const ORIGIN_NODE_ID: i64 = 1;
 
@@ -184,22 +191,7 @@ impl HostAction for SlonyInitParams {
         let mut data = serde_json::Map::new();
         let mut changed = false;
         for node in &nodes {
-            let (session, view) = connect_and_read_status(node, context).await?;
-            match SlonyInitProgress::detect(&session, node, view.as_ref(), self).await? {
-                SlonyInitProgress::Done => {}
-                progress => {
-                    if matches!(progress, SlonyInitProgress::Interrupted) {
-                        drop_leftover(&session, node, context).await?;
-                    }
-                    advance::delete_recorded_targets(&session, None).await?;
-                    canary::create(&session).await?;
-                    let candidates = TablesAndSequencesToReplicate::read(&session, node).await?;
-                    build_init_script(node, &candidates, &self.set_comment)?
-                        .run(&format!("{node}: init"), INIT_TIMEOUT, context)
-                        .await?;
-                    changed = true;
-                }
-            }
+            changed |= initialize(self, node, context).await?;
             if let Some(other) = &self.subscriber {
                 let other = SlonyNode::of(other, &node.database, &self.cluster, context).await?;
                 changed |= join::join(node, &other, false, context).await?.1;
@@ -232,6 +224,48 @@ impl HostAction for SlonyInitParams {
             parts.push((node.label(), text));
         }
         Ok(ActionSuccess::changed_if(changed, join_summaries(&parts), data.into()))
+    }
+}
+
+/// Creates the cluster and its set in one database, and returns whether that was needed. Waits for long transactions
+/// without requesting a lock, so that the primary's clients can keep working.
+async fn initialize(params: &SlonyInitParams, node: &SlonyNode, context: &ActionContext) -> Result<bool, Fault> {
+    let wait = context.limits().at_most(INIT_TIMEOUT);
+    loop {
+        let (session, view) = connect_and_read_status(node, context).await?;
+        let progress = SlonyInitProgress::detect(&session, node, view.as_ref(), params).await?;
+        if matches!(progress, SlonyInitProgress::Done) {
+            return Ok(false);
+        }
+
+        canary::create(&session).await?;
+        let candidates = TablesAndSequencesToReplicate::read(&session, node).await?;
+        loop {
+            let blockers = find_long_transactions(&session, node, &candidates.tables, LOCK_TIMEOUT).await?;
+            if blockers.is_empty() {
+                break;
+            }
+            let message = format!("Slony's initialization is blocked by the transaction of {}", abbreviate(&blockers));
+            context.progress(message.clone(), None);
+            if !wait.sleep(BLOCKER_POLL_INTERVAL).await {
+                let remedy = "Wait for that session, or end it with pg_terminate_backend(PID), then retry.";
+                return Err(Fault::new(btn::SLONY_INIT_BLOCKED, message, remedy));
+            }
+        }
+
+        if matches!(progress, SlonyInitProgress::Interrupted) {
+            drop_leftover(&session, node, context).await?;
+        }
+        advance::delete_recorded_targets(&session, None).await?;
+        let mut script = build_init_script(node, &candidates, &params.set_comment)?;
+        script.lock_timeout = session.supports_lock_timeout().then(|| LOCK_TIMEOUT.to_std());
+        let started = tokio::time::Instant::now();
+        let Err(fault) = script.run(&format!("{node}: init"), INIT_TIMEOUT, context).await else { return Ok(true) };
+
+        // Slonik's exit status does not identify a lock timeout, but a quicker failure has another cause.
+        if started.elapsed() < LOCK_TIMEOUT.to_std() || !wait.sleep(BLOCKER_POLL_INTERVAL).await {
+            return Err(fault);
+        }
     }
 }
 

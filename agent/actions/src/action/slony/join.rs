@@ -9,7 +9,6 @@ use async_trait::async_trait;
 use baton_model::{
     action::slony::SlonyJoinParams,
     outcome::{DryRunObservation, Fault},
-    time::TimeSpan,
 };
 use serde_json::json;
 
@@ -17,7 +16,7 @@ use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql
 
 use super::{
     advance, canary, check_origin_is_primary, combine_observations,
-    init::{TablesAndSequencesToReplicate, drop_leftover},
+    init::{LOCK_TIMEOUT, TablesAndSequencesToReplicate, drop_leftover},
     join_summaries,
     node::SlonyNode,
     node_pairs,
@@ -26,8 +25,6 @@ use super::{
 };
 
 const JOIN_TIMEOUT: Duration = Duration::from_secs(90);
-/// Adding a table to the set locks it, and the primary's clients queue behind that lock request.
-const LOCK_TIMEOUT: TimeSpan = TimeSpan::from_secs(5);
 
 /// The work needed to join a node.
 pub(super) enum SlonyJoinPlan {

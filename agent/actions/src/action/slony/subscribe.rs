@@ -23,7 +23,9 @@ use super::{
     catch_up::SlonyNodePair,
     check_origin_is_primary,
     columns::check_columns_match,
-    combine_observations, join_summaries,
+    combine_observations,
+    copy::replace_large_objects,
+    join_summaries,
     node::SlonyNode,
     node_pairs,
     slonik::SlonikScript,
@@ -148,6 +150,8 @@ impl HostAction for SlonySubscribeParams {
                     Some(backup::save(other, &[], context).await?)
                 }
             };
+            // Slony omits large objects. Copy them first, because a retry skips a database that is subscribed.
+            replace_large_objects((origin, &session), (other, &other_session), context).await?;
             let mut script = SlonikScript::new(&[(from, origin), (to, other)]);
             script.add_statement(format!(
                 "subscribe set (id = {SET_ID}, provider = {from}, receiver = {to}, forward = yes);"

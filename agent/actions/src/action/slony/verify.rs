@@ -260,7 +260,10 @@ async fn check_event_backlog(
     verification.check(
         events <= LAG_EVENTS_MAX,
         format!("{node}: {events} events are not confirmed yet"),
-        format!("{node}: {events} events are still unconfirmed after {LAG_TIMEOUT:?}"),
+        format!(
+            "{node}: {events} events are still unconfirmed after {LAG_TIMEOUT:?} (check slon's log on both nodes, and \
+             that the .pgpass file of the user that runs slon has the current password for both servers)"
+        ),
     );
     Ok(())
 }

@@ -202,6 +202,13 @@ async fn unhealthy_standby_is_reported_and_not_promoted() {
         fault.repair(&lab).await;
     }
     lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+
+    lab.sql(STANDBY, "select lo_from_bytea(5001, 'outdated')").await;
+    lab.sql(PRIMARY, "select lo_from_bytea(5000, 'a report')").await;
+    lab.wait_for_standby(PROVIDER, "b", "not_ready", "large objects");
+    lab.run(&["run", PROVIDER, "rejoin", "-i", "member=b"]);
+    assert_eq!(lab.count(STANDBY, "pg_largeobject_metadata where lo_get(oid) = 'a report'").await, 1);
+    lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
     lab.assert_serves(PRIMARY).await;
 }
 
