@@ -41,11 +41,15 @@ impl SelfTestHostContext {
         let connections: BTreeMap<String, Result<Value, ExpressionError>> =
             group.connections.iter().map(|(name, connection)| (name.clone(), filled(connection))).collect();
         let queries_databases = checklist.databases.iter().any(|role| roles.contains(role));
+        // The applications' logins need none of Baton's permissions, and repeating a wrong password could lock them.
+        let mut logins = BTreeSet::new();
+        collect_strings(group.vars.get("login_connections"), &mut logins);
         let of_kind = |kind: DatabaseKind| -> Value {
             let is_of = |name: &&String| {
                 DatabaseKind::from_name(group.connections[*name]["kind"].as_str().unwrap_or_default()) == kind
             };
-            group.connections.keys().filter(|_| queries_databases).filter(is_of).map(String::as_str).collect()
+            let names = group.connections.keys().filter(|name| queries_databases && !logins.contains(*name));
+            names.filter(is_of).map(String::as_str).collect()
         };
         let lists = [("sqlservers", of_kind(DatabaseKind::Sqlserver)), ("postgres", of_kind(DatabaseKind::Postgres))];
         let mut services = BTreeSet::new();

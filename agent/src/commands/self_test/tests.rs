@@ -65,6 +65,20 @@ fn shipped_self_test_checklists_contain_only_read_only_actions() {
 }
 
 #[test]
+fn self_test_omits_connections_of_application_logins() {
+    let mut group = groups("avaya-pom").remove(0);
+    group.connections.insert("app".to_owned(), serde_json::json!({ "kind": "sqlserver" }));
+    group.vars.insert("login_connections".to_owned(), serde_json::json!(["app"]));
+    let checklist = SelfTestChecklist::for_product("avaya-pom").expect("a checklist for the product");
+    let check = checklist.questions.iter().find(|check| check.name == "instance").expect("the check of permissions");
+
+    let contexts = group.all_hosts().map(|host| SelfTestHostContext::new(&group, host, &checklist));
+    let scopes: Vec<_> = contexts.flat_map(|context| context.item_scopes(check).expect("connections")).collect();
+
+    assert!(!scopes.is_empty() && scopes.iter().all(|scope| scope["item"] != "app"));
+}
+
+#[test]
 fn windows_checklist_has_no_linux_paths() {
     let questions =
         SelfTestChecklist::for_system("persistent-chat", "windows").expect("a checklist for the product").questions;
