@@ -1,14 +1,14 @@
 //! Builds the periodic queries for each host of a group: status queries (samples) and configuration drift checks. Also
 //! selects the hosts for a data-loss estimate. No I/O.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, net::IpAddr};
 
 use baton_model::{
-    action::{Action, ActionSpec, Capability},
+    action::{Action, ActionSpec, Capability, virtual_ip::CidrAddress},
     data_loss::FailoverHosts,
     database::{SampledDatabase, output_scope},
     expression::{Expression, ExpressionError, ExpressionScope, render},
-    group::{Group, HostSampleDefinition},
+    group::{ComponentProbe, Group, HostSampleDefinition},
     ids::{HostName, MemberName, SampleName},
     outcome::Fault,
     parse::format_names,
@@ -18,7 +18,7 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use crate::{GroupPlanningState, bind::render_expectations, scope};
+use crate::{GroupPlanningState, assign::resolve_probe, bind::render_expectations, scope};
 
 /// A periodic status query for one host. All of its parameters except secrets are already resolved.
 #[derive(Debug, Clone)]
@@ -42,6 +42,8 @@ pub struct ReplicationStatusQuery {
     pub member: MemberName,
     /// Whether Baton records this member as the group's primary.
     pub of_primary: bool,
+    /// The address at which clients connect to this server while it is the primary.
+    pub virtual_ip: Option<IpAddr>,
 }
 
 impl HostStatusQuery {
@@ -124,12 +126,29 @@ fn build_queries(
                     databases: expected_databases(group, sample),
                     member: member.clone(),
                     of_primary: *member == group_state.primary,
+                    virtual_ip: find_virtual_ip(group, host, &scope),
                 });
             let (sample, host, every) = (name.clone(), host.clone(), sample.every);
             queries.push(HostStatusQuery { sample, host, every, action, role: role.clone(), replication });
         }
     }
     queries
+}
+
+/// Returns the host's virtual IP, unless the host's probes show that a proxy serves it.
+fn find_virtual_ip(group: &Group, host: &HostName, scope: &ExpressionScope) -> Option<IpAddr> {
+    let probes = |kind: &'static str| {
+        let of_kind = group.components.values().filter(move |own| own.probe.get(kind).is_some());
+        let on_host = of_kind.filter(move |own| group.hosts_with_role(&own.on).contains(&host));
+        on_host.filter_map(move |own| resolve_probe(group, own, scope).ok())
+    };
+    let ComponentProbe::VirtualIp(probe) = probes("virtual_ip").next()? else { return None };
+    let ip = CidrAddress::ip_of(&probe.address)?;
+
+    let is_at_ip =
+        |own: ComponentProbe| matches!(own, ComponentProbe::Tcp(tcp) if CidrAddress::ip_of(&tcp.host) == Some(ip));
+    let has_proxy = probes("pgbouncer").next().is_some() || probes("tcp").any(is_at_ip);
+    (!has_proxy).then_some(ip)
 }
 
 /// Resolves the action and parameters of a sample (periodic status query) for the host in `scope`.

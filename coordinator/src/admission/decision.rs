@@ -314,7 +314,7 @@ fn missing_proof_refusal(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'
     Some(Fault::new(
         btn::STANDBY_NOT_READY,
         format!("{member} is not ready to become primary of {}: {reason}.", plan.group),
-        format!("Nothing was stopped. Bring the missing host back{alternative}."),
+        format!("Nothing was stopped. Bring the missing server back{alternative}."),
     ))
 }
 

@@ -23,10 +23,14 @@ pub fn latest_replicas(samples: &GroupSamples) -> BTreeMap<HostName, ReplicaStat
 /// Whether the host replicates directly from the primary, as far as the log and the primary's last sample show.
 pub fn is_direct_standby(group: &Group, host: &HostName, samples: &GroupSamples) -> bool {
     let primary = group.definition.replication.as_ref().and_then(|rule| rule.hosts.get(&group.primary));
-    let as_primary = samples.values().filter_map(|hosts| hosts.get(primary?).and_then(HostSamples::primary));
-    let mut as_primary = as_primary.filter_map(|sample| ReplicaState::from_result(&sample.data));
+    let mut as_primary = primary.into_iter().flat_map(|primary| last_states_as_primary(primary, samples));
     group.replication.set.standbys.contains_key(host)
         || as_primary.any(|primary| primary.downstreams.contains(host.as_str()))
+}
+
+fn last_states_as_primary(host: &HostName, samples: &GroupSamples) -> impl Iterator<Item = ReplicaState> {
+    let as_primary = samples.values().filter_map(move |hosts| hosts.get(host).and_then(HostSamples::primary));
+    as_primary.filter_map(|sample| ReplicaState::from_result(&sample.data))
 }
 
 /// Returns the reason why `target` must not be promoted automatically.
@@ -56,11 +60,16 @@ pub(super) fn missing_proof(group: &Group, observed: &GroupObservation) -> Optio
         state.is_streaming || is_blocked || state.position.as_ref().is_none_or(|own| set.has_baseline(own))
     };
     let has_quorum = set.is_intersected_by(counted.len());
+    let would_not_start = last_states_as_primary(old, &observed.samples).any(|state| state.would_not_start);
 
     let reason = match set.required_acks {
         _ if has_quorum && counted.iter().any(may_have_baseline) => return None,
         _ if group.replication.is_primary_outdated => {
             return Some(format!("it may lack acknowledged commits, and {old} runs on an old copy of its data"));
+        }
+        // The proof needs a restart, and a server in crash recovery would come back without one.
+        _ if observed.is_connected(old) && would_not_start => {
+            return Some(format!("it may lack acknowledged commits, and the server on {old} would not start again"));
         }
         _ if observed.is_connected(old) => return None,
         _ if has_quorum => "no synchronous standby has replayed its last recorded position",

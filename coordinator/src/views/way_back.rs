@@ -100,7 +100,8 @@ pub fn complete_commands(
 ) {
     let Some(group) = state.groups.get(&view.name) else { return };
     for member in view.members.iter_mut().filter(|member| !member.way_back_moves) {
-        let problem = member.replication.as_ref().and_then(|sampled| sampled.problem).filter(|_| !member.primary);
+        let sampled = member.replication.as_ref().filter(|sampled| !member.primary && !sampled.needs_manual_repair);
+        let problem = sampled.and_then(|sampled| sampled.problem);
         // With managed replication, a rejoin also starts the server, and paused replay has a cheaper remedy.
         let needs_rejoin = match problem {
             Some(Down) => definition.replication.is_some(),

@@ -6,6 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
+    net::IpAddr,
     ops::Deref,
 };
 
@@ -31,7 +32,7 @@ pub use availability_group::AvailabilityGroup;
 pub use expressions::output_scope;
 pub use postgresql::{
     PostgreSql,
-    state::{AsynchronousOverride, PgServerRole, PgServerState, ReplicationSlot, WalSender},
+    state::{AsynchronousOverride, LogicalDecoding, PgServerRole, PgServerState, ReplicationSlot, WalSender},
     stored_proof::{has_stored_proof, void_contradicted_proof, void_proof, voided_proof_time},
 };
 pub use reported::Reported;
@@ -44,6 +45,11 @@ pub trait Database: Debug + Send + Sync {
 
     /// Parses one result. Returns `None` if it contains no status, as happens with an older agent.
     fn read(&self, sample: &ServerSample<'_>) -> Option<ServerReport>;
+
+    /// Returns where the server accepts connections, if the result tells.
+    fn listeners(&self, _data: &Value) -> Option<ServerListeners> {
+        None
+    }
 
     /// Returns why a primary cannot commit, if this failure of the status query shows that.
     fn commit_obstacle_in(&self, _failure: &Fault) -> Option<String> {
@@ -141,6 +147,8 @@ pub struct ServerReport {
     pub asynchronous_fallback: Option<String>,
     /// This standby could not serve after its promotion, however well it replicates.
     pub cannot_take_over: Option<String>,
+    /// How to replicate the objects that this standby lacks, if a rejoin would not copy them.
+    pub missing_objects_remedy: Option<String>,
     /// Describes a database that works on the primary, but would not on this standby. That prevents no failover.
     pub unusable_database: Option<String>,
     /// The server could not serve as a standby after a switchover.
@@ -151,6 +159,24 @@ pub struct ServerReport {
     pub archive_failure: Option<String>,
     /// The names of synchronous standbys and of peers under which several servers replicate.
     pub shared_standby_names: BTreeSet<String>,
+}
+
+/// The addresses at which a server's port is open.
+#[derive(Debug)]
+pub struct ServerListeners {
+    pub addresses: BTreeSet<IpAddr>,
+    /// The line of the server's configuration that opens it at all addresses.
+    pub wildcard_setting: &'static str,
+}
+
+impl ServerListeners {
+    /// Whether a client could connect to `ip` if the host had it. `None` if the addresses are unknown.
+    pub fn accepts(&self, ip: IpAddr) -> Option<bool> {
+        // The IPv6 wildcard usually covers IPv4 too.
+        let covers =
+            |own: &IpAddr| own.to_canonical() == ip || (own.is_unspecified() && (own.is_ipv6() || ip.is_ipv4()));
+        (!self.addresses.is_empty()).then(|| self.addresses.iter().any(covers))
+    }
 }
 
 /// A setting with which the primary acknowledges commits that no proof covers.

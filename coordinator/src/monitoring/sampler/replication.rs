@@ -84,6 +84,7 @@ pub(super) fn assess_group<'a>(
             host: &query.host,
             results: samples.get(&query.sample).and_then(|hosts| hosts.get(&query.host)),
             failure: failure(query),
+            virtual_ip: replication.virtual_ip,
         });
     }
     assess(&evidence.into_values().collect::<Vec<_>>(), primary, times.primary_since, now)

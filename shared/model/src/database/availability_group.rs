@@ -23,6 +23,8 @@ const RECORDS_PER_BLOCK: u128 = 100_000;
 /// A secondary counts as having no lag if its log send queue is smaller than this many kB. Otherwise, after an idle
 /// hour, the first new commit would look like an hour of lag, because lag is computed from commit times.
 const BACKLOG_MIN_KB: u64 = 1024;
+const ADD_DATABASE_REMEDY: &str =
+    "run ALTER AVAILABILITY GROUP … ADD DATABASE on the primary, or remove the database from vars.databases";
 
 #[derive(Debug)]
 pub struct AvailabilityGroup;
@@ -44,7 +46,9 @@ impl Database for AvailabilityGroup {
         let mut status = status(&replica, primary.as_ref());
         let absent = sample.databases.iter().filter(|name| !replica.lists(name));
         status.not_replicated.extend(absent.map(|name| format!("database {name}")));
+        let is_outside_group = sample.databases.iter().any(|name| !primary.as_ref().unwrap_or(&replica).lists(name));
         Some(ServerReport {
+            missing_objects_remedy: is_outside_group.then(|| ADD_DATABASE_REMEDY.to_owned()),
             cannot_commit: cannot_commit(status.role, sample.data),
             status,
             has_diverged: primary.is_some_and(|primary| has_diverged(&replica, &primary)),

@@ -1,9 +1,10 @@
 //! MariaDB and MySQL with GTID replication: what the result of `mysql.state` means.
 
+use baton_encoding::join_truncated;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Database, DatabaseRules, ServerReport, ServerSample};
+use super::{Database, DatabaseRules, ServerListeners, ServerReport, ServerSample};
 use crate::{
     replication::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus},
     time::TimeSpan,
@@ -18,10 +19,12 @@ pub use fetch::OldPrimary;
 pub use gtid::{GtidSet, InvalidGtid};
 pub use rejoin::{MySqlRejoinMethod, RejoinFacts};
 pub use state::{
-    MySqlFlavor, MySqlState, ReceiverState, ReplicationChannel, ScheduledEventsState, SemiSyncSettings, SemiSyncState,
+    MySqlCatalog, MySqlFlavor, MySqlState, ReceiverState, ReplicationChannel, ScheduledEventsState, SemiSyncSettings,
+    SemiSyncState,
 };
 
 const REJOIN: &str = "run the rejoin runbook";
+const NAMED_OBJECTS_MAX: usize = 5;
 
 #[derive(Debug)]
 pub struct MySql;
@@ -53,6 +56,21 @@ impl Database for MySql {
             true => report_primary(&own, status),
             false => report_replica(&own, sample.primary.and_then(parse).as_ref(), status),
         })
+    }
+
+    fn listeners(&self, data: &Value) -> Option<ServerListeners> {
+        Some(ServerListeners { addresses: parse(data)?.listens_at, wildcard_setting: "bind-address=*" })
+    }
+
+    /// Under constant writes, a replica may never reach the position of the primary's latest sample.
+    fn carry_over(&self, data: &mut Value, previous: Option<&Value>) {
+        let Some((own, earlier)) = parse(data).and_then(|own| own.catalog.zip(parse(previous?)?.catalog)) else {
+            return;
+        };
+        let has_grown = own.find_missing_in(&earlier).next().is_some();
+        if !has_grown {
+            data["catalog"]["since"] = json!(own.since.min(earlier.since));
+        }
     }
 
     fn primary_settings(&self, data: &Value) -> Option<Value> {
@@ -106,6 +124,9 @@ fn report_replica(own: &MySqlState, primary: Option<&MySqlState>, mut status: Re
         ));
     }
 
+    let unusable_database = primary.and_then(|primary| describe_missing_objects(own, primary));
+    status.database_problems.extend(unusable_database.clone());
+
     let status = ReplicationStatus {
         role: ReplicationRole::Standby,
         upstream: channel.map(|channel| channel.source_host.clone()),
@@ -115,7 +136,15 @@ fn report_replica(own: &MySqlState, primary: Option<&MySqlState>, mut status: Re
         lag: channel.and_then(|channel| channel.lag_seconds).map(TimeSpan::from_secs),
         ..status
     };
-    ServerReport { status, ..ServerReport::default() }
+    ServerReport { status, unusable_database, ..ServerReport::default() }
+}
+
+/// A replica that has yet to apply the transactions that created them lacks nothing.
+fn describe_missing_objects(own: &MySqlState, primary: &MySqlState) -> Option<String> {
+    let wanted = primary.catalog.as_ref().filter(|wanted| own.position().count() >= wanted.since)?;
+    let missing = join_truncated(wanted.find_missing_in(own.catalog.as_ref()?), NAMED_OBJECTS_MAX);
+    (!missing.is_empty())
+        .then(|| format!("the replica lacks the primary's {missing}; {REJOIN}, or create them with sql_log_bin = 0"))
 }
 
 fn describe_disconnection(channel: &ReplicationChannel) -> String {

@@ -4,13 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::{CommitEvidence, Database, DatabaseRules, FailoverSamples, ServerReport, ServerSample, UnprotectedCommits};
+use super::{
+    CommitEvidence, Database, DatabaseRules, FailoverSamples, ServerListeners, ServerReport, ServerSample,
+    UnprotectedCommits,
+};
 use crate::{
     data_loss::DataLossEstimate,
     ids::HostName,
     outcome::Fault,
     replication::{
-        PLACEHOLDER_STANDBY, ReplicationMode, ReplicationPosition, ReplicationRole, ReplicationState, ReplicationStatus,
+        PLACEHOLDER_STANDBY, ReplicationMode, ReplicationPosition, ReplicationRole, ReplicationState,
+        ReplicationStatus, slots::MANAGED_PREFIX,
     },
     time::TimeSpan,
 };
@@ -19,7 +23,7 @@ mod loss;
 pub(super) mod state;
 pub(super) mod stored_proof;
 
-use state::{PgServerRole, PgServerState, WalSender};
+use state::{PgServerRole, PgServerState, ReplicationSlot, WalSender};
 
 const WAL_PAGE_BYTES: u64 = 8192;
 /// If the primary's flush LSN is on a WAL page boundary, a standby that is at most this many bytes behind counts as
@@ -62,9 +66,15 @@ impl Database for PostgreSql {
             cannot_take_over: server.cannot_take_over.clone(),
             cannot_follow: cannot_follow.then(|| "hot_standby is off. Set it to on and reload".to_owned()),
             blocked_log_truncation: None,
+            missing_objects_remedy: None,
             archive_failure: server.archive_failure.clone(),
             shared_standby_names: shared_standby_names(&server, sample.peers),
         })
+    }
+
+    fn listeners(&self, data: &Value) -> Option<ServerListeners> {
+        let addresses = PgServerState::parse(data)?.listens_at;
+        Some(ServerListeners { addresses, wildcard_setting: "listen_addresses = '*'" })
     }
 
     fn commit_obstacle_in(&self, failure: &Fault) -> Option<String> {
@@ -115,6 +125,9 @@ fn status(host: &HostName, server: &PgServerState, primary: Option<&PgServerStat
             };
             let reason = match &server.cannot_commit {
                 Some(obstacle) => format!("PostgreSQL is not running on {host}, and {obstacle}"),
+                None if server.is_closed => {
+                    format!("PostgreSQL on {host} accepts no connections until it has replayed more WAL")
+                }
                 None => format!("PostgreSQL is not running on {host}. {advice}"),
             };
             ReplicationStatus { role: ReplicationRole::Down, reason, ..ReplicationStatus::default() }
@@ -136,14 +149,15 @@ fn status(host: &HostName, server: &PgServerState, primary: Option<&PgServerStat
     status
 }
 
-/// Lists the inactive slots of a primary, and those that an old primary has kept for its former standbys. With permanent
-/// slots, Baton maintains these.
+/// Lists the inactive slots of a primary, and those that an old primary has kept for its former standbys. Baton maintains
+/// the permanent slots and, as long as there are any, its own.
 fn unused_slot_warnings(host: &HostName, server: &PgServerState) -> impl Iterator<Item = String> {
-    let is_checked = !server.slots.iter().any(|slot| slot.permanent);
+    let has_permanent = server.slots.iter().any(|slot| slot.permanent);
+    let is_maintained =
+        move |slot: &ReplicationSlot| slot.permanent || has_permanent && slot.name.starts_with(MANAGED_PREFIX);
     let tolerated = if server.role == PgServerRole::Primary { INACTIVE_SLOT_BYTES_MAX } else { 0 };
-    let unused =
-        server.slots.iter().filter(move |slot| is_checked && !slot.logical && !slot.active && slot.keeps > tolerated);
-    unused.map(move |slot| {
+    let unused = server.slots.iter().filter(move |slot| !slot.logical && !slot.active && slot.keeps > tolerated);
+    unused.filter(move |slot| !is_maintained(slot)).map(move |slot| {
         format!(
             "unused replication slot {name} on {host} retains WAL, and may hold back VACUUM on the primary. Unless it \
              is needed, run there: SELECT pg_drop_replication_slot('{name}')",

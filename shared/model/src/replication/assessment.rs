@@ -3,7 +3,10 @@
 //! Every standby disconnects and falls behind once its primary has failed. So a disconnection or lag only counts
 //! against a standby if it was observed while the primary was still responding.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use baton_encoding::join_truncated;
 use serde::{Deserialize, Serialize};
@@ -41,6 +44,8 @@ pub struct HostReplicationSample<'a> {
     pub results: Option<&'a HostSamples>,
     /// The error of the latest replication status query on this host, if it failed.
     pub failure: Option<&'a Fault>,
+    /// The address at which clients connect to this server while it is the primary.
+    pub virtual_ip: Option<IpAddr>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,6 +137,9 @@ pub struct MemberReplicationStatus {
     /// Whether this member, although not the primary, accepts writes or has writes that the primary never had.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_own_writes: bool,
+    /// Whether a rejoin would not solve this standby's problem. Its `reason` then includes the remedy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_manual_repair: bool,
     /// Set on the primary if its commits are blocked by a missing synchronous standby. Holds the explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_commits: Option<String>,
@@ -301,6 +309,31 @@ impl<'a> ReplicationAssessor<'a> {
         database.read(&ServerSample { host: host.host, data: &sampled.data, primary, peers: &peers, databases })
     }
 
+    /// Whether the server listened on the virtual IP when it last ran.
+    fn accepts_virtual_ip(&self, host: &HostReplicationSample<'_>) -> Option<bool> {
+        let (ip, results) = host.virtual_ip.zip(host.results)?;
+        let accepts = |sampled: &TimestampedHostSample| self.sample.database.listeners(&sampled.data)?.accepts(ip);
+        accepts(&results.latest).or_else(|| results.primary().and_then(accepts))
+    }
+
+    /// Reports a server that does not listen on the virtual IP. Returns the reason if another server does. If none
+    /// does, a proxy may listen there, and a move makes nothing worse.
+    fn check_virtual_ip(&self, host: &HostReplicationSample<'a>, status: &mut ReplicationStatus) -> Option<String> {
+        let ip = host.virtual_ip?;
+        let listeners = self.sample.database.listeners(&self.current_sample(host).ok()?.data)?;
+        if listeners.accepts(ip)? {
+            return None;
+        }
+
+        let setting = listeners.wildcard_setting;
+        let reason = format!("the server does not listen on the virtual IP {ip}. Set {setting} and restart it");
+        if self.sample.hosts.iter().any(|other| self.accepts_virtual_ip(other) == Some(true)) {
+            return Some(reason);
+        }
+        status.database_problems.push(format!("{reason}. If a proxy listens there, add a tcp probe of that address"));
+        None
+    }
+
     fn member(&self, host: &HostReplicationSample<'_>, status: ReplicationStatus) -> MemberReplicationStatus {
         MemberReplicationStatus {
             sample: self.sample.name.clone(),
@@ -310,6 +343,7 @@ impl<'a> ReplicationAssessor<'a> {
             assessment: None,
             problem: None,
             has_own_writes: false,
+            needs_manual_repair: false,
             blocked_commits: None,
             cannot_commit: None,
             unprotected_commits: None,
@@ -337,8 +371,11 @@ impl<'a> ReplicationAssessor<'a> {
                 ..ServerReport::default()
             },
         };
+        let unreachable = self.check_virtual_ip(host, &mut report.status);
+        report.status.unusable_data = report.status.unusable_data.take().or(unreachable);
         report.status.objects.clear();
         report.status.columns.clear();
+        report.status.newest_objects.clear();
         MemberReplicationStatus {
             problem,
             blocked_commits: report.blocked_commits,
@@ -361,6 +398,7 @@ impl<'a> ReplicationAssessor<'a> {
         let latest = host.results.and_then(|kept| self.read(host, &kept.latest, primary));
         let has_diverged = latest.as_ref().is_some_and(|report| report.has_diverged);
         let unusable_database = latest.as_ref().and_then(|report| report.unusable_database.clone());
+        let remedy = latest.as_ref().and_then(|report| report.missing_objects_remedy.clone());
         let read = self.current_sample(host).and_then(|sampled| {
             let too_old = || (StandbyProblem::NotSampled, format!("the agent on {} reports no status", host.host));
             Ok((sampled, latest.ok_or_else(too_old)?))
@@ -379,13 +417,21 @@ impl<'a> ReplicationAssessor<'a> {
                 (status, problem)
             }
         };
+        let unreachable = self.check_virtual_ip(host, &mut status);
+        status.database_problems.extend(unreachable.clone());
         status.objects.clear();
         status.columns.clear();
+        status.newest_objects.clear();
+        status.copied_up_to = None;
+        status.copied_later.clear();
         let problem = problem.map(|(problem, reason)| {
             status.reason = reason;
             problem
         });
-        let assessment = Some(match (problem, unusable_database) {
+        let remedy = remedy.filter(|_| problem == Some(StandbyProblem::MissingObjects));
+        let needs_manual_repair = remedy.is_some();
+        status.reason.extend(remedy.map(|remedy| format!("; {remedy}")));
+        let assessment = Some(match (problem, unusable_database.or(unreachable)) {
             (Some(problem), _) => problem.assessment(),
             (None, Some(reason)) => {
                 status.reason = reason;
@@ -394,7 +440,8 @@ impl<'a> ReplicationAssessor<'a> {
             (None, None) => StandbyPromotionReadiness::Ready,
         });
         let has_own_writes = has_diverged || problem == Some(StandbyProblem::Writable);
-        MemberReplicationStatus { assessment, problem, has_own_writes, ..self.member(host, status) }
+        let member = self.member(host, status);
+        MemberReplicationStatus { assessment, problem, has_own_writes, needs_manual_repair, ..member }
     }
 
     /// Computes a standby's replication lag as the greater of two values. One is the lag that the server reports. The
@@ -487,6 +534,13 @@ fn add_missing_objects(standby: &mut ReplicationStatus, primary: Option<&LastKno
     let differs = |(table, digest): &(&String, &String)| standby.columns.get(*table).is_some_and(|own| own != *digest);
     let changed = primary.columns.iter().filter(differs).map(|(table, _)| format!("a column change of {table}"));
     standby.not_replicated.extend(changed.collect::<Vec<_>>());
+
+    for (object, id) in &primary.newest_objects {
+        let is_newer = standby.copied_up_to.is_some_and(|copied| *id > copied);
+        if is_newer && !standby.copied_later.contains(object) && !standby.not_replicated.contains(object) {
+            standby.not_replicated.push(format!("{object} (it was recreated or published again after its copy)"));
+        }
+    }
 
     standby.not_replicated.sort();
     standby.not_replicated.dedup();

@@ -86,6 +86,9 @@ pub struct ReplicaState {
     /// Whether a delayed standby has replayed all that it has, and does not stream. Until then it need not connect.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_starved: bool,
+    /// Whether a running server would fail at its next start. Only samples check this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub would_not_start: bool,
     /// The standbys that stream directly from this server.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub downstreams: BTreeSet<String>,

@@ -87,12 +87,18 @@ pub fn unusable_slots<'a>(permanent: &'a [String], server: &SlotsSample) -> Vec<
         .collect()
 }
 
+/// Whether `copy` serves the same kind of consumer as `slot`, as far as both samples tell.
+fn is_same_kind(copy: &ReplicationSlot, slot: &ReplicationSlot) -> bool {
+    let decodings = copy.decoding.as_ref().zip(slot.decoding.as_ref());
+    copy.logical == slot.logical && decodings.is_none_or(|(copied, own)| copied == own)
+}
+
 /// Returns the permanent slots that the primary has, and that could be lost if `standby` were promoted.
 pub fn missing_copies<'a>(permanent: &'a [String], primary: &SlotsSample, standby: &SlotsSample) -> Vec<&'a str> {
     let is_missing = |name: &&str| {
         let Some(slot) = primary.usable(name) else { return false };
         let has_position = primary.position(name).is_none() || standby.position(name).is_some();
-        !standby.usable(name).is_some_and(|copy| copy.logical == slot.logical && has_position && !copy.is_unverified())
+        !standby.usable(name).is_some_and(|copy| is_same_kind(copy, slot) && has_position && !copy.is_unverified())
     };
     permanent.iter().map(String::as_str).filter(is_missing).collect()
 }
@@ -110,9 +116,10 @@ pub fn needs_sync(permanent: &[String], primary: &SlotsSample, standby: &SlotsSa
         return true;
     }
     let is_delayed = standby.delay_ms > 0;
-    let is_leftover = |slot: &ReplicationSlot| {
-        is_managed(slot) || slot.permanent && (is_delayed || primary.usable(&slot.name).is_none())
-    };
+    // A slot never gives up its position, so the primary's slot was created again.
+    let is_recreated = |name: &str| standby.position(name).is_some() && primary.position(name).is_none();
+    let is_obsolete = |name: &str| is_delayed || primary.usable(name).is_none() || is_recreated(name);
+    let is_leftover = |slot: &ReplicationSlot| is_managed(slot) || slot.permanent && is_obsolete(&slot.name);
     if standby.slots.iter().filter(is_unused).any(is_leftover) {
         return true;
     }
@@ -165,6 +172,10 @@ mod tests {
             assert_eq!(needs_sync(&permanent, &primary, &standby, is_old), expected, "{standby:?}");
         }
         assert!(!needs_sync(&permanent, &sample(&[]), &sample(&[]), true), "the primary has no such slot yet");
+
+        let recreated = sample(&[("barman", "", 0)]);
+        assert!(needs_sync(&permanent, &recreated, &primary, false), "the copy has the old slot's position");
+        assert!(!needs_sync(&permanent, &recreated, &recreated, true));
     }
 
     #[test]
@@ -185,6 +196,31 @@ mod tests {
         assert!(needs_sync(&permanent, &primary, &server("direct", true), false));
         assert!(!needs_sync(&permanent, &primary, &server("direct", false), false));
         assert!(!needs_sync(&permanent, &primary, &server("cascading", true), false));
+    }
+
+    #[test]
+    fn copy_with_other_decoding_is_missing_unless_unreported() {
+        let server = |decoding: Option<(&str, &str)>| {
+            let mut slot = json!({ "name": "cdc", "status": "reserved", "logical": true, "permanent": true });
+            if let Some((database, plugin)) = decoding {
+                slot["decoding"] = json!({ "database": database, "plugin": plugin, "two_phase": false });
+            }
+            let data = json!({ "role": "standby", "system": "7", "timeline": 1, "wal": 100, "slots": [slot] });
+            SlotsSample::from_result(&data).expect("a sample")
+        };
+        let (permanent, shop) = (["cdc".to_owned()], Some(("shop", "pgoutput")));
+
+        for (own, copied, expected) in [
+            (shop, shop, false),
+            (shop, Some(("postgres", "pgoutput")), true),
+            (shop, Some(("shop", "test_decoding")), true),
+            (shop, None, false),
+            (None, shop, false),
+        ] {
+            let (primary, standby) = (server(own), server(copied));
+            assert_eq!(missing_copies(&permanent, &primary, &standby) == ["cdc"], expected, "{own:?}, {copied:?}");
+            assert_eq!(needs_sync(&permanent, &primary, &standby, false), expected, "{own:?}, {copied:?}");
+        }
     }
 
     #[test]

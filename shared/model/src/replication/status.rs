@@ -45,6 +45,15 @@ pub struct ReplicationStatus {
     /// carry schema changes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub columns: BTreeMap<String, String>,
+    /// A primary's most recently created or published objects, each with an ID that grows over time.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub newest_objects: BTreeMap<String, u64>,
+    /// The primary's highest object ID when a standby's objects were recorded. The standby's copy of an object with a
+    /// higher ID is outdated, unless it is in `copied_later`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copied_up_to: Option<u64>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub copied_later: BTreeSet<String>,
     /// Database objects that are not replicated and would be missing after a switchover, such as `table
     /// fdb.public.audit`. Any entry, on the primary or the standby, makes the standby not ready for promotion.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -119,6 +119,43 @@ mod long {
         assert!(db.insert_order(0, "after the refusals"));
     }
 
+    #[test]
+    fn mariadb_replica_without_accounts_refuses_only_switchover() {
+        check_missing_accounts(Flavor::MariaDb);
+    }
+
+    #[test]
+    fn mysql_replica_without_accounts_refuses_only_switchover() {
+        check_missing_accounts(Flavor::MySql("8.4"));
+    }
+
+    fn check_missing_accounts(flavor: Flavor) {
+        if !mysql::is_installed(flavor) {
+            return;
+        }
+        let mut db = MariaDbPair::start_product(flavor);
+        db.sql(
+            0,
+            "SET sql_log_bin = 0; CREATE USER backup@localhost; GRANT ALL ON shop.* TO backup@localhost;
+             CREATE USER monitor@'%'; GRANT SELECT, PROCESS, REPLICATION SLAVE ON *.* TO monitor@'%';
+             CREATE USER billing@'127.%'; GRANT ALL ON shop.* TO billing@'127.%'; CREATE PROCEDURE shop.bill() DO 0",
+        );
+        db.group.wait_for_assessment(1, "not_ready", "the primary's account billing, routines in shop; run the rejoin");
+        wait_for_alert_text(&db, "account billing");
+        assert_exit(&db.group.switchover(), 5);
+
+        assert_exit(&db.group.rejoin(1), 0);
+        db.group.wait_until_healthy();
+        let mut client = db.servers[1].order_client().command("CALL shop.bill()");
+        assert!(client.arg("--user=billing").status().expect("the client runs").success());
+
+        db.sql(0, "SET sql_log_bin = 0; CREATE USER late@'%'; GRANT SELECT ON shop.* TO late@'%'");
+        db.group.wait_for_assessment(1, "not_ready", "account late");
+        db.servers[0].kill();
+        assert_exit(&db.group.failover(), 0);
+        assert!(db.insert_order(1, "after the failover"));
+    }
+
     fn start_with_option_file(options: &str) -> MariaDbPair {
         let db = MariaDbPair::start();
         db.group.world.write("my.cnf", options);

@@ -152,8 +152,9 @@ impl MariaDbServer {
         let log = self.home.join("log");
         if self.has_exited() {
             let mut command = self.with_directories(self.flavor.server());
+            command.arg(format!("--bind-address={}", self.address));
             command.args(&self.options).arg(self.path_option("socket")).arg(format!("--port={}", self.port));
-            command.arg(format!("--server-id={}", self.id)).arg(format!("--bind-address={}", self.address));
+            command.arg(format!("--server-id={}", self.id));
             command.arg(self.path_option("pid-file"));
             if let Some(namespace) = &self.namespace {
                 let server = std::mem::replace(&mut command, Command::new("nsenter"));

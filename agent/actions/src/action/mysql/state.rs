@@ -20,7 +20,10 @@ use super::{
     follow::RESPONSE_TIMEOUT,
     semi_sync, unexpected_state,
 };
-use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
+use crate::{
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
+    host::tcp_listeners,
+};
 
 pub(super) const USER_SCHEMAS: &str =
     "table_schema NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
@@ -109,6 +112,7 @@ impl Client<'_> {
             version: variables.text("version").split('-').next().unwrap_or_default().to_owned(),
             address: self.host.to_owned(),
             port: variables.number("port"),
+            listens_at: BTreeSet::new(),
             server_id: variables.number("server_id"),
             is_writable: is_writable(variables.text("read_only")),
             executed: parse_gtids(self, facts.text("executed"))?.union(&applied),
@@ -128,6 +132,7 @@ impl Client<'_> {
             congestion: find_congestion(&variables, &status, &clients),
             events: parse_events(&variables, &events),
             databases: Vec::new(),
+            catalog: None,
             // MariaDB's rejoin empties the binary log, and writes nothing to it until the restore is complete.
             has_own_data: flavor.pick(!facts.text("logged").is_empty(), true),
             warnings: self.find_warnings(&facts, &other_channels),
@@ -319,6 +324,11 @@ async fn check(params: &MySqlStateParams, context: &ActionContext) -> Result<(Va
         // A warning is not worth a failed sample.
         state.warnings.extend(client.warn_of_old_passwords().await.unwrap_or_default());
         state.warnings.extend(client.find_clone_obstacle().await.unwrap_or_default());
+    }
+    // Only for a sample, because clients may be waiting for a step.
+    if params.tables && context.task().is_none() {
+        state.listens_at.extend(tcp_listeners::addresses(state.port));
+        state.catalog = client.sample_catalog(&state, context.time_left() / 4).await;
     }
     state.has_own_data &= !state.databases.is_empty();
     state.has_binlog_filter = client.has_binlog_filter(&state).await?;

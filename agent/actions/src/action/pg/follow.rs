@@ -27,7 +27,7 @@ use super::{
         recovery_limits::describe_low_limit,
         slots::drop_unneeded,
         state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
-        tablespaces::{describe_lost_tablespace, forget_lost_tablespaces},
+        tablespaces::{find_lost_tablespaces, forget_lost_tablespaces},
         upstream::UpstreamServerIdentity,
     },
     stop::stop_standby,
@@ -348,9 +348,11 @@ impl HostAction for PgFollowParams {
             let change = format!("make {} a standby of {}: {}", server.name, target.address(), status.describe());
             return Ok(DryRunObservation::Differs { change });
         }
-        if let Some(loss) = describe_lost_tablespace(&server, status.postmaster().is_some(), context).await {
-            let change = format!("replace all data of {} with a copy of {}: {loss}", server.name, target.address());
-            return Ok(DryRunObservation::Differs { change });
+        let needs_copy = |damage: &str| DryRunObservation::Differs {
+            change: format!("replace all data of {} with a copy of {}: {damage}", server.name, target.address()),
+        };
+        if let Some(loss) = find_lost_tablespaces(&server, status.postmaster().is_some(), context).await?.permanent {
+            return Ok(needs_copy(&loss));
         }
         // Read the standby's `application_name`, because synchronous replication identifies a standby only by that
         // name.
@@ -360,7 +362,10 @@ impl HostAction for PgFollowParams {
             target.upstream.conninfo.is_passfile_current() && conninfo_value(&conninfo, "password").is_none();
         let is_running = status.is_running_standby() && has_current_login;
         if is_running && is_named {
-            let session = open_session(&server, &status, context).await?;
+            let session = match open_session(&server, &status, context).await {
+                Err(fault) if fault.code == btn::PG_LOGINS_FAIL => return Ok(needs_copy(&fault.message)),
+                session => session?,
+            };
             let needs_restart = read_standby_state(&session).await?.is_paused
                 && describe_low_limit(&server, &session, context).await.is_some();
             if !needs_restart && target.is_streaming_on_newest_timeline(&session).await? {
@@ -442,7 +447,9 @@ impl HostAction for PgFollowParams {
         } else if server.rewind_marker_path().exists() {
             reason = format!("a rewind or copy of {} was interrupted, so it needs a new base backup", server.name);
             method = PgRejoinMethod::Copy;
-        } else if let Some(loss) = describe_lost_tablespace(&server, status.postmaster().is_some(), context).await {
+        } else if let Some(loss) =
+            find_lost_tablespaces(&server, status.postmaster().is_some(), context).await?.permanent
+        {
             // A repair would fill the bare mount point.
             if self.limit_rebuilds && !self.in_place {
                 let message = format!("PostgreSQL server {} cannot be a standby: {loss}", server.name);
@@ -452,6 +459,7 @@ impl HostAction for PgFollowParams {
             }
             (method, reason) = (PgRejoinMethod::Copy, loss);
         }
+        let mut is_damaged = false;
         while method <= self.at_worst {
             let obstacle = match method {
                 PgRejoinMethod::Follow => None,
@@ -481,7 +489,14 @@ impl HostAction for PgFollowParams {
                     StandbyStartOutcome::Impossible("the restored copy has a different system identifier".to_owned())
                 }
                 Some(obstacle) => StandbyStartOutcome::Impossible(obstacle),
-                None => target.join(&upstream_identity).await?,
+                None => match target.join(&upstream_identity).await {
+                    // Its files are damaged, and only a new copy is sure to replace them.
+                    Err(ActionFailure::Failed(fault)) if fault.code == btn::PG_LOGINS_FAIL => {
+                        is_damaged = true;
+                        StandbyStartOutcome::Impossible(fault.message)
+                    }
+                    joined => joined?,
+                },
             };
             let how = match method {
                 PgRejoinMethod::Follow => "as it is",
@@ -503,7 +518,7 @@ impl HostAction for PgFollowParams {
             if method == PgRejoinMethod::Copy || context.is_cancelled() {
                 break;
             }
-            method = next_method(method);
+            method = if is_damaged { PgRejoinMethod::Copy } else { next_method(method) };
         }
         let message = format!("PostgreSQL server {} cannot follow {}: {reason}", server.name, target.address());
         let remedy = "To allow pg_rewind, set \"at_worst: rewind\" in the step; to allow a new base backup, set \

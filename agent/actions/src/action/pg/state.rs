@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use baton_model::{
     action::pg::{EXPECT_FIELDS, PgStateParams},
-    database::{AsynchronousOverride, PgServerRole, PgServerState, ReplicationSlot, WalSender},
+    database::{AsynchronousOverride, LogicalDecoding, PgServerRole, PgServerState, ReplicationSlot, WalSender},
     outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
@@ -25,11 +25,14 @@ use super::server::{
         ASYNCHRONOUS_OVERRIDES_QUERY, StandbyReplicationState, WalSenderState, has_stalled_commit, is_name_shared,
         read_config_error, read_confirmed_standby_state, read_flush_lsn, read_synchronous_commit, read_wal_senders,
     },
-    tablespaces::{describe_full_tablespace, describe_lost_tablespace},
+    tablespaces::{describe_full_tablespace, find_lost_tablespaces},
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::evaluate_expect},
-    host::postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgServerMode},
+    host::{
+        postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgServerMode},
+        tcp_listeners,
+    },
 };
 
 /// Queries the server's role and replication settings. The timestamp of the last replayed commit in its result comes
@@ -49,8 +52,10 @@ const SLOTS_QUERY: &str = "SELECT slot_name::text, active, coalesce(wal_status, 
     slot_name = ANY(string_to_array(coalesce(current_setting('baton.permanent_slots', true), ''), ',')),
     slot_type = 'logical' AND pg_is_in_recovery()
     AND (slot_name = ANY(string_to_array(coalesce(current_setting('baton.unverified_slots', true), ''), ','))
-    OR current_setting('hot_standby_feedback') = 'off' OR current_setting('primary_slot_name') = '')
-    FROM pg_replication_slots ORDER BY 1";
+    OR current_setting('hot_standby_feedback') = 'off' OR current_setting('primary_slot_name') = ''),
+    database::text, plugin::text, coalesce((to_jsonb(s) ->> 'two_phase')::bool, false),
+    coalesce((to_jsonb(s) ->> 'failover')::bool, false)
+    FROM pg_replication_slots s ORDER BY 1";
 
 /// The query results behind a server's state.
 pub(super) enum ServerReplication {
@@ -89,6 +94,7 @@ async fn query_state(
         && snapshot.child("startup").is_some_and(|startup| startup.is_sleeping());
     if is_stuck {
         state.role = PgServerRole::StoppedStandby;
+        state.is_closed = true;
     }
     if is_stuck || snapshot.mode() == PgServerMode::Down {
         // PostgreSQL exits when a new WAL segment does not fit, and leaves that much space free.
@@ -121,10 +127,17 @@ async fn query_state(
     let is_sample = context.task().is_none();
     if is_sample {
         state.start_error = read_start_error(server, &session, context).await?;
+        let port: i32 = session.row("SELECT current_setting('port')::int4", &[]).await?.get(0);
+        state.listens_at.extend(tcp_listeners::addresses(u16::try_from(port).unwrap_or_default()));
     }
     let depth = if is_sample { SurveyDepth::Background } else { SurveyDepth::Known };
     let databases = DatabaseSurvey::take(depth, server, snapshot, &session, context).await?;
     state.database_problems = databases.problems();
+    let lost = find_lost_tablespaces(server, true, context).await?;
+    if let Some(loss) = lost.temporary {
+        let problem = format!("cannot have temporary tables: {loss}, or create its directory again");
+        state.database_problems.insert(problem, "postgres".to_owned());
+    }
 
     let (end, summary, replication) = if row.get(0) {
         let conflict = lasting_conflict(&session).await?.map(|conflict| conflict.to_string());
@@ -169,9 +182,8 @@ async fn query_state(
         }
         if is_sample {
             state.agent_lockout = describe_agent_lockout(&session).await?;
-            let lost = describe_lost_tablespace(server, true, context).await;
             let full = describe_full_tablespace(server, context).await;
-            state.unusable_data = lost.or(full).or_else(|| databases.describe_closed());
+            state.unusable_data = lost.permanent.or(full).or_else(|| databases.describe_closed());
         }
         state.commits_stalled = has_stalled_commit(&session).await?;
 
@@ -199,6 +211,7 @@ async fn query_state(
 /// Parses a row of [`SLOTS_QUERY`].
 fn parse_slot(row: &tokio_postgres::Row) -> ReplicationSlot {
     let permanent: bool = row.get(5);
+    let decoding = row.get::<_, Option<String>>(7).zip(row.get::<_, Option<String>>(8)).filter(|_| permanent);
     ReplicationSlot {
         name: row.get(0),
         active: row.get(1),
@@ -207,6 +220,12 @@ fn parse_slot(row: &tokio_postgres::Row) -> ReplicationSlot {
         logical: row.get(4),
         permanent,
         unverified: permanent.then(|| row.get(6)),
+        decoding: decoding.map(|(database, plugin)| LogicalDecoding {
+            database,
+            plugin,
+            two_phase: row.get(9),
+            failover: row.get(10),
+        }),
     }
 }
 

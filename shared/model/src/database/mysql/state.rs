@@ -1,5 +1,10 @@
 //! The result of `mysql.state`: what a MariaDB or MySQL server reports about itself.
 
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +47,9 @@ pub struct MySqlState {
     /// The address at which the agent has logged in.
     pub address: String,
     pub port: u16,
+    /// The addresses at which the server's port is open. Empty if they are unknown.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub listens_at: BTreeSet<IpAddr>,
     pub server_id: u32,
     /// The origin in the GTIDs of this server's own transactions.
     pub origin: String,
@@ -82,12 +90,27 @@ pub struct MySqlState {
     /// Each database with its number of tables, or a checksum of them all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub databases: Vec<String>,
+    /// Absent if the login cannot read it, or if it is too large for a sample.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub catalog: Option<MySqlCatalog>,
     /// Whether the server has tables, and is not in the middle of a restore.
     pub has_own_data: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// Whether the host's policy keeps the agent from killing the server.
     pub is_kill_denied: bool,
+}
+
+/// The objects that clients need beside the tables, and that a dump omits by default.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MySqlCatalog {
+    /// User names, without their hosts. A primary lists only those of applications.
+    pub accounts: BTreeSet<String>,
+    /// The number of stored programs by kind and database, such as `routines in shop`.
+    pub programs: BTreeMap<String, u64>,
+    /// On a primary, the number of transactions after which it had all of these.
+    pub since: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -164,6 +187,15 @@ pub struct ScheduledEventsState {
     /// One of the events that are disabled as on a replica.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replica_disabled: Option<String>,
+}
+
+impl MySqlCatalog {
+    /// Names the objects that `other` lacks.
+    pub(super) fn find_missing_in<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = String> + 'a {
+        let accounts = self.accounts.difference(&other.accounts).map(|name| format!("account {name}"));
+        let programs = self.programs.iter().filter(|(kind, count)| other.programs.get(*kind) < Some(*count));
+        accounts.chain(programs.map(|(kind, _)| kind.clone()))
+    }
 }
 
 impl MySqlState {

@@ -86,6 +86,29 @@ fn unfit_replica_is_broken_for_a_named_reason() {
 }
 
 #[test]
+fn account_is_missing_only_after_replica_has_caught_up() {
+    let with_accounts = |state: MySqlState, names: &[&str]| {
+        let accounts = names.iter().map(|name| (*name).to_owned()).collect();
+        let catalog = MySqlCatalog { accounts, since: state.position().count(), ..MySqlCatalog::default() };
+        MySqlState { catalog: Some(catalog), ..state }
+    };
+    let mut data = json!(with_accounts(primary("a:1-20"), &["app"]));
+    MySql.carry_over(&mut data, Some(&json!(with_accounts(primary("a:1-10"), &["app"]))));
+    let source = parse(&data).unwrap();
+
+    for (own, is_missing) in [
+        (with_accounts(replica("a:1-10", ""), &[]), true),
+        (with_accounts(replica("a:1-9", ""), &[]), false),
+        (with_accounts(replica("a:1-10", ""), &["app", "own"]), false),
+        (replica("a:1-10", ""), false),
+    ] {
+        let report = read(&own, &source);
+        assert_eq!(report.unusable_database.is_some(), is_missing, "{own:?}");
+        assert_eq!(report.status.state, ReplicationState::Replicating);
+    }
+}
+
+#[test]
 fn primary_without_acknowledgements_is_blocked_or_asynchronous() {
     for (state, expected) in [
         (semi_sync(true, 1), (false, false)),

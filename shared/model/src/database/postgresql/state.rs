@@ -2,7 +2,10 @@
 //!
 //! Older agents omit the optional fields. Runbooks can tell a null from an absent key, so each field keeps its form.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -52,6 +55,9 @@ pub struct PgServerState {
     /// Whether a commit has waited for a synchronous standby for many seconds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub commits_stalled: bool,
+    /// Whether a server that counts as down has processes, and accepts no connections yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_closed: bool,
     /// Why a primary's WAL does not reach the archive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive_failure: Option<String>,
@@ -77,6 +83,9 @@ pub struct PgServerState {
     /// Why clients cannot use a part of a primary's data, with the remedy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unusable_data: Option<String>,
+    /// The addresses at which the server's port is open. Empty if they are unknown.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub listens_at: BTreeSet<IpAddr>,
     /// The settings that should be equal on all servers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<BTreeMap<String, String>>,
@@ -143,6 +152,9 @@ pub struct ReplicationSlot {
     /// report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unverified: Option<bool>,
+    /// Only permanent logical slots report it, and released agents do not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decoding: Option<LogicalDecoding>,
     /// `wal_status`, which is empty if the slot was never used.
     #[serde(default)]
     pub status: String,
@@ -151,6 +163,16 @@ pub struct ReplicationSlot {
     /// The bytes of WAL that the slot retains.
     #[serde(default)]
     pub keeps: i64,
+}
+
+/// The properties that the copy of a logical slot must share with the primary's slot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogicalDecoding {
+    pub database: String,
+    pub plugin: String,
+    pub two_phase: bool,
+    #[serde(default)]
+    pub failover: bool,
 }
 
 impl ReplicationSlot {

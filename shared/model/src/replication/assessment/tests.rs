@@ -63,6 +63,7 @@ fn assess_with_limit(
         host: &hosts[index],
         results: history[index].as_ref(),
         failure: failed[index].then_some(&timeout_error),
+        virtual_ip: "10.0.0.10".parse().ok(),
     };
     let name = SampleName::new("replication").expect("a name");
     let stale_after = TimeSpan::from_secs(30);
@@ -76,6 +77,24 @@ fn assess_with_limit(
     };
     let now = Moment(rounds.last().expect("a round").0 * 1000);
     assess(&[evidence], &members[0], Moment(0), now).remove(&members[1]).expect("the standby")
+}
+
+#[test]
+fn standby_that_ignores_virtual_ip_only_prevents_switchover() {
+    let primary = json!({ "role": "primary", "system": "7", "timeline": 1, "synchronous": "" });
+    let standby = json!({ "role": "standby", "system": "7", "timeline": 1, "synchronous": "", "upstream": "pg1:5432" });
+    for (of_primary, of_standby, expected) in [
+        (json!(["0.0.0.0"]), json!(["10.0.0.12"]), (true, 1)),
+        (json!(["10.0.0.11"]), json!(["10.0.0.12"]), (false, 1)),
+        (json!(["0.0.0.0"]), json!(["10.0.0.10", "10.0.0.12"]), (false, 0)),
+        (json!(["0.0.0.0"]), json!(["::"]), (false, 0)),
+        (json!(["0.0.0.0"]), json!([]), (false, 0)),
+    ] {
+        let round = (1, json!({ "listens_at": of_primary }), json!({ "listens_at": of_standby }));
+        let member = assess_standby(&PostgreSql, [&primary, &standby], &[round]);
+        assert_eq!(member.problem, None);
+        assert_eq!((member.has_unusable_database(), member.status.database_problems.len()), expected, "{member:?}");
+    }
 }
 
 #[test]
@@ -247,7 +266,13 @@ fn blocked_log_truncation_in_sample_reaches_primary_status() {
         max_lag: None,
         databases: &[],
         stale_after: TimeSpan::from_secs(30),
-        hosts: vec![HostReplicationSample { member: &member, host: &host, results: Some(&history), failure: None }],
+        hosts: vec![HostReplicationSample {
+            member: &member,
+            host: &host,
+            results: Some(&history),
+            failure: None,
+            virtual_ip: None,
+        }],
     };
     let primary = assess(&[samples], &member, Moment(0), Moment(1)).remove(&member).expect("the primary");
     let expected = "data movement of orders to S2 is suspended or disconnected";

@@ -208,6 +208,36 @@ fn wait_for_warning(group: &HealingGroup, text: &str) -> Result<()> {
     })
 }
 
+/// Runs each statement in its own transaction in the database `shop`, and returns the output.
+fn run_in_shop(group: &HealingGroup, host: usize, statements: &[&str]) -> Result<String> {
+    let server = &group.servers[host];
+    let conninfo = format!("host={} port={} user=postgres dbname=shop", server.address, server.port);
+    let mut arguments = vec!["-XAtq", "-v", "ON_ERROR_STOP=1", "-d", conninfo.as_str()];
+    arguments.extend(statements.iter().flat_map(|&statement| ["-c", statement]));
+    server.postgres("psql", &arguments)
+}
+
+/// Creates `cdc` again in the database `shop`, before Baton can see that it is missing, and waits for the new copies.
+fn recreate_slot_in_shop(group: &HealingGroup, primary: usize) -> Result<()> {
+    group.sql(primary, "CREATE DATABASE shop")?;
+    let statements = [
+        "CREATE TABLE items (n int)",
+        "SELECT pg_drop_replication_slot('cdc')",
+        "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')",
+        "INSERT INTO items VALUES (42)",
+    ];
+    run_in_shop(group, primary, &statements)?;
+
+    poll_until(RECOVERY_TIMEOUT, "copies of the new slot", || {
+        (0..SERVERS).try_for_each(|host| {
+            let database = group.query(host, "SELECT database FROM pg_replication_slots WHERE slot_name = 'cdc'")?;
+            ensure!(database == "shop", "{} has the slot in the database [{database}]", HOSTS[host]);
+            Ok(())
+        })
+    })?;
+    wait_for_copies(group).map(drop)
+}
+
 /// Runs a test with both consumers stopped, after the standbys have copied their slots.
 fn with_consumers(
     version: u32,
@@ -295,9 +325,13 @@ mod long {
             switch_over(group, 1)?;
             group.wait_for_clean_status()?;
 
+            recreate_slot_in_shop(group, 1)?;
             fail_over(group, 1)?;
             group.end_faults()?;
-            wait_for_copies(group)?;
+            let primary = wait_for_copies(group)?;
+            let peek = "SELECT data FROM pg_logical_slot_peek_changes('cdc', NULL, NULL)";
+            let changes = run_in_shop(group, primary, &[peek])?;
+            ensure!(changes.contains("n[integer]:42"), "the consumer reads [{changes}]");
             group.wait_for_output("status", "consumer of slot cdc may be ahead")?;
 
             poll_until(RECOVERY_TIMEOUT, "the confirmation", || group.run("confirm-consumers", &[]))?;
@@ -417,6 +451,12 @@ mod long {
             ensure!(refusal.to_string().contains("no usable copy of the permanent slot barman, cdc"), "{refusal}");
             group.run("slots", &[])?;
             wait_for_copies(group)?;
+
+            group.sql(2, "SELECT pg_create_physical_replication_slot('leftover', true)")?;
+            group.wait_for_output("status", "unused replication slot leftover on pg3")?;
+            let status = group.status()?.to_string();
+            ensure!(!status.contains("unused replication slot barman"), "{status}");
+            group.sql(2, "SELECT pg_drop_replication_slot('leftover')")?;
 
             group.sql(1, "SELECT pg_drop_replication_slot('barman')")?;
             group.run("switchover", &["--to", "a2", "--override", "slots=test"])?;

@@ -55,9 +55,29 @@ esac
         ensure!(dns.dig(&format!("shop.{ZONE}"), "A")? == [format!("5 A {address}")]);
         poll_until(TIMEOUT, "the virtual IP", || {
             let response = get(VIRTUAL_IP, "writable")?;
+            let client = MariaDbServer::new(hosts.flavor, hosts.cluster.directory(), 0, VIRTUAL_IP.to_owned(), 3306);
+            ensure!(client.order_client().insert("through the virtual IP")?, "no commit through the virtual IP");
             ensure!(response.ends_with("200") && response.contains(&format!("\"h{}\"", primary + 1)), "{response}");
             Ok(())
         })
+    }
+
+    /// The servers begin with their own addresses only.
+    fn open_servers_to_virtual_ip(hosts: &mut MySqlHosts) -> Result<()> {
+        let restart = |hosts: &mut MySqlHosts, host: usize| {
+            hosts.servers[host].options.push("--bind-address=*".to_owned());
+            hosts.servers[host].kill();
+            hosts.servers[host].start(&hosts.registry)
+        };
+        hosts.wait_for_status("on h1, the server does not listen on the virtual IP")?;
+
+        restart(hosts, 0)?;
+        hosts.run("run start", 0)?;
+        hosts.wait_for_status("\"reason\":\"the server does not listen on the virtual IP")?;
+        ensure!(hosts.run("switchover", 5)?.contains("bind-address"));
+
+        restart(hosts, 1)?;
+        hosts.wait_until_ready()
     }
 
     fn check_readable_while_primary_is_locked(hosts: &MySqlHosts, replica: usize, primary: usize) -> Result<()> {
@@ -118,7 +138,7 @@ vars:
 
         with_hosts(flavor, options, |hosts| {
             let dns = BindTestServer::start_at(SocketAddrV4::new(name_server, 53), &[])?;
-            hosts.run("run start", 0)?;
+            open_servers_to_virtual_ip(hosts)?;
             check_routes(hosts, &dns, 0)?;
             hosts.run("switchover", 0)?;
             check_routes(hosts, &dns, 1)?;

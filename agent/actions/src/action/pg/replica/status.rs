@@ -90,7 +90,8 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
             }
         }
     };
-    let state = ReplicaState { incarnation: read_incarnation(&server, &status)?, ..state };
+    let would_not_start = data.start_error.is_some();
+    let state = ReplicaState { incarnation: read_incarnation(&server, &status)?, would_not_start, ..state };
     let starts_without_recovery = state.incarnation.is_none() && state.position.is_some();
     let data = PgServerState { replica: Some(state), starts_without_recovery, ..data };
     Ok(ActionSuccess::unchanged(summary + &warnings, json!(data)))

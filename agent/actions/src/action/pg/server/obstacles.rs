@@ -4,7 +4,7 @@ use std::{io, path::PathBuf, time::Duration};
 
 use baton_model::{outcome::Fault, size::ByteSize};
 
-use super::{settings::describe_agent_lockout, tablespaces::describe_lost_tablespace};
+use super::{settings::describe_agent_lockout, tablespaces::find_lost_tablespaces};
 use crate::{
     action::ActionContext,
     host::{
@@ -131,7 +131,7 @@ pub async fn find_promotion_obstacles(
     }
     obstacles.extend(describe_full_slots(&session.row(LIMITS_QUERY, &[]).await?));
     obstacles.extend(describe_agent_lockout(session).await?);
-    obstacles.extend(describe_lost_tablespace(server, true, context).await);
+    obstacles.extend(find_lost_tablespaces(server, true, context).await?.permanent);
     obstacles.extend(describe_short_disk(server, context).await?);
     obstacles.extend(describe_frozen_disk(server).await?);
     Ok(obstacles)

@@ -11,7 +11,7 @@ use std::{
 
 use baton_model::outcome::Fault;
 
-use super::obstacles::FULL_DISK_FREE_SPACE;
+use super::{obstacles::FULL_DISK_FREE_SPACE, open_session};
 use crate::{
     action::ActionContext,
     host::{
@@ -22,7 +22,11 @@ use crate::{
     },
 };
 
+const IS_TEMPORARY_QUERY: &str = "SELECT EXISTS (SELECT FROM pg_tablespace WHERE oid::text = $1
+    AND quote_ident(spcname) = ANY(regexp_split_to_array(trim(current_setting('temp_tablespaces')), ' *, *')))";
+
 struct Tablespace {
+    oid: String,
     /// The link in `pg_tblspc`.
     link: PathBuf,
     location: PathBuf,
@@ -30,32 +34,48 @@ struct Tablespace {
     marker: PathBuf,
 }
 
+/// Says how a tablespace lacks its files, with the remedy.
+struct TablespaceLoss {
+    oid: String,
+    is_recreated: bool,
+    description: String,
+}
+
+/// The first loss of each kind, with the remedy.
+#[derive(Default)]
+pub struct LostTablespaces {
+    pub permanent: Option<String>,
+    /// One of `temp_tablespaces`, which replay has not needed. A reboot often empties such a volume, and the server has
+    /// every commit without it.
+    pub temporary: Option<String>,
+}
+
 impl Tablespace {
     fn list(server: &LocalPgServer) -> Vec<Self> {
         let links = fs::read_dir(server.data.join("pg_tblspc")).into_iter().flatten().flatten();
         let describe = |link: fs::DirEntry| {
-            let marker = server.sibling_path(&format!("lost-tablespace-{}", link.file_name().display()));
-            Some(Self { location: fs::read_link(link.path()).ok()?, link: link.path(), marker })
+            let oid = link.file_name().display().to_string();
+            let marker = server.sibling_path(&format!("lost-tablespace-{oid}"));
+            Some(Self { oid, location: fs::read_link(link.path()).ok()?, link: link.path(), marker })
         };
         links.filter_map(describe).collect()
     }
 
     /// `started` is the start of the server, if it is running.
-    fn describe_loss(&self, version: u32, started: Option<SystemTime>) -> io::Result<Option<String>> {
+    fn find_loss(&self, version: u32, started: Option<SystemTime>) -> io::Result<Option<TablespaceLoss>> {
         let location = self.location.display();
+        let loss = |is_recreated, description| TablespaceLoss { oid: self.oid.clone(), is_recreated, description };
         let Some(directory) = find_version_directory(&self.link, version)? else {
             // `DROP TABLESPACE` removes the directory just before the link.
-            return Ok(self
-                .link
-                .is_symlink()
-                .then(|| format!("its tablespace in {location} is missing. Mount the volume")));
+            let description = format!("its tablespace in {location} is missing. Mount the volume");
+            return Ok(self.link.is_symlink().then(|| loss(false, description)));
         };
 
         // `CREATE TABLESPACE` and a new copy create the link too. An operator moves the files while the server is down.
         let linked = self.link.symlink_metadata()?.modified()?;
         let created = directory.metadata()?.created().ok();
-        let is_recreated =
-            started.zip(created).is_some_and(|(started, created)| linked < started && started <= created);
+        let is_new = started.zip(created).is_some_and(|(started, created)| linked < started && started <= created);
+        let is_recreated = is_new && has_permanent_relation(&directory)?;
         let is_marked = modified(&self.marker).is_some_and(|marked| marked >= linked);
         if is_recreated && !is_marked {
             // Without the marker, the loss is still reported until the next start.
@@ -63,10 +83,20 @@ impl Tablespace {
                 .inspect_err(|error| tracing::warn!(%error, "cannot record a lost tablespace"));
         }
 
-        Ok((is_recreated || is_marked).then(|| {
-            format!("it was started without its tablespace in {location}, and needs a new copy. Mount the volume first")
-        }))
+        let description = format!(
+            "it was started without its tablespace in {location}, and needs a new copy. Mount the volume first"
+        );
+        Ok((is_recreated || is_marked).then(|| loss(true, description)))
     }
+}
+
+/// The names of temporary files and tables start with a letter.
+fn has_permanent_relation(version_directory: &Path) -> io::Result<bool> {
+    let is_numbered =
+        |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with(|c: char| c.is_ascii_digit());
+    let databases = fs::read_dir(version_directory)?.flatten().filter(is_numbered);
+    let mut files = databases.flat_map(|database| fs::read_dir(database.path())).flatten().flatten();
+    Ok(files.any(|file| is_numbered(&file)))
 }
 
 fn modified(path: &Path) -> Option<SystemTime> {
@@ -80,37 +110,51 @@ fn find_version_directory(location: &Path, version: u32) -> io::Result<Option<Pa
     Ok(entries.find(|entry| entry.file_name().to_string_lossy().starts_with(&prefix)).map(|entry| entry.path()))
 }
 
-/// Returns the first finding. A tablespace that the agent cannot read has none, because that may concern only the agent.
-async fn find_in_tablespaces(
+/// A tablespace that the agent cannot read has no finding, because that may concern only the agent.
+async fn check_tablespaces<T: Send + 'static>(
     server: &LocalPgServer,
     context: &ActionContext,
-    check: impl Fn(&Tablespace, &BlockingCallHandle) -> io::Result<Option<String>> + Send + 'static,
-) -> Option<String> {
+    check: impl Fn(&Tablespace, &BlockingCallHandle) -> io::Result<Option<T>> + Send + 'static,
+) -> Vec<T> {
     let tablespaces = Tablespace::list(server);
     if tablespaces.is_empty() {
-        return None;
+        return Vec::new();
     }
 
     let find = move |call: &BlockingCallHandle| {
-        tablespaces.iter().find_map(|tablespace| {
+        Vec::from_iter(tablespaces.iter().filter_map(|tablespace| {
             let found = call.enter(&tablespace.location).and_then(|()| check(tablespace, call));
             found.inspect_err(|error| tracing::debug!(%error, "cannot check a tablespace")).ok()?
-        })
+        }))
     };
     let found = blocking::run_blocking_call(context.lookup_timeout(), find).await;
-    found.inspect_err(|error| tracing::debug!(%error, "cannot check the tablespaces")).ok()?
+    found.inspect_err(|error| tracing::debug!(%error, "cannot check the tablespaces")).unwrap_or_default()
 }
 
-/// Says which tablespace lacks its files, if any, with the remedy.
-pub async fn describe_lost_tablespace(
+pub async fn find_lost_tablespaces(
     server: &LocalPgServer,
     is_running: bool,
     context: &ActionContext,
-) -> Option<String> {
+) -> Result<LostTablespaces, Fault> {
     // The postmaster writes this file before it starts WAL replay.
     let started = modified(&server.data.join("postmaster.opts")).filter(|_| is_running);
     let version = server.version;
-    find_in_tablespaces(server, context, move |tablespace, _| tablespace.describe_loss(version, started)).await
+    let losses = check_tablespaces(server, context, move |tablespace, _| tablespace.find_loss(version, started)).await;
+
+    let mut lost = LostTablespaces::default();
+    for loss in losses {
+        let is_temporary = !loss.is_recreated && is_temporary(&loss.oid, server, context).await?;
+        let first = if is_temporary { &mut lost.temporary } else { &mut lost.permanent };
+        first.get_or_insert(loss.description);
+    }
+    Ok(lost)
+}
+
+/// Only a server that admits a session can tell.
+async fn is_temporary(oid: &str, server: &LocalPgServer, context: &ActionContext) -> Result<bool, Fault> {
+    let status = server.inspect(context.lookup_timeout()).await?;
+    let Ok(session) = open_session(server, &status, context).await else { return Ok(false) };
+    Ok(session.row(IS_TEMPORARY_QUERY, &[&oid]).await?.get(0))
 }
 
 pub async fn describe_full_tablespace(server: &LocalPgServer, context: &ActionContext) -> Option<String> {
@@ -118,7 +162,7 @@ pub async fn describe_full_tablespace(server: &LocalPgServer, context: &ActionCo
         let is_full = DiskSpace::of(&tablespace.link.canonicalize()?, call)?.free_bytes < FULL_DISK_FREE_SPACE.0;
         Ok(is_full.then(|| format!("its tablespace in {} is full. Free some space", tablespace.location.display())))
     };
-    find_in_tablespaces(server, context, check).await
+    check_tablespaces(server, context, check).await.into_iter().next()
 }
 
 /// Call this after a new copy. A restore program may have kept the links.

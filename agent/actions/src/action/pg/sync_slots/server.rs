@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use baton_model::{action::pg::PgSyncSlotsParams, outcome::Fault};
+use baton_model::{action::pg::PgSyncSlotsParams, database::LogicalDecoding, outcome::Fault};
 use serde::{Deserialize, Serialize};
 use tokio_postgres::{Row, types::ToSql};
 
@@ -33,15 +33,6 @@ const SLOTS_QUERY: &str = "SELECT slot_name::text, (restart_lsn - '0/0')::int8, 
     catalog_xmin::text::int8, coalesce((to_jsonb(s) ->> 'failover')::bool, false)
     FROM pg_replication_slots s WHERE NOT temporary AND (slot_type = 'physical' OR confirmed_flush_lsn IS NOT NULL)
     ORDER BY 1";
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct LogicalDecoding {
-    pub database: String,
-    pub plugin: String,
-    pub two_phase: bool,
-    #[serde(default)]
-    pub failover: bool,
-}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ReplicationSlot {

@@ -1,6 +1,6 @@
 //! Primaries that run and respond, but have lost a file or cannot be restarted.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, process::Command};
+use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Command};
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::postgresql::servers;
@@ -19,11 +19,12 @@ fn open_stuck_session(group: &HealingGroup, host: usize) -> Result<(Client, i32)
 }
 
 #[test]
-fn primary_that_fails_every_login_is_replaced() {
+fn primary_that_fails_every_login_is_replaced_and_rebuilt() {
     with_group(&HealingOptions::pair(), |group| {
         fs::remove_file(group.servers[0].data().join("global/pg_filenode.map"))?;
         poll_until(RECOVERY_TIMEOUT, "a commit on the standby", || group.sql(1, "CREATE TABLE served ()"))?;
-        group.check_commits(1)
+        ensure!(group.wait_until_healthy()? == 1);
+        Ok(())
     });
 }
 
@@ -44,6 +45,26 @@ fn damage_to_one_database_raises_an_alert_and_no_failover() {
 }
 
 #[test]
+fn commits_are_released_although_the_agents_database_is_damaged() {
+    with_group(&HealingOptions::pair(), |group| {
+        let session = group.runtime.block_on(group.servers[0].client())?;
+        let oid = group.query(0, "SELECT oid FROM pg_database WHERE datname = 'postgres'")?;
+        fs::remove_file(group.servers[0].data().join(format!("base/{oid}/pg_filenode.map")))?;
+        // The agent's own long session must log in again.
+        group.stop_agent(0);
+        group.start_agent(0)?;
+        group.wait_for_output("status", "its database postgres admits no connection")?;
+
+        group.power_off(1)?;
+        for statement in ["CREATE TABLE served ()", "CREATE DATABASE shop"] {
+            let executed = async { tokio::time::timeout(RECOVERY_TIMEOUT, session.batch_execute(statement)).await };
+            group.runtime.block_on(executed)??;
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn session_that_ignores_the_shutdown_is_ended() {
     with_group(&HealingOptions::pair(), |group| {
         let (_session, pid) = open_stuck_session(group, 0)?;
@@ -51,7 +72,7 @@ fn session_that_ignores_the_shutdown_is_ended() {
         ensure!(format!("{error:#}").contains(&format!("process {pid} ")), "{error:#}");
         ensure!(group.wait_until_healthy()? == 0);
 
-        let _session = open_stuck_session(group, 0)?;
+        let _sessions = [open_stuck_session(group, 0)?, open_stuck_session(group, 1)?];
         group.configure_all("shared_buffers = 20MB")?;
         group.run("restart", &[])?;
         ensure!(group.wait_until_healthy()? == 0 && group.query(0, "current_setting('shared_buffers')")? == "20MB");
@@ -59,20 +80,37 @@ fn session_that_ignores_the_shutdown_is_ended() {
     });
 }
 
+/// Turns TLS on for the first server, and then makes its key too open for a start. Returns the key and the certificate.
+fn spoil_tls_key(group: &HealingGroup) -> Result<(PathBuf, PathBuf)> {
+    let data = group.servers[0].data();
+    let (key, certificate) = (data.join("server.key"), data.join("server.crt"));
+    let request = "req -x509 -nodes -newkey rsa:2048 -subj /CN=pg1 -keyout server.key -out server.crt";
+    ensure!(Command::new("openssl").args(request.split(' ')).current_dir(&data).output()?.status.success());
+    servers::chown_to_postgres(&key)?;
+    servers::chown_to_postgres(&certificate)?;
+    group.sql(0, "ALTER SYSTEM SET ssl = on")?;
+    group.sql(0, "SELECT pg_reload_conf()")?;
+
+    fs::set_permissions(&key, fs::Permissions::from_mode(0o660))?;
+    group.wait_for_output("status", "pg1 would not start again: the private key server.key")?;
+    Ok((key, certificate))
+}
+
+#[test]
+fn asynchronous_failover_spares_a_primary_that_would_not_start_again() {
+    with_group(&HealingOptions { is_synchronous: false, ..HealingOptions::pair() }, |group| {
+        spoil_tls_key(group)?;
+        let error = group.run("failover", &["--to", "a2"]).err().context("the role has moved")?;
+        ensure!(format!("{error:#}").contains("would not start again"), "{error:#}");
+        group.sql(0, "CREATE TABLE served ()")
+    });
+}
+
 #[test]
 fn primary_with_an_unusable_key_is_not_stopped() {
     with_group(&HealingOptions::pair(), |group| {
         let data = group.servers[0].data();
-        let (key, certificate) = (data.join("server.key"), data.join("server.crt"));
-        let request = "req -x509 -nodes -newkey rsa:2048 -subj /CN=pg1 -keyout server.key -out server.crt";
-        ensure!(Command::new("openssl").args(request.split(' ')).current_dir(&data).output()?.status.success());
-        servers::chown_to_postgres(&key)?;
-        servers::chown_to_postgres(&certificate)?;
-        group.sql(0, "ALTER SYSTEM SET ssl = on")?;
-        group.sql(0, "SELECT pg_reload_conf()")?;
-
-        fs::set_permissions(&key, fs::Permissions::from_mode(0o660))?;
-        group.wait_for_output("status", "pg1 would not start again: the private key server.key")?;
+        let (key, certificate) = spoil_tls_key(group)?;
         ensure!(group.run("switchover", &["--to", "a2"]).is_err() && group.wait_for_writer()? == 0);
 
         fs::set_permissions(&key, fs::Permissions::from_mode(0o600))?;

@@ -85,3 +85,34 @@ fn full_tablespace_of_the_primary_raises_an_alert() {
         Ok(())
     });
 }
+
+#[test]
+fn missing_temporary_tablespace_blocks_no_failover() {
+    with_group(&HealingOptions::pair(), |group| {
+        group.sql(0, &format!("CREATE TABLESPACE scratch LOCATION '{}'", group.local_directory().display()))?;
+        group.configure_all("temp_tablespaces = scratch")?;
+        group.sql(0, "CHECKPOINT; CREATE TABLE after_checkpoint ()")?;
+        poll_until(RECOVERY_TIMEOUT, "replay", || group.sql(1, "TABLE after_checkpoint"))?;
+        group.sql(1, "CHECKPOINT")?;
+
+        let files = only_entry(&standby_volume(group))?;
+        restart_standby_after(group, || Ok(fs::remove_dir_all(&files)?))?;
+        group.wait_for_output("status", "is missing. Mount the volume")?;
+        poll_until(RECOVERY_TIMEOUT, "the forecast of a failover", || {
+            let status = group.status()?;
+            ensure!(status["forecast"][1]["recovery"] == "automatic" && status["open_run"].is_null(), "{status}");
+            Ok(())
+        })?;
+        group.power_off(0)?;
+        ensure!(group.wait_for_writer()? == 1);
+
+        fs::create_dir(&files)?;
+        servers::chown_to_postgres(&files)?;
+        group.sql(1, "CREATE TEMPORARY TABLE work AS SELECT 1")?;
+        poll_until(RECOVERY_TIMEOUT, "the end of the alert", || {
+            let status = group.status()?.to_string();
+            ensure!(!status.contains("its tablespace"), "{status}");
+            Ok(())
+        })
+    });
+}
