@@ -34,6 +34,7 @@ let:
   no_other_primary: replicas.all(r, r == primary || !has(replicas[r].role) || replicas[r].role != 'PRIMARY')
   is_damaged: replicas[r].databases[d].state in ['SUSPECT', 'EMERGENCY', 'OFFLINE']
   new_databases: replicas['${new_instance}'].databases
+  member_databases: replicas['${input.member.database.vars.instance}'].databases
   # These read the result of check_rejoin. Agents of earlier releases do not report "lost".
   rejoining: ${before.replicas[input.member.database.vars.instance]}
   is_lost: >-
@@ -277,6 +278,17 @@ blocks:
             replicas.all(r, has(replicas[r].lost) ? replicas[r].lost.all(d, d in ${restorable})
             : ${size(restorable) > 0} || size(replicas[r].databases) > 0 && replicas[r].databases.all(d, !(${is_damaged})))
         refuse: Set vars.share, and list every database in vars.databases, so that this runbook can recreate it
+      # A rejoin that has something else to repair must not wait for this.
+      - name: Check that the availability group has every listed database
+        on: input.member.database
+        mssql.ag.role:
+          expect: >-
+            size(paused) > 0 || replicas.exists(r, replicas[r].role != 'SECONDARY' || !has(replicas[r].lost) || size(replicas[r].lost) > 0)
+            || ${vars.databases == null ? [] : vars.databases}.all(n, n in ${member_databases} || ${member_databases}.exists(d, d.matches('(?i)^' + n + '$')))
+        refuse: >-
+          A rejoin adds no database. On ${old.database.name}, run ALTER AVAILABILITY GROUP … ADD DATABASE, or remove the database
+          from vars.databases
+        guard: database-outside-group
       - { include: check_not_recovered, on: input.member.database, for: "${restorable}" }
       - { include: check_backup_right, for: "${restorable}", when: is_lost }
       - { include: check_can_restore, on: input.member.database, when: "size(restorable) > 0 && (!has(rejoining.lost) || size(rejoining.lost) > 0)" }

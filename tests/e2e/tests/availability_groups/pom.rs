@@ -272,6 +272,14 @@ mod long {
         pom.group_file.apply_overrides(&pom.cluster, "vars: { databases: [POM, reports] }").expect("applied");
         operator.wait_for_assessment("db2", "not_ready", "not replicated: database reports");
         operator.assert_refused(&SWITCHOVER, "database reports");
+
+        let status = pom.cluster.json(&["status", GROUP]).expect("the status").to_string();
+        assert!(status.contains("ADD DATABASE") && !status.contains("rejoin -i member=db2"), "{status}");
+        let starts_and_stops = effects(&pom).expect("POM's journals").len();
+        let rejoin = ["run", GROUP, "rejoin", "-i", "member=db2", "--override", "window=a test"];
+        operator.assert_refused(&rejoin, "ADD DATABASE");
+        assert_eq!(effects(&pom).expect("POM's journals").len(), starts_and_stops, "POM was stopped");
+
         pom.group_file.apply_overrides(&pom.cluster, "vars: { databases: [POM] }").expect("applied");
         operator.wait_for_assessment("db2", "ready", "");
     }
