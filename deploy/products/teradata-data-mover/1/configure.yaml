@@ -58,5 +58,6 @@ steps:
   - { include: start_data_mover, with: { side: "${primary}" } }
   - { include: synchronize, with: { side: "${primary}", subscriber: others.repository, verb: Start } }
   - { include: ensure_all_running, with: { side: "${primary}" } }
+  - { include: record_subscribed_tables, with: { publisher: old.repository, subscriber: others.repository, replaces: false } }
   # In case an earlier failover left the group limited and an operator switched back manually.
   - automatic.rearm: {}

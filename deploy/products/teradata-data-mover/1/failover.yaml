@@ -105,6 +105,7 @@ steps:
   - { include: read_sequences, with: { side: "${primary}" }, when: unsent != null }
   - { include: skip_issued_keys, with: { side: "${secondary}" } }
   - { include: advance_sequences, with: { side: "${secondary}" } }
+  - { include: skip_unknown_keys, with: { side: "${secondary}" }, when: issued == null }
   - { include: record_standby, with: { side: "${primary}" }, unreachable: skip }
   # In a group with a lease, this waits until the old side has released the lease or it has expired.
   - role.transfer:

@@ -28,6 +28,7 @@ steps:
       - { include: stop, with: { service: "${sync}", side: "${lost}", undo: null }, unreachable: skip, timeout: 1m, retry: "${stop_retry}" }
       - { include: disable_subscription, on: new.repository }
   - { include: advance_sequences, with: { side: "${detached}" } }
+  - { include: skip_unknown_keys, with: { side: "${detached}" } }
   - { include: record_standby, with: { side: "${lost}" }, unreachable: skip }
   - role.rejoined: { member: "${new.name}" }
   - role.transfer: { because: "${new.name} was forced to serve without its latest changes" }

@@ -114,6 +114,7 @@ let:
       statements: ["${enable_statement}"]
       unless: { sql: select not exists (select 1 from pg_subscription where subname = $1 and not subenabled), params: ["${subscription}"] }
   no_rows: size(rows) == 0
+  end_transaction: Wait for the transaction, or end it with pg_terminate_backend(PID) or ROLLBACK PREPARED
   is_home: ${group.primary == vars.home}
   switch_back_first: "${group.primary} is active instead of ${vars.home}: switch back first (baton run ${group.name} switchback)"
   until_switchback: >-
@@ -149,6 +150,16 @@ let:
   sequence_positions: >-
     select coalesce(json_object_agg(format('%I.%I', schemaname, sequencename), last_value), '{}')::text as positions
     from pg_sequences where last_value is not null and schemaname !~ '^pg_'
+  # The numeric columns that own a sequence or use it as their default.
+  sequence_columns: >-
+    (select objid, refobjid, refobjsubid from pg_depend
+    where classid = 'pg_class'::regclass and refclassid = 'pg_class'::regclass and deptype in ('a', 'i')
+    union select refobjid, adrelid, adnum from pg_depend join pg_attrdef d on d.oid = objid
+    where classid = 'pg_attrdef'::regclass and refclassid = 'pg_class'::regclass) link (seq, rel, col)
+    join pg_sequence on seqrelid = link.seq join pg_class c on c.oid = link.rel
+    join pg_attribute on attrelid = link.rel and attnum = link.col join pg_type t on t.oid = atttypid
+    where relkind in ('r', 'p') and relpersistence <> 't'
+    and coalesce(nullif(typbasetype, 0), t.oid) = any ('{int2,int4,int8,numeric}'::regtype[])
   delete_large_objects: select count(lo_unlink(oid)) from pg_largeobject_metadata where pg_has_role(lomowner, 'USAGE')
   # This reads the results of check_dependencies.
   needs_superuser: ${source_needs != null && target_offers != null && source_needs.rows[0].has_foreign_objects && target_offers.rows[0].has_superuser}
@@ -374,14 +385,7 @@ blocks:
             - sql: >-
                 do $do$ declare used record; begin
                 for used in select seqrelid::regclass as seq, seqincrement > 0 as ascends, seqmin, seqmax, attrelid::regclass as rel, attname
-                from (select objid, refobjid, refobjsubid from pg_depend
-                where classid = 'pg_class'::regclass and refclassid = 'pg_class'::regclass and deptype in ('a', 'i')
-                union select refobjid, adrelid, adnum from pg_depend join pg_attrdef d on d.oid = objid
-                where classid = 'pg_attrdef'::regclass and refclassid = 'pg_class'::regclass) link (seq, rel, col)
-                join pg_sequence on seqrelid = link.seq join pg_class c on c.oid = link.rel
-                join pg_attribute on attrelid = link.rel and attnum = link.col join pg_type t on t.oid = atttypid
-                where relkind in ('r', 'p') and relpersistence <> 't'
-                and coalesce(nullif(typbasetype, 0), t.oid) = any ('{int2,int4,int8,numeric}'::regtype[]) loop
+                from ${sequence_columns} loop
                 execute format('select setval(%s, last_key) from (select %s(%I)::bigint as last_key from %s where %I between %s and %s) keys,
                 %s where last_key %s last_value', used.seq::oid, case when used.ascends then 'max' else 'min' end, used.attname, used.rel,
                 used.attname, used.seqmin, used.seqmax, used.seq, case when used.ascends then '>=' else '<=' end);
@@ -416,6 +420,57 @@ blocks:
                 where value::bigint between seqmin and seqmax and has_sequence_privilege(seqrelid, 'UPDATE') loop
                 execute format('select setval(%s, %s) from %s where %s %s last_value', one.seq::oid, one.last_key, one.seq,
                 one.last_key, case when one.ascends then '>=' else '<=' end);
+                end loop; end $do$
+          repeatable: true
+  # For when the old repository's sequences could not be read. The margin is a million keys, or 1% of the remaining ones if that is less.
+  # A jump could break inserts if a partition bound, a check or a narrow type limits the key, so such sequences stay.
+  skip_unknown_keys:
+    params: [side]
+    steps:
+      - name: Advance the sequences of the ${side.title} repository by a safety margin
+        when: replicates
+        on: new.repository
+        on_failure: continue
+        timeout: 10s
+        sql.exec:
+          statements:
+            - sql: >-
+                do $do$ declare used record; begin
+                for used in select seqrelid::regclass as seq, seqincrement as step, case when seqincrement > 0
+                then least(seqmax, min(case when attlen = 4 then 2147483647 end))
+                else greatest(seqmin, max(case when attlen = 4 then -2147483647 end)) end as bound
+                from ${sequence_columns} and not seqcycle and has_sequence_privilege(seqrelid, 'UPDATE')
+                group by seqrelid, seqincrement, seqmin, seqmax
+                having bool_and(atttypid = any ('{int4,int8}'::regtype[]) and relkind = 'r' and not relispartition
+                and not exists (select 1 from pg_constraint where conrelid = attrelid and contype = 'c' and attnum = any (conkey))) loop
+                execute format('select setval(%s, (last_value + keys * %s)::bigint) from %s, least(1000000, div(%s - last_value::numeric, 100.0 * %s)) keys
+                where keys > 0', used.seq::oid, used.step, used.seq, used.bound, used.step);
+                end loop; end $do$
+          repeatable: true
+  # PostgreSQL does not copy a table again that was recreated or published again. pg.logical.state finds it by its newer OID, and reads
+  # this record from the subscription's comment. Only a run that has copied the tables may replace a record, and none a user's comment.
+  record_subscribed_tables:
+    params: [publisher, subscriber]
+    optional: { replaces: true }
+    steps:
+      - name: Read the newest OID of the primary repository
+        when: replicates
+        on: "${publisher}"
+        sql.query: { sql: "select greatest((select max(oid) from pg_class), (select max(oid) from pg_publication_rel))::text as id" }
+        register: newest
+      - name: Record that OID and the subscribed tables in the subscription's comment
+        when: replicates
+        on: "${subscriber}"
+        sql.exec:
+          statements:
+            - sql: select set_config('baton.subscription', $1, true), set_config('baton.newest', $2, true)
+              params: ["${subscription}", "${newest.rows[0].id}"]
+            - sql: >-
+                do $do$ declare one record; begin
+                for one in select subname, (select string_agg(format(' %s=%s,', srrelid, srsublsn), '') from pg_subscription_rel where srsubid = s.oid) as copies
+                from pg_subscription s join pg_database d on d.oid = subdbid where subname = current_setting('baton.subscription') and datname = current_database()
+                and (obj_description(s.oid, 'pg_subscription') is null or ${replaces} and obj_description(s.oid, 'pg_subscription') like 'Baton: %') loop
+                execute format('comment on subscription %I is %L', one.subname, format('Baton: publisher OID %s;%s', current_setting('baton.newest'), one.copies));
                 end loop; end $do$
           repeatable: true
   synchronize:
@@ -474,6 +529,9 @@ blocks:
             select (select coalesce(json_agg(rolname), '[]')::text from pg_roles r where rolname = $1 and rolreplication and not rolsuper
             or r.oid in (select refobjid from pg_shdepend join pg_database b on b.oid = dbid where datname = current_database() and deptype in ('a', 'r'))) as roles,
             (select json_agg(extname)::text from pg_extension) as extensions,
+            (select coalesce(json_object_agg(format('%I.%I', nspname, typname), quote_ident(nspname)), '{}')::text
+            from pg_type t join pg_namespace n on n.oid = typnamespace where t.oid in (select contypid from pg_constraint where not convalidated)
+            and nspname !~ '^pg_' and not exists (select 1 from pg_depend where objid = t.oid and deptype = 'e')) as unvalidated_domains,
             exists (select 1 from (select oid, extowner from pg_extension union all select oid, nspowner from pg_namespace where nspname !~ '^pg_'
             union all select oid, relowner from pg_class where relpersistence <> 't' union all select oid, proowner from pg_proc) own (id, owner)
             where id >= 16384 and not pg_has_role(owner, 'USAGE')
@@ -555,6 +613,15 @@ blocks:
                 do $do$ declare one text; begin
                 for one in ${all_tables} loop
                 execute format('drop table if exists %s cascade', one); end loop; end $do$
+            # pg_restore also fails when it drops the NOT VALID check of a missing domain. It replaces these placeholders.
+            - sql: select set_config('baton.domains', $1, true)
+              params: ["${source_needs == null ? '' : source_needs.rows[0].unvalidated_domains}"]
+            - sql: >-
+                do $do$ declare one record; begin
+                for one in select key, value from json_each_text(nullif(current_setting('baton.domains'), '')::json) loop
+                if to_regnamespace(one.value) is null then execute format('create schema %s', one.value); end if;
+                if not exists (select 1 from pg_type where format('%s.%I', typnamespace::regnamespace, typname) = one.key)
+                then execute format('create domain %s as text', one.key); end if; end loop; end $do$
             - { sql: "${delete_large_objects}" }
           repeatable: true
   # Runs in a single transaction. Fails with a lock timeout if a session locks a table for more than a minute.
@@ -622,6 +689,25 @@ blocks:
                 execute format('alter publication %I add table %s', current_setting('baton.publication'), one);
                 end if; end loop; end $do$
           repeatable: true
+  # Creating a logical slot waits for the write transactions of every database on the server. A transaction whose start the login
+  # may not see counts as old.
+  check_transactions:
+    params: [title]
+    optional: { age: 10 seconds, within: 30s, refuse: null }
+    steps:
+      - name: "${title}"
+        when: replicates
+        timeout: "${within}"
+        sql.query:
+          sql: >-
+            select format('pid %s in %s as %s', pid, datname, usename) as open_transaction, xact_start::text as since
+            from pg_stat_activity where backend_xid is not null and coalesce(xact_start, '-infinity') < now() - $1::text::interval
+            union all select format('prepared transaction %s in %s', gid, database), prepared::text
+            from pg_prepared_xacts where prepared < now() - $1::text::interval
+          params: ["${age}"]
+          expect: ${no_rows}
+          wait: true
+        refuse: "${refuse}"
   recreate_slot:
     steps:
       - name: Recreate the replication slot on the primary repository

@@ -113,6 +113,22 @@ prechecks:
       params: ["${publication}", "${vars.replication.ignore_tables}"]
       expect: ${no_rows}
     refuse: Give the table a primary key that is not deferrable or REPLICA IDENTITY FULL, or list it in vars.replication.ignore_tables
+  - include: check_transactions
+    on: old.repository
+    with: { title: Check that the primary server has no old write transaction, refuse: "${end_transaction}" }
+  # The initial copy would omit rows without an error. Streaming ignores policies.
+  - name: Check that row-level security hides no rows from the subscription's login (if it does, run ALTER ROLE … BYPASSRLS)
+    on: old.repository
+    sql.query:
+      sql: >-
+        select name, case when $1::text = '' then 'name the user in vars.replication.source' else format('ALTER ROLE %I BYPASSRLS', $1) end as remedy
+        from pg_class c join pg_namespace n on n.oid = relnamespace, format('%I.%I', nspname, relname) name
+        where relrowsecurity and not $3::jsonb ? name and (relkind = 'r' and relpersistence = 'p'
+        or (nspname, relname) in (select schemaname, tablename from pg_publication_tables where pubname = $2))
+        and not exists (select 1 from pg_roles r where rolname = $1
+        and (rolsuper or rolbypassrls or not relforcerowsecurity and pg_has_role(r.oid, relowner, 'USAGE')))
+      params: ["${subscriber.rows[0].login}", "${publication}", "${vars.replication.ignore_tables}"]
+      expect: ${no_rows}
 steps:
   - { include: stop_idle_side, with: { side: "${secondary}" } }
   - { include: save_repository, with: { side: "${secondary}", run: rejoin } }
@@ -191,5 +207,6 @@ steps:
         and contypid = case when one.id = 0 then to_regtype(one.owner)::oid else 0 end);
         execute format('alter %s %s add constraint %I %s', one.kind, one.owner, one.name, one.definition);
         execute format('comment on constraint %I on %s %s is %L', one.name, nullif(one.kind, 'table'), one.owner, one.note);
+  - { include: record_subscribed_tables, with: { publisher: old.repository, subscriber: input.member.repository } }
   - { include: synchronize, with: { side: "${primary}", subscriber: input.member.repository, verb: Start } }
   - role.rejoined: { member: "${input.member}" }

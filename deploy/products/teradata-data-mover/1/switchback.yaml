@@ -23,6 +23,9 @@ prechecks:
   - { include: check_replication_privileges, with: { publisher: new.repository, subscriber: old.repository, may_create: true } }
   - include: check_jobs
   - { include: check_table_owner, with: { side: "${original_side}" } }
+  - include: check_transactions
+    on: new.repository
+    with: { title: Check that the original server has no old write transaction, refuse: "${end_transaction}" }
   - { include: check_dependencies, with: { side: "${original_side}" } }
 steps:
   # The Baton agents should have stopped these already. Nothing may write to the repository while it is replaced.
@@ -46,6 +49,9 @@ steps:
   - { include: restore_as_superuser, when: needs_superuser, with: { side: "${original_side}", title: Test the restore while Data Mover is still running } }
   - { name: Test the checksum query on both repositories, on: [old.repository, new.repository], timeout: 1h, sql.query: "${read_contents}" }
   - { include: drop_tables, with: { side: "${original_side}", title: Drop the tables of the test restore } }
+  - include: check_transactions
+    on: new.repository
+    with: { title: "Wait for the original server's write transactions (if one remains, end it)", age: 2 seconds, within: 1m }
 
   # From here Data Mover is down. The tests above can take hours, so clients are stopped only now.
   - hook: before_stop
@@ -95,6 +101,7 @@ steps:
             where subname = current_setting('baton.subscription') and datname = current_database();
             exception when insufficient_privilege then raise notice '%', sqlerrm; end $do$
       repeatable: true
+  - { include: record_subscribed_tables, with: { publisher: new.repository, subscriber: old.repository } }
   - name: Mark the original side as rejoined
     role.rejoined: { member: "${new.name}" }
   - { include: record_standby, with: { side: "${secondary}" } }

@@ -30,6 +30,8 @@ const STREAM: &str = "wal";
 /// Maximum size of the list of replicated objects. It keeps a replication status sample below its 16 KiB limit.
 const OBJECTS_BYTES_MAX: usize = 8 * 1024;
 const LISTED_MAX: usize = 12;
+/// Maximum number of tables that are listed as recently published, or as recently copied.
+const NEWEST_TABLES_MAX: usize = 20;
 
 #[async_trait]
 impl HostAction for PgLogicalStateParams {

@@ -42,6 +42,16 @@ async fn rejoin(lab: &mut Lab) {
     assert!(later.iter().all(|(.., verb)| verb != "stop"), "Data Mover keeps running: {later:?}");
 }
 
+fn abort_newest_run(lab: &Lab) {
+    let run = command::newest_run(lab.cluster(), NAME).expect("the runs").expect("a run");
+    lab.cluster().json(&["abort", &run, "--reason", "test"]).expect("aborted");
+    let ended = poll_until(TIMEOUT, "end of the run", || {
+        ensure!(lab.cluster().json(&["show", &run])?["over"] == true);
+        Ok(())
+    });
+    ended.expect("the run ends");
+}
+
 #[track_caller]
 fn assert_fails(lab: &Lab, arguments: &[&str], expected: &str) {
     let output = lab.cluster().baton(&[arguments, &["--yes", "--reason", "test"]].concat()).expect("baton starts");
@@ -171,13 +181,7 @@ async fn copies_keep_extensions_partitions_and_large_objects() {
     sql(&lab, Primary, &[history, "create role reader; grant select on history to reader"]).await;
     assert_fails(&lab, &REJOIN, "role reader");
     assert_eq!(count(&lab, Secondary, "pg_tables where tablename = 'job'").await, 1);
-    let run = command::newest_run(lab.cluster(), NAME).expect("the runs").expect("a run");
-    lab.cluster().json(&["abort", &run, "--reason", "test"]).expect("aborted");
-    let ended = poll_until(TIMEOUT, "end of the run", || {
-        ensure!(lab.cluster().json(&["show", &run])?["over"] == true);
-        Ok(())
-    });
-    ended.expect("the run ends");
+    abort_newest_run(&lab);
     sql(&lab, Secondary, &["create role reader"]).await;
     rejoin(&mut lab).await;
 
@@ -228,8 +232,6 @@ async fn rejoin_copies_rows_that_violate_unvalidated_checks() {
                    create trigger reject before insert on note for each row execute function reject(); \
                    alter table note enable replica trigger reject";
     sql(&lab, Primary, &[checks, trigger]).await;
-    // `pg_restore --clean` drops the check of a domain without testing whether the domain exists.
-    sql(&lab, Secondary, &["set role datamover; create domain label as text"]).await;
     let run = baton_crashes::drive::start_run(lab.cluster(), &REJOIN).expect("a run");
     let halted = poll_until(TIMEOUT, "halt at the failing copy", || {
         let view = lab.cluster().json(&["show", &run])?;
@@ -269,6 +271,77 @@ async fn failover_and_switchback_do_not_reuse_keys_of_deleted_rows() {
     drive(&mut lab.installation, &["run", NAME, "switchback"], async |_, _| {}).await;
     let key = lab.installation.data_mover.repository(Primary).add_event("next").await.expect("a key");
     assert!(key > 50, "{key}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recreated_table_is_not_ready_until_all_rows_are_copied() {
+    let mut lab = Lab::start().await;
+    let recreate =
+        "set role datamover; drop table setting; create table setting (name text primary key, value text not null)";
+    let fill = "insert into setting values ('broker', 'new')";
+    let publish = "alter publication datamover_pub add table setting; grant select on setting to replicator";
+    let refresh = "alter subscription datamover_sub refresh publication";
+    sql(&lab, Primary, &[recreate, fill, publish]).await;
+    sql(&lab, Secondary, &[refresh]).await;
+    lab.installation.wait_for_standby("not_ready", "public.setting (it was recreated").expect("an outdated table");
+    assert_eq!(count(&lab, Secondary, "setting where name = 'broker'").await, 0);
+
+    // A migration of both sides copies the table.
+    sql(&lab, Secondary, &[recreate, refresh]).await;
+    lab.installation.wait_for_standby("ready", "").expect("a ready standby");
+    assert_eq!(count(&lab, Secondary, "setting where name = 'broker'").await, 1);
+    rejoin(&mut lab).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rejoin_keeps_rows_that_row_security_hides() {
+    let mut lab = Lab::start().await;
+    sql(&lab, Primary, &["alter table setting enable row level security"]).await;
+    assert_fails(&lab, &REJOIN, "ALTER ROLE replicator BYPASSRLS");
+    assert_eq!(count(&lab, Secondary, "setting").await, 2);
+
+    abort_newest_run(&lab);
+    sql(&lab, Primary, &["alter role replicator bypassrls"]).await;
+    rejoin(&mut lab).await;
+    assert_eq!(count(&lab, Secondary, "setting").await, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn open_transaction_refuses_rejoin_and_switchback_without_downtime() {
+    let mut lab = Lab::start().await;
+    let session = lab.installation.data_mover.administrator(Primary).connect().await.expect("a session");
+    session.batch_execute("begin; select txid_current()").await.expect("a write transaction");
+    let pid: i32 = session.query_one("select pg_backend_pid()", &[]).await.expect("a process ID").get(0);
+    let old = format!("pg_stat_activity where pid = {pid} and xact_start < now() - interval '10 seconds'");
+    let aged = async {
+        while count(&lab, Primary, &old).await == 0 {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, aged).await.expect("an old transaction");
+    assert_fails(&lab, &REJOIN, &format!("pid {pid} in"));
+
+    drive(&mut lab.installation, &["switchover", NAME], async |_, _| {}).await;
+    let effects = lab.installation.data_mover.effects().expect("the journals");
+    assert_fails(&lab, &["run", NAME, "switchback"], &format!("pid {pid} in"));
+    let later = lab.installation.data_mover.effects().expect("the journals").split_off(effects.len());
+    assert!(later.iter().all(|(.., verb)| verb != "stop"), "Data Mover keeps running: {later:?}");
+
+    session.batch_execute("rollback").await.expect("the transaction ends");
+    drive(&mut lab.installation, &["run", NAME, "switchback"], async |_, _| {}).await;
+    lab.installation.wait_for_standby("ready", "").expect("a ready standby");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failover_from_lost_repository_does_not_reuse_deleted_keys() {
+    let mut lab = Lab::start().await;
+    let queue = "insert into event (note) select 'done' from generate_series(1, 20); delete from event";
+    sql(&lab, Primary, &[queue]).await;
+    lab.installation.wait_for_standby("ready", "").expect("a ready standby");
+    lab.lose(0, Loss::Server).await.expect("killed");
+    drive(&mut lab.installation, &["failover", NAME, "--accept-data-loss=dm"], async |_, _| {}).await;
+    let key = lab.installation.data_mover.repository(Secondary).add_event("next").await.expect("a key");
+    assert!(key > 20, "{key}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

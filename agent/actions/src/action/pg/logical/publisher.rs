@@ -7,7 +7,7 @@ use baton_model::{
     replication::{ReplicationRole, ReplicationStatus},
 };
 
-use super::STREAM;
+use super::{NEWEST_TABLES_MAX, STREAM};
 use crate::host::postgres::{PgError, PgSession};
 
 const NAMED_TABLES_MAX: usize = 5;
@@ -27,7 +27,7 @@ SELECT CASE WHEN NOT pg_is_in_recovery() THEN (pg_current_wal_flush_lsn() - '0/0
 /// Lists every user table with five flags. They say whether the publication lists the table, whether its rows are
 /// published (possibly through a partitioned parent table), whether a row filter or column list applies, whether the
 /// table is unlogged, and whether the publication needs a replica identity that the table lacks. A deferrable key is no
-/// replica identity.
+/// replica identity. The last column is an OID that grows when the table is recreated or published again.
 const TABLES: &str = "
 WITH RECURSIVE listed AS (
     SELECT c.oid FROM pg_publication_tables t JOIN pg_namespace n ON n.nspname = t.schemaname
@@ -48,7 +48,9 @@ SELECT format('%I.%I', nspname, relname), c.oid IN (SELECT oid FROM listed),
        relkind = 'r' AND relreplident <> 'f'
        AND EXISTS (SELECT FROM pg_publication WHERE pubname = $1::text AND (pubupdate OR pubdelete))
        AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indimmediate AND indisvalid
-                          AND (relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident))
+                          AND (relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident)),
+       greatest(c.oid, (SELECT r.oid FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid
+                         WHERE pubname = $1::text AND prrelid = c.oid))::int8
   FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
  WHERE relkind IN ('r', 'p') AND nspname !~ '^(pg_|information_schema$)'
    AND (c.oid IN (SELECT oid FROM listed)
@@ -103,6 +105,7 @@ pub(super) async fn read_status(
         }
     }
     let mut without_identity = Vec::new();
+    let mut published = Vec::new();
     for row in session.rows(TABLES, &[publication]).await? {
         let name: String = row.get(0);
         if params.ignore_tables.contains(&name) {
@@ -115,6 +118,7 @@ pub(super) async fn read_status(
         }
         if is_listed {
             status.objects.insert(format!("table {name}"));
+            published.push((format!("table {name}"), row.get::<_, i64>(6).unsigned_abs()));
         }
         if is_unlogged {
             status.warnings.push(format!("unlogged table {name} is not replicated"));
@@ -124,6 +128,9 @@ pub(super) async fn read_status(
             status.not_replicated.push(format!("part of table {name} (row filter or column list)"));
         }
     }
+    published.sort_by_key(|(_, id)| *id);
+    status.newest_objects = published.into_iter().rev().take(NEWEST_TABLES_MAX).collect();
+
     // Only a warning, because the application may only insert into them.
     status.warnings.extend(without_identity.first().map(|first| {
         format!(

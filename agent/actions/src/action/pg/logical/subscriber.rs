@@ -16,7 +16,7 @@ use baton_model::{
     replication::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus},
 };
 
-use super::STREAM;
+use super::{NEWEST_TABLES_MAX, STREAM};
 use crate::{
     action::ActionContext,
     host::postgres::{PgError, PgSession},
@@ -56,6 +56,17 @@ SELECT format('%I.%I', nspname, relname), srsubstate = 'r'
   FROM pg_subscription_rel JOIN pg_subscription s ON s.oid = srsubid
   JOIN pg_class c ON c.oid = srrelid JOIN pg_namespace n ON n.oid = relnamespace
  WHERE subname = $1::text AND relkind IN ('r', 'p') ORDER BY nspname, relname";
+
+/// Reads the record that a runbook keeps in the subscription's comment: `Baton: publisher OID 16500; 16390=0/1A2B,`.
+/// It has the publisher's newest OID, and each subscribed table's OID with the LSN of its initial copy, if it had one.
+/// The second column lists the tables that were added or copied since.
+const RECORD: &str = "
+SELECT substring(note FROM '^Baton: publisher OID ([0-9]{1,10});')::int8,
+       ARRAY(SELECT format('table %I.%I', nspname, relname) FROM pg_subscription_rel
+               JOIN pg_class c ON c.oid = srrelid JOIN pg_namespace n ON n.oid = relnamespace
+              WHERE srsubid = s.oid AND strpos(note, format(' %s=%s', srrelid, srsublsn::text || ',')) = 0)
+  FROM pg_subscription s, obj_description(s.oid, 'pg_subscription') note
+ WHERE s.subname = $1::text AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())";
 
 struct PgSubscriptionStatus {
     is_enabled: bool,
@@ -128,6 +139,17 @@ pub(super) async fn read_status(
             status.not_replicated.push(format!("table {table} (its initial copy is not complete{failures})"));
         }
         status.objects.insert(format!("table {table}"));
+    }
+
+    if let Some(record) = session.rows(RECORD, &[name]).await?.first()
+        && let Some(newest_oid) = record.get::<_, Option<i64>>(0)
+    {
+        let copied_later: Vec<String> = record.get(1);
+        // With a truncated list, good copies would count as outdated.
+        if copied_later.len() <= NEWEST_TABLES_MAX {
+            status.copied_up_to = Some(newest_oid.unsigned_abs());
+            status.copied_later.extend(copied_later);
+        }
     }
     Ok(Some(status))
 }
