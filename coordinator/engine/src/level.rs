@@ -429,6 +429,7 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(9), "state.groups.*.owed.held"),
     (FeatureLevel(9), "state.groups.*.skipped.*.is_held"),
     (FeatureLevel(9), "state.runs.*.replication.replicas.*.is_replaying"),
+    (FeatureLevel(9), "state.runs.*.replication.replicas.*.would_not_start"),
     (FeatureLevel(9), "command[command=define_group].definition.replication.fencing=standbys"),
     (FeatureLevel(9), "state.groups.*.definition.replication.fencing=standbys"),
     (FeatureLevel(9), "command[command=record_sample].sampled.progress.differs_since"),
