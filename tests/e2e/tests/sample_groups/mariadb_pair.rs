@@ -58,7 +58,10 @@ impl MariaDbPair {
         };
         let example = repository::read(format!("deploy/products/{product}/1/example.yaml"));
         let (example, _) = example.split_once("vars:").expect("the example ends with its settings");
-        let group = format!("{example}vars: {{ {vars}, port: {PORT} }}\nsamples: {{ replication: {{ every: 1s }} }}\n");
+        // MariaDB's client loads the system's CA certificates, so a sample takes half a second of CPU time.
+        let every = if flavor == Flavor::MariaDb { "3s" } else { "1s" };
+        let samples = format!("samples: {{ replication: {{ every: {every} }} }}");
+        let group = format!("{example}vars: {{ {vars}, port: {PORT} }}\n{samples}\n");
         for (name, text) in [("policy.toml", policy), ("group.yaml", group)] {
             fs::write(files.path().join(name), text).expect("a new file");
         }

@@ -1,4 +1,5 @@
-//! Lists a server's accounts and stored programs, so that a replica can be compared with its primary.
+//! Reads the catalog for a sample: the accounts and stored programs that a replica must share with its primary, and
+//! what would break replication or a rejoin later.
 
 use std::{
     collections::BTreeMap,
@@ -6,53 +7,54 @@ use std::{
     time::Duration,
 };
 
+use baton_encoding::join_truncated;
 use baton_model::{
-    database::mysql::{MySqlCatalog, MySqlState},
+    database::mysql::{MySqlCatalog, MySqlFlavor, MySqlState},
     outcome::Fault,
 };
 use serde_json::json;
 use tokio::time::timeout;
 
 use super::{
-    client::{Client, Row},
+    client::{Client, NO_QUERY, Row, ServerError},
     state::USER_SCHEMAS,
 };
 
 /// A larger catalog is not compared, so that the sample can be stored.
 const CATALOG_BYTES_MAX: usize = 8000;
+const NAMED_TABLES_MAX: usize = 5;
+
+const MARIADB_PASSWORD_TIME: &str = "SELECT JSON_VALUE(priv, '$.password_last_changed') FROM mysql.global_priv";
+const MYSQL_PASSWORD_TIME: &str = "SELECT UNIX_TIMESTAMP(password_last_changed) FROM mysql.user";
+
+#[derive(Default)]
+struct CatalogSample {
+    catalog: Option<MySqlCatalog>,
+    warnings: Vec<String>,
+}
 
 /// A server's address and port, and whether it is writable.
 type CatalogKey = (String, u16, bool);
-static LAST_CATALOGS: Mutex<BTreeMap<CatalogKey, Option<MySqlCatalog>>> = Mutex::new(BTreeMap::new());
+static LAST_SAMPLES: Mutex<BTreeMap<CatalogKey, CatalogSample>> = Mutex::new(BTreeMap::new());
 
 impl Client<'_> {
-    /// Returns `None` if the login lacks the privileges. If the server is slow, the last catalog stands: the sample before
-    /// a switchover has little time.
-    pub async fn sample_catalog(self, state: &MySqlState, limit: Duration) -> Option<MySqlCatalog> {
+    /// Adds the catalog and its warnings. If the server is slow, the last ones stand: the sample before a switchover has
+    /// little time.
+    pub async fn sample_catalog(self, state: &mut MySqlState, limit: Duration) {
         let read = timeout(limit, self.read_catalog(state)).await;
 
-        let mut catalogs = LAST_CATALOGS.lock().unwrap_or_else(PoisonError::into_inner);
-        let last = catalogs.entry((state.address.clone(), state.port, state.is_writable)).or_default();
+        let mut samples = LAST_SAMPLES.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = samples.entry((state.address.clone(), state.port, state.is_writable)).or_default();
         if let Ok(read) = read {
-            *last = read.inspect_err(|fault| tracing::debug!(%fault, "cannot list the accounts")).unwrap_or_default();
+            // A lock or a shutdown is not worth a failed sample.
+            *last = read.inspect_err(|fault| tracing::debug!(%fault, "cannot read the catalog")).unwrap_or_default();
         }
-        last.clone()
+        state.catalog.clone_from(&last.catalog);
+        state.warnings.extend_from_slice(&last.warnings);
     }
 
     /// `state` must have been read before, so that a replica has at least the objects of that position.
-    async fn read_catalog(self, state: &MySqlState) -> Result<Option<MySqlCatalog>, Fault> {
-        // Local accounts, and those for replication, monitoring and backups, may differ on purpose. The latter have
-        // neither a role nor privileges on a particular database, and cannot write. A rejoin does not copy root.
-        let roles = self.flavor().pick("user FROM mysql.roles_mapping", "to_user FROM mysql.role_edges");
-        let accounts = format!(
-            "SET lock_wait_timeout = 1;
-             SELECT user AS name, user NOT IN ('', 'root') AND host NOT IN ('', 'localhost', '127.0.0.1', '::1')
-               AND (insert_priv = 'Y' OR user IN (SELECT {roles}) OR user IN (
-                 SELECT user FROM (SELECT user, REPLACE(db, CHAR(92 USING ascii), '') AS table_schema FROM mysql.db
-                   UNION SELECT user, db FROM mysql.tables_priv UNION SELECT user, db FROM mysql.procs_priv) AS grants
-                 WHERE {USER_SCHEMAS})) AS is_application
-             FROM mysql.user"
-        );
+    async fn read_catalog(self, state: &MySqlState) -> Result<CatalogSample, Fault> {
         let [routines, triggers, events] = ["routine", "trigger", "event"].map(|kind| {
             format!(
                 "SELECT CONCAT('{kind}s in ', table_schema) AS name, COUNT(*) AS size
@@ -60,17 +62,94 @@ impl Client<'_> {
                  WHERE {USER_SCHEMAS} GROUP BY table_schema"
             )
         });
-        let [accounts, programs @ ..] =
-            self.query([&accounts, &routines, &triggers, &events].map(String::as_str)).await?;
-        let since = if state.is_writable { self.read_position().await?.count() } else { 0 };
+        let is_serving = state.is_writable && !state.may_have_blocked_commits();
+        let [replicas, tables] = [self.old_passwords_query(), self.unclonable_tables_query()]
+            .map(|query| if is_serving { query } else { NO_QUERY.to_owned() });
+        let accounts = self.accounts_query();
+        let queries: [&str; 7] = [&accounts, &routines, &triggers, &events, self.position_query(), &replicas, &tables];
+        let (results, is_denied) = self.query_despite(queries, Some(ServerError::TableAccessDenied)).await?;
+        let [accounts, programs @ .., position, replicas, tables] = results;
+
+        let mut warnings = Vec::from_iter(replicas.iter().map(|row| self.describe_old_password(row)));
+        warnings.extend(self.describe_clone_obstacle(&tables));
+        if is_denied {
+            let user = &self.server.user;
+            warnings.push(format!(
+                "cannot compare the accounts of {} with those of the other servers; grant SELECT on mysql.* to {user}",
+                self.host
+            ));
+            return Ok(CatalogSample { catalog: None, warnings });
+        }
 
         let is_listed = |row: &&Row| !state.is_writable || row.is_on("is_application");
         let catalog = MySqlCatalog {
             accounts: accounts.iter().filter(is_listed).map(|row| row.text("name").to_owned()).collect(),
             programs: programs.iter().flatten().map(|row| (row.text("name").to_owned(), row.number("size"))).collect(),
-            since,
+            since: if state.is_writable { self.parse_position(&position)?.count() } else { 0 },
         };
         let bytes = json!(catalog).to_string().len();
-        Ok((bytes <= CATALOG_BYTES_MAX).then_some(catalog))
+        Ok(CatalogSample { catalog: (bytes <= CATALOG_BYTES_MAX).then_some(catalog), warnings })
+    }
+
+    /// Local accounts, and those for replication, monitoring and backups, may differ on purpose. The latter have neither
+    /// a role nor privileges on a particular database, and cannot write. A rejoin does not copy root.
+    fn accounts_query(self) -> String {
+        let roles = self.flavor().pick("user FROM mysql.roles_mapping", "to_user FROM mysql.role_edges");
+        format!(
+            "SET lock_wait_timeout = 1;
+             SELECT user AS name, user NOT IN ('', 'root') AND host NOT IN ('', 'localhost', '127.0.0.1', '::1')
+               AND (insert_priv = 'Y' OR user IN (SELECT {roles}) OR user IN (
+                 SELECT user FROM (SELECT user, REPLACE(db, CHAR(92 USING ascii), '') AS table_schema FROM mysql.db
+                   UNION SELECT user, db FROM mysql.tables_priv UNION SELECT user, db FROM mysql.procs_priv) AS grants
+                 WHERE {USER_SCHEMAS})) AS is_application
+             FROM mysql.user"
+        )
+    }
+
+    /// A channel stores its password, and MariaDB does not show it. But a new one needs a new connection.
+    fn old_passwords_query(self) -> String {
+        let password_time = self.flavor().pick(MARIADB_PASSWORD_TIME, MYSQL_PASSWORD_TIME);
+        format!(
+            "SELECT host FROM information_schema.processlist
+             WHERE command LIKE 'Binlog Dump%' AND user = SUBSTRING_INDEX(USER(), '@', 1)
+             AND time > 1 + UNIX_TIMESTAMP() - ({password_time} WHERE CONCAT(user, '@', host) = CURRENT_USER())"
+        )
+    }
+
+    fn describe_old_password(self, replica: &Row) -> String {
+        let (client, change) = (replica.text("host"), self.flavor().pick("CHANGE MASTER", "CHANGE REPLICATION SOURCE"));
+        format!(
+            "the replica at {} connected before the password of {} was changed, and may be unable to reconnect; set the \
+             new one there with {change}",
+            client.rsplit_once(':').map_or(client, |(address, _)| address),
+            self.server.user
+        )
+    }
+
+    /// MySQL's `CLONE` copies the rows of InnoDB tables only. Describes the other tables that store rows on disk.
+    pub async fn find_clone_obstacle(self) -> Result<Option<String>, Fault> {
+        let [tables] = self.query([&self.unclonable_tables_query()]).await?;
+        Ok(self.describe_clone_obstacle(&tables))
+    }
+
+    fn unclonable_tables_query(self) -> String {
+        if self.flavor() == MySqlFlavor::MariaDb {
+            return NO_QUERY.to_owned();
+        }
+        format!(
+            "SELECT CONCAT(table_schema, '.', table_name) AS name FROM information_schema.tables WHERE {USER_SCHEMAS}
+             AND engine NOT IN ('InnoDB', 'MEMORY', 'BLACKHOLE', 'FEDERATED', 'MRG_MYISAM') ORDER BY name"
+        )
+    }
+
+    fn describe_clone_obstacle(self, tables: &[Row]) -> Option<String> {
+        let names = join_truncated(tables.iter().map(|row| row.text("name")), NAMED_TABLES_MAX);
+        (!tables.is_empty()).then(|| {
+            format!(
+                "a rejoin cannot clone {}, because the copy would lack the rows of {names}; run ALTER TABLE … \
+                 ENGINE=InnoDB on the primary",
+                self.host
+            )
+        })
     }
 }

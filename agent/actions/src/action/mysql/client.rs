@@ -16,6 +16,8 @@ use crate::{
 };
 
 pub(super) const DEFAULT_PORT: u16 = 3306;
+/// Takes the place of a query that is not needed. It returns no rows.
+pub(super) const NO_QUERY: &str = "DO 0";
 /// An option file can change the output's format, or limit its rows.
 const OPTIONS: [&str; 11] = [
     "--batch",
@@ -46,6 +48,7 @@ const SPARE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) enum ServerError {
     AccessDenied = 1045,
     UnknownThread = 1094,
+    TableAccessDenied = 1142,
     LockWaitTimeout = 1205,
     UnknownEvent = 1539,
     /// A clone is complete, but no supervisor restarts the server.
@@ -136,7 +139,8 @@ impl<'a> Client<'a> {
         Ok(self.run(script, Some(tolerated)).await?.1)
     }
 
-    /// Returns the rows of each query.
+    /// Returns the rows of each query. Each call starts a client, which with TLS may take 100 ms of CPU time to load the
+    /// system's certificates.
     pub async fn query<const N: usize>(self, queries: [&str; N]) -> Result<[Vec<Row>; N], Fault> {
         Ok(self.query_despite(queries, None).await?.0)
     }

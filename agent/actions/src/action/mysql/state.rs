@@ -3,7 +3,6 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use async_trait::async_trait;
-use baton_encoding::join_truncated;
 use baton_model::{
     action::mysql::MySqlStateParams,
     database::mysql::{GtidSet, MySqlFlavor, MySqlState, ReplicationChannel, ScheduledEventsState},
@@ -16,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::{
     channel,
-    client::{Client, Row, ServerError},
+    client::{Client, NO_QUERY, Row, ServerError},
     follow::RESPONSE_TIMEOUT,
     semi_sync, unexpected_state,
 };
@@ -29,7 +28,6 @@ pub(super) const USER_SCHEMAS: &str =
     "table_schema NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
 /// A longer list of databases is replaced by a checksum, so that the sample can be stored.
 const DATABASES_BYTES_MAX: usize = 2000;
-const NAMED_TABLES_MAX: usize = 5;
 const PARALLEL_THREADS_MIN: u32 = 8;
 
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE variable_name LIKE 'rpl_semi_sync%' OR variable_name IN (
@@ -68,9 +66,6 @@ const MYSQL_LOCK: &str = "SET lock_wait_timeout = 2, @query = IF(@@read_only,
         WHERE object_type = ''COMMIT'' AND lock_type = ''SHARED'' AND lock_status = ''GRANTED''',
       'DO (SELECT 1 FROM mysql.servers WHERE FALSE FOR UPDATE)');
     PREPARE query FROM @query; EXECUTE query";
-
-const MARIADB_PASSWORD_TIME: &str = "SELECT JSON_VALUE(priv, '$.password_last_changed') FROM mysql.global_priv";
-const MYSQL_PASSWORD_TIME: &str = "SELECT UNIX_TIMESTAMP(password_last_changed) FROM mysql.user";
 
 pub(super) fn parse_gtids(client: Client<'_>, text: &str) -> Result<GtidSet, Fault> {
     text.parse().map_err(|error| client.fault(&format!("{error}")))
@@ -145,12 +140,19 @@ impl Client<'_> {
 
     /// Reads only [`MySqlState::position`], which a global read lock does not delay.
     pub async fn read_position(self) -> Result<GtidSet, Fault> {
-        let query = self.flavor().pick(
+        let [rows] = self.query([self.position_query()]).await?;
+        self.parse_position(&rows)
+    }
+
+    pub fn position_query(self) -> &'static str {
+        self.flavor().pick(
             "SELECT CONCAT(@@gtid_slave_pos, ',', @@gtid_binlog_pos) AS gtids",
             "SELECT @@global.gtid_executed AS gtids",
-        );
-        let [mut rows] = self.query([query]).await?;
-        let gtids = parse_gtids(self, rows.pop().unwrap_or_default().text("gtids"))?;
+        )
+    }
+
+    pub fn parse_position(self, rows: &[Row]) -> Result<GtidSet, Fault> {
+        let gtids = parse_gtids(self, rows.last().map_or("", |row| row.text("gtids")))?;
         Ok(self.flavor().pick(gtids.newest(), gtids))
     }
 
@@ -160,74 +162,22 @@ impl Client<'_> {
         join_all(others.map(|other| other.within(limit, other.read_state()))).await.into_iter().flatten().collect()
     }
 
-    /// In MariaDB, the statement waits behind blocked commits, and its session would outlive the client.
-    async fn has_binlog_filter(self, state: &MySqlState) -> Result<bool, Fault> {
-        if state.may_have_blocked_commits() {
-            return Ok(false);
-        }
-        let [rows] = self.query([self.flavor().pick("SHOW MASTER STATUS", "SHOW BINARY LOG STATUS")]).await?;
-        Ok(rows.iter().any(|row| row.has_value_under("binlog_")))
-    }
-
-    /// A channel stores its password, and MariaDB does not show it. But a new one needs a new connection.
-    async fn warn_of_old_passwords(self) -> Result<Vec<String>, Fault> {
-        let password_time = self.flavor().pick(MARIADB_PASSWORD_TIME, MYSQL_PASSWORD_TIME);
-        let query = format!(
-            "SET lock_wait_timeout = 1; SELECT host FROM information_schema.processlist
-             WHERE command LIKE 'Binlog Dump%' AND user = SUBSTRING_INDEX(USER(), '@', 1)
-             AND time > 1 + UNIX_TIMESTAMP() - ({password_time} WHERE CONCAT(user, '@', host) = CURRENT_USER())"
-        );
-        let [rows] = self.query([&query]).await?;
-
-        let change = self.flavor().pick("CHANGE MASTER", "CHANGE REPLICATION SOURCE");
-        let describe = |row: &Row| {
-            let client = row.text("host");
-            format!(
-                "the replica at {} connected before the password of {} was changed, and may be unable to reconnect; \
-                 set the new one there with {change}",
-                client.rsplit_once(':').map_or(client, |(address, _)| address),
-                self.server.user
-            )
-        };
-        Ok(rows.iter().map(describe).collect())
-    }
-
-    /// MySQL's `CLONE` copies the rows of InnoDB tables only. Describes the other tables that store rows on disk.
-    pub async fn find_clone_obstacle(self) -> Result<Option<String>, Fault> {
-        if self.flavor() == MySqlFlavor::MariaDb {
-            return Ok(None);
-        }
-        let query = format!(
-            "SELECT CONCAT(table_schema, '.', table_name) AS name FROM information_schema.tables WHERE {USER_SCHEMAS}
-             AND engine NOT IN ('InnoDB', 'MEMORY', 'BLACKHOLE', 'FEDERATED', 'MRG_MYISAM') ORDER BY name"
-        );
-        let [rows] = self.query([&query]).await?;
-
-        let tables = join_truncated(rows.iter().map(|row| row.text("name")), NAMED_TABLES_MAX);
-        Ok((!rows.is_empty()).then(|| {
-            format!(
-                "a rejoin cannot clone {}, because the copy would lack the rows of {tables}; run ALTER TABLE … \
-                 ENGINE=InnoDB on the primary",
-                self.host
-            )
-        }))
-    }
-
-    async fn list_databases(self) -> Result<Vec<String>, Fault> {
-        let query = format!(
+    /// Adds whether the binary log is filtered, and with `tables` the databases.
+    async fn read_details(self, state: &mut MySqlState, tables: bool) -> Result<(), Fault> {
+        let databases = format!(
             "SELECT table_schema AS name, COUNT(*) AS size FROM information_schema.tables
              WHERE {USER_SCHEMAS} AND table_type != 'TEMPORARY' GROUP BY table_schema"
         );
-        let [rows] = self.query([&query]).await?;
-
-        let describe = |row: &Row| format!("{} with {} table(s)", row.text("name"), row.text("size"));
-        let databases = BTreeSet::from_iter(rows.iter().map(describe));
-        if databases.iter().map(String::len).sum::<usize>() <= DATABASES_BYTES_MAX {
-            return Ok(databases.into_iter().collect());
+        // In MariaDB, the statement waits behind blocked commits, and its session would outlive the client.
+        let binlog = self.flavor().pick("SHOW MASTER STATUS", "SHOW BINARY LOG STATUS");
+        let queries = [tables.then_some(databases.as_str()), (!state.may_have_blocked_commits()).then_some(binlog)];
+        if queries != [None; 2] {
+            let [databases, binlog] = self.query(queries.map(|query| query.unwrap_or(NO_QUERY))).await?;
+            state.databases = describe_databases(&databases);
+            state.has_binlog_filter = binlog.iter().any(|row| row.has_value_under("binlog_"));
         }
-        let (tables, checksum) =
-            (rows.iter().map(|row| row.number::<u64>("size")).sum::<u64>(), Digest::of(&databases));
-        Ok(vec![format!("exactly {} databases with {tables} table(s), checksum {}", rows.len(), checksum.short())])
+        state.has_own_data &= !state.databases.is_empty();
+        Ok(())
     }
 
     fn find_warnings(self, facts: &Row, channels: &[ReplicationChannel]) -> Vec<String> {
@@ -240,6 +190,16 @@ impl Client<'_> {
         });
         channels.iter().map(describe).chain(admins).collect()
     }
+}
+
+fn describe_databases(rows: &[Row]) -> Vec<String> {
+    let describe = |row: &Row| format!("{} with {} table(s)", row.text("name"), row.text("size"));
+    let databases = BTreeSet::from_iter(rows.iter().map(describe));
+    if databases.iter().map(String::len).sum::<usize>() <= DATABASES_BYTES_MAX {
+        return databases.into_iter().collect();
+    }
+    let (tables, checksum) = (rows.iter().map(|row| row.number::<u64>("size")).sum::<u64>(), Digest::of(&databases));
+    vec![format!("exactly {} databases with {tables} table(s), checksum {}", rows.len(), checksum.short())]
 }
 
 fn find_unsupported<'a>(
@@ -317,21 +277,12 @@ pub(super) fn describe(state: &MySqlState) -> String {
 async fn check(params: &MySqlStateParams, context: &ActionContext) -> Result<(Value, String, bool), Fault> {
     let client = Client::new(&params.server, context);
     let mut state = client.read_state().await?;
-    if params.tables {
-        state.databases = client.list_databases().await?;
-    }
-    if params.tables && state.is_writable && !state.may_have_blocked_commits() {
-        // A warning is not worth a failed sample.
-        state.warnings.extend(client.warn_of_old_passwords().await.unwrap_or_default());
-        state.warnings.extend(client.find_clone_obstacle().await.unwrap_or_default());
-    }
+    client.read_details(&mut state, params.tables).await?;
     // Only for a sample, because clients may be waiting for a step.
     if params.tables && context.task().is_none() {
         state.listens_at.extend(tcp_listeners::addresses(state.port));
-        state.catalog = client.sample_catalog(&state, context.time_left() / 4).await;
+        client.sample_catalog(&mut state, context.time_left() / 4).await;
     }
-    state.has_own_data &= !state.databases.is_empty();
-    state.has_binlog_filter = client.has_binlog_filter(&state).await?;
 
     let servers = if state.is_writable { &[][..] } else { &params.servers };
     let others = client.read_others(servers, RESPONSE_TIMEOUT).await;
