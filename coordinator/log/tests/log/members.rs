@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener as Listener};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -148,10 +149,12 @@ impl TestNode {
 }
 
 /// Returns a free port on a loopback IP address derived from this process's id. No other process allocates ports on
-/// that IP address, so a node can keep the port across restarts.
+/// that IP address, so a node can keep the port across restarts. Linux could choose the port of a stopped node again.
 fn free_address() -> String {
+    static NEXT_PORT: AtomicU16 = AtomicU16::new(20_000);
     let [.., high, low] = std::process::id().to_be_bytes();
-    let listener = Listener::bind((Ipv4Addr::new(127, 230, high, low.clamp(1, 254)), 0)).expect("a free port");
+    let bind = |_| Listener::bind((Ipv4Addr::new(127, 230, high, low), NEXT_PORT.fetch_add(1, Ordering::Relaxed))).ok();
+    let listener = (0..100).find_map(bind).expect("a free port");
     listener.local_addr().expect("bound").to_string()
 }
 
