@@ -174,6 +174,8 @@ pub enum GatedClusterFeature {
     ReturnedMembers,
     /// The queries of `baton init` are in the audit trail.
     AuditedDiscovery,
+    /// A renamed member stays detached, and a host stays possibly diverged under any member name.
+    RenamedMembers,
     /// A primary that was shut down cleanly starts again on its timeline, and a planned run measures its own downtime.
     PlannedStops,
 }
@@ -243,6 +245,7 @@ impl GatedClusterFeature {
             | Self::EmergencyControl
             | Self::ReturnedMembers
             | Self::AuditedDiscovery
+            | Self::RenamedMembers
             | Self::PlannedStops => FeatureLevel(9),
         }
     }
@@ -411,6 +414,8 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
         "command[command=book_site_move].start.runs.*.plan.stages.*.steps.*.work[work=detach].maintenance",
     ),
     (FeatureLevel(9), "state.groups.*.owed.stages.*.steps.*.work[work=detach].maintenance"),
+    (FeatureLevel(9), "state.groups.*.replication.removed_diverged_hosts"),
+    (FeatureLevel(9), "state.removed.*.diverged_hosts"),
     (FeatureLevel(9), "state.runs.*.handover"),
     (FeatureLevel(9), "state.runs.*.retry_of"),
     (FeatureLevel(9), "command[command=suspend_lease]"),

@@ -369,6 +369,9 @@ pub struct RemovedGroup {
     pub automatic: AutomaticFailoverState,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub standings: BTreeMap<MemberName, MemberUnavailability>,
+    /// The hosts whose members were possibly diverged. Since feature level 9.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub diverged_hosts: BTreeSet<HostName>,
     /// The hosts that must be told that the group was removed. Otherwise their agents would keep fencing the group, and
     /// stop services that are still in use. Since feature level 4.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]

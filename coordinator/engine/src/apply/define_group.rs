@@ -16,7 +16,7 @@ use crate::{
     assign,
     command::{GroupDefinition, GroupLeaseSettings, HostsWithUnchangedLeaseRequirements, ProposalResult},
     level::{FeatureLevel, GatedClusterFeature},
-    state::{Group, REMOVED_MAX, RemovedGroup, ReplicatedState},
+    state::{Group, MemberUnavailability, REMOVED_MAX, RemovedGroup, ReplicatedState},
 };
 
 use super::{LogApplyContext, group_not_found, lease_holders, record_history, recover_cluster::jump_counter};
@@ -64,6 +64,7 @@ pub(super) fn define(
         if recent_recovery.is_some() && definition.automatic.is_some() {
             automatic.paused.get_or_insert_with(|| context.author.clone());
         }
+        let diverged = before.as_ref().map(|before| before.diverged_hosts.clone()).unwrap_or_default();
         let revision = before.as_ref().map_or(first_number.max(1), |before| before.revision + 1);
         state.groups.insert(
             name.clone(),
@@ -104,6 +105,7 @@ pub(super) fn define(
             },
         );
         if let Some(group) = state.groups.get_mut(name) {
+            flag_diverged_hosts(group, diverged);
             record_history(
                 group,
                 state.level,
@@ -174,6 +176,10 @@ pub(super) fn define(
             "Move the role to another member, then apply the file.",
         ));
     }
+    let diverged = diverged_hosts(group, state.level);
+    if state.level.has(GatedClusterFeature::RenamedMembers) {
+        keep_renamed_members_detached(group, definition);
+    }
     group.lease_before = outstanding_lease(group.lease_before.take(), &group.definition, definition);
     lease_holders::redefine(group, definition, as_before, defined, context.level);
     group.definition = Arc::new(definition.clone());
@@ -189,6 +195,7 @@ pub(super) fn define(
         group.replication = crate::state::ReplicationState { failsafe, ..Default::default() };
     }
     group.replication.possibly_diverged.retain(|member| definition.members.contains(member));
+    flag_diverged_hosts(group, diverged);
     group.emergency.retain(|host, _| definition.hosts.contains(host));
     group.repairs.retain(|repair, members| {
         members.retain(|member, _| definition.members.contains(member));
@@ -210,6 +217,40 @@ pub(super) fn define(
         text!(context.level, group_updated, "group updated to revision {revision}", revision),
     );
     Ok(ProposalResult::Defined { revision })
+}
+
+/// Returns the hosts that may have the only copy of some commits. The data stays on a host when its member is renamed,
+/// or removed and added again, and so must the protection from repairs.
+fn diverged_hosts(group: &Group, level: FeatureLevel) -> BTreeSet<HostName> {
+    if !level.has(GatedClusterFeature::RenamedMembers) {
+        return BTreeSet::new();
+    }
+
+    let members = group.definition.replication.iter().flat_map(|rule| &rule.hosts);
+    let flagged = members.filter(|(member, _)| group.replication.possibly_diverged.contains(*member));
+    flagged.map(|(_, host)| host).chain(&group.replication.removed_diverged_hosts).cloned().collect()
+}
+
+/// Flags the members on `hosts` as possibly diverged, and remembers the hosts that no member has.
+fn flag_diverged_hosts(group: &mut Group, mut hosts: BTreeSet<HostName>) {
+    for (member, host) in group.definition.replication.iter().flat_map(|rule| &rule.hosts) {
+        if hosts.remove(host) && *member != group.primary {
+            group.replication.possibly_diverged.insert(member.clone());
+        }
+    }
+    group.replication.removed_diverged_hosts = hosts;
+}
+
+/// A new member that takes the database host of a detached or drained member is that member under another name.
+fn keep_renamed_members_detached(group: &mut Group, new: &GroupDefinition) {
+    let (Some(old_rule), Some(new_rule)) = (&group.definition.replication, &new.replication) else { return };
+    for (member, host) in new_rule.hosts.iter().filter(|(member, _)| !old_rule.hosts.contains_key(*member)) {
+        let former = old_rule.hosts.iter().find(|(_, own)| *own == host);
+        let standing = former.and_then(|(name, _)| group.standings.get(name)).cloned();
+        if let Some(detached @ MemberUnavailability::Detached { .. }) = standing {
+            group.standings.insert(member.clone(), detached);
+        }
+    }
 }
 
 fn adds_only(old: &GroupDefinition, new: &GroupDefinition) -> bool {
@@ -273,6 +314,7 @@ pub(super) fn remove(state: &mut ReplicatedState, name: &GroupName) -> Result<Pr
         primary: Some(group.primary.clone()),
         automatic: group.automatic.clone(),
         standings: group.standings.clone(),
+        diverged_hosts: diverged_hosts(group, state.level),
         hosts: if state.level.has(GatedClusterFeature::RemovedGroupHosts) {
             group.definition.hosts.clone()
         } else {

@@ -22,8 +22,11 @@ impl ReplicatedState {
         let drained = standings.filter_map(|(member, standing)| {
             let MemberUnavailability::Detached { by, .. } = standing else { return None };
             let run = self.runs.get(by)?;
-            let is_kept = !run.phase.is_finished() || run.phase == RunPhase::Succeeded || run.has_program_on(member);
-            run.plan.members_taken_out().find(|own| is_kept && *own == member).cloned()
+            // The member may have been renamed since the run was planned.
+            let host = self.groups.get(name)?.definition.replication.as_ref().and_then(|rule| rule.hosts.get(member));
+            let planned = host.and_then(|host| run.plan.member_of(host)).unwrap_or_else(|| member.clone());
+            let is_kept = !run.phase.is_finished() || run.phase == RunPhase::Succeeded || run.has_program_on(&planned);
+            (is_kept && run.plan.members_taken_out().any(|own| *own == planned)).then(|| member.clone())
         });
         drained.collect()
     }

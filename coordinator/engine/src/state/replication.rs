@@ -69,6 +69,10 @@ pub struct ReplicationState {
     /// Members that may have commits that the primary lacks, because it was promoted without a proof.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub possibly_diverged: BTreeSet<MemberName>,
+    /// The hosts of possibly diverged members that were removed. A member that is added on one is flagged again. Since
+    /// feature level 9.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub removed_diverged_hosts: BTreeSet<HostName>,
     /// The highest timeline that a promotion may have started, whether or not it was reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_timeline: Option<u64>,

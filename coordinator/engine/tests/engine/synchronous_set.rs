@@ -342,6 +342,39 @@ fn forced_failover_flags_members_until_they_replicate() {
     assert!(possibly_diverged(&fixture).is_empty());
 }
 
+/// Applies the `original` definition with another name for the member on `h1`, or without that member.
+fn redefine_h1(fixture: &mut EngineFixture, original: &GroupDefinition, member: Option<&str>) {
+    let mut definition = GroupDefinition { first_primary: name("db2"), lease: None, ..original.clone() };
+    let rule = definition.replication.as_mut().expect("the group is replicated");
+    rule.hosts.retain(|_, host| host.as_str() != "h1");
+    rule.hosts.extend(member.map(|member| (name(member), name("h1"))));
+    definition.members = rule.hosts.keys().cloned().collect();
+
+    let result = fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
+    assert_eq!(code(&result), "defined");
+}
+
+#[test]
+fn host_stays_possibly_diverged_under_any_member_name() {
+    let mut fixture = replicated("quorum", 0);
+    force(&mut fixture);
+    fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(9) });
+    let original = GroupDefinition::clone(&fixture.state.groups[&group()].definition);
+
+    redefine_h1(&mut fixture, &original, Some("east"));
+    assert_eq!(possibly_diverged(&fixture), ["db3", "east"]);
+
+    redefine_h1(&mut fixture, &original, None);
+    assert_eq!(possibly_diverged(&fixture), ["db3"]);
+    redefine_h1(&mut fixture, &original, Some("west"));
+    assert_eq!(possibly_diverged(&fixture), ["db3", "west"]);
+
+    fixture.propose(LogCommand::RemoveGroup { group: group() });
+    assert!(fixture.state.groups.is_empty());
+    redefine_h1(&mut fixture, &original, Some("db1"));
+    assert_eq!(possibly_diverged(&fixture), ["db1", "db3"]);
+}
+
 /// Without a baseline, a lagging standby would count as a proof from the moment that a change adds it to the set.
 #[test]
 fn forced_promotion_with_blocked_commits_records_baseline() {
