@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use baton_model::outcome::{DryRunObservation, Fault};
 
+mod admin_writes;
 mod catalog;
 mod catch_up;
 mod channel;

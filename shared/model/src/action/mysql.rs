@@ -234,7 +234,8 @@ params! {
 params! {
     /// Waits until the replica has applied everything that its source has now.
     ///
-    /// It fails if a replication thread has stopped, or if the replica has an errant transaction.
+    /// It fails if a replication thread has stopped, if the replica has an errant transaction, or if a client with
+    /// `READ_ONLY ADMIN` still uses a read-only MariaDB source.
     MySqlWaitForSourceParams {
         /// The source's address.
         pub source: String,

@@ -50,6 +50,7 @@ impl Database for MySql {
             positions: [("position".to_owned(), own.position().count())].into(),
             objects: own.databases.iter().map(|database| format!("Database: {database}")).collect(),
             warnings: own.warnings.iter().cloned().chain(describe_denied_kill(&own)).collect(),
+            database_problems: describe_placeholder_views(&own).into_iter().collect(),
             ..ReplicationStatus::default()
         };
         Some(match own.is_writable {
@@ -91,6 +92,15 @@ fn describe_denied_kill(own: &MySqlState) -> Option<String> {
     })
 }
 
+/// It refuses no switchover, because the views may be as invalid on the primary as they were.
+fn describe_placeholder_views(own: &MySqlState) -> Option<String> {
+    let names = own.placeholder_views.as_ref()?;
+    let other_way = if own.is_writable { String::new() } else { format!(", or {REJOIN} if they work there now") };
+    Some(format!(
+        "a rejoin has left placeholders for the invalid views {names}; redefine or drop them on the primary{other_way}"
+    ))
+}
+
 fn report_primary(own: &MySqlState, status: ReplicationStatus) -> ServerReport {
     let has_fallen_back = own.semi_sync.source.is_some() && !own.semi_sync.is_waiting;
     let reason = own.unsupported.as_ref().map(|kind| format!("it uses {kind}, which Baton does not handle"));
@@ -126,6 +136,9 @@ fn report_replica(own: &MySqlState, primary: Option<&MySqlState>, mut status: Re
 
     let unusable_database = primary.and_then(|primary| describe_missing_objects(own, primary));
     status.database_problems.extend(unusable_database.clone());
+    if state != ReplicationState::Broken {
+        status.database_problems.extend(primary.and_then(|primary| describe_late_commits(own, primary)));
+    }
 
     let status = ReplicationStatus {
         role: ReplicationRole::Standby,
@@ -137,6 +150,20 @@ fn report_replica(own: &MySqlState, primary: Option<&MySqlState>, mut status: Re
         ..status
     };
     ServerReport { status, unusable_database, ..ServerReport::default() }
+}
+
+/// Without `gtid_strict_mode`, replication continues past a commit on a former primary, and its position then hides it.
+/// A primary that was restored from a dump may know nothing of that origin.
+fn describe_late_commits(own: &MySqlState, primary: &MySqlState) -> Option<String> {
+    let (last, replicated) = (own.executed.last_of(&own.origin), primary.executed.last_of(&own.origin));
+    let is_promoted = primary.is_writable && primary.replica.is_none();
+    (own.flavor == MySqlFlavor::MariaDb && is_promoted && (1..last).contains(&replicated)).then(|| {
+        format!(
+            "a client has committed up to {}-{last} on the replica, which the primary lacks; save that with \
+             mariadb-binlog, and {REJOIN}",
+            own.origin
+        )
+    })
 }
 
 /// A replica that has yet to apply the transactions that created them lacks nothing.

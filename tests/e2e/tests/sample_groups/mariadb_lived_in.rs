@@ -3,12 +3,15 @@
 
 mod long {
     use std::{
+        io::Read as _,
+        net::{SocketAddr, TcpStream},
         sync::atomic::{AtomicBool, Ordering},
         thread,
     };
 
     use baton_lab::mariadb::Flavor;
     use baton_system_tests::eventually;
+    use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
 
     use crate::{mariadb_pair::MariaDbPair, mysql, sample_group::assert_exit};
 
@@ -62,7 +65,8 @@ mod long {
         // Each invalid view is saved, and can still be repaired or dropped on the primary.
         let schema = std::fs::read_to_string(db.files.path().join("rejoin.sql.schema")).expect("the saved schema");
         assert!(schema.contains("VIEW `report` AS select"), "{schema}");
-        db.group.wait_until_healthy();
+        wait_for_alert_text(&db, "placeholders for the invalid views");
+        db.group.wait_for_assessment(1, "ready", "");
         assert!(db.servers[1].sql("SELECT * FROM shop.report").is_err());
         db.sql(0, "DROP VIEW shop.`it's \"#1\"`; ALTER VIEW shop.report AS SELECT id FROM shop.stock");
         wait_for_replica(&db, 0, "after the rejoin");
@@ -80,6 +84,50 @@ mod long {
         assert_eq!(queries.map(|sql| db.sql(1, sql)), queries.map(|sql| db.sql(0, sql)), "{queries:#?}");
         assert_eq!(db.sql(1, "SELECT COUNT(*) FROM mysql.user WHERE user = 'own'"), "1");
         db.group.wait_until_healthy();
+    }
+
+    #[test]
+    fn mariadb_switchover_rolls_back_only_while_root_writes() {
+        let db = MariaDbPair::start_product(Flavor::MariaDb);
+        db.sql(0, "RENAME USER root@'127.0.0.1' TO root@'%'");
+        wait_for_replica(&db, 0, "before the switchover");
+
+        let is_done = AtomicBool::new(false);
+        let (moved, acknowledged) = thread::scope(|scope| {
+            let writer = scope.spawn(|| {
+                let mut client = db.servers[0].order_client().command("INSERT INTO shop.orders (note) VALUES ('root')");
+                client.arg("--user=root");
+                let mut acknowledged = 0;
+                while !is_done.load(Ordering::Relaxed) {
+                    acknowledged += usize::from(client.output().expect("the client runs").status.success());
+                }
+                acknowledged
+            });
+            let moved = scope.spawn(|| db.group.switchover()).join();
+            is_done.store(true, Ordering::Relaxed);
+            (moved.expect("the command ends"), writer.join().expect("the writer ends"))
+        });
+        assert_exit(&moved, 1);
+        assert!(format!("{moved:?}").contains("would miss commits"), "{moved:?}");
+
+        // The account alone is no obstacle. A commit may have succeeded in a session that was then ended.
+        wait_for_replica(&db, 0, "after the rollback");
+        db.group.wait_for_assessment(1, "ready", "");
+        assert_exit(&db.group.switchover(), 0);
+        assert!(db.count(1, "root").parse::<usize>().expect("a number") >= acknowledged);
+    }
+
+    /// Connects from the primary's address without a login, as a TCP check does. The server exempts 127.0.0.1.
+    fn is_blocked_by_replica(db: &MariaDbPair) -> bool {
+        let address = |member: usize, port| SocketAddr::new(db.servers[member].address.parse().expect("an IP"), port);
+        let client = socket(AddressFamily::INET, SocketType::STREAM, None).expect("a socket");
+        bind(&client, &address(0, 0)).expect("a local address");
+        connect(&client, &address(1, db.servers[1].port)).expect("the server listens");
+
+        let mut greeting = [0; 7];
+        TcpStream::from(client).read_exact(&mut greeting).expect("a response");
+        // An error packet with ER_HOST_IS_BLOCKED.
+        greeting.ends_with(&[0xff, 0x69, 0x04])
     }
 
     #[test]
@@ -151,6 +199,19 @@ mod long {
 
         db.sql(0, "SET sql_log_bin = 0; CREATE USER late@'%'; GRANT SELECT ON shop.* TO late@'%'");
         db.group.wait_for_assessment(1, "not_ready", "account late");
+        if flavor == Flavor::MariaDb {
+            db.sql(
+                0,
+                "SET sql_log_bin = 0; REVOKE SELECT ON *.* FROM baton@'127.%';
+                 GRANT SELECT ON mysql.gtid_slave_pos TO baton@'127.%'",
+            );
+            eventually("the warning", || {
+                let status = db.group.status().to_string();
+                if status.contains("cannot compare the accounts") { Ok(()) } else { Err(status) }
+            });
+            db.sql(0, "SET sql_log_bin = 0; GRANT SELECT ON *.* TO baton@'127.%'");
+            db.group.wait_for_assessment(1, "not_ready", "account late");
+        }
         db.servers[0].kill();
         assert_exit(&db.group.failover(), 0);
         assert!(db.insert_order(1, "after the failover"));
@@ -310,7 +371,13 @@ mod long {
         if !mysql::is_installed(flavor) {
             return;
         }
-        let db = MariaDbPair::start_product(flavor);
+        let mut db = MariaDbPair::start_product(flavor);
+        // The switchover must also unblock the hosts that the replica has blocked, which needs name resolution.
+        if flavor == Flavor::MariaDb {
+            restart_with(&mut db, 1, "--skip-name-resolve=0");
+            db.sql(1, "SET GLOBAL max_connect_errors = 1");
+            eventually("the host is blocked", || if is_blocked_by_replica(&db) { Ok(()) } else { Err(String::new()) });
+        }
         db.sql(
             0,
             "SET NAMES utf8mb4; CREATE TABLE shop.ticks (server INT, mark TEXT) CHARSET utf8mb4;
@@ -320,6 +387,7 @@ mod long {
         wait_for_replica(&db, 0, "before the switchover");
         db.group.wait_until_healthy();
         assert_exit(&db.group.switchover(), 0);
+        assert!(!is_blocked_by_replica(&db));
         let state = "SELECT @@event_scheduler, character_set_client FROM information_schema.events";
         assert_eq!(db.sql(1, state), "ON\tutf8mb4");
         db.wait_for_result(0, "SELECT DISTINCT HEX(mark) FROM shop.ticks WHERE server = 2", "F09F9880");

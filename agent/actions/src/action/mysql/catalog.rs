@@ -26,10 +26,14 @@ const NAMED_TABLES_MAX: usize = 5;
 
 const MARIADB_PASSWORD_TIME: &str = "SELECT JSON_VALUE(priv, '$.password_last_changed') FROM mysql.global_priv";
 const MYSQL_PASSWORD_TIME: &str = "SELECT UNIX_TIMESTAMP(password_last_changed) FROM mysql.user";
+/// MariaDB's rejoin runbook creates these in the place of invalid views.
+const PLACEHOLDER_VIEWS: &str = "SELECT CONCAT(table_schema, '.', table_name) AS name FROM information_schema.views
+    WHERE view_definition LIKE '%`baton_invalid_view`.`t`%'";
 
 #[derive(Default)]
 struct CatalogSample {
     catalog: Option<MySqlCatalog>,
+    placeholder_views: Option<String>,
     warnings: Vec<String>,
 }
 
@@ -50,6 +54,7 @@ impl Client<'_> {
             *last = read.inspect_err(|fault| tracing::debug!(%fault, "cannot read the catalog")).unwrap_or_default();
         }
         state.catalog.clone_from(&last.catalog);
+        state.placeholder_views.clone_from(&last.placeholder_views);
         state.warnings.extend_from_slice(&last.warnings);
     }
 
@@ -66,9 +71,13 @@ impl Client<'_> {
         let [replicas, tables] = [self.old_passwords_query(), self.unclonable_tables_query()]
             .map(|query| if is_serving { query } else { NO_QUERY.to_owned() });
         let accounts = self.accounts_query();
-        let queries: [&str; 7] = [&accounts, &routines, &triggers, &events, self.position_query(), &replicas, &tables];
+        let views = self.flavor().pick(format!("{PLACEHOLDER_VIEWS} AND {USER_SCHEMAS}"), NO_QUERY.to_owned());
+        let queries: [&str; 8] =
+            [&accounts, &routines, &triggers, &events, self.position_query(), &replicas, &tables, &views];
         let (results, is_denied) = self.query_despite(queries, Some(ServerError::TableAccessDenied)).await?;
-        let [accounts, programs @ .., position, replicas, tables] = results;
+        let [accounts, programs @ .., position, replicas, tables, views] = results;
+        let placeholder_views =
+            (!views.is_empty()).then(|| join_truncated(views.iter().map(|row| row.text("name")), NAMED_TABLES_MAX));
 
         let mut warnings = Vec::from_iter(replicas.iter().map(|row| self.describe_old_password(row)));
         warnings.extend(self.describe_clone_obstacle(&tables));
@@ -78,7 +87,7 @@ impl Client<'_> {
                 "cannot compare the accounts of {} with those of the other servers; grant SELECT on mysql.* to {user}",
                 self.host
             ));
-            return Ok(CatalogSample { catalog: None, warnings });
+            return Ok(CatalogSample { catalog: None, placeholder_views, warnings });
         }
 
         let is_listed = |row: &&Row| !state.is_writable || row.is_on("is_application");
@@ -88,7 +97,7 @@ impl Client<'_> {
             since: if state.is_writable { self.parse_position(&position)?.count() } else { 0 },
         };
         let bytes = json!(catalog).to_string().len();
-        Ok(CatalogSample { catalog: (bytes <= CATALOG_BYTES_MAX).then_some(catalog), warnings })
+        Ok(CatalogSample { catalog: (bytes <= CATALOG_BYTES_MAX).then_some(catalog), placeholder_views, warnings })
     }
 
     /// Local accounts, and those for replication, monitoring and backups, may differ on purpose. The latter have neither

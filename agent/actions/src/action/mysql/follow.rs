@@ -184,6 +184,10 @@ impl HostAction for MySqlWaitForSourceParams {
                 return Err(unexpected_state(reason, REJOIN_REMEDY).into());
             }
             if missing.is_empty() {
+                // MySQL's super_read_only exempts no account.
+                if !source.is_writable && source.flavor == MySqlFlavor::MariaDb {
+                    client.at(&self.source).check_admin_writes(&source).await?;
+                }
                 return Ok(ActionSuccess::unchanged(
                     format!("it has everything that {} had", self.source),
                     Value::Null,

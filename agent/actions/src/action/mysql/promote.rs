@@ -1,5 +1,7 @@
 //! `mysql.start` and `mysql.promote`: make a server writable once it has shown that it can commit.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use baton_model::{
     action::mysql::{MySqlPromoteParams, MySqlStartParams},
@@ -13,6 +15,7 @@ use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction, Pol
 
 /// How long the first commit waits for the replicas, which connect at the same time.
 const FIRST_ACKNOWLEDGEMENT_MS: u64 = 3000;
+const HOST_CACHE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Changes nothing, but is written to the binary log. MySQL refuses it while it is read-only.
 pub(super) const COMMIT_CHECK: &str = "DROP TABLE IF EXISTS mysql.baton_commit_check;";
 
@@ -47,6 +50,15 @@ impl Client<'_> {
             false => "asynchronous until a replica has caught up",
         };
         Ok(format!("{} is writable, and {mode}", self.flavor().name()))
+    }
+
+    /// Health checks without a login count toward `max_connect_errors`, and on a replica no client resets that count.
+    /// MySQL empties the cache when its size is set. Neither statement creates a GTID.
+    async fn unblock_hosts(self) {
+        let statement = self.flavor().pick("FLUSH LOCAL HOSTS", "SET GLOBAL host_cache_size = @@host_cache_size");
+        if let Err(fault) = self.within(HOST_CACHE_TIMEOUT, self.execute(statement)).await {
+            tracing::warn!(%fault, "cannot empty the host cache");
+        }
     }
 
     /// Commits that waited for a replica before must do so again, because another failover may follow.
@@ -143,7 +155,8 @@ impl HostAction for MySqlPromoteParams {
         }
 
         let wait_ms = if self.alone { 1 } else { FIRST_ACKNOWLEDGEMENT_MS };
-        Ok(ActionSuccess::changed(client.open(&state, self.semi_sync.as_ref(), wait_ms).await?, Value::Null))
+        let ((), opened) = tokio::join!(client.unblock_hosts(), client.open(&state, self.semi_sync.as_ref(), wait_ms));
+        Ok(ActionSuccess::changed(opened?, Value::Null))
     }
 
     self_verifying!();

@@ -48,8 +48,9 @@ const MARIADB_FACTS: &str = "SELECT @@gtid_binlog_state AS executed, @@gtid_slav
     @@gtid_binlog_pos AS logged,
     (SELECT global_value_origin = 'SQL' FROM information_schema.system_variables WHERE variable_name = 'READ_ONLY') AS was_set,
     (SELECT GROUP_CONCAT(grantee SEPARATOR ', ') FROM information_schema.user_privileges
-      WHERE privilege_type = 'READ_ONLY ADMIN' AND SUBSTRING_INDEX(grantee, '@', 1)
-      NOT IN (QUOTE('root'), QUOTE('mysql'), QUOTE(SUBSTRING_INDEX(USER(), '@', 1)))) AS admins";
+      WHERE privilege_type = 'READ_ONLY ADMIN' AND SUBSTRING_INDEX(grantee, '@', 1) != QUOTE(SUBSTRING_INDEX(USER(), '@', 1))
+      AND NOT (SUBSTRING_INDEX(grantee, '@', 1) IN (QUOTE('root'), QUOTE('mysql')) AND SUBSTRING_INDEX(grantee, '@', -1)
+        IN (QUOTE('localhost'), QUOTE('127.0.0.1'), QUOTE('::1'), QUOTE(@@hostname)))) AS admins";
 /// A clone first drops the data. The record of its failure survives a restart, but exists only with the plugin.
 const MYSQL_FACTS: &str = r#"SET @unfinished = 0, @query = IF(
       EXISTS (SELECT 1 FROM information_schema.plugins WHERE plugin_name = 'clone' AND plugin_status = 'ACTIVE'),
@@ -128,6 +129,7 @@ impl Client<'_> {
             events: parse_events(&variables, &events),
             databases: Vec::new(),
             catalog: None,
+            placeholder_views: None,
             // MariaDB's rejoin empties the binary log, and writes nothing to it until the restore is complete.
             has_own_data: flavor.pick(!facts.text("logged").is_empty(), true),
             warnings: self.find_warnings(&facts, &other_channels),

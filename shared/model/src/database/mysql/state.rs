@@ -93,6 +93,9 @@ pub struct MySqlState {
     /// Absent if the login cannot read it, or if it is too large for a sample.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub catalog: Option<MySqlCatalog>,
+    /// Names the views that a rejoin has replaced by placeholders, because they were invalid on the primary.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub placeholder_views: Option<String>,
     /// Whether the server has tables, and is not in the middle of a restore.
     pub has_own_data: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -86,6 +86,16 @@ fn unfit_replica_is_broken_for_a_named_reason() {
 }
 
 #[test]
+fn overtaken_commit_on_former_primary_is_reported() {
+    let (flavor, last_gtid) = (MySqlFlavor::MariaDb, Some(set("0-1-20")));
+    let own = MySqlState { flavor, last_gtid, origin: "0-2".into(), ..replica("0-2-12,0-1-20", "") };
+    for (executed, problems) in [("0-2-10,0-1-20", 1), ("0-2-12,0-1-20", 0), ("0-1-20", 0)] {
+        let status = read(&own, &primary(executed)).status;
+        assert_eq!((status.state, status.database_problems.len()), (ReplicationState::Replicating, problems));
+    }
+}
+
+#[test]
 fn account_is_missing_only_after_replica_has_caught_up() {
     let with_accounts = |state: MySqlState, names: &[&str]| {
         let accounts = names.iter().map(|name| (*name).to_owned()).collect();
