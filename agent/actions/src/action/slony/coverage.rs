@@ -25,6 +25,9 @@ pub(super) struct ReplicationSetCoverage {
     /// Tables and sequences whose changes are not replicated. Either they are not in the replication set, or their
     /// Slony log trigger is missing or disabled on the origin.
     pub not_replicated: Vec<ReplicableRelation>,
+    /// Tables whose log trigger identifies rows by a former key, so that a change may reach other rows on a subscriber.
+    /// Each name is followed by the remedy.
+    changed_keys: Vec<String>,
     /// Empty tables without a primary key. They are not replicated, but a switchover loses nothing because they have
     /// no rows.
     pub empty_keyless: Vec<String>,
@@ -42,7 +45,7 @@ impl ReplicationSetCoverage {
         unseen.extend(read_set_members(session, node, false).await?);
         let trigger = if view.is_origin() { "logtrigger" } else { "denyaccess" };
         let with_trigger = tables_with_trigger(session, node, trigger).await?;
-        let mut coverage = Self::default();
+        let mut coverage = Self { changed_keys: describe_changed_keys(session, node).await?, ..Self::default() };
         for relation in read_relations(session, node).await? {
             let in_set = unseen.remove(&relation.name);
             if in_set && (!relation.is_table || with_trigger.contains(&relation.name)) {
@@ -62,15 +65,52 @@ impl ReplicationSetCoverage {
 
     /// Describes each table or sequence that is not replicated, for example as `table fdb.public.audit`.
     pub fn describe_not_replicated(&self, database: &str) -> impl Iterator<Item = String> {
-        self.not_replicated.iter().map(move |relation| {
+        let outside = self.not_replicated.iter().map(move |relation| {
             let name = &relation.name;
             match (relation.is_table, &relation.key_index) {
                 (false, _) => format!("sequence {database}.{name}"),
                 (true, Some(_)) => format!("table {database}.{name}"),
                 (true, None) => format!("table {database}.{name} (give it a primary key first)"),
             }
-        })
+        });
+        outside.chain(self.changed_keys.iter().map(move |table| format!("table {database}.{table}")))
     }
+}
+
+/// The trigger's third argument has a letter for each column, `k` for those of the key. DDL does not update it.
+async fn describe_changed_keys(session: &PgSession, node: &SlonyNode) -> Result<Vec<String>, Fault> {
+    let schema = node.schema();
+    let sql = format!(
+        "SELECT quote_ident(tab_nspname) || '.' || quote_ident(tab_relname) FROM {schema}.sl_table
+           JOIN pg_trigger ON tgrelid = tab_reloid AND tgname::text = $1::text || '_logtrigger'
+           JOIN pg_index ON indexrelid = (SELECT x.oid FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid
+                                           WHERE i.indrelid = tab_reloid AND (x.relname = tab_idxname OR i.indisprimary)
+                                           ORDER BY x.relname = tab_idxname DESC LIMIT 1)
+          WHERE tab_set = {SET_ID} AND rtrim(split_part(encode(tgargs, 'escape'), chr(92) || '000', 3), 'v') <> rtrim(
+                array_to_string(ARRAY(SELECT CASE WHEN attnum = ANY (indkey) THEN 'k' ELSE 'v' END FROM pg_attribute
+                                       WHERE attrelid = tab_reloid AND attnum > 0 AND NOT attisdropped ORDER BY attnum), ''), 'v')
+          ORDER BY 1"
+    );
+    let remedy =
+        format!("its key has changed: run SELECT {schema}.repair_log_triggers(false) on both nodes, then rejoin");
+    let rows = session.rows(&sql, &[&schema]).await?;
+    Ok(rows.iter().map(|row| format!("{} ({remedy})", row.get::<_, String>(0))).collect())
+}
+
+/// Describes the unlogged tables. They stay out of the set, because a crash would empty them on one node only.
+pub(super) async fn describe_unlogged_tables(session: &PgSession, node: &SlonyNode) -> Result<Option<String>, Fault> {
+    let sql = "SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname)
+                 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+                WHERE c.relkind = 'r' AND c.relpersistence = 'u' ORDER BY 1";
+    let names: Vec<String> = session.rows(sql, &[]).await?.iter().map(|row| row.get(0)).collect();
+    Ok((!names.is_empty()).then(|| {
+        format!(
+            "{} has unlogged tables, whose rows a switchover or failover loses: {}. To keep them, run ALTER TABLE … SET \
+             LOGGED on both nodes, then rejoin",
+            node.database,
+            abbreviate(&names)
+        )
+    }))
 }
 
 /// Describes the tables that `sl_table` lists under a name or OID that they no longer have, and the remedy. A running

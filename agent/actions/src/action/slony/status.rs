@@ -17,7 +17,9 @@ use crate::{action::large_objects, host::postgres::PgSession};
 
 use super::{
     catalogue::activity_view,
-    coverage::{ReplicationSetCoverage, abbreviate, describe_read_only_tables, describe_stale_tables},
+    coverage::{
+        ReplicationSetCoverage, abbreviate, describe_read_only_tables, describe_stale_tables, describe_unlogged_tables,
+    },
     node::SlonyNode,
     state::{SET_ID, SlonyNodeRole, SlonyNodeStatus},
 };
@@ -68,6 +70,7 @@ pub(super) async fn read(
     if view.is_origin() {
         status.unusable_data = describe_read_only_tables(session, node).await?;
         status.warnings.extend(describe_stale_tables(session, node).await?);
+        status.warnings.extend(describe_unlogged_tables(session, node).await?);
         if view.slons == 0 {
             status.warnings.push(format!("no slon is running for {database}"));
         }

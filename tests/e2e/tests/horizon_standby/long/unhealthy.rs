@@ -1,11 +1,14 @@
 //! Injects faults into the Slony subscriber of a Horizon DaaS pair, and checks the status, the refusals and a forced
 //! failover. Automatic failover is not tested, because Horizon DaaS does not use it.
 
+use anyhow::ensure;
 use baton_lab::{
     horizon::HorizonOrganization,
     processes::{ProcessInfo, kill_until_gone, signal},
+    story::command,
 };
 use baton_system_tests::table_tests;
+use baton_test_kit::poll::poll_until;
 use rustix::process::Signal;
 
 use crate::lab::{HorizonTestEnvironment, PROVIDER, WAIT_TIMEOUT};
@@ -63,6 +66,15 @@ table_tests! {
         SlonySubscriberFault::Sql(&[PRIMARY], "alter table session add note text", "alter table session drop note"),
         "not_ready",
         "a schema change in fdb",
+    ),
+    changed_key: (
+        SlonySubscriberFault::Sql(
+            &[STANDBY, PRIMARY],
+            "alter table session drop constraint session_pkey, add primary key (id, person)",
+            "select _slony.repair_log_triggers(false)",
+        ),
+        "not_ready",
+        "table fdb.public.session (its key has changed",
     ),
     missing_table: (
         SlonySubscriberFault::Sql(&[STANDBY], "alter table session rename to gone", "alter table gone rename to session"),
@@ -210,6 +222,14 @@ async fn unhealthy_standby_is_reported_and_not_promoted() {
     assert_eq!(lab.count(STANDBY, "pg_largeobject_metadata where lo_get(oid) = 'a report'").await, 1);
     lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
     lab.assert_serves(PRIMARY).await;
+
+    lab.sql(PRIMARY, "create unlogged table token as select 1 as id").await;
+    let warned = poll_until(WAIT_TIMEOUT, "a warning of the unlogged table", || {
+        let view = command::group(&lab.installation.cluster, PROVIDER)?.to_string();
+        ensure!(view.contains("fdb has unlogged tables") && view.contains("public.token"), "{view}");
+        Ok(())
+    });
+    warned.expect("status names it");
 }
 
 /// Checks that the failover succeeds once data loss is accepted, or after the operator applies the fix suggested in the
