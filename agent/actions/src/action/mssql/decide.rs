@@ -200,8 +200,8 @@ pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<Availab
             format!("cannot fail over {} to {} without data loss: {}", state.group, target.name, reasons.join("; "));
         let remedy = match state.primary() {
             Some(_) => {
-                "Set the primary and the target to synchronous commit (mssql.ag.set_mode), resume suspended \
-                 databases, wait with mssql.ag.synchronized, then retry."
+                "Give the primary and the target AVAILABILITY_MODE = SYNCHRONOUS_COMMIT with ALTER AVAILABILITY \
+                 GROUP … MODIFY REPLICA, resume suspended databases, and retry when they are synchronized."
             }
             None => {
                 "Bring the primary back online. If that is not possible, plan a forced failover: the plan \
