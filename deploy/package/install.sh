@@ -24,7 +24,7 @@ clean() { for file in $files; do rm -f "$root$file.baton-new"; done; }
 trap clean EXIT
 trap 'exit 1' HUP INT TERM
 
-# Runs a maintainer script, as a package manager would. The CLI has none.
+# Runs a maintainer script, as a package manager would. The CLI has only a postinst.
 script() { [ ! -x "scripts/$package/$1" ] || "scripts/$package/$1" "$2"; }
 
 for part; do

@@ -95,6 +95,22 @@ fn package_upgrade_skips_restart_when_policy_rc_d_forbids_it() {
 }
 
 #[test]
+fn cli_upgrade_restarts_only_running_and_permitted_services() {
+    let host = PackageInstallHost::new();
+    let restarts = || {
+        let (succeeded, output, mut calls) = host.call("baton", "cli-postinst", &["configure", "0.1.0-1"]);
+        assert!(succeeded, "{output}");
+        calls.retain(|call| call.contains("restart"));
+        calls
+    };
+    assert_eq!(restarts(), ["try-restart baton-ca", "try-restart baton-console"]);
+    host.0.script("host/usr/sbin/policy-rc.d", "[ \"$1\" != baton-ca ] || exit 101");
+    assert_eq!(restarts(), ["try-restart baton-console"]);
+    host.fail_verb("is-active", 3);
+    assert!(restarts().is_empty());
+}
+
+#[test]
 fn agent_removal_and_reinstall_print_next_steps() {
     let host = PackageInstallHost::new();
     host.fail_verb("status", 3);
