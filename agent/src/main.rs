@@ -23,7 +23,7 @@ use baton_agent::{
         start_permits::StartPermitFiles, stray_processes::ProbeBasedStrayProcessDetector, supervisor,
         watchdog::Watchdog,
     },
-    host::{HostServiceEnvironment, file_permissions, resources::HostResourceGauge},
+    host::{HostServiceEnvironment, blocking, file_permissions, resources::HostResourceGauge},
     http::{metrics::AgentMetrics, status::HttpStatusSource},
     os_service,
     policy::Policy,
@@ -65,6 +65,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Shutdown timeout for sessions. Running tasks are in the journal, and resume after a restart.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+const POLICY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Maximum number of concurrent dry runs. A plan requests them for many steps at once.
 const OBSERVATIONS_MAX: usize = 64;
@@ -291,6 +293,7 @@ async fn run(arguments: AgentArgs, executor_runtime: &tokio::runtime::Handle) ->
             reporter.set_policy_error(policy_errors.borrow_and_update().clone());
         }
     });
+    tasks.spawn("policy check", check_policy_files(configuration.policy.clone(), host_state.clone(), stop.clone()));
     if !outdated.is_empty() {
         host_state.set_outdated_software(format!("{host_name}: {}", outdated.join("; ")));
     }
@@ -335,6 +338,8 @@ async fn run(arguments: AgentArgs, executor_runtime: &tokio::runtime::Handle) ->
             runner.clone(),
         );
         tasks.spawn("HTTP server", baton_web::serve(listener, status_source, stop.clone()));
+    } else {
+        host_state.set_http_disabled();
     }
     let watchdog = Watchdog::new(configuration.watchdog);
     tasks.spawn(
@@ -518,6 +523,20 @@ async fn run_self_test(config: &Path, args: SelfTestArgs) -> anyhow::Result<()> 
         path.display()
     );
     Ok(())
+}
+
+/// Reports invalid policy files before they keep the agent from starting. The policy in force does not change.
+async fn check_policy_files(path: PathBuf, host_state: SharedHostState, stop: CancellationToken) {
+    while stop.run_until_cancelled(tokio::time::sleep(POLICY_CHECK_INTERVAL)).await.is_some() {
+        let path = path.clone();
+        let check = blocking::run_blocking_io(POLICY_CHECK_INTERVAL, move |call| {
+            call.enter(&path)?;
+            Ok(Policy::load(&path).err().map(|error| error.to_string()))
+        });
+        if let Ok(error) = check.await {
+            host_state.set_policy_error(error);
+        }
+    }
 }
 
 async fn handle_shutdown(

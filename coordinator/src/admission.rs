@@ -22,6 +22,7 @@ use crate::{
     leases::start_steps,
     monitoring::sampler::{HostStatusSampler, REFRESH_TIMEOUT},
     state::{definitions, replica::StateReplica},
+    views::health,
 };
 
 mod decision;
@@ -70,7 +71,15 @@ impl RunAdmissionChecker<'_> {
         let mut decision =
             decide(plan, RunTrigger::Operator, &self.evidence(plan, RunTrigger::Operator, &observations));
         decision.blockers.extend(self.check_adopted_member(plan).await);
+        decision.warnings.extend(self.missing_endpoint_warning(plan));
         (decision, observations)
+    }
+
+    fn missing_endpoint_warning(&self, plan: &ExecutionPlan) -> Option<String> {
+        let target = plan.transfer_stage().and(plan.new.as_ref())?;
+        let stored = self.log.with(|replica| replica.state.groups.get(&plan.group).cloned())?;
+        let group = definitions::group_of(&stored).ok()?;
+        health::missing_endpoint_warnings(&plan.group, &group, self.sessions).remove(target)
     }
 
     /// Decides whether a run may start, immediately before it is started.

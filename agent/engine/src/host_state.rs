@@ -30,6 +30,7 @@ mod confirmation;
 mod emergency;
 mod failsafe;
 mod history;
+mod http_endpoint;
 mod permission;
 mod suspension;
 
@@ -75,8 +76,9 @@ pub struct HostState {
     start_at_boot: BTreeMap<ComponentKey, String>,
     /// Describes host software that is older than this agent supports.
     outdated: Option<String>,
-    /// Why the policy file was refused at the last reload.
+    /// Why the policy files cannot be loaded.
     policy_error: Option<String>,
+    http_endpoint: http_endpoint::HttpEndpointUsage,
     /// Why the disk of the state directory cannot be relied on.
     disk_problem: Option<String>,
     /// Set if `baton-agent self-test` has not been run, or found this host too slow. The text explains why the host may
@@ -510,6 +512,7 @@ impl HostState {
             untried: self.self_fenced_components(assignment).any(|(_, record)| record.stop_preflight.is_none()),
             outdated: self.outdated.clone(),
             policy_error: self.policy_error.clone(),
+            http_endpoint: self.http_endpoint.report(&assignment.group, now_ms),
             wants_suspension: self.left_running.contains(&assignment.group),
             is_suspended: assignment.is_lease_suspended(),
             emergency: self.emergency.get(&assignment.group).cloned(),

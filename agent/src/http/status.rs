@@ -101,6 +101,7 @@ impl HostRoleProvider for HttpStatusSource {
         if host.is_some_and(|host| host != self.host.as_str()) {
             return None;
         }
+        self.host_state.record_role_request(group);
         let confirmed_ms = self.confirmations.last(group);
         self.host_state.read(|state, now_ms| {
             let assignment = state.assigned().list.iter().find(|of| of.group.as_str() == group)?;

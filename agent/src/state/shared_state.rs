@@ -314,7 +314,18 @@ impl SharedHostState {
         self.change(|state, _| state.set_enabled_at_boot(found));
     }
 
-    /// Records why the policy file was rejected at the last reload. `None` means that it loaded successfully.
+    /// Records that this agent has no HTTP endpoint.
+    pub fn set_http_disabled(&self) {
+        self.change(|state, _| state.set_http_disabled());
+    }
+
+    /// Counts an HTTP request for this host's role. The next regular heartbeat reports the result.
+    pub(crate) fn record_role_request(&self, group: &str) {
+        let now_ms = self.now_ms();
+        self.lock().state.record_role_request(group, now_ms);
+    }
+
+    /// Records why the policy files cannot be loaded. `None` means that they are valid.
     pub fn set_policy_error(&self, error: Option<String>) {
         self.change(|state, _| state.set_policy_error(error));
     }

@@ -370,6 +370,7 @@ mod tests {
             untried: false,
             outdated: None,
             policy_error: None,
+            http_endpoint: None,
             wants_suspension: false,
             is_suspended: false,
             emergency: None,

@@ -112,7 +112,8 @@ pub fn view(
         .chain(gaps)
         .chain(unproven)
         .chain(automatic_plan::warning(state, group, &definition, now))
-        .chain(fencing_warnings);
+        .chain(fencing_warnings)
+        .chain(health::missing_endpoint_warnings(name, &definition, sessions).into_values());
     let warnings =
         warnings.chain(at_boot).chain(health::policy_errors(name, &group.definition.hosts, sessions)).collect();
     let (replication, repairs) = (self_healing::replication(group), self_healing::repairs(group, &runbooks, now));

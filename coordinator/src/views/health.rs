@@ -7,7 +7,7 @@ use baton_engine::{
     state::{self, ReplicatedState},
 };
 use baton_model::{
-    assignment::ComponentHealth,
+    assignment::{ComponentHealth, HttpEndpointState},
     group::{AutomaticFailoverSetting, FailoverCondition, FailoverPolicyMode, Group},
     ids::{ComponentName, GroupName, HostName, MemberName},
     time::TimeSpan,
@@ -90,11 +90,48 @@ pub fn start_at_boot_warnings(
     hosts.iter().filter_map(|host| sessions.lease_report(host, name)?.0.starts_at_boot).collect()
 }
 
-/// Hosts whose agents refused to reload their policy files.
+/// Warns of members that have no HTTP endpoint, although a host with the same role in another member is polled.
+///
+/// An endpoint that is not polled proves nothing: a DR site's load balancer may be off. Polling may also come from a
+/// monitor, so this is never a reason to refuse a run.
+pub fn missing_endpoint_warnings(
+    name: &GroupName,
+    definition: &Group,
+    sessions: &AgentSessionRegistry,
+) -> BTreeMap<MemberName, String> {
+    let state_of = |host: &HostName| sessions.lease_report(host, name)?.0.http_endpoint;
+    let hosts = definition.members.values().flat_map(|member| member.hosts.values()).flat_map(|hosts| hosts.0.iter());
+
+    let mut warnings = BTreeMap::new();
+    for polled in hosts.filter(|host| state_of(host) == Some(HttpEndpointState::Polled)) {
+        let roles = definition.members.values().flat_map(|member| &member.hosts);
+        let roles = BTreeSet::from_iter(roles.filter(|(_, hosts)| hosts.0.contains(polled)).map(|(role, _)| role));
+        for (member_name, member) in &definition.members {
+            let peers = member.hosts.iter().filter(|(role, _)| roles.contains(role));
+            let peers = BTreeSet::from_iter(peers.flat_map(|(_, hosts)| hosts.0.iter()));
+            if peers.is_empty() || peers.iter().any(|host| state_of(host) != Some(HttpEndpointState::Disabled)) {
+                continue;
+            }
+            let peers = Vec::from_iter(peers.into_iter().map(HostName::as_str)).join(", ");
+            let warning = format!(
+                "load balancers cannot check {peers}, so their clients have no server while {member_name} is primary: \
+                 {polled} receives health checks, but agent.toml on {peers} has no [http] table. Add it and restart \
+                 the agent"
+            );
+            warnings.entry(member_name.clone()).or_insert(warning);
+        }
+    }
+    warnings
+}
+
+/// Hosts whose agents cannot load their policy files.
 pub fn policy_errors(name: &GroupName, hosts: &BTreeSet<HostName>, sessions: &AgentSessionRegistry) -> Vec<String> {
     let describe = |host: &HostName| {
         let error = sessions.lease_report(host, name)?.0.policy_error?;
-        Some(format!("the policy file of {host} was not reloaded, and the previous policy still applies: {error}"))
+        Some(format!(
+            "the policy file of {host} was not reloaded, because it is invalid. The previous policy still applies, \
+             but the agent would not start again: {error}"
+        ))
     };
     hosts.iter().filter_map(describe).collect()
 }
@@ -256,6 +293,7 @@ mod tests {
                 untried,
                 outdated,
                 policy_error: None,
+                http_endpoint: None,
                 wants_suspension: false,
                 is_suspended: false,
                 emergency: None,
@@ -355,6 +393,7 @@ mod tests {
                 untried,
                 outdated,
                 policy_error: None,
+                http_endpoint: None,
                 wants_suspension: false,
                 is_suspended: false,
                 emergency: None,

@@ -252,6 +252,16 @@ impl ComponentHealth {
     }
 }
 
+/// The state of the agent's HTTP endpoint for the health checks of load balancers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HttpEndpointState {
+    /// The agent's configuration has no `[http]` table.
+    Disabled,
+    /// The host's role in the group is requested as regularly as a load balancer does.
+    Polled,
+}
+
 /// A host's lease state for one group, sent with each heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseReport {
@@ -280,9 +290,12 @@ pub struct LeaseReport {
     /// Software on this host that is older than the agent supports. Not sent by older agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outdated: Option<String>,
-    /// Why the agent refused to reload its policy file. Older agents never send it.
+    /// Why the agent cannot load its policy files. Older agents never send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy_error: Option<String>,
+    /// `None` from older agents, and if the agent has an endpoint that is not polled for this group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub http_endpoint: Option<HttpEndpointState>,
     /// The agent is exiting, and asks to leave the components running.
     #[serde(default, skip_serializing_if = "is_false")]
     pub wants_suspension: bool,

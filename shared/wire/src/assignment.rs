@@ -214,6 +214,7 @@ mod tests {
             untried: true,
             outdated: Some("it has systemd 215".to_owned()),
             policy_error: None,
+            http_endpoint: None,
             wants_suspension: false,
             is_suspended: false,
             emergency: None,

@@ -209,6 +209,7 @@ fn lease_report(index: u64) -> LeaseReport {
         untried,
         outdated,
         policy_error: None,
+        http_endpoint: None,
         wants_suspension: false,
         is_suspended: false,
         emergency: None,

@@ -325,6 +325,15 @@ fn invalid_policy_file_raises_alert_until_corrected() {
 }
 
 #[test]
+fn invalid_policy_drop_in_raises_alert_without_reload() {
+    let world = start_installation("", &[("stop", &runbook("stop", "", &[STOP]))]);
+    let directory = world.cluster.agent_directory("db2").join("policy.d");
+    fs::create_dir_all(&directory).expect("created");
+    fs::write(directory.join("site.toml"), "servics = []\n").expect("written");
+    wait_for(&world, "an alert", |status| status["matters"].to_string().contains("the agent would not start again"));
+}
+
+#[test]
 fn check_command_rejects_probe_with_invalid_expression() {
     let world = TestInstallation::start(&[]);
     let connection = "connection: { host: 127.0.0.1, database: shop, user: baton }";

@@ -54,6 +54,40 @@ fn wait_for_readers(group: &HealingGroup, host: usize) -> Result<()> {
     })
 }
 
+/// Waits until the command's output does or does not warn of a missing HTTP endpoint.
+fn wait_for_warning(group: &HealingGroup, arguments: &[&str], is_expected: bool) -> Result<()> {
+    poll_until(RECOVERY_TIMEOUT, "the endpoint warning", || {
+        let output = String::from_utf8(group.cluster.baton(arguments)?.stdout)?;
+        ensure!(!output.is_empty() && output.contains("has no [http] table") == is_expected, "{output}");
+        Ok(())
+    })
+}
+
+/// Restarts the standby's agent without `[http]`, as on a replaced host, and then with it.
+fn check_missing_endpoint_warning(group: &mut HealingGroup) -> Result<()> {
+    let file = group.cluster.agent_directory(&group.servers[1].name).join("agent.toml");
+    let original = fs::read_to_string(&file)?;
+    let lines = original.lines().filter(|line| *line != "[http]" && !line.starts_with("listen = "));
+    let without_endpoint = Vec::from_iter(lines).join("\n");
+
+    for (configuration, is_missing) in [(&without_endpoint, true), (&original, false)] {
+        group.stop_agent(1);
+        fs::write(&file, configuration)?;
+        group.start_agent(1)?;
+        wait_for_warning(group, &["status", NAME, "--output=json"], is_missing)?;
+        wait_for_warning(group, &["plan", NAME, "switchover", "--output=json"], is_missing)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn haproxy_reaching_only_one_agent_raises_warning() {
+    with_group(&HealingOptions::pair(), |group| {
+        let _haproxy = start_haproxy(group)?;
+        check_missing_endpoint_warning(group)
+    });
+}
+
 #[test]
 fn haproxy_moves_writers_and_readers_off_a_lost_host() {
     let options = HealingOptions::pair();
