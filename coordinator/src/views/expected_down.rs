@@ -59,12 +59,15 @@ fn is_stopped_by(run: &Run, view: &ComponentView, watched: &AssignedComponent) -
     let failed_before =
         view.health == Some(ComponentHealth::Failed) && view.since.is_some_and(|since| since < run.started.when);
     let awaits_start = run.transferred && view.member.is_some() && view.member == run.plan.new;
+    // A route on a shared host leads to the old primary until a later step changes it.
+    let awaits_route = run.transferred && view.member.is_none() && view.route.is_some() && !failed_before;
     let is_fenced =
         view.exclusive && run.steps.values().any(|step| matches!(step.verdict, StepStatus::AwaitsLease { .. }));
     let mut tasks =
         run.steps.values().flat_map(|step| &step.tasks).filter(|task| task.host == view.host && task.attempt > 0);
     let moves_role = run.plan.kind != RunbookKind::Maintenance;
     awaits_start
+        || awaits_route
         || is_fenced
         || (!failed_before && tasks.any(|task| may_stop(&task.action, &task.params, watched, moves_role)))
 }

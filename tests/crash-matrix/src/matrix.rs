@@ -110,6 +110,7 @@ mod tests {
         ("avaya-pom@1/rejoin", "the steps of stop and resume-data-movement, and the actions of Genesys' reseed"),
         ("dns@1/restore", "a repair with one step, whose action is killed at every point in every_action"),
         ("genesys-framework@1/rejoin", "the steps of reseed, and a step of switchback"),
+        ("genesys-framework@1/restore-names", "one step of failover"),
         ("horizon-daas@1/adopt", "its changes are the steps of switchover that edit files and restart services"),
         ("mysql@1/failover", "the same file as that of mariadb"),
         ("mysql@1/rejoin", "the blocks of mariadb, and a clone that is killed in every_action"),

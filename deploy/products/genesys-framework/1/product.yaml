@@ -158,15 +158,22 @@ blocks:
           - { include: launch_backup, on: new.config-backup, with: { title: "Launch the ${rank} live Master Configuration Server, backup${where}" } }
           - { include: launch, on: new.scs, with: { role: scs, title: "Launch the ${rank} live Master Solution Control Server${where}" } }
           - { include: launch, on: new.message-server, with: { role: message-server, title: "Launch the ${rank} Message Server${where}" } }
-          - name: Point ${dns_name} to ${site} with the configured command
-            when: vars.point_name != null
-            on: new.config
-            for: ${named_roles}
-            timeout: 2m
-            exec.run: { argv: ["${host.vars.local_point_name}", "${dns_name}", "${new_address}"], repeatable: true }
-          - name: Ask the operator to point the DNS names to ${site}
-            when: size(named_roles) > 0 && vars.point_name == null
-            confirm: "Point these names to ${site}, in the name service that the proxy hosts use: ${named_roles.map(role, vars.names[role] + ' to ' + new[role].address)}"
+          - { include: point_names, on: new.config, with: { site: "${site}", live: "${new}" } }
+          - { include: ask_to_point_names, with: { site: "${site}", live: "${new}" } }
+  point_names:
+    params: [site, live]
+    steps:
+      - name: Point ${dns_name} to ${site} with the configured command
+        when: vars.point_name != null
+        for: ${named_roles}
+        timeout: 2m
+        exec.run: { argv: ["${host.vars.local_point_name}", "${dns_name}", "${live[item].address}"], repeatable: true }
+  ask_to_point_names:
+    params: [site, live]
+    steps:
+      - name: Ask the operator to point the DNS names to ${site}
+        when: size(named_roles) > 0 && vars.point_name == null
+        confirm: "Point these names to ${site}, in the name service that the proxy hosts use: ${named_roles.map(role, vars.names[role] + ' to ' + live[role].address)}"
   check_names:
     optional: { where: on the proxy hosts, matches: "${is_old_address} || ${is_new_address}" }
     steps:
@@ -238,7 +245,42 @@ blocks:
         with: { role: sql, manager: "${vars.managers.sql}", within: 10m, limit: 11m, title: "Start MS SQL Server at ${node}" }
 cases:
   - { when: has_drills, drills: { there: switchback, back: switchback } }
-  - { when: feature_level >= 9, components: { confserv-backup: { serves_clients: false } } }
+  # Either server of the pair can serve the clients.
+  - when: feature_level >= 9
+    components:
+      confserv: { serves_clients: false }
+      confserv-backup: { serves_clients: false }
+      confserv-pair:
+        on: config
+        serves_clients: true
+        probe:
+          any:
+            - tcp: { host: "${host.address}", port: "${vars.ports.config}" }
+            - tcp: { host: "${group.members[host.member]['config-backup'].address}", port: "${vars.ports.config}" }
+  # A failed lookup is inconclusive. The timeout lets the resolver try its next name server.
+  - when: feature_level >= 9 && vars.names.exists(role, vars.names[role] != null)
+    runbooks: { restore-names: restore-names.yaml }
+    components:
+      names:
+        when: vars.names.config != null
+        on: config-proxy
+        every: 10s
+        timeout: 30s
+        route: restore-names
+        probe:
+          command:
+            argv: ["${host.vars.local_lookup}", ahosts, "${vars.names.config}"]
+            stopped: exit_code == 0 && !lines.exists(line, line.startsWith('${group.members[group.primary].config.address} '))
+      names-backup:
+        when: vars.names['config-backup'] != null
+        on: config-proxy
+        every: 10s
+        timeout: 30s
+        route: restore-names
+        probe:
+          command:
+            argv: ["${host.vars.local_lookup}", ahosts, "${vars.names['config-backup']}"]
+            stopped: exit_code == 0 && !lines.exists(line, line.startsWith('${group.members[group.primary]["config-backup"].address} '))
   - when: feature_level >= 9 && size(vars.components) > 0
     components:
       site-components:

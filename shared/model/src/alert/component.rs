@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::{
     Alert, AlertSeverity, TWO_ACTIVE, format_names,
-    remedy::{failover_plan_command, plan_command, recovery_command, status_command},
+    remedy::{can_run_on, failover_plan_command, plan_command, recovery_command, status_command},
 };
 use crate::{
     assignment::ComponentHealth,
@@ -135,7 +135,12 @@ fn failed(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
             Alert::for_group(group, &key, AlertSeverity::Critical, message)
                 .with_command(restore_command(group, &down).unwrap_or_else(|| status_command(group)))
         }
-        false => Alert::for_group(group, &key, AlertSeverity::Warning, detail).with_command(status_command(group)),
+        false => {
+            let is_spare = component.exclusive && component.serves_clients == Some(false);
+            let can_start = is_spare && group.dual_active.is_empty() && can_run_on(group, []);
+            let command = start_command(group).filter(|_| can_start).unwrap_or_else(|| status_command(group));
+            Alert::for_group(group, &key, AlertSeverity::Warning, detail).with_command(command)
+        }
     };
     Some(alert.with_since(since))
 }

@@ -106,7 +106,7 @@ fn is_known(view: &ComponentView) -> bool {
 }
 
 fn serves_clients(group: &GroupView, view: &ComponentView) -> bool {
-    view.serves_clients == Some(true) || Some(&view.component) == group.served_by.as_ref()
+    view.serves_clients.unwrap_or(Some(&view.component) == group.served_by.as_ref())
 }
 
 /// Whether each component that serves clients is up on some host, as far as its state is known.

@@ -7,9 +7,9 @@ use anyhow::ensure;
 use baton_lab::{
     cluster::BatonBinaries,
     genesys::{
-        GenesysInstallation, GenesysSimulationSpeed, GenesysSite,
+        GenesysInstallation, GenesysSimulationSpeed, GenesysSite, SimulatedDns,
         installation::{ACCEPT_DATA_LOSS, NAME},
-        site::{CONFIG, GROUP, MESSAGE, SCS},
+        site::{CONFIG, CONFIG_BACKUP, CONFIG_BACKUP_NAME, CONFIG_NAME, CONFIG_PORT, GROUP, MESSAGE, PROXY, SCS},
     },
     horizon,
     sqlserver::{SERVICE, SqlServerWriter, world::group::AvailabilityGroupClusterType, writer},
@@ -123,6 +123,74 @@ async fn check_forced_failover((fault, remedy): (ReplicaFault, Option<&str>)) {
 
 mod long {
     use super::*;
+
+    fn wait_for_proxy(lab: &GenesysInstallation, server: Option<&str>) {
+        let expected = server.map(|machine| lab.genesys.fleet.machine(machine).at(CONFIG_PORT));
+        poll_until(WAIT_TIMEOUT, "the proxy's connection", || {
+            let peer = lab.genesys.peer("apps1", PROXY);
+            ensure!(peer == expected, "{peer:?}");
+            Ok(())
+        })
+        .expect("the proxy follows the pair");
+    }
+
+    fn find_alert(lab: &GenesysInstallation, key: &str) -> Value {
+        operator(lab).wait_for_alert(key);
+        let alerts = operator(lab).status()["matters"].take();
+        let key = format!("{NAME}/{key}");
+        alerts.as_array().into_iter().flatten().find(|alert| alert["key"] == key.as_str()).expect("the alert").clone()
+    }
+
+    fn wait_until_serving(lab: &GenesysInstallation) {
+        poll_until(WAIT_TIMEOUT, "serving group", || {
+            let verdict = operator(lab).status()["verdict"].take();
+            ensure!(verdict["service"] == "serving", "{verdict}");
+            Ok(())
+        })
+        .expect("status shows the service");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn service_is_down_only_without_both_configuration_servers() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let lab = install(directory.path()).await;
+        wait_until_serving(&lab);
+
+        lab.genesys.fleet.kill("conf1", CONFIG).expect("killed");
+        wait_for_proxy(&lab, Some("conf1b"));
+        wait_for_service(&lab.cluster, NAME, "degraded", "confserv has failed");
+        assert_eq!(find_alert(&lab, "serving/confserv")["command"], "baton plan framework start");
+
+        lab.genesys.fleet.kill("conf1b", CONFIG_BACKUP).expect("killed");
+        wait_for_proxy(&lab, None);
+        wait_for_service(&lab.cluster, NAME, "down", "confserv");
+
+        operator(&lab).run_to(&["run", NAME, "start"], "succeeded");
+        wait_for_proxy(&lab, Some("conf1"));
+        wait_until_serving(&lab);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn names_that_point_to_standby_are_reported_and_restored() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let lab = install(directory.path()).await;
+        let (fleet, dns) = (&lab.genesys.fleet, SimulatedDns::create(&directory.path().join("names")).expect("DNS"));
+        wait_until_serving(&lab);
+
+        dns.point(CONFIG_NAME, fleet.machine("conf2").address).expect("a record");
+        dns.point(CONFIG_BACKUP_NAME, fleet.machine("conf2b").address).expect("a record");
+        // The proxies resolve the names again when they lose their server.
+        fleet.service("conf1", CONFIG, "stop").await.expect("stopped");
+        fleet.service("conf1", CONFIG, "start").await.expect("started");
+        wait_for_proxy(&lab, None);
+        for key in ["serving/names", "serving/names-backup"] {
+            assert_eq!(find_alert(&lab, key)["command"], "baton plan framework restore-names");
+        }
+
+        operator(&lab).run_to(&["run", NAME, "restore-names"], "succeeded");
+        wait_for_proxy(&lab, Some("conf1"));
+        wait_until_serving(&lab);
+    }
 
     /// The run makes both nodes asynchronous, after which no commit would complete.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
