@@ -160,8 +160,9 @@ let:
     join pg_attribute on attrelid = link.rel and attnum = link.col join pg_type t on t.oid = atttypid
     where relkind in ('r', 'p') and relpersistence <> 't'
     and coalesce(nullif(typbasetype, 0), t.oid) = any ('{int2,int4,int8,numeric}'::regtype[])
-  delete_large_objects: select count(lo_unlink(oid)) from pg_largeobject_metadata where pg_has_role(lomowner, 'USAGE')
-  # This reads the results of check_dependencies.
+  # These read the results of check_dependencies. A transaction locks each large object that it creates or deletes, and the
+  # lock table holds only a few thousand. So many large objects are copied apart from the tables.
+  has_many_large_objects: ${source_needs != null && source_needs.rows[0].large_objects > 500}
   needs_superuser: ${source_needs != null && target_offers != null && source_needs.rows[0].has_foreign_objects && target_offers.rows[0].has_superuser}
   libpq:
     PGPASSWORD: "${db_password}"
@@ -453,6 +454,32 @@ blocks:
     params: [publisher, subscriber]
     optional: { replaces: true }
     steps:
+      - name: Check whether the subscription has a record
+        when: replicates
+        on: "${subscriber}"
+        sql.query:
+          sql: select 1 from pg_stat_subscription where subname = $1 and obj_description(subid, 'pg_subscription') like 'Baton:%'
+          params: ["${subscription}"]
+        register: recorded
+      # A recreated slot skips changes, and has no OID to show it. But it lacks the reset time that this step gives its statistics.
+      # A crash discards that time too, so the publication's comment records since when the server has kept its statistics.
+      - name: Mark the replication slot by resetting its statistics
+        when: replicates
+        on: "${publisher}"
+        sql.exec:
+          statements:
+            - sql: select set_config('baton.publication', $1, true), set_config('baton.slot', $2, true), set_config('baton.replaces', $3, true)
+              params: ["${publication}", "${slot}", "${replaces || recorded == null || size(recorded.rows) == 0 ? 'true' : 'false'}"]
+            - sql: >-
+                do $do$ declare one record; begin
+                for one in select pubname, note, mark from pg_publication p, coalesce(obj_description(p.oid, 'pg_publication'), 'Baton:') note,
+                pg_stat_archiver, concat('Baton: slot marked; statistics since ', floor(extract(epoch from stats_reset))) mark
+                where pubname = current_setting('baton.publication') and current_setting('server_version_num')::int >= 150000
+                and note like 'Baton:%' and (note <> mark or current_setting('baton.replaces')::boolean) loop
+                begin perform pg_stat_reset_replication_slot(current_setting('baton.slot'));
+                exception when insufficient_privilege then one.mark := null; end;
+                execute format('comment on publication %I is %L', one.pubname, one.mark); end loop; end $do$
+          repeatable: true
       - name: Read the newest OID of the primary repository
         when: replicates
         on: "${publisher}"
@@ -535,7 +562,8 @@ blocks:
             exists (select 1 from (select oid, extowner from pg_extension union all select oid, nspowner from pg_namespace where nspname !~ '^pg_'
             union all select oid, relowner from pg_class where relpersistence <> 't' union all select oid, proowner from pg_proc) own (id, owner)
             where id >= 16384 and not pg_has_role(owner, 'USAGE')
-            and not exists (select 1 from pg_depend where objid = id and deptype = 'e')) as has_foreign_objects
+            and not exists (select 1 from pg_depend where objid = id and deptype = 'e')) as has_foreign_objects,
+            (select count(*) from pg_largeobject_metadata) as large_objects
           params: ["${login}"]
         register: source_needs
       - name: Check that the ${side.title} server has them (if not, create the role or install the extension's package there)
@@ -584,17 +612,41 @@ blocks:
           environment: { LC_ALL: C }
           expect: exit_code == 0 || stderr.contains('No such file')
           repeatable: true
+  # A runbook that sets "splits" must include restore_large_objects.
   dump_active:
     params: [side, title]
+    optional: { splits: false }
     steps:
       - name: "${title}"
         on: "${side.member}.repository"
         timeout: 4h
         exec.run:
           argv: ["${vars.programs.pg_dump}", --no-password, --host, "${old.repository.address}", --port, "${port}", --username, "${user}",
-            --no-publications, --no-subscriptions, --format, custom, --file, "${dump_prefix}-active.dump", "${database}"]
+            --no-publications, --no-subscriptions, "${splits && has_many_large_objects ? '--no-blobs' : '--blobs'}",
+            --format, custom, --file, "${dump_prefix}-active.dump", "${database}"]
           environment: "${libpq}"
           repeatable: true
+      - name: "${title} (large objects)"
+        when: splits && has_many_large_objects
+        on: "${side.member}.repository"
+        timeout: 4h
+        exec.run:
+          argv: ["${vars.programs.pg_dump}", --no-password, --host, "${old.repository.address}", --port, "${port}", --username, "${user}",
+            --data-only, --blobs, "--exclude-schema=*", --format, custom, --file, "${dump_prefix}-large-objects.dump", "${database}"]
+          environment: "${libpq}"
+          repeatable: true
+  # Commits every 500 objects, which the transaction of sql.exec would not allow.
+  delete_large_objects:
+    params: [side, title]
+    steps:
+      - name: "${title}"
+        on: "${side.member}.repository"
+        timeout: 1h
+        sql.query:
+          connection: repository
+          sql: >-
+            do $do$ begin while (select count(lo_unlink(oid)) from (select oid from pg_largeobject_metadata
+            where pg_has_role(lomowner, 'USAGE') limit 500) batch) = 500 loop commit; end loop; end $do$
   drop_tables:
     params: [side]
     optional: { title: "Drop the ${side.title} repository's tables" }
@@ -622,7 +674,32 @@ blocks:
                 if to_regnamespace(one.value) is null then execute format('create schema %s', one.value); end if;
                 if not exists (select 1 from pg_type where format('%s.%I', typnamespace::regnamespace, typname) = one.key)
                 then execute format('create domain %s as text', one.key); end if; end loop; end $do$
-            - { sql: "${delete_large_objects}" }
+          repeatable: true
+      - { include: delete_large_objects, with: { side: "${side}", title: "${title} (large objects)" } }
+  # This is not atomic, so it precedes "restore": a repository that has tables is complete.
+  restore_large_objects:
+    params: [side, title]
+    steps:
+      - include: restore_large_objects_as
+        when: has_many_large_objects && !needs_superuser
+        with: { side: "${side}", title: "${title}", login: "${user}", password: "${db_password}" }
+      - include: restore_large_objects_as
+        when: has_many_large_objects && needs_superuser
+        with: { side: "${side}", title: "${title}, as a superuser", login: "${vars.replication.user}", password: "${replication_password}" }
+  restore_large_objects_as:
+    params: [side, title, login, password]
+    steps:
+      - name: "${title}"
+        on: "${side.member}.repository"
+        timeout: 4h
+        exec.run:
+          argv: ["${vars.programs.pg_restore}", --no-password, --host, "${host.address}", --port, "${port}", --username, "${login}",
+            --dbname, "${database}", --clean, --if-exists, --exit-on-error, "${dump_prefix}-large-objects.dump"]
+          environment:
+            PGPASSWORD: "${password}"
+            PGCONNECT_TIMEOUT: "${libpq.PGCONNECT_TIMEOUT}"
+            PGSSLMODE: "${libpq.PGSSLMODE}"
+            PGSSLROOTCERT: "${libpq.PGSSLROOTCERT}"
           repeatable: true
   # Runs in a single transaction. Fails with a lock timeout if a session locks a table for more than a minute.
   restore:

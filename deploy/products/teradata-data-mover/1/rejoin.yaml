@@ -27,6 +27,16 @@ let:
     where not $2::jsonb ? name
   copying_tables: select srrelid::regclass::text as copying from pg_subscription_rel where srsubstate <> 'r'
   has_unvalidated_checks: ${unvalidated != null && unvalidated.rows[0].checks != '[]'}
+  # Sets the statement_timeout of the subscription's login in this database, or removes it if baton.timeout is empty.
+  alter_timeout: >-
+    do $do$ declare one record; begin
+    for one in select rolname from pg_roles where rolname = current_setting('baton.login') loop
+    execute format('alter role %I in database %I set statement_timeout = %s', one.rolname, current_database(),
+    coalesce(quote_literal(nullif(current_setting('baton.timeout'), '')), 'default')); end loop; end $do$
+  pass_timeout: select set_config('baton.login', $1, true), set_config('baton.timeout', $2, true)
+  restore_timeout:
+    statements: [{ sql: "${pass_timeout}", params: ["${subscriber.rows[0].login}", "${own_timeout.rows[0].value}"] }, { sql: "${alter_timeout}" }]
+    repeatable: true
 blocks:
   # "statements" is PL/pgSQL for the record "one". A child table's own check is dropped after its parent's, and added before.
   alter_checks:
@@ -153,13 +163,14 @@ steps:
             execute format('grant usage on schema %I to %I', one.schemaname, one.rolname);
             execute format('grant select on %I.%I to %I', one.schemaname, one.tablename, one.rolname); end loop; end $do$
       repeatable: true
-  - { include: dump_active, with: { side: "${secondary}", title: Copy the repository of the primary server to the secondary server } }
+  - { include: dump_active, with: { side: "${secondary}", title: Copy the repository of the primary server to the secondary server, splits: true } }
 
   # No failover may use the secondary repository until the copy is complete.
   - role.detached: { member: "${input.member}", because: its repository is being replaced }
   # PostgreSQL cannot drop a table whose initial copy is incomplete.
   - { include: subscribe, with: { title: Replace the subscription with one that is disabled and has no tables, connect: false } }
   - { include: drop_tables, with: { side: "${secondary}" } }
+  - { include: restore_large_objects, with: { side: "${secondary}", title: Restore the large objects } }
   - { include: restore, when: "!needs_superuser", with: { side: "${secondary}", title: Restore the copy over the secondary server's repository } }
   - { include: restore_as_superuser, when: needs_superuser, with: { side: "${secondary}", title: Restore the copy over the secondary server's repository } }
   # Old rows may violate such a check, and the subscription's copy would enforce it.
@@ -179,6 +190,22 @@ steps:
       title: Drop those checks for the initial copy
       order: asc
       statements: execute format('alter %s %s drop constraint if exists %I', one.kind, one.owner, one.name);
+  # Each table is copied by one statement. PostgreSQL ignores "options" in a subscription's connection string.
+  - name: Read the statement_timeout of the subscription's login
+    on: old.repository
+    sql.query:
+      sql: >-
+        select coalesce(max(substring(setting from '^statement_timeout=(.*)')), '') as value
+        from pg_db_role_setting join pg_roles r on r.oid = setrole join pg_database d on d.oid = setdatabase, unnest(setconfig) setting
+        where rolname = $1 and datname = current_database()
+      params: ["${subscriber.rows[0].login}"]
+    register: own_timeout
+  - name: Disable that timeout for the initial copy
+    on: old.repository
+    sql.exec:
+      statements: [{ sql: "${pass_timeout}", params: ["${subscriber.rows[0].login}", "0"] }, { sql: "${alter_timeout}" }]
+      repeatable: true
+    undo: { sql.exec: "${restore_timeout}" }
   - { include: recreate_slot, on: old.repository }
   - { include: subscribe, with: { title: Empty the published tables and subscribe to them, connect: true } }
   # PostgreSQL retries a failed copy forever, so repeated failures end the wait too. It counts them since version 15.
@@ -198,6 +225,7 @@ steps:
     on: input.member.repository
     timeout: 30s
     sql.query: { sql: "${copying_tables}", expect: "${no_rows}", wait: true }
+  - { name: Restore that timeout, on: old.repository, sql.exec: "${restore_timeout}" }
   - include: alter_checks
     with:
       title: Add the checks that are NOT VALID again

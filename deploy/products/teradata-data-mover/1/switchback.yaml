@@ -41,10 +41,11 @@ steps:
   # A repository that was created again after the loss of its host has none.
   - { include: create_publication, on: new.repository }
   # Detects problems with disk space, permissions or versions before the outage.
-  - { include: dump_active, with: { side: "${original_side}", title: Test the dump while Data Mover is still running } }
+  - { include: dump_active, with: { side: "${original_side}", title: Test the dump while Data Mover is still running, splits: true } }
   - { include: drop_tables, with: { side: "${original_side}" } }
   # A missing role, extension or privilege fails pg_restore here instead of during the outage. This repository is
   # unused, and its data has been saved.
+  - { include: restore_large_objects, with: { side: "${original_side}", title: Test the restore of the large objects } }
   - { include: restore, when: "!needs_superuser", with: { side: "${original_side}", title: Test the restore while Data Mover is still running } }
   - { include: restore_as_superuser, when: needs_superuser, with: { side: "${original_side}", title: Test the restore while Data Mover is still running } }
   - { name: Test the checksum query on both repositories, on: [old.repository, new.repository], timeout: 1h, sql.query: "${read_contents}" }
@@ -62,7 +63,8 @@ steps:
   - together:
       - { include: stop, with: { service: "${dsa}", side: "${active_side}" }, when: vars.dsa }
       - { include: stop, with: { service: "${activemq}", side: "${active_side}" } }
-  - { include: dump_active, with: { side: "${original_side}", title: Copy the repository of the active server to the original server } }
+  - { include: dump_active, with: { side: "${original_side}", title: Copy the repository of the active server to the original server, splits: true } }
+  - { include: restore_large_objects, with: { side: "${original_side}", title: Restore the large objects } }
   - together:
       - { include: restore, when: "!needs_superuser", with: { side: "${original_side}", title: Restore the copy over the original server's repository } }
       - { include: restore_as_superuser, when: needs_superuser, with: { side: "${original_side}", title: Restore the copy over the original server's repository } }

@@ -36,13 +36,14 @@ blocks:
           repeatable: true
   restore_tables:
     params: [title]
+    optional: { mode: --single-transaction }
     steps:
       - name: "${title}"
         on: new.repository
         timeout: 4h
         exec.run:
           argv: ["${vars.programs.pg_restore}", --no-password, --host, "${host.address}", --port, "${port}", --username, "${user}",
-            --dbname, "${database}", --single-transaction, "${dump_prefix}-unreplicated.dump"]
+            --dbname, "${database}", "${mode}", "${dump_prefix}-unreplicated.dump"]
           environment: "${libpq}"
 prechecks:
   - { include: check_repository, with: { side: "${primary}", server: "${old.repository.name}" } }
@@ -98,12 +99,9 @@ steps:
   - include: dump_tables
     when: has_large_objects
     with: { title: Dump the large objects, section: --data-only, selection: [--blobs, "--exclude-schema=*"] }
-  - name: Delete the large objects of the secondary repository
-    when: has_large_objects
-    on: new.repository
-    timeout: 1h
-    sql.exec: { connection: repository, statements: [{ sql: "${delete_large_objects}" }], repeatable: true }
-  - { include: restore_tables, when: has_large_objects, with: { title: Restore the large objects in the secondary repository } }
+  - { include: delete_large_objects, when: has_large_objects, with: { side: "${secondary}", title: Delete the large objects of the secondary repository } }
+  # A single transaction would lock every large object.
+  - { include: restore_tables, when: has_large_objects, with: { title: Restore the large objects in the secondary repository, mode: --exit-on-error } }
   - on: old.repository
     together:
       - name: Read the table count, row count and checksum of the active repository

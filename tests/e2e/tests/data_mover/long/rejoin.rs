@@ -175,6 +175,11 @@ async fn copies_keep_extensions_partitions_and_large_objects() {
                    create table history_1 partition of history default; insert into history values (1)";
     sql(&lab, Primary, &["set role datamover; select lo_from_bytea(5000, 'old')"]).await;
     sql(&lab, Secondary, &["set role datamover; select lo_from_bytea(7000, 'stale')"]).await;
+    // They exceed the lock table.
+    let many = "set role datamover; select count(lo_from_bytea(0, 'many')) from generate_series(1, 20000)";
+    for side in [Primary, Secondary] {
+        sql(&lab, side, &[many]).await;
+    }
     lab.installation.wait_for_standby("not_ready", "large objects").expect("unreplicated large objects");
 
     // A missing role halts the run before it drops anything.
@@ -190,11 +195,12 @@ async fn copies_keep_extensions_partitions_and_large_objects() {
     lab.installation.wait_for_standby("ready", "").expect("a ready standby");
     sql(&lab, Primary, &["select lo_put(5000, 0, 'new')"]).await;
     drive(&mut lab.installation, &["switchover", NAME], async |_, _| {}).await;
-    let current = "pg_largeobject_metadata where lo_get(oid) = 'new'";
+    let current = "pg_largeobject where data = 'new'";
     assert_eq!(count(&lab, Secondary, current).await, 1);
 
     drive(&mut lab.installation, &["run", NAME, "switchback"], async |_, _| {}).await;
     assert_eq!((count(&lab, Primary, current).await, count(&lab, Primary, "history").await), (1, 1));
+    assert_eq!(count(&lab, Primary, "pg_largeobject_metadata").await, 20_001);
     lab.check_replicates_from(0).await.expect("replication works");
 }
 
@@ -291,6 +297,40 @@ async fn recreated_table_is_not_ready_until_all_rows_are_copied() {
     lab.installation.wait_for_standby("ready", "").expect("a ready standby");
     assert_eq!(count(&lab, Secondary, "setting where name = 'broker'").await, 1);
     rejoin(&mut lab).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recreated_slot_is_not_ready_until_rejoin() {
+    let mut lab = Lab::start().await;
+    sql(&lab, Secondary, &["alter subscription datamover_sub disable"]).await;
+    let released = async {
+        while count(&lab, Primary, "pg_replication_slots where active").await > 0 {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, released).await.expect("an inactive slot");
+    let recreate = "select pg_drop_replication_slot('datamover_sub'), \
+                    pg_create_logical_replication_slot('datamover_sub', 'pgoutput')";
+    sql(&lab, Primary, &["insert into setting values ('skipped', '')", recreate]).await;
+    sql(&lab, Secondary, &["alter subscription datamover_sub enable"]).await;
+    lab.installation.wait_for_standby("not_ready", "datamover_sub (it was recreated").expect("a gap");
+    assert_eq!(count(&lab, Secondary, "setting where name = 'skipped'").await, 0);
+
+    rejoin(&mut lab).await;
+    assert_eq!(count(&lab, Secondary, "setting where name = 'skipped'").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rejoin_outlasts_statement_timeout_and_restores_it() {
+    let mut lab = Lab::start().await;
+    let log = "set role datamover; create table job_log (id int primary key, note text); \
+               insert into job_log select n, 'line ' || n from generate_series(1, 500000) n";
+    let limit = "alter role replicator in database datamover set statement_timeout = '300ms'";
+    sql(&lab, Primary, &[log, limit]).await;
+
+    rejoin(&mut lab).await;
+    assert_eq!(count(&lab, Secondary, "job_log").await, 500_000);
+    assert_eq!(count(&lab, Primary, "pg_db_role_setting where 'statement_timeout=300ms' = any (setconfig)").await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,9 +11,11 @@ use super::{NEWEST_TABLES_MAX, STREAM};
 use crate::host::postgres::{PgError, PgSession};
 
 const NAMED_TABLES_MAX: usize = 5;
+/// The ID of a recreated slot. It is above every OID, so the slot is newer than any copy that a subscriber has recorded.
+const RECREATED_SLOT_ID: u64 = 1 << 32;
 
 /// Queries the publisher's status. It reads the flush LSN instead of the write LSN, because only flushed WAL is sent to
-/// subscribers. Columns that older servers lack are read through `to_jsonb`.
+/// subscribers. Columns that older servers lack are read through `to_jsonb`. `{recreated}` is a placeholder.
 const SERVER: &str = "
 SELECT CASE WHEN NOT pg_is_in_recovery() THEN (pg_current_wal_flush_lsn() - '0/0')::int8 END,
        (SELECT array_remove(ARRAY[CASE WHEN NOT pubinsert THEN 'INSERT' END, CASE WHEN NOT pubupdate THEN 'UPDATE' END,
@@ -22,7 +24,16 @@ SELECT CASE WHEN NOT pg_is_in_recovery() THEN (pg_current_wal_flush_lsn() - '0/0
           FROM pg_publication p WHERE pubname = $1::text),
        (SELECT to_jsonb(s) ->> 'wal_status' IS DISTINCT FROM 'lost' FROM pg_replication_slots s WHERE slot_name = $2::text),
        (SELECT CASE WHEN NOT pg_is_in_recovery() THEN confirmed_flush_lsn > pg_current_wal_insert_lsn() END
-          FROM pg_replication_slots WHERE slot_name = $2::text)";
+          FROM pg_replication_slots WHERE slot_name = $2::text),
+       {recreated}";
+
+/// Whether the slot has replaced the one that a runbook marked by resetting its statistics. A crash discards that mark
+/// too, but then the server's statistics are newer than the publication's comment says.
+const SLOT_IS_RECREATED: &str = "
+EXISTS (SELECT FROM pg_stat_replication_slots s, pg_stat_archiver a, pg_publication p
+         WHERE slot_name = $2::text AND s.stats_reset IS NULL AND pubname = $1::text
+           AND obj_description(p.oid, 'pg_publication')
+               = concat('Baton: slot marked; statistics since ', floor(extract(epoch FROM a.stats_reset))))";
 
 /// Lists every user table with five flags. They say whether the publication lists the table, whether its rows are
 /// published (possibly through a partitioned parent table), whether a row filter or column list applies, whether the
@@ -77,7 +88,9 @@ pub(super) async fn read_status(
 ) -> Result<ReplicationStatus, PgError> {
     let PgLogicalStateParams { publication, subscription, slot, .. } = params;
     let mut status = ReplicationStatus { role: ReplicationRole::Primary, ..ReplicationStatus::default() };
-    let server = session.row(SERVER, &[publication, slot]).await?;
+    let sql =
+        SERVER.replace("{recreated}", if session.is_version_at_least(150_000) { SLOT_IS_RECREATED } else { "false" });
+    let server = session.row(&sql, &[publication, slot]).await?;
     let Some(omitted_operations) = server.get::<_, Option<Vec<String>>>(1) else {
         status.reason = format!("the database has neither subscription {subscription} nor publication {publication}");
         status.not_replicated.push(format!("all tables ({})", status.reason));
@@ -130,6 +143,9 @@ pub(super) async fn read_status(
     }
     published.sort_by_key(|(_, id)| *id);
     status.newest_objects = published.into_iter().rev().take(NEWEST_TABLES_MAX).collect();
+    if server.get::<_, bool>(4) {
+        status.newest_objects.insert(format!("replication slot {slot}"), RECREATED_SLOT_ID);
+    }
 
     // Only a warning, because the application may only insert into them.
     status.warnings.extend(without_identity.first().map(|first| {
