@@ -222,7 +222,11 @@ impl RunbookReadinessPlan {
             // A condition that depends on earlier steps can only be evaluated during the run.
             let must_pass = step.condition == StepCondition::Always && step.on_failure != StepFailurePolicy::Continue;
             let is_needed = |task: &PlannedTask| match is_precheck {
-                true => must_pass && !is_deferred,
+                // A run may go on after a failed login, but a standby that loses its connection would not return.
+                true => {
+                    let tries_login = step.condition == StepCondition::Always && upstream_address(task).is_some();
+                    (must_pass || tries_login) && !is_deferred
+                }
                 // A move may go on without a standby that cannot follow, but the next failure would find it missing.
                 false if moves_role => {
                     must_pass || (logs_in(task) && !matches!(step.condition, StepCondition::Never(_)))

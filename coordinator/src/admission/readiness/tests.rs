@@ -69,6 +69,24 @@ fn runbook_readiness_reports_failing_precheck() {
 }
 
 #[test]
+fn failed_login_to_primary_alerts_without_affecting_failover() {
+    let runbook = "prechecks:
+  - name: Log in
+    on: others.database
+    on_failure: continue
+    pg.check_login: { server: 15/main, upstream: { host: \"${old.database.address}\", user: repl } }
+steps:
+  - automatic.rearm: {}\n";
+    let planned = plan_runbook(runbook, None).expect("the runbook can be checked");
+    let expired = Err(Fault::new(btn::REPLICATION_CONNECTION_FAILED, "certificate verify failed.", ""));
+    let message = "BTN-0840 precheck \"Log in\" cannot run on db2: certificate verify failed";
+    assert_eq!(format_readiness(readiness_for(&planned, &expired)), message);
+
+    let findings = planned.findings(&planned.checks.iter().map(|check| (check.key(), expired.clone())).collect());
+    assert!(findings.halts.is_empty() && findings.failed_hosts.is_empty() && findings.failed_logins.is_empty());
+}
+
+#[test]
 fn readiness_check_detects_renamed_service() {
     let stops = "  - { name: Stop the shop, on: new.database, service.stop: { name: shop } }\n";
     let planned = plan_runbook(&TRANSFER_STEPS.replace("  - role", &format!("{stops}  - role")), None)

@@ -1,6 +1,7 @@
 //! Repeats the replication logins of the dry runs between two readiness checks.
 //!
-//! A standby keeps its connection after a password has changed, so no sample shows that it could not connect again.
+//! A standby keeps its connection after a password has changed or a certificate has expired, so no sample shows that it
+//! could not connect again.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,9 +38,9 @@ type LoginQueries = BTreeMap<HostCheckKey, Value>;
 
 #[derive(Default)]
 pub(super) struct LoginChecks {
-    /// One login for each host. `None` until they are planned.
+    /// For each host, one login to a future primary and one to its current upstream. `None` until they are planned.
     queries: Option<LoginQueries>,
-    failed: BTreeSet<HostName>,
+    failed: BTreeSet<HostCheckKey>,
     next: Moment,
     is_running: bool,
 }
@@ -116,25 +117,45 @@ impl RunbookReadinessChecker {
         (schedule.logins.queries, schedule.logins.failed) = (Some(queries), failed);
     }
 
-    /// Returns the logins and the hosts on which they fail, or `None` if the group has changed meanwhile.
+    /// Returns the logins and those that fail, or `None` if the group has changed meanwhile.
     async fn try_logins(
         &self,
         name: &GroupName,
         queries: Option<LoginQueries>,
-    ) -> Option<(LoginQueries, BTreeSet<HostName>)> {
+    ) -> Option<(LoginQueries, BTreeSet<HostCheckKey>)> {
         let state = self.log.with(|replica| replica.group(name));
         let group = state.groups.get(name)?;
         let plan_logins = || {
             let definition = definitions::group_of(group).ok()?;
-            let moves = group.definition.runbooks.keys().filter(|runbook| {
-                definitions::runbook_of(group, name.as_str(), runbook).is_ok_and(|own| {
-                    own.has_transfer() && own.all_actions().any(|(_, action)| action.spec().has(Capability::Follows))
-                })
-            });
-            let plans = moves.flat_map(|own| readiness::plan(&state, &definition, own, |_| None, self.proposer.now()));
-            let logins = plans.flat_map(|plan| plan.checks).filter(|check| readiness::logs_in(&check.task));
-            let by_host: BTreeMap<HostName, _> = logins.map(|check| (check.task.host.clone(), check)).collect();
-            Some(by_host.into_values().map(|check| (check.key(), check.task.params)).collect())
+            let (mut moves, mut others) = (Vec::new(), Vec::new());
+            for runbook in group.definition.runbooks.keys() {
+                let Ok(own) = definitions::runbook_of(group, name.as_str(), runbook) else { continue };
+                if !own.has_transfer() && !own.prechecks.is_empty() {
+                    others.push(runbook);
+                } else if own.has_transfer()
+                    && own.all_actions().any(|(_, action)| action.spec().has(Capability::Follows))
+                {
+                    moves.push(runbook);
+                }
+            }
+            if moves.is_empty() {
+                return Some(LoginQueries::new());
+            }
+
+            let now = self.proposer.now();
+            let checks_of = |runbook: &RunbookName| {
+                readiness::plan(&state, &definition, runbook, |_| None, now).map(|plan| plan.checks).unwrap_or_default()
+            };
+            let mut logins = BTreeMap::new();
+            for check in moves.into_iter().flat_map(checks_of).filter(|check| readiness::logs_in(&check.task)) {
+                logins.insert((check.task.host.clone(), "future"), check);
+            }
+            for check in others.into_iter().flat_map(checks_of) {
+                if readiness::upstream_address(&check.task).is_some() {
+                    logins.insert((check.task.host.clone(), "current"), check);
+                }
+            }
+            Some(logins.into_values().map(|check| (check.key(), check.task.params)).collect())
         };
         let queries = match queries {
             Some(queries) => queries,
@@ -144,6 +165,6 @@ impl RunbookReadinessChecker {
         let failed = results
             .into_iter()
             .filter(|(_, result)| result.as_ref().is_err_and(|fault| !fault.is_no_response() && !fault.is_busy()));
-        Some((queries, failed.map(|((host, ..), _)| host).collect()))
+        Some((queries, failed.map(|(login, _)| login).collect()))
     }
 }

@@ -133,6 +133,7 @@ blocks:
       - include: check_databases
   check_databases: { steps: [] }
   check_consumers: { steps: [] }
+  check_reconnection: { steps: [] }
   prepare_standbys: { steps: [] }
   check_primary:
     steps:
@@ -232,6 +233,14 @@ cases:
             on: old.database
             on_failure: halt
             pg.check_databases: { target_problems: "${databases.problems}" }
+      # Readiness checks repeat this login, and alert if it fails. It refuses nothing, because a restart may be the remedy.
+      check_reconnection:
+        steps:
+          - name: Check that the standbys could connect again
+            on: others.database
+            unreachable: skip
+            on_failure: continue
+            pg.check_login: { upstream: "${current_upstream}" }
       update_set:
         params: [title, primary, servers]
         steps:

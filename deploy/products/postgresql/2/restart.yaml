@@ -6,6 +6,7 @@ description: Restart the servers whose settings or binaries await a restart, one
 on_failure: rollback
 prechecks:
   - include: check_primary
+  - include: check_reconnection
 steps:
   - { include: restart_standbys, with: { title: Restart the standbys } }
   - include: prepare_standbys

@@ -163,6 +163,27 @@ mod long {
         });
     }
 
+    /// An expired certificate has the same effect: the standbys keep their connections, and no new one works.
+    #[test]
+    fn primary_that_refuses_logins_raises_alert_and_can_fail_over() {
+        with_group(&HealingOptions::default(), |group| {
+            let rules = group.servers[0].data().join("pg_hba.conf");
+            let correct = fs::read_to_string(&rules)?;
+            fs::write(&rules, format!("host replication all all reject\n{correct}"))?;
+            group.sql(0, "SELECT pg_reload_conf()")?;
+
+            let alert = wait_for_alert(group, "BTN-0840")?;
+            ensure!(alert["says"].to_string().contains(&format!("to {}:", group.servers[0].address)), "{alert}");
+            group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
+            ensure!(group.clients.current_writer() == Some(0), "the failed login has caused a failover");
+
+            group.power_off(0)?;
+            poll_until(RECOVERY_TIMEOUT, "commits on a new primary", || {
+                group.clients.current_writer().filter(|writer| *writer != 0).context("no standby commits").map(drop)
+            })
+        });
+    }
+
     #[test]
     fn failover_avoids_target_that_refuses_other_standby() {
         let replication = Replication::SelfHealing { count: 1, min: 1, fencing: "standbys" };

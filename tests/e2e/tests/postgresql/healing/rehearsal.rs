@@ -149,7 +149,7 @@ fn check_production_is_untouched(version: u32) {
         configure(group, &format!("read_tables: true, checks: [{}]", checks.join(", ")))?;
         group.reconfigure("objective: { served_by: writes, lose_at_most: 1m }")?;
         let state = "SELECT current_setting('synchronous_standby_names') || string_agg(application_name || pid || sync_state, ' ' \
-                     ORDER BY pid) FROM pg_stat_replication";
+                     ORDER BY pid) FROM pg_stat_replication WHERE state <> 'startup'";
         let (before, first) = (group.query(0, state)?, group.clients.acknowledgements().len());
         let runs = group.cluster.json(&["runs", NAME])?.as_array().map_or(0, Vec::len);
 
@@ -230,7 +230,8 @@ mod long {
             group.wait_for_clean_status()?;
 
             // The standby cannot tell a stalled stream from an idle primary.
-            let sender = group.query(0, "SELECT pid FROM pg_stat_replication WHERE application_name = 'pg3'")?;
+            let streaming = "SELECT pid FROM pg_stat_replication WHERE application_name = 'pg3' AND state <> 'startup'";
+            let sender = group.query(0, streaming)?;
             let sender = Pid::from_raw(sender.parse()?).context("a process")?;
             kill_process(sender, Signal::STOP)?;
             let stalled = group.sql(0, "CREATE TABLE missing ()").and_then(|_| rehearse(group, true));
