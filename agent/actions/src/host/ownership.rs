@@ -7,4 +7,6 @@
 #[cfg_attr(windows, path = "ownership/windows.rs")]
 mod system;
 
-pub use system::{create_private_directory, device, effective_uid, exchange, inode, mode, of, set_owner};
+pub use system::{
+    create_private_directory, device, effective_uid, exchange, inode, is_writable, mode, of, set_mode, set_owner,
+};

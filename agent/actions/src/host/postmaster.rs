@@ -24,6 +24,7 @@ use super::{
 mod abandoned_timelines;
 mod control;
 pub mod damaged;
+mod file_modes;
 mod history;
 mod incarnation;
 mod installation;
@@ -267,6 +268,9 @@ impl LocalPgServerStatus {
             (PgServerMode::ReadOnly, _) => "running as a read-only standby".to_owned(),
             (PgServerMode::Writable, _) => "running as a primary".to_owned(),
         };
+        if self.control == PgControlData::MISSING {
+            return format!("{mode}; pg_control is missing");
+        }
         format!("{mode}; pg_control: {state}, timeline {}", self.control.timeline)
     }
 }
@@ -282,20 +286,24 @@ impl LocalPgServer {
             );
             return Err(Fault::new(btn::PG_NO_PERMISSION, message, "Run the agent as root, or as that user."));
         }
-        let snapshot = self.read_snapshot(io_timeout).await?;
+        let snapshot = self.read_snapshot(read_control_file, io_timeout).await?;
         // Read the state again if a standby may have started during the first read. The files are read before the
         // processes are listed, so such a standby appears to have no postmaster. It would then count as writable and be
         // killed.
         let may_be_new =
             snapshot.has_standby_signal && snapshot.mode() == PgServerMode::Writable && snapshot.postmaster().is_none();
-        if may_be_new { self.read_snapshot(io_timeout).await } else { Ok(snapshot) }
+        if may_be_new { self.read_snapshot(read_control_file, io_timeout).await } else { Ok(snapshot) }
     }
 
-    async fn read_snapshot(&self, io_timeout: Duration) -> Result<LocalPgServerStatus, Fault> {
+    async fn read_snapshot(
+        &self,
+        read_control: fn(&Path) -> io::Result<PgControlData>,
+        io_timeout: Duration,
+    ) -> Result<LocalPgServerStatus, Fault> {
         let data = self.data.clone();
         let read = blocking::run_blocking_call(io_timeout, move |call: &BlockingCallHandle| {
             call.enter(&data)?;
-            let control = read_control_file(&data)?;
+            let control = read_control(&data)?;
             let lock = fs::read_to_string(data.join("postmaster.pid")).map(|text| PostmasterPidFile::parse(&text));
             let promoted = fs::read_to_string(data.join(PROMOTION_MARKER_FILE)).ok();
             Ok::<_, io::Error>((control, lock.unwrap_or_default(), data.join(SIGNAL_FILE).exists(), promoted))
@@ -327,7 +335,7 @@ impl LocalPgServer {
     pub fn set_standby_signal(&self, is_standby: bool) -> Result<(), Fault> {
         let path = self.data.join(SIGNAL_FILE);
         let done = match is_standby {
-            true => self.write_file(&path, b"", 0o600).and_then(|()| self.clear_recovery_targets()),
+            true => self.write_file(&path, b"").and_then(|()| self.clear_recovery_targets()),
             false => remove_if_found(&path),
         };
         done.map_err(|error| self.file_access_fault(&error))
@@ -354,14 +362,6 @@ impl LocalPgServer {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Writes a file owned by the server's OS user.
-    pub fn write_file(&self, path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-        use baton_platform::atomic_file::{AtomicWriteOptions, write};
-        let options =
-            AtomicWriteOptions { mode: Some(mode), owner: Some((self.uid, self.gid)), ..AtomicWriteOptions::default() };
-        write(path, bytes, &options).map_err(io::Error::other)
     }
 
     /// Requests promotion as `pg_ctl promote` does, without connecting or waiting. The files are not synced to disk,
@@ -472,23 +472,22 @@ impl LocalPgServer {
         Some(Path::new(DEBIAN_CONFIG_ROOT).join(&self.name).join("postgresql.conf")).filter(|file| file.is_file())
     }
 
-    pub fn passfile(&self) -> PathBuf {
-        self.data.join(PASSFILE)
-    }
-
     /// Restores this server's own configuration files, certificate and key after it was cloned from another server.
     /// `from` is the previous data directory, and `to` is the cloned one.
     ///
     /// Symlinks in `to` are left alone. Cloning does not copy symlinks, so they already belong to this server.
     pub fn copy_host_specific_files(&self, from: &Path, to: &Path) -> Result<(), Fault> {
         for name in HOST_SPECIFIC_FILES.into_iter().filter(|name| !to.join(name).is_symlink()) {
+            // PostgreSQL and libpq refuse these two files if the group can read them.
+            let is_secret = ["server.key", PASSFILE].contains(&name);
+            let mode = if is_secret { file_modes::PRIVATE_FILE } else { self.file_mode(&from.join(name)) };
             let restored = match fs::read(from.join(name)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                read => read.and_then(|bytes| self.write_file(&to.join(name), &bytes, 0o600)),
+                read => read.and_then(|bytes| self.write_with_mode(&to.join(name), &bytes, mode)),
             };
             restored.map_err(|error| self.file_access_fault(&error))?;
         }
-        Ok(())
+        self.protect_copied_passfile(to)
     }
 }
 
@@ -500,7 +499,8 @@ fn identity(process: &ProcessInfo) -> String {
 /// Reads `pg_control` until two reads match, because the server may be writing it.
 fn read_control_file(data: &Path) -> io::Result<PgControlData> {
     let path = data.join("global/pg_control");
-    let mut before = fs::read(&path)?;
+    let mut before =
+        fs::read(&path).map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
     loop {
         let bytes = fs::read(&path)?;
         if bytes == before {

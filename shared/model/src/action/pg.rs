@@ -288,7 +288,8 @@ params! {
     /// A dry run logs in to the upstream, so a missing line in its `pg_hba.conf` is found before the primary role
     /// moves. The action drops the replication slot that the upstream had used on this server, and keeps all other
     /// slots. It also keeps the other options in `primary_conninfo`, such as `sslmode`. The password goes into the file
-    /// `baton.pgpass` in the data directory, because PostgreSQL logs `primary_conninfo`.
+    /// `baton.pgpass` in the data directory, because PostgreSQL logs `primary_conninfo`. If the directory allows group
+    /// access, the file is `DIRECTORY.pgpass` next to it.
     ///
     /// **Rewinding** requires data checksums or `wal_log_hints`, and a `user` that may run `pg_rewind`. If the server
     /// no longer has its WAL back to the point of divergence, its `restore_command` fetches it. With Debian's tools,

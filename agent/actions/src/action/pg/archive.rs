@@ -99,7 +99,7 @@ impl<'a> Backfill<'a> {
     fn save_record(&self) -> Result<(), Fault> {
         let (server, text) =
             (&self.primary.server, String::from_iter(self.record.iter().flat_map(|line| [line, "\n"])));
-        let written = server.write_file(&server.data.join(RECORD_FILE), text.as_bytes(), 0o600);
+        let written = server.write_file(&server.data.join(RECORD_FILE), text.as_bytes());
         written.map_err(|error| server.file_access_fault(&error))
     }
 
@@ -107,7 +107,7 @@ impl<'a> Backfill<'a> {
     fn set_status(&self, file: &str, [status, other]: [&str; 2]) -> Result<(), Fault> {
         let server = &self.primary.server;
         let path = |suffix: &str| server.data.join(format!("pg_wal/archive_status/{file}.{suffix}"));
-        let written = if path(status).exists() { Ok(()) } else { server.write_file(&path(status), b"", 0o600) };
+        let written = if path(status).exists() { Ok(()) } else { server.write_file(&path(status), b"") };
         written.and_then(|()| remove_if_found(&path(other))).map_err(|error| server.file_access_fault(&error))
     }
 

@@ -12,10 +12,7 @@ use baton_platform::atomic_file::fsync_path;
 use tokio::{sync::watch, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{
-    heartbeat::commit_heartbeat,
-    server::{find_and_inspect, open_session},
-};
+use super::{heartbeat::commit_heartbeat, server::open_session, stop::find_even_if_damaged};
 use crate::{
     host::{files::touch_directory, postgres::PgSession, postmaster::LocalPgServer},
     runner::ActionRunner,
@@ -89,7 +86,7 @@ impl CommitMonitorTask {
     /// Performs one round of writes, and returns the WAL position for the next.
     async fn check(&self, previous: Option<WalPosition>) -> Result<Option<WalPosition>, Fault> {
         self.runner.policy.load().check_postgres(self.server.name())?;
-        let data = LocalPgServer::find(&self.server, QUERY_TIMEOUT).await?.data;
+        let data = LocalPgServer::find_directory(&self.server, QUERY_TIMEOUT).await?.data;
         let disks = [("data", data.clone()), ("WAL", data.join("pg_wal"))];
         for (disk, path) in &disks {
             let subject = format!("a write to the {disk} disk");
@@ -167,7 +164,7 @@ impl CommitMonitorTask {
 
     async fn connect(&self, timeout: Duration) -> Result<PgSession, Fault> {
         let context = self.runner.context(timeout);
-        let (server, status) = find_and_inspect(&self.server, &context).await?;
+        let (server, status) = find_even_if_damaged(&self.server, &context).await?;
         open_session(&server, &status, &context).await
     }
 }

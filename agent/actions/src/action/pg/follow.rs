@@ -281,6 +281,12 @@ impl PgFollowContext<'_> {
         (self.server.timeline(&status.control) == timeline && end > fork).then(|| self.diverged(end, fork))
     }
 
+    /// Describes a tablespace that only a new copy can restore.
+    async fn find_lost_tablespace(&self, status: &LocalPgServerStatus) -> Result<Option<String>, Fault> {
+        let is_running = status.postmaster().is_some();
+        Ok(find_lost_tablespaces(self.server, is_running, Some(&self.upstream), self.context).await?.permanent)
+    }
+
     async fn is_on_timeline(&self, upstream_identity: &UpstreamServerIdentity) -> Result<bool, Fault> {
         let control = self.server.control(self.context.lookup_timeout()).await?;
         Ok(self.server.timeline(&control) == upstream_identity.timeline)
@@ -351,7 +357,7 @@ impl HostAction for PgFollowParams {
         let needs_copy = |damage: &str| DryRunObservation::Differs {
             change: format!("replace all data of {} with a copy of {}: {damage}", server.name, target.address()),
         };
-        if let Some(loss) = find_lost_tablespaces(&server, status.postmaster().is_some(), context).await?.permanent {
+        if let Some(loss) = target.find_lost_tablespace(&status).await? {
             return Ok(needs_copy(&loss));
         }
         // Read the standby's `application_name`, because synchronous replication identifies a standby only by that
@@ -424,7 +430,8 @@ impl HostAction for PgFollowParams {
         let empty = in_place::find_empty_server(self, context).await?;
         if let Some(server) = &empty {
             let target = PgFollowContext::new(self, server, context).await?;
-            target.rebuild(&target.upstream.identify_system().await?, "its data directory is empty").await?;
+            let reason = "its data directory is empty or incomplete";
+            target.rebuild(&target.upstream.identify_system().await?, reason).await?;
         }
         let server = find_server(self, context).await?;
         let status = server.inspect(context.lookup_timeout()).await?;
@@ -440,16 +447,14 @@ impl HostAction for PgFollowParams {
         let upstream_identity = target.upstream.identify_system().await?;
         let (mut method, mut reason) = (PgRejoinMethod::Follow, String::new());
         if empty.is_some() {
-            (method, reason) = (PgRejoinMethod::Copy, "its data directory was empty".to_owned());
+            (method, reason) = (PgRejoinMethod::Copy, "its data directory was empty or incomplete".to_owned());
         } else if upstream_identity.system != status.control.system {
             reason = format!("{} has a different system identifier than {}", target.address(), server.name);
             method = PgRejoinMethod::Copy;
         } else if server.rewind_marker_path().exists() {
             reason = format!("a rewind or copy of {} was interrupted, so it needs a new base backup", server.name);
             method = PgRejoinMethod::Copy;
-        } else if let Some(loss) =
-            find_lost_tablespaces(&server, status.postmaster().is_some(), context).await?.permanent
-        {
+        } else if let Some(loss) = target.find_lost_tablespace(&status).await? {
             // A repair would fill the bare mount point.
             if self.limit_rebuilds && !self.in_place {
                 let message = format!("PostgreSQL server {} cannot be a standby: {loss}", server.name);

@@ -23,7 +23,7 @@ use super::{
         state::{read_standby_state, read_wal_senders},
     },
     start::{is_running_as, start, start_primary},
-    stop::{stop_and_mark, stop_standby},
+    stop::{UNLOGGED_TABLES_WAIT, note_forced_shutdown, stop_and_mark, stop_standby},
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
@@ -161,8 +161,12 @@ impl HostAction for PgRestartParams {
         let is_running = is_running_as(self.role, &status);
         if self.role == PgRole::Primary {
             let stop = PgStopParams { server: self.server.clone(), checkpoint: true, read_log: false };
-            let served =
-                if is_running { stop_and_mark(&stop, context).await?.0.data[SERVED_MS_KEY].take() } else { json!(0) };
+            let (served, summary) = if is_running {
+                let (mut stopped, stuck_session) = stop_and_mark(&stop, UNLOGGED_TABLES_WAIT, context).await?;
+                (stopped.data[SERVED_MS_KEY].take(), note_forced_shutdown(summary, stuck_session))
+            } else {
+                (json!(0), summary)
+            };
             let status = start_primary(&server, context).await?;
             ConnectedServer::connect(server, status, context).await?.wait_for_synchronous_standbys().await?;
             return Ok(ActionSuccess::changed(summary, json!({ SERVED_MS_KEY: served })));

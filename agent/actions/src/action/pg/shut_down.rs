@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{
     server::find_and_inspect,
-    stop::{stop_primary, stop_standby},
+    stop::{note_forced_shutdown, stop_primary, stop_standby},
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
@@ -29,11 +29,12 @@ impl HostAction for PgShutDownParams {
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let (server, status) = find_and_inspect(&self.server, context).await?;
-        match status.mode() {
+        let stuck_session = match status.mode() {
             PgServerMode::Writable => stop_primary(&server, status, context).await?,
-            PgServerMode::ReadOnly | PgServerMode::Down => drop(stop_standby(&server, context).await?),
-        }
-        Ok(ActionSuccess::changed(format!("shut down {}", server.name), Value::Null))
+            PgServerMode::ReadOnly | PgServerMode::Down => stop_standby(&server, context).await.map(|_| None)?,
+        };
+        let summary = note_forced_shutdown(format!("shut down {}", server.name), stuck_session);
+        Ok(ActionSuccess::changed(summary, Value::Null))
     }
 
     fn repeatable_without_check(&self) -> bool {

@@ -1,5 +1,11 @@
 //! `pg.state`: reports a server's role, its WAL position and those of its standbys.
 
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    sync::{Mutex, PoisonError},
+};
+
 use async_trait::async_trait;
 use baton_model::{
     action::pg::{EXPECT_FIELDS, PgStateParams},
@@ -30,6 +36,8 @@ use super::server::{
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::evaluate_expect},
     host::{
+        blocking,
+        postgres::PgSession,
         postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgServerMode},
         tcp_listeners,
     },
@@ -56,6 +64,16 @@ const SLOTS_QUERY: &str = "SELECT slot_name::text, active, coalesce(wal_status, 
     database::text, plugin::text, coalesce((to_jsonb(s) ->> 'two_phase')::bool, false),
     coalesce((to_jsonb(s) ->> 'failover')::bool, false)
     FROM pg_replication_slots s ORDER BY 1";
+
+/// The addresses of a postmaster, which never change. Reading them takes about 10 ms.
+struct PostmasterListeners {
+    /// The pid and the start time.
+    process: (i32, u64),
+    addresses: Vec<IpAddr>,
+}
+
+/// By server name.
+static LISTENERS: Mutex<BTreeMap<String, PostmasterListeners>> = Mutex::new(BTreeMap::new());
 
 /// The query results behind a server's state.
 pub(super) enum ServerReplication {
@@ -127,13 +145,12 @@ async fn query_state(
     let is_sample = context.task().is_none();
     if is_sample {
         state.start_error = read_start_error(server, &session, context).await?;
-        let port: i32 = session.row("SELECT current_setting('port')::int4", &[]).await?.get(0);
-        state.listens_at.extend(tcp_listeners::addresses(u16::try_from(port).unwrap_or_default()));
+        state.listens_at.extend(read_listen_addresses(server, snapshot, &session, context).await?);
     }
     let depth = if is_sample { SurveyDepth::Background } else { SurveyDepth::Known };
     let databases = DatabaseSurvey::take(depth, server, snapshot, &session, context).await?;
     state.database_problems = databases.problems();
-    let lost = find_lost_tablespaces(server, true, context).await?;
+    let lost = find_lost_tablespaces(server, true, None, context).await?;
     if let Some(loss) = lost.temporary {
         let problem = format!("cannot have temporary tables: {loss}, or create its directory again");
         state.database_problems.insert(problem, "postgres".to_owned());
@@ -206,6 +223,30 @@ async fn query_state(
     let warnings = state.slots.iter().filter_map(|slot| slot_warning(&server.name, slot));
     let warnings = warnings.map(|warning| format!("; {warning}")).collect();
     Ok((state, summary, warnings, replication))
+}
+
+/// Returns no addresses if they are unknown.
+async fn read_listen_addresses(
+    server: &LocalPgServer,
+    snapshot: &LocalPgServerStatus,
+    session: &PgSession,
+    context: &ActionContext,
+) -> Result<Vec<IpAddr>, Fault> {
+    let Some(postmaster) = snapshot.postmaster() else { return Ok(Vec::new()) };
+    let process = (postmaster.pid, postmaster.started_ticks);
+    let listeners = || LISTENERS.lock().unwrap_or_else(PoisonError::into_inner);
+    let known = listeners().get(&server.name).filter(|own| own.process == process).map(|own| own.addresses.clone());
+    if let Some(addresses) = known {
+        return Ok(addresses);
+    }
+
+    let port: i32 = session.row("SELECT current_setting('port')::int4", &[]).await?.get(0);
+    let port = u16::try_from(port).unwrap_or_default();
+    let read = blocking::run_blocking_io(context.lookup_timeout(), move |_| Ok(tcp_listeners::addresses(port)));
+    let Ok(addresses) = read.await else { return Ok(Vec::new()) };
+
+    listeners().insert(server.name.clone(), PostmasterListeners { process, addresses: addresses.clone() });
+    Ok(addresses)
 }
 
 /// Parses a row of [`SLOTS_QUERY`].

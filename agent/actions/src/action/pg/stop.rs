@@ -15,7 +15,7 @@ use baton_model::{
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
-use self::sessions::SessionExitTracker;
+use self::sessions::{SessionExitTracker, has_unlogged_tables};
 use super::{
     checkpoint::{checkpoint_timeout, checkpoint_until_quick},
     server::{
@@ -39,6 +39,9 @@ mod sessions;
 const WALSENDER_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// During a shutdown, a walsender that may have nothing left to send is terminated after being idle for this long.
 const WALSENDER_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// An immediate shutdown empties unlogged tables. A primary that has some, and keeps its role, waits this long for its
+/// sessions. A move empties them anyway, so `pg.stop` does not wait.
+pub(super) const UNLOGGED_TABLES_WAIT: Duration = Duration::from_secs(60);
 
 /// Only the walsenders of logical replication are connected to a database.
 const LOGICAL_SENDERS_QUERY: &str =
@@ -47,12 +50,12 @@ const LOGICAL_SENDERS_QUERY: &str =
 #[async_trait]
 impl HostAction for PgStopParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let (server, status) = match find_and_inspect(&self.server, context).await {
-            Ok(seen) => seen,
-            Err(fault) if context.task().is_none() => {
-                return observe_unreadable_server(&self.server, fault, context).await;
-            }
-            Err(fault) => return Err(fault),
+        let (server, status) = match context.task() {
+            Some(_) => find_and_inspect(&self.server, context).await?,
+            None => match find_even_if_damaged(&self.server, context).await {
+                Ok(seen) => seen,
+                Err(fault) => return observe_unreadable_server(&self.server, fault, context).await,
+            },
         };
         let description = format!("{}: {}", server.name, status.describe());
         Ok(match status.mode() {
@@ -72,7 +75,7 @@ impl HostAction for PgStopParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let (stopped, stuck_session) = stop_and_mark(self, context).await?;
+        let (stopped, stuck_session) = stop_and_mark(self, Duration::ZERO, context).await?;
         let Some(session) = stuck_session else { return Ok(stopped) };
         // Without a shutdown checkpoint, no later step can prove that a standby has every commit.
         let message = format!("PostgreSQL server {} was not shut down cleanly: {session}", self.server.name());
@@ -93,10 +96,21 @@ impl HostAction for PgStopParams {
 /// Stops a primary, and marks it as a standby. Also describes a session that has forced an immediate shutdown.
 pub(super) async fn stop_and_mark(
     params: &PgStopParams,
+    unlogged_wait: Duration,
     context: &ActionContext,
 ) -> Result<(ActionSuccess, Option<String>), ActionFailure> {
     let begun = Instant::now();
-    let (server, mut status) = find_and_inspect(&params.server, context).await?;
+    let (server, mut status) = match find_and_inspect(&params.server, context).await {
+        Ok(seen) => seen,
+        // A damaged server would not start again, so only fencing stops it. A clean shutdown needs pg_control.
+        Err(fault) if context.task().is_none() => {
+            let found = damaged::find_running(&params.server, &fault, context.lookup_timeout()).await;
+            let (server, status) = found.ok_or(fault)?;
+            let summary = kill_primary(&server, &status, context).await?;
+            return Ok((ActionSuccess::changed(summary, Value::Null), None));
+        }
+        Err(fault) => return Err(fault.into()),
+    };
     let was_down = status.mode() == PgServerMode::Down;
     if status.mode() == PgServerMode::ReadOnly
         || was_down && (context.task().is_none() || !would_restart_as_primary(&status))
@@ -117,7 +131,8 @@ pub(super) async fn stop_and_mark(
     let kill_at = (!params.checkpoint && context.task().is_some()).then(|| started + context.time_left() / 3);
     let mut stuck_session = None;
     loop {
-        let stuck = shut_down_cleanly(&server, status, kill_at, std::mem::take(&mut senders), context).await?;
+        let tracked = std::mem::take(&mut senders);
+        let stuck = shut_down_cleanly(&server, status, kill_at, unlogged_wait, tracked, context).await?;
         stuck_session = stuck_session.or(stuck);
         server.mark_as_standby(context.lookup_timeout()).await?;
         let marked = processes::now_ticks();
@@ -180,17 +195,36 @@ async fn prepare_shutdown(
     Ok(senders)
 }
 
-/// Shuts a primary down, and leaves it a primary.
+/// Shuts a primary down, and leaves it a primary. Describes a session that has forced an immediate shutdown.
 pub(super) async fn stop_primary(
     server: &LocalPgServer,
     status: LocalPgServerStatus,
     context: &ActionContext,
-) -> Result<(), ActionFailure> {
+) -> Result<Option<String>, ActionFailure> {
     let senders = match status.accepts_connections() {
         true => prepare_shutdown(server, &status, context).await?,
         false => WalSenderTracker::default(),
     };
-    shut_down_cleanly(server, status, None, senders, context).await.map(drop)
+    shut_down_cleanly(server, status, None, UNLOGGED_TABLES_WAIT, senders, context).await
+}
+
+/// Adds to a step's summary that a session has forced an immediate shutdown.
+pub(super) fn note_forced_shutdown(summary: String, stuck_session: Option<String>) -> String {
+    match stuck_session {
+        Some(session) => format!("{summary}, but not cleanly: {session}"),
+        None => summary,
+    }
+}
+
+/// Like [`find_and_inspect`], but falls back on [`damaged::find_running`].
+pub(super) async fn find_even_if_damaged(
+    location: &PgServer,
+    context: &ActionContext,
+) -> Result<(LocalPgServer, LocalPgServerStatus), Fault> {
+    match find_and_inspect(location, context).await {
+        Ok(seen) => Ok(seen),
+        Err(fault) => damaged::find_running(location, &fault, context.lookup_timeout()).await.ok_or(fault),
+    }
 }
 
 async fn find_logical_senders(
@@ -222,11 +256,13 @@ async fn observe_unreadable_server(
 
 /// Requests a fast shutdown, and waits until all processes have exited. Those that still run at `kill_at` are killed.
 ///
-/// If a session ignores the request, forces an immediate shutdown and describes that session.
+/// If a session ignores the request, forces an immediate shutdown and describes that session. If the server has
+/// unlogged tables, that happens only after `unlogged_wait`.
 async fn shut_down_cleanly(
     server: &LocalPgServer,
     mut status: LocalPgServerStatus,
     mut kill_at: Option<Instant>,
+    unlogged_wait: Duration,
     mut senders: WalSenderTracker,
     context: &ActionContext,
 ) -> Result<Option<String>, ActionFailure> {
@@ -239,6 +275,8 @@ async fn shut_down_cleanly(
     let (mut has_checkpoint, mut is_killed) = (false, false);
     let mut sessions = SessionExitTracker::new(Instant::now());
     let mut stuck_session = None;
+    let spare_unlogged_until = Instant::now() + unlogged_wait.min(context.time_left() / 2);
+    let mut has_unlogged = None;
     while !status.processes.is_empty() {
         // Once the shutdown checkpoint is written, postpone killing the server so that the standbys can receive the
         // checkpoint record. The record's LSN is later used to prove that a standby has every commit.
@@ -270,8 +308,17 @@ async fn shut_down_cleanly(
             server.signal_process(&stuck, Signal::TERM)?;
         }
         if kill_at.is_none()
-            && let Some(session) = sessions.find_stuck(&status.processes, Instant::now())
+            && let Some(mut session) = sessions.find_stuck(&status.processes, Instant::now())
         {
+            if has_unlogged.is_none() {
+                has_unlogged = Some(has_unlogged_tables(server, context.lookup_timeout()).await);
+            }
+            if has_unlogged == Some(true) {
+                if Instant::now() < spare_unlogged_until {
+                    continue;
+                }
+                session.push_str(", so crash recovery empties the unlogged tables");
+            }
             context.output().line(format!("forcing an immediate shutdown of {}: {session}", server.name));
             server.signal(&status, Signal::QUIT)?;
             kill_at = Some(Instant::now() + WALSENDER_STALL_TIMEOUT);
@@ -380,11 +427,19 @@ impl WalSenderTracker {
 /// its children running briefly.
 pub async fn kill(location: &PgServer, context: &ActionContext) -> Result<String, Fault> {
     context.policy().check_postgres(location.name())?;
-    let (server, status) = find_and_inspect(location, context).await?;
+    let (server, status) = find_even_if_damaged(location, context).await?;
+    kill_primary(&server, &status, context).await
+}
+
+async fn kill_primary(
+    server: &LocalPgServer,
+    status: &LocalPgServerStatus,
+    context: &ActionContext,
+) -> Result<String, Fault> {
     if status.mode() != PgServerMode::Writable {
         return Ok(format!("nothing to kill for {}: {}", server.name, status.describe()));
     }
-    kill_processes(&server, &status)?;
+    kill_processes(server, status)?;
     server.mark_as_standby(context.lookup_timeout()).await?;
     Ok(format!("killed {} processes of {}", status.processes.len(), server.name))
 }

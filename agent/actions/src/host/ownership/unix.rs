@@ -1,13 +1,13 @@
 //! File ownership on Linux.
 
 use std::{
-    fs::{DirBuilder, Metadata},
+    fs::{self, DirBuilder, Metadata, Permissions},
     io,
-    os::unix::fs::{DirBuilderExt, MetadataExt, chown},
+    os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown},
     path::Path,
 };
 
-use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::fs::{Access, CWD, RenameFlags, access, renameat_with};
 
 /// The effective user of this process.
 pub fn effective_uid() -> u32 {
@@ -43,6 +43,16 @@ pub fn inode(found: &Metadata) -> u64 {
 /// The permission bits of a file.
 pub fn mode(found: &Metadata) -> u32 {
     found.mode() & 0o777
+}
+
+/// Changes the permission bits of a file.
+pub fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
+    fs::set_permissions(path, Permissions::from_mode(mode))
+}
+
+/// Whether this process may write to a file or directory.
+pub fn is_writable(path: &Path) -> bool {
+    access(path, Access::WRITE_OK).is_ok()
 }
 
 /// Exchanges two directories atomically.

@@ -41,6 +41,16 @@ pub fn mode(_: &Metadata) -> u32 {
     0
 }
 
+/// Does nothing: Windows has no permission bits.
+pub fn set_mode(_: &Path, _: u32) -> io::Result<()> {
+    Ok(())
+}
+
+/// Always false: access is not determined on Windows.
+pub fn is_writable(_: &Path) -> bool {
+    false
+}
+
 /// Always fails: Windows cannot exchange two directories atomically.
 pub fn exchange(_: &Path, _: &Path) -> io::Result<()> {
     unsupported()

@@ -43,7 +43,7 @@ impl LocalPgServer {
     /// A running standby ignores these timelines, and its promotion must not reuse their numbers.
     pub fn restore_timelines(&self, hidden: &HiddenTimelines) -> Result<(), Fault> {
         let mut missing = hidden.0.iter().filter(|(path, _)| !path.exists());
-        let written = missing.try_for_each(|(path, text)| self.write_file(path, text.as_bytes(), 0o600));
+        let written = missing.try_for_each(|(path, text)| self.write_file(path, text.as_bytes()));
         written.map_err(|error| self.file_access_fault(&error))
     }
 }

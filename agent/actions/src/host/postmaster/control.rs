@@ -40,6 +40,15 @@ const SUPPORTED_CONTROL_VERSIONS: std::ops::Range<u32> = 1300..10_000;
 const LAST_KNOWN_LAYOUT: u32 = 1800;
 
 impl PgControlData {
+    /// Stands in for the file of a running server that has lost it. That server may accept writes.
+    pub(super) const MISSING: Self = Self {
+        system: 0,
+        state: PgControlState::InProduction,
+        checkpoint: Lsn(0),
+        timeline: 0,
+        min_recovery_point: None,
+    };
+
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         let word =
             |at: usize| bytes.get(at..at + 4).map(|part| u32::from_ne_bytes(part.try_into().expect("four bytes")));

@@ -11,12 +11,37 @@ use baton_model::{
     outcome::Fault,
 };
 
-use super::{SERVER_PROGRAM_NAMES, installation::configured_directory};
+use super::{
+    LocalPgServer, LocalPgServerStatus, PgControlData, SERVER_PROGRAM_NAMES, installation::configured_directory,
+    read_control_file,
+};
 use crate::host::{
     blocking::{self, BlockingCallHandle},
+    files::if_found,
     ownership,
     processes::{self, ProcessInfo, ProcessMatcher},
 };
+
+/// Finds a running server whose inspection failed with `fault`, because `pg_control` or `PG_VERSION` is lost. The result
+/// serves to log in and to send signals, and proves nothing about the server's WAL.
+pub async fn find_running(
+    server: &PgServer,
+    fault: &Fault,
+    io_timeout: Duration,
+) -> Option<(LocalPgServer, LocalPgServerStatus)> {
+    // Any other error may pass, and must not make a standby count as writable.
+    fn read_control(data: &Path) -> std::io::Result<PgControlData> {
+        Ok(if_found(read_control_file(data))?.unwrap_or(PgControlData::MISSING))
+    }
+
+    // A hung disk must not cost a second timeout.
+    if fault.code != btn::PG_NO_PERMISSION && fault.code != btn::PG_SERVER_MISSING {
+        return None;
+    }
+    let server = LocalPgServer::find_directory(server, io_timeout).await.ok()?;
+    let status = server.read_snapshot(read_control, io_timeout).await.ok()?;
+    (!status.processes.is_empty()).then_some((server, status))
+}
 
 /// Succeeds if every PostgreSQL process of this host belongs to another server. Otherwise says why that is uncertain.
 pub async fn check_not_running(server: &PgServer, io_timeout: Duration) -> Result<(), String> {

@@ -26,7 +26,7 @@ impl LocalPgServer {
     /// Keeps the incarnation across a restart that a single action has performed without touching the data.
     pub fn continue_incarnation(&self, before: &LocalPgServerStatus, after: &LocalPgServerStatus) -> Result<(), Fault> {
         let Some((own, earlier)) = postmaster_identity(after).zip(self.incarnation(before)) else { return Ok(()) };
-        let written = self.write_file(&self.data.join(CONTINUED_FILE), format!("{own} {earlier}").as_bytes(), 0o600);
+        let written = self.write_file(&self.data.join(CONTINUED_FILE), format!("{own} {earlier}").as_bytes());
         written.map_err(|error| self.file_access_fault(&error))
     }
 }

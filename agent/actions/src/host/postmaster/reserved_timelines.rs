@@ -26,8 +26,8 @@ impl LocalPgServer {
         let last = last.max(self.newest_timeline());
         for timeline in (self.timeline(control) + 1..=last).filter(|timeline| !self.history_file(*timeline).exists()) {
             // Archive the file too, because a restore looks for the latest timeline only up to the first gap.
-            self.write_file(&self.history_file(timeline), PLACEHOLDER.as_bytes(), 0o600)
-                .and_then(|()| self.write_file(&self.history_ready_file(timeline), b"", 0o600))
+            self.write_file(&self.history_file(timeline), PLACEHOLDER.as_bytes())
+                .and_then(|()| self.write_file(&self.history_ready_file(timeline), b""))
                 .map_err(|error| self.file_access_fault(&error))?;
         }
         Ok(())

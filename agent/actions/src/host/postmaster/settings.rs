@@ -118,11 +118,7 @@ impl LocalPgServer {
         let path = self.data.join(AUTO_CONF_FILE);
         let text = if_found(fs::read_to_string(&path))?.unwrap_or_default();
         let cleared: Vec<PgSetting<'_>> = self.recovery_targets().into_iter().map(|name| (name, "")).collect();
-        if cleared.is_empty() {
-            Ok(())
-        } else {
-            self.write_file(&path, with_settings(&text, &cleared).as_bytes(), 0o600)
-        }
+        if cleared.is_empty() { Ok(()) } else { self.write_settings_file(&path, &with_settings(&text, &cleared)) }
     }
 
     /// Puts back a value that [`Self::auto_conf_value`] returned. Takes effect at the next start or reload.
@@ -150,7 +146,7 @@ impl LocalPgServer {
         let written = if_found(fs::read_to_string(&path)).and_then(|text| {
             let text = text.unwrap_or_default();
             let edited = edit(&text);
-            if edited == text { Ok(()) } else { self.write_file(&path, edited.as_bytes(), 0o600) }
+            if edited == text { Ok(()) } else { self.write_settings_file(&path, &edited) }
         });
         written.map_err(|error| self.file_access_fault(&error))
     }

@@ -44,13 +44,14 @@ impl LocalPgServer {
     pub fn install_slot(&self, name: &str, files: &SlotFiles) -> Result<(), Fault> {
         let install = || -> io::Result<()> {
             if let Some((path, snapshot)) = files.snapshot_path().zip(files.snapshot.as_ref()) {
-                self.write_file(&self.data.join(path), snapshot, 0o600)?;
+                self.write_file(&self.data.join(path), snapshot)?;
             }
             // PostgreSQL removes a directory with this suffix when it starts, so an interruption leaves nothing behind.
             let staged = self.slot_directory(&format!("{name}.tmp"));
             fs::create_dir(&staged)?;
             ownership::set_owner(&staged, (self.uid, self.gid))?;
-            self.write_file(&staged.join("state"), &files.state, 0o600)?;
+            ownership::set_mode(&staged, self.directory_mode())?;
+            self.write_file(&staged.join("state"), &files.state)?;
             fs::rename(&staged, self.slot_directory(name))
         };
         install().map_err(|error| self.file_access_fault(&error))

@@ -58,7 +58,7 @@ impl LocalPgServer {
         if before.as_ref() == Some(&text) {
             return Ok(());
         }
-        let written = self.write_file(&self.data.join(SAVED_SOURCES_FILE), text.as_bytes(), 0o600);
+        let written = self.write_settings_file(&self.data.join(SAVED_SOURCES_FILE), &text);
         written.map_err(|error| self.file_access_fault(&error))
     }
 
@@ -87,7 +87,9 @@ impl LocalPgServer {
         self.signal(status, Signal::HUP)
     }
 
+    /// Also removes a passfile that only the saved `primary_conninfo` still needed.
     pub fn remove_saved_wal_sources(&self) -> Result<(), Fault> {
-        remove_if_found(&self.data.join(SAVED_SOURCES_FILE)).map_err(|error| self.file_access_fault(&error))
+        let removed = remove_if_found(&self.data.join(SAVED_SOURCES_FILE));
+        removed.and_then(|()| self.remove_replaced_passfile()).map_err(|error| self.file_access_fault(&error))
     }
 }

@@ -1,6 +1,10 @@
 //! Standbys that a base backup cannot repair, or that need an operator before they can rejoin.
 
-use std::{fs, os::unix::fs::DirBuilderExt as _, time::Instant};
+use std::{
+    fs,
+    os::unix::fs::{DirBuilderExt as _, PermissionsExt as _},
+    time::Instant,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::postgresql::{NAME, servers};
@@ -116,10 +120,41 @@ mod long {
     }
 
     #[test]
+    fn group_access_survives_switchover_and_base_backup() {
+        with_group(&HealingOptions::default(), |group| {
+            let modes = [("", 0o750), ("postgresql.auto.conf", 0o640)];
+            for server in &group.servers {
+                for (name, mode) in modes {
+                    fs::set_permissions(server.data().join(name), fs::Permissions::from_mode(mode))?;
+                }
+            }
+
+            poll_until(RECOVERY_TIMEOUT, "switchover", || group.run("switchover", &["--to", "a2"]))?;
+            group.wait_until_healthy()?;
+            group.servers[STANDBY].stop_immediately()?;
+            fs::remove_dir_all(group.servers[STANDBY].data().join("pg_wal"))?;
+            group.wait_until_healthy()?;
+            ensure!(count_old_directories(group)? == 1);
+
+            for server in &group.servers {
+                for (name, expected) in modes {
+                    let path = server.data().join(name);
+                    let mode = path.metadata()?.permissions().mode() & 0o777;
+                    ensure!(mode == expected, "{} has mode {mode:o}", path.display());
+                }
+            }
+            ensure!(!group.servers[0].data().join("baton.pgpass").exists(), "a backup could not read the passfile");
+            Ok(())
+        });
+    }
+
+    #[test]
     fn only_an_operator_fills_an_empty_data_directory() {
         with_group(&HealingOptions::default(), |group| {
             empty_data_directory(group, STANDBY)?;
             ensure!(!group.servers[STANDBY].data().join("PG_VERSION").exists());
+            // PostgreSQL refuses the mode that `mkdir` gives.
+            fs::set_permissions(group.servers[STANDBY].data(), fs::Permissions::from_mode(0o755))?;
             group.run("rejoin", &["-i", "member=a3", &format!("--accept-data-loss={NAME}")])?;
             group.wait_until_healthy()?;
             group.run("switchover", &["--to", "a3"])?;

@@ -70,6 +70,7 @@ impl PgFollowContext<'_> {
         }
         self.run_base_backup(&new, arguments).await?;
         self.copy_host_files(&new).await?;
+        ownership::set_mode(&new, server.directory_mode()).map_err(|error| file_error(&new, &error))?;
         stop_standby(server, context).await?;
         // Swap the new base backup and the data directory atomically, so that the data directory exists at all times.
         ownership::exchange(&new, &server.data).map_err(|error| file_error(&new, &error))?;
@@ -91,6 +92,8 @@ impl PgFollowContext<'_> {
     }
 
     pub(super) async fn run_base_backup(&self, directory: &Path, options: Vec<String>) -> Result<(), Fault> {
+        // The directory is private, because the copy may contain the upstream's passfile.
+        self.create_directory(directory)?;
         let (target, source) = (path_text(directory), self.upstream.conninfo.format_argument("dbname=replication"));
         let arguments = ["pg_basebackup", "-D", &target, "-d", &source, "-X", "stream", "-c", "fast", "-w", "-P"];
         let arguments = arguments.map(str::to_owned).into_iter().chain(options).collect();
@@ -99,7 +102,8 @@ impl PgFollowContext<'_> {
         let backup = run_pg_program_to_exit(self.server, arguments, environment, self.context);
         let mut exit = with_progress(self.context, directory, backup).await?;
         exit.stderr = without_progress(&exit.stderr);
-        successful_output("pg_basebackup", &exit).map(drop).map_err(with_tablespace_remedy)
+        successful_output("pg_basebackup", &exit).map_err(with_tablespace_remedy)?;
+        self.server.protect_copied_passfile(directory)
     }
 }
 

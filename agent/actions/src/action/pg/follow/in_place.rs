@@ -13,7 +13,7 @@ use baton_model::{
 };
 
 use super::{
-    context::{PgFollowContext, file_error, path_text, with_bin_dir},
+    context::{PgFollowContext, file_error, find_server, path_text, with_bin_dir},
     copy::{external_wal_directory, is_mount_point},
     host_files::{is_data, list},
 };
@@ -43,8 +43,8 @@ const NEW_COPY: &str = "baton.new";
 /// With this argument, pgBackRest reuses the files that are still right.
 const DELTA_ARGUMENT: &str = "--delta";
 
-/// Returns the server if it has no data, and the step may fill its directory. Any step that may copy finishes a copy
-/// that was interrupted.
+/// Returns the server if its data is missing or incomplete, and the step may fill its directory. Any step that may copy
+/// finishes a copy that was interrupted.
 pub(super) async fn find_empty_server(
     params: &PgFollowParams,
     context: &ActionContext,
@@ -53,12 +53,21 @@ pub(super) async fn find_empty_server(
         return Ok(None);
     }
     let server = with_bin_dir(LocalPgServer::find_directory(&params.server, context.lookup_timeout()).await?, params);
-    let is_complete = [CONTROL_FILE, "PG_VERSION"].iter().all(|file| server.data.join(file).exists());
-    let is_interrupted = server.rewind_marker_path().exists();
-    let has_data = list(&server.data)?.iter().any(|name| name != WAL && is_data(&name.to_string_lossy()));
-    if is_complete || !is_interrupted && (has_data || !params.in_place) {
+    let Some(missing) = [CONTROL_FILE, "PG_VERSION"].into_iter().find(|file| !server.data.join(file).exists()) else {
         return Ok(None);
+    };
+    if !params.in_place && !server.rewind_marker_path().exists() {
+        if !list(&server.data)?.iter().any(|name| name != WAL && is_data(&name.to_string_lossy())) {
+            return Ok(None);
+        }
+        // A DBA may be restoring a backup, whose pg_control is written last.
+        let message = format!("the data directory {} is incomplete: it has no {missing}", server.data.display());
+        let remedy = "Unless a restore is running there, run \"baton rejoin GROUP MEMBER\" to replace the data.";
+        return Err(Fault::new(btn::PG_DATA_NOT_REPLACED, message, remedy));
     }
+
+    // The version identifies the server's files in its tablespaces.
+    let server = find_server(params, context).await.unwrap_or(server);
     let obstacle = if server.owner == "root" {
         "it belongs to root, as does a mount point whose volume is not mounted"
     } else if !processes::find_by_working_directory(&server.data, &SERVER_PROGRAM_NAMES).await?.is_empty() {
@@ -66,7 +75,7 @@ pub(super) async fn find_empty_server(
     } else {
         return Ok(Some(server));
     };
-    let message = format!("the empty data directory {} is not filled: {obstacle}", server.data.display());
+    let message = format!("the data directory {} is not filled: {obstacle}", server.data.display());
     Err(Fault::new(btn::PG_DATA_NOT_REPLACED, message, "Stop the server, and give the directory to its user."))
 }
 
@@ -116,6 +125,7 @@ impl PgFollowContext<'_> {
             self.set_aside(data, list(data)?).await?;
             self.repoint_old_tablespaces().await?;
         }
+        server.correct_directory_mode()?;
         self.fill_directory().await?;
         if let Some(directory) = wal_directory.filter(|_| !data.join(WAL).is_symlink()) {
             self.move_entries(&data.join(WAL), &list(&data.join(WAL))?, &directory).await?;

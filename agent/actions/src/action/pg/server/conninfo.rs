@@ -4,13 +4,20 @@
 //! and timeouts, are copied from the server's existing `primary_conninfo`. A primary may have that setting too,
 //! although it does not use it.
 
-use std::{fs, path::PathBuf};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use baton_model::{action::pg::PgUpstream, outcome::Fault};
 use percent_encoding::percent_decode_str;
 
 use super::{program::read_configured_value, saved_files_directory};
-use crate::{action::ActionContext, host::postmaster::LocalPgServer, secrets::Secret};
+use crate::{
+    action::ActionContext,
+    host::{ownership, postmaster::LocalPgServer},
+    secrets::Secret,
+};
 
 const PRIMARY_CONNINFO: &str = "primary_conninfo";
 /// Connection parameters that are not copied from the existing `primary_conninfo`. Some are supplied by the runbook
@@ -33,6 +40,14 @@ const SECRET_PARAMETERS: [&str; 5] =
 /// The connect timeout used if the existing connection string has none. Without it, connecting to a dead host blocks
 /// until the TCP timeout.
 const CONNECT_TIMEOUT: (&str, &str) = ("connect_timeout", "5");
+/// Defaults that end a client program's dead connection after a minute, instead of the kernel's two hours. A standby
+/// has `wal_receiver_timeout` for that. The newest of them, `tcp_user_timeout`, came with libpq 12.
+const KEEPALIVES: [(&str, &str); 4] = [
+    ("keepalives_idle", "30"),
+    ("keepalives_interval", "10"),
+    ("keepalives_count", "3"),
+    ("tcp_user_timeout", "60000"),
+];
 
 /// A connection string key and its value. For duplicate keys the last one wins.
 type ConninfoParameter = (String, String);
@@ -43,6 +58,8 @@ pub struct UpstreamConninfo<'a> {
     password: Option<Secret>,
     /// The file from which the standby reads `password`.
     passfile: PathBuf,
+    /// Baton's passfile that the existing `primary_conninfo` names. It may be in another place than `passfile`.
+    passfile_in_use: Option<PathBuf>,
     options: Vec<ConninfoParameter>,
     /// True if the server had no `primary_conninfo`, so that options such as `sslmode` could not be copied from it.
     pub has_no_site_options: bool,
@@ -70,7 +87,9 @@ impl<'a> UpstreamConninfo<'a> {
         for (name, value) in existing.iter().filter(|(name, _)| SECRET_PARAMETERS.contains(&name.as_str())) {
             context.redactor().remember(name, &Secret::new(value.clone()));
         }
-        Ok(Self::new(upstream, explicit, existing, server.passfile()))
+        let named = parameter_value(&existing, "passfile").map(PathBuf::from);
+        let passfile_in_use = named.filter(|path| server.passfile_locations().contains(path));
+        Ok(Self { passfile_in_use, ..Self::new(upstream, explicit, existing, server.passfile()) })
     }
 
     fn new(
@@ -91,7 +110,7 @@ impl<'a> UpstreamConninfo<'a> {
         if parameter_value(&options, name).is_none() {
             options.push((name.to_owned(), seconds.to_owned()));
         }
-        Self { upstream, password, passfile, options, has_no_site_options: is_bare }
+        Self { upstream, password, passfile, passfile_in_use: None, options, has_no_site_options: is_bare }
     }
 
     /// The new `primary_conninfo`, which needs [`Self::write_passfile`]. `name` is the standby's `application_name`.
@@ -102,13 +121,19 @@ impl<'a> UpstreamConninfo<'a> {
     }
 
     pub fn is_passfile_current(&self) -> bool {
+        self.supplies_password(self.passfile_in_use.as_ref().unwrap_or(&self.passfile))
+    }
+
+    /// libpq ignores a passfile that other users can access.
+    fn supplies_password(&self, passfile: &Path) -> bool {
+        let is_private = || passfile.metadata().is_ok_and(|metadata| ownership::mode(&metadata) & 0o077 == 0);
         let expected = self.password.as_ref().map(|password| format_passfile(&self.upstream.user, password.expose()));
-        expected.is_none_or(|expected| fs::read_to_string(&self.passfile).is_ok_and(|text| text == expected))
+        expected.is_none_or(|expected| is_private() && fs::read_to_string(passfile).is_ok_and(|text| text == expected))
     }
 
     /// The WAL receiver reads the file each time it connects.
     pub fn write_passfile(&self, server: &LocalPgServer) -> Result<(), Fault> {
-        let outdated = self.password.as_ref().filter(|_| !self.is_passfile_current());
+        let outdated = self.password.as_ref().filter(|_| !self.supplies_password(&self.passfile));
         outdated.map_or(Ok(()), |password| write_passfile(server, &self.upstream.user, password.expose()))
     }
 
@@ -116,8 +141,9 @@ impl<'a> UpstreamConninfo<'a> {
     pub fn format_argument(&self, extra: &str) -> String {
         let is_safe_argument =
             |(name, _): &&ConninfoParameter| name != "dbname" && !SECRET_PARAMETERS.contains(&name.as_str());
-        let options = self.options.iter().filter(is_safe_argument);
-        self.format_conninfo(options.map(|(name, value)| format_parameter(name, value)), extra)
+        let options = self.options.iter().filter(is_safe_argument).map(|(name, value)| format_parameter(name, value));
+        let defaults = KEEPALIVES.into_iter().filter(|(name, _)| parameter_value(&self.options, name).is_none());
+        self.format_conninfo(options.chain(defaults.map(|(name, value)| format_parameter(name, value))), extra)
     }
 
     /// Environment variables that pass the password to a client program.
@@ -158,7 +184,7 @@ fn write_passfile(server: &LocalPgServer, user: &str, password: &str) -> Result<
         let message = format!("the password of {user} contains a line break, which a passfile cannot hold");
         return Err(Fault::new(btn::INVALID_PARAMS, message, "Choose another password."));
     }
-    let written = server.write_file(&server.passfile(), format_passfile(user, password).as_bytes(), 0o600);
+    let written = server.write_passfile(&format_passfile(user, password));
     written.map_err(|error| server.file_access_fault(&error))
 }
 
@@ -309,7 +335,8 @@ mod tests {
         assert_eq!(format_passfile("repl", r"a\b:c d"), "*:*:*:repl:a\\\\b\\:c d\n");
         assert_eq!(
             login.format_argument("dbname=x"),
-            r"host='10.0.0.2' port=5433 user='it\'s' connect_timeout='5' dbname=x"
+            "host='10.0.0.2' port=5433 user='it\\'s' connect_timeout='5' keepalives_idle='30' \
+             keepalives_interval='10' keepalives_count='3' tcp_user_timeout='60000' dbname=x"
         );
     }
 
@@ -335,12 +362,14 @@ mod tests {
     #[test]
     fn conninfo_secrets_never_appear_in_command_arguments() {
         let upstream = PgUpstream { user: "repl".to_owned(), ..upstream() };
-        let existing = parse_conninfo("user=repl password=one sslpassword=two sslkey=/k dbname=orders")
-            .expect("a connection string");
+        let existing =
+            parse_conninfo("user=repl password=one sslpassword=two sslkey=/k dbname=orders keepalives_idle=7")
+                .expect("a connection string");
         let login = UpstreamConninfo::new(&upstream, None, existing, "/p".into());
         assert_eq!(
             login.format_argument("dbname=postgres"),
-            "host='10.0.0.2' port=5433 user='repl' sslkey='/k' connect_timeout='5' dbname=postgres"
+            "host='10.0.0.2' port=5433 user='repl' sslkey='/k' keepalives_idle='7' connect_timeout='5' \
+             keepalives_interval='10' keepalives_count='3' tcp_user_timeout='60000' dbname=postgres"
         );
         let environment = login.environment();
         assert!(matches!(&environment[..], [(name, password)] if name == "PGPASSWORD" && password.expose() == "one"));

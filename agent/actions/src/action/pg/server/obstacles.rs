@@ -131,7 +131,7 @@ pub async fn find_promotion_obstacles(
     }
     obstacles.extend(describe_full_slots(&session.row(LIMITS_QUERY, &[]).await?));
     obstacles.extend(describe_agent_lockout(session).await?);
-    obstacles.extend(find_lost_tablespaces(server, true, context).await?.permanent);
+    obstacles.extend(find_lost_tablespaces(server, true, None, context).await?.permanent);
     obstacles.extend(describe_short_disk(server, context).await?);
     obstacles.extend(describe_frozen_disk(server).await?);
     Ok(obstacles)

@@ -7,7 +7,12 @@ use baton_model::outcome::Fault;
 use super::{recovery_limits::RECOVERY_LIMITS, tls_files::describe_unusable_tls_file};
 use crate::{
     action::ActionContext,
-    host::{postgres::PgSession, postmaster::LocalPgServer},
+    host::{
+        blocking::{self, BlockingCallHandle},
+        ownership,
+        postgres::PgSession,
+        postmaster::LocalPgServer,
+    },
 };
 
 /// With another value, a standby would behave differently after its promotion.
@@ -32,19 +37,25 @@ const CLIENT_RULES_QUERY: &str =
     AND NOT user_name <@ ARRAY(SELECT rolname::text FROM pg_roles WHERE rolreplication)
     AND (SELECT (pg_stat_file(current_setting('hba_file'), true)).size IS NOT NULL)";
 /// Whether the next reload of `pg_hba.conf` admits this session's user to its database without a password. A file with
-/// an error is not loaded. A group or a pattern is assumed to admit the user, and never to refuse it.
-const AGENT_LOGIN_QUERY: &str = "SELECT current_user::text, count(*) = 0 OR bool_or(error IS NOT NULL)
+/// an invalid rule is not loaded. A group or a pattern is assumed to admit the user, and never to refuse it.
+const AGENT_LOGIN_QUERY: &str = "SELECT current_user::text, count(*) = 0 OR bool_or(auth_method IS NULL)
     OR coalesce((array_agg(auth_method IN ('peer', 'trust')) FILTER (WHERE type = 'local'
         AND (database && ARRAY['all', current_database()::text] AND user_name && ARRAY['all', current_user::text]
         OR auth_method IN ('peer', 'trust') AND concat(database, user_name) ~ '[+/]|same')))[1], false)
     FROM pg_hba_file_rules WHERE (SELECT (pg_stat_file(current_setting('hba_file'), true)).size IS NOT NULL)";
 /// Finds what a reload ignores, but a start fails on. A change that awaits a restart has the same error as an invalid
 /// value.
+///
+/// The views also report errors that a start ignores: in settings that are checked against a catalog or the current
+/// transaction, in those of extensions, and in valid rules that cannot match, such as `hostssl` without TLS. Only an
+/// invalid rule has no method.
 const START_ERROR_QUERY: &str = "SELECT coalesce(
     (SELECT min(concat('invalid value for ', name, ' in ', sourcefile, ', line ', sourceline)) FROM pg_file_settings file
-        WHERE error IS NOT NULL
+        WHERE error IS NOT NULL AND name !~* '[.]|^transaction_(isolation|read_only|deferrable)$'
+        AND lower(name) NOT IN ('default_table_access_method', 'default_tablespace', 'default_text_search_config',
+            'synchronized_standby_slots')
         AND (SELECT NOT pending_restart FROM pg_settings WHERE lower(name) = lower(file.name))),
-    (SELECT min('pg_hba.conf, line ' || line_number || ': ' || error) FROM pg_hba_file_rules WHERE error IS NOT NULL
+    (SELECT min('pg_hba.conf, line ' || line_number || ': ' || error) FROM pg_hba_file_rules WHERE auth_method IS NULL
         AND (SELECT (pg_stat_file(current_setting('hba_file'), true)).size IS NOT NULL)))";
 /// More rules are not compared, because a sample's size is limited.
 const CLIENT_RULES_MAX: usize = 200;
@@ -102,8 +113,21 @@ pub async fn read_start_error(
     session: &PgSession,
     context: &ActionContext,
 ) -> Result<Option<String>, Fault> {
+    if is_data_directory_too_open(server, context).await {
+        return Ok(Some(format!("the data directory {} must have mode 0700 or 0750", server.data.display())));
+    }
+
     match session.row(START_ERROR_QUERY, &[]).await?.get(0) {
         None => describe_unusable_tls_file(server, session, context).await,
         error => Ok(error),
     }
+}
+
+async fn is_data_directory_too_open(server: &LocalPgServer, context: &ActionContext) -> bool {
+    let data = server.data.clone();
+    let read_mode = move |call: &BlockingCallHandle| {
+        call.enter(&data)?;
+        Ok(ownership::mode(&data.metadata()?))
+    };
+    blocking::run_blocking_io(context.lookup_timeout(), read_mode).await.is_ok_and(|mode| mode & 0o027 != 0)
 }

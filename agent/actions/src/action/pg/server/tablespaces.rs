@@ -11,7 +11,7 @@ use std::{
 
 use baton_model::outcome::Fault;
 
-use super::{obstacles::FULL_DISK_FREE_SPACE, open_session};
+use super::{obstacles::FULL_DISK_FREE_SPACE, open_session, upstream::UpstreamClient};
 use crate::{
     action::ActionContext,
     host::{
@@ -22,11 +22,8 @@ use crate::{
     },
 };
 
-const IS_TEMPORARY_QUERY: &str = "SELECT EXISTS (SELECT FROM pg_tablespace WHERE oid::text = $1
-    AND quote_ident(spcname) = ANY(regexp_split_to_array(trim(current_setting('temp_tablespaces')), ' *, *')))";
-
 struct Tablespace {
-    oid: String,
+    oid: u32,
     /// The link in `pg_tblspc`.
     link: PathBuf,
     location: PathBuf,
@@ -36,7 +33,7 @@ struct Tablespace {
 
 /// Says how a tablespace lacks its files, with the remedy.
 struct TablespaceLoss {
-    oid: String,
+    oid: u32,
     is_recreated: bool,
     description: String,
 }
@@ -54,7 +51,7 @@ impl Tablespace {
     fn list(server: &LocalPgServer) -> Vec<Self> {
         let links = fs::read_dir(server.data.join("pg_tblspc")).into_iter().flatten().flatten();
         let describe = |link: fs::DirEntry| {
-            let oid = link.file_name().display().to_string();
+            let oid: u32 = link.file_name().to_str()?.parse().ok()?;
             let marker = server.sibling_path(&format!("lost-tablespace-{oid}"));
             Some(Self { oid, location: fs::read_link(link.path()).ok()?, link: link.path(), marker })
         };
@@ -64,7 +61,7 @@ impl Tablespace {
     /// `started` is the start of the server, if it is running.
     fn find_loss(&self, version: u32, started: Option<SystemTime>) -> io::Result<Option<TablespaceLoss>> {
         let location = self.location.display();
-        let loss = |is_recreated, description| TablespaceLoss { oid: self.oid.clone(), is_recreated, description };
+        let loss = |is_recreated, description| TablespaceLoss { oid: self.oid, is_recreated, description };
         let Some(directory) = find_version_directory(&self.link, version)? else {
             // `DROP TABLESPACE` removes the directory just before the link.
             let description = format!("its tablespace in {location} is missing. Mount the volume");
@@ -134,6 +131,7 @@ async fn check_tablespaces<T: Send + 'static>(
 pub async fn find_lost_tablespaces(
     server: &LocalPgServer,
     is_running: bool,
+    upstream: Option<&UpstreamClient<'_>>,
     context: &ActionContext,
 ) -> Result<LostTablespaces, Fault> {
     // The postmaster writes this file before it starts WAL replay.
@@ -143,18 +141,35 @@ pub async fn find_lost_tablespaces(
 
     let mut lost = LostTablespaces::default();
     for loss in losses {
-        let is_temporary = !loss.is_recreated && is_temporary(&loss.oid, server, context).await?;
+        let is_temporary = !loss.is_recreated && is_temporary(loss.oid, server, upstream, context).await?;
         let first = if is_temporary { &mut lost.temporary } else { &mut lost.permanent };
         first.get_or_insert(loss.description);
     }
     Ok(lost)
 }
 
-/// Only a server that admits a session can tell.
-async fn is_temporary(oid: &str, server: &LocalPgServer, context: &ActionContext) -> Result<bool, Fault> {
+/// The upstream has the same catalog, so it answers for a server that admits no session, as after a reboot.
+async fn is_temporary(
+    oid: u32,
+    server: &LocalPgServer,
+    upstream: Option<&UpstreamClient<'_>>,
+    context: &ActionContext,
+) -> Result<bool, Fault> {
+    let query = format!(
+        "SELECT EXISTS (SELECT FROM pg_tablespace WHERE oid = '{oid}'
+         AND quote_ident(spcname) = ANY(regexp_split_to_array(trim(current_setting('temp_tablespaces')), ' *, *')))"
+    );
+
     let status = server.inspect(context.lookup_timeout()).await?;
-    let Ok(session) = open_session(server, &status, context).await else { return Ok(false) };
-    Ok(session.row(IS_TEMPORARY_QUERY, &[&oid]).await?.get(0))
+    if let Ok(session) = open_session(server, &status, context).await {
+        return Ok(session.row(&query, &[]).await?.get(0));
+    }
+
+    let Some(upstream) = upstream else { return Ok(false) };
+    // It may hold permanent tables too, which only a new copy brings back.
+    let query = format!("{query} AND NOT EXISTS (SELECT FROM pg_tablespace_databases('{oid}'))");
+    let response = upstream.query_boolean(&query).await;
+    Ok(response.inspect_err(|fault| tracing::warn!(%fault, "cannot read temp_tablespaces")).unwrap_or_default())
 }
 
 pub async fn describe_full_tablespace(server: &LocalPgServer, context: &ActionContext) -> Option<String> {

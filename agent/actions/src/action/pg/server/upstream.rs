@@ -111,13 +111,17 @@ impl<'a> UpstreamClient<'a> {
         Ok(self.show_setting("transaction_read_only").await? == "on")
     }
 
-    /// Whether the upstream is a primary whose last checkpoint is on a timeline before `timeline`. Like `pg_rewind`, this
-    /// needs access to the database `postgres`.
+    /// Whether the upstream is a primary whose last checkpoint is on a timeline before `timeline`.
     pub async fn awaits_checkpoint_on(&self, timeline: u32) -> Result<bool, Fault> {
+        let query = format!("SELECT NOT pg_is_in_recovery() AND timeline_id < {timeline} FROM pg_control_checkpoint()");
+        self.query_boolean(&query).await
+    }
+
+    /// Like `pg_rewind`, this needs access to the database `postgres`.
+    pub(super) async fn query_boolean(&self, query: &str) -> Result<bool, Fault> {
         let Self { server, conninfo, context } = self;
         let target = conninfo.format_argument("dbname=postgres");
-        let query = format!("SELECT NOT pg_is_in_recovery() AND timeline_id < {timeline} FROM pg_control_checkpoint()");
-        let arguments = ["psql", "-X", "-A", "-t", "-w", "-d", &target, "-c", &query].map(str::to_owned);
+        let arguments = ["psql", "-X", "-A", "-t", "-w", "-d", &target, "-c", query].map(str::to_owned);
         Ok(run_pg_program(server, arguments.into(), conninfo.environment(), context).await?.trim() == "t")
     }
 

@@ -1,11 +1,15 @@
 //! Detects a session that ignores a fast shutdown, for example while `dblink` connects to a hung server. PostgreSQL would
 //! wait for it without a limit, and meanwhile refuse all clients.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::host::processes::ProcessInfo;
+use crate::host::{
+    blocking::{self, BlockingCallHandle},
+    postmaster::LocalPgServer,
+    processes::ProcessInfo,
+};
 
 /// The remaining sessions count as stuck if none has ended for this long.
 const SESSION_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,6 +37,26 @@ impl SessionExitTracker {
         let is_stuck = now.duration_since(self.last_exit) >= SESSION_EXIT_TIMEOUT;
         is_stuck.then(|| format!("process {pid} ({}) did not end within {SESSION_EXIT_TIMEOUT:?}", title.trim()))
     }
+}
+
+/// Looks for an initialization fork, which only unlogged relations have: a server that shuts down admits no login. If the
+/// search times out, assumes that there is one.
+pub(super) async fn has_unlogged_tables(server: &LocalPgServer, io_timeout: Duration) -> bool {
+    let data = server.data.clone();
+    let search = move |call: &BlockingCallHandle| {
+        call.enter(&data).is_err()
+            || contains_init_fork(&data.join("base"), 1)
+            || contains_init_fork(&data.join("pg_tblspc"), 3)
+    };
+    blocking::run_blocking_call(io_timeout, search).await.unwrap_or(true)
+}
+
+/// `depth` is the number of directory levels above the relation files.
+fn contains_init_fork(directory: &Path, depth: u32) -> bool {
+    directory.read_dir().into_iter().flatten().flatten().any(|entry| match depth {
+        0 => entry.file_name().to_string_lossy().ends_with("_init"),
+        _ => contains_init_fork(&entry.path(), depth - 1),
+    })
 }
 
 /// A client's title has its address, as `[local]` or `HOST(PORT)`.

@@ -1,9 +1,9 @@
 //! Primaries that run and respond, but have lost a file or cannot be restarted.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Command};
+use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Command, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::postgresql::servers;
+use baton_lab::postgresql::{NAME, servers};
 use baton_test_kit::poll::poll_until;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio_postgres::Client;
@@ -23,6 +23,27 @@ fn primary_that_fails_every_login_is_replaced_and_rebuilt() {
     with_group(&HealingOptions::pair(), |group| {
         fs::remove_file(group.servers[0].data().join("global/pg_filenode.map"))?;
         poll_until(RECOVERY_TIMEOUT, "a commit on the standby", || group.sql(1, "CREATE TABLE served ()"))?;
+        ensure!(group.wait_until_healthy()? == 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn primary_without_pg_control_is_replaced_stopped_and_rejoined() {
+    with_group(&HealingOptions::pair(), |group| {
+        let global = group.servers[0].data().join("global");
+        let postmaster = fs::read_to_string(group.servers[0].data().join("postmaster.pid"))?;
+        let working_directory = format!("/proc/{}/cwd", postmaster.lines().next().context("no pid")?);
+        ["pg_control", "pg_filenode.map"].iter().try_for_each(|file| fs::remove_file(global.join(file)))?;
+
+        poll_until(RECOVERY_TIMEOUT, "a commit on the standby", || group.sql(1, "CREATE TABLE served ()"))?;
+        poll_until(RECOVERY_TIMEOUT, "the end of the old primary", || {
+            ensure!(fs::read_link(&working_directory).is_err(), "it is running");
+            Ok(())
+        })?;
+
+        let consent = format!("--accept-data-loss={NAME}");
+        poll_until(RECOVERY_TIMEOUT, "the rejoin", || group.run("rejoin", &["-i", "member=a1", &consent]))?;
         ensure!(group.wait_until_healthy()? == 1);
         Ok(())
     });
@@ -80,6 +101,24 @@ fn session_that_ignores_the_shutdown_is_ended() {
     });
 }
 
+#[test]
+fn restart_waits_for_a_slow_session_to_keep_unlogged_tables() {
+    const SLOW_EXPORT: &str = r#"COPY (SELECT 1) TO PROGRAM 'trap "sleep 8; exit" TERM; sleep 120 & wait'"#;
+
+    with_group(&HealingOptions::pair(), |group| {
+        group.sql(0, "CREATE UNLOGGED TABLE cache AS SELECT 1")?;
+        let session = group.runtime.block_on(group.servers[0].client())?;
+        let export = async { tokio::time::timeout(Duration::from_secs(1), session.batch_execute(SLOW_EXPORT)).await };
+        ensure!(group.runtime.block_on(export).is_err(), "the export has ended");
+
+        group.configure_all("shared_buffers = 20MB")?;
+        group.run("restart", &[])?;
+        ensure!(group.wait_until_healthy()? == 0 && group.query(0, "current_setting('shared_buffers')")? == "20MB");
+        ensure!(group.query(0, "SELECT count(*) FROM cache")? == "1", "the unlogged table is empty");
+        Ok(())
+    });
+}
+
 /// Turns TLS on for the first server, and then makes its key too open for a start. Returns the key and the certificate.
 fn spoil_tls_key(group: &HealingGroup) -> Result<(PathBuf, PathBuf)> {
     let data = group.servers[0].data();
@@ -103,6 +142,31 @@ fn asynchronous_failover_spares_a_primary_that_would_not_start_again() {
         let error = group.run("failover", &["--to", "a2"]).err().context("the role has moved")?;
         ensure!(format!("{error:#}").contains("would not start again"), "{error:#}");
         group.sql(0, "CREATE TABLE served ()")
+    });
+}
+
+#[test]
+fn only_a_real_start_obstacle_keeps_the_primary() {
+    with_group(&HealingOptions { is_synchronous: false, ..HealingOptions::pair() }, |group| {
+        // PostgreSQL lists both lines as errors, but starts with them.
+        group.configure_all("default_text_search_config = 'public.of_another_database'")?;
+        for server in &group.servers {
+            let rules = server.data().join("pg_hba.conf");
+            fs::write(&rules, format!("{}hostssl all all 192.0.2.0/24 md5\n", fs::read_to_string(&rules)?))?;
+        }
+        group.run("switchover", &["--to", "a2"])?;
+        poll_until(RECOVERY_TIMEOUT, "a commit on pg2", || group.sql(1, "CREATE TABLE IF NOT EXISTS moved ()"))?;
+        poll_until(RECOVERY_TIMEOUT, "replay", || group.sql(0, "TABLE moved"))?;
+
+        let data = group.servers[1].data();
+        fs::set_permissions(&data, fs::Permissions::from_mode(0o770))?;
+        group.wait_for_output("status", "pg2 would not start again: the data directory")?;
+        ensure!(group.run("switchover", &["--to", "a1"]).is_err() && group.wait_for_writer()? == 1);
+
+        // The last sample of the hung server still reports the obstacle.
+        group.servers[1].freeze();
+        fs::set_permissions(&data, fs::Permissions::from_mode(0o700))?;
+        poll_until(RECOVERY_TIMEOUT, "a commit on pg1", || group.sql(0, "INSERT INTO moved DEFAULT VALUES"))
     });
 }
 

@@ -87,7 +87,7 @@ fn full_tablespace_of_the_primary_raises_an_alert() {
 }
 
 #[test]
-fn missing_temporary_tablespace_blocks_no_failover() {
+fn missing_temporary_tablespace_blocks_no_failover_or_rejoin() {
     with_group(&HealingOptions::pair(), |group| {
         group.sql(0, &format!("CREATE TABLESPACE scratch LOCATION '{}'", group.local_directory().display()))?;
         group.configure_all("temp_tablespaces = scratch")?;
@@ -113,6 +113,11 @@ fn missing_temporary_tablespace_blocks_no_failover() {
             let status = group.status()?.to_string();
             ensure!(!status.contains("its tablespace"), "{status}");
             Ok(())
-        })
+        })?;
+
+        // The old primary is down, so it cannot tell that its emptied tablespace is temporary.
+        fs::remove_dir_all(only_entry(&group.local_directory().with_file_name("pg1.local"))?)?;
+        group.boot(0)?;
+        poll_until(RECOVERY_TIMEOUT, "the automatic rejoin", || group.check_servers()).map(drop)
     });
 }
