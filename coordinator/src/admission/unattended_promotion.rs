@@ -60,17 +60,17 @@ pub(super) fn missing_proof(group: &Group, observed: &GroupObservation) -> Optio
         state.is_streaming || is_blocked || state.position.as_ref().is_none_or(|own| set.has_baseline(own))
     };
     let has_quorum = set.is_intersected_by(counted.len());
-    let is_serving =
-        observed.replication.get(&group.primary).is_some_and(|own| own.status.role == ReplicationRole::Primary);
-    let would_not_start = replicas.get(old).is_some_and(|state| state.would_not_start);
+    let is_down = observed.replication.get(&group.primary).is_some_and(|own| own.status.role == ReplicationRole::Down);
+    let would_not_start = last_states_as_primary(old, &observed.samples).any(|state| state.would_not_start);
 
     let reason = match set.required_acks {
         _ if has_quorum && counted.iter().any(may_have_baseline) => return None,
         _ if group.replication.is_primary_outdated => {
             return Some(format!("it may lack acknowledged commits, and {old} runs on an old copy of its data"));
         }
-        // The proof needs a restart. That is worth trying on a server that is down or hung, whose sample is outdated.
-        _ if observed.is_connected(old) && is_serving && would_not_start => {
+        // The proof needs a restart. A server that hangs or recovers may come back without one, but one that is down
+        // may have been corrected since its last sample.
+        _ if observed.is_connected(old) && !is_down && would_not_start => {
             return Some(format!("it may lack acknowledged commits, and the server on {old} would not start again"));
         }
         _ if observed.is_connected(old) => return None,

@@ -163,9 +163,19 @@ fn only_a_real_start_obstacle_keeps_the_primary() {
         group.wait_for_output("status", "pg2 would not start again: the data directory")?;
         ensure!(group.run("switchover", &["--to", "a1"]).is_err() && group.wait_for_writer()? == 1);
 
-        // The last sample of the hung server still reports the obstacle.
+        // A server that hangs may come back, unless a failover has stopped it.
         group.servers[1].freeze();
+        group.wait_for_output("status", "should have failed over and could not")?;
+        group.servers[1].thaw();
+        poll_until(RECOVERY_TIMEOUT, "a commit on pg2", || group.sql(1, "INSERT INTO moved DEFAULT VALUES"))?;
+
         fs::set_permissions(&data, fs::Permissions::from_mode(0o700))?;
+        poll_until(RECOVERY_TIMEOUT, "a sample without the obstacle", || {
+            let status = group.status()?.to_string();
+            ensure!(!status.contains("the data directory") && !status.contains("sample replication"), "{status}");
+            Ok(())
+        })?;
+        group.servers[1].freeze();
         poll_until(RECOVERY_TIMEOUT, "a commit on pg1", || group.sql(0, "INSERT INTO moved DEFAULT VALUES"))
     });
 }
