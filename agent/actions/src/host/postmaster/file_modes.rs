@@ -80,10 +80,13 @@ impl LocalPgServer {
     }
 
     /// The passfile for a new `primary_conninfo`. libpq ignores one that the group can read, so it stays out of a data
-    /// directory with group access.
+    /// directory with group access. SELinux may keep the server out of a parent directory that is not its own.
     pub fn passfile(&self) -> PathBuf {
         let [inside, outside] = self.passfile_locations();
-        if self.has_group_access() && self.data.parent().is_some_and(ownership::is_writable) { outside } else { inside }
+        let is_usable = |parent: &Path| {
+            ownership::is_writable(parent) && parent.metadata().is_ok_and(|own| ownership::of(&own).0 == self.uid)
+        };
+        if self.has_group_access() && self.data.parent().is_some_and(is_usable) { outside } else { inside }
     }
 
     pub fn write_passfile(&self, text: &str) -> io::Result<()> {
