@@ -39,8 +39,8 @@ impl Client<'_> {
         let accounts = format!("SELECT grantee AS name FROM {REMOTE_ADMINS}");
         // Monitoring selects no database of the application, and an idle administrator does not reconnect.
         let sessions = format!(
-            "SELECT user, host FROM information_schema.processlist WHERE host != 'localhost' AND command != 'Killed'
-             AND db NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')
+            "SELECT user, host FROM information_schema.processlist WHERE SUBSTRING_INDEX(host, ':', 1) != 'localhost'
+             AND command != 'Killed' AND db NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')
              AND QUOTE(user) IN (SELECT SUBSTRING_INDEX(grantee, '@', 1) FROM {REMOTE_ADMINS})"
         );
         let queries: [&str; 4] = [&accounts, ADMIN_ROLES, &sessions, "SELECT @@gtid_binlog_state AS gtids"];

@@ -49,9 +49,14 @@ impl Client<'_> {
 
         let mut samples = LAST_SAMPLES.lock().unwrap_or_else(PoisonError::into_inner);
         let last = samples.entry((state.address.clone(), state.port, state.is_writable)).or_default();
-        if let Ok(read) = read {
+        match read {
+            Ok(Ok(sample)) => *last = sample,
             // A lock or a shutdown is not worth a failed sample.
-            *last = read.inspect_err(|fault| tracing::debug!(%fault, "cannot read the catalog")).unwrap_or_default();
+            Ok(Err(fault)) => {
+                tracing::debug!(%fault, "cannot read the catalog");
+                last.catalog = None;
+            }
+            Err(_) => {}
         }
         state.catalog.clone_from(&last.catalog);
         state.placeholder_views.clone_from(&last.placeholder_views);
