@@ -72,7 +72,7 @@ fn describe_remains(view: &GroupView) -> Vec<String> {
         lines.push(
             "These remain in each PostgreSQL data directory:\n  \
              synchronous_standby_names in postgresql.auto.conf: commits block while the listed standbys are missing\n  \
-             primary_conninfo, wal_retrieve_retry_interval and baton.pgpass: standbys replicate with them\n  \
+             primary_conninfo, wal_retrieve_retry_interval and the passfile: standbys replicate with them\n  \
              replication slots: they retain WAL for missing standbys\n  \
              standby.signal on stopped standbys: they start read-only\n  \
              other baton.* files: no longer used"
