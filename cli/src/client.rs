@@ -36,8 +36,10 @@ use crate::{exit::CliExitStatus, failure::CliError, settings::CoordinatorConnect
 
 mod retry;
 mod status;
+mod unreachable_leader;
 
 pub use retry::{CoordinatorRetryDecision, classify_status};
+use unreachable_leader::UnreachableLeaderCheck;
 
 /// Timeout for connecting to one coordinator before trying the next. Connections to a failed site hang instead of being
 /// refused.
@@ -309,9 +311,11 @@ impl CoordinatorClient {
         let mut backoff = Backoff::new(BACKOFF);
         let mut errors: BTreeMap<HostPort, String> = BTreeMap::new();
         let (mut redirects, mut may_have_happened, mut answered) = (0, false, false);
+        let mut leader_check = UnreachableLeaderCheck::default();
         loop {
             let address = self.current_address().clone();
             let stub = self.stub(&address);
+            let sent = Instant::now();
             let status = match timeout_at(deadline, send(stub)).await {
                 Ok(Ok(reply)) => {
                     self.preferred = Some(address);
@@ -321,9 +325,13 @@ impl CoordinatorClient {
                 Err(_) => {
                     errors.remove(&address);
                     let is_write = effect == CoordinatorRequestKind::Write;
+                    if !is_write && let Some(error) = leader_check.find_error(&self.coordinators) {
+                        return Err(error);
+                    }
                     return Err(self.timeout_failure(is_write, answered, errors, [address]).await);
                 }
             };
+            leader_check.record(&address, &status, sent, Instant::now());
             match classify_status(&status) {
                 CoordinatorRetryDecision::Final(failure) => return Err(failure),
                 CoordinatorRetryDecision::Redirect(leader) => {
@@ -349,6 +357,9 @@ impl CoordinatorClient {
                 let wait = backoff.next(&self.random);
                 if Instant::now() + wait >= deadline {
                     let is_unknown = effect == CoordinatorRequestKind::Write && may_have_happened;
+                    if !is_unknown && let Some(error) = leader_check.find_error(&self.coordinators) {
+                        return Err(error);
+                    }
                     return Err(self.timeout_failure(is_unknown, answered, errors, []).await);
                 }
                 tokio::time::sleep(wait).await;

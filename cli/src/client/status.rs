@@ -21,7 +21,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{CoordinatorClient, CoordinatorRetryDecision, classify_status, parse_document};
+use super::{CoordinatorClient, CoordinatorRetryDecision, UnreachableLeaderCheck, classify_status, parse_document};
 use crate::{exit::CliExitStatus, failure::CliError};
 
 /// How long a current response is awaited before a stale one is accepted. An election takes about a second.
@@ -80,6 +80,7 @@ impl CoordinatorClient {
         self.coordinators.iter().for_each(|address| schedule.add(address, started + HEDGE_DELAY));
         let (mut requests, mut errors, mut answered) = (JoinSet::new(), BTreeMap::new(), false);
         let mut stale_responses: BTreeMap<HostPort, Result<T, CliError>> = BTreeMap::new();
+        let mut leader_check = UnreachableLeaderCheck::default();
         loop {
             let end = if stale_responses.is_empty() { deadline } else { accept_stale_at.min(deadline) };
             if Instant::now() >= end {
@@ -87,9 +88,9 @@ impl CoordinatorClient {
             }
             for address in schedule.take_due(Instant::now()) {
                 let (mut stub, request) = (self.stub(&address), request.clone());
-                requests.spawn(async move { (address, stub.get(request).await) });
+                requests.spawn(async move { (address, Instant::now(), stub.get(request).await) });
             }
-            let (address, response) = tokio::select! {
+            let (address, sent, response) = tokio::select! {
                 Some(joined) = requests.join_next() => joined.expect("a request is neither cancelled nor panics"),
                 () = sleep_until(schedule.due.values().copied().fold(end, Instant::min)) => continue,
             };
@@ -110,6 +111,7 @@ impl CoordinatorClient {
                 }
                 Err(status) => status,
             };
+            leader_check.record(&address, &status, sent, now);
             match classify_status(&status) {
                 CoordinatorRetryDecision::Final(failure) if is_stale(&status) => {
                     // The group may have been created since.
@@ -138,6 +140,9 @@ impl CoordinatorClient {
         if let Some((address, newest)) = stale_responses.into_iter().max_by_key(|(_, response)| as_of(response)) {
             self.preferred = Some(address);
             return newest;
+        }
+        if let Some(error) = leader_check.find_error(&self.coordinators) {
+            return Err(error);
         }
         Err(self.timeout_failure(false, answered, errors, schedule.asked).await)
     }

@@ -31,7 +31,7 @@ use baton_proto::v1::{
     operator_server::{Operator, OperatorServer},
     *,
 };
-use baton_wire::fault::{not_leader, to_status};
+use baton_wire::fault::{mark_active_leader, not_leader, to_status};
 use serde::Serialize;
 use tokio_stream::{Stream, StreamExt as _};
 use tokio_util::sync::CancellationToken;
@@ -42,6 +42,8 @@ use tonic::{Request, Response, Status};
 pub struct MockCoordinatorState {
     /// If set, the mock is a follower. The inner value is the leader's address, if known.
     pub redirect_to: Option<Option<String>>,
+    /// If set, redirects say that the leader has this name and a quorum.
+    pub active_leader: Option<&'static str>,
     /// If set, every request fails with this error.
     pub rejection: Option<Fault>,
     /// The number of upcoming start requests to fail with `Unavailable` after recording them. The CLI cannot tell
@@ -210,7 +212,11 @@ impl MockOperatorApi {
     fn with<T>(&self, answer: impl FnOnce(&mut MockCoordinatorState) -> Result<T, Status>) -> GrpcResult<T> {
         let mut script = self.state.lock().unwrap();
         if let Some(leader) = &script.redirect_to {
-            return Err(not_leader(leader.as_deref()));
+            let redirect = not_leader(leader.as_deref());
+            return Err(match script.active_leader {
+                Some(name) => mark_active_leader(redirect, name),
+                None => redirect,
+            });
         }
         if let Some(fault) = &script.rejection {
             return Err(to_status(fault));

@@ -138,6 +138,28 @@ mod slow {
     use super::*;
 
     #[test]
+    fn commands_name_a_leader_that_refuses_connections() {
+        let env = CliTestEnv::new();
+        let mut leader = MockCoordinator::start(&env, MockCoordinatorState::default());
+        let redirect_to = Some(Some(leader.address.clone()));
+        let state = MockCoordinatorState { redirect_to, active_leader: Some("c2"), ..MockCoordinatorState::default() };
+        let follower = MockCoordinator::start(&env, state);
+        leader.kill();
+
+        let commands: [&[&str]; 4] = [&["status"], &["cluster", "members"], &["runs"], &["auto", "resume", "pom"]];
+        let running = commands
+            .map(|arguments| env.command(&[&leader, &follower], arguments).args(["--timeout", "8s"]).spawn().unwrap());
+        let outputs = running.map(|child| child.wait_with_output().unwrap());
+
+        let expected = format!("BTN-0804 the leader c2 at {} accepts no connection", leader.address);
+        for output in outputs {
+            let stderr = String::from_utf8(output.stderr).unwrap();
+            assert_eq!(output.status.code(), Some(6), "{stderr}");
+            assert!(stderr.starts_with(&expected) && stderr.contains("Open that port"), "{stderr}");
+        }
+    }
+
+    #[test]
     fn unreachable_cluster_and_missing_leader_have_distinct_errors() {
         let env = CliTestEnv::new();
         let mut dead = MockCoordinator::start(&env, MockCoordinatorState::default());

@@ -1,6 +1,6 @@
 //! Converts internal errors into gRPC statuses.
 
-use std::{fmt::Display, str::FromStr};
+use std::{fmt::Display, str::FromStr, time::Duration};
 
 use baton_engine::state::ReplicatedState;
 use baton_log::ProposeError;
@@ -73,10 +73,15 @@ pub fn status_of(error: ProposalError) -> Status {
 }
 
 /// Returns the gRPC status for a failed read. A coordinator that cannot confirm its leadership responds as a
-/// non-leader. `members` is the number of coordinators in the cluster.
-pub fn status_of_read(error: ProposeError, members: usize) -> Status {
+/// non-leader. `members` is the number of coordinators in the cluster, and `quorum_age` is the time since a quorum last
+/// confirmed this coordinator's state.
+pub fn status_of_read(error: ProposeError, members: usize, quorum_age: Option<Duration>) -> Status {
+    let is_leader_active = quorum_age.is_some_and(|age| age <= fault::ACTIVE_LEADER_AGE_MAX);
     let status = match error {
         ProposeError::NoQuorum => fault::not_leader(None),
+        ProposeError::NotLeader { leader: Some(leader) } if is_leader_active => {
+            fault::mark_active_leader(fault::not_leader(Some(leader.address.as_str())), &leader.name)
+        }
         error => status_of_log(error),
     };
     if members > 0 || redirect(&status) != Some(LeaderRedirect::Unknown) {
@@ -124,7 +129,17 @@ mod tests {
             let status = status_of(ProposalError::Log(unknown));
             assert_eq!((status.code(), redirect(&status)), (tonic::Code::Unavailable, None));
         }
-        assert_eq!(redirect(&status_of_read(ProposeError::NoQuorum, 3)), Some(LeaderRedirect::Unknown));
+        assert_eq!(redirect(&status_of_read(ProposeError::NoQuorum, 3, None)), Some(LeaderRedirect::Unknown));
+    }
+
+    #[test]
+    fn redirect_marks_only_a_recently_confirmed_leader_as_active() {
+        for (age_s, expected) in [(Some(1), Some("c2")), (Some(3), None), (None, None)] {
+            let leader = Some(RaftNode { name: "c2".to_owned(), address: "127.0.0.1:7402".to_owned() });
+            let status = status_of_read(ProposeError::NotLeader { leader }, 3, age_s.map(Duration::from_secs));
+            assert_eq!(redirect(&status), Some(LeaderRedirect::To("127.0.0.1:7402".to_owned())));
+            assert_eq!(fault::active_leader_name(&status).as_deref(), expected, "{age_s:?}");
+        }
     }
 
     /// Builds a replicated state with one group that has had `runs` runs.
@@ -185,10 +200,10 @@ mod tests {
 
     #[test]
     fn coordinator_without_cluster_suggests_bootstrap() {
-        let alone = status_of_read(ProposeError::NotLeader { leader: None }, 0);
+        let alone = status_of_read(ProposeError::NotLeader { leader: None }, 0, None);
         assert!(alone.message().contains("--bootstrap"), "{alone}");
         assert_eq!(redirect(&alone), Some(LeaderRedirect::Unknown), "the client still tries another coordinator");
-        let elects = status_of_read(ProposeError::NotLeader { leader: None }, 3);
+        let elects = status_of_read(ProposeError::NotLeader { leader: None }, 3, None);
         assert!(!elects.message().contains("--bootstrap"), "{elects}");
     }
 }

@@ -80,7 +80,8 @@ pub struct OperatorApi {
 impl OperatorApi {
     /// Linearizable read barrier: on return, this node's state reflects every entry committed before the call.
     pub(super) async fn read_barrier(&self) -> Result<(), Status> {
-        self.log.read_index().await.map_err(|error| status_of_read(error, self.log.status().members.len()))
+        let read = self.log.read_index().await;
+        read.map_err(|error| status_of_read(error, self.log.status().members.len(), self.log.quorum_confirmation_age()))
     }
 
     /// Like [`Self::read_barrier`], but settles for this node's last known state if it has lost the quorum.

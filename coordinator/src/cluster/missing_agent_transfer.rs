@@ -40,7 +40,9 @@ impl LeaderTask for MissingAgentTransferTask {
         let successor =
             self.log.with(|replica| choose_successor(&self.local_name, || used_hosts(&replica.state), &survey));
 
-        if let Some(successor) = successor.filter(|successor| !self.has_just_failed(successor)) {
+        if let Some(successor) = successor
+            && !has_just_failed(&successor, self.last_failure.as_ref(), Instant::now())
+        {
             let has_moved = transfer_to(&self.log, &successor).await;
             self.last_failure = (!has_moved).then(|| (successor, Instant::now()));
         }
@@ -48,10 +50,8 @@ impl LeaderTask for MissingAgentTransferTask {
     }
 }
 
-impl MissingAgentTransferTask {
-    fn has_just_failed(&self, successor: &str) -> bool {
-        self.last_failure.as_ref().is_some_and(|(target, at)| target == successor && at.elapsed() < RETRY_DELAY)
-    }
+fn has_just_failed(successor: &str, last_failure: Option<&(String, Instant)>, now: Instant) -> bool {
+    last_failure.is_some_and(|(target, at)| target == successor && now < *at + RETRY_DELAY)
 }
 
 fn used_hosts(state: &ReplicatedState) -> BTreeSet<HostName> {
@@ -75,6 +75,18 @@ mod tests {
 
     fn hosts(names: &[&str]) -> BTreeSet<HostName> {
         names.iter().map(|name| HostName::new(*name).expect("a name")).collect()
+    }
+
+    #[test]
+    fn failed_transfer_delays_only_a_retry_to_the_same_voter() {
+        let failed_at = Instant::now();
+        let failure = ("c3".to_owned(), failed_at);
+        let next_tick = failed_at + MissingAgentTransferTask::INTERVAL;
+
+        assert!(has_just_failed("c3", Some(&failure), next_tick));
+        assert!(!has_just_failed("c3", Some(&failure), failed_at + RETRY_DELAY));
+        assert!(!has_just_failed("c1", Some(&failure), next_tick));
+        assert!(!has_just_failed("c3", None, next_tick));
     }
 
     #[test]

@@ -1,5 +1,4 @@
-//! Determines which hosts the coordinators can reach. A host counts as unreachable only if a majority agrees, so a
-//! network failure on one coordinator is not enough.
+//! Polls the coordinators for the hosts that they reach, their clocks and their health.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,19 +6,15 @@ use std::{
     time::Duration,
 };
 
-use baton_engine::{
-    connection_check::{ConnectionOutcome, CoordinatorConnectivityReport},
-    failure_detection::CoordinatorHealthReport,
-    level::FeatureLevel,
-};
+use baton_engine::level::FeatureLevel;
 use baton_log::RaftLog;
 use baton_model::{
     assignment::ComponentProbeResult,
     ids::{HostName, SiteName},
-    time::{Moment, TimeSpan},
+    time::Moment,
 };
 use baton_platform::{clock::Clock, identity::Identity, tls::ReloadableTlsIdentity};
-use baton_proto::v1::{ReachedReply, ReachedRequest, TryConnectionsRequest, coordinators_client::CoordinatorsClient};
+use baton_proto::v1::{ReachedReply, ReachedRequest, coordinators_client::CoordinatorsClient};
 use baton_wire::{assignment, length::COMPONENT_REPORTS_BYTES_MAX};
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use tokio::time::Instant;
@@ -32,11 +27,16 @@ use crate::{
     peers::{
         clocks::{ClockReading, PeerClocks},
         feature_levels::MemberFeatureLevels,
-        missing_agents::{MissingAgentTracker, MissingAgents},
-        tcp_probe::{self, MAX_PROBE_TIMEOUT, TcpProber},
+        missing_agents::MissingAgentTracker,
+        tcp_probe::TcpProber,
     },
     state::replica::StateReplica,
 };
+
+mod connection_checks;
+mod snapshot;
+
+pub use snapshot::ReachabilitySnapshot;
 
 /// Timeout for a peer's response.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -70,122 +70,6 @@ pub struct ReachabilityPoller {
     peer_clocks: Arc<Mutex<PeerClocks>>,
     round_trips: Arc<Mutex<PeerRoundTrips>>,
     missing_agents: Arc<Mutex<MissingAgentTracker>>,
-}
-
-/// The responses of all coordinators to one reachability poll.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ReachabilitySnapshot {
-    /// For each coordinator that responded, the hosts whose agents are connected to it.
-    pub connected_hosts: BTreeMap<String, BTreeSet<HostName>>,
-    /// For each non-voting coordinator, the hosts whose agents are connected to it. They matter because the coordinator
-    /// may be promoted to voter.
-    pub learner_hosts: BTreeMap<String, BTreeSet<HostName>>,
-    /// The agents that a voter has lacked for some time, although other voters reach them.
-    pub missing_agents: MissingAgents,
-    /// For each peer that responded, the voters that do not respond on its Raft connections.
-    pub unreachable_voters: BTreeMap<String, Vec<String>>,
-    /// The wall clock time of each coordinator that responded.
-    pub clocks: BTreeMap<String, Moment>,
-    /// For each coordinator, the component health that agents have reported to it.
-    pub observations: BTreeMap<String, BTreeMap<HostName, Vec<ComponentProbeResult>>>,
-    /// Coordinators that have been running long enough for all agents to connect. A missing agent connection counts as
-    /// evidence that the host is unreachable only on these coordinators.
-    pub warmed_up: BTreeSet<String>,
-    /// The expiry time of each coordinator's certificate, if the coordinator reported it.
-    pub certificates: BTreeMap<String, Moment>,
-    /// For each coordinator that cannot load its identity files, the reason.
-    pub identity_errors: BTreeMap<String, String>,
-    /// Coordinators whose replicated state differs from this coordinator's state at the same Raft log index.
-    pub diverged: BTreeSet<String>,
-    /// For each coordinator whose disk has stalled, how long its current write has taken.
-    pub stalled_disks: BTreeMap<String, Duration>,
-    /// For each coordinator, the CAs that it reports as trusted. The first CA signed the coordinator's own certificate.
-    pub trusted_cas: BTreeMap<String, Vec<String>>,
-    /// For each coordinator with a large clock skew, how many milliseconds its clock is ahead of the majority's time.
-    pub clock_skews: BTreeMap<String, i64>,
-    /// The round-trip time in milliseconds to each coordinator that is too far away for the Raft timeouts.
-    pub slow_round_trips: BTreeMap<String, u64>,
-    /// The hosts whose agents last connected to this coordinator with a certificate that is revoked.
-    pub revoked_hosts: BTreeSet<HostName>,
-    /// The feature level (Raft log format version) that each coordinator supports.
-    pub levels: MemberFeatureLevels,
-    /// The site of each coordinator that responded and has one.
-    pub sites: BTreeMap<String, SiteName>,
-    /// The number of voting coordinators.
-    pub coordinators: usize,
-}
-
-impl ReachabilitySnapshot {
-    /// Replaces a voter's report.
-    fn record(
-        &mut self,
-        coordinator: &str,
-        hosts: BTreeSet<HostName>,
-        observations: BTreeMap<HostName, Vec<ComponentProbeResult>>,
-        is_warmed_up: bool,
-    ) {
-        self.connected_hosts.insert(coordinator.to_owned(), hosts);
-        self.observations.insert(coordinator.to_owned(), observations);
-        if is_warmed_up {
-            self.warmed_up.insert(coordinator.to_owned());
-        } else {
-            self.warmed_up.remove(coordinator);
-        }
-    }
-
-    pub fn reached_by(&self, host: &HostName) -> Vec<String> {
-        self.connected_hosts.iter().filter(|(_, hosts)| hosts.contains(host)).map(|(name, _)| name.clone()).collect()
-    }
-
-    pub fn not_reached_by(&self, host: &HostName) -> Vec<String> {
-        self.connected_hosts.iter().filter(|(_, hosts)| !hosts.contains(host)).map(|(name, _)| name.clone()).collect()
-    }
-
-    /// Whether the voter reaches a majority of the voters, itself included.
-    pub fn can_lead(&self, voter: &str) -> bool {
-        let unreachable = self.unreachable_voters.get(voter).map_or(0, Vec::len);
-        self.coordinators.saturating_sub(unreachable) > self.coordinators / 2
-    }
-
-    /// Returns the coordinators that would reject a new connection from `coordinator`, because they do not trust its
-    /// CA.
-    pub fn untrusted_by(&self, coordinator: &str) -> Vec<String> {
-        let Some(signer) = self.trusted_cas.get(coordinator).and_then(|trusted| trusted.first()) else {
-            return Vec::new();
-        };
-        self.trusted_cas.iter().filter(|(_, trusted)| !trusted.contains(signer)).map(|(name, _)| name.clone()).collect()
-    }
-
-    /// The report of each coordinator that responded.
-    pub fn reports(&self) -> Vec<CoordinatorHealthReport> {
-        let report = |(name, reached): (&String, &BTreeSet<HostName>)| CoordinatorHealthReport {
-            coordinator: name.clone(),
-            is_warmed_up: self.warmed_up.contains(name),
-            connected: reached.clone(),
-            observations: self.observations.get(name).cloned().unwrap_or_default(),
-        };
-        self.connected_hosts.iter().map(report).collect()
-    }
-
-    /// Returns the highest time that a majority of the coordinators' clocks has reached. A single wrong clock therefore
-    /// cannot change the result. Returns `None` if too few coordinators responded.
-    pub fn time(&self) -> Option<Moment> {
-        let mut clocks: Vec<Moment> = self.clocks.values().copied().collect();
-        clocks.sort_unstable();
-        clocks.into_iter().rev().nth(self.coordinators / 2)
-    }
-
-    /// Whether a majority of the coordinators' clocks has reached this time.
-    pub fn is_past(&self, moment: Moment) -> bool {
-        self.time().is_some_and(|time| time >= moment)
-    }
-
-    /// If a majority of the coordinators has no connection to the host's agent, the host counts as unreachable, and
-    /// this returns those coordinators. Otherwise returns `None`.
-    pub fn unreachable(&self, host: &HostName) -> Option<Vec<String>> {
-        let without = self.not_reached_by(host);
-        (without.len() > self.coordinators / 2).then_some(without)
-    }
 }
 
 impl ReachabilityPoller {
@@ -299,53 +183,6 @@ impl ReachabilityPoller {
             Some((peer, reply))
         });
         join_all(requests).await.into_iter().flatten().collect()
-    }
-
-    /// Makes every coordinator, including this one, try to connect to the endpoints. Coordinators that do not respond
-    /// are omitted from the result.
-    pub async fn check_connections(
-        &self,
-        endpoints: &[String],
-        timeout: TimeSpan,
-    ) -> (Vec<CoordinatorConnectivityReport>, usize) {
-        let endpoint_count = u32::try_from(endpoints.len()).unwrap_or(u32::MAX);
-        // Compute the worst-case duration. Endpoints are tried in batches, and each may use the full timeout for its
-        // DNS lookup and again for connecting.
-        let request_timeout =
-            PEER_TIMEOUT + timeout.to_std().min(MAX_PROBE_TIMEOUT) * (endpoint_count.div_ceil(8).max(1) + 1);
-        let others = self.peer_clients();
-        let requests = others.iter().filter(|peer| peer.is_voter).map(|peer| async move {
-            let mut client = CoordinatorsClient::new(peer.channel());
-            let message = TryConnectionsRequest { endpoints: endpoints.to_vec(), timeout_ms: timeout.as_millis() };
-            let mut request = tonic::Request::new(message);
-            request.set_timeout(request_timeout);
-            match tokio::time::timeout(request_timeout, client.try_connections(request)).await {
-                Ok(Ok(reply)) if peer.has_expected_identity() => {
-                    let observations =
-                        reply.into_inner().tried.into_iter().take(endpoints.len()).map(tcp_probe::from_wire);
-                    Some(CoordinatorConnectivityReport {
-                        coordinator: peer.name.clone(),
-                        endpoints: observations.collect(),
-                    })
-                }
-                Ok(Err(status)) => {
-                    tracing::debug!(coordinator = peer.name, %status, "peer connection check failed");
-                    None
-                }
-                Ok(Ok(_)) | Err(_) => None,
-            }
-        });
-        let own = self.probes.probe_all(endpoints.to_vec(), timeout);
-        let (own, others) = futures::join!(own, join_all(requests));
-        let own = CoordinatorConnectivityReport { coordinator: self.local_name.clone(), endpoints: own };
-        let mut checks: Vec<CoordinatorConnectivityReport> = others.into_iter().flatten().chain([own]).collect();
-        checks.sort_by(|a, b| a.coordinator.cmp(&b.coordinator));
-        (checks, self.voters())
-    }
-
-    /// Whether this coordinator can connect to all of these endpoints.
-    pub async fn can_connect(&self, endpoints: Vec<String>, timeout: TimeSpan) -> bool {
-        self.probes.probe_all(endpoints, timeout).await.iter().all(|tried| tried.connection == ConnectionOutcome::Made)
     }
 
     /// The number of voting coordinators.
@@ -548,44 +385,4 @@ pub fn certificate_expiry(unix_s: u64) -> Option<Moment> {
 /// Shortens the reason why an agent or coordinator cannot load its identity files. `None` if it reported none.
 pub fn parse_identity_error(reported: &str) -> Option<String> {
     (!reported.is_empty()).then(|| baton_encoding::truncate_chars(reported, IDENTITY_ERROR_CHARS_MAX))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn snapshot_with_connections(connected_hosts: &[(&str, &[&str])], coordinators: usize) -> ReachabilitySnapshot {
-        let host = |name: &&str| HostName::new(*name).expect("a valid host name");
-        let connected_hosts = connected_hosts
-            .iter()
-            .map(|(name, hosts)| ((*name).to_owned(), hosts.iter().map(host).collect()))
-            .collect();
-        ReachabilitySnapshot { connected_hosts, coordinators, ..ReachabilitySnapshot::default() }
-    }
-
-    /// Cluster time must not follow a single fast clock. Otherwise a leader with such a clock would start scheduled
-    /// runs early, or skip them as overdue.
-    #[test]
-    fn single_fast_clock_does_not_advance_cluster_time() {
-        let is_past = |clocks: &[u64]| {
-            let clocks = clocks.iter().enumerate().map(|(at, clock)| (format!("c{at}"), Moment(*clock))).collect();
-            ReachabilitySnapshot { clocks, coordinators: 3, ..ReachabilitySnapshot::default() }.is_past(Moment(100))
-        };
-        assert!(!is_past(&[7_200, 99, 99]));
-        assert!(!is_past(&[7_200]), "no other coordinator responds");
-        assert!(is_past(&[7_200, 100, 99]));
-    }
-
-    #[test]
-    fn host_is_unreachable_only_if_majority_agrees() {
-        let host = HostName::new("db1").expect("a valid host name");
-        assert_eq!(
-            snapshot_with_connections(&[("c1", &[]), ("c2", &["db1"]), ("c3", &["db1"])], 3).unreachable(&host),
-            None
-        );
-        // The peers do not respond, and one coordinator of three is not a majority.
-        assert_eq!(snapshot_with_connections(&[("c1", &[])], 3).unreachable(&host), None);
-        let agreed = snapshot_with_connections(&[("c1", &[]), ("c2", &[]), ("c3", &["db1"])], 3).unreachable(&host);
-        assert_eq!(agreed, Some(vec!["c1".to_owned(), "c2".to_owned()]));
-    }
 }

@@ -2,6 +2,8 @@
 //!
 //! A "not the leader" response is a redirect, not an error: clients silently retry at the leader.
 
+use std::time::Duration;
+
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use baton_encoding::truncate_bytes;
 use baton_model::outcome::Fault;
@@ -13,6 +15,11 @@ pub const FAULT_KEY: &str = "baton-fault";
 /// The gRPC metadata key that redirects a client to the leader. The value is the leader's address, or empty if the
 /// leader is unknown.
 pub const LEADER_KEY: &str = "baton-leader";
+
+/// The metadata key of a redirect that carries the leader's name, if the leader is active.
+const ACTIVE_LEADER_KEY: &str = "baton-active-leader";
+/// A leader is active if a quorum has confirmed it within this time. Clients rely on this bound.
+pub const ACTIVE_LEADER_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// The metadata key that marks an error as based on the last known state of a coordinator without a quorum.
 const STALE_KEY: &str = "baton-stale";
@@ -67,6 +74,19 @@ pub fn not_leader(leader: Option<&str>) -> Status {
     let value = MetadataValue::try_from(leader).unwrap_or(MetadataValue::from_static(""));
     status.metadata_mut().insert(LEADER_KEY, value);
     status
+}
+
+/// Adds to a redirect that its target is active. Without this mark, the target may be a leader that has died.
+pub fn mark_active_leader(mut redirect: Status, name: &str) -> Status {
+    if let Ok(name) = MetadataValue::try_from(name) {
+        redirect.metadata_mut().insert(ACTIVE_LEADER_KEY, name);
+    }
+    redirect
+}
+
+/// Returns the name of a redirect's target, if it is marked as active.
+pub fn active_leader_name(redirect: &Status) -> Option<String> {
+    redirect.metadata().get(ACTIVE_LEADER_KEY)?.to_str().ok().map(str::to_owned)
 }
 
 /// Marks an error as based on stale state. A coordinator with a quorum may respond differently.

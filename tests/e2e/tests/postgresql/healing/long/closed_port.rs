@@ -42,7 +42,7 @@ fn failover_succeeds_although_a_coordinator_refuses_new_connections() {
 
 /// After its restart, c3 cannot connect to c2 either. Without c1, only c2 could lead.
 #[test]
-fn group_is_not_protected_if_only_the_closed_coordinator_could_lead() {
+fn status_warns_and_names_the_remedy_if_only_the_closed_coordinator_can_lead() {
     with_group(&HealingOptions::default(), |group| {
         group.expect_no_harm(|group| {
             close_port(group, |group| {
@@ -50,6 +50,20 @@ fn group_is_not_protected_if_only_the_closed_coordinator_could_lead() {
                 group.cluster.start_coordinator(&group.registry, 2)
             })?;
             wait_for_protection(group, false)
-        })
+        })?;
+
+        group.power_off(0)?;
+        poll_until(RECOVERY_TIMEOUT, "remedy in status", || {
+            let output = group.cluster.baton(&["status", "--timeout", "10s"])?;
+            let error = String::from_utf8(output.stderr)?;
+            let names_remedy = ["the leader c2 at ", "Open that port", "emergency.md"].map(|text| error.contains(text));
+            ensure!(output.status.code() == Some(6) && names_remedy == [true; 3], "{}: {error}", output.status);
+            Ok(())
+        })?;
+
+        group.accept_new_coordinator_connections(1)?;
+        let primary = group.wait_for_writer()?;
+        ensure!(primary != 0, "the lost primary commits");
+        group.check_commits(primary)
     });
 }
