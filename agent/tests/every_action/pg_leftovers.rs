@@ -116,6 +116,40 @@ async fn server_starts_although_its_old_pid_is_in_use() {
     assert_replicates(&pair.b, &pair.a).await;
 }
 
+#[tokio::test]
+async fn server_is_not_restarted_while_its_socket_directory_is_missing() {
+    // Only root reaches a deleted socket.
+    if !rustix::process::geteuid().is_root() {
+        return;
+    }
+    let pair = PostgresPairFixture::new().await;
+    let (agent, b) = (pair.agent(), &pair.b);
+    let directory = b.home.join("run");
+    let create_directory = || {
+        fs::create_dir(&directory).expect("made");
+        servers::chown_to_postgres(&directory).expect("it belongs to the server");
+    };
+    b.run_init_script("stop").expect("it stops");
+    create_directory();
+    append(b, "postgresql.conf", &format!("unix_socket_directories = '{}'", directory.display()));
+    b.run_init_script("start").expect("it starts");
+    let postmaster = b.postmaster();
+
+    fs::remove_dir_all(&directory).expect("removed");
+    let restart = json!({ "server": b.location(), "role": "standby" });
+    let refusal = agent.perform("1", "pg.restart", &restart).await.fault.expect("a refusal");
+    assert!(refusal.message.contains("the directory of its Unix socket is missing"), "{refusal}");
+    agent.next_run();
+    let followed = agent.perform("1", "pg.follow", &follow_params(b, &pair.a, "follow")).await;
+    assert_eq!(b.postmaster(), postmaster, "{followed:?}");
+    assert_replicates(b, &pair.a).await;
+
+    create_directory();
+    agent.prepare("pg.restart", &restart).await;
+    assert!(directory.join(format!(".s.PGSQL.{}", b.port)).exists());
+    assert_replicates(b, &pair.a).await;
+}
+
 mod long {
     use super::*;
 

@@ -59,6 +59,11 @@ pub trait Database: Debug + Send + Sync {
         None
     }
 
+    /// Returns why a primary serves only in part, if this failure of the status query shows that.
+    fn partial_outage_in(&self, _failure: &Fault) -> Option<String> {
+        None
+    }
+
     /// Adds what a failover would lose to `estimate`. Returns `false` if the results are of another database.
     fn estimate_loss(&self, _samples: &FailoverSamples<'_>, _estimate: &mut DataLossEstimate) -> bool {
         false

@@ -457,7 +457,12 @@ impl LocalPgServer {
     /// The Unix socket login for the server's OS user, or `None` if it has no socket.
     pub fn socket_login(&self, snapshot: &LocalPgServerStatus) -> Option<PgSocketLogin> {
         let socket = snapshot.lock.socket.as_ref()?.join(format!(".s.PGSQL.{}", snapshot.lock.port?));
-        Some(PgSocketLogin { socket, user: self.owner.clone(), uid: self.uid })
+        Some(PgSocketLogin {
+            socket,
+            user: self.owner.clone(),
+            uid: self.uid,
+            postmaster: snapshot.postmaster().cloned(),
+        })
     }
 
     /// Sends a signal to the postmaster.

@@ -21,13 +21,16 @@ pub(super) fn detect(state: &ReplicatedState, name: &GroupName, now: Moment) -> 
     let group = state.groups.get(name)?;
     let host = group.primary_database_host()?;
     let crashes = RecentCrashes::find(&group.samples, host, group.primary_since, now)?;
-    // A failed attempt counts too, because it interrupts the service, unless it was cancelled before its first step.
-    let has_begun = |run: &&Run| run.planned_tasks().any(|(_, task)| task.attempt > 0);
-    let last_failover =
-        state.runs_of(name).filter(|run| run.cause.is_some()).filter(has_begun).filter_map(|run| run.ended).max();
 
-    needs_failover(crashes, last_failover, now)
+    needs_failover(crashes, find_last_failover(state, name), now)
         .then(|| format!("the server on {host} has crashed {} times", crashes.count))
+}
+
+/// Returns when the last automatic failover ended. A failed attempt counts too, because it interrupts the service,
+/// unless it was cancelled before its first step.
+fn find_last_failover(state: &ReplicatedState, name: &GroupName) -> Option<Moment> {
+    let has_begun = |run: &&Run| run.planned_tasks().any(|(_, task)| task.attempt > 0);
+    state.runs_of(name).filter(|run| run.cause.is_some()).filter(has_begun).filter_map(|run| run.ended).max()
 }
 
 fn needs_failover(crashes: RecentCrashes, last_failover: Option<Moment>, now: Moment) -> bool {
@@ -38,7 +41,52 @@ fn needs_failover(crashes: RecentCrashes, last_failover: Option<Moment>, now: Mo
 
 #[cfg(test)]
 mod tests {
+    use baton_engine::{
+        apply::{LogPosition, apply},
+        command::{LogCommand, Proposal, ProposalResult},
+        level::FeatureLevel,
+    };
+    use baton_model::{
+        author::{ChangeActor, ChangeAuthor},
+        ids::RunId,
+        outcome::TaskOutcome,
+    };
+
     use super::*;
+    use crate::{
+        state::definitions::tests::UNFENCED,
+        views::tests::{RunFixture, planned},
+    };
+
+    fn apply_as_coordinator(state: &mut ReplicatedState, command: LogCommand) {
+        let who = ChangeActor::Coordinator("c1".to_owned());
+        let author = ChangeAuthor { who, when: Moment(1000), why: String::new() };
+        let position = LogPosition { index: state.index + 1, term: 1 };
+        let result = apply(state, position, &Proposal { author, request: None, command });
+        assert!(!matches!(result, ProposalResult::Refused { .. }), "{result:?}");
+    }
+
+    #[test]
+    fn failover_cancelled_before_its_first_step_does_not_count() {
+        let steps = "steps:\n  - { on: new.database, service.start: { name: db } }\n  - role.transfer: {}\n";
+        let (group, plan) = planned(UNFENCED, steps);
+        let run = RunId { group: plan.group.clone(), number: 1 };
+        let mut state = ReplicatedState { index: 9, level: FeatureLevel::SUPPORTED, ..ReplicatedState::default() };
+        state.groups.insert(run.group.clone(), group);
+        let cause = Some("db has failed".to_owned());
+        let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause };
+        apply_as_coordinator(&mut state, start);
+
+        let mut cancelled = state.clone();
+        apply_as_coordinator(&mut cancelled, LogCommand::CallOffRun { run: run.clone(), why: "it runs".to_owned() });
+        assert!(cancelled.runs[&run].ended.is_some());
+        assert_eq!(find_last_failover(&cancelled, &run.group), None);
+
+        apply_as_coordinator(&mut state, LogCommand::ConfirmCause { run: run.clone(), evidence: "dead".to_owned() });
+        let mut performed = RunFixture { state, run };
+        performed.finish_task("1", "db2", TaskOutcome::Changed);
+        assert_eq!(find_last_failover(&performed.state, &performed.run.group), Some(Moment(1000)));
+    }
 
     #[test]
     fn crash_loop_causes_one_failover_while_it_lasts() {

@@ -89,6 +89,16 @@ impl Database for PostgreSql {
         is_obstacle.then(|| failure.message.trim_end_matches('.').to_owned())
     }
 
+    fn partial_outage_in(&self, failure: &Fault) -> Option<String> {
+        (failure.code == btn::PG_SOCKET_MISSING).then(|| {
+            format!(
+                "{}. Do that by hand: the agent cannot connect either, so until then Baton can neither repair this \
+                 group nor release blocked commits",
+                failure.message.trim_end_matches('.')
+            )
+        })
+    }
+
     fn estimate_loss(&self, samples: &FailoverSamples<'_>, estimate: &mut DataLossEstimate) -> bool {
         loss::estimate(samples).map(|line| estimate.databases.push(line)).is_some()
     }
@@ -141,9 +151,10 @@ fn status(host: &HostName, server: &PgServerState, primary: Option<&PgServerStat
             };
             let reason = match &server.cannot_commit {
                 Some(obstacle) => format!("PostgreSQL is not running on {host}, and {obstacle}"),
-                None if server.is_closed => {
-                    format!("PostgreSQL on {host} accepts no connections until it has replayed more WAL")
-                }
+                None if server.is_closed => match &server.unusable_data {
+                    Some(problem) => format!("on {host}, {problem}"),
+                    None => format!("PostgreSQL on {host} accepts no connections until it has replayed more WAL"),
+                },
                 None => format!("PostgreSQL is not running on {host}. {advice}"),
             };
             ReplicationStatus { role: ReplicationRole::Down, reason, ..ReplicationStatus::default() }

@@ -369,7 +369,11 @@ impl<'a> ReplicationAssessor<'a> {
         let mut report = match sampled {
             Ok(sampled) => self.read(host, sampled, None).unwrap_or_default(),
             Err((_, reason)) => ServerReport {
-                status: ReplicationStatus { reason, ..ReplicationStatus::default() },
+                status: ReplicationStatus {
+                    reason,
+                    unusable_data: host.failure.and_then(|failure| self.sample.database.partial_outage_in(failure)),
+                    ..ReplicationStatus::default()
+                },
                 cannot_commit: host.failure.and_then(|failure| self.sample.database.commit_obstacle_in(failure)),
                 ..ServerReport::default()
             },

@@ -271,7 +271,7 @@ impl PgFollowContext<'_> {
     }
 
     async fn needs_restart_for_socket(&self, status: &LocalPgServerStatus) -> bool {
-        status.is_running_standby() && MissingSocket::needs_restart(self.server, status, self.context).await
+        MissingSocket::find_repairable(self.server, status, self.context).await.is_some()
     }
 
     /// Whether the standby streams through a slot of the site's own, which the upstream still has. Left unused, that slot

@@ -17,11 +17,10 @@ use super::{
     listeners::{find_unbound_addresses, is_loopback_only, read_bound_addresses},
     replica::quorum::read_setting,
     server::{
-        ConnectedServer, POLL_INTERVAL_MAX, find_and_inspect, libraries, log,
+        ConnectedServer, POLL_INTERVAL_MAX, find_and_inspect, log,
         missing_socket::MissingSocket,
-        program::read_configured_value,
         recovery_limits::{describe_low_limit, find_low_limits},
-        settings::{read_settings, read_start_error},
+        settings::{find_start_obstacle, read_settings},
         state::{read_standby_state, read_wal_senders},
     },
     start::{is_running_as, or_closed, start, start_primary},
@@ -86,7 +85,7 @@ impl ConnectedServer<'_> {
         if role == PgRole::Standby {
             self.wait_for_upstream(RECONNECT_TIMEOUT.min(context.time_left() / 2)).await?;
         }
-        if let Some(error) = self.find_start_obstacle().await? {
+        if let Some(error) = find_start_obstacle(server, &self.status, session, context).await? {
             let message = format!("{} would not start with its configuration: {error}", server.name);
             return Err(Fault::new(btn::PG_START_FAILED, message, "Correct the file. The server was not stopped."));
         }
@@ -103,21 +102,9 @@ impl ConnectedServer<'_> {
         let bound = read_bound_addresses(server, &self.status, context).await;
         let unbound = find_unbound_addresses(&bound, session).await?;
         pending.extend(unbound.iter().map(|address| format!("its address {address}")));
-        let lacks_socket = MissingSocket::needs_restart(server, &self.status, context).await;
+        let lacks_socket = MissingSocket::find(server, &self.status, context).await.is_some();
         pending.extend(lacks_socket.then(|| "its Unix socket".to_owned()));
         Ok(pending)
-    }
-
-    async fn find_start_obstacle(&self) -> Result<Option<String>, Fault> {
-        let Self { server, session, context, .. } = self;
-        let preloaded = match read_configured_value(server, "shared_preload_libraries", context).await {
-            Ok(value) => libraries::parse_list(&value).collect(),
-            Err(error) => return Ok(Some(error.message)),
-        };
-        Ok(match libraries::find_unusable(preloaded, server, session, context).await?.first() {
-            Some(library) => Some(format!("shared_preload_libraries lists {library}")),
-            None => read_start_error(server, &self.status, session, context).await?,
-        })
     }
 }
 
@@ -135,7 +122,7 @@ async fn needs_restart_to_listen(
 
     let standby = ConnectedServer::connect(server.clone(), status.clone(), context).await?;
     let unbound = find_unbound_addresses(&bound, &standby.session).await?;
-    Ok(!unbound.is_empty() && standby.find_start_obstacle().await?.is_none())
+    Ok(!unbound.is_empty() && find_start_obstacle(server, status, &standby.session, context).await?.is_none())
 }
 
 /// Restarts a standby before its promotion if it has bound only loopback addresses by accident. Returns its status.

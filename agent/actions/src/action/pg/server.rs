@@ -73,7 +73,8 @@ pub async fn find_and_inspect(
     Ok((server, status))
 }
 
-/// Opens a superuser session over the server's Unix socket. If that socket is missing, borrows the reserved session.
+/// Opens a superuser session over the server's Unix socket. If that socket is missing and the login fails, borrows the
+/// reserved session.
 ///
 /// A login that fails for another reason may show a hung or damaged server, which an old session would hide.
 pub async fn open_session(
@@ -86,8 +87,7 @@ pub async fn open_session(
         opened => return opened,
     };
     let Some(missing) = MissingSocket::find(server, status, context).await else { return Err(fault) };
-    reserved_session::borrow(server, context)
-        .ok_or_else(|| Fault::new(btn::PG_LOCAL_CONNECTION, missing.to_string(), ""))
+    reserved_session::borrow(server, context).ok_or_else(|| Fault::new(btn::PG_SOCKET_MISSING, missing.to_string(), ""))
 }
 
 /// Like [`open_session`], but succeeds only if the postmaster responds.

@@ -99,16 +99,16 @@ async fn query_state(
     };
     let is_sample = context.task().is_none();
     // A repair restarts such a standby only if it responds.
-    let needs_socket =
-        is_sample && snapshot.is_running_standby() && MissingSocket::needs_restart(server, snapshot, context).await;
+    let missing_socket = if is_sample { MissingSocket::find_repairable(server, snapshot, context).await } else { None };
     // Such a standby opens only after a rejoin or a promotion, which must not wait for a session.
     let is_waiting = snapshot.is_closed_standby()
         && snapshot.child("walreceiver").is_none()
         && snapshot.child("startup").is_some_and(|startup| startup.is_sleeping());
-    let is_stuck = is_waiting || needs_socket;
+    let is_stuck = is_waiting || missing_socket.is_some();
     if is_stuck {
         state.role = PgServerRole::StoppedStandby;
         state.is_closed = true;
+        state.unusable_data = missing_socket.map(|socket| socket.to_string());
     }
     if is_stuck || snapshot.mode() == PgServerMode::Down {
         // PostgreSQL exits when a new WAL segment does not fit, and leaves that much space free.

@@ -14,8 +14,14 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::{CancelToken, Config, NoTls};
 
+use self::deleted_file::DeletedSocketFile;
 use super::{DeadlineAndCancellation, PgError, PgSession, SERVER_GRACE, reason, spawn_connection};
-use crate::host::blocking::{self, BlockingCallHandle};
+use crate::host::{
+    blocking::{self, BlockingCallHandle},
+    processes::ProcessInfo,
+};
+
+mod deleted_file;
 
 /// Timeout for connecting to the Unix socket. It is short, because a local server either responds immediately or is
 /// hung.
@@ -30,6 +36,8 @@ pub struct PgSocketLogin {
     /// The user name, which is the same in the OS and in PostgreSQL.
     pub user: String,
     pub uid: u32,
+    /// The process that listens on the socket.
+    pub postmaster: Option<ProcessInfo>,
 }
 
 impl PgSession {
@@ -60,10 +68,14 @@ impl PgSession {
             state: None,
         };
         let deadline = limits.deadline.min(Instant::now() + SOCKET_CONNECT_TIMEOUT);
-        let (socket, uid) = (login.socket.clone(), login.uid);
+        let PgSocketLogin { socket, uid, postmaster, .. } = login.clone();
         let entered = blocking::run_on_new_thread(SOCKET_CONNECT_TIMEOUT, move |call: &BlockingCallHandle| {
             call.enter(&socket)?;
-            connect_as(uid, &socket)
+            // This needs the agent's privileges, which `connect_as` gives up.
+            let deleted = postmaster
+                .filter(|_| matches!(socket.try_exists(), Ok(false)))
+                .and_then(|postmaster| DeletedSocketFile::open(&postmaster, &socket));
+            connect_as(uid, &deleted.as_ref().map_or(socket, DeletedSocketFile::path))
         });
         let stream = entered.await.map_err(|blocking_error| failed(blocking_error.to_string()))?;
         let stream = stream.and_then(|stream| {

@@ -4,12 +4,16 @@
 //! signal, and exit is polled. An error never counts as an exit, and a process of uncertain identity is never
 //! signalled.
 
-use std::{io, os::fd::OwnedFd, time::Duration};
+use std::{
+    io,
+    os::fd::{OwnedFd, RawFd},
+    time::Duration,
+};
 
 pub use rustix::process::Signal;
 use rustix::{
     io::Errno,
-    process::{Pid, PidfdFlags, kill_process, pidfd_open, pidfd_send_signal},
+    process::{Pid, PidfdFlags, PidfdGetfdFlags, kill_process, pidfd_getfd, pidfd_open, pidfd_send_signal},
 };
 use tokio::io::unix::AsyncFd;
 
@@ -95,6 +99,14 @@ impl ProcessHandle {
         // A pidfd always refers to the same process, so it can be signalled even if its /proc entry cannot be read.
         let has_pidfd = matches!(self.handle, RawProcessHandle::Pidfd(_));
         Ok(self.handle.signal(signal, || self.info.try_is_alive().unwrap_or(has_pidfd))?)
+    }
+
+    /// Duplicates one of the process's file descriptors. Needs Linux 5.6, and the right to trace the process.
+    pub fn duplicate_descriptor(&self, number: RawFd) -> io::Result<OwnedFd> {
+        match &self.handle {
+            RawProcessHandle::Pidfd(descriptor) => Ok(pidfd_getfd(descriptor, number, PidfdGetfdFlags::empty())?),
+            RawProcessHandle::Pid(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
     }
 
     pub fn exit_waiter(&self) -> ProcessExitWaiter {

@@ -443,6 +443,27 @@ mod long {
     }
 
     #[test]
+    fn standby_that_would_not_start_is_not_stopped_for_a_copy() {
+        with_group(&options(15, NO_REPAIR), |group| {
+            group.sql(0, "SELECT pg_create_physical_replication_slot('barman', true)")?;
+            group.sql(0, "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")?;
+            let postmasters = || group.servers.iter().map(PostgresServer::postmaster).collect::<Vec<_>>();
+            let before = postmasters();
+
+            group.configure_all("shared_preload_libraries = 'misspelt'")?;
+            let failure = group.run("slots", &[]).err().context("the slots were copied")?;
+            ensure!(postmasters() == before, "a standby was stopped: {failure}");
+            ensure!(failure.to_string().contains("would not start again"), "{failure}");
+
+            group.configure_all("shared_preload_libraries = ''")?;
+            let halted = group.status()?["open_run"]["id"].as_str().context("the run has not halted")?.to_owned();
+            group.command(&["abort", &halted])?;
+            group.run("slots", &[])?;
+            wait_for_copies(group).map(drop)
+        });
+    }
+
+    #[test]
     fn switchover_is_refused_until_target_has_the_slots() {
         with_group(&options(15, NO_REPAIR), |group| {
             group.sql(0, "SELECT pg_create_physical_replication_slot('barman', true)")?;

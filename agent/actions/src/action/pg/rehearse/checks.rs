@@ -44,7 +44,7 @@ const LIST_INDEXES: &str = "SELECT c.oid, c.oid::regclass::text FROM pg_class c 
 impl Rehearsal<'_> {
     pub(super) async fn connect(&self, database: &str) -> Result<PgSession, Fault> {
         let socket = self.workspace.temporary().join(format!(".s.PGSQL.{}", self.source.setting("port")));
-        let login = PgSocketLogin { socket, ..self.source.login.clone() };
+        let login = PgSocketLogin { socket, postmaster: None, ..self.source.login.clone() };
         let session = PgSession::open_local_database(&login, database, self.context.limits()).await?;
         session.batch("SET statement_timeout = 0").await?;
         Ok(session)

@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use super::{open_session, settings::find_start_obstacle, state::read_standby_state};
 use crate::{
     action::ActionContext,
     host::{
@@ -34,9 +35,22 @@ impl MissingSocket {
         blocking::run_blocking_io(context.lookup_timeout(), check).await.ok()?
     }
 
-    /// Whether the socket is missing, and a restart would create it again.
-    pub async fn needs_restart(server: &LocalPgServer, status: &LocalPgServerStatus, context: &ActionContext) -> bool {
-        Self::find(server, status, context).await.is_some_and(|socket| socket.has_directory)
+    /// Returns the missing socket of a standby that a repair should restart. A standby that the agent can still inspect
+    /// keeps running if its replay is paused, or if it would not start again.
+    pub async fn find_repairable(
+        server: &LocalPgServer,
+        status: &LocalPgServerStatus,
+        context: &ActionContext,
+    ) -> Option<Self> {
+        if !status.is_running_standby() {
+            return None;
+        }
+        let missing = Self::find(server, status, context).await.filter(|socket| socket.has_directory)?;
+        let Ok(session) = Box::pin(open_session(server, status, context)).await else { return Some(missing) };
+
+        let is_paused = read_standby_state(&session).await.ok()?.is_paused;
+        let obstacle = Box::pin(find_start_obstacle(server, status, &session, context)).await.ok()?;
+        (!is_paused && obstacle.is_none()).then_some(missing)
     }
 
     /// `server_root` is the file system as the postmaster sees it, and exists only while that runs. A restart does not

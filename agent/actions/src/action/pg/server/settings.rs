@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use baton_model::outcome::Fault;
 
-use super::{missing_socket::MissingSocket, recovery_limits::RECOVERY_LIMITS, tls_files::describe_unusable_tls_file};
+use super::{
+    libraries, missing_socket::MissingSocket, program::read_configured_value, recovery_limits::RECOVERY_LIMITS,
+    tls_files::describe_unusable_tls_file,
+};
 use crate::{
     action::ActionContext,
     host::{
@@ -106,6 +109,23 @@ pub async fn describe_agent_lockout(session: &PgSession) -> Result<Option<String
     Ok((!is_admitted).then(|| {
         format!("the next reload of pg_hba.conf locks the agent out. Make \"local all {user} peer\" its first rule")
     }))
+}
+
+/// Like [`read_start_error`], but also runs the server's program and checks its libraries. Call it before a restart.
+pub async fn find_start_obstacle(
+    server: &LocalPgServer,
+    status: &LocalPgServerStatus,
+    session: &PgSession,
+    context: &ActionContext,
+) -> Result<Option<String>, Fault> {
+    let preloaded = match read_configured_value(server, "shared_preload_libraries", context).await {
+        Ok(value) => libraries::parse_list(&value).collect(),
+        Err(error) => return Ok(Some(error.message)),
+    };
+    Ok(match libraries::find_unusable(preloaded, server, session, context).await?.first() {
+        Some(library) => Some(format!("shared_preload_libraries lists {library}")),
+        None => read_start_error(server, status, session, context).await?,
+    })
 }
 
 pub async fn read_start_error(

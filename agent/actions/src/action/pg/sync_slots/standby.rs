@@ -18,7 +18,9 @@ use crate::{
     action::{
         ActionFailure, PollBackoff,
         pg::{
-            server::{POLL_INTERVAL_MAX, conninfo::standby_name, state::read_standby_state},
+            server::{
+                POLL_INTERVAL_MAX, conninfo::standby_name, settings::find_start_obstacle, state::read_standby_state,
+            },
             start::start,
             stop::stop_standby,
         },
@@ -308,6 +310,11 @@ async fn install<'a>(
     if server.inspect(context.lookup_timeout()).await?.mode() != PgServerMode::ReadOnly {
         return Err(local.wrong_role("a standby").into());
     }
+    if let Some(obstacle) = find_start_obstacle(server, &local.status, &local.session, context).await? {
+        let message = format!("cannot copy slots to {}: it would not start again: {obstacle}", server.name);
+        return Err(Fault::new(btn::PG_STANDBY_UNFIT, message, "Correct that. The server was not stopped.").into());
+    }
+
     context.progress(format!("restarting {} to load replication slots", server.name), None);
     let oldest = slots.iter().filter_map(|(_, files)| files.restart_lsn()).min().unwrap_or_default();
     stop_keeping_wal(&local, oldest).await?;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use tokio_postgres::CancelToken;
 
 use super::{DeadlineAndCancellation, PgError, PgSession};
+use crate::host::processes::ProcessInfo;
 
 /// A server's Unix socket and the user to connect as.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,6 +14,8 @@ pub struct PgSocketLogin {
     /// The user name, which is the same in the OS and in PostgreSQL.
     pub user: String,
     pub uid: u32,
+    /// The process that listens on the socket.
+    pub postmaster: Option<ProcessInfo>,
 }
 
 impl PgSession {

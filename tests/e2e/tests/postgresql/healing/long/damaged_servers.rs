@@ -8,6 +8,7 @@ use baton_test_kit::poll::poll_until;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio_postgres::Client;
 
+use super::crash_loops::crash;
 use crate::healing::fixture::{HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
 
 /// Opens a session whose backend handles no signal, as during a call that cannot be interrupted.
@@ -107,8 +108,73 @@ fn rejoin_detached_standby(group: &HealingGroup) -> Result<()> {
 }
 
 #[test]
-fn commits_are_released_although_the_primarys_socket_is_missing() {
+fn commits_are_released_without_the_socket_after_an_agent_restart() {
     with_group(&HealingOptions::pair(), |group| {
+        delete_socket(group, 0)?;
+        group.stop_agent(0);
+        group.start_agent(0)?;
+        group.power_off(1)?;
+        ensure!(group.wait_for_writer()? == 0);
+        poll_until(RECOVERY_TIMEOUT, "the end of the repair", || {
+            ensure!(group.status()?["open_run"].is_null());
+            Ok(())
+        })?;
+
+        // A crash ends the agent's sessions too. The standby must be rejoined all the same.
+        crash(group, 0)?;
+        group.wait_for_output("status", "the server on pg1 has crashed and recovered once")?;
+        group.end_faults()?;
+        ensure!(group.wait_until_healthy()? == 0 && !socket(group, 0).exists());
+
+        group.run("restart", &[])?;
+        ensure!(group.wait_until_healthy()? == 0 && socket(group, 0).exists());
+        Ok(())
+    });
+}
+
+#[test]
+fn unreachable_socket_raises_a_critical_alert_whose_remedy_works() {
+    with_group(&HealingOptions::pair(), |group| {
+        for loses_standby in [true, false] {
+            delete_socket(group, 0)?;
+            group.restart_agent_without_net_admin(0)?;
+            poll_until(RECOVERY_TIMEOUT, "a critical alert", || {
+                let status = group.status()?;
+                let alerts = status["matters"].as_array().into_iter().flatten();
+                let mut critical = alerts.filter(|alert| alert["grade"] == "critical");
+                ensure!(critical.any(|alert| alert["says"].to_string().contains("Do that by hand")), "{status}");
+                Ok(())
+            })?;
+            if loses_standby {
+                group.servers[1].power_off()?;
+            }
+
+            group.servers[0].run_init_script("stop")?;
+            // A failover or a repair may start the server first.
+            if let Err(error) = group.servers[0].run_init_script("start") {
+                eprintln!("{error:#}");
+            }
+            group.wait_for_writer()?;
+            group.wait_until_healthy()?;
+            ensure!(socket(group, 0).exists());
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn commits_are_released_although_the_primarys_socket_is_missing() {
+    const OLD_SESSIONS: &str = "SELECT count(*) FROM pg_stat_activity
+        WHERE application_name = 'baton' AND backend_start < now() - interval '2s'";
+
+    with_group(&HealingOptions::pair(), |group| {
+        // This agent cannot reach a deleted socket, and has only its reserved session.
+        group.restart_agent_without_net_admin(0)?;
+        poll_until(RECOVERY_TIMEOUT, "the reserved session", || {
+            ensure!(group.query(0, OLD_SESSIONS)? != "0");
+            Ok(())
+        })?;
+
         delete_socket(group, 0)?;
         group.power_off(1)?;
         ensure!(group.wait_for_writer()? == 0);
@@ -140,6 +206,31 @@ fn standby_is_repaired_after_all_sockets_were_deleted() {
         // The agent's open session must not hide a postmaster that hangs.
         group.servers[0].freeze_postmaster()?;
         poll_until(RECOVERY_TIMEOUT, "a commit on pg2", || group.sql(1, "CREATE TABLE IF NOT EXISTS served ()"))
+    });
+}
+
+#[test]
+fn paused_standby_is_not_restarted_for_its_socket() {
+    with_group(&HealingOptions::default(), |group| {
+        let postmaster = group.servers[2].postmaster();
+        group.sql(2, "SELECT pg_wal_replay_pause()")?;
+        delete_socket(group, 2)?;
+
+        // The other standby's repair shows that the paused one has had time for its own.
+        delete_socket(group, 1)?;
+        let wait_for_socket = |host| {
+            poll_until(RECOVERY_TIMEOUT, "a new socket", || {
+                ensure!(socket(group, host).exists());
+                Ok(())
+            })
+        };
+        wait_for_socket(1)?;
+        group.wait_for_replication(2, "reason", "WAL replay is paused")?;
+        ensure!(group.servers[2].postmaster() == postmaster, "the paused standby was restarted");
+
+        group.sql(2, "SELECT pg_wal_replay_resume()")?;
+        wait_for_socket(2)?;
+        group.wait_until_healthy().map(drop)
     });
 }
 
