@@ -44,6 +44,9 @@ const MAX_QUEUED_FILE_PARTS: usize = 256;
 /// is twice an agent's maximum reconnect delay.
 const WARM_UP_PERIOD: Duration = Duration::from_secs(10);
 
+/// An agent that has not tried to connect for this long no longer counts as a clone.
+pub const CLONE_FORGOTTEN_AFTER: Duration = WARM_UP_PERIOD;
+
 /// A healthy agent reconnects within this time after its connection breaks.
 const RECONNECT_GRACE: Duration = Duration::from_secs(1);
 
@@ -284,6 +287,14 @@ impl AgentSessionRegistry {
             self.notify_changed();
         }
         is_revealed
+    }
+
+    /// Whether the agent at `source` must stay refused even while the host has no session.
+    pub fn is_known_clone(&self, host: &HostName, source: IpAddr) -> bool {
+        let is_clone = |history: &AgentBootHistory| {
+            history.refused_clones(CLONE_FORGOTTEN_AFTER, Instant::now()).contains_key(&source)
+        };
+        self.lock().incarnations.get(host).is_some_and(is_clone)
     }
 
     pub fn record_agent_info(&self, host: &HostName, id: SessionId, info: AgentInfo) {
@@ -531,7 +542,7 @@ impl AgentSessionRegistry {
         let history = state.incarnations.get(host)?;
         let is_refused = !history.has_duplicate(WARM_UP_PERIOD, Instant::now());
         let (since, sources) = if is_refused {
-            // A clone gets the session when the real agent's has closed.
+            // A refused agent may have got the session since, because the host has moved.
             let current = state.sessions.get(host).and_then(|session| session.source);
             let mut clones = history.refused_clones(WARM_UP_PERIOD, Instant::now());
             clones.retain(|source, _| Some(*source) != current);

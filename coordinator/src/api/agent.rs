@@ -20,7 +20,7 @@ use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::{
-    agents::sessions::{AgentInfo, AgentSessionRegistry, SessionId},
+    agents::sessions::{AgentInfo, AgentSessionRegistry, CLONE_FORGOTTEN_AFTER, SessionId},
     api::{report_rate_limit::AgentReportConcurrencyLimiter, report_size},
     leases::renewal::LeaseRenewalManager,
     peers::reachability::{certificate_expiry, parse_identity_error},
@@ -176,28 +176,37 @@ impl AgentSessions for AgentApi {
 
 /// Refuses a second agent process if the host's session comes from the host's address, and this one does not. It would
 /// otherwise keep replacing the real agent's session, which costs a primary its lease.
+///
+/// A known clone stays refused after that session has closed, because it would hide the loss of the host.
 async fn refuse_clone(
     context: &AgentApiContext,
     host: &HostName,
     hello: &v1::Hello,
     source: IpAddr,
 ) -> Result<(), Fault> {
-    let other_source = || context.sessions.source_of_other_agent(host, hello);
-    let Some(other) = other_source().filter(|other| *other != source) else { return Ok(()) };
+    let other_source = || context.sessions.source_of_other_agent(host, hello).filter(|other| *other != source);
+    let is_known_clone = context.sessions.is_known_clone(host, source);
+    if !is_known_clone && other_source().is_none() {
+        return Ok(());
+    }
     let addresses = resolve_host_addresses(context, host).await;
-    // The session may have closed during the lookup.
-    if !addresses.contains(&other) || addresses.contains(&source) || other_source() != Some(other) {
+    if addresses.contains(&source) {
         return Ok(());
     }
 
+    // The session may have closed during the lookup.
+    let reason = match other_source().filter(|other| addresses.contains(other)) {
+        Some(other) => format!("another agent is connected as {host} from the host's address, {other}"),
+        None if is_known_clone => format!("it was running while {host} was connected from the host's address"),
+        None => return Ok(()),
+    };
     let error = Fault::new(
         btn::DUPLICATE_AGENT,
-        format!(
-            "refused the agent at {source}: another agent is connected as {host} from the host's address, {other}."
-        ),
+        format!("refused the agent at {source}: {reason}."),
         format!(
             "If {source} is a clone, stop its agent, and give it its own name and certificate. If the host has moved, \
-             stop the agent at {other}."
+             stop both agents, and start the one at {source} after {} seconds.",
+            CLONE_FORGOTTEN_AFTER.as_secs()
         ),
     );
     // The clone retries every few seconds, so log it only once.

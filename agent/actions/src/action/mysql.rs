@@ -12,6 +12,7 @@ mod client;
 mod endpoints;
 mod events;
 mod follow;
+mod own_address;
 mod probe;
 mod promote;
 mod rejoin;

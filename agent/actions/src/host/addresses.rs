@@ -13,7 +13,7 @@ const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Whether a name or address points to this host, or `None` if it cannot be resolved.
 pub async fn resolves_to_this_host(host: &str, port: u16) -> Option<bool> {
     let mut found = timeout(DNS_TIMEOUT, lookup_host((host, port))).await.ok()?.ok()?;
-    Some(found.any(|address| is_own(address.ip(), source_address(address))))
+    Some(found.any(|address| is_own(address.ip(), source_address(address)) || is_assigned_ipv4(address)))
 }
 
 /// The local address from which this host would reach another host, or `None` if there is no route or no such name.
@@ -38,9 +38,21 @@ fn is_own(address: IpAddr, source: Option<IpAddr>) -> bool {
     address.is_loopback() || address.is_unspecified() || source == Some(address)
 }
 
+/// Recognises a second IPv4 address in a subnet, which Linux reaches from the first. The bind alone would prove nothing
+/// with `ip_nonlocal_bind`. Nothing is sent.
+fn is_assigned_ipv4(address: SocketAddr) -> bool {
+    address.is_ipv4() && UdpSocket::bind((address.ip(), 0)).and_then(|socket| socket.connect(address)).is_ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn second_address_of_a_subnet_is_assigned() {
+        assert!(is_assigned_ipv4(SocketAddr::from(([127, 0, 0, 2], 3306))));
+        assert!(!is_assigned_ipv4(SocketAddr::from(([192, 0, 2, 77], 3306))));
+    }
 
     #[test]
     fn only_loopback_and_own_addresses_count_as_local() {

@@ -166,6 +166,19 @@ mod tests {
     }
 
     #[test]
+    fn clone_stays_known_until_it_pauses() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let clone = IpAddr::from([10, 0, 0, 9]);
+        let mut incarnations = AgentBootHistory { last_heartbeat: Some(at(2)), ..AgentBootHistory::default() };
+        for second in [1, 3, 8, 13, 18] {
+            incarnations.refuse(clone, SETTLED, at(second));
+        }
+        assert!(incarnations.refused_clones(SETTLED, at(20)).contains_key(&clone), "long after the last heartbeat");
+        assert!(incarnations.refused_clones(SETTLED, at(28)).is_empty(), "after a pause");
+    }
+
+    #[test]
     fn delayed_connections_of_restarted_agent_are_not_duplicates() {
         let now = Instant::now();
         let mut incarnations = AgentBootHistory::default();

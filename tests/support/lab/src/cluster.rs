@@ -324,6 +324,25 @@ impl TestBatonCluster {
         self.start_agent(registry, host)
     }
 
+    /// Starts a copy of a host's agent, with its certificate and state, on the machine named `clone`.
+    pub fn clone_agent(&mut self, registry: &TestProcessRegistry, host: &str, clone: &str) -> Result<()> {
+        let (original, directory) = (self.directory.join(host), self.directory.join(clone));
+        self.signal_agent(host, rustix::process::Signal::STOP);
+        let copied = Command::new("cp").arg("-a").arg(&original).arg(&directory).status();
+        self.signal_agent(host, rustix::process::Signal::CONT);
+        anyhow::ensure!(copied?.success(), "cannot copy {}", original.display());
+
+        let (config, log) = (directory.join("agent.toml"), directory.join("log"));
+        let (from, to) = (original.display().to_string(), directory.display().to_string());
+        fs::write(&config, fs::read_to_string(&config)?.replace(&from, &to))?;
+        fs::write(&log, "")?;
+
+        let (program, machine) = (self.binaries.agent.clone(), Some(clone.to_owned()));
+        let node = BatonClusterProcess { name: clone.to_owned(), program, config, log, machine, daemon: None };
+        self.agents.insert(clone.to_owned(), node);
+        self.start_agent(registry, clone)
+    }
+
     pub fn start_agent(&mut self, registry: &TestProcessRegistry, host: &str) -> Result<()> {
         let node = self.agents.get_mut(host).with_context(|| format!("unknown agent {host}"))?;
         let mut command = self.network.command(&node.name, &node.program);

@@ -5,10 +5,13 @@ use baton_model::{
     database::mysql::{MySqlState, ScheduledEventsState},
 };
 
-use super::{client::Client, state::describe};
+use super::{client::Client, own_address, state::describe};
 use crate::{action::ActionContext, probe::ProbeResult};
 
 pub async fn probe(params: &MySqlProbe, context: &ActionContext) -> ProbeResult {
+    // Without a lease, nothing else checks a primary's address.
+    own_address::record(&params.server, context);
+
     let client = Client::new(&params.server, context);
     let state = match client.read_state().await {
         Ok(state) => state,

@@ -15,7 +15,7 @@ use tokio::{net::lookup_host, time::timeout};
 
 use super::{
     client::{Client, DEFAULT_PORT, Row, ServerError},
-    not_previewed, self_verifying,
+    not_previewed, own_address, self_verifying,
     state::is_writable,
 };
 use crate::{
@@ -115,8 +115,13 @@ impl HostAction for MySqlStopParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let name = self.server.flavor.name();
         let client = Client::new(&self.server, context);
+        own_address::record(&self.server, context);
+
         Ok(match client.accepts_writes().await {
-            Ok(true) => DryRunObservation::Differs { change: format!("make {name} read-only, and end its sessions") },
+            Ok(true) => {
+                own_address::check(&self.server, context).await?;
+                DryRunObservation::Differs { change: format!("make {name} read-only, and end its sessions") }
+            }
             Ok(false) => DryRunObservation::InPlace { note: format!("{name} is read-only or down") },
             Err(fault) if self.mode != MySqlStopMode::Wait && client.may_kill() => {
                 DryRunObservation::CannotTell { why: fault.message }
@@ -126,6 +131,8 @@ impl HostAction for MySqlStopParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        own_address::check(&self.server, context).await?;
+
         let name = self.server.flavor.name();
         let client = Client::new(&self.server, context);
         let fenced = match self.mode {

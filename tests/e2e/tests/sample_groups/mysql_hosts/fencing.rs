@@ -2,16 +2,18 @@
 
 mod long {
     use std::{
+        fs,
         io::{BufRead as _, BufReader},
         process::Stdio,
     };
 
     use anyhow::{Context as _, Result, ensure};
-    use baton_lab::mariadb::Flavor;
+    use baton_lab::{mariadb::Flavor, namespaces::network};
+    use baton_test_kit::poll::poll_until;
     use rustix::process::Signal;
 
     use super::super::{
-        fixture::{AUTOMATIC, HostOptions, PAIR, with_hosts},
+        fixture::{AUTOMATIC, HostOptions, NODES, PAIR, TIMEOUT, with_hosts},
         flavor_tests,
     };
 
@@ -77,6 +79,32 @@ mod long {
             ensure!(hosts.servers[1].signal(Signal::STOP));
             let halted = hosts.run("failover", 3)?;
             ensure!(halted.contains("BTN-0863") && hosts.servers[1].signal(Signal::CONT), "{halted}");
+            Ok(())
+        })
+    }
+
+    #[test]
+    fn clone_of_primary_neither_fences_it_nor_hides_its_loss() -> Result<()> {
+        with_hosts(Flavor::MariaDb, HostOptions { overrides: AUTOMATIC, ..PAIR }, |hosts| {
+            let session = "SELECT 'connected'; DO SLEEP(600)";
+            let mut job = hosts.servers[0].order_client().command(session).stdout(Stdio::piped()).spawn()?;
+            BufReader::new(job.stdout.take().context("no output")?).lines().next().context("no session")??;
+
+            hosts.cluster.clone_agent(&hosts.registry, "h1", "h3")?;
+            let log = hosts.cluster.agent_directory("h3").join("log");
+            let attempted = poll_until(TIMEOUT, "the clone's attempt to fence", || {
+                ensure!(job.try_wait()?.is_some() || fs::read_to_string(&log)?.contains("no longer has that address"));
+                Ok(())
+            });
+            let has_ended = job.try_wait()?.is_some();
+            job.kill().and_then(|()| job.wait())?;
+            attempted?;
+            ensure!(!has_ended && hosts.sql(0, "SELECT @@read_only + 0")? == "0", "the clone has fenced the primary");
+
+            hosts.wait_for_status(&network::address(NODES[2]).to_string())?;
+            hosts.isolate(0)?;
+            ensure!(hosts.wait_for_writer(Some(0))? == 1);
+            ensure!(hosts.sql(0, "SELECT @@read_only + 0")? == "1", "the real host has not fenced itself");
             Ok(())
         })
     }

@@ -30,7 +30,7 @@ async fn start_relay(coordinator: SocketAddr) -> SocketAddr {
 
 #[test]
 fn clone_is_refused_and_named_in_a_warning() {
-    let world = TestInstallation::start(&["db1"]);
+    let mut world = TestInstallation::start(&["db1"]);
     define(&world, &[("move", "runbook: move\nsteps:\n  - role.transfer: {}\n")]);
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let identity = ReloadableTlsIdentity::load(world.cluster.agent_identity("db1")).expect("an identity");
@@ -38,18 +38,34 @@ fn clone_is_refused_and_named_in_a_warning() {
     let leader = world.cluster.coordinator_address(world.cluster.leader().expect("a leader"));
     let relay = runtime.block_on(start_relay(leader));
 
-    let alert = eventually("an alert about the clone", || {
+    let expect_refusal = || {
         let hello = Up::Hello(pb::Hello { version: "0".into(), boot: "clone".into(), cluster: String::new() });
         let messages = tokio_stream::iter([pb::FromAgent { message: Some(hello) }]);
         let session = runtime
             .block_on(async { AgentSessionsClient::new(connector.channel(&relay.into())).session(messages).await });
-        let refusal = format_error(&session.map(drop).expect_err("the clone has replaced the real agent's session"));
+        let refusal = format_error(&session.map(drop).expect_err("the clone has got the host's session"));
         assert!(refusal.starts_with("BTN-0155"), "{refusal}");
+        refusal
+    };
+    let wait_for_alert = |world: &TestInstallation| {
+        let alert = eventually("an alert about the clone", || {
+            expect_refusal();
+            let status = world.json(&["status"]);
+            let mut alerts = status["matters"].as_array().into_iter().flatten();
+            alerts.find(|alert| alert["key"] == "shop/duplicate/db1").cloned().ok_or_else(|| status.to_string())
+        });
+        assert_eq!(alert["grade"], "warning");
+        assert!(alert["says"].as_str().is_some_and(|says| says.contains(CLONE)), "{alert}");
+    };
+    wait_for_alert(&world);
 
-        let status = world.json(&["status"]);
-        let mut alerts = status["matters"].as_array().into_iter().flatten();
-        alerts.find(|alert| alert["key"] == "shop/duplicate/db1").cloned().ok_or_else(|| status.to_string())
+    world.cluster.kill_agent("db1");
+    eventually("a refusal while the host has no session", || {
+        let refusal = expect_refusal();
+        if refusal.contains("it was running while") { Ok(()) } else { Err(refusal) }
     });
-    assert_eq!(alert["grade"], "warning");
-    assert!(alert["says"].as_str().is_some_and(|says| says.contains(CLONE)), "{alert}");
+    wait_for_alert(&world);
+
+    world.cluster.start_agent(&world.registry, "db1").expect("the real agent starts");
+    world.wait_for_agents(&["db1"]);
 }
