@@ -6,12 +6,13 @@
 
 use std::{
     future::Future,
+    io,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use baton_model::{
-    action::Action,
+    action::{Action, Capability},
     ids::TaskId,
     order::TaskOrder,
     outcome::{DryRunObservation, Fault, TaskOutcome, TaskReport},
@@ -103,7 +104,7 @@ impl TaskAttemptResult {
 }
 
 /// The error for a task directory that cannot be created. The task needs it to store its output.
-fn task_directory_error(directory: &Path, error: &std::io::Error) -> Fault {
+fn task_directory_error(directory: &Path, error: &io::Error) -> Fault {
     let message = format!("cannot create or write task directory {}: {error}", directory.display());
     let remedy = format!(
         "Check that the agent's state directory is writable and has free disk space. If too many files are \
@@ -118,14 +119,16 @@ impl TaskAttempt {
         let started = self.now();
         let task = self.order.task.clone();
         let directory = match self.directories.create(&task) {
-            Ok(directory) => directory,
+            Ok(directory) => Some(directory),
+            Err(error) if self.may_run_without_directory(&error) => None,
             Err(error) => {
                 let result = self.cannot_perform(task_directory_error(&self.directories.task_directory(&task), &error));
                 return build_report(result, None, started, self.now());
             }
         };
         if self.interrupted
-            && let Err(error) = orphans::kill_orphans(&directory, &task, CANCEL_TIMEOUT).await
+            && let Some(directory) = &directory
+            && let Err(error) = orphans::kill_orphans(directory, &task, CANCEL_TIMEOUT).await
         {
             let fault = Fault::new(
                 btn::TASK_PROCESSES_REMAIN,
@@ -137,7 +140,11 @@ impl TaskAttempt {
             return build_report(TaskAttemptResult::failure(TaskOutcome::Unknown, fault), None, started, self.now());
         }
         let (progress, notes) = mpsc::channel(16);
-        let context = match self.context(directory, progress) {
+        let context = match self.context(directory, progress.clone()) {
+            Err(error) if self.may_run_without_directory(&error) => self.context(None, progress),
+            context => context,
+        };
+        let context = match context {
             Ok(context) => context,
             Err(error) => {
                 let result = self.cannot_perform(task_directory_error(&self.directories.task_directory(&task), &error));
@@ -149,6 +156,12 @@ impl TaskAttempt {
             never = forward_progress(notes, &self.requests, &task) => match never {},
         };
         build_report(result, Some(&context), started, self.now())
+    }
+
+    fn may_run_without_directory(&self, error: &io::Error) -> bool {
+        matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+            && Action::parse(&self.order.action, &self.order.params)
+                .is_ok_and(|action| action.spec().has(Capability::NeedsNoDirectory))
     }
 
     async fn execute(&self, context: &ActionContext) -> TaskAttemptResult {
@@ -414,11 +427,11 @@ impl TaskAttempt {
         self.options.host_state.may_begin(&self.order.task.run.group, Some(u64::MAX))
     }
 
-    fn context(&self, directory: PathBuf, progress: mpsc::Sender<ProgressNote>) -> std::io::Result<ActionContext> {
+    fn context(&self, directory: Option<PathBuf>, progress: mpsc::Sender<ProgressNote>) -> io::Result<ActionContext> {
         let runner = &self.options.runner;
         ActionContext::new(ActionContextOptions {
             task: Some(self.order.task.clone()),
-            directory: Some(directory),
+            directory,
             run_directory: Some(self.directories.run_directory(&self.order.task.run)),
             policy: runner.policy.load_full(),
             secrets: runner.secrets.clone(),

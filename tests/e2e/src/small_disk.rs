@@ -16,6 +16,7 @@ const FILL_WRITE_SIZES: [usize; 4] = [1 << 20, 1 << 16, 1 << 12, 1];
 /// The free space to leave when shrinking the tmpfs before filling it. Other processes may still be writing, and the
 /// shrink fails if the contents exceed the new size.
 const SHRINK_HEADROOM_MIB: u32 = 64;
+const AMPLE_INODES: u64 = 1 << 20;
 
 /// A size-limited tmpfs. Dropping it unmounts it and discards its contents.
 pub struct SizeLimitedTmpfs {
@@ -76,10 +77,24 @@ impl SizeLimitedTmpfs {
         }
     }
 
+    /// Like `fill`, and no file or directory can be created either, as on a full ext4 or XFS.
+    pub fn fill_with_inodes(&self) {
+        fs::File::create(self.filler()).expect("the filler file can be created");
+        let stats = rustix::fs::statvfs(&self.mount_point).expect("it is mounted");
+        self.limit_inodes(stats.f_files - stats.f_ffree);
+        self.fill();
+    }
+
     /// Undoes `fill`: removes the filler file and restores the original size of the tmpfs.
     pub fn free(&self) {
         fs::remove_file(self.filler()).expect("removed");
         self.resize(self.mebibytes);
+        self.limit_inodes(AMPLE_INODES);
+    }
+
+    fn limit_inodes(&self, count: u64) {
+        let limit = CString::new(format!("nr_inodes={count}")).expect("no zero in it");
+        mount(None, &self.mount_point, None, libc::MS_REMOUNT, Some(&limit)).expect("the inodes are limited");
     }
 
     fn resize(&self, mebibytes: u32) {

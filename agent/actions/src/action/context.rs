@@ -44,7 +44,8 @@ pub struct ProgressNote {
 pub struct ActionContextOptions {
     /// The id of the task that runs the action. It is `None` in a dry run.
     pub task: Option<TaskId>,
-    /// The task's own directory (mode 0700) with its attachments; `None` in a dry run.
+    /// The task's own directory (mode 0700) with its attachments; `None` in a dry run. On a full disk, it is also
+    /// `None` for an action that needs no directory.
     pub directory: Option<PathBuf>,
     /// The directory on this host that all tasks of the run share. It holds the file backups for undo steps. It is
     /// `None` in a dry run.

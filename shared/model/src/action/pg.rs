@@ -155,7 +155,7 @@ params! {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub expect: Option<String>,
     }
-    "pg.state", ReadOnly, level: 5, timeout: 60, [UsesLocalServer, LinuxOnly],
+    "pg.state", ReadOnly, level: 5, timeout: 60, [UsesLocalServer, NeedsNoDirectory, LinuxOnly],
         expect: Some(ExpectVariables { names: &EXPECT_FIELDS, examples: "role == 'standby', size(standbys)" }),
         result_fields: &EXPECT_FIELDS,
         database: Some(&PostgreSql);
@@ -471,7 +471,7 @@ params! {
         pub standbys: Vec<String>,
     }
     "pg.synchronous", Mutating, level: 5, timeout: 60,
-        [UsesLocalServer, SetsSynchronous, LinuxOnly],
+        [UsesLocalServer, SetsSynchronous, NeedsNoDirectory, LinuxOnly],
         managed_alternative: Some("replica.set_synchronous");
 }
 

@@ -53,7 +53,7 @@ params! {
     ///
     /// It fails on a PostgreSQL 13 standby that has a `restore_command`, because its replication cannot be stopped.
     ReplicaStatusParams {}
-    "replica.status", ReadOnly, level: 7, timeout: 60, [ConcernsStandby, LinuxOnly],
+    "replica.status", ReadOnly, level: 7, timeout: 60, [ConcernsStandby, NeedsNoDirectory, LinuxOnly],
         result_fields: &EXPECT_FIELDS,
         database: Some(&PostgreSql),
         replica: Some(ReplicaOperation::Status);
@@ -168,6 +168,6 @@ params! {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub quorum: Option<CommitQuorum>,
     }
-    "replica.set_synchronous", Mutating, level: 7, timeout: 60, [LinuxOnly],
+    "replica.set_synchronous", Mutating, level: 7, timeout: 60, [NeedsNoDirectory, LinuxOnly],
         replica: Some(ReplicaOperation::SetSynchronous);
 }

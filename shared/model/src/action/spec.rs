@@ -122,6 +122,9 @@ pub enum Capability {
     ListsLostRows,
     /// Tests a failover on a copy, and reports a [`RehearsalResult`](crate::rehearsal::RehearsalResult).
     Rehearses,
+    /// Runs without a task directory if the agent's disk is full, because blocked commits may wait for it. It must
+    /// neither keep files there nor start a program that could outlive the agent.
+    NeedsNoDirectory,
     LinuxOnly,
 }
 

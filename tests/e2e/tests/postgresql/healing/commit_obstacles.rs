@@ -162,11 +162,13 @@ mod long {
         with_group(&HealingOptions::pair(), |group| {
             ensure!(can_mount());
             group.cluster.kill_agent("pg1");
-            let disk = SizeLimitedTmpfs::over(&group.cluster.agent_directory("pg1").join("state"), 32);
+            let state = group.cluster.agent_directory("pg1").join("state");
+            let disk = SizeLimitedTmpfs::over(&state, 32);
             group.cluster.start_agent(&group.registry, "pg1")?;
             group.wait_until_healthy()?;
-            disk.fill();
+            disk.fill_with_inodes();
             group.wait_for_output("status", "has no free disk space")?;
+            ensure!(fs::create_dir(state.join("spare")).is_err(), "the disk still has room for a directory");
 
             group.power_off(1)?;
             ensure!(group.wait_for_writer()? == 0);
