@@ -281,6 +281,7 @@ impl HostState {
                 );
             }
         }
+        self.http_endpoint.track_groups(assigned.list.iter().map(|assignment| &assignment.group), now_ms);
         self.assigned = assigned;
         self.end_outdated_emergency();
         self.track_role_confirmations(now_ms);

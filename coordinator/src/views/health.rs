@@ -90,10 +90,11 @@ pub fn start_at_boot_warnings(
     hosts.iter().filter_map(|host| sessions.lease_report(host, name)?.0.starts_at_boot).collect()
 }
 
-/// Warns of members that have no HTTP endpoint, although a host with the same role in another member is polled.
+/// Warns of members whose HTTP endpoint is missing or unpolled, although a host with the same role in another member is
+/// polled.
 ///
-/// An endpoint that is not polled proves nothing: a DR site's load balancer may be off. Polling may also come from a
-/// monitor, so this is never a reason to refuse a run.
+/// An unpolled endpoint counts only at the polled host's site, because a DR site's load balancer may be off. Polling may
+/// also come from a monitor, so this is never a reason to refuse a run.
 pub fn missing_endpoint_warnings(
     name: &GroupName,
     definition: &Group,
@@ -106,18 +107,31 @@ pub fn missing_endpoint_warnings(
     for polled in hosts.filter(|host| state_of(host) == Some(HttpEndpointState::Polled)) {
         let roles = definition.members.values().flat_map(|member| &member.hosts);
         let roles = BTreeSet::from_iter(roles.filter(|(_, hosts)| hosts.0.contains(polled)).map(|(role, _)| role));
+        let polled_site = definition.member_of(polled).and_then(|member| definition.site_of(member));
         for (member_name, member) in &definition.members {
             let peers = member.hosts.iter().filter(|(role, _)| roles.contains(role));
             let peers = BTreeSet::from_iter(peers.flat_map(|(_, hosts)| hosts.0.iter()));
-            if peers.is_empty() || peers.iter().any(|host| state_of(host) != Some(HttpEndpointState::Disabled)) {
+            let states = Vec::from_iter(peers.iter().map(|host| state_of(host)));
+            if peers.is_empty() || states.contains(&None) || states.contains(&Some(HttpEndpointState::Polled)) {
                 continue;
             }
+
             let peers = Vec::from_iter(peers.into_iter().map(HostName::as_str)).join(", ");
-            let warning = format!(
-                "load balancers cannot check {peers}, so their clients have no server while {member_name} is primary: \
-                 {polled} receives health checks, but agent.toml on {peers} has no [http] table. Add it and restart \
-                 the agent"
-            );
+            let warning = if !states.contains(&Some(HttpEndpointState::Unpolled)) {
+                format!(
+                    "load balancers cannot check {peers}, so their clients have no server while {member_name} is \
+                     primary: {polled} receives health checks, but agent.toml on {peers} has no [http] table. Add it \
+                     and restart the agent"
+                )
+            } else if definition.site_of(member_name) == polled_site {
+                format!(
+                    "no health checks reach {peers}, but {polled} receives them. If they come from a load balancer, \
+                     its clients have no server while {member_name} is primary. To end this warning, have the load \
+                     balancer or monitor check {peers} too, and let it reach the [http] port there"
+                )
+            } else {
+                continue;
+            };
             warnings.entry(member_name.clone()).or_insert(warning);
         }
     }

@@ -260,6 +260,8 @@ pub enum HttpEndpointState {
     Disabled,
     /// The host's role in the group is requested as regularly as a load balancer does.
     Polled,
+    /// The host's role in the group has not been requested for longer than any load balancer waits.
+    Unpolled,
 }
 
 /// A host's lease state for one group, sent with each heartbeat.
@@ -293,7 +295,7 @@ pub struct LeaseReport {
     /// Why the agent cannot load its policy files. Older agents never send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy_error: Option<String>,
-    /// `None` from older agents, and if the agent has an endpoint that is not polled for this group.
+    /// `None` from older agents, and while it is unclear whether the endpoint is polled for this group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http_endpoint: Option<HttpEndpointState>,
     /// The agent is exiting, and asks to leave the components running.

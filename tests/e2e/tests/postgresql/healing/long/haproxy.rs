@@ -19,14 +19,19 @@ const FRONTENDS: &str = "defaults\n mode tcp\n timeout connect 2s\n timeout clie
     frontend writes\n bind 127.0.0.1:5000\n default_backend orders\n\
     frontend reads\n bind 127.0.0.1:5001\n default_backend orders-read\n";
 
-fn start_haproxy(group: &HealingGroup) -> Result<TestChildProcess> {
+const NO_ENDPOINT: &str = "has no [http] table";
+const NO_CHECKS: &str = "no health checks reach";
+
+/// Starts HAProxy without the lines that name a server in `omitted`.
+fn start_haproxy(group: &HealingGroup, omitted: &[&str]) -> Result<TestChildProcess> {
     let page = read_page("how-to/route-clients.md");
     let backends: String = page
         .split("```")
         .filter_map(|block| block.strip_prefix("text\n   backend"))
         .map(|rest| format!("backend{rest}\n"))
         .collect();
-    let backends = backends
+    let listed = backends.split_inclusive('\n').filter(|line| !omitted.iter().any(|server| line.contains(*server)));
+    let backends = String::from_iter(listed)
         .replace("10.0.0.11", &group.servers[0].address)
         .replace("10.0.0.12", &group.servers[1].address)
         .replace("/groups/orders/", &format!("/groups/{NAME}/"));
@@ -54,13 +59,16 @@ fn wait_for_readers(group: &HealingGroup, host: usize) -> Result<()> {
     })
 }
 
-/// Waits until the command's output does or does not warn of a missing HTTP endpoint.
-fn wait_for_warning(group: &HealingGroup, arguments: &[&str], is_expected: bool) -> Result<()> {
-    poll_until(RECOVERY_TIMEOUT, "the endpoint warning", || {
-        let output = String::from_utf8(group.cluster.baton(arguments)?.stdout)?;
-        ensure!(!output.is_empty() && output.contains("has no [http] table") == is_expected, "{output}");
-        Ok(())
-    })
+/// Waits until status and the switchover's plan do or do not show the warning. An endpoint is unpolled after 70 seconds.
+fn wait_for_warning(group: &HealingGroup, warning: &str, is_expected: bool) -> Result<()> {
+    for arguments in [&["status", NAME, "--output=json"][..], &["plan", NAME, "switchover", "--output=json"][..]] {
+        poll_until(RECOVERY_TIMEOUT * 2, warning, || {
+            let output = String::from_utf8(group.cluster.baton(arguments)?.stdout)?;
+            ensure!(!output.is_empty() && output.contains(warning) == is_expected, "{output}");
+            Ok(())
+        })?;
+    }
+    Ok(())
 }
 
 /// Restarts the standby's agent without `[http]`, as on a replaced host, and then with it.
@@ -74,8 +82,7 @@ fn check_missing_endpoint_warning(group: &mut HealingGroup) -> Result<()> {
         group.stop_agent(1);
         fs::write(&file, configuration)?;
         group.start_agent(1)?;
-        wait_for_warning(group, &["status", NAME, "--output=json"], is_missing)?;
-        wait_for_warning(group, &["plan", NAME, "switchover", "--output=json"], is_missing)?;
+        wait_for_warning(group, NO_ENDPOINT, is_missing)?;
     }
     Ok(())
 }
@@ -83,8 +90,22 @@ fn check_missing_endpoint_warning(group: &mut HealingGroup) -> Result<()> {
 #[test]
 fn haproxy_reaching_only_one_agent_raises_warning() {
     with_group(&HealingOptions::pair(), |group| {
-        let _haproxy = start_haproxy(group)?;
+        let _haproxy = start_haproxy(group, &[])?;
         check_missing_endpoint_warning(group)
+    });
+}
+
+#[test]
+fn haproxy_listing_only_one_server_raises_warning() {
+    with_group(&HealingOptions::pair(), |group| {
+        let incomplete = start_haproxy(group, &["pg2"])?;
+        wait_for_readers(group, 0)?;
+        wait_for_warning(group, NO_CHECKS, true)?;
+
+        drop(incomplete);
+        let _haproxy = start_haproxy(group, &[])?;
+        wait_for_readers(group, 1)?;
+        wait_for_warning(group, NO_CHECKS, false)
     });
 }
 
@@ -92,7 +113,7 @@ fn haproxy_reaching_only_one_agent_raises_warning() {
 fn haproxy_moves_writers_and_readers_off_a_lost_host() {
     let options = HealingOptions::pair();
     with_group(&options, |group| {
-        let _haproxy = start_haproxy(group)?;
+        let _haproxy = start_haproxy(group, &[])?;
         let locate = || async { Ok("host=127.0.0.1 port=5000".to_owned()) };
         let writer = EstablishedClient::start(&group.runtime, "HAProxy", &options.bin_dir(), locate);
         let wait_for_writer = || {
