@@ -253,7 +253,8 @@ fn forced_failover_precheck_detects_pacemaker_cluster() {
 }
 
 /// A backup Genesys Configuration Server accepts no clients until it takes over, so its port cannot be checked. A
-/// failure to start it does not halt the run, because one server of the pair is enough.
+/// failure to start it does not halt the run, because one server of the pair is enough. In `start`, the backup may
+/// already have taken over, so the same holds for the primary.
 #[test]
 fn starting_backup_configuration_server_does_not_wait_for_its_port() {
     for (runbook, primary) in [("start", "site1"), ("failover", "site1"), ("switchback", "site2")] {
@@ -265,7 +266,7 @@ fn starting_backup_configuration_server_does_not_wait_for_its_port() {
             let StepOperation::Act { tasks } = &step.work else { panic!("{} has no tasks", step.name) };
             (tasks[0].params["ready"].is_null(), step.on_failure == StepFailurePolicy::Continue)
         };
-        assert_eq!(launched("Configuration Server, primary"), (false, false), "{runbook}");
+        assert_eq!(launched("Configuration Server, primary"), (false, runbook == "start"), "{runbook}");
         assert_eq!(launched("Configuration Server, backup"), (true, true), "{runbook}");
     }
 }

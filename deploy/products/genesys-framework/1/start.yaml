@@ -43,7 +43,8 @@ prechecks:
     on_failure: continue
     sql.query: { sql: "${sid_query}", params: ["logins ${vars.logins}"], expect: "rows == ${sids.rows}" }
 steps:
-  - { include: launch, on: old.config, with: { role: config, title: "Launch the main live Master Configuration Server, primary" } }
+  # If the backup has taken over, this server may stay the backup and open no port. The proxies accept either server.
+  - { include: launch, on: old.config, on_failure: continue, with: { role: config, title: "Launch the main live Master Configuration Server, primary" } }
   - { include: launch_backup, on: old.config-backup, with: { title: "Launch the main live Master Configuration Server, backup" } }
   - { include: launch, on: old.scs, with: { role: scs, title: Launch the main live Master Solution Control Server } }
   - { include: launch, on: old.message-server, with: { role: message-server, title: Launch the main Message Server } }

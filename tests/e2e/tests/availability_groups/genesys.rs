@@ -1,7 +1,7 @@
 //! Tests for Genesys Framework with an unhealthy SQL Server secondary: forced failovers, switchbacks, and the writes
 //! that a switchback discards.
 
-use std::{path::Path, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::ensure;
 use baton_lab::{
@@ -168,6 +168,33 @@ mod long {
         operator(&lab).run_to(&["run", NAME, "start"], "succeeded");
         wait_for_proxy(&lab, Some("conf1"));
         wait_until_serving(&lab);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn start_finishes_when_restarted_configuration_server_stays_backup() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let lab = install(directory.path()).await;
+        let fleet = &lab.genesys.fleet;
+        let shorter = "within: 15s, limit: 6m";
+        lab.group_file.edit_product(&lab.cluster, "product.yaml", "within: 5m, limit: 6m", shorter).expect("edited");
+        lab.group_file.apply(&lab.cluster, "wait less for a port").expect("applied");
+
+        let file = fleet.machine("conf1").path(&format!("/etc/services/{CONFIG}.json"));
+        let mut service: Value = serde_json::from_slice(&fs::read(&file).expect("the service")).expect("JSON");
+        service["work"]["Genesys"]["backup_of"] = fleet.machine("conf1b").at(CONFIG_PORT).to_string().into();
+        fs::write(&file, service.to_string()).expect("written");
+
+        fleet.kill("conf1", CONFIG).expect("killed");
+        wait_for_proxy(&lab, Some("conf1b"));
+        fleet.kill("conf1", SCS).expect("killed");
+
+        operator(&lab).run_to(&["run", NAME, "start"], "succeeded");
+        assert_serving(&lab, GenesysSite::One);
+        wait_for_proxy(&lab, Some("conf1b"));
+        wait_until_serving(&lab);
+
+        fleet.kill("conf1b", CONFIG_BACKUP).expect("killed");
+        wait_for_proxy(&lab, Some("conf1"));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,7 +4,8 @@
 //!
 //! Genesys servers run in pairs of a primary and a backup. According to the vendor's documentation, the backup connects
 //! to its primary, and accepts no clients until it has taken over. The simulation assumes that the backup's port is
-//! closed until then, and that the backup steps down when the primary returns.
+//! closed until then, and that the backup steps down when the primary returns. A test can instead make the primary
+//! return as the backup, by setting its `backup_of`.
 //!
 //! A Configuration Server accepts clients only while the databases of its own SQL Server instance are writable. A
 //! Solution Control Server never starts other components automatically, because Baton's documentation for Genesys
