@@ -79,7 +79,7 @@ enum Benchmark {
     Page(page::WebPageBenchmarkOptions),
     /// PostgreSQL switchover and failover downtime, compared with a bare script, Patroni, repmgr and pg_auto_failover
     Postgresql(postgresql::PostgresqlBenchmarkOptions),
-    /// Outages of a healthy PostgreSQL primary when Baton or the network fails, compared with Patroni; runs only when named
+    /// Outages of a healthy PostgreSQL primary when Baton or the network fails, compared with other tools; runs only when named
     Availability(postgresql::availability::AvailabilityBenchmarkOptions),
     /// Needless PostgreSQL failovers under saturating load, pauses and packet loss; runs only when named
     Stability(postgresql::stability::StabilityBenchmarkOptions),

@@ -193,7 +193,7 @@ impl<'a> Comparison<'a> {
             }
             Tool::Repmgr => Box::new(repmgr::RepmgrBenchmarkDriver::start(world, directory, programs, is_tuned).await?),
             Tool::PgAutoFailover => {
-                Box::new(auto_failover::PgAutoFailoverCluster::start(world, directory, programs, is_tuned).await?)
+                Box::new(auto_failover::PgAutoFailoverDriver::start(world, directory, programs, is_tuned).await?)
             }
         })
     }

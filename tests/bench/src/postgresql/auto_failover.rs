@@ -11,7 +11,7 @@
 
 use std::{
     fs,
-    net::TcpListener,
+    net::{SocketAddr, TcpListener},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -23,7 +23,7 @@ use baton_lab::{
 };
 
 use super::{
-    compared_tool::{AUXILIARY_HOST, FailoverTool, OutageEvent, describe_times},
+    compared_tool::{AUXILIARY_HOST, FailoverTool, OutageEvent, STANDBYS, describe_times},
     external_process::{HaToolCommand, HaToolDaemonProcess},
     until, with_logs,
 };
@@ -41,20 +41,38 @@ const TUNED: [(&str, u32); 7] = [
 ];
 /// The time allowed for setting up each server. Setting up a standby includes a base backup of the primary.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(120);
+/// The index of the monitor's host. It follows those of the PostgreSQL servers.
+pub const MONITOR_HOST: usize = STANDBYS as usize + 1;
 
-pub struct PgAutoFailoverCluster {
+/// Runs an action so that the processes it starts are on the host with this index.
+type RunOnHost<'a> = &'a dyn Fn(usize, &mut (dyn FnMut() -> Result<()> + Send)) -> Result<()>;
+
+pub struct PgAutoFailoverDriver {
     // Fields are dropped in declaration order, so the keepers are killed before the monitor and the PostgreSQL servers.
-    keepers: Vec<HaToolDaemonProcess>,
-    monitor: HaToolDaemonProcess,
-    world: PostgresTestServers,
+    pub keepers: Vec<HaToolDaemonProcess>,
+    pub monitor: HaToolDaemonProcess,
+    pub world: PostgresTestServers,
     program: PathBuf,
     /// The connection URI of the pg_auto_failover monitor, used by the keepers and by `pg_autoctl` commands.
     uri: String,
     description: String,
 }
 
-impl PgAutoFailoverCluster {
+impl PgAutoFailoverDriver {
+    /// Sets up a cluster on loopback addresses.
     pub async fn start(
+        world: PostgresTestServers,
+        directory: &Path,
+        programs: &DatabaseBinaries,
+        is_tuned: bool,
+    ) -> Result<Self> {
+        let monitor_address = TcpListener::bind((world.network.address(AUXILIARY_HOST), 0))?.local_addr()?;
+        Self::start_on(&|_, action| action(), monitor_address, world, directory, programs, is_tuned).await
+    }
+
+    pub async fn start_on(
+        run_on: RunOnHost<'_>,
+        monitor_address: SocketAddr,
         world: PostgresTestServers,
         directory: &Path,
         programs: &DatabaseBinaries,
@@ -70,20 +88,20 @@ impl PgAutoFailoverCluster {
         world.servers.iter().try_for_each(|server| server.run_init_script("stop"))?;
         // Delete the standbys' data, because `pg_autoctl` refuses to adopt a server that has run as a standby.
         world.servers[1..].iter().try_for_each(|server| fs::remove_dir_all(server.data()))?;
-        let location = world.network.address(AUXILIARY_HOST);
-        let port = TcpListener::bind((location, 0))?.local_addr()?.port();
-        let home = directory.join("monitor");
-        let uri = format!("postgres://autoctl_node@{location}:{port}/pg_auto_failover?sslmode=prefer");
+        let home = monitor_home(directory);
+        let uri = format!("postgres://autoctl_node@{monitor_address}/pg_auto_failover?sslmode=prefer");
         let control = programs.postgres_binary("pg_ctl").display().to_string();
         let data = home.join("data");
-        let (shown, own, at) = (data.display().to_string(), location.to_string(), port.to_string());
+        let shown = data.display().to_string();
+        let (own, at) = (monitor_address.ip().to_string(), monitor_address.port().to_string());
         let common = ["--pgctl", &control, "--skip-pg-hba", "--no-ssl"];
         let location = ["--pgdata", &shown, "--pgport", &at, "--hostname", &own, "--listen", &own];
         world.registry.add_data(&data)?;
         make_home(&home)?;
-        call(&program, &[&["create", "monitor"][..], &location[..], &common[..]].concat(), &home)
-            .output()
-            .context("create the monitor")?;
+        let create = call(&program, &[&["create", "monitor"][..], &location[..], &common[..]].concat(), &home);
+        run_on(MONITOR_HOST, &mut || create.output().map(drop)).context("create the monitor")?;
+        let file = data.join("pg_hba.conf");
+        fs::write(&file, fs::read_to_string(&file)? + "host pg_auto_failover autoctl_node samenet trust\n")?;
         let times: &[(&str, u32)] = if is_tuned { &TUNED } else { &[] };
         let description = format!("{version}; {}; number_sync_standbys 1", describe_times(times));
         let times: String = times.iter().map(|(name, value)| format!("pgautofailover.{name} = {value}\n")).collect();
@@ -91,7 +109,7 @@ impl PgAutoFailoverCluster {
         fs::write(&file, fs::read_to_string(&file)? + &times)?;
         let run = call(&program, &["run", "--pgdata", &shown], &home);
         let mut monitor = HaToolDaemonProcess::new("pg_autoctl", "monitor", run, directory);
-        monitor.start(&world.registry)?;
+        run_on(MONITOR_HOST, &mut || monitor.start(&world.registry))?;
         let mut keepers = Vec::new();
         for server in &world.servers {
             let PostgresServer { name, address, port, home, .. } = server;
@@ -100,26 +118,34 @@ impl PgAutoFailoverCluster {
             let location = ["--pgdata", &data, "--pgport", &at, "--hostname", address, "--listen", address];
             let own = ["--pghost", &socket, "--name", name, "--monitor", &uri, "--run"];
             make_home(home)?;
-            // Use `create postgres --run` for every start of the keeper. The first call also sets the keeper up.
+            // The first call of `create postgres --run` sets the keeper up, and later ones only start it.
             let call =
                 call(&program, &[&["create", "postgres"][..], &location[..], &common[..], &own[..]].concat(), home);
             keepers.push(HaToolDaemonProcess::new("pg_autoctl", name, call, directory));
         }
         let mut cluster = Self { keepers, monitor, world, program, uri, description };
-        let done = cluster.start_all().await;
+        let done = cluster.start_all(run_on).await;
         with_logs(done, || cluster.log_tail())?;
         Ok(cluster)
     }
 
     /// Starts the keepers one by one, so that the node IDs follow the order of the servers. The first is the primary.
-    async fn start_all(&mut self) -> Result<()> {
-        self.keepers[0].start(&self.world.registry)?;
+    async fn start_all(&mut self, run_on: RunOnHost<'_>) -> Result<()> {
+        run_on(0, &mut || self.keepers[0].start(&self.world.registry))?;
         until(SETUP_TIMEOUT, "primary", async || self.world.servers[0].is_writable().await).await?;
         for host in 1..self.keepers.len() {
-            self.keepers[host].start(&self.world.registry)?;
+            run_on(host, &mut || self.keepers[host].start(&self.world.registry))?;
             until(SETUP_TIMEOUT, "standby", async || Ok(self.count_healthy_nodes()? > host)).await?;
         }
         Ok(())
+    }
+
+    /// Makes later starts of the keepers use the command of their systemd unit.
+    pub fn use_unit_command(&mut self) {
+        for (keeper, server) in self.keepers.iter_mut().zip(&self.world.servers) {
+            let data = server.data().display().to_string();
+            keeper.set_command(call(&self.program, &["run", "--pgdata", &data], &server.home));
+        }
     }
 
     /// The number of nodes that are in a state that the monitor requires for a switchover.
@@ -129,6 +155,11 @@ impl PgAutoFailoverCluster {
         let output = self.world.servers[0].postgres("psql", &["-X", "-A", "-t", "-d", &self.uri, "-c", sql])?;
         Ok(output.trim().parse()?)
     }
+}
+
+/// The directory of all of the monitor's files.
+pub fn monitor_home(directory: &Path) -> PathBuf {
+    directory.join("monitor")
 }
 
 /// Creates the directories for the files that pg_autoctl keeps outside the data directory.
@@ -150,7 +181,7 @@ fn call(program: &Path, args: &[&str], home: &Path) -> HaToolCommand {
     call.with_env("XDG_RUNTIME_DIR", below("run"))
 }
 
-impl FailoverTool for PgAutoFailoverCluster {
+impl FailoverTool for PgAutoFailoverDriver {
     fn description(&self) -> String {
         self.description.clone()
     }

@@ -1,5 +1,5 @@
-//! Measures the outages of a healthy PostgreSQL primary when the HA tool itself or the network fails. Baton and Patroni
-//! have their default timeouts, and run one after the other on the same three hosts.
+//! Measures the outages of a healthy PostgreSQL primary when the HA tool itself or the network fails. Baton, Patroni
+//! and pg_auto_failover have their default timeouts, and run one after the other on the same three hosts.
 
 use std::{
     collections::VecDeque,
@@ -13,6 +13,7 @@ use clap::ValueEnum;
 use super::{baton::unix_ms, create_root, until, with_logs};
 use crate::table::BenchmarkReport;
 
+mod auto_failover;
 mod baton;
 mod client;
 mod cluster;
@@ -42,7 +43,7 @@ pub struct AvailabilityBenchmarkOptions {
     #[arg(long, value_delimiter = ',', value_enum)]
     faults: Vec<Fault>,
     /// Installations to measure
-    #[arg(long, value_delimiter = ',', value_enum, default_values_t = [Setup::Baton, Setup::Patroni])]
+    #[arg(long, value_delimiter = ',', value_enum, default_values_t = [Setup::Baton, Setup::Patroni, Setup::PgAutoFailover])]
     tools: Vec<Setup>,
     /// Number of rounds per fault and tool
     #[arg(long, default_value_t = 1)]
@@ -68,9 +69,15 @@ enum Setup {
     BatonBare,
     /// Three servers, quorum commit and three etcd members
     Patroni,
+    /// Three servers, quorum commit and a monitor on a fourth host
+    PgAutoFailover,
 }
 
 impl Setup {
+    fn is_baton(self) -> bool {
+        !matches!(self, Self::Patroni | Self::PgAutoFailover)
+    }
+
     fn standbys(self) -> u8 {
         if matches!(self, Self::BatonPair | Self::BatonDebianPair) { 1 } else { 2 }
     }
@@ -84,6 +91,17 @@ impl Setup {
             Self::BatonBare => !matches!(fault, Fault::ServerKilled | Fault::HostLost),
             // The benchmark `postgresql` compares these.
             Self::Patroni => !matches!(fault, Fault::Switchover | Fault::ServerKilled),
+            Self::PgAutoFailover => !matches!(
+                fault,
+                Fault::DisksFull19
+                    | Fault::Switchover
+                    | Fault::ServerKilled
+                    | Fault::CertificatesExpired
+                    | Fault::AgentRevoked
+                    | Fault::InvalidConfiguration
+                    | Fault::Maintenance
+                    | Fault::Removed
+            ),
         }
     }
 }
@@ -144,6 +162,10 @@ impl FaultSeries<'_> {
                 Setup::Patroni => {
                     self.run_on(patroni::PatroniCluster::start(hosts, world, root, programs).await?, hosts).await
                 }
+                Setup::PgAutoFailover => {
+                    let cluster = auto_failover::PgAutoFailoverCluster::start(hosts, world, root, programs).await?;
+                    self.run_on(cluster, hosts).await
+                }
                 setup => self.run_on(baton::BatonCluster::start(hosts, world, root, setup).await?, hosts).await,
             }
         })
@@ -160,7 +182,7 @@ impl FaultSeries<'_> {
             let outcome = with_logs(outcome, || cluster.log_tail())?;
             eprintln!("  {}: {outcome}", argument_name(self.setup));
             self.outcomes.entry((fault, self.setup)).or_default().push(outcome);
-            ensure!(outcome.lost == 0 || self.setup == Setup::Patroni, "{}: {outcome}", argument_name(fault));
+            ensure!(outcome.lost == 0 || !self.setup.is_baton(), "{}: {outcome}", argument_name(fault));
 
             failovers += usize::from(outcome.role_moved);
             if fault == Fault::Removed || failovers == FAILOVERS_PER_CLUSTER || cluster.check_health().await.is_err() {

@@ -18,7 +18,7 @@ use rustix::process::{Pid, Signal, getpgrp, kill_process_group, setpgid, setsid}
 
 /// Number of log lines included in an error message.
 const LOG_TAIL_LINES: usize = 8;
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A command line and its environment for running a third-party HA tool.
 #[derive(Debug, Clone)]
@@ -96,9 +96,18 @@ impl HaToolDaemonProcess {
         Self { name: name.to_owned(), host: host.to_owned(), command: call, log, daemon: None }
     }
 
+    /// Replaces the command for later starts.
+    pub fn set_command(&mut self, command: HaToolCommand) {
+        self.command = command;
+    }
+
+    pub fn is_running(&mut self) -> bool {
+        self.daemon.as_mut().is_some_and(|daemon| daemon.exit_status().is_none())
+    }
+
     /// Starts the daemon unless it is already running.
     pub fn start(&mut self, registry: &TestProcessRegistry) -> Result<()> {
-        if self.daemon.as_mut().is_none_or(|daemon| daemon.exit_status().is_some()) {
+        if !self.is_running() {
             let command = in_own_session(self.command.command()?);
             self.daemon = Some(TestChildProcess::start(registry, &self.name, Some(&self.host), command, &self.log)?);
         }
@@ -131,6 +140,11 @@ impl HaToolDaemonProcess {
     /// Kills the daemon's whole process group with SIGKILL.
     pub fn kill(&mut self) {
         self.signal_group(Signal::KILL);
+        self.kill_main_process();
+    }
+
+    /// Kills the daemon with SIGKILL, but not its children.
+    pub fn kill_main_process(&mut self) {
         if let Some(mut daemon) = self.daemon.take() {
             daemon.kill();
         }

@@ -59,7 +59,7 @@ impl BatonCluster {
             Setup::BatonBare => lab.group_file.write(&lab.world.minimal_group_text())?,
             Setup::BatonPgbouncer => baton.pgbouncer = Some(PgBouncer::install(lab, &root.join("pgbouncer"))?),
             Setup::BatonDebianPair => baton.systemd_hosts = debian::move_to_systemd(lab, hosts, root).await?,
-            Setup::Baton | Setup::BatonVirtualIp | Setup::BatonPair | Setup::Patroni => {}
+            Setup::Baton | Setup::BatonVirtualIp | Setup::BatonPair | Setup::Patroni | Setup::PgAutoFailover => {}
         }
         baton.driver.apply()?;
         if setup == Setup::BatonVirtualIp {

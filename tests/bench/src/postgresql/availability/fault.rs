@@ -127,7 +127,10 @@ impl<C: ManagedCluster> FaultInjector<'_, C> {
 
     async fn keep_agent_dead(&mut self) -> Result<()> {
         self.cluster.kill_daemon(Daemon::Agent(self.primary));
-        self.check_service_after(LASTING_FAULT).await?;
+        self.cluster.supervise_for(LASTING_FAULT).await?;
+        // pg_auto_failover's failover takes longer than that, but needs no operator.
+        let resumed = self.client.wait_for_commit(RECOVERY_TIMEOUT).await;
+        self.service = resumed.and(self.cluster.check_service(self.client).await);
         self.cluster.start_daemon(Daemon::Agent(self.primary))
     }
 

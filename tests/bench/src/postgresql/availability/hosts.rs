@@ -1,4 +1,4 @@
-//! Three hosts and a client on one switch, each in its own network namespace.
+//! Three hosts and a client on one switch, each in its own network namespace. pg_auto_failover uses a fourth host.
 
 use std::{
     fs::{self, File},
@@ -7,11 +7,12 @@ use std::{
     path::{Path, PathBuf},
     process::Command,
     thread,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Result, anyhow, bail};
 use baton_lab::{
-    namespaces::network::{self, COORDINATORS as NODES, LinuxNamespaceNetwork, OUTSIDE},
+    namespaces::network::{self, LinuxNamespaceNetwork, NODES, OUTSIDE},
     packages::DatabaseBinaries,
     postgresql::PostgresTestServers,
     processes,
@@ -108,6 +109,20 @@ impl Hosts {
         for process in self.network.processes(NODES[host]).all() {
             processes::signal(process.id, signal);
         }
+    }
+
+    /// Sends SIGTERM to the host's processes and waits for them. Those that outlast `timeout` are killed.
+    pub fn stop_all(&self, host: usize, timeout: Duration) -> Result<()> {
+        let processes = self.network.processes(NODES[host]);
+        let deadline = Instant::now() + timeout;
+        self.signal_all(host, Signal::TERM);
+        while !processes.all().is_empty() {
+            if Instant::now() > deadline {
+                processes.kill()?;
+            }
+            thread::sleep(Duration::from_millis(10));
+        }
+        Ok(())
     }
 
     pub fn power_off(&self, host: usize) -> Result<()> {

@@ -59,7 +59,7 @@ pub(super) fn add_to_report(outcomes: &FaultOutcomes, report: &mut BenchmarkRepo
     for (&(fault, setup), rounds) in outcomes {
         let measure = format!("{}, {}: {}", argument_name(fault), argument_name(setup), describe_effects(rounds));
         let downtime = median_seconds(rounds);
-        if setup == Setup::Patroni {
+        if !setup.is_baton() {
             report.notes.push(format!("{measure}, {downtime:.2} s without commits"));
             continue;
         }
