@@ -42,7 +42,7 @@ fn failover_succeeds_although_a_coordinator_refuses_new_connections() {
 
 /// After its restart, c3 cannot connect to c2 either. Without c1, only c2 could lead.
 #[test]
-fn status_warns_and_names_the_remedy_if_only_the_closed_coordinator_can_lead() {
+fn status_warns_if_only_the_closed_coordinator_can_lead() {
     with_group(&HealingOptions::default(), |group| {
         group.expect_no_harm(|group| {
             close_port(group, |group| {
