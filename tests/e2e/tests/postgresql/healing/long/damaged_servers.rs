@@ -162,18 +162,23 @@ fn unreachable_socket_raises_a_critical_alert_whose_remedy_works() {
     });
 }
 
-#[test]
-fn commits_are_released_although_the_primarys_socket_is_missing() {
+/// The agent opens this session only some time after it or the server has started.
+fn wait_for_reserved_session(group: &HealingGroup) -> Result<()> {
     const OLD_SESSIONS: &str = "SELECT count(*) FROM pg_stat_activity
         WHERE application_name = 'baton' AND backend_start < now() - interval '2s'";
 
+    poll_until(RECOVERY_TIMEOUT, "the reserved session", || {
+        ensure!(group.query(0, OLD_SESSIONS)? != "0");
+        Ok(())
+    })
+}
+
+#[test]
+fn commits_are_released_although_the_primarys_socket_is_missing() {
     with_group(&HealingOptions::pair(), |group| {
         // This agent cannot reach a deleted socket, and has only its reserved session.
         group.restart_agent_without_net_admin(0)?;
-        poll_until(RECOVERY_TIMEOUT, "the reserved session", || {
-            ensure!(group.query(0, OLD_SESSIONS)? != "0");
-            Ok(())
-        })?;
+        wait_for_reserved_session(group)?;
 
         delete_socket(group, 0)?;
         group.power_off(1)?;
@@ -184,6 +189,7 @@ fn commits_are_released_although_the_primarys_socket_is_missing() {
         ensure!(group.wait_until_healthy()? == 0);
         group.run("restart", &[])?;
         ensure!(group.wait_until_healthy()? == 0 && socket(group, 0).exists());
+        wait_for_reserved_session(group)?;
 
         delete_socket(group, 0)?;
         group.run("switchover", &["--to", "a2"])?;
