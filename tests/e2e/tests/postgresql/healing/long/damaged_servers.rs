@@ -34,12 +34,13 @@ fn primary_without_pg_control_is_replaced_stopped_and_rejoined() {
     with_group(&HealingOptions::pair(), |group| {
         let global = group.servers[0].data().join("global");
         let postmaster = fs::read_to_string(group.servers[0].data().join("postmaster.pid"))?;
-        let working_directory = format!("/proc/{}/cwd", postmaster.lines().next().context("no pid")?);
+        let process = format!("/proc/{}", postmaster.lines().next().context("no pid")?);
         ["pg_control", "pg_filenode.map"].iter().try_for_each(|file| fs::remove_file(global.join(file)))?;
 
         poll_until(RECOVERY_TIMEOUT, "a commit on the standby", || group.sql(1, "CREATE TABLE served ()"))?;
+        // Until init has reaped the postmaster, its lock on the socket keeps a new copy from starting.
         poll_until(RECOVERY_TIMEOUT, "the end of the old primary", || {
-            ensure!(fs::read_link(&working_directory).is_err(), "it is running");
+            ensure!(!fs::exists(&process)?, "it is running");
             Ok(())
         })?;
 
