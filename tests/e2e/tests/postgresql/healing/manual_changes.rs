@@ -2,7 +2,7 @@
 
 use std::{fs, time::Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use baton_lab::postgresql::NAME;
 use baton_test_kit::poll::poll_until;
 
@@ -290,7 +290,9 @@ mod long {
             lose(group, 0)?;
             poll_until(RECOVERY_TIMEOUT, "wait for the lease", || {
                 ensure!(group.query(1, "current_setting('primary_conninfo')")?.is_empty());
-                ensure!(group.status()?["open_run"].to_string().contains("fenced"));
+                let status = group.status()?;
+                let run = group.cluster.json(&["show", status["open_run"]["id"].as_str().context("no open run")?])?;
+                ensure!(run.to_string().contains("lease is released or has expired"), "{run}");
                 Ok(())
             })?;
             lose(group, 1)?;
