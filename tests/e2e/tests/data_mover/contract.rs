@@ -171,7 +171,8 @@ impl Lab {
         loop {
             let found: Vec<i32> = session.query_one(query, &[]).await?.get(0);
             if found == self.events {
-                return Ok(());
+                // A subscription commits asynchronously, so a crash could still lose these rows.
+                return Ok(session.batch_execute("checkpoint").await?);
             }
             ensure!(tokio::time::Instant::now() < deadline, "{side:?} has {found:?} instead of {:?}", self.events);
             tokio::time::sleep(Duration::from_millis(100)).await;

@@ -188,6 +188,8 @@ fn write_and_clean_up(group: &HealingGroup, primary: usize) -> Result<()> {
 
 /// Cuts the primary's power, and returns its successor. The old primary stays off.
 fn fail_over(group: &mut HealingGroup, primary: usize) -> Result<usize> {
+    // A copy restarts its standby, which proves nothing until the next repair.
+    group.wait_for_automatic_failover_forecast()?;
     group.power_off(primary)?;
     poll_until(RECOVERY_TIMEOUT, "failover", || {
         group.clients.current_writer().filter(|&host| host != primary).context("no other server accepts writes")
@@ -366,6 +368,7 @@ mod long {
             wait_for_copies(group)?;
             wait_for_slots(group, 0, "baton_pg2,baton_pg3")?;
 
+            group.wait_for_automatic_failover_forecast()?;
             group.isolate(0)?;
             group.sql(0, "SET synchronous_commit = local; INSERT INTO events DEFAULT VALUES")?;
             let primary = poll_until(RECOVERY_TIMEOUT, "failover", || {

@@ -98,11 +98,7 @@ fn missing_temporary_tablespace_blocks_no_failover_or_rejoin() {
         let files = only_entry(&standby_volume(group))?;
         restart_standby_after(group, || Ok(fs::remove_dir_all(&files)?))?;
         group.wait_for_output("status", "is missing. Mount the volume")?;
-        poll_until(RECOVERY_TIMEOUT, "the forecast of a failover", || {
-            let status = group.status()?;
-            ensure!(status["forecast"][1]["recovery"] == "automatic" && status["open_run"].is_null(), "{status}");
-            Ok(())
-        })?;
+        group.wait_for_automatic_failover_forecast()?;
         group.power_off(0)?;
         ensure!(group.wait_for_writer()? == 1);
 
