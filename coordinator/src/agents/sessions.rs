@@ -104,6 +104,7 @@ pub struct AgentInfo {
 
 struct AgentSession {
     id: SessionId,
+    opened: Instant,
     hello: Hello,
     /// The address that the agent connects from.
     source: Option<IpAddr>,
@@ -198,6 +199,7 @@ impl AgentSessionRegistry {
         state.incarnations.entry(host.clone()).or_default().open(WARM_UP_PERIOD, Instant::now());
         let session = AgentSession {
             id,
+            opened: Instant::now(),
             hello,
             source: None,
             sender,
@@ -509,6 +511,11 @@ impl AgentSessionRegistry {
         let closed = state.incarnations.get(host).and_then(|incarnations| incarnations.closed);
         let grace_elapsed = closed.is_none_or(|closed| closed.elapsed() >= RECONNECT_GRACE);
         self.is_warmed_up() && grace_elapsed && !state.sessions.contains_key(host)
+    }
+
+    /// The age of the host's current session.
+    pub fn connected_for(&self, host: &HostName) -> Option<Duration> {
+        self.lock().sessions.get(host).map(|session| session.opened.elapsed())
     }
 
     /// How long ago the host's last session closed. `None` if it has a session now, or never had one.

@@ -250,10 +250,13 @@ impl<'a> GroupObservations<'a> {
         }
     }
 
-    /// Whether the standby has responded recently, and its upstream still streams to it. A sample that failed while the
-    /// agent restarted stays the latest result until the next poll.
+    /// Whether the standby has responded or connected recently, and its upstream still streams to it. A sample that
+    /// failed while the agent was away stays the latest result until the next poll.
     fn has_only_missed_sample(&self, standby: &MemberReplicationStatus) -> bool {
-        standby.seen.is_some_and(|seen| self.now.since(seen) < MISSED_SAMPLE_GRACE)
+        let has_responded = standby.seen.is_some_and(|seen| self.now.since(seen) < MISSED_SAMPLE_GRACE);
+        let has_connected =
+            self.sessions.connected_for(&standby.host).is_some_and(|age| age < MISSED_SAMPLE_GRACE.to_std());
+        (has_responded || has_connected)
             && self.replicas.values().any(|server| server.downstreams.contains(standby.host.as_str()))
     }
 

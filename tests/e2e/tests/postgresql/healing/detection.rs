@@ -121,13 +121,36 @@ mod long {
                 group.cluster.kill_agent(HOSTS[1]);
                 thread::sleep(Duration::from_millis(500));
                 group.start_agent(1)?;
-                // No condition shows that Baton has decided to do nothing.
-                thread::sleep(Duration::from_secs(3));
+                check_no_standby_is_detached(group)?;
             }
-            let runs = group.cluster.json(&["runs", NAME])?.to_string();
-            ensure!(!runs.contains(r#""runbook":"detach""#), "a standby was detached: {runs}");
             Ok(())
         });
+    }
+
+    #[test]
+    fn agent_that_returns_after_the_coordinators_detaches_no_standby() {
+        with_group(&HealingOptions::pair(), |group| {
+            for _ in 0..3 {
+                group.kill_coordinators();
+                group.cluster.kill_agent(HOSTS[1]);
+                // The standby's last sample must be old.
+                group.clients.wait_for_commit(Instant::now() + Duration::from_secs(5), RECOVERY_TIMEOUT)?;
+
+                group.start_coordinators()?;
+                group.wait_for_output("status", "pg2 is not connected to the leader")?;
+                group.start_agent(1)?;
+                check_no_standby_is_detached(group)?;
+            }
+            Ok(())
+        });
+    }
+
+    fn check_no_standby_is_detached(group: &HealingGroup) -> Result<()> {
+        // No condition shows that Baton has decided to do nothing.
+        thread::sleep(Duration::from_secs(3));
+        let runs = group.cluster.json(&["runs", NAME])?.to_string();
+        ensure!(!runs.contains(r#""runbook":"detach""#), "a standby was detached: {runs}");
+        Ok(())
     }
 
     #[test]

@@ -14,6 +14,8 @@ use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use super::{RunSummary, ScenarioReporter};
+
+const EXIT_REFUSED: i32 = 5;
 use crate::cluster::TestBatonCluster;
 
 /// Steps that take longer than this are reported as slow.
@@ -53,6 +55,8 @@ pub fn run(
     }
     let first = if show == RunOutputVerbosity::Brief { RunOutputVerbosity::Quiet } else { show };
     let mut output = with_output_mode(cluster.command(&all), first).spawn()?.wait_with_output()?;
+    // Otherwise a repair that starts meanwhile would pass for the run.
+    ensure!(output.status.code() != Some(EXIT_REFUSED), "refused: {}", String::from_utf8_lossy(&output.stderr));
     let id = poll_until(Duration::from_secs(20), "new run", || match newest_run(cluster, &group)? {
         Some(id) if Some(&id) != before.as_ref() => Ok(id),
         _ => bail!("no run started: {}", String::from_utf8_lossy(&output.stderr)),
@@ -296,7 +300,7 @@ pub fn check_refused(
     let text = String::from_utf8_lossy(&output.stderr).trim().to_owned();
     text.lines().for_each(|line| reporter.log(&format!("  {line}")));
     let missing: Vec<&&str> = parts.iter().filter(|arg| !text.contains(**arg)).collect();
-    let ok = output.status.code() == Some(5) && text.contains(code) && missing.is_empty();
+    let ok = output.status.code() == Some(EXIT_REFUSED) && text.contains(code) && missing.is_empty();
     let observed = match ok {
         true => format!("{code}, nothing was changed"),
         false => format!("exit code {:?}; missing from stderr: {missing:?}; stderr: {text}", output.status.code()),
