@@ -27,14 +27,6 @@ pub use command::RunOutputVerbosity;
 /// Timeout for any expected event.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The state of the appliances at the start of one failover and switchback round.
-struct StateBeforeFailover {
-    epoch: u64,
-    /// The appliance that Horizon's own database marks as primary, in its `capabilities` column. It can differ from the
-    /// appliance that accepts writes. The promotion runbook updates that column, but a switchover does not.
-    promoted: PositionInAppliancePair,
-}
-
 pub async fn run_scenario(
     installation: &mut HorizonInstallation,
     reporter: &mut ScenarioReporter,
@@ -54,9 +46,7 @@ pub async fn run_rounds(
     let writers = installation.start_writers();
     wait_for_writes(&writers, 60).await?;
     for round in 0..rounds {
-        let promoted = if round == 0 { PositionInAppliancePair::A } else { PositionInAppliancePair::B };
-        let start = StateBeforeFailover { epoch: 1 + 2 * round, promoted };
-        run_round(installation, reporter, show, &writers, &start).await?;
+        run_round(installation, reporter, show, &writers, 1 + 2 * round).await?;
     }
     for (_, writer) in writers {
         writer.stop().await?;
@@ -70,7 +60,7 @@ async fn run_round(
     reporter: &mut ScenarioReporter,
     show: RunOutputVerbosity,
     writers: &BTreeMap<String, LedgerWriter>,
-    start: &StateBeforeFailover,
+    first_epoch: u64,
 ) -> Result<()> {
     let organizations = installation.organizations();
     let before = installation.properties()?;
@@ -78,7 +68,7 @@ async fn run_round(
     reporter.chapter("Every database replicates from A to B");
     let mut lost_earlier = MissingRowsByDatabase::new();
     for organization in &organizations {
-        check_capabilities(installation, reporter, *organization, start.promoted).await?;
+        check_capabilities(installation, reporter, *organization, PositionInAppliancePair::A).await?;
         expect_ready_standby(installation, reporter, installation.group(*organization), "b");
         // Remember the rows that earlier rounds lost, so that they are not attributed to this round.
         lost_earlier.extend(missing_on(installation, *organization, PositionInAppliancePair::A).await?);
@@ -105,7 +95,7 @@ async fn run_round(
         }
         let run = run(installation, reporter, show, &arguments)?;
         installation.set_primary(*organization, PositionInAppliancePair::B)?;
-        expect_primary(installation, reporter, *organization, PositionInAppliancePair::B, start.epoch + 1)?;
+        expect_primary(installation, reporter, *organization, PositionInAppliancePair::B, first_epoch + 1)?;
         reporter.log(&format!(
             "clients write to {} from now on ({run})",
             installation.world.appliance(*organization, PositionInAppliancePair::B).name
@@ -168,7 +158,7 @@ async fn run_round(
         let clients = installation.follow_services(*organization, PositionInAppliancePair::A);
         run(installation, reporter, show, &["switchover", group, "--to", "a", "--reason", "home again"])?;
         clients.await??;
-        expect_primary(installation, reporter, *organization, PositionInAppliancePair::A, start.epoch + 2)?;
+        expect_primary(installation, reporter, *organization, PositionInAppliancePair::A, first_epoch + 2)?;
         check_services(installation, reporter, *organization, PositionInAppliancePair::A).await?;
         check_replication(installation, reporter, *organization, PositionInAppliancePair::A).await?;
         let lost_after = missing_on(installation, *organization, PositionInAppliancePair::A).await?;
