@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use baton_test_kit::poll::block_until;
 
 use super::{DATABASE, PersistentChatLab, PersistentChatSite};
 use crate::sqlserver::{SqlServerEndpoint, SqlServerWriter, control::LogShippingJobType, disk::local_path, writer};
@@ -27,6 +28,12 @@ pub struct DatabaseRestoreRecord {
 impl<Cluster> PersistentChatLab<Cluster> {
     /// Runs a log shipping job, as its schedule would.
     pub fn run_job(&self, site: PersistentChatSite, which: LogShippingJobType) -> Result<()> {
+        if matches!(which, LogShippingJobType::Backup) {
+            // The simulator would otherwise take the name of a later second, which a run may choose too.
+            let name = || format!("{DATABASE}_{}.trn", jiff::Timestamp::now().strftime("%Y%m%d%H%M%S"));
+            block_until("an unused name for the backup", || !self.share().join(name()).exists());
+        }
+
         let ran = self.control().run_shipping_job(&site.instance(), DATABASE, which)?;
         ran.map_err(|error| anyhow!("{which:?} job failed at {}: {} ({})", site.name(), error.text, error.number))
     }
