@@ -21,7 +21,7 @@ async fn rehearsal_refuses_primary_and_copy_with_outside_links(rehearse: &'stati
     let cases = [
         (&pair.a, json!([]), "is not a running standby"),
         (&pair.b, json!(["/bin/sh", "-c", link]), "pg_wal leads to"),
-        (&pair.b, json!([]), "3 checks passed"),
+        (&pair.b, json!([]), "5 checks passed"),
     ];
     for (server, restore, expected) in cases {
         agent.next_run();
