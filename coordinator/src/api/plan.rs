@@ -126,6 +126,8 @@ impl OperatorApi {
         if may_query_hosts {
             self.require_adoption_level(plan_request).await?;
             self.refresh_roles_for_adoption(plan_request).await;
+            // A plan contains the primary's sampled settings, so the first sample after a run would outdate it.
+            self.sampler.refresh_outdated(&parse_name(&plan_request.group)?).await;
         }
         let plan = blocking::run_queued(|| self.make_plan(plan_request)).await?;
         self.check_schedulable(plan_request, &plan)?;

@@ -71,11 +71,6 @@ fn assert_no_automatic_failover(db: &mut MariaDbPair, primary: usize) {
 
 fn force_failover_and_rejoin(db: &mut MariaDbPair, old: usize) {
     assert_exit(&db.group.failover_accepting_loss(), 0);
-    // A plan contains the primary's sampled settings, so the first sample would outdate it.
-    eventually("a sample of the new primary", || {
-        let replication = db.group.status()["members"][1 - old]["replication"].take();
-        if replication["role"] == "primary" { Ok(()) } else { Err(replication.to_string()) }
-    });
     db.restart(old);
     assert!(db.insert_order(1 - old, "after the failover") && !db.insert_order(old, "split brain"));
     assert_exit(&db.group.rejoin(old), 0);
