@@ -14,10 +14,9 @@ use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use super::{RunSummary, ScenarioReporter};
-
-const EXIT_REFUSED: i32 = 5;
 use crate::cluster::TestBatonCluster;
 
+const EXIT_REFUSED: i32 = 5;
 /// Steps that take longer than this are reported as slow.
 const SLOW_STEP_MS: u64 = 2_000;
 const SITE_MOVE_TIMEOUT: Duration = Duration::from_secs(240);
