@@ -23,15 +23,16 @@ pub(super) fn owed(group: &GroupView) -> Option<Alert> {
     );
     let alert = Alert::for_group(group, "owed", AlertSeverity::Critical, message).with_since(Some(*since));
     // The service may be down only because these steps are owed.
-    let can_run = group.open_run.is_none() && !is_primary_unreachable(group) && !needs_promotion_first(group);
+    let can_run = group.open_run.is_none() && !is_primary_unreachable(group) && !needs_start_first(group);
     let acceptance = if *overwrites_data { " --accept-data-loss" } else { "" };
     Some(alert.with_command(can_run.then(|| command(group) + acceptance)))
 }
 
-/// With `replication`, the promotion is never owed: the `start` runbook performs it.
-fn needs_promotion_first(group: &GroupView) -> bool {
+/// With `replication`, starting and promoting the server are never owed: the `start` runbook does both.
+fn needs_start_first(group: &GroupView) -> bool {
     let primary = group.members.iter().find(|member| member.primary).and_then(|member| member.replication.as_ref());
-    group.replication.is_some() && primary.is_some_and(|own| own.status.role == ReplicationRole::Standby)
+    group.replication.is_some()
+        && primary.is_some_and(|own| matches!(own.status.role, ReplicationRole::Standby | ReplicationRole::Down))
 }
 
 /// Returns an alert for hosts that a run skipped, and that therefore still have their old configuration. It is critical

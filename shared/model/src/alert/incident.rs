@@ -193,8 +193,10 @@ fn role_transfer(group: &GroupView, alerts: &mut Vec<Alert>) -> Option<Incident>
 
 fn failed_primary(group: &GroupView, service: ServiceState, alerts: &mut Vec<Alert>) -> Option<Incident> {
     let (primary, is_unreachable) = (&group.primary, is_primary_unreachable(group));
-    let is_critical = |alert: &&Alert| alert.grade == AlertSeverity::Critical;
-    // The alerts about a halted run and about owed steps name a more specific remedy.
+    let waits_for_primary =
+        |alert: &Alert| alert.is_any_of(&["owed"]) && alert.command.is_none() && group.open_run.is_none();
+    let is_critical = |alert: &&Alert| alert.grade == AlertSeverity::Critical && !waits_for_primary(alert);
+    // The alerts about a halted run and about owed steps that can run name a more specific remedy.
     let has_other_cause = alerts.iter().filter(is_critical).any(|alert| !alert.follows_outage());
     if has_other_cause || !(is_unreachable || service == ServiceState::Down) {
         return None;

@@ -126,6 +126,31 @@ fn missing_virtual_ip_suggests_start_unless_database_failed_too() {
 }
 
 #[test]
+fn owed_steps_hide_remedy_for_outage_only_if_catch_up_can_run() {
+    let (catch_up, failover) = ("baton run shop catch-up", "baton plan shop takeover");
+    for (role, command) in [("primary", catch_up), ("down", failover), ("standby", failover), ("unknown", failover)] {
+        let mut view = group(json!({
+            "components": [component("db1", "a", "failed")],
+            "owed": { "run": "shop-7", "since": 1, "cause": "aborted", "steps": ["archive"], "is_retried": false },
+            "replication": {
+                "required_acks": 0, "standbys": [], "configured_acks": 0, "changing": false, "disabled": false,
+                "fencing": "quorum", "failsafe_mode": false, "possibly_diverged": [],
+            },
+        }));
+        let status = json!({ "sample": "replication", "host": "db1", "role": role, "state": "unknown" });
+        view.members[0].replication = serde_json::from_value(status).unwrap();
+        if role == "unknown" {
+            let host = &mut view.members[0].hosts[0];
+            host.not_reached_by = std::mem::take(&mut host.reached_by);
+        }
+
+        let action = GroupSummary::of(&view).incident.unwrap().action.unwrap();
+        assert_eq!(action.command.as_deref(), Some(command), "{role}");
+        assert!(group_alerts(&view).iter().any(|alert| alert.key == "shop/owed"), "{role}");
+    }
+}
+
+#[test]
 fn every_alert_has_severity_and_suggested_command() {
     let component = |host: &str, member: &str, health: &str| {
         json!({
