@@ -1,14 +1,28 @@
-//! Helpers for tests: a primary-only component, a dummy server process, and waiting for a condition.
+//! Helpers for tests: a primary-only component, a leased group, a dummy server process, and waiting for a condition.
 
 use std::{
     process::{Child, Command},
-    sync::atomic::{AtomicU32, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
 };
 
-use baton_model::{action::process::ProcessSelector, assignment::AssignedComponent, outcome::Fault, time::TimeSpan};
+use baton_model::{
+    action::process::ProcessSelector,
+    assignment::{AssignedComponent, HostRole, RoleAssignment},
+    fence::LeaderTerm,
+    group::Lease,
+    ids::Epoch,
+    outcome::Fault,
+    time::TimeSpan,
+};
 use baton_test_kit::poll::wait_for;
 
-use crate::host::processes;
+use crate::{
+    host::processes,
+    ledger::{AcceptedLeader, JournalContents, StoredRoleAssignments},
+};
 
 /// Returns a primary-only (exclusive) component. Lease tests need one, because a host without any does not hold a
 /// lease.
@@ -22,6 +36,28 @@ pub fn exclusive_component() -> AssignedComponent {
         exclusive: true,
         stop: None,
     }
+}
+
+/// Returns the journal of a host in group `g`, which has a lease of 5 s. The leader is `c1`, in term 2.
+pub fn leased_journal(role: HostRole) -> JournalContents {
+    let lease = Some(Lease { lasts: TimeSpan(5_000), stop_within: TimeSpan(1_000) });
+    let group = "g".parse().expect("a name");
+    let assignment = RoleAssignment {
+        group,
+        epoch: Epoch(3),
+        index: 10,
+        member: None,
+        part: role,
+        lease,
+        components: vec![exclusive_component()],
+        forced: false,
+        fast_detection: None,
+        failsafe_standbys: Default::default(),
+        supervision: Default::default(),
+    };
+    let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
+    let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list: vec![assignment] });
+    JournalContents { leader, assigned, ..JournalContents::default() }
 }
 
 /// A dummy server process for probes to find. Killed on drop.

@@ -401,6 +401,18 @@ impl TaskAttempt {
     }
 
     async fn begin(&self, context: &ActionContext) -> Result<(), Fault> {
+        loop {
+            self.journal_start(context).await?;
+            // The leader may have changed or been lost during the journal write. The executor then defers the next
+            // request.
+            self.check_no_emergency()?;
+            if self.options.host_state.may_begin(&self.order.task.run.group, Some(u64::MAX)).is_ok() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn journal_start(&self, context: &ActionContext) -> Result<(), Fault> {
         if context.is_cancelled() {
             return Err(self.stopped_fault(context));
         }
@@ -414,17 +426,14 @@ impl TaskAttempt {
             .map_err(|_| shutting_down_fault())?;
         tokio::select! {
             biased;
-            reply = reply => reply.map_err(|_| shutting_down_fault())??,
+            reply = reply => reply.map_err(|_| shutting_down_fault())?,
             // The task may have timed out while waiting for contact with a confirmed leader. If so, report that cause
             // instead of a plain timeout.
             () = context.cancelled() => {
                 self.options.host_state.may_begin(&self.order.task.run.group, Some(u64::MAX))?;
-                return Err(self.stopped_fault(context));
+                Err(self.stopped_fault(context))
             }
         }
-        // Check again that the task may begin, because the journal write may have taken a long time.
-        self.check_no_emergency()?;
-        self.options.host_state.may_begin(&self.order.task.run.group, Some(u64::MAX))
     }
 
     fn context(&self, directory: Option<PathBuf>, progress: mpsc::Sender<ProgressNote>) -> io::Result<ActionContext> {

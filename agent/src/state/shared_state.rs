@@ -411,38 +411,13 @@ impl SharedHostState {
 
 #[cfg(test)]
 mod tests {
-    use baton_model::{
-        assignment::{HostRole, RoleAssignment},
-        fence::LeaderTerm,
-        group::Lease,
-        ids::Epoch,
-    };
+    use baton_model::{assignment::HostRole, ids::Epoch};
     use baton_platform::clock::ManualClock;
 
     use super::*;
 
     fn host_state(clock: &ManualClock) -> SharedHostState {
-        let lease = Some(Lease { lasts: TimeSpan(5_000), stop_within: TimeSpan(1_000) });
-        let group = "g".parse().expect("a name");
-        let assignment = RoleAssignment {
-            group,
-            epoch: Epoch(3),
-            index: 10,
-            member: None,
-            part: HostRole::Primary,
-            lease,
-            components: vec![crate::test_support::exclusive_component()],
-            forced: false,
-            fast_detection: None,
-            failsafe_standbys: Default::default(),
-            supervision: Default::default(),
-        };
-        let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
-        let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list: vec![assignment] });
-        SharedHostState::new(
-            Arc::new(clock.clone()),
-            &JournalContents { leader, assigned, ..JournalContents::default() },
-        )
+        SharedHostState::new(Arc::new(clock.clone()), &crate::test_support::leased_journal(HostRole::Primary))
     }
 
     fn renewal() -> LeaseRenewalMessage {

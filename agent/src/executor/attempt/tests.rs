@@ -1,4 +1,4 @@
-//! Tests the outcome of a task that was interrupted by an agent restart.
+//! Tests the outcome of a task that was interrupted by an agent restart or a leader change.
 
 use std::sync::{
     Arc,
@@ -7,14 +7,25 @@ use std::sync::{
 
 use arc_swap::ArcSwap;
 use baton_macros::async_trait;
-use baton_model::{fence::FencingToken, ids::StepId, time::TimeSpan};
+use baton_model::{
+    assignment::HostRole,
+    fence::{FencingToken, LeaderTerm},
+    ids::StepId,
+    time::TimeSpan,
+};
 use baton_platform::clock::SystemClock;
 use serde_json::json;
 
 use super::*;
 use crate::{
-    executor::failpoints::NoFailpoints, host::HostServiceEnvironment, ledger::JournalContents, policy::Policy,
-    runner::ActionRunner, secrets::SecretStore, state::shared_state::SharedHostState,
+    executor::failpoints::NoFailpoints,
+    host::HostServiceEnvironment,
+    ledger::{AcceptedLeader, JournalContents},
+    policy::Policy,
+    runner::ActionRunner,
+    secrets::SecretStore,
+    state::shared_state::SharedHostState,
+    test_support::leased_journal,
 };
 
 /// A mock service that is already stopping, and is down by the time the action runs.
@@ -41,6 +52,14 @@ impl HostAction for MockStoppingService {
 /// Runs one task attempt and returns its outcome. The mock executor accepts or refuses the attempt's request to start,
 /// as the second argument specifies.
 async fn attempt_outcome(interrupted: bool, begin_reply: Result<(), Fault>) -> TaskOutcome {
+    perform(interrupted, &JournalContents::default(), move |_| begin_reply.clone()).await
+}
+
+async fn perform(
+    interrupted: bool,
+    journal: &JournalContents,
+    mut on_begin: impl FnMut(&SharedHostState) -> Result<(), Fault> + Send + 'static,
+) -> TaskOutcome {
     let directory = tempfile::tempdir().expect("a directory");
     let clock = Arc::new(SystemClock::new());
     let policy = Policy::parse(Path::new("policy"), "services = ['*']").expect("a policy");
@@ -57,7 +76,7 @@ async fn attempt_outcome(interrupted: bool, begin_reply: Result<(), Fault>) -> T
         tasks_max: 1,
         observations_max: 1,
         crash: Arc::new(NoFailpoints),
-        host_state: SharedHostState::new(clock, &JournalContents::default()),
+        host_state: SharedHostState::new(clock, journal),
     };
     let run = "g-1".parse().expect("a run");
     let order = TaskOrder {
@@ -68,10 +87,11 @@ async fn attempt_outcome(interrupted: bool, begin_reply: Result<(), Fault>) -> T
         timeout: TimeSpan::from_secs(60),
     };
     let (requests, mut receiver) = mpsc::channel(1);
+    let host_state = options.host_state.clone();
     tokio::spawn(async move {
         while let Some(request) = receiver.recv().await {
             if let AttemptToExecutorMessage::Begin { reply: answer, .. } = request {
-                let _ = answer.send(begin_reply.clone());
+                let _ = answer.send(on_begin(&host_state));
             }
         }
     });
@@ -97,4 +117,20 @@ async fn task_resumed_after_restart_never_claims_host_was_left_untouched() {
     assert_eq!(attempt_outcome(true, Ok(())).await, TaskOutcome::Changed);
     assert_eq!(attempt_outcome(false, stale_fence()).await, TaskOutcome::Refused);
     assert_eq!(attempt_outcome(true, stale_fence()).await, TaskOutcome::Failed);
+}
+
+#[tokio::test]
+async fn task_waits_for_leader_that_is_elected_while_its_start_is_journaled() {
+    let mut requests = 0;
+    let on_begin = move |host_state: &SharedHostState| {
+        requests += 1;
+        if requests == 1 {
+            let term = LeaderTerm { generation: 1, term: 3 };
+            host_state.accept_leader(AcceptedLeader { term, coordinator: "c2".into() });
+        } else {
+            host_state.apply_leader_response("c2", 3, host_state.now_ms(), &[]);
+        }
+        Ok(())
+    };
+    assert_eq!(perform(false, &leased_journal(HostRole::Standby), on_begin).await, TaskOutcome::Unchanged);
 }
