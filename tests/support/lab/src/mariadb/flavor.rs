@@ -79,6 +79,8 @@ impl Flavor {
                 command.args(["-c", MYSQL_SUPERVISOR, "sh"]).arg(self.bin_dir().join("mysqld"));
                 command.args(["--no-defaults", "--gtid-mode=ON", "--enforce-gtid-consistency", "--super-read-only"]);
                 command.args(["--plugin-load-add=mysql_clone.so", "--mysqlx=OFF"]);
+                // A clone keeps the old doublewrite files, and a later crash recovery may restore their stale pages.
+                command.arg("--innodb-doublewrite=OFF");
             }
         }
         command.args(self.small_server_options());
