@@ -355,7 +355,8 @@ mod long {
             // The copies were made before the slot had the option.
             consumers.sql(group, "ALTER SUBSCRIPTION cdc SET (failover = true)")?;
             consumers.sql(group, "ALTER SUBSCRIPTION cdc ENABLE")?;
-            group.reconfigure("vars: { hold_consumers: true }")?;
+            // A repair may already be replacing them, and keeps the group busy.
+            poll_until(RECOVERY_TIMEOUT, "the new setting", || group.reconfigure("vars: { hold_consumers: true }"))?;
             poll_until(RECOVERY_TIMEOUT, "the slots runbook", || group.run("slots", &[]))?;
             wait_for_slots(group, 0, "baton_pg2,baton_pg3")?;
 
