@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    thread,
+    fs, thread,
     time::{Duration, Instant},
 };
 
@@ -40,6 +40,15 @@ impl ObservedAlert {
     /// Whether the alert reports steps that a move has left undone.
     pub fn reports_owed_steps(&self) -> bool {
         self.is_critical && self.text.contains("catch-up")
+    }
+
+    /// Whether the alert reports a crash that the server's log confirms. Such an alert stays for five minutes.
+    fn reports_logged_crash(&self, group: &HealingGroup) -> bool {
+        group.servers.iter().zip(HOSTS).any(|(server, host)| {
+            self.text.contains(&format!("the server on {host} has crashed and recovered"))
+                && fs::read_to_string(server.home.join("log"))
+                    .is_ok_and(|log| log.contains("automatic recovery in progress"))
+        })
     }
 
     /// Whether the alert tells an operator why this route is broken. An alert about a server does not.
@@ -220,7 +229,8 @@ impl Witness {
         self.wait_for_established(group, None)?;
         let recovered = Instant::now();
         self.watch_until(group, CLEAR_DEADLINE, "the end of all alerts", |witness| {
-            ensure!(witness.alerts.is_empty(), "these have outlived their cause: {:#?}", witness.alerts);
+            let outdated: Vec<_> = witness.alerts.iter().filter(|alert| !alert.reports_logged_crash(group)).collect();
+            ensure!(outdated.is_empty(), "these have outlived their cause: {outdated:#?}");
             Ok(())
         })?;
         for cause in self.causes.drain(..) {
