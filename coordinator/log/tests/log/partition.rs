@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::members::{TIMEOUT, TestCluster, block_on, propose};
+use crate::members::{TIMEOUT, TestCluster, block_on, propose, wait_applied};
 
 /// One of five nodes is down. The leader can reach only one of the three remaining followers, but those three can all
 /// reach each other.
@@ -109,6 +109,8 @@ fn silent_leader_is_replaced_after_the_shorter_timeout() {
     let cluster =
         TestCluster::on_disks(3, |options| (options.election_min_ms, options.election_max_ms) = (4_999, 5_000));
     cluster.propose(b"before");
+    // A follower that the leader has not reached yet knows no leader to replace.
+    cluster.running().for_each(|member| wait_applied(member.log(), "it follows", |ledger| ledger.has(b"before")));
     let old = cluster.leader().id;
     // In the other order, one late heartbeat would start an election before the cut.
     isolate(&cluster, old);
