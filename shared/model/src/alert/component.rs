@@ -176,10 +176,12 @@ fn restore_command(group: &GroupView, down: &[&ComponentView]) -> Option<String>
 
 /// Whether one of these alerts says that the service is down. A failed route does not, and must not hide an outage.
 pub(super) fn reports_outage(group: &GroupView, alerts: &[Alert]) -> bool {
-    let routes = || group.components.iter().filter(|view| view.route.is_some() && !view.exclusive);
-    let is_of_route =
-        |alert: &Alert| routes().any(|view| alert.key == format!("{}/serving/{}", group.name, view.component));
-    alerts.iter().any(|alert| alert.grade == AlertSeverity::Critical && !is_of_route(alert))
+    alerts.iter().any(|alert| alert.grade == AlertSeverity::Critical && !is_of_route(group, alert))
+}
+
+pub(super) fn is_of_route(group: &GroupView, alert: &Alert) -> bool {
+    let mut routes = group.components.iter().filter(|view| view.route.is_some() && !view.exclusive);
+    routes.any(|view| alert.key == format!("{}/serving/{}", group.name, view.component))
 }
 
 /// The command that previews the `start` runbook, which ends an outage without a failover.

@@ -1,7 +1,7 @@
 //! The incident that explains a group's state: what has happened, what Baton is doing, and whether a person must act.
 
 use super::{
-    Alert, AlertSeverity, format_names,
+    Alert, AlertSeverity, component, format_names,
     remedy::{recovery_command, status_command},
     repair,
 };
@@ -201,7 +201,8 @@ fn failed_primary(group: &GroupView, service: ServiceState, alerts: &mut Vec<Ale
     if has_other_cause || !(is_unreachable || service == ServiceState::Down) {
         return None;
     }
-    let first = alerts.iter().find(is_critical)?.clone();
+    // A route may have failed long before, and restoring it does not start the primary.
+    let first = alerts.iter().filter(is_critical).min_by_key(|alert| component::is_of_route(group, alert))?.clone();
 
     let is_blocked = alerts.iter().any(|alert| alert.is_any_of(&["automatic/missed"]));
     let forecast = group.forecast_for(if is_unreachable { LossScope::Host } else { LossScope::Server });

@@ -151,6 +151,21 @@ fn owed_steps_hide_remedy_for_outage_only_if_catch_up_can_run() {
 }
 
 #[test]
+fn route_that_failed_earlier_gives_neither_time_nor_remedy_of_outage() {
+    let route = json!({
+        "component": "dns", "host": "db2", "exclusive": false, "health": "failed", "since": 500,
+        "route": "restore-dns", "repairable": true,
+    });
+    let mut view = group(json!({ "components": [component("db1", "a", "failed"), route] }));
+    let restore = json!({ "name": "restore-dns", "kind": "maintenance", "description": "" });
+    view.runbooks.push(serde_json::from_value(restore).unwrap());
+
+    let incident = GroupSummary::of(&view).incident.unwrap();
+    assert_eq!(incident.action.unwrap().command.as_deref(), Some("baton plan shop takeover"));
+    assert_eq!(incident.since, view.components[0].since);
+}
+
+#[test]
 fn every_alert_has_severity_and_suggested_command() {
     let component = |host: &str, member: &str, health: &str| {
         json!({
