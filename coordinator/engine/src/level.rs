@@ -161,7 +161,7 @@ pub enum GatedClusterFeature {
     ShortBackoffInOutage,
     /// A step that completes the WAL archive is owed if it fails, although its run succeeds.
     OwedArchiving,
-    /// A synchronous standby whose agent is silent stays in the set, if commits would block without it.
+    /// A standby whose agent is silent or whose replay is paused is synchronous, if commits would block without it.
     SilentStandbysKept,
     /// What a superseded run has left stays owed, some owed steps wait for an operator, and failovers and repairs preempt
     /// an operator's catch-up.

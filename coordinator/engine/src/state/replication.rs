@@ -97,19 +97,21 @@ impl ReplicationState {
             is_usable(member) && rule.synchronous.is_candidate(member) && downstreams.contains(host.as_str())
         });
         // A standby that is merely connected may have diverged, and could then confirm commits that it does not have.
-        let healthy = candidates.filter_map(|(_, host)| {
-            let state =
-                replicas.get(host).filter(|state| state.is_streaming && !state.is_delayed && !state.is_paused)?;
+        let streaming = candidates.filter_map(|(_, host)| {
+            let state = replicas.get(host).filter(|state| state.is_streaming && !state.is_delayed)?;
             Some((host.clone(), state.incarnation.clone()))
         });
-        let mut standbys: BTreeMap<_, _> = healthy.collect();
+        let (paused, mut standbys): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            streaming.partition(|(host, _)| replicas[host].is_paused);
         let is_wanted = |host: &HostName| rule.is_at_wanted_site(primary, host) && !self.reserves.contains(host);
         if standbys.keys().filter(|host| is_wanted(host)).count() >= usize::from(self.count(rule)) {
             standbys.retain(|host, _| is_wanted(host));
         }
 
-        // Below the minimum, commits block. A standby that still confirms them stays, even if its agent is silent.
+        // Below the minimum, commits block. A standby that can confirm them then counts, even if its replay is paused or
+        // its agent is silent.
         if level.has(GatedClusterFeature::SilentStandbysKept) && standbys.len() < usize::from(rule.synchronous.min) {
+            standbys.extend(paused);
             let connected = rule.hosts.iter().filter(|(member, host)| {
                 let is_unobserved = !is_usable(member) || !replicas.contains_key(*host);
                 is_unobserved && rule.synchronous.is_candidate(member) && downstreams.contains(host.as_str())

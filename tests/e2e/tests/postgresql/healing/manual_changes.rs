@@ -126,6 +126,25 @@ mod long {
     }
 
     #[test]
+    fn paused_standby_confirms_commits_that_would_block_without_it() {
+        let options = HealingOptions::with_overrides("replication: { synchronous: { count: 1, min: 1 } }");
+        with_group(&options, |group| {
+            group.sql(1, "SELECT pg_wal_replay_pause()")?;
+            wait_for_standby_names(group, r#"ANY 1 ("pg3")"#)?;
+            group.power_off(2)?;
+            wait_for_standby_names(group, r#"ANY 1 ("pg2")"#)?;
+            group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
+
+            group.sql(1, "SELECT pg_wal_replay_resume()")?;
+            group.boot(2)?;
+            group.wait_until_healthy()?;
+            group.power_off(0)?;
+            let writer = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
+            group.check_commits(writer)
+        });
+    }
+
+    #[test]
     fn queries_that_block_replay_do_not_prevent_failover() {
         let server_settings = "max_standby_streaming_delay = -1".to_owned();
         with_group(&HealingOptions { server_settings, ..HealingOptions::default() }, |group| {
