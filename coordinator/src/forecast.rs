@@ -25,7 +25,7 @@ use baton_model::{
     outcome::Fault,
     plan::{ExecutionPlan, RunbookKind, StepCondition, StepOperation},
     replication::{ReplicationRole, StandbyProblem},
-    runbook::{ADOPT, Runbook, START},
+    runbook::{ADOPT, Runbook},
     time::Moment,
 };
 
@@ -185,21 +185,20 @@ impl Loss<'_> {
 
     /// Returns why an operator is needed, if one is.
     fn automatic(&self) -> Result<ForecastOutcome, String> {
-        let ForecastInput { group, definition, now, .. } = self.input;
+        let ForecastInput { group, definition, .. } = self.input;
         let policy = automatic_plan::active_policy(group, definition)
             .map_err(|reason| format!("automatic failover is inactive: {reason}"));
         let policy = policy.and_then(|policy| self.check_unplanned().map(|()| policy));
         let policy = policy.and_then(|policy| self.input.failed.automatic_failover.clone().map_or(Ok(policy), Err));
+        let is_restart_first = policy.as_ref().is_ok_and(|policy| restart::precedes_failover(self, policy));
         let failover = policy.and_then(|policy| self.failover(&policy.runbook, Some(policy)));
-        let rule = self.repairs();
-        let has_restart = rule.is_some_and(|rule| rule.repairs.values().any(|own| own.runbook.as_str() == START));
         let restart = restart::outcome(self)
-            .filter(|_| has_restart && self.failed_start.is_none())
+            .filter(|_| restart::repair(self).is_some() && self.failed_start.is_none())
             .map(|outcome| ForecastOutcome { recovery: Recovery::Automatic, command: None, ..outcome });
-        let is_cooling_down =
-            rule.is_some_and(|rule| group.automatic.remaining_cooldown(rule.cooldown, *now).is_some());
         match (failover, restart) {
-            (Ok(_), Some(restart)) if is_cooling_down => Ok(restart),
+            (Ok(_), Some(restart)) if is_restart_first => {
+                Ok(ForecastOutcome { reason: Some("an automatic failover would start later".to_owned()), ..restart })
+            }
             (Ok(failover), _) => Ok(failover),
             (Err(reason), Some(restart)) => Ok(ForecastOutcome { reason: Some(reason), ..restart }),
             (Err(reason), None) => Err(reason),

@@ -57,7 +57,7 @@ pub(super) fn of_failover(loss: &Loss<'_>, runbook: &RunbookName, policy: Option
     Downtime { span, timed: steps.is_some() }
 }
 
-fn time_until_start(loss: &Loss<'_>, policy: &FailoverPolicy) -> TimeSpan {
+pub(super) fn time_until_start(loss: &Loss<'_>, policy: &FailoverPolicy) -> TimeSpan {
     let (group, now) = (loss.input.group, loss.input.now);
     let cooldown = group.automatic.remaining_cooldown(policy.cooldown, now).unwrap_or_default();
     let grace = match loss.quorum.loses_leader() {

@@ -3,6 +3,9 @@
 use baton_model::{
     action::Capability,
     forecast::{DataLoss, ForecastOutcome, Recovery},
+    group::FailoverPolicy,
+    ids::RunbookName,
+    replication::{ReplicationMode, StandbyProblem},
     runbook::START,
 };
 
@@ -27,6 +30,42 @@ pub(super) fn outcome(loss: &Loss<'_>) -> Option<ForecastOutcome> {
         data_loss: Some(DataLoss::None),
         downtime: Some(span),
         timed,
+        assumes: required_resume(loss),
         ..ForecastOutcome::default()
     })
+}
+
+/// Returns the name of the repair that would restart the server.
+pub(super) fn repair<'a>(loss: &'a Loss<'_>) -> Option<&'a RunbookName> {
+    let (name, _) = loss.repairs()?.repairs.iter().find(|(_, rule)| rule.runbook.as_str() == START)?;
+    Some(name)
+}
+
+/// Whether that repair starts while an automatic failover still waits for its `for`, `grace` or `cooldown`.
+pub(super) fn precedes_failover(loss: &Loss<'_>, policy: &FailoverPolicy) -> bool {
+    let rule = repair(loss).and_then(|name| policy.repairs.get(name));
+    rule.is_some_and(|rule| rule.holds_for < downtime::time_until_start(loss, policy))
+}
+
+/// A standby does not reconnect while its replay is paused. Names those without which the primary could not commit.
+fn required_resume(loss: &Loss<'_>) -> Option<String> {
+    let group = loss.input.group;
+    let rule = group.definition.replication.as_ref();
+    // Only a repair replaces a synchronous standby.
+    let repaired = rule.filter(|_| loss.repairs().is_some()).map(|rule| &rule.synchronous);
+
+    let (mut paused, mut reconnecting) = (Vec::new(), 0);
+    for (member, own) in loss.observed.replication.iter().filter(|(member, _)| **member != group.primary) {
+        let is_synchronous = own.status.mode == Some(ReplicationMode::Synchronous);
+        let can_confirm = is_synchronous || repaired.is_some_and(|rule| rule.is_candidate(member));
+        match own.problem {
+            Some(StandbyProblem::Paused) if is_synchronous => paused.push(member.as_str()),
+            None | Some(StandbyProblem::Lagging) if can_confirm => reconnecting += 1,
+            _ => {}
+        }
+    }
+
+    let required = repaired.map(|rule| rule.min).or(rule.map(|_| group.replication.set.required_acks));
+    let is_blocked = !paused.is_empty() && required.is_none_or(|required| reconnecting < required);
+    is_blocked.then(|| format!("WAL replay resumes on {}, or commits stay blocked", paused.join(" and ")))
 }

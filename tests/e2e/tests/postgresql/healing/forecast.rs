@@ -46,6 +46,7 @@ fn wait_for_advice(group: &HealingGroup, text: &str, prefix: &str) -> Result<Str
 mod long {
     use std::{env, panic, sync::Mutex, thread, time::Instant};
 
+    use anyhow::bail;
     use baton_system_tests::seed;
     use rand::{SeedableRng as _, rngs::StdRng};
 
@@ -97,6 +98,42 @@ mod long {
         println!("{cases} cases: {} failed, {pessimistic} needlessly pessimistic", failed.len());
         assert!(failed.is_empty(), "these seeds failed: {failed:?}");
         assert!(pessimistic as u64 <= cases.div_ceil(CASES_PER_PESSIMISTIC), "too many forecasts were pessimistic");
+    }
+
+    fn check_forecast_matches_event(case: &Case, group: &mut HealingGroup) -> Result<()> {
+        let forecast = case.prepare(group)?;
+        match compare(case, &forecast, group).with_context(|| forecast.to_string())? {
+            Comparison::Matched { .. } => Ok(()),
+            Comparison::Pessimistic(event) => bail!("{event}: {forecast}"),
+        }
+    }
+
+    #[test]
+    fn forecast_names_restart_that_precedes_failover() {
+        let replication = Replication::SelfHealing { count: 1, min: 0, fencing: "standbys" };
+        let case = healthy_case(&["east"; 2], replication, "server");
+        with_group(&case.options(), |group| {
+            group.reconfigure("automatic: { for: 30s }")?;
+            check_forecast_matches_event(&case, group)
+        });
+    }
+
+    fn restart_beside_paused_standby(replication: Replication, automation: Automation) {
+        let degradation = Degradation::ReplayPaused(1);
+        let case = Case { automation, degradation, ..healthy_case(&["east"; 2], replication, "server") };
+        with_group(&case.options(), |group| check_forecast_matches_event(&case, group));
+    }
+
+    #[test]
+    fn forecast_of_restart_names_paused_synchronous_standby() {
+        restart_beside_paused_standby(Replication::Synchronous, Automation::On);
+    }
+
+    #[test]
+    fn forecast_of_restart_names_paused_standby_that_no_repair_replaces() {
+        for (min, automation) in [(1, Automation::On), (0, Automation::Paused), (0, Automation::On)] {
+            restart_beside_paused_standby(Replication::SelfHealing { count: 1, min, fencing: "standbys" }, automation);
+        }
     }
 
     #[test]

@@ -166,9 +166,11 @@ impl Case {
         Ok(())
     }
 
-    /// A silent agent takes some seconds to count as lost, and the repairs then change the state again.
+    /// A silent agent takes some seconds to count as lost, and the repairs then change the state again. As the
+    /// `grace` runs out, the recovery of a failed server changes from a restart to a failover.
     fn wait_for_stable_forecast(&self, group: &HealingGroup) -> Result<Value> {
-        let quiet = if self.degradation == Degradation::None { 0 } else { SETTLE_SECONDS };
+        let is_settled = self.degradation == Degradation::None && self.loss != "server";
+        let quiet = if is_settled { 0 } else { SETTLE_SECONDS };
         let mut last = (Value::Null, Instant::now());
         poll_until(RECOVERY_TIMEOUT, "stable forecast", || {
             let status = group.status()?;

@@ -7,7 +7,7 @@ use baton_lab::postgresql::NAME;
 use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
-use super::case::{Automation, Case};
+use super::case::{Automation, Case, Degradation};
 use crate::healing::fixture::{HealingGroup, MEMBERS, RECOVERY_TIMEOUT};
 
 /// An automatic failover has detected the loss and waited for the lease by then.
@@ -28,7 +28,7 @@ pub fn compare(case: &Case, forecast: &Value, group: &mut HealingGroup) -> Resul
     case.cause_loss(group)?;
     let lost = Instant::now();
     if forecast["recovery"] == "automatic" {
-        return check_recovery(group, forecast, lost);
+        return check_recovery(case, group, forecast, lost);
     }
     if case.automation == Automation::On && group.clients.wait_for_commit(lost, AUTOMATIC_WINDOW).is_ok() {
         return Ok(Comparison::Pessimistic("the service returned without an operator"));
@@ -63,10 +63,19 @@ pub fn compare(case: &Case, forecast: &Value, group: &mut HealingGroup) -> Resul
     }
     let started = Instant::now();
     run_printed_command(group, forecast, &["--yes", "--reason", "test"])?;
-    check_recovery(group, forecast, started)
+    check_recovery(case, group, forecast, started)
 }
 
-fn check_recovery(group: &HealingGroup, forecast: &Value, since: Instant) -> Result<Comparison> {
+fn check_recovery(case: &Case, group: &HealingGroup, forecast: &Value, since: Instant) -> Result<Comparison> {
+    if let Degradation::ReplayPaused(host) = case.degradation
+        && forecast["assumes"].as_str().is_some_and(|own| own.contains(&format!("resumes on {}", MEMBERS[host])))
+    {
+        if group.clients.wait_for_commit(since, AUTOMATIC_WINDOW).is_ok() {
+            return Ok(Comparison::Pessimistic("commits returned while replay was paused"));
+        }
+        group.sql(host, "SELECT pg_wal_replay_resume()")?;
+    }
+
     let writer = group.clients.wait_for_commit(since, RECOVERY_TIMEOUT)?;
     let expected = forecast["to"].as_str().unwrap_or(MEMBERS[0]);
     ensure!(MEMBERS[writer] == expected, "{} has taken over", MEMBERS[writer]);
