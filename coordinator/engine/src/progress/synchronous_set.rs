@@ -63,7 +63,7 @@ pub(super) fn prepare_step(state: &mut ReplicatedState, run: &mut Run, step: &Pl
             Promote if !run.transferred => {
                 outdated_primary::require_current_data(group, &task.host)?;
                 params["until"] = json!(proof::for_restart(state.level, group, run, &task.host)?);
-                let next = set_after_restart(group, &rule, run);
+                let next = set_after_restart(state.level, group, &rule, run);
                 params["quorum"] = begin_change(group, run, next);
             }
             ForcePromote if !run.transferred => {
@@ -112,15 +112,23 @@ fn begin_change(group: &mut Group, run: &mut Run, next: SynchronousSet) -> Value
 }
 
 /// Returns the set for a primary that is promoted again. If its data came from an old copy, a standby that did not
-/// report may have commits that it lacks.
-fn set_after_restart(group: &mut Group, rule: &ReplicationRule, run: &Run) -> SynchronousSet {
+/// report, or whose replay is paused, may have commits that it lacks.
+fn set_after_restart(level: FeatureLevel, group: &mut Group, rule: &ReplicationRule, run: &Run) -> SynchronousSet {
     let has_reported =
         |host: &HostName| run.replication.replicas.get(host).is_some_and(|state| state.position.is_some());
     let (present, absent): (BTreeMap<_, _>, BTreeMap<_, _>) =
         group.replication.set.standbys.clone().into_iter().partition(|(host, _)| has_reported(host));
-    let absent = rule.hosts.iter().filter(|(_, host)| absent.contains_key(*host));
-    group.replication.possibly_diverged.extend(absent.map(|(member, _)| member.clone()));
+    let may_be_ahead =
+        |host: &HostName| absent.contains_key(host) || (present.contains_key(host) && is_paused(level, run, host));
+    let unchecked = rule.hosts.iter().filter(|(_, host)| may_be_ahead(host));
+    group.replication.possibly_diverged.extend(unchecked.map(|(member, _)| member.clone()));
     group.replication.set_of(rule, present)
+}
+
+/// A paused standby reports the position that it has replayed, which says nothing about the WAL that it has received.
+fn is_paused(level: FeatureLevel, run: &Run, host: &HostName) -> bool {
+    level.has(GatedClusterFeature::UnreplayedPositions)
+        && run.replication.replicas.get(host).is_some_and(|state| state.is_paused)
 }
 
 /// Records the result of a successful task, if it is a `replica.*` action.
@@ -149,9 +157,8 @@ pub(crate) fn record_replica_report(
         applies_setting && reported.position.is_some() && reported.quorum == Some(next.quorum())
     };
     if let Some(next) = run.replication.next_set.take_if(is_in_effect) {
-        let is_listed =
-            |member: &MemberName| rule.hosts.get(member).is_some_and(|host| next.standbys.contains_key(host));
-        group.replication.possibly_diverged.retain(|member| !is_listed(member));
+        let is_checked = |host: &HostName| next.standbys.contains_key(host) && !is_paused(state.level, run, host);
+        group.replication.possibly_diverged.retain(|member| !rule.hosts.get(member).is_some_and(is_checked));
         group.replication.set = SynchronousSet { baseline: reported.position.clone(), ..next };
         group.replication.since = now;
     }

@@ -108,16 +108,17 @@ impl ReplicationState {
             standbys.retain(|host, _| is_wanted(host));
         }
 
-        // Below the minimum, commits block. A standby that can confirm them then counts, even if its replay is paused or
-        // its agent is silent.
-        if level.has(GatedClusterFeature::SilentStandbysKept) && standbys.len() < usize::from(rule.synchronous.min) {
-            standbys.extend(paused);
+        // Below the minimum, commits block. A standby that can confirm them then counts, even if its agent is silent or
+        // its replay is paused.
+        let min = usize::from(rule.synchronous.min);
+        if level.has(GatedClusterFeature::SilentStandbysKept) && standbys.len() < min {
             let connected = rule.hosts.iter().filter(|(member, host)| {
                 let is_unobserved = !is_usable(member) || !replicas.contains_key(*host);
                 is_unobserved && rule.synchronous.is_candidate(member) && downstreams.contains(host.as_str())
             });
             standbys
                 .extend(connected.filter_map(|(_, host)| Some((host.clone(), self.set.standbys.get(host)?.clone()))));
+            standbys.extend(paused.into_iter().take(min.saturating_sub(standbys.len())));
         }
         Some(self.set_of(rule, standbys))
     }

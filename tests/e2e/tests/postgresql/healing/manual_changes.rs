@@ -8,8 +8,8 @@ use baton_test_kit::poll::poll_until;
 
 use super::fixture::{HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
 
-/// Pauses the group, and restarts its primary on a backup that lacks the table `newer`.
-fn restart_primary_on_backup(group: &HealingGroup) -> Result<()> {
+/// Pauses the group, stops its primary, and restores a backup there that lacks the table `newer`.
+fn restore_primary_from_backup(group: &HealingGroup) -> Result<()> {
     let server = &group.servers[0];
     let (data, backup) = (server.data(), server.data().with_extension("backup"));
     let target = backup.display().to_string();
@@ -21,8 +21,12 @@ fn restart_primary_on_backup(group: &HealingGroup) -> Result<()> {
     group.command(&["auto", "pause", NAME])?;
     server.run_init_script("stop")?;
     fs::rename(&data, data.with_extension("lost"))?;
-    fs::rename(&backup, &data)?;
-    server.run_init_script("start")?;
+    Ok(fs::rename(&backup, &data)?)
+}
+
+fn restart_primary_on_backup(group: &HealingGroup) -> Result<()> {
+    restore_primary_from_backup(group)?;
+    group.servers[0].run_init_script("start")?;
     poll_until(RECOVERY_TIMEOUT, "alert", || {
         ensure!(group.status()?["replication"]["primary_outdated"] == true);
         Ok(())
@@ -141,6 +145,27 @@ mod long {
             group.power_off(0)?;
             let writer = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
             group.check_commits(writer)
+        });
+    }
+
+    #[test]
+    fn paused_standby_keeps_commits_that_restored_primary_lacks() {
+        let overrides = "replication: { synchronous: { count: 1, min: 1 } }".to_owned();
+        with_group(&HealingOptions { overrides, ..HealingOptions::pair() }, |group| {
+            group.sql(1, "SELECT pg_wal_replay_pause()")?;
+            restore_primary_from_backup(group)?;
+            group.command(&["auto", "resume", NAME])?;
+            group.wait_for_output("status", "a2 is detached")?;
+
+            group.sql(1, "SELECT pg_wal_replay_resume()")?;
+            poll_until(RECOVERY_TIMEOUT, "end of a rejoin", || {
+                let runs = String::from_utf8(group.cluster.baton(&["runs", NAME])?.stdout)?;
+                let has_ended = |line: &str| line.contains(" rejoin ") && !line.contains("running");
+                ensure!(runs.lines().any(|line| has_ended(line) && !line.contains("paused")), "{runs}");
+                Ok(())
+            })?;
+            ensure!(group.query(1, "SELECT count(*) FROM newer")? == "2", "a2 has lost acknowledged commits");
+            Ok(())
         });
     }
 
