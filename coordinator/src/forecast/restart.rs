@@ -1,5 +1,6 @@
 //! Forecasts the restart of the primary's own server.
 
+use baton_engine::state::RepairTarget;
 use baton_model::{
     action::Capability,
     forecast::{DataLoss, ForecastOutcome, Recovery},
@@ -43,8 +44,11 @@ pub(super) fn repair<'a>(loss: &'a Loss<'_>) -> Option<&'a RunbookName> {
 
 /// Whether that repair starts while an automatic failover still waits for its `for`, `grace` or `cooldown`.
 pub(super) fn precedes_failover(loss: &Loss<'_>, policy: &FailoverPolicy) -> bool {
-    let rule = repair(loss).and_then(|name| policy.repairs.get(name));
-    rule.is_some_and(|rule| rule.holds_for < downtime::time_until_start(loss, policy))
+    let ForecastInput { group, now, .. } = loss.input;
+    let Some((name, rule)) = repair(loss).and_then(|name| policy.repairs.get_key_value(name)) else { return false };
+    let history = group.repair_history(&RepairTarget { name: name.clone(), member: group.primary.clone() });
+    let backoff = history.and_then(|own| own.delayed_until(rule.rate_limit, *now)).map(|until| until.since(*now));
+    rule.holds_for.max(backoff.unwrap_or_default()) < downtime::time_until_start(loss, policy)
 }
 
 /// A standby does not reconnect while its replay is paused. Names those without which the primary could not commit.

@@ -50,7 +50,9 @@ pub fn render_moves(view: &GroupView, context: &PageRenderContext) -> Markup {
 }
 
 fn describe_data_loss(view: &GroupView, runbook: &RunbookView) -> &'static str {
-    let forecast = view.forecast_for(LossScope::Server).filter(|own| own.runbook.as_ref() == Some(&runbook.name));
+    // The forecast for the server may name a restart.
+    let mut forecasts = [LossScope::Server, LossScope::Host].into_iter().filter_map(|loss| view.forecast_for(loss));
+    let forecast = forecasts.find(|own| own.runbook.as_ref() == Some(&runbook.name));
     if forecast.is_some_and(|own| own.data_loss == Some(DataLoss::None)) { "No data loss" } else { "Can lose data" }
 }
 
