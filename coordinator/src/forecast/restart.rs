@@ -47,16 +47,17 @@ pub(super) fn precedes_failover(loss: &Loss<'_>, policy: &FailoverPolicy) -> boo
     let ForecastInput { group, now, .. } = loss.input;
     let Some((name, rule)) = repair(loss).and_then(|name| policy.repairs.get_key_value(name)) else { return false };
     let history = group.repair_history(&RepairTarget { name: name.clone(), member: group.primary.clone() });
-    let backoff = history.and_then(|own| own.delayed_until(rule.rate_limit, *now)).map(|until| until.since(*now));
+    let backoff =
+        history.and_then(|own| own.delayed_in_outage_until(rule.rate_limit, *now)).map(|until| until.since(*now));
     rule.holds_for.max(backoff.unwrap_or_default()) < downtime::time_until_start(loss, policy)
 }
 
 /// A standby does not reconnect while its replay is paused. Names those without which the primary could not commit.
 fn required_resume(loss: &Loss<'_>) -> Option<String> {
     let group = loss.input.group;
-    let rule = group.definition.replication.as_ref();
-    // Only a repair replaces a synchronous standby.
-    let repaired = rule.filter(|_| loss.repairs().is_some()).map(|rule| &rule.synchronous);
+    let rule = group.definition.replication.as_ref().map(|rule| &rule.synchronous);
+    // The restart removes a paused standby from a managed set, and only a repair adds a standby.
+    let repaired = rule.filter(|_| loss.repairs().is_some());
 
     let (mut paused, mut reconnecting) = (Vec::new(), 0);
     for (member, own) in loss.observed.replication.iter().filter(|(member, _)| **member != group.primary) {
@@ -69,7 +70,7 @@ fn required_resume(loss: &Loss<'_>) -> Option<String> {
         }
     }
 
-    let required = repaired.map(|rule| rule.min).or(rule.map(|_| group.replication.set.required_acks));
-    let is_blocked = !paused.is_empty() && required.is_none_or(|required| reconnecting < required);
-    is_blocked.then(|| format!("WAL replay resumes on {}, or commits stay blocked", paused.join(" and ")))
+    let is_blocked = !paused.is_empty() && rule.is_none_or(|rule| reconnecting < rule.min);
+    let command = if rule.is_some() && repaired.is_none() { " and you run adjust-synchronous" } else { "" };
+    is_blocked.then(|| format!("WAL replay resumes on {}{command}, or commits stay blocked", paused.join(" and ")))
 }

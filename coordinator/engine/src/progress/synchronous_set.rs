@@ -114,14 +114,16 @@ fn begin_change(group: &mut Group, run: &mut Run, next: SynchronousSet) -> Value
 /// Returns the set for a primary that is promoted again. If its data came from an old copy, a standby that did not
 /// report, or whose replay is paused, may have commits that it lacks.
 fn set_after_restart(level: FeatureLevel, group: &mut Group, rule: &ReplicationRule, run: &Run) -> SynchronousSet {
-    let has_reported =
-        |host: &HostName| run.replication.replicas.get(host).is_some_and(|state| state.position.is_some());
-    let (present, absent): (BTreeMap<_, _>, BTreeMap<_, _>) =
-        group.replication.set.standbys.clone().into_iter().partition(|(host, _)| has_reported(host));
-    let may_be_ahead =
-        |host: &HostName| absent.contains_key(host) || (present.contains_key(host) && is_paused(level, run, host));
-    let unchecked = rule.hosts.iter().filter(|(_, host)| may_be_ahead(host));
-    group.replication.possibly_diverged.extend(unchecked.map(|(member, _)| member.clone()));
+    let is_unchecked = |host: &HostName| {
+        let has_reported = run.replication.replicas.get(host).is_some_and(|state| state.position.is_some());
+        is_paused(level, run, host) || (!has_reported && group.replication.set.standbys.contains_key(host))
+    };
+    let unchecked = rule.hosts.iter().filter(|(_, host)| is_unchecked(host));
+    let unchecked = Vec::from_iter(unchecked.map(|(member, _)| member.clone()));
+    let mut present = group.replication.set.standbys.clone();
+    present.retain(|host, _| !is_unchecked(host));
+
+    group.replication.possibly_diverged.extend(unchecked);
     group.replication.set_of(rule, present)
 }
 

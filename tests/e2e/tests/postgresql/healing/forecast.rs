@@ -130,8 +130,8 @@ mod long {
     }
 
     #[test]
-    fn forecast_of_restart_names_paused_standby_that_no_repair_replaces() {
-        for (min, automation) in [(1, Automation::On), (0, Automation::Paused), (0, Automation::On)] {
+    fn forecast_of_restart_names_paused_standby_only_below_minimum() {
+        for (min, automation) in [0, 1].into_iter().flat_map(|min| [(min, Automation::On), (min, Automation::Paused)]) {
             restart_beside_paused_standby(Replication::SelfHealing { count: 1, min, fencing: "standbys" }, automation);
         }
     }

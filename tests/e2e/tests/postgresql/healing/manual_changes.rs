@@ -149,10 +149,20 @@ mod long {
     }
 
     #[test]
-    fn paused_standby_keeps_commits_that_restored_primary_lacks() {
-        let overrides = "replication: { synchronous: { count: 1, min: 1 } }".to_owned();
+    fn paused_synchronous_standby_keeps_commits_that_restored_primary_lacks() {
+        restore_primary_beside_paused_standby(1, r#"ANY 1 ("pg2")"#);
+    }
+
+    #[test]
+    fn paused_asynchronous_standby_keeps_commits_that_restored_primary_lacks() {
+        restore_primary_beside_paused_standby(0, "");
+    }
+
+    fn restore_primary_beside_paused_standby(min: u8, standby_names: &str) {
+        let overrides = format!("replication: {{ synchronous: {{ count: 1, min: {min} }} }}");
         with_group(&HealingOptions { overrides, ..HealingOptions::pair() }, |group| {
             group.sql(1, "SELECT pg_wal_replay_pause()")?;
+            wait_for_standby_names(group, standby_names)?;
             restore_primary_from_backup(group)?;
             group.command(&["auto", "resume", NAME])?;
             group.wait_for_output("status", "a2 is detached")?;

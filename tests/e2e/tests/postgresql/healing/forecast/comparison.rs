@@ -8,7 +8,7 @@ use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use super::case::{Automation, Case, Degradation};
-use crate::healing::fixture::{HealingGroup, MEMBERS, RECOVERY_TIMEOUT};
+use crate::healing::fixture::{HOSTS, HealingGroup, MEMBERS, RECOVERY_TIMEOUT};
 
 /// An automatic failover has detected the loss and waited for the lease by then.
 const AUTOMATIC_WINDOW: Duration = Duration::from_secs(20);
@@ -68,12 +68,21 @@ pub fn compare(case: &Case, forecast: &Value, group: &mut HealingGroup) -> Resul
 
 fn check_recovery(case: &Case, group: &HealingGroup, forecast: &Value, since: Instant) -> Result<Comparison> {
     if let Degradation::ReplayPaused(host) = case.degradation
-        && forecast["assumes"].as_str().is_some_and(|own| own.contains(&format!("resumes on {}", MEMBERS[host])))
+        && let Some(assumption) = forecast["assumes"].as_str()
+        && assumption.contains(&format!("resumes on {}", MEMBERS[host]))
     {
         if group.clients.wait_for_commit(since, AUTOMATIC_WINDOW).is_ok() {
             return Ok(Comparison::Pessimistic("commits returned while replay was paused"));
         }
         group.sql(host, "SELECT pg_wal_replay_resume()")?;
+        if assumption.contains("adjust-synchronous") {
+            let streams = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND application_name";
+            poll_until(RECOVERY_TIMEOUT, "streaming", || {
+                ensure!(group.query(0, &format!("{streams} = '{}'", HOSTS[host]))? == "1");
+                Ok(())
+            })?;
+            group.run("adjust-synchronous", &[])?;
+        }
     }
 
     let writer = group.clients.wait_for_commit(since, RECOVERY_TIMEOUT)?;
