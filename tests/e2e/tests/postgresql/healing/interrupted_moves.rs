@@ -129,6 +129,10 @@ impl Scenario {
                 Some(format!("run {NAME} force --to {survivor} --accept-data-loss={NAME} --yes --detach"))
             }
             (true, _) => Some(format!("failover {NAME} --to {survivor} --yes --detach")),
+            // Once a classic switchover has turned synchronous replication on again, commits wait for every standby.
+            (false, OLD) if self.mode == Mode::Classic && waits_for_old_primary(group)? => {
+                Some(format!("run {NAME} synchronous -i on=false --yes"))
+            }
             (false, OLD) => None,
             // Classic synchronous replication waits for every standby, so commits would stay blocked after an abort.
             (false, _) if self.mode == Mode::Classic => Some(format!("failover {NAME} --to {survivor} --yes --detach")),
@@ -202,6 +206,10 @@ fn read(group: &HealingGroup, arguments: &[&str]) -> Result<Value> {
     serde_json::from_slice(&output.stdout).with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
+fn waits_for_old_primary(group: &HealingGroup) -> Result<bool> {
+    Ok(group.query(TARGET, "current_setting('synchronous_standby_names')")?.contains(HOSTS[OLD]))
+}
+
 fn apply_application(group: &HealingGroup) -> Result<()> {
     let directory = tempfile::tempdir()?;
     let file = APPLICATION
@@ -267,6 +275,7 @@ mod long {
         manual_site_move_needs_one_command_after_transfer: MANUAL_SITE_MOVE, Position::AfterTransfer;
         classic_switchover_needs_one_command_before_transfer: CLASSIC, Position::Transfer;
         classic_switchover_needs_one_command_after_transfer: CLASSIC, Position::AfterTransfer;
+        classic_switchover_needs_one_command_before_last_step: CLASSIC, Position::Step(9);
     }
 
     fn interrupt_from(scenario: Scenario, mut index: usize) {
