@@ -38,6 +38,12 @@ automatic:
     );
     write(world, &group, &[("move", MOVE), ("restart", RESTART)]);
     world.apply("shop");
+
+    // A probe that has never passed does not make its member count as failed.
+    eventually("both workers are healthy", || {
+        let components = world.json(&["status", "shop"])["components"].clone();
+        if (0..2).all(|index| components[index]["health"] == "healthy") { Ok(()) } else { Err(components.to_string()) }
+    });
 }
 
 fn wait_for_status(world: &TestInstallation, text: &str) {
