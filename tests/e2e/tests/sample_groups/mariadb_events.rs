@@ -1,5 +1,7 @@
 //! Tests that MariaDB's scheduled events run only on the primary.
 
+use std::thread;
+
 use baton_lab::mariadb::Flavor;
 use baton_system_tests::eventually;
 
@@ -22,6 +24,30 @@ fn assert_event_runs_on_primary(db: &MariaDbPair) {
 
 mod long {
     use super::*;
+
+    #[test]
+    fn switchover_disables_an_event_that_starts_at_that_moment() {
+        let db = MariaDbPair::start_product(Flavor::MariaDb);
+        db.sql(0, "SET GLOBAL event_scheduler = OFF; CREATE EVENT shop.tick ON SCHEDULE EVERY 1 SECOND DO DO 0");
+        db.wait_for_result(1, "SELECT COUNT(*) FROM information_schema.events", "1");
+
+        // The lock queues the scheduler's update of the event behind Baton's ALTER EVENT.
+        let session = db.lock(0, "LOCK TABLES mysql.event READ");
+        let wait_until_blocked = |session: &str| {
+            let blocked = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE 'Waiting for table%'";
+            db.wait_for_result(0, &format!("{blocked} AND {session}"), "1");
+        };
+        thread::scope(|scope| {
+            scope.spawn(|| assert_exit(&db.group.switchover(), 0));
+            wait_until_blocked("info LIKE 'ALTER%'");
+            db.sql(0, "SET GLOBAL event_scheduler = ON");
+            wait_until_blocked("user = 'event_scheduler'");
+            db.unlock(0, session);
+        });
+
+        let states = [0, 1].map(|member| db.sql(member, "SELECT status FROM information_schema.events"));
+        assert_eq!(states, ["SLAVESIDE_DISABLED", "ENABLED"]);
+    }
 
     /// Checks 110 disabled events, and then ten times as many in both states.
     fn switch_over_with_many_events(flavor: Flavor) {

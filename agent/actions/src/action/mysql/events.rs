@@ -72,6 +72,18 @@ impl Client<'_> {
 
     async fn disable_events(self) -> Result<usize, Fault> {
         let is_writable = self.accepts_writes().await?;
+        let count = self.disable_enabled_events(is_writable).await?;
+        self.wait_for_running_events(is_writable).await?;
+
+        // The scheduler stores an event's status when it starts the event, which can undo a concurrent `ALTER EVENT`.
+        // The event has then left the scheduler's queue, so this cannot happen twice.
+        if count > 0 {
+            self.disable_enabled_events(is_writable).await?;
+        }
+        Ok(count)
+    }
+
+    async fn disable_enabled_events(self, is_writable: bool) -> Result<usize, Fault> {
         let EventStates { scheduler, events } = self.read_events().await?;
         let enabled = Vec::from_iter(events.iter().filter(|(_, is_enabled)| *is_enabled));
         let state = self.flavor().pick("DISABLE ON SLAVE", "DISABLE ON REPLICA");
@@ -85,8 +97,7 @@ impl Client<'_> {
             }
         }
 
-        self.alter_events(&script).await?;
-        self.wait_for_running_events(is_writable).await.map(|()| enabled.len())
+        self.alter_events(&script).await.map(|()| enabled.len())
     }
 
     /// On a read-only server, an event may wait for a replica that has left.
