@@ -86,8 +86,18 @@ impl PackageTestHost {
         self.shell("baton apply /root/files/worker/group.yaml --reason trial").map(drop)
     }
 
+    fn wait_for_agent(&self) -> Result<()> {
+        poll_until(TIMEOUT, "connected agent", || {
+            let hosts = self.json("hosts")?;
+            ensure!(hosts[0]["reached_by"].as_array().is_some_and(|reached| !reached.is_empty()), "{hosts}");
+            Ok(())
+        })
+    }
+
     /// Waits until a check such as `baton-agent --may-restart` succeeds.
     fn wait_for_consent(&self, flag: &str) -> Result<()> {
+        // The check also succeeds before a starting agent has locked its state.
+        self.wait_for_agent()?;
         poll_until(TIMEOUT, flag, || self.shell(&format!("baton-agent {flag}")).map(drop))
     }
 
@@ -104,11 +114,7 @@ impl PackageTestHost {
         self.0.write("/etc/baton/policy.toml", "services = [\"worker\"]\n")?;
         self.0.write("/root/.config/baton/config.toml", OPERATOR)?;
         self.shell(IDENTITIES)?;
-        poll_until(TIMEOUT, "connected agent", || {
-            let hosts = self.json("hosts")?;
-            ensure!(hosts[0]["reached_by"].as_array().is_some_and(|reached| !reached.is_empty()), "{hosts}");
-            Ok(())
-        })?;
+        self.wait_for_agent()?;
         self.shell("systemctl reload baton-agent baton-coordinator")?;
         // Use a lease that outlasts the coordinator's restart during the package upgrade.
         self.apply("lease: { lasts: 60s, stop_within: 5s }")?;
