@@ -148,13 +148,14 @@ mod long {
         }
         wait_for_status(&db, "no coordinator can reach h1");
 
-        let revision = || db.group.status()["revision"].as_u64().expect("a revision");
-        let before = revision();
         db.sql(1, "SET GLOBAL read_only = 0");
         db.group.wait_for_alert("emergency/h2");
         assert!(db.insert_order(1, "by hand"));
-        // The alert can precede the record of the emergency, which outdates a plan.
-        eventually("a new revision", || if revision() > before { Ok(()) } else { Err(before.to_string()) });
+        // Each record of the emergency outdates a plan, and this one is the last.
+        eventually("the record that h2 serves", || {
+            let status = db.group.status();
+            if status["emergency"]["h2"]["has_served"] == true { Ok(()) } else { Err(status.to_string()) }
+        });
 
         let adopt = || db.group.world.baton(&["adopt", db.group.name, "--to", "db2", "--reason", "test", "--yes"]);
         adopt().assert_refused("BTN-0106", &["RESET SLAVE ALL"]);
