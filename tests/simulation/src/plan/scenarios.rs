@@ -6,7 +6,9 @@
 //! ([`members`]).
 
 use super::{AGENTS, InjectedFault, OPERATORS, PlannedEventKind, PlannedSimulationEvent, pick_name};
-use crate::{coordinator, operator::OperatorCommand, random_streams::NamedRandomStream};
+use crate::{
+    coordinator, operator::OperatorCommand, random_streams::NamedRandomStream, simulated_hosts::ServiceStopFault,
+};
 
 mod faulty_hosts;
 mod members;
@@ -50,13 +52,14 @@ pub(super) fn generate(seed: u64, ticks: u64) -> FaultScenario {
     let exclusive = rng.one_in(2);
     let begin = 200 + rng.up_to(if exclusive { 100 } else { ticks / 2 });
     let mut builder = ScenarioBuilder { begin, events: Vec::new(), rng };
+    let mut min_ticks = 0;
     match builder.rng.up_to(3) {
         0 => builder.superseded_order(),
-        1 => builder.late_renewals(),
+        1 => min_ticks = builder.late_renewals(),
         2 => builder.inherited_lease(),
         _ => builder.remembered_fence(),
     }
-    FaultScenario { events: builder.events, exclusive, min_ticks: 0 }
+    FaultScenario { events: builder.events, exclusive, min_ticks }
 }
 
 /// In some simulations, starts runs that a failover supersedes shortly afterwards, sometimes during their abort.
@@ -110,10 +113,13 @@ impl ScenarioBuilder {
     }
 
     /// Scenario: a host receives its lease renewals late and then becomes unreachable. An operator starts a switchover
-    /// while the host still relies on its last renewal.
-    fn late_renewals(&mut self) {
+    /// while the host still relies on its last renewal. Returns how many ticks the simulation must last.
+    fn late_renewals(&mut self) -> u64 {
         self.abort_open_run("pair");
         let host = pick_name(&mut self.rng, &LONG_LEASED);
+        // The leader also waits for the service to stop. After a quick stop, that margin would hide a late expiry.
+        let habit = ServiceStopFault::Hangs;
+        self.fault(0, InjectedFault::Stops { host: host.clone(), service: "duo".to_owned(), habit });
         let isolation =
             self.ramp_up_latency(&coordinator::NAMES.map(str::to_owned), &host, 6) + self.rng.between(0, 200);
         let duration = self.rng.between(2_600, 3_600);
@@ -124,6 +130,7 @@ impl ScenarioBuilder {
             at,
             OperatorCommand::Start { group: "pair".to_owned(), runbook: "switchover".to_owned() },
         );
+        isolation + duration
     }
 
     /// Scenario: a host holds a lease that the current leader renewed. Both are then cut off from the network, and an
