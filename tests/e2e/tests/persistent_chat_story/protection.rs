@@ -109,6 +109,20 @@ mod long {
         lab.check_replicates_from(0).await.context("never set up")
     }
 
+    /// A switchover names its backup after the current second, and relies on that name being free.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn backup_job_takes_no_name_of_a_later_second() -> Result<()> {
+        let lab = Lab::start(false).await?;
+        for _ in 0..5 {
+            lab.chat.run_job(Atlanta, LogShippingJobType::Backup)?;
+            let world = lab.chat.control().world()?;
+            let backup = world.servers[&Atlanta.instance()].msdb.backups.last().context("no backup")?;
+            let second = baton_sqlserver::sql::value::format_file_timestamp(backup.started);
+            assert!(backup.device.ends_with(&format!("_{second}.trn")), "{} at {second}", backup.device);
+        }
+        Ok(())
+    }
+
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn rejoined_site_takes_the_pool_back_by_failover_or_failback() -> Result<()> {
         let mut lab = Lab::start(false).await?;

@@ -9,9 +9,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use baton_test_kit::poll::block_until;
+use baton_sqlserver::sql::value::format_file_timestamp;
+use baton_test_kit::poll::poll_until;
 
-use super::{DATABASE, PersistentChatLab, PersistentChatSite};
+use super::{DATABASE, PersistentChatLab, PersistentChatSite, STARTUP_TIMEOUT};
 use crate::sqlserver::{SqlServerEndpoint, SqlServerWriter, control::LogShippingJobType, disk::local_path, writer};
 
 /// One restore of the chat database (`mgc`), as recorded in the SQL Server instance's msdb.
@@ -29,9 +30,13 @@ impl<Cluster> PersistentChatLab<Cluster> {
     /// Runs a log shipping job, as its schedule would.
     pub fn run_job(&self, site: PersistentChatSite, which: LogShippingJobType) -> Result<()> {
         if matches!(which, LogShippingJobType::Backup) {
-            // The simulator would otherwise take the name of a later second, which a run may choose too.
-            let name = || format!("{DATABASE}_{}.trn", jiff::Timestamp::now().strftime("%Y%m%d%H%M%S"));
-            block_until("an unused name for the backup", || !self.share().join(name()).exists());
+            // The simulator would otherwise take the name of a later second, which a run may choose too. Its clock lags
+            // behind the real one.
+            poll_until(STARTUP_TIMEOUT, "an unused name for the backup", || {
+                let name = format!("{DATABASE}_{}.trn", format_file_timestamp(self.control().world()?.clock));
+                ensure!(!self.share().join(&name).exists(), "{name} exists");
+                Ok(())
+            })?;
         }
 
         let ran = self.control().run_shipping_job(&site.instance(), DATABASE, which)?;
