@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use baton_lab::{
     cluster::{BatonBinaries, TestBatonCluster},
     group_file::LabGroupFile,
@@ -19,6 +19,7 @@ use baton_system_tests::{
     contract::{self, Case, LabService, Loss, ProductLab},
     contract_tests,
 };
+use baton_test_kit::poll::poll_until;
 use tempfile::TempDir;
 
 use crate::{
@@ -218,7 +219,14 @@ impl ProductLab for PlainLab {
             self.cluster.start_agent(self.fleet.registry(), HOSTS[member])?;
             self.cluster.wait_for_agents(&[HOSTS[member]], WAIT_TIMEOUT)?;
         }
-        self.fleet.service(HOSTS[member], SERVICE, "start").await.map(drop)
+        self.fleet.service(HOSTS[member], SERVICE, "start").await?;
+        // The service accepts connections before its replica has determined its role.
+        poll_until(WAIT_TIMEOUT, "the start of the replica", || {
+            let world = self.instances.control().world()?;
+            let until = world.replica(INSTANCES[member], "Orders").and_then(|replica| replica.starting_until);
+            ensure!(until.is_none_or(|until| until <= world.clock), "it is starting");
+            Ok(())
+        })
     }
 
     async fn check_replicates_from(&mut self, primary: usize) -> Result<()> {

@@ -219,6 +219,7 @@ async fn damaged_database_of_primary_is_an_outage_that_a_failover_ends() {
 
     lab.lose(0, Loss::Server).await.expect("stopped");
     lab.operator().run_to(&["failover", GROUP, "--accept-data-loss=orders"], "succeeded");
+    change(&lab, |world| world.options.start_ms = 2000);
     lab.restart(0, Loss::Server).await.expect("started");
     lab.operator().run_to(&["run", GROUP, "rejoin", "-i", "member=a", "--accept-data-loss=orders"], "succeeded");
     lab.check_replicates_from(1).await.expect("a replicates");
@@ -230,6 +231,7 @@ async fn halted_rejoin_does_not_hide_split_brain() {
     lab.check_replicates_from(0).await.expect("b replicates");
     lab.lose(0, Loss::Server).await.expect("stopped");
     lab.operator().run_to(&["failover", GROUP, "--accept-data-loss=orders"], "succeeded");
+    change(&lab, |world| world.options.start_ms = 2000);
     lab.restart(0, Loss::Server).await.expect("started");
 
     let what = StatementFaultKind::Refuse { number: 15151, text: Some("no permission".to_owned()) };
