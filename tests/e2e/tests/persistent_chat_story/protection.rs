@@ -12,6 +12,7 @@ mod long {
         sqlserver::{
             SqlServerWriter,
             control::{LogShippingJobType, StatementFault, StatementFaultKind},
+            world::database::DatabaseState,
         },
         story::{
             RunOutputVerbosity, ScenarioReporter,
@@ -111,8 +112,12 @@ mod long {
 
     /// A switchover names its backup after the current second, and relies on that name being free.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn backup_job_takes_no_name_of_a_later_second() -> Result<()> {
+    async fn backup_job_waits_for_recovery_and_takes_no_name_of_a_later_second() -> Result<()> {
         let lab = Lab::start(false).await?;
+        lab.chat.control().change(|world| {
+            let until = world.clock + 1500;
+            world.database_mut(&Atlanta.instance(), "mgc").expect("mgc").state = DatabaseState::Recovering { until };
+        })?;
         for _ in 0..5 {
             lab.chat.run_job(Atlanta, LogShippingJobType::Backup)?;
             let world = lab.chat.control().world()?;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use baton_sqlserver::sql::value::format_file_timestamp;
+use baton_sqlserver::{sql::value::format_file_timestamp, world::database::DatabaseState};
 use baton_test_kit::poll::poll_until;
 
 use super::{DATABASE, PersistentChatLab, PersistentChatSite, STARTUP_TIMEOUT};
@@ -30,10 +30,13 @@ impl<Cluster> PersistentChatLab<Cluster> {
     /// Runs a log shipping job, as its schedule would.
     pub fn run_job(&self, site: PersistentChatSite, which: LogShippingJobType) -> Result<()> {
         if matches!(which, LogShippingJobType::Backup) {
-            // The simulator would otherwise take the name of a later second, which a run may choose too. Its clock lags
-            // behind the real one.
-            poll_until(STARTUP_TIMEOUT, "an unused name for the backup", || {
-                let name = format!("{DATABASE}_{}.trn", format_file_timestamp(self.control().world()?.clock));
+            poll_until(STARTUP_TIMEOUT, "a time for the backup", || {
+                let world = self.control().world()?;
+                let state = world.database(&site.instance(), DATABASE).map(|database| &database.state);
+                ensure!(!matches!(state, Some(DatabaseState::Recovering { .. })), "{DATABASE} is recovering");
+                // The simulator would otherwise take the name of a later second, which a run may choose too. Its clock
+                // lags behind the real one.
+                let name = format!("{DATABASE}_{}.trn", format_file_timestamp(world.clock));
                 ensure!(!self.share().join(&name).exists(), "{name} exists");
                 Ok(())
             })?;
