@@ -112,7 +112,7 @@ mod long {
 
     /// A switchover names its backup after the current second, and relies on that name being free.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn backup_job_waits_for_recovery_and_takes_no_name_of_a_later_second() -> Result<()> {
+    async fn backup_job_waits_for_recovery_and_an_unused_name() -> Result<()> {
         let lab = Lab::start(false).await?;
         lab.chat.control().change(|world| {
             let until = world.clock + 1500;
