@@ -41,6 +41,11 @@ fn change(lab: &PlainLab, change: impl FnOnce(&mut SimulationState)) {
     lab.instances.control().change(change).expect("the simulator's state");
 }
 
+/// Keeps a restarted replica RESOLVING for so long that a test which does not wait for its role always fails.
+fn slow_down_starts(lab: &PlainLab) {
+    change(lab, |world| world.options.start_ms = 2000);
+}
+
 /// Delays the first statement that contains `statement`, and meanwhile commits and backs up the log as a schedule would.
 async fn back_up_log_during(
     control: &SqlServerSimulationController,
@@ -219,7 +224,7 @@ async fn damaged_database_of_primary_is_an_outage_that_a_failover_ends() {
 
     lab.lose(0, Loss::Server).await.expect("stopped");
     lab.operator().run_to(&["failover", GROUP, "--accept-data-loss=orders"], "succeeded");
-    change(&lab, |world| world.options.start_ms = 2000);
+    slow_down_starts(&lab);
     lab.restart(0, Loss::Server).await.expect("started");
     lab.operator().run_to(&["run", GROUP, "rejoin", "-i", "member=a", "--accept-data-loss=orders"], "succeeded");
     lab.check_replicates_from(1).await.expect("a replicates");
@@ -231,7 +236,7 @@ async fn halted_rejoin_does_not_hide_split_brain() {
     lab.check_replicates_from(0).await.expect("b replicates");
     lab.lose(0, Loss::Server).await.expect("stopped");
     lab.operator().run_to(&["failover", GROUP, "--accept-data-loss=orders"], "succeeded");
-    change(&lab, |world| world.options.start_ms = 2000);
+    slow_down_starts(&lab);
     lab.restart(0, Loss::Server).await.expect("started");
 
     let what = StatementFaultKind::Refuse { number: 15151, text: Some("no permission".to_owned()) };

@@ -30,7 +30,7 @@ impl<Cluster> PersistentChatLab<Cluster> {
     /// Runs a log shipping job, as its schedule would.
     pub fn run_job(&self, site: PersistentChatSite, which: LogShippingJobType) -> Result<()> {
         if matches!(which, LogShippingJobType::Backup) {
-            poll_until(STARTUP_TIMEOUT, "a time for the backup", || {
+            poll_until(STARTUP_TIMEOUT, "the end of recovery and an unused backup name", || {
                 let world = self.control().world()?;
                 let state = world.database(&site.instance(), DATABASE).map(|database| &database.state);
                 ensure!(!matches!(state, Some(DatabaseState::Recovering { .. })), "{DATABASE} is recovering");
