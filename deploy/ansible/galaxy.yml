@@ -1,7 +1,7 @@
 ---
 namespace: baton
 name: failover
-version: 0.5.0
+version: 0.6.0
 description: Install, configure and upgrade Baton's coordinators and agents
 readme: README.md
 authors: [Baton's maintainers]

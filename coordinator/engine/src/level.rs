@@ -26,7 +26,7 @@ impl FeatureLevel {
     /// The feature level of Baton's first release, which did not yet store a feature level.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest feature level that this binary supports.
-    pub const SUPPORTED: FeatureLevel = FeatureLevel(9);
+    pub const SUPPORTED: FeatureLevel = FeatureLevel(10);
 
     /// Returns whether `feature` is enabled in a cluster at this feature level.
     pub fn has(self, feature: GatedClusterFeature) -> bool {
