@@ -1,6 +1,6 @@
 # The parts of tests/long, one function each. Each runs in a subshell.
 
-released='af1a27f 8625b53a cb1120f4 23d87247'
+released='af1a27f 8625b53a cb1120f4 23d87247 99d06aab'
 
 long='test(/(^|::)long::/)'
 # These raise their priority, which would starve any other test.

@@ -154,16 +154,16 @@
 
   // The button that accepts data loss stays disabled until the name is typed in full.
   for (const field of document.querySelectorAll("input[data-wants]")) {
-    const button = field.form.querySelector("button.button");
+    const button = field.form.querySelector("button[name=plan]");
     const compare = () => { button.disabled = field.value.trim() !== field.dataset.wants; };
     field.addEventListener("input", compare);
     compare();
   }
 
-  // Changed options are not part of the displayed plan, so that plan must not be started by mistake.
-  for (const options of document.querySelectorAll("form[data-options]")) {
+  // The server refuses to start a plan with changed options. Say so at once.
+  for (const options of document.querySelectorAll("[data-options]")) {
     options.addEventListener("input", () => {
-      document.querySelector("form[method=post]")?.replaceChildren("The options have changed. Plan again to start with them.");
+      document.querySelector("[data-start]")?.replaceChildren("The options have changed. Plan again to start with them.");
     });
   }
 

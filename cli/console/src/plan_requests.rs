@@ -8,14 +8,14 @@ use std::{
 use baton_model::{
     outcome::Fault,
     plan::ExecutionPlan,
-    runbook::{ADOPT, RunbookInputType},
+    runbook::{ADOPT, RunbookInput, RunbookInputType},
     view::{GroupView, PlanView, RunbookView},
 };
 use baton_proto::{
     act::{ActCommand, DrillAction},
     v1::{ActRequest, PlanRequest, StartRequest},
 };
-use jiff::tz::TimeZone;
+use jiff::{civil::DateTime, tz::TimeZone};
 use serde_json::Value;
 
 use crate::{format::shell_quote, query::PageQuery};
@@ -23,6 +23,9 @@ use crate::{format::shell_quote, query::PageQuery};
 /// Capacity and lifetime of the plan cache. An evicted plan must be generated again.
 const CACHE_CAPACITY: usize = 16;
 const CACHE_TTL: Duration = Duration::from_secs(30 * 60);
+/// The form field that chooses the variant of a plan that accepts data loss.
+pub const ACCEPT_FIELD: &str = "accept";
+const TIME_FORMAT: &str = "%Y-%m-%d %H:%M";
 
 /// Builds a plan request from the plan page's form `fields`.
 pub fn build_plan_request(group: &str, runbook: &str, fields: &PageQuery) -> PlanRequest {
@@ -45,18 +48,59 @@ pub fn build_plan_request(group: &str, runbook: &str, fields: &PageQuery) -> Pla
         reason: field("reason"),
         overrides: given("override.").chain(guard.map(|guard| (guard, field("because")))).collect(),
         observe: true,
-        accept_data_loss: false,
+        accept_data_loss: fields.has(ACCEPT_FIELD),
         at_unix_ms: 0,
     }
 }
 
-/// Parses the value of a `datetime-local` field into Unix milliseconds. An empty field gives 0, which means now.
+/// Parses the field "Start at" into Unix milliseconds. An empty field gives 0, which means now.
+///
+/// It is a text field, because a browser submits an incomplete `datetime-local` field as an empty one.
 pub fn parse_start_time(text: &str, zone: &TimeZone) -> Result<u64, Fault> {
-    let parse =
-        || u64::try_from(zone.to_timestamp(text.parse().ok()?).ok()?.as_millisecond()).ok().filter(|at| *at > 0);
-    let invalid =
-        || Fault::new(btn::INVALID_ARGUMENT, format!("invalid time {text:?}."), "Write it as 2026-12-05T02:00.");
-    if text.is_empty() { Ok(0) } else { parse().ok_or_else(invalid) }
+    let written = text.trim().replacen('T', " ", 1);
+    if written.is_empty() {
+        return Ok(0);
+    }
+
+    // The parser alone would take "02:3" for 02:03.
+    let time = DateTime::strptime(TIME_FORMAT, &written).ok();
+    let time = time.filter(|time| time.strftime(TIME_FORMAT).to_string() == written);
+    let at = time.and_then(|time| u64::try_from(zone.to_timestamp(time).ok()?.as_millisecond()).ok());
+    at.filter(|at| *at > 0).ok_or_else(|| {
+        Fault::new(
+            btn::INVALID_ARGUMENT,
+            format!("the start time {text:?} is incomplete or invalid."),
+            "Write a date and a 24-hour time, such as 2026-12-05 02:00, or leave \"Start at\" empty to start now.",
+        )
+    })
+}
+
+/// Whether two requests choose the same target, inputs and overrides. A form spells out what a request may omit: the
+/// `implied_target`, and the defaults of the `declared` inputs.
+pub fn has_same_options(
+    requests: [&PlanRequest; 2],
+    declared: &BTreeMap<String, RunbookInput>,
+    implied_target: &str,
+) -> bool {
+    let [one, other] = requests.map(|request| {
+        let target = if request.to.is_empty() { implied_target } else { request.to.as_str() };
+        let inputs = request.inputs.iter().filter_map(|(name, text)| {
+            let input = declared.get(name);
+            let value = input.and_then(|input| input.parse_value(text).ok()).unwrap_or_else(|| text.as_str().into());
+            (input.and_then(|input| input.default.as_ref()) != Some(&value)).then_some((name, value))
+        });
+        (target, BTreeMap::from_iter(inputs), &request.overrides)
+    });
+    one == other
+}
+
+/// Checks that the operator has typed the `name` of the group or site whose data may be lost.
+pub(crate) fn check_typed_name(noun: &str, name: &str, typed: &str) -> Result<(), Fault> {
+    if typed == name {
+        return Ok(());
+    }
+    let message = format!("data loss was not accepted: expected the {noun} name {name:?}, got {typed:?}.");
+    Err(Fault::new(btn::WRONG_GROUP_TYPED, message, format!("Review the plan, and type the name of the {noun}.")))
 }
 
 /// Returns why the request's value for an input is invalid.
@@ -113,15 +157,48 @@ pub(crate) fn plan_out_of_date() -> Fault {
     Fault::new(btn::PLAN_OUTDATED, message, "Review the new plan and start it instead.")
 }
 
+pub(crate) fn options_changed() -> Fault {
+    let message = "nothing was started, because the options differ from those of the plan that was shown.";
+    Fault::new(btn::PLAN_OUTDATED, message, "Review the plan for the new options, and start it instead.")
+}
+
 /// A plan that has been displayed to an operator.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DisplayedPlan {
     pub request: PlanRequest,
     pub view: PlanView,
+    /// The inputs that the runbook declares.
+    pub inputs: BTreeMap<String, RunbookInput>,
     pub is_drill: bool,
 }
 
 impl DisplayedPlan {
+    /// Checks that the submitted form asks for this plan. Returns the group name that accepts data loss, or an empty
+    /// string unless the operator chose the variant that accepts it.
+    pub fn check_form<'a>(&self, form: &'a PageQuery, zone: &TimeZone) -> Result<&'a str, Fault> {
+        // A drill has no options.
+        if self.is_drill {
+            return Ok("");
+        }
+
+        let shown = &self.request;
+        let submitted = build_plan_request(&shown.group, &shown.runbook, form);
+        let target = self.view.plan.new.as_ref().map_or("", |member| member.as_str());
+        let is_unchanged = parse_start_time(form.get("at"), zone)? == shown.at_unix_ms
+            && submitted.accept_data_loss == shown.accept_data_loss
+            && has_same_options([shown, &submitted], &self.inputs, target);
+        if !is_unchanged {
+            return Err(options_changed());
+        }
+
+        if !shown.accept_data_loss {
+            return Ok("");
+        }
+        // The coordinators check the name only if they expect a loss, but the steps of this variant may accept one.
+        let typed = form.get("typed").trim();
+        check_typed_name("group", &shown.group, typed).map(|()| typed)
+    }
+
     /// Adds the operator's `reason` for starting the run to the displayed plan. `fresh` is a new plan that was
     /// requested with that reason. Fails if the two plans differ in anything else.
     pub fn with_reason(mut self, reason: &str, fresh: PlanView) -> Result<Self, Fault> {
@@ -233,7 +310,7 @@ mod tests {
             blockers: Vec::new(),
             refused: None,
         };
-        DisplayedPlan { is_drill: false, request: PlanRequest::default(), view }
+        DisplayedPlan { is_drill: false, request: PlanRequest::default(), inputs: BTreeMap::new(), view }
     }
 
     #[test]

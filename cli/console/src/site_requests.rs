@@ -6,13 +6,17 @@ use std::collections::BTreeSet;
 
 use baton_model::{
     outcome::Fault,
-    view::{SitePlanView, site_move_kind},
+    view::{GroupView, SitePlanView, site_move_kind},
 };
 use baton_proto::v1::{PlanRequest, ShownPlan, SiteGroupOptions, SitePlanRequest, SiteStartRequest};
 
 use crate::{
     format::shell_quote,
-    plan_requests::{build_plan_request, format_options, plan_out_of_date},
+    health,
+    plan_requests::{
+        ACCEPT_FIELD, build_plan_request, check_typed_name, format_options, has_same_options, options_changed,
+        plan_out_of_date,
+    },
     query::PageQuery,
 };
 
@@ -37,8 +41,26 @@ pub(crate) fn build_site_request(query: &PageQuery) -> SitePlanRequest {
         options: options.collect(),
         reason: query.get("reason").trim().to_owned(),
         observe: true,
+        accept_data_loss: query.has(ACCEPT_FIELD),
         ..SitePlanRequest::default()
     }
+}
+
+/// The sites and the kind of move. A form sends those that its other options were chosen for, as the field `chosen_for`.
+pub(crate) fn describe_sites(query: &PageQuery) -> String {
+    ["from", "to", "kind"].map(|name| query.get(name)).join("/")
+}
+
+/// Returns the options of a submitted form. After a change of the sites, only the excluded groups remain: other options
+/// can name a member or runbook that does not fit, and data loss was accepted for another move.
+pub(crate) fn plan_options(form: &PageQuery) -> PageQuery {
+    let has_same_sites = !form.has("chosen_for") || form.get("chosen_for") == describe_sites(form);
+    let kept = form.iter().filter(|(name, _)| match *name {
+        "plan" | "typed" | "chosen_for" => false,
+        "from" | "to" | "kind" | "reason" => true,
+        name => has_same_sites || name.ends_with(":except"),
+    });
+    kept.fold(PageQuery::default(), |query, (name, value)| query.with(name, value))
 }
 
 /// Builds the request that starts exactly the plans of `shown`. `accepted` is the site name that the operator typed.
@@ -71,21 +93,52 @@ pub struct DisplayedSitePlan {
     pub query: PageQuery,
     pub request: SitePlanRequest,
     pub view: SitePlanView,
+    /// The group whose options are open.
+    pub selected: Option<GroupView>,
 }
 
 impl DisplayedSitePlan {
+    /// Whether a group can lose data although the operator has not chosen the variant that accepts it.
+    pub(crate) fn lacks_consent(&self) -> bool {
+        !self.request.accept_data_loss && !self.view.groups_at_risk().is_empty()
+    }
+
+    /// Whether the submitted form asks for this plan.
+    fn matches(&self, form: &PageQuery) -> bool {
+        let is_selected = |name: &str| self.selected.as_ref().is_some_and(|group| group.name.as_str() == name);
+        let [shown, submitted] = [&self.query, form].map(|query| {
+            let mut request = SitePlanRequest { reason: String::new(), ..build_site_request(query) };
+            request.options.retain(|options| !is_selected(&options.groups));
+            request
+        });
+        shown == submitted && self.selected.iter().all(|group| self.matches_open_options(group, form))
+    }
+
+    fn matches_open_options(&self, group: &GroupView, form: &PageQuery) -> bool {
+        let [shown, submitted] = [&self.query, form].map(|query| group_request(query, group.name.as_str()));
+        let chosen = if shown.runbook.is_empty() { site_move_kind(self.view.forced) } else { &shown.runbook };
+        let runbook = group.runbooks.iter().find(|runbook| runbook.name.as_str() == chosen);
+        let declared = runbook.map(|runbook| runbook.inputs.clone()).unwrap_or_default();
+        let only_standby = match Vec::from_iter(health::standbys(group))[..] {
+            [member] => member.name.as_str(),
+            _ => "",
+        };
+        shown.runbook == submitted.runbook && has_same_options([&shown, &submitted], &declared, only_standby)
+    }
+
     /// The reason is part of each digest. They are computed here, because planning again would wait for a lost site.
-    pub(crate) fn into_start_request(mut self, id: &str, reason: &str, typed: &str) -> Result<SiteStartRequest, Fault> {
-        // The coordinators would start a failover anyway, and leave the groups at risk behind.
-        if self.request.accept_data_loss && typed != self.request.from {
-            let message =
-                format!("data loss was not accepted: expected the site name {:?}, got {typed:?}.", self.request.from);
-            return Err(Fault::new(
-                btn::WRONG_GROUP_TYPED,
-                message,
-                "Review the estimates, and type the name of the site.",
-            ));
+    pub(crate) fn into_start_request(mut self, form: &PageQuery) -> Result<SiteStartRequest, Fault> {
+        let [id, reason, typed] = ["plan", "reason", "typed"].map(|name| form.get(name).trim());
+        if !self.matches(form) {
+            return Err(options_changed());
         }
+
+        // The coordinators would start a failover anyway, and leave the groups at risk behind.
+        let typed = if self.request.accept_data_loss { typed } else { "" };
+        if self.request.accept_data_loss || self.lacks_consent() {
+            check_typed_name("site", &self.request.from, typed)?;
+        }
+
         let previews = self.view.groups.iter_mut().map(|group| &mut group.preview);
         for preview in previews.filter(|preview| preview.plan.reason != reason) {
             // Coordinators of another version may compute another digest. They then plan again, with the reason.

@@ -12,14 +12,15 @@ pub const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// The files that both the agent package and the coordinator package install. `SERVICE` stands for `baton-agent` or
 /// `baton-coordinator`, and `PART` for `agent` or `coordinator`.
-const SERVICE_PACKAGE_FILES: [&str; 5] = [
+const SERVICE_PACKAGE_FILES: [&str; 6] = [
     "-rw-r--r-- /etc/needrestart/conf.d/SERVICE.conf",
     "-rwxr-xr-x /usr/bin/SERVICE",
     "-rw-r--r-- /usr/lib/systemd/system/SERVICE.service",
     "-rw-r--r-- /usr/share/baton/samples/PART.toml",
+    "-rw-r--r-- /usr/share/doc/SERVICE/CHANGELOG.md",
     "-rw-r--r-- /usr/share/doc/SERVICE/copyright",
 ];
-const CLI_PACKAGE_FILES: [&str; 14] = [
+const CLI_PACKAGE_FILES: [&str; 15] = [
     "-rw-r--r-- /usr/lib/systemd/system/baton-console.service",
     "-rw-r--r-- /usr/share/baton/samples/oauth2-proxy.cfg",
     "-rwxr-xr-x /usr/bin/baton",
@@ -30,6 +31,7 @@ const CLI_PACKAGE_FILES: [&str; 14] = [
     "-rw-r--r-- /usr/share/baton/schemas/notices.json",
     "-rw-r--r-- /usr/share/baton/schemas/runbook.json",
     "-rw-r--r-- /usr/share/baton/systemd/baton-ca.service",
+    "-rw-r--r-- /usr/share/doc/baton/CHANGELOG.md",
     "-rw-r--r-- /usr/share/doc/baton/copyright",
     "-rw-r--r-- /usr/share/fish/vendor_completions.d/baton.fish",
     "-rw-r--r-- /usr/share/man/man1/baton.1.gz",

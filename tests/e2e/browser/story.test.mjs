@@ -283,6 +283,8 @@ test("a site failover needs the site's name, and its abort a confirmation", asyn
   world.apply("ledger", "accounts", world.lossy);
   await page.goto(`${base}/site?from=west&to=east&kind=failover&billing:except=on${left}`);
   const start = page.getByRole("button", { name: "Fail over 1 group to east" });
+  assert.equal(await start.count(), 0);
+  await press("Plan accepting data loss…");
   assert.equal(await start.isDisabled(), true);
   await page.getByLabel(WHY).fill("flood");
   await page.getByLabel("To accept possible data loss").fill("west");
@@ -298,10 +300,12 @@ test("a site failover needs the site's name, and its abort a confirmation", asyn
 test("data loss requires typing the group name, and irreversible actions need confirmation", async () => {
   await page.goto(`${base}/group/billing/plan/failover`);
   const [name, start] = [page.getByLabel("type the group name"), page.getByRole("button", { name: "Start failover" })];
+  assert.deepEqual([await name.count(), await start.count()], [0, 0]);
+  await press("Plan accepting data loss…");
   assert.equal(await start.isDisabled(), true);
   await name.fill("bilinlg");
   assert.equal(await start.isDisabled(), true);
-  // The coordinators enforce the confirmation too.
+  // The server enforces the confirmation too.
   await start.evaluate((button) => { button.disabled = false; });
   await start.click();
   await page.getByText("BTN-0171").first().waitFor();
@@ -325,6 +329,34 @@ test("pages and buttons work without JavaScript", async () => {
   await plain.getByRole("button", { name: "Start switchover" }).click();
   await state("Succeeded", plain);
   await plain.context().close();
+});
+
+test("a switchover meant for later never starts now, with or without JavaScript", async () => {
+  const runs = world.json("runs", "voice").length;
+  const day = new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10);
+  for (const javaScriptEnabled of [true, false]) {
+    const own = await open({ javaScriptEnabled });
+    const [time, button] = [own.getByLabel("Start at"), (name) => own.getByRole("button", { name })];
+    await own.goto(`${base}/group/voice/plan/switchover`);
+    await time.fill(`${day} 02:`);
+    // The script removes the start button as soon as an option changes.
+    await button(javaScriptEnabled ? "Plan again" : "Start switchover").click();
+    await own.getByText("is incomplete or invalid").waitFor();
+
+    await own.goto(`${base}/group/voice/plan/switchover`);
+    await time.fill(`${day} 02:00`);
+    await button("Plan again").click();
+    await button("Schedule switchover").waitFor();
+    await own.goBack();
+    // The browser restores the time without an input event.
+    await until("the restored time", async () => (await time.inputValue()) === `${day} 02:00`);
+    if (await button("Start switchover").count()) {
+      await button("Start switchover").click();
+      await own.getByText("the options differ").waitFor();
+    }
+    await own.context().close();
+  }
+  assert.equal(world.json("runs", "voice").length, runs);
 });
 
 test("typed inputs reach the run, and a changed form cannot start the old plan", async () => {

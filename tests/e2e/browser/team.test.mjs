@@ -154,7 +154,7 @@ test("an operator pauses automatic failover, schedules a run and starts a drill"
   assert.equal((await change("Resume automatic failover")).automatic.paused, undefined);
 
   await cleo.getByRole("button", { name: "Plan switchover" }).click();
-  await cleo.locator("[name=at]").fill(`${new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10)}T02:00`);
+  await cleo.locator("[name=at]").fill(`${new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10)} 02:00`);
   await cleo.getByRole("button", { name: "Plan again" }).click();
   await cleo.getByRole("button", { name: "Schedule switchover" }).click();
   await cleo.waitForURL(`${url}/group/voice`);

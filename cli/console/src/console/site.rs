@@ -19,7 +19,7 @@ use crate::{
     query::PageQuery,
     route::LivePageRoute,
     run_commands::{RunControlCommand, parse_form},
-    site_requests::{DisplayedSitePlan, build_site_request, group_request},
+    site_requests::{DisplayedSitePlan, build_site_request, group_request, plan_options},
 };
 
 fn parse_id(id: &str) -> Option<SiteMoveId> {
@@ -27,21 +27,20 @@ fn parse_id(id: &str) -> Option<SiteMoveId> {
 }
 
 pub(super) async fn plan(State(console): State<Arc<WebConsole>>, RawQuery(query): RawQuery) -> Response {
-    console.show_site_plan(PageQuery::parse(&query.unwrap_or_default()), None).await
+    console.show_site_plan(&PageQuery::parse(&query.unwrap_or_default()), None).await
 }
 
-pub(super) async fn start(State(console): State<Arc<WebConsole>>, RawForm(form): RawForm) -> Response {
-    let fields = parse_form(&form);
-    let [id, reason, typed] = ["plan", "reason", "typed"].map(|name| field(&fields, name).trim());
-    let shown = lock(&console.site_plan_cache).find(id, Instant::now());
+pub(super) async fn start(State(console): State<Arc<WebConsole>>, RawForm(body): RawForm) -> Response {
+    let form = PageQuery::parse(&String::from_utf8_lossy(&body));
+    let shown = lock(&console.site_plan_cache).find(form.get("plan"), Instant::now());
     let Some(shown) = shown else { return console.plan_expired_page() };
-    let query = shown.query.clone().with("reason", reason);
-    let started = async { console.backend.start_site(shown.into_start_request(id, reason, typed)?).await };
+
+    let started = async { console.backend.start_site(shown.into_start_request(&form)?).await };
     match started.await {
         Ok(view) => Redirect::to(&console.render_context.url(view.id)).into_response(),
         // The move may have started, so offer the same request again instead of a new plan.
-        Err(fault) if is_unavailable(&fault) => console.form_error_page(&fault, ("site", &fields), ""),
-        Err(fault) => console.show_site_plan(query, Some(fault)).await,
+        Err(fault) if is_unavailable(&fault) => console.form_error_page(&fault, ("site", &parse_form(&body)), ""),
+        Err(fault) => console.show_site_plan(&form, Some(fault)).await,
     }
 }
 
@@ -114,11 +113,12 @@ fn without_foreign_inputs(query: PageQuery, group: &GroupView) -> PageQuery {
 
 impl WebConsole {
     /// Renders the preview. `refused` is the reason why the previous plan did not start.
-    async fn show_site_plan(&self, query: PageQuery, refused: Option<Fault>) -> Response {
+    async fn show_site_plan(&self, form: &PageQuery, refused: Option<Fault>) -> Response {
+        let query = plan_options(form);
         let response = async {
             let selected = self.selected_group(&query).await?;
             let query = selected.iter().fold(query, without_foreign_inputs);
-            let (status, planned) = tokio::join!(self.backend.status(), self.plan_site(&query));
+            let (status, planned) = tokio::join!(self.backend.status(), self.plan_site(&query, selected.as_ref()));
             let (plan, error) = match planned {
                 Ok(plan) => (plan, refused),
                 Err(fault) => (None, refused.or(Some(fault))),
@@ -140,18 +140,17 @@ impl WebConsole {
         response.await.unwrap_or_else(|fault: Fault| self.error_page(&fault, "", None))
     }
 
-    /// Returns `None` until both sites are chosen. As for a single run, the request accepts data loss only if needed.
-    async fn plan_site(&self, query: &PageQuery) -> Result<Option<DisplayedSitePlan>, Fault> {
+    /// Returns `None` until both sites are chosen.
+    async fn plan_site(
+        &self,
+        query: &PageQuery,
+        selected: Option<&GroupView>,
+    ) -> Result<Option<DisplayedSitePlan>, Fault> {
         if !query.has("from") || !query.has("to") {
             return Ok(None);
         }
-        let mut request = build_site_request(query);
-        request.accept_data_loss = request.forced;
-        let mut view = self.backend.plan_site(request.clone()).await?;
-        if view.groups_at_risk().is_empty() == request.accept_data_loss {
-            request.accept_data_loss = !request.accept_data_loss;
-            view = self.backend.plan_site(request.clone()).await?;
-        }
-        Ok(Some(DisplayedSitePlan { query: query.clone(), request, view }))
+        let request = build_site_request(query);
+        let view = self.backend.plan_site(request.clone()).await?;
+        Ok(Some(DisplayedSitePlan { query: query.clone(), request, view, selected: selected.cloned() }))
     }
 }

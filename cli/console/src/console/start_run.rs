@@ -1,7 +1,7 @@
 //! Starts runs from the web console. The operator first sees the plan and its possible data loss, and the run then
 //! executes exactly that plan.
 
-use std::{collections::HashMap, sync::Arc, time::Instant};
+use std::{sync::Arc, time::Instant};
 
 use axum::{
     extract::{Path, RawForm, RawQuery, State},
@@ -17,7 +17,7 @@ use baton_model::{
 };
 use baton_proto::v1::PlanRequest;
 
-use super::{WebConsole, field, is_unavailable, local_time, lock};
+use super::{WebConsole, is_unavailable, local_time, lock};
 use crate::{
     page::{
         self,
@@ -36,32 +36,22 @@ pub(super) async fn plan(
     let (Ok(group), Ok(runbook)) = (group.parse::<GroupName>(), runbook.parse::<RunbookName>()) else {
         return console.not_found_page();
     };
-    let query = PageQuery::parse(&query.unwrap_or_default());
-    let plan_request = plan_requests::build_plan_request(group.as_str(), runbook.as_str(), &query);
-    match plan_requests::parse_start_time(query.get("at"), &console.render_context.zone) {
-        Ok(at_unix_ms) => {
-            console
-                .show_plan(&group, &runbook, PlanRequest { at_unix_ms, ..plan_request }, query.has("drill"), None)
-                .await
-        }
-        Err(fault) => console.error_page(&fault, &format!("group/{group}"), None),
-    }
+    console.show_plan(&group, &runbook, &PageQuery::parse(&query.unwrap_or_default()), None).await
 }
 
-pub(super) async fn start(State(console): State<Arc<WebConsole>>, RawForm(form): RawForm) -> Response {
-    let fields = parse_form(&form);
-    let shown = lock(&console.plan_cache).find(field(&fields, "plan"), Instant::now());
+pub(super) async fn start(State(console): State<Arc<WebConsole>>, RawForm(body): RawForm) -> Response {
+    let form = PageQuery::parse(&String::from_utf8_lossy(&body));
+    let shown = lock(&console.plan_cache).find(form.get("plan"), Instant::now());
     let Some(shown) = shown else { return console.plan_expired_page() };
-    let (group, runbook, is_drill) = (shown.view.plan.group.clone(), shown.view.plan.runbook.clone(), shown.is_drill);
-    let plan_request =
-        PlanRequest { reason: field(&fields, "reason").trim().to_owned(), observe: true, ..shown.request.clone() };
-    match console.start_shown_plan(shown, &fields).await {
+    let (group, runbook) = (shown.view.plan.group.clone(), shown.view.plan.runbook.clone());
+
+    match console.start_shown_plan(shown, &form).await {
         Ok(page) => Redirect::to(&console.render_context.url(page)).into_response(),
         // The coordinators did not answer, so the run may have started. Offer to retry the same request instead of
         // showing a new plan.
-        Err(fault) if is_unavailable(&fault) => console.form_error_page(&fault, ("start", &fields), ""),
+        Err(fault) if is_unavailable(&fault) => console.form_error_page(&fault, ("start", &parse_form(&body)), ""),
         // The run was refused. Show the error with a new plan, which the operator must confirm again.
-        Err(fault) => console.show_plan(&group, &runbook, plan_request, is_drill, Some(fault)).await,
+        Err(fault) => console.show_plan(&group, &runbook, &form, Some(fault)).await,
     }
 }
 
@@ -87,12 +77,10 @@ fn builtin_runbook(name: &RunbookName) -> Option<RunbookView> {
 
 impl WebConsole {
     /// Returns the path of the page that shows the result.
-    async fn start_shown_plan(
-        &self,
-        mut shown: DisplayedPlan,
-        fields: &HashMap<String, String>,
-    ) -> Result<String, Fault> {
-        let (id, reason) = (field(fields, "plan"), field(fields, "reason").trim());
+    async fn start_shown_plan(&self, mut shown: DisplayedPlan, form: &PageQuery) -> Result<String, Fault> {
+        let typed = shown.check_form(form, &self.render_context.zone)?;
+
+        let (id, reason) = (form.get("plan"), form.get("reason").trim());
         if reason != shown.view.plan.reason {
             let plan_request = PlanRequest { reason: reason.to_owned(), observe: false, ..shown.request.clone() };
             let replanned = self.backend.plan(plan_request).await?;
@@ -102,7 +90,7 @@ impl WebConsole {
         if let Some(command) = shown.group_command(id) {
             return self.backend.act_on_group(command).await.map(|()| format!("group/{}", shown.request.group));
         }
-        let run = self.backend.start(shown.start_request(id, field(fields, "typed").trim())).await?;
+        let run = self.backend.start(shown.start_request(id, typed)).await?;
         Ok(format!("run/{run}"))
     }
 
@@ -111,8 +99,7 @@ impl WebConsole {
         &self,
         group: &GroupName,
         runbook: &RunbookName,
-        mut plan_request: PlanRequest,
-        is_drill: bool,
+        form: &PageQuery,
         refused: Option<Fault>,
     ) -> Response {
         let view = match self.backend.group(group).await {
@@ -125,31 +112,38 @@ impl WebConsole {
         let own = view.runbooks.iter().find(|known| known.name == *runbook).cloned();
         let known = own.or_else(|| builtin_runbook(runbook));
         let Some(known) = known else { return self.not_found_page() };
-        let is_drill = is_drill && view.tests.drill_schedule.as_ref().is_some_and(|drills| drills.there == *runbook);
-        let is_invalid = plan_request
-            .inputs
-            .keys()
-            .any(|name| plan_requests::input_error(&view, &known, &plan_request, name).is_some());
-        if is_invalid || known.asks.iter().any(|name| !plan_request.inputs.contains_key(name)) {
+
+        let is_drill =
+            form.has("drill") && view.tests.drill_schedule.as_ref().is_some_and(|drills| drills.there == *runbook);
+        let options = if is_drill { &PageQuery::of("reason", form.get("reason")) } else { form };
+        let at = plan_requests::parse_start_time(options.get("at"), &self.render_context.zone);
+        let mut request = plan_requests::build_plan_request(group.as_str(), runbook.as_str(), options);
+        request.at_unix_ms = at.as_ref().map_or(0, |at| *at);
+        let render = |request: &PlanRequest, planned: Option<PlanView>, refused: Option<&Fault>, status: StatusCode| {
+            let start_at = options.get("at");
+            let page = PlanPageParams { group: &view, runbook: &known, request, start_at, is_drill, now: local_time() };
+            self.plan_page(&page, planned, refused, status)
+        };
+
+        let is_invalid = at.is_err()
+            || request.inputs.keys().any(|name| plan_requests::input_error(&view, &known, &request, name).is_some());
+        if is_invalid || known.asks.iter().any(|name| !request.inputs.contains_key(name)) {
             let status = if is_invalid { StatusCode::CONFLICT } else { StatusCode::OK };
-            let page =
-                PlanPageParams { group: &view, runbook: &known, request: &plan_request, is_drill, now: local_time() };
-            return self.plan_page(&page, None, refused.as_ref(), status);
+            return render(&request, None, at.err().or(refused).as_ref(), status);
         }
+
         // The form sends the defaults too, which would only lengthen the displayed command.
-        plan_request.inputs.retain(|name, text| {
+        request.inputs.retain(|name, text| {
             known.inputs.get(name).is_none_or(|input| input.parse_value(text).ok() != input.default)
         });
-        let planned = self.request_plan(&mut plan_request, &known).await;
+        let planned = self.backend.plan(request.clone()).await;
         let (status, refused) = match (&planned, refused) {
             (_, Some(refused)) => (StatusCode::CONFLICT, Some(refused)),
             (Err(fault), None) if fault.code == btn::AMBIGUOUS_TARGET => (StatusCode::OK, Some(fault.clone())),
             (Err(fault), None) => (StatusCode::CONFLICT, Some(fault.clone())),
             (Ok(_), None) => (StatusCode::OK, None),
         };
-        let page =
-            PlanPageParams { group: &view, runbook: &known, request: &plan_request, is_drill, now: local_time() };
-        self.plan_page(&page, planned.ok(), refused.as_ref(), status)
+        render(&request, planned.ok(), refused.as_ref(), status)
     }
 
     fn plan_page(
@@ -164,22 +158,10 @@ impl WebConsole {
         let sheet = page::plan::render(wanted, offer.as_ref(), refused, &reader);
         let html = page::render_document(&sheet, None, &reader);
         if let Some(view) = planned {
-            let shown = DisplayedPlan { request: wanted.request.clone(), view, is_drill: wanted.is_drill };
+            let (request, inputs) = (wanted.request.clone(), wanted.runbook.inputs.clone());
+            let shown = DisplayedPlan { request, view, inputs, is_drill: wanted.is_drill };
             lock(&self.plan_cache).insert(reader.page_id, shown, Instant::now());
         }
         (status, Html(html)).into_response()
-    }
-
-    /// Requests a plan from the coordinators. The request's `accept_data_loss` flag must be set exactly if the plan can
-    /// lose data, which is not known in advance. So this guesses the flag from the runbook's kind. If the guess was
-    /// wrong, it requests the plan again, because the flag can change the plan's steps.
-    async fn request_plan(&self, plan_request: &mut PlanRequest, runbook: &RunbookView) -> Result<PlanView, Fault> {
-        plan_request.accept_data_loss = runbook.kind == RunbookKind::Forced;
-        let view = self.backend.plan(plan_request.clone()).await?;
-        if view.needs_acceptance() == plan_request.accept_data_loss {
-            return Ok(view);
-        }
-        plan_request.accept_data_loss = view.needs_acceptance();
-        self.backend.plan(plan_request.clone()).await
     }
 }

@@ -1,6 +1,7 @@
 //! The plan page: the data-loss estimate, the changes on each host, and a button that starts exactly this plan.
 //!
-//! Nothing is truncated, because the operator confirms all of it.
+//! Nothing is truncated, because the operator confirms all of it. The page is one form, so a start submits the options
+//! as the operator sees them.
 
 use baton_model::{
     outcome::Fault,
@@ -30,6 +31,8 @@ pub struct PlanPageParams<'a> {
     pub runbook: &'a RunbookView,
     /// The request as the user submitted it.
     pub request: &'a PlanRequest,
+    /// The start time as the user typed it.
+    pub start_at: &'a str,
     /// Whether the run is to be started as a drill, whose options the group file sets.
     pub is_drill: bool,
     pub now: Moment,
@@ -69,16 +72,24 @@ pub fn render(
         @for fault in blockers.iter().filter(|fault| fault.code != btn::AMBIGUOUS_TARGET) {
             (render_fault(fault, context))
         }
-        @if !params.is_drill { (render_options(params, view, &blockers, context)) }
-        @if let Some(offer) = offer {
-            @let warnings = render_warnings(offer.view);
-            @if !warnings.0.is_empty() {
-                section.card { header { h2 { "Before you start" } } ul.body.points { (warnings) } }
+        // The URL is explicit, because this page is also the response to a refused start.
+        form.whole-page method="get" action=(context.url(format_args!("group/{}/plan/{}", group.name, runbook.name))) {
+            @if params.is_drill {
+                (widgets::ignore_enter())
+                input type="hidden" name="drill" value="1";
+            } @else {
+                (render_options(params, view, &blockers, context))
             }
-            (render_data_loss(offer.view))
-            (steps::render(offer.view))
-            (render_start_form(params, offer, context))
-            (render_print_footer(offer.view, *now, context))
+            @if let Some(offer) = offer {
+                @let warnings = render_warnings(offer.view);
+                @if !warnings.0.is_empty() {
+                    section.card { header { h2 { "Before you start" } } ul.body.points { (warnings) } }
+                }
+                (render_data_loss(offer.view))
+                (steps::render(offer.view))
+                (render_start(params, offer, context))
+                (render_print_footer(offer.view, *now, context))
+            }
         }
     };
     PageBody::new(Tab::Overview, format!("{} of {}", runbook.name, group.name), *now, vec![("plan", markup)])
@@ -132,15 +143,14 @@ fn render_options(
     html! {
         section.card.no-print {
             header { h2 { "Options" } @if is_ambiguous { p.end { "Several members are eligible. Choose one." } } }
-            // The URL is explicit, because this page is also the response to a refused start.
-            form.body.fields data-options method="get" action=(form.url(context)) {
+            div.body.fields data-options {
                 @if runbook.transfers || is_ambiguous || !request.to.is_empty() { (form.render_target(false)) }
                 (form.render_inputs(false))
                 (form.render_overrides(blockers.iter().copied()))
-                @if runbook.kind != RunbookKind::Forced {
+                @if runbook.kind != RunbookKind::Forced || !params.start_at.is_empty() {
                     label.field {
                         span { "Start at " small { (context.zone.iana_name().unwrap_or("the console's time")) "; empty for now" } }
-                        input type="datetime-local" name="at" value=[scheduled_time(params, context).map(|at| at.replace(' ', "T"))];
+                        input name="at" value=(params.start_at) placeholder="YYYY-MM-DD HH:MM" autocomplete="off";
                     }
                 }
                 @if !request.reason.is_empty() { input type="hidden" name="reason" value=(request.reason); }
@@ -217,13 +227,15 @@ pub(super) fn render_data_loss(view: &PlanView) -> Markup {
     }
 }
 
-fn render_start_form(
+fn render_start(
     params: &PlanPageParams,
     CachedRunPlan { id, view }: &CachedRunPlan,
     context: &PageRenderContext,
 ) -> Markup {
-    let (plan, accepts) = (&view.plan, params.request.accept_data_loss || view.needs_acceptance());
-    let is_dangerous = accepts || plan.kind == RunbookKind::Forced || !plan.overwritten_data().is_empty();
+    let (plan, accepts) = (&view.plan, params.request.accept_data_loss);
+    let lacks_consent = view.needs_acceptance() && !accepts && !params.is_drill;
+    let has_variants = accepts || lacks_consent || plan.kind == RunbookKind::Forced;
+    let is_dangerous = has_variants || !plan.overwritten_data().is_empty();
     let denial = context.denial(OperatorRole::Operator, view.refused.as_ref());
     let (command, accepted) = (format_command(params.request), if accepts { " --accept-data-loss" } else { "" });
     let drill = params.group.tests.drill_schedule.as_ref().filter(|_| params.is_drill);
@@ -237,23 +249,24 @@ fn render_start_form(
     html! {
         section.card.no-print.danger[is_dangerous].confirm[!is_dangerous] {
             header { h2 { "Start this run" } p.end { "Starts exactly this plan, or nothing" } }
-            form.body.prose method="post" action=(context.url("start")) {
-                (widgets::ignore_enter())
-                input type="hidden" name="plan" value=(id);
+            div.body.prose {
                 p { b { (view.consequence) } }
                 @if let Some(drill) = drill {
                     p { "This is a drill: groups that depend on " (plan.group) " move with it, and all move back after " (drill.stay) "." }
                 }
                 (widgets::reason_field(&plan.reason, false))
                 @if accepts { (widgets::consent_field("group", plan.group.as_str(), denial.is_none())) }
-                div.buttons {
-                    button.button.danger[is_dangerous].primary[!is_dangerous] disabled[denial.is_some()] {
-                        (label)
+                @if lacks_consent { p { "This run can lose data, so it starts only if you accept that." } }
+                div.buttons data-start {
+                    @if !lacks_consent {
+                        button.button.danger[is_dangerous].primary[!is_dangerous] name="plan" value=(id)
+                            formmethod="post" formaction=(context.url("start")) disabled[denial.is_some()] { (label) }
                     }
+                    @if has_variants { (widgets::variant_button(accepts)) }
                     a.button href=(context.url(format_args!("group/{}", plan.group))) { "Cancel" }
                 }
                 @if let Some(reason) = denial { p.toned.warn { (reason) } }
-                (widgets::command(&command))
+                @if !lacks_consent { (widgets::command(&command)) }
             }
         }
     }

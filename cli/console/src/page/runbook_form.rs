@@ -14,6 +14,8 @@ use serde_json::Value;
 use super::PageRenderContext;
 use crate::{health, plan_requests::input_error};
 
+const LEASE_GUARD: &str = "lease";
+
 pub struct RunbookForm<'a> {
     pub group: &'a GroupView,
     pub runbook: &'a RunbookView,
@@ -79,13 +81,15 @@ impl RunbookForm<'_> {
         let given = self.request.inputs.get(name).filter(|text| !text.is_empty());
         let value = given
             .map_or(default.clone(), |text| input.parse_value(text).map_or(text.clone(), |value| format_value(&value)));
+        // A site move can start without this group, so the browser must not demand its inputs.
+        let is_demanded = is_required && self.prefix.is_empty();
         let invalid = error.as_ref().map(|_| "true");
         let help = html! {
             small { (input.description) } @if let Some(error) = &error { small.toned.crit role="alert" { (error) } }
         };
         let menu = |options: Vec<(&str, String)>| {
             html! {
-                select name=(field) required[is_required] aria-invalid=[invalid] {
+                select name=(field) required[is_demanded] aria-invalid=[invalid] {
                     @if input.default.is_none() {
                         option value="" { @if is_required { "Choose…" } @else { "Not set" } }
                     }
@@ -118,17 +122,17 @@ impl RunbookForm<'_> {
             }
             RunbookInputType::List => html! {
                 @if input.default.is_some() { input type="hidden" name=(field) value="[]"; }
-                textarea name={ (self.prefix) "lines." (name) } rows="3" required[is_required] placeholder="One value per line" {
+                textarea name={ (self.prefix) "lines." (name) } rows="3" required[is_demanded] placeholder="One value per line" {
                     (value)
                 }
             },
             // A text field would drop the line breaks.
             RunbookInputType::String if value.contains('\n') => html! {
-                textarea name=(field) rows="3" required[is_required] placeholder=(default) { "\n" (value) }
+                textarea name=(field) rows="3" required[is_demanded] placeholder=(default) { "\n" (value) }
             },
             RunbookInputType::Integer | RunbookInputType::String => html! {
                 @let kind = if input.kind == RunbookInputType::Integer && error.is_none() { "number" } else { "text" };
-                input type=(kind) name=(field) value=(value) placeholder=(default) required[is_required] aria-invalid=[invalid] autocomplete="off";
+                input type=(kind) name=(field) value=(value) placeholder=(default) required[is_demanded] aria-invalid=[invalid] autocomplete="off";
             },
         };
         html! { label.field { span { (name) @if is_required { " " small { "required" } } } (control) (help) } }
@@ -144,7 +148,11 @@ impl RunbookForm<'_> {
                 label.field {
                     span { "Override the " code { (guard) } " check" }
                     input name={ (self.prefix) "override." (guard) } value=[self.request.overrides.get(guard)] autocomplete="off";
-                    small { "Say why this is safe. Leave it empty to keep the check." }
+                    small {
+                        @if guard == LEASE_GUARD { "Only if the old primary is off: say how you know. " }
+                        @else { "Say why this is safe. " }
+                        "Leave it empty to keep the check."
+                    }
                 }
             }
             // A blocker does not say which of the runbook's own checks raised it.
@@ -174,6 +182,7 @@ fn lifting_guard<'a>(blocker: &Fault) -> Option<&'a str> {
     match blocker.code.as_str() {
         btn::WINDOW_CLOSED => Some("window"),
         btn::MEMBER_DETACHED => Some("detached"),
+        btn::OLD_PRIMARY_UNFENCED => Some(LEASE_GUARD),
         btn::STANDBY_NOT_READY => Some(STANDBY_GUARD),
         btn::ROLE_MOVED_EXTERNALLY => Some(MOVED_GUARD),
         _ => None,

@@ -50,8 +50,8 @@ impl SitePlanPage<'_> {
                 "Moves every group whose primary is at a site, in the order of their dependencies. A plan changes nothing."
             }
         };
-        let sites = forms::render_sites(self, context);
-        let markup = html! {
+        let sites = forms::render_sites(self);
+        let content = html! {
             (widgets::page_head(&[(context.url(""), "Overview")], heading, subtitle, html! { @if view.is_some() { (sites) } }))
             @if let Some(fault) = self.error { (render_fault(fault, context)) }
             @if let Some(shown) = self.plan {
@@ -61,7 +61,7 @@ impl SitePlanPage<'_> {
                 @for group in &view.groups { (plan::render_data_loss(&group.preview)) }
                 div.columns.even { (self.render_notes(view, context)) (forms::render_start(shown, context)) }
                 @if let Some(group) = self.selected {
-                    (forms::render_group_options(shown, group, context))
+                    (forms::render_group_options(shown, group))
                     @for own in view.groups.iter().filter(|own| own.group == group.name) {
                         (plan::steps::render(&own.preview))
                     }
@@ -70,6 +70,7 @@ impl SitePlanPage<'_> {
                 section.card.body { (sites) }
             }
         };
+        let markup = forms::render_form(self, content, context);
         PageBody::new(Tab::Overview, title, now, vec![("site", markup)])
     }
 
@@ -169,6 +170,7 @@ fn with_console_remedy(fault: &Fault) -> Fault {
         btn::NO_SUCH_RUNBOOK => "Choose another runbook under Options.",
         btn::INVALID_INPUTS => "Set the inputs under Options.",
         btn::AMBIGUOUS_TARGET => "Choose the new primary under Options.",
+        btn::OLD_PRIMARY_UNFENCED => "Make sure that the old primary is off, and say so under Options.",
         _ => &fault.remedy,
     };
     Fault { remedy: remedy.to_owned(), ..fault.clone() }

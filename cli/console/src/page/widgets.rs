@@ -11,6 +11,7 @@ use maud::{Markup, html};
 use super::PageRenderContext;
 use crate::{
     format,
+    plan_requests::ACCEPT_FIELD,
     query::PageQuery,
     status::{Status, Tone},
 };
@@ -114,10 +115,19 @@ pub fn reason_field(value: &str, is_required: bool) -> Markup {
 /// The field in which an operator accepts data loss. The browser script enables the button when it holds `name`.
 pub fn consent_field(noun: &str, name: &str, is_allowed: bool) -> Markup {
     html! {
+        input type="hidden" name=(ACCEPT_FIELD) value="on";
         label.field {
             span { "To accept possible data loss, type the " (noun) " name" }
             input name="typed" data-wants=[is_allowed.then_some(name)] autocomplete="off" autocapitalize="off" spellcheck="false";
         }
+    }
+}
+
+/// The button that plans the other variant: the one that accepts data loss, or the one that does not.
+pub fn variant_button(accepts_loss: bool) -> Markup {
+    html! {
+        @if accepts_loss { button.button name=(ACCEPT_FIELD) value="" formnovalidate { "Plan without accepting data loss…" } }
+        @else { button.button name=(ACCEPT_FIELD) value="on" formnovalidate { "Plan accepting data loss…" } }
     }
 }
 

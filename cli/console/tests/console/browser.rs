@@ -19,7 +19,7 @@ use baton_platform::{identity::OperatorRole, random::RandomSource};
 use baton_proto::v1::{ActRequest, PlanRequest, SitePlanRequest, SiteStartRequest, StartRequest};
 use tower::Service as _;
 
-use crate::{clusters, documents, site_moves};
+use crate::{clusters, documents, form::FormSubmission, site_moves};
 
 pub const HOST: &str = "127.0.0.1:41873";
 
@@ -27,7 +27,8 @@ pub const HOST: &str = "127.0.0.1:41873";
 pub struct MockConsoleBackendState {
     pub status: SystemStatusView,
     pub run: RunView,
-    /// The plan that the mock returns for every plan request, after copying the request's reason into it.
+    /// The plan that the mock returns for every plan request, with the request's reason. Its variant that accepts
+    /// data loss can lose data.
     pub plan: PlanView,
     /// The number of upcoming status requests that will fail.
     pub status_failures: usize,
@@ -38,6 +39,7 @@ pub struct MockConsoleBackendState {
     pub acts: Vec<ActRequest>,
     pub site_plan: SitePlanView,
     pub site_move: SiteMoveView,
+    pub site_plans: Vec<SitePlanRequest>,
     pub site_starts: Vec<SiteStartRequest>,
     pub messages: Vec<String>,
 }
@@ -78,6 +80,7 @@ impl ConsoleBackend for MockConsoleBackend {
         let mut state = self.0.lock().unwrap();
         let mut view = state.plan.clone();
         request.reason.clone_into(&mut view.plan.reason);
+        view.plan.loses_data |= request.accept_data_loss;
         view.digest = view.plan.digest();
         state.plans.push(request);
         Ok(view)
@@ -110,8 +113,10 @@ impl ConsoleBackend for MockConsoleBackend {
         state.rejection.clone().map_or(Ok(()), Err)
     }
 
-    async fn plan_site(&self, _: SitePlanRequest) -> Result<SitePlanView, Fault> {
-        Ok(self.0.lock().unwrap().site_plan.clone())
+    async fn plan_site(&self, request: SitePlanRequest) -> Result<SitePlanView, Fault> {
+        let mut state = self.0.lock().unwrap();
+        state.site_plans.push(request);
+        Ok(state.site_plan.clone())
     }
 
     async fn start_site(&self, request: SiteStartRequest) -> Result<SiteMoveView, Fault> {
@@ -192,6 +197,7 @@ impl TestBrowser {
             acts: Vec::new(),
             site_plan: site_moves::plan(),
             site_move: site_moves::progress(),
+            site_plans: Vec::new(),
             site_starts: Vec::new(),
             messages: Vec::new(),
         };
@@ -208,8 +214,25 @@ impl TestBrowser {
         (browser, base)
     }
 
+    /// Makes the plan's target the group's standby, which the plan page selects.
+    pub fn plan_for_standby(&self) {
+        let plan = &mut self.backend.0.lock().unwrap().plan.plan;
+        (plan.old, plan.new) = ("db2".parse().unwrap(), Some("db1".parse().unwrap()));
+    }
+
     pub async fn get(&self, path: &str) -> TestHttpResponse {
         self.request(Request::get(path).header(header::HOST, HOST).body(Body::empty()).unwrap()).await
+    }
+
+    /// Types `edits` into the page's form, and presses the button whose label starts with `button`.
+    pub async fn press(&self, page: &TestHttpResponse, button: &str, edits: &[(&str, &str)]) -> TestHttpResponse {
+        let FormSubmission { is_post, action, fields } = FormSubmission::new(&page.body, button, edits);
+        if is_post {
+            let fields = Vec::from_iter(fields.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+            return self.post(&action, &fields).await;
+        }
+        let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
+        self.get(&format!("{action}?{query}")).await
     }
 
     /// Submits a same-origin form.

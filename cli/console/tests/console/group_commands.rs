@@ -9,13 +9,12 @@ use crate::browser::{TestBrowser, page_context};
 #[tokio::test]
 async fn start_time_schedules_the_displayed_plan() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    browser.plan_for_standby();
     let plan = format!("{base}/group/pom/plan/switchover");
     let page = browser.get(&format!("{plan}?at=2100-01-01T00:00")).await.expect(StatusCode::OK);
     assert!(page.body.contains("Schedule switchover for 2100-01-01 00:00"), "{}", page.body);
-    let response =
-        browser.post(&format!("{base}/start"), &[("plan", &page.field("plan")), ("reason", "patching")]).await;
+    let response = browser.press(&page, "Schedule switchover", &[("reason", "patching")]).await;
     assert_eq!(response.header(header::LOCATION), format!("{base}/group/pom"));
-    assert!(browser.get(&format!("{plan}?at=soon")).await.body.contains("nvalid time"));
     let state = browser.backend.0.lock().unwrap();
     let [command] = state.acts.as_slice() else { panic!("{:?}", state.acts) };
     let request = command.start.as_ref().and_then(|start| start.plan.as_ref()).unwrap();
@@ -34,7 +33,7 @@ async fn drill_page_starts_a_drill_instead_of_a_run() {
     let link = format!("{base}/group/pom/plan/switchover?drill=1");
     assert!(browser.get(&format!("{base}/group/pom")).await.body.contains(&link));
     let page = browser.get(&link).await.expect(StatusCode::OK);
-    browser.post(&format!("{base}/start"), &[("plan", &page.field("plan")), ("reason", "audit")]).await;
+    browser.press(&page, "Start the drill", &[("reason", "audit")]).await;
     let state = browser.backend.0.lock().unwrap();
     let [command] = state.acts.as_slice() else { panic!("{:?}", state.acts) };
     assert_eq!([&command.verb, &command.guard, &command.group, &command.reason], ["drill", "start", "pom", "audit"]);

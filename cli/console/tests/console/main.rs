@@ -10,12 +10,15 @@ mod documents;
 mod situations;
 
 mod browser;
+mod form;
 mod text;
 
 mod authentication;
 mod run_commands;
 mod rendering;
 mod starting;
+mod changed_options;
+mod consent;
 mod diagrams;
 mod run_list;
 mod site_moves;

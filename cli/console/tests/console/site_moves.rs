@@ -101,26 +101,15 @@ async fn resent_site_start_carries_the_displayed_plans() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     let page = browser.get(&format!("{base}/site?from=east&to=west&chat:except=on&pom:override.window=is+ok")).await;
     assert_contains(&extract_text(&page.body), &["--except chat --override 'pom:window=is ok' --reason …"]);
-    let (id, url) = (page.field("plan"), format!("{base}/site"));
-    let fields = [("plan", id.as_str()), ("reason", "power work")];
+    let reason = [("reason", "power work")];
     browser.backend.0.lock().unwrap().rejection = Some(Fault::new("BTN-0805", "the outcome is unknown.", ""));
-    browser.post(&url, &fields).await.expect(StatusCode::SERVICE_UNAVAILABLE);
+    let unknown = browser.press(&page, "Switch over", &reason).await.expect(StatusCode::SERVICE_UNAVAILABLE);
     browser.backend.0.lock().unwrap().rejection = None;
-    assert_eq!(browser.post(&url, &fields).await.header(header::LOCATION), format!("{base}/site/east-3"));
+    assert_eq!(browser.press(&unknown, "Retry", &[]).await.header(header::LOCATION), format!("{base}/site/east-3"));
     let mut expected = plan().groups.remove(0).preview.plan;
     expected.reason = "power work".into();
     let starts = &browser.backend.0.lock().unwrap().site_starts;
     assert_eq!((&starts[0], &starts[0].shown["pom"].digest), (&starts[1], &expected.digest().0));
-}
-
-#[tokio::test]
-async fn site_move_with_data_loss_needs_the_site_name() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
-    browser.backend.0.lock().unwrap().site_plan.groups[0].preview.data_at_risk = vec!["db2 lags".into()];
-    let id = browser.get(&format!("{base}/site?from=east&to=west&kind=failover")).await.field("plan");
-    browser.post(&format!("{base}/site"), &[("plan", &id)]).await.expect(StatusCode::CONFLICT);
-    assert!(browser.backend.0.lock().unwrap().site_starts.is_empty());
-    browser.post(&format!("{base}/site"), &[("plan", &id), ("typed", "east")]).await.expect(StatusCode::SEE_OTHER);
 }
 
 #[tokio::test]
@@ -152,9 +141,13 @@ async fn abort_is_confirmed_again_after_first_group_has_moved() {
 }
 
 #[tokio::test]
-async fn new_site_plan_keeps_excluded_groups() {
+async fn plan_for_other_sites_keeps_only_the_excluded_groups() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
-    let page = browser.get(&format!("{base}/site?from=east&to=west&chat:except=on")).await;
-    let form = page.body.split("</form>").find(|form| form.contains("New plan")).unwrap();
-    assert!(form.contains(r#"name="chat:except""#), "{form}");
+    let page = browser.get(&format!("{base}/site?from=east&to=west&chat:except=on&web:to=db2&accept=on")).await;
+
+    browser.press(&page, "New plan", &[("to", "south")]).await.expect(StatusCode::OK);
+
+    let request = browser.backend.0.lock().unwrap().site_plans.pop().unwrap();
+    assert_eq!((request.to.as_str(), request.except), ("south", vec!["chat".to_owned()]));
+    assert!(request.options.is_empty() && !request.accept_data_loss);
 }

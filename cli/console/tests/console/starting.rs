@@ -5,7 +5,6 @@ use baton_model::{
     ids::Epoch,
     outcome::{DryRunObservation, Fault},
     plan::{RunbookKind, StepFailurePolicy, StepOperation},
-    view::RunbookView,
 };
 use baton_platform::identity::OperatorRole;
 
@@ -142,44 +141,12 @@ async fn builtin_adopt_runbook_can_be_planned_without_being_in_group_file() {
 }
 
 #[tokio::test]
-async fn data_loss_confirmation_is_validated_by_coordinators() {
-    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
-    {
-        let mut state = browser.backend.0.lock().unwrap();
-        state.plan = documents::plan(RunbookKind::Forced);
-        state.plan.plan.loses_data = true;
-        state.rejection = Some(Fault::new("BTN-0171", "the loss of data is not accepted.", "Read the bill."));
-        state.status.groups[0].runbooks.push(RunbookView {
-            name: "failover".parse().unwrap(),
-            kind: RunbookKind::Forced,
-            description: "Move the database although the old side is lost".into(),
-            transfers: true,
-            asks: vec![],
-            practised: None,
-            ready: None,
-            inputs: Default::default(),
-            guards: Vec::new(),
-        });
-    }
-    let page = browser.get(&format!("{base}/group/pom/plan/failover")).await.expect(StatusCode::OK);
-    assert!(page.body.contains("data-wants=\"pom\""), "{}", page.body);
-    let id = page.field("plan");
-    let refused = browser.post(&format!("{base}/start"), &[("plan", id.as_str()), ("typed", "pon")]).await;
-    let refused = refused.expect(StatusCode::CONFLICT);
-    assert!(refused.body.contains("BTN-0171") && refused.body.contains("data-wants=\"pom\""), "{}", refused.body);
-    let state = browser.backend.0.lock().unwrap();
-    assert_eq!(state.starts[0].accepted_data_loss, "pon");
-    assert!(state.plans.iter().all(|plan| plan.accept_data_loss));
-}
-
-#[tokio::test]
 async fn viewer_sees_plan_with_disabled_start_button() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Viewer)).await;
     let page = browser.get(&format!("{base}/group/pom/plan/switchover")).await.expect(StatusCode::OK);
     assert!(page.body.contains(" disabled>Start switchover</button>"), "{}", page.body);
     assert!(page.body.contains("Requires the operator role; your role is viewer"), "{}", page.body);
-    browser.backend.0.lock().unwrap().plan.plan.loses_data = true;
-    let page = browser.get(&format!("{base}/group/pom/plan/switchover")).await.expect(StatusCode::OK);
+    let page = browser.get(&format!("{base}/group/pom/plan/switchover?accept=on")).await.expect(StatusCode::OK);
     assert!(
         page.body.contains("name=\"typed\"") && !page.body.contains("data-wants"),
         "typing the group name would enable the button: {}",

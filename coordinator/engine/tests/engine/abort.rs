@@ -44,7 +44,7 @@ fn undo_step_respects_parallel_limit_of_original_step() {
 
 #[test]
 fn abort_undoes_nothing_on_host_that_never_received_its_task() {
-    let mut fixture = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::new();
     let mut step = undoable("1", &["h1", "h2"]);
     step.unreachable = UnreachableHostPolicy::Skip;
     let run = fixture.start(vec![vec![step], vec![action_step("2", &["h3"])]]);
@@ -84,7 +84,7 @@ fn abort_before_role_transfer_marks_rejoined_standby_as_detached_again() {
 #[test]
 fn abort_reattaches_standby_only_if_all_other_changes_were_undone() {
     let detached = |first: PlanStep| {
-        let mut fixture = EngineFixture::at_level(4);
+        let mut fixture = EngineFixture::new();
         let because = PlanDisplayText { text: "paused".to_owned(), deferred: false };
         let detach = step_with("2", StepOperation::Detach { member: name("db2"), because, maintenance: false });
         let mut check = action_step("3", &["h3"]);
@@ -134,7 +134,7 @@ fn abort_lists_steps_that_it_could_not_undo() {
 
 #[test]
 fn abort_after_role_transfer_lists_unfinished_steps() {
-    let mut fixture = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::new();
     let run = fixture.start(vec![
         vec![transfer("1", false)],
         vec![action_step("2", &["h1"])],
@@ -143,7 +143,7 @@ fn abort_after_role_transfer_lists_unfinished_steps() {
     fixture.report(&run, "2@h1#1", Failed);
     fixture.abort(&run);
     let why = fixture.halt_reason(&run);
-    assert!(why.contains("db2 is primary. Not done: step 2 \"step 2\", step 3 \"step 3\"."), "{why}");
+    assert!(why.contains("db2 is primary. Steps not completed: step 2 \"step 2\", step 3 \"step 3\""), "{why}");
     assert_eq!(unresolved_run(&fixture), Some(run));
 }
 
@@ -157,7 +157,7 @@ fn operator_or_later_successful_run_marks_aborted_run_as_resolved() {
         fixture.propose(LogCommand::SetAutomatic { group: group(), word: AutomaticFailoverAction::Rearm })
     };
     let aborted = |steps: Vec<Vec<PlanStep>>, done: &str, failed: &str| {
-        let mut fixture = EngineFixture::at_level(4);
+        let mut fixture = EngineFixture::new();
         let run = fixture.start(steps);
         fixture.report(&run, done, Changed);
         fixture.report(&run, failed, Failed);
@@ -174,7 +174,10 @@ fn operator_or_later_successful_run_marks_aborted_run_as_resolved() {
     fixture.start(vec![]);
     assert_eq!(unresolved_run(&fixture), Some(run.clone()));
     assert_eq!((rearm(&mut fixture), unresolved_run(&fixture)), (ProposalResult::Done, None));
-    assert_eq!(fixture.run(&run).history.back().map(|line| line.what.as_str()), Some("what it left is settled"));
+    assert_eq!(
+        fixture.run(&run).history.back().map(|line| line.what.as_str()),
+        Some("the changes left by this run were marked as resolved")
+    );
     assert_eq!(rearm(&mut fixture), ProposalResult::Already);
     // Case 2: the run is aborted before the primary role has moved, and leaves a service stopped. This counts as
     // resolved once the same runbook succeeds or the primary role moves.
@@ -250,7 +253,7 @@ fn abandoned_undo_is_not_reported_as_rolled_back() {
 /// task must be cancelled before its undo action starts.
 #[test]
 fn undoing_skipped_task_cancels_it_if_it_may_still_run() {
-    let mut fixture = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::new();
     let run = fixture.start(vec![vec![undoable("1", &["h1"])], vec![action_step("2", &["h2"])]]);
     let first = fixture.due().orders.remove(0);
     assert!(!first.fences_older_orders());
@@ -286,7 +289,7 @@ fn abort_after_role_transfer_undoes_nothing() {
     fixture.report(&run, "1@h1#1", Changed);
     fixture.report(&run, "3@h3#1", Failed);
     fixture.abort(&run);
-    let why = "the role has moved: db2 is primary; to go back, run a switchover to db1";
+    let why = "the role has moved: db2 is primary. Steps not completed: step 3 \"step 3\"";
     assert_eq!((fixture.phase(&run), fixture.halt_reason(&run).as_str()), ("aborted", why));
 }
 

@@ -48,7 +48,7 @@ fn operator_changes_and_role_transfers_form_verifiable_audit_trail() {
 
 #[test]
 fn automatic_drill_is_recorded_in_audit_trail() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     let propose = |fixture: &mut EngineFixture, command: LogCommand| {
         fixture.propose_as(ChangeActor::Coordinator("c1".to_owned()), "", None, command);
         fixture.state.index

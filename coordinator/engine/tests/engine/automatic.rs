@@ -103,7 +103,9 @@ fn automatic_failover_is_canceled_when_triggering_failure_clears() {
         None,
         LogCommand::CallOffRun { run: run.clone(), why: "it lives".to_owned() },
     );
-    assert!(matches!(&fixture.run(&run).phase, RunPhase::Aborted { note } if note.contains("called off")));
+    assert!(
+        matches!(&fixture.run(&run).phase, RunPhase::Aborted { note } if note.contains("cancelled before any step ran"))
+    );
     assert!(fixture.due().orders.is_empty() && !is_locked_out(&fixture));
     let state = &fixture.state.groups[&group()];
     assert!(state.open_run.is_none());

@@ -58,7 +58,7 @@ fn verdict(fixture: &EngineFixture, run: &RunId) -> StepStatus {
 
 #[test]
 fn step_confirms_endpoints_unreachable_once_enough_coordinators_fail_to_connect() {
-    let mut fixture = EngineFixture::new();
+    let mut fixture = EngineFixture::at_level(1);
     let run = fixture.start(vec![vec![probe("1", 2, None)], vec![action_step("2", &["h1"])]]);
     let check = due(&fixture);
     assert_eq!((check.endpoints.len(), fixture.orders().as_str()), (2, ""));
@@ -84,7 +84,7 @@ fn unreachability_check_halts_run_when_a_connection_succeeds() {
     report(&mut fixture, &run, "1", first.index, "--+");
     assert_eq!((fixture.phase(&run), fixture.orders().as_str()), ("halted", ""));
     let why = fixture.halt_reason(&run);
-    assert!(why.contains("it is not unreachable: c3 connects to chat2:5041"), "{why}");
+    assert!(why.contains("an endpoint is still reachable: c3 connects to chat2:5041"), "{why}");
     assert_eq!(fixture.due().probes, []);
     fixture.retry(&run, None, None);
     let second = due(&fixture);
@@ -96,7 +96,7 @@ fn unreachability_check_halts_run_when_a_connection_succeeds() {
     );
     assert_eq!((fixture.orders().as_str(), due(&fixture)), ("", second.clone()));
     report(&mut fixture, &run, "1", second.index, "-");
-    assert!(fixture.halt_reason(&run).contains("the word of 2 coordinators is wanted, and 1 of 3 could tell"));
+    assert!(fixture.halt_reason(&run).contains("requires 2 coordinators, but only 1 of 3 had a conclusive result"));
     // An operator can override a safety check while the run is halted, and then retry the step.
     let override_guard = |fixture: &mut EngineFixture, guard: &str| {
         let command = LogCommand::OverrideGuard { run: run.clone(), guard: guard.to_owned() };
@@ -121,7 +121,7 @@ fn unreachability_check_step_can_be_overridden() {
     let run = fixture.start(vec![vec![probe("1", 4, None)]]);
     let check = due(&fixture);
     report(&mut fixture, &run, "1", check.index, "---");
-    assert!(fixture.halt_reason(&run).contains("it takes the word of 4 coordinators, and the cluster has 3"));
+    assert!(fixture.halt_reason(&run).contains("the check requires 4 coordinators, but the cluster has 3"));
     assert_eq!(fixture.skip(&run, Some("1"), None), ProposalResult::Done, "an operator can skip the step");
     assert_eq!(fixture.phase(&run), "succeeded");
 }

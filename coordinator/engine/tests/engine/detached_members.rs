@@ -41,7 +41,7 @@ fn member_detached_from_replication_blocks_role_transfer_until_it_rejoins() {
     let ProposalResult::Refused { fault } = &refused else { panic!("{refused:?}") };
     assert_eq!(
         (fault.code.as_str(), fault.message.as_str()),
-        ("BTN-0103", "data movement paused on pomdb1: db1 is detached since pom-1, and has not rejoined.")
+        ("BTN-0103", "db1 has been detached since pom-1 and has not rejoined: data movement paused on pomdb1.")
     );
     let rejoin = fixture.start(vec![vec![step_with("1", StepOperation::Rejoin { member: name("db1") })]]);
     assert_eq!(fixture.phase(&rejoin), "succeeded");
@@ -75,7 +75,7 @@ fn role_transfer_to_detached_member_is_rejected() {
         fixture.abort(&run);
         fixture.start(vec![vec![detach("1", "db1", "paused", false)]])
     };
-    assert!(fixture.halt_reason(&run).contains("db1 is primary or no member"));
+    assert!(fixture.halt_reason(&run).contains("cannot detach db1: it is the primary or not a member"));
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn role_transfer_halts_if_operator_skips_rejoin_of_detached_member() {
         Some(StepMaintenanceWindow { name: "night".to_owned(), definition: String::new(), openings: Vec::new() });
     let run = fixture.start(vec![vec![back], vec![transfer("2", false)]]);
     assert_eq!(fixture.skip(&run, Some("1"), None), ProposalResult::Done);
-    assert!(fixture.halt_reason(&run).contains("db3 is detached since pom-1"), "{}", fixture.halt_reason(&run));
+    assert!(fixture.halt_reason(&run).contains("db3 has been detached since pom-1"), "{}", fixture.halt_reason(&run));
     assert_eq!(fixture.primary().0, "db1");
 }
 

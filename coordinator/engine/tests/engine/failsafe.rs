@@ -44,7 +44,7 @@ fn define(fixture: &mut EngineFixture, definition: GroupDefinition) {
 }
 
 fn failsafe_group() -> EngineFixture {
-    let mut fixture = EngineFixture::at_level(7);
+    let mut fixture = EngineFixture::new();
     define(&mut fixture, failsafe_definition(true));
     fixture
 }
@@ -116,7 +116,7 @@ fn record_sample(fixture: &mut EngineFixture, host: &str, replica: Value) {
 
 #[test]
 fn group_without_failsafe_mode_has_no_failsafe_state() {
-    let mut fixture = EngineFixture::at_level(7);
+    let mut fixture = EngineFixture::new();
     define(&mut fixture, failsafe_definition(false));
     assert!(state(&fixture).replication.is_default());
     assert_eq!(state(&fixture).failsafe_fence(&name("h1"), None), FailsafeFence::NotNeeded);

@@ -106,7 +106,12 @@ pub struct EngineFixture {
 }
 
 impl EngineFixture {
+    /// Creates a cluster at the newest feature level.
     pub fn new() -> Self {
+        Self::at_level(FeatureLevel::SUPPORTED.0)
+    }
+    /// Creates a cluster at an earlier feature level, for tests of how old logs are replayed.
+    pub fn at_level(level: u32) -> Self {
         let now = Moment(1_700_000_000_000);
         let mut fixture = Self { state: ReplicatedState::default(), log: Vec::new(), now, violations: Vec::new() };
         let result = fixture.propose(LogCommand::DefineGroup {
@@ -115,12 +120,9 @@ impl EngineFixture {
             as_before: None,
         });
         assert_eq!(result, ProposalResult::Defined { revision: 1 });
-        fixture
-    }
-    /// Creates a cluster at the given feature level.
-    pub fn at_level(level: u32) -> Self {
-        let mut fixture = Self::new();
-        fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(level) });
+        if level > FeatureLevel::FIRST.0 {
+            fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(level) });
+        }
         fixture
     }
     pub fn propose(&mut self, command: LogCommand) -> ProposalResult {

@@ -42,7 +42,7 @@ pub fn assert_golden(file: &str, bytes: &[u8]) {
 
 #[test]
 fn core_log_commands_serialize_to_their_golden_files() {
-    let mut fixture = EngineFixture::new();
+    let mut fixture = EngineFixture::at_level(1);
     let plan = fixture.plan(vec![
         vec![undoable("1", &["h1", "h2"]), step_with("2", StepOperation::Confirm { text: "ready?".to_owned() })],
         vec![transfer("3", true)],
@@ -111,7 +111,7 @@ fn core_log_commands_serialize_to_their_golden_files() {
 
 #[test]
 fn replicated_state_matches_golden_file() {
-    let mut fixture = EngineFixture::new();
+    let mut fixture = EngineFixture::at_level(1);
     fixture.start(vec![vec![transfer("1", true)]]);
     let mut step = undoable("1", &["h1", "h2", "h3"]);
     step.register = Some("found".to_owned());
@@ -131,7 +131,7 @@ fn replicated_state_matches_golden_file() {
 /// Lease and automatic failover commands have their own golden files, so that the older golden files stay unchanged.
 #[test]
 fn lease_and_automatic_failover_commands_match_golden_files() {
-    let fixture = EngineFixture::new();
+    let fixture = EngineFixture::at_level(1);
     let run: RunId = name("pom-1");
     let step = StepId("1".to_owned());
     let intervention = AgentIntervention {
@@ -191,7 +191,7 @@ fn lease_and_automatic_failover_commands_match_golden_files() {
 /// Detached members have their own golden file, so that the older golden files stay unchanged.
 #[test]
 fn detached_member_state_matches_golden_file() {
-    let mut fixture = EngineFixture::new();
+    let mut fixture = EngineFixture::at_level(1);
     let because = PlanDisplayText { text: "data movement paused on pomdb1".to_owned(), deferred: false };
     let transfer = step_with("1", StepOperation::Transfer { detach_old: true, because: Some(because.clone()) });
     fixture.start(vec![
@@ -206,7 +206,7 @@ fn detached_member_state_matches_golden_file() {
 
 #[test]
 fn maintenance_window_state_matches_golden_file() {
-    let mut fixture = EngineFixture::new();
+    let mut fixture = EngineFixture::at_level(1);
     let mut steps = ["1", "2"].map(|id| action_step(id, &["h1"]));
     steps.iter_mut().for_each(|step| step.window = Some(window("night", &[(0, 60), (300, 900)])));
     let run = fixture.start(steps.into_iter().map(|step| vec![step]).collect());
@@ -224,7 +224,7 @@ fn maintenance_window_state_matches_golden_file() {
 
 #[test]
 fn connection_check_state_matches_golden_file() {
-    let mut fixture = EngineFixture::new();
+    let mut fixture = EngineFixture::at_level(1);
     fixture.start(vec![vec![probe("1", 2, Some("alive")), probe("2", 1, None)]]);
     let asked = fixture.due().probes;
     report(&mut fixture, &asked[1].run, "2", asked[1].index, "--");

@@ -19,12 +19,11 @@ use baton_model::{
 use super::fixture::*;
 
 fn leased() -> EngineFixture {
-    leased_at(FeatureLevel::FIRST)
+    leased_at(FeatureLevel::SUPPORTED)
 }
 
 pub fn leased_at(level: FeatureLevel) -> EngineFixture {
-    let mut fixture = EngineFixture::new();
-    fixture.propose(LogCommand::RaiseLevel { level });
+    let mut fixture = EngineFixture::at_level(level.0);
     let mut definition = definition(&["db1", "db2"]);
     let holders = BTreeMap::from([
         (name("db1"), BTreeSet::from([name("h1"), name("h2")])),
@@ -183,7 +182,7 @@ fn group_redefinition_cannot_remove_lease_holder_or_move_primary() {
 
 #[test]
 fn lease_confirmations_are_cleared_when_epoch_or_lease_changes() {
-    let mut fixture = leased();
+    let mut fixture = leased_at(FeatureLevel::FIRST);
     let hold = |fixture: &mut EngineFixture, host: &str, epoch| {
         fixture.propose(LogCommand::RecordHolding {
             group: group(),
@@ -205,7 +204,7 @@ fn lease_confirmations_are_cleared_when_epoch_or_lease_changes() {
 
 #[test]
 fn operator_override_skips_waiting_for_lease_at_feature_level_1() {
-    let mut fixture = leased();
+    let mut fixture = leased_at(FeatureLevel::FIRST);
     let mut plan = fixture.plan(vec![vec![transfer("1", false)]]);
     plan.overrides.insert("lease".to_owned(), "its power is off".to_owned());
     let command = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
@@ -218,7 +217,7 @@ fn operator_override_skips_waiting_for_lease_at_feature_level_1() {
 /// could not proceed.
 #[test]
 fn unaffected_hosts_need_not_confirm_lease_again_after_group_update() {
-    let mut fixture = leased_at(FeatureLevel(3));
+    let mut fixture = leased();
     let first = group_of(&fixture).defined;
     for host in ["h1", "h2"] {
         assert_eq!(confirm_holder(&mut fixture, host, first), ProposalResult::Done);
@@ -251,7 +250,7 @@ fn unaffected_hosts_need_not_confirm_lease_again_after_group_update() {
 
 #[test]
 fn host_must_confirm_lease_again_after_its_confirmation_is_withdrawn() {
-    let mut fixture = leased_at(FeatureLevel(3));
+    let mut fixture = leased();
     let index = group_of(&fixture).defined;
     confirm_holder(&mut fixture, "h1", index);
     assert_eq!(
@@ -283,7 +282,7 @@ fn host_must_confirm_lease_again_after_its_confirmation_is_withdrawn() {
 
 #[test]
 fn role_transfer_waits_again_if_service_restarts_on_old_primary() {
-    let mut fixture = leased_at(FeatureLevel(3));
+    let mut fixture = leased();
     let run = fixture.start(vec![vec![transfer("1", false)]]);
     let index = fixture.due().leases[0].index;
     let reopen = |fixture: &mut EngineFixture, index| {
@@ -303,7 +302,7 @@ fn role_transfer_waits_again_if_service_restarts_on_old_primary() {
 
 #[test]
 fn overriding_lease_check_still_waits_for_connected_hosts() {
-    let mut fixture = leased_at(FeatureLevel(3));
+    let mut fixture = leased();
     let run = fixture.start(vec![vec![transfer("1", false)]]);
     assert_eq!(fixture.due().leases[0].overridden, None);
     assert_eq!(
@@ -320,7 +319,7 @@ fn overriding_lease_check_still_waits_for_connected_hosts() {
     let refused = fixture.propose(LogCommand::OverrideGuard { run, guard: "lease".to_owned() });
     assert_eq!(code(&refused), "BTN-0127", "the run has finished");
 
-    let mut older = leased();
+    let mut older = leased_at(FeatureLevel::FIRST);
     let run = older.start(vec![vec![transfer("1", false)]]);
     let refused = older.propose(LogCommand::OverrideGuard { run, guard: "lease".to_owned() });
     assert_eq!(code(&refused), "BTN-0138", "feature level 1 must behave like older coordinators");
@@ -328,7 +327,7 @@ fn overriding_lease_check_still_waits_for_connected_hosts() {
 
 #[test]
 fn removed_lease_stops_delaying_role_transfer_once_expired() {
-    let mut fixture = leased_at(FeatureLevel(3));
+    let mut fixture = leased();
     let mut definition = (*group_of(&fixture).definition).clone();
     definition.lease = None;
     let before = group_of(&fixture).defined;

@@ -72,7 +72,7 @@ fn proposal(fixture: &EngineFixture, level: FeatureLevel) -> Proposal {
 
 #[test]
 fn feature_level_never_decreases() {
-    let mut fixture = EngineFixture::new();
+    let mut fixture = EngineFixture::at_level(1);
     assert_eq!(fixture.state.level, FeatureLevel::FIRST);
     let answers = [FeatureLevel::FIRST, FeatureLevel(2), FeatureLevel(2), FeatureLevel::FIRST]
         .map(|level| fixture.propose(LogCommand::RaiseLevel { level }));
@@ -85,7 +85,7 @@ fn feature_level_never_decreases() {
 
 #[test]
 fn feature_level_1_is_omitted_from_serialized_state() {
-    let mut fixture = EngineFixture::new();
+    let mut fixture = EngineFixture::at_level(1);
     assert!(!String::from_utf8_lossy(&codec::encode_state(&fixture.state)).contains("level"));
     let bytes = codec::encode_proposal(&proposal(&fixture, FeatureLevel(2)));
     assert_golden("raise_level.json", &bytes);
@@ -98,7 +98,7 @@ fn feature_level_1_is_omitted_from_serialized_state() {
 
 #[test]
 fn membership_change_is_audited_without_changing_groups() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     let before = fixture.state.clone();
     let command = LogCommand::ChangeMembers { what: "replace c2".to_owned() };
     let author = ChangeAuthor { who: operator("anna"), when: fixture.now, why: "because".to_owned() };
@@ -130,7 +130,7 @@ fn builtin_adopt_runbook_requires_feature_level_4() {
 
 #[test]
 fn revoking_certificates_again_moves_cutoff_time_forward() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     let author = ChangeAuthor { who: operator("anna"), when: fixture.now, why: "stolen".to_owned() };
     let command = LogCommand::Revoke { identity: "agent/db1".to_owned(), id: None, replaced_until: None };
     let bytes = codec::encode_proposal(&Proposal { author, request: None, command: command.clone() });
@@ -149,7 +149,7 @@ fn revoking_certificates_again_moves_cutoff_time_forward() {
 
 #[test]
 fn revocation_with_same_id_is_idempotent() {
-    let mut fixture = EngineFixture::at_level(7);
+    let mut fixture = EngineFixture::new();
     let revoke = |id: &str| LogCommand::Revoke {
         identity: "agent/db1".to_owned(),
         id: Some(id.to_owned()),
@@ -166,7 +166,7 @@ fn revocation_with_same_id_is_idempotent() {
 
 #[test]
 fn revocation_cutoff_is_the_later_of_now_and_the_last_replacement() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let (past, future) = (fixture.now, fixture.now.plus(TimeSpan::from_secs(600)));
     fixture.now = past.plus(TimeSpan::from_secs(60));
     for (until, cutoff) in [(past, fixture.now), (future, future)] {
@@ -182,7 +182,7 @@ fn revocation_cutoff_is_the_later_of_now_and_the_last_replacement() {
 /// compute different results from the other coordinators.
 #[test]
 fn unsupported_feature_level_is_rejected_on_decode() {
-    let mut fixture = EngineFixture::new();
+    let mut fixture = EngineFixture::at_level(1);
     let found = FeatureLevel(FeatureLevel::SUPPORTED.0 + 1);
     let expected = StateCodecError::Level { found };
     assert_eq!(codec::decode_proposal(&codec::encode_proposal(&proposal(&fixture, found))), Err(expected.clone()));

@@ -76,7 +76,7 @@ fn deliver(fixture: &mut EngineFixture, channel: &NotificationChannel) -> String
 
 #[test]
 fn notification_names_the_run_of_its_stored_alert() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     fixture.propose(LogCommand::DefineNotices { source: source(), events: true });
     let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
 
@@ -269,7 +269,7 @@ fn channel_receives_only_notifications_allowed_by_filters_and_quiet_hours() {
 #[test]
 fn run_events_are_delivered_once_to_subscribed_channels_only() {
     let events = |wanted: bool| {
-        let mut fixture = EngineFixture::at_level(5);
+        let mut fixture = EngineFixture::new();
         fixture.propose(LogCommand::DefineNotices { source: source(), events: wanted });
         fixture.start(vec![vec![transfer("1", false)]]);
         let mut step = action_step("1", &["h1"]);
@@ -298,11 +298,11 @@ fn run_events_are_delivered_once_to_subscribed_channels_only() {
     assert_eq!(
         messages,
         [
-            "event guard window of pom-2 was overridden, by anna: because",
-            "event pom-1 (move) has begun, by anna: because",
             "event pom-1 (move) has succeeded",
-            "event pom-2 (move) has begun, by anna: because",
+            "event pom-1 (move) started, by anna: because",
+            "event pom-2 (move) started, by anna: because",
             "event pom-2 (move) was aborted",
+            "event safety check window of pom-2 was overridden, by anna: because",
             "event the role has moved to db2",
         ]
     );
@@ -337,7 +337,7 @@ fn low_severity_alerts_leave_capacity_for_critical_alerts() {
 
 #[test]
 fn alerts_are_recorded_only_after_notification_config_is_applied() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     let note = LogCommand::NoteMatters { begun: Vec::new(), ended: vec!["a".to_owned()], forgotten: Vec::new() };
     assert_eq!(fixture.propose(note), ProposalResult::Already);
     let mut define = |path: &str, text: &str| {

@@ -29,7 +29,7 @@ fn history_contains(run: &Run, message: &str) -> bool {
 
 #[test]
 fn skip_requires_step_name_when_several_steps_block_run() {
-    let mut fixture = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::new();
     let mut may_fail = action_step("3", &["h3"]);
     may_fail.on_failure = StepFailurePolicy::Continue;
     let run = fixture.start(vec![vec![action_step("1", &["h1"]), action_step("2", &["h1", "h2"]), may_fail]]);
@@ -49,7 +49,7 @@ fn skip_requires_step_name_when_several_steps_block_run() {
 
 #[test]
 fn skip_command_does_not_skip_task_that_will_retry_automatically() {
-    let mut fixture = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::new();
     let mut retrying = action_step("1", &["h1"]);
     retrying.retry = RetryPolicy { attempts: 3, delay: TimeSpan::from_secs(5) };
     let run = fixture.start(vec![vec![retrying, action_step("2", &["h2"])]]);
@@ -83,7 +83,7 @@ fn operator_retry_resets_count_of_automatic_retry_attempts() {
 
 #[test]
 fn skipping_host_cancels_its_queued_retry() {
-    let mut fixture = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::new();
     let run = fixture.start(vec![vec![action_step("1", &["h1", "h2"])]]);
     fixture.report(&run, "1@h1#1", Failed);
     fixture.report(&run, "1@h2#1", Failed);
@@ -92,29 +92,29 @@ fn skipping_host_cancels_its_queued_retry() {
     let ProposalResult::Refused { fault } = fixture.retry(&run, Some("1"), Some("h3")) else {
         panic!("h3 is not a host of the step")
     };
-    assert!(fault.message.ends_with("it is held up at: 1 on h2."), "{fault}");
+    assert!(fault.message.ends_with("it is blocked at: 1 on h2."), "{fault}");
     assert_eq!(fixture.skip(&run, None, Some("h1")), ProposalResult::Done);
     assert_eq!((fixture.phase(&run), blocked_steps(&fixture, &run)), ("halted", vec![r#"1 ["h2"]"#.to_owned()]));
 }
 
 #[test]
 fn late_success_report_unblocks_halted_run() {
-    let mut fixture = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::new();
     let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
     fixture.report(&run, "1@h1#1", Unknown);
     assert_eq!(blocked_steps(&fixture, &run), [r#"1 ["h1"]"#]);
     fixture.report(&run, "1@h1#1", Changed);
     assert_eq!(blocked_steps(&fixture, &run), Vec::<String>::new());
-    assert!(fixture.halt_reason(&run).starts_with("nothing holds it up any more"), "{}", fixture.halt_reason(&run));
+    assert!(fixture.halt_reason(&run).starts_with("the run can be resumed"), "{}", fixture.halt_reason(&run));
     assert_eq!(fixture.propose(LogCommand::ResumeRun { run: run.clone() }), ProposalResult::Done);
-    assert!(history_contains(fixture.run(&run), "the run is over: succeeded"));
+    assert!(history_contains(fixture.run(&run), "run finished: succeeded"));
 }
 
 /// A skip command that names no step must still be recognized as skipping an approval. Otherwise an operator without
 /// permission to approve could use it to bypass the approval.
 #[test]
 fn attempt_to_skip_approval_is_detected_even_if_step_is_unnamed() {
-    let mut fixture = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::new();
     let mut approval = step_with("1", StepOperation::Approval { text: "The database may be erased".to_owned() });
     approval.condition = StepCondition::Deferred("found.size > 5".to_owned());
     let run = fixture.start(vec![vec![approval], vec![action_step("2", &["h1"])]]);
@@ -128,7 +128,7 @@ fn attempt_to_skip_approval_is_detected_even_if_step_is_unnamed() {
 
 #[test]
 fn repeated_operator_command_is_recorded_only_if_reason_differs() {
-    let mut fixture = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::new();
     let pause = || LogCommand::SetAutomatic { group: group(), word: AutomaticFailoverAction::Pause };
     let lost = || LogCommand::DeclareLost { group: group(), member: name("db2") };
     for why in ["one", "two"] {

@@ -114,7 +114,7 @@ fn failed_archiving_is_owed_although_its_run_succeeds() {
 
 #[test]
 fn abort_after_transfer_leaves_unreached_steps_owed() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let run = fixture.start(vec![
         vec![transfer("1", false)],
         vec![action_step("2", &["h2"])],
@@ -151,7 +151,7 @@ fn owed_steps_end_with_next_transfer_or_run_that_repeats_them() {
 
 #[test]
 fn failed_sequence_halts_run_before_role_transfer() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let run = fixture.start(vec![of("stop", "1", &["h1"]), vec![transfer("2", false)]]);
     fixture.report(&run, "1@h1#1", Failed);
     assert_eq!((fixture.phase(&run), fixture.primary().0.as_str()), ("halted", "db1"));
@@ -211,7 +211,7 @@ fn retry_of_owed_steps_needs_level_and_known_step() {
 
 #[test]
 fn retry_refuses_owed_step_that_overwrites_data() {
-    let mut fixture = EngineFixture::at_level(9);
+    let mut fixture = EngineFixture::new();
     let overwrite = Some(DataOverwriteDeclaration { saved_to: None });
     let run =
         fixture.start(vec![vec![transfer("1", false)], vec![PlanStep { overwrite, ..action_step("2", &["h2"]) }]]);
@@ -222,7 +222,7 @@ fn retry_refuses_owed_step_that_overwrites_data() {
 
 #[test]
 fn owed_approval_keeps_its_author_across_repair_and_retry() {
-    let mut fixture = EngineFixture::at_level(9);
+    let mut fixture = EngineFixture::new();
     let definition = with_repairs(definition(&["db1", "db2"]));
     fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
     let approval = step_with("3", StepOperation::Approval { text: String::new() });
@@ -254,7 +254,7 @@ fn retriable(fixture: &EngineFixture) -> Vec<String> {
 #[test]
 fn step_with_unknown_outcome_is_retried_only_if_repeatable() {
     for (is_repeatable, expected) in [(true, vec!["2"]), (false, vec![])] {
-        let mut fixture = EngineFixture::at_level(9);
+        let mut fixture = EngineFixture::new();
         let definition = with_repairs(definition(&["db1", "db2"]));
         fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
         let mut hook = of("hook", "2", &["h2"]);
@@ -274,7 +274,7 @@ fn step_with_unknown_outcome_is_retried_only_if_repeatable() {
 
 #[test]
 fn aborted_step_holds_back_only_its_own_sequence() {
-    let mut fixture = EngineFixture::at_level(9);
+    let mut fixture = EngineFixture::new();
     let sequences = [of("dns", "2", &["h2"]), of("dns", "3", &["h2"]), of("pool", "4", &["h3"])];
     let run = fixture.start([vec![transfer("1", false)]].into_iter().chain(sequences).collect());
     fixture.abort(&run);

@@ -13,7 +13,7 @@ use crate::{
 };
 
 fn start() -> (EngineFixture, RunId) {
-    let mut fixture = EngineFixture::at_level(7);
+    let mut fixture = EngineFixture::new();
     let run = fixture.start(["1", "2", "3.1"].map(|id| vec![undoable(id, &["h1"])]).into());
     (fixture, run)
 }
@@ -73,7 +73,7 @@ fn abort_rolls_back_paused_run() {
 
 #[test]
 fn window_that_passes_during_pause_starts_no_step() {
-    let mut fixture = EngineFixture::at_level(7);
+    let mut fixture = EngineFixture::new();
     let step = PlanStep { window: Some(window("night", &[(100, 200), (900, 1_000)])), ..undoable("1", &["h1"]) };
     let run = fixture.start(vec![vec![step]]);
     pause(&mut fixture, &run, None);

@@ -422,7 +422,7 @@ mod slow {
 
         #[test]
         fn random_command_sequences_preserve_invariants(first in prop::collection::vec(prop::collection::vec(step_spec(), 1..3), 1..5), operations in prop::collection::vec(operation(), 1..60)) {
-            let mut fixture = EngineFixture::new();
+            let mut fixture = EngineFixture::at_level(1);
             apply_operation(&mut fixture, &RandomEngineOperation::Start(first));
             for operation_kind in &operations {
                 apply_operation(&mut fixture, operation_kind);

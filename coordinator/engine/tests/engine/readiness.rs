@@ -33,7 +33,7 @@ fn stored_readiness(fixture: &EngineFixture) -> Vec<(String, Moment, RunbookRead
 
 #[test]
 fn not_ready_since_time_is_kept_when_only_the_reason_changes() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     let (revision, begun) = (fixture.state.groups[&group()].revision, fixture.now);
     assert_eq!(record_readiness(&mut fixture, "move", &not_ready("no login.")), ProposalResult::Done);
     fixture.advance_clock(60);
@@ -48,7 +48,7 @@ fn not_ready_since_time_is_kept_when_only_the_reason_changes() {
 
 #[test]
 fn runbook_readiness_is_dropped_when_runbook_is_removed() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     record_readiness(&mut fixture, "move", &RunbookReadiness::Ready);
     let mut without = definition(&["db1", "db2"]);
     without.runbooks.clear();

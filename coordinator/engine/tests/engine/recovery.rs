@@ -38,7 +38,10 @@ fn resume(fixture: &mut EngineFixture, run: &RunId) -> String {
 /// Starts a run and interrupts it with a disaster recovery. At that time, only one of the first step's two hosts has
 /// reported. The second step would move the primary role.
 fn recovered_mid_run(members: &[&str]) -> (EngineFixture, RunId) {
-    let mut fixture = EngineFixture::at_level(5);
+    recover_mid_run(EngineFixture::new(), members)
+}
+
+fn recover_mid_run(mut fixture: EngineFixture, members: &[&str]) -> (EngineFixture, RunId) {
     fixture.propose(LogCommand::DefineGroup { group: group(), definition: definition(members), as_before: None });
     let stages = vec![vec![undoable("1", &["h1", "h2"])], vec![transfer("2", true)], vec![action_step("3", &["h3"])]];
     let run = fixture.start(stages);
@@ -50,7 +53,7 @@ fn recovered_mid_run(members: &[&str]) -> (EngineFixture, RunId) {
 
 #[test]
 fn run_halts_for_primary_confirmation_if_host_reports_newer_epoch() {
-    let mut fixture = EngineFixture::at_level(7);
+    let mut fixture = EngineFixture::new();
     let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
     let dispute = LogCommand::DisputeGroup { group: group(), evidence: "h1 has seen epoch 2".to_owned() };
     let author = ChangeAuthor { who: operator("anna"), when: fixture.now, why: "because".to_owned() };
@@ -82,7 +85,7 @@ fn abort_after_recovery_warns_that_steps_may_have_run() {
 
 #[test]
 fn disaster_recovery_blocks_runs_until_primary_is_confirmed() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     assert_eq!(fixture.start(vec![]), name("pom-1"));
     let same_again = LogCommand::BeginAnew {
         generation: fixture.state.generation,
@@ -160,7 +163,7 @@ fn run_cannot_resume_after_operator_confirms_unexpected_primary() {
     assert_eq!(fixture.abort(&run), ProposalResult::Done);
     fixture.acknowledge(&run, "h2");
     assert_eq!((fixture.phase(&run), fixture.orders().as_str()), ("aborted", ""));
-    assert!(fixture.halt_reason(&run).starts_with("db3 is primary, which this run did not want"));
+    assert!(fixture.halt_reason(&run).starts_with("db3 is primary, which was not this run's target"));
     assert_eq!(fixture.primary(), ("db3".to_owned(), Epoch(1001)));
 }
 
@@ -171,7 +174,7 @@ fn run_cannot_resume_after_operator_confirms_unexpected_primary() {
 /// services that the failover starts.
 #[test]
 fn unconfirmed_primary_blocks_failover_of_other_groups_on_same_hosts() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     let shop: GroupName = name("shop");
     let definition = definition(&["db1", "db2"]);
     fixture.propose(LogCommand::DefineGroup { group: shop.clone(), definition, as_before: None });
@@ -188,7 +191,8 @@ fn unconfirmed_primary_blocks_failover_of_other_groups_on_same_hosts() {
         });
         (code(&answer).to_owned(), blocker.map(|fault| fault.message))
     };
-    let expected = "h1 is told nothing of pom before somebody has said who is primary of shop.".to_owned();
+    let expected =
+        "h1 receives no updates for pom until the primary of shop, which shares this host, is confirmed.".to_owned();
     assert_eq!(start(&mut fixture, transfer("1", false)), ("BTN-0293".to_owned(), Some(expected)));
     assert_eq!(fixture.propose(LogCommand::ConfirmPrimary { group: shop, member: name("db1") }), ProposalResult::Done);
     assert_eq!(start(&mut fixture, transfer("1", false)), ("started".to_owned(), None));
@@ -198,7 +202,7 @@ fn unconfirmed_primary_blocks_failover_of_other_groups_on_same_hosts() {
 /// or long after the backup was taken.
 #[test]
 fn scheduled_run_is_marked_missed_after_recovery() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     let plan = fixture.plan(vec![vec![transfer("1", false)]]);
     let book =
         LogCommand::BookRun { at: fixture.now.plus(TimeSpan::from_secs(60)), inputs: [].into(), plan: Box::new(plan) };
@@ -206,7 +210,7 @@ fn scheduled_run_is_marked_missed_after_recovery() {
     recover(&mut fixture);
     assert_eq!(confirm(&mut fixture, "db1"), "done");
     let scheduled = fixture.state.groups[&group()].booking.clone().expect("the missed run stays visible");
-    assert!(scheduled.missed.is_some_and(|why| why.starts_with("the cluster has begun anew")));
+    assert!(scheduled.missed.is_some_and(|why| why.starts_with("the coordinators were recovered")));
     let plan = fixture.plan(vec![vec![transfer("1", false)]]);
     let start = LogCommand::StartBooked { booking: scheduled.number, digest: plan.digest(), plan: Box::new(plan) };
     assert_eq!(code(&fixture.propose(start)), "BTN-0353");
@@ -216,7 +220,7 @@ fn scheduled_run_is_marked_missed_after_recovery() {
 /// replaces that member.
 #[test]
 fn newer_group_file_is_accepted_while_primary_is_unconfirmed() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     let newer = LogCommand::DefineGroup { group: group(), definition: definition(&["db2", "db3"]), as_before: None };
     assert_eq!(code(&fixture.propose(newer.clone())), "BTN-0113");
     recover(&mut fixture);
@@ -230,7 +234,7 @@ fn newer_group_file_is_accepted_while_primary_is_unconfirmed() {
 /// primary.
 #[test]
 fn group_applied_after_disaster_recovery_starts_with_unconfirmed_primary() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     let shop: GroupName = name("shop");
     let define = |fixture: &mut EngineFixture, group: &GroupName| {
         let definition = definition(&["db1", "db2"]);
@@ -267,7 +271,7 @@ fn group_applied_after_disaster_recovery_starts_with_unconfirmed_primary() {
 /// would make them stop fencing its services. An old primary could then run alongside the new one.
 #[test]
 fn disaster_recovery_forgets_hosts_of_removed_groups() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     assert_eq!(fixture.propose(LogCommand::RemoveGroup { group: group() }), ProposalResult::Done);
     let hosts = |fixture: &EngineFixture| fixture.state.removed[&group()].hosts.len();
     assert_ne!(hosts(&fixture), 0);
@@ -279,7 +283,7 @@ fn disaster_recovery_forgets_hosts_of_removed_groups() {
 /// the primary required a new group file, and applying that file required the run to end.
 #[test]
 fn group_with_unconfirmed_primary_accepts_new_member_during_run() {
-    let (mut fixture, run) = recovered_mid_run(&["db1", "db2"]);
+    let (mut fixture, run) = recover_mid_run(EngineFixture::at_level(5), &["db1", "db2"]);
     let define = |fixture: &mut EngineFixture, members: &[&str]| {
         let definition = definition(members);
         code(&fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None })).to_owned()
@@ -303,7 +307,7 @@ fn group_with_unconfirmed_primary_accepts_new_member_during_run() {
 /// still exist, so the run must stay unresolved.
 #[test]
 fn aborted_run_still_needs_cleanup_after_disaster_recovery() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     let run = fixture.start(vec![vec![action_step("1", &["h1"])], vec![action_step("2", &["h2"])]]);
     fixture.report(&run, "1@h1#1", Changed);
     fixture.report(&run, "2@h2#1", Failed);
@@ -343,7 +347,7 @@ fn disaster_recovery_discards_evidence_that_leases_ended() {
 
 #[test]
 fn recovery_commands_match_golden_files() {
-    let fixture = EngineFixture::at_level(5);
+    let fixture = EngineFixture::new();
     let commands = [
         (
             "begin_anew.json",
@@ -366,7 +370,7 @@ fn recovery_commands_match_golden_files() {
 
 #[test]
 fn lost_log_entries_invalidate_proof_of_synchronous_replication() {
-    let mut before = EngineFixture::at_level(7);
+    let mut before = EngineFixture::new();
     let proof = serde_json::json!({ "host": "h1", "system": "7", "timeline": 1, "standbys": ["h2"] });
     before.state.groups.get_mut(&group()).expect("the group").facts.insert("waited".to_owned(), proof);
     let generation = before.state.generation + 1;

@@ -26,7 +26,7 @@ fn start_rehearsal(fixture: &mut EngineFixture) -> RunId {
 
 #[test]
 fn any_other_run_preempts_rehearsal_and_cancels_its_task() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let rehearsal = start_rehearsal(&mut fixture);
     let order = fixture.due().orders[0].index;
     assert!(!fixture.state.suspends_automation(&group()));
@@ -40,7 +40,7 @@ fn any_other_run_preempts_rehearsal_and_cancels_its_task() {
 
 #[test]
 fn failed_rehearsal_ends_and_keeps_time_of_last_pass() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let (passed, started) = (start_rehearsal(&mut fixture), fixture.now);
     fixture.report(&passed, "1@h1#1", TaskOutcome::Changed);
     fixture.advance_clock(60);

@@ -15,15 +15,20 @@ use baton_engine::{
 use baton_model::{digest::Digest, plan::ExecutionPlan, time::Moment};
 use serde_json::{Value, json};
 
+mod since_level_7;
+
 /// For each released feature level: its number, how many command sequences are generated, and the expected digest of
 /// everything those sequences store.
-const RECORDED: [(u32, u64, &str); 6] = [
+const RECORDED: [(u32, u64, &str); 9] = [
     (1, 20, "06821167adcaad865959f9ce6457cff011eecf1a2689f224156945f7fbdc9b2f"),
     (2, 20, "4ca75747708bab1b87046abfe833102fecca700013011e83be78eb2b40eb5813"),
     (3, 20, "7e3217661a268436d7ecf36e7f483de311ca35ca08b5f4e7632b01bb02448f1a"),
     (4, 20, "721f02d8515f747a5f96bb904a16f30c8540b0fc538e5dbf66aa33b4320627d3"),
     (5, 20, "6789128026f639eec3d3b305dcdcd8bf3eeed1a686bd86385d8166268db09512"),
     (6, 300, "fc8a181ecd04d1dc297c8bade9a4ce0aaf590f74dad5b2f2071061827ed31377"),
+    (7, 60, "SEVEN"),
+    (8, 60, "EIGHT"),
+    (9, 150, "NINE"),
 ];
 const COMMANDS_PER_SEQUENCE: usize = 120;
 const START: u64 = 1_700_000_000_000;
@@ -67,6 +72,7 @@ impl RandomLogCommandGenerator {
 
     fn apply(&mut self, command: Value) {
         let is_automatic = command["cause"].is_string() && !self.one_in(6);
+        let is_automatic = is_automatic || command["command"] == "start_repair";
         let (kind, name) = if is_automatic { ("coordinator", "c1") } else { ("operator", self.pick(&["anna", "zoe"])) };
         let why = self.pick(&["", "a", "a", "a", "a", "b", "b", "b"]);
         let author = json!({ "who": { "kind": kind, "name": name }, "when": self.now, "why": why });
@@ -96,6 +102,9 @@ impl RandomLogCommandGenerator {
         if self.one_in(2) {
             let holders = json!({ "db1": [self.pick(&["h1", "h1", "h2"])], "db2": [self.pick(&["h2", "h2", "h1"])] });
             definition["lease"] = json!({ "lease": { "lasts": "10s", "stop_within": "5s" }, "holders": holders });
+        }
+        if self.has_level(7) {
+            self.add_repairs_and_replication(&mut definition);
         }
         json!({ "command": "define_group", "group": group, "definition": definition })
     }
@@ -148,6 +157,9 @@ impl RandomLogCommandGenerator {
             }
             _ => {}
         }
+        if self.has_level(7) {
+            self.add_step_options(&mut step);
+        }
         step
     }
 
@@ -178,7 +190,10 @@ impl RandomLogCommandGenerator {
             6..12 => plan["overrides"] = json!({ self.pick(&["detached", "lease"]): "checked" }),
             _ => {}
         }
-        let digest = serde_json::from_value::<ExecutionPlan>(plan.clone()).expect("a valid plan").digest();
+        if self.has_level(7) {
+            self.vary_plan(&mut plan, group);
+        }
+        let digest = plan_digest(&plan);
         (plan, json!(if self.one_in(40) { Digest::of_bytes(b"") } else { digest }))
     }
 
@@ -257,7 +272,14 @@ impl RandomLogCommandGenerator {
                 json!({ "command": "report_sightings", "run": probe.run, "step": probe.step, "index": probe.index, "sightings": checks, "coordinators": 3 }),
             );
         }
-        let task = json!(self.pick_any(&duties.orders)?.task);
+        if let Some(run) = duties.gates.first() {
+            return Some(json!({ "command": "resolve_gate", "run": run }));
+        }
+        let order = self.pick_any(&duties.orders)?;
+        if order.action.starts_with("replica.") {
+            return Some(self.report_replica(&order));
+        }
+        let task = json!(order.task);
         Some(match self.below(12) {
             0 => {
                 json!({ "command": "decline_task", "task": task, "fault": { "code": "BTN-0435", "message": "stale." } })
@@ -336,6 +358,9 @@ impl RandomLogCommandGenerator {
             let (group, member) = (self.pick(&["pom", "pom", "shop"]), self.pick(&MEMBERS));
             return json!({ "command": "confirm_primary", "group": group, "member": member });
         }
+        if self.has_level(7) && self.one_in(4) {
+            return self.newer_command(&group);
+        }
         let is_idle = group["open_run"].is_null();
         match self.below(20) {
             0 => self.start(&group),
@@ -348,6 +373,10 @@ impl RandomLogCommandGenerator {
     }
 }
 
+fn plan_digest(plan: &Value) -> Digest {
+    serde_json::from_value::<ExecutionPlan>(plan.clone()).expect("a valid plan").digest()
+}
+
 /// Applies one generated command sequence, and returns the audit lines and state snapshots that it produces. The
 /// snapshots include the result of every command.
 fn stored_bytes(level: u32, seed: u64) -> Vec<u8> {
@@ -357,14 +386,19 @@ fn stored_bytes(level: u32, seed: u64) -> Vec<u8> {
         state: ReplicatedState::default(),
         stored: Vec::new(),
     };
-    sequence.apply(json!({ "command": "raise_level", "level": level }));
+    // Some logs span two levels, as after an upgrade.
+    let is_upgraded = level > 7 && seed % 4 == 1;
+    sequence.apply(json!({ "command": "raise_level", "level": level - u32::from(is_upgraded) }));
     sequence.apply(json!({ "command": "define_notices", "source": { "path": "n.yaml", "text": "n" }, "events": true }));
     if seed.is_multiple_of(8) {
         let neighbour = sequence.define("shop");
         sequence.apply(neighbour);
     }
     while sequence.state.index < COMMANDS_PER_SEQUENCE as u64 {
-        let command = sequence.next_command();
+        let command = match is_upgraded && sequence.state.index == COMMANDS_PER_SEQUENCE as u64 / 2 {
+            true => json!({ "command": "raise_level", "level": level }),
+            false => sequence.next_command(),
+        };
         sequence.apply(command);
     }
     sequence.stored
@@ -390,5 +424,23 @@ mod slow {
             Digest::of_bytes(digests.collect::<String>().as_bytes()).to_string()
         };
         assert_eq!(RECORDED.map(digest), RECORDED.map(|(_, _, digest)| digest));
+    }
+
+    /// A digest protects only the behaviour that the generated commands reach.
+    #[test]
+    fn generated_sequences_reach_the_state_of_recent_levels() {
+        let keys = "rollback_cause skipped repair gates site_moves disputed possibly_diverged supersedes postponed owed \
+                    rehearsals retry_of handover suspension emergency is_group_stopped primary_lost_in aborted_at held";
+        let mut missing = Vec::from_iter(keys.split(' '));
+
+        let (level, sequences, _) = RECORDED[RECORDED.len() - 1];
+        for seed in 0..sequences {
+            let stored = String::from_utf8(stored_bytes(level, seed)).expect("JSON is UTF-8");
+            missing.retain(|key| !stored.contains(&format!("\"{key}\":")));
+            if missing.is_empty() {
+                return;
+            }
+        }
+        panic!("no sequence stores {missing:?}");
     }
 }

@@ -52,7 +52,10 @@ pub fn start_failover(fixture: &mut EngineFixture, stages: Vec<Vec<PlanStep>>) -
 }
 
 fn repairing() -> EngineFixture {
-    let mut fixture = EngineFixture::at_level(7);
+    define_repairs(EngineFixture::new())
+}
+
+fn define_repairs(mut fixture: EngineFixture) -> EngineFixture {
     let definition = with_repairs(definition(&["db1", "db2"]));
     assert_eq!(
         code(&fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None })),
@@ -151,7 +154,7 @@ fn rate_limit_counts_starts_per_member_within_period() {
 
 #[test]
 fn backoff_grows_with_failures_and_ends_with_success() {
-    let mut fixture = repairing();
+    let mut fixture = define_repairs(EngineFixture::at_level(7));
     let fail_and_wait = |fixture: &mut EngineFixture, seconds: u64| {
         let run = start_repair(fixture, "routine");
         fixture.report(&run, "1@h2#1", Failed);
@@ -288,7 +291,7 @@ fn start_operator_rejoin(fixture: &mut EngineFixture) -> RunId {
 
 #[test]
 fn repair_that_races_with_rejoin_by_operator_does_not_preempt_it() {
-    let mut fixture = EngineFixture::at_level(9);
+    let mut fixture = EngineFixture::new();
     let rejoin = start_operator_rejoin(&mut fixture);
     let plan = ExecutionPlan { runbook: name("other"), ..fixture.plan(one_step()) };
     let repair = repair_command(plan, "urgent", "db2");
@@ -303,7 +306,7 @@ fn repair_that_races_with_rejoin_by_operator_does_not_preempt_it() {
 
 #[test]
 fn rejoin_by_operator_yields_only_to_failover_and_higher_repair() {
-    let mut fixture = repairing();
+    let mut fixture = define_repairs(EngineFixture::at_level(7));
     let rejoin = start_operator_rejoin(&mut fixture);
     for phase in ["running", "halted"] {
         assert_eq!(fixture.phase(&rejoin), phase);
@@ -325,7 +328,7 @@ fn rejoin_by_operator_yields_only_to_failover_and_higher_repair() {
 
 #[test]
 fn slow_repair_yields_once_to_another_detached_member() {
-    let mut fixture = EngineFixture::at_level(7);
+    let mut fixture = EngineFixture::new();
     let definition = with_repairs(definition(&["db1", "db2", "db3"]));
     fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
     for member in ["db2", "db3"] {
@@ -385,7 +388,7 @@ fn switchover_continues_without_lost_standby() {
 
 #[test]
 fn repair_that_changes_nothing_uses_no_rate_limit() {
-    let mut fixture = EngineFixture::at_level(9);
+    let mut fixture = EngineFixture::new();
     let definition = with_repairs(definition(&["db1", "db2"]));
     fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before: None });
     for _ in 0..3 {

@@ -26,7 +26,7 @@ fn start(fixture: &mut EngineFixture, plan: ExecutionPlan) -> RunId {
 
 #[test]
 fn forced_failover_run_survives_pruning_of_routine_runs() {
-    let mut fixture = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::new();
     let mut plan = fixture.plan(vec![vec![transfer("1", true)]]);
     plan.kind = RunbookKind::Forced;
     plan.overrides.insert("lease".to_owned(), "power is off".to_owned());
@@ -60,7 +60,7 @@ fn report(fixture: &mut EngineFixture, run: &RunId, step: &str, host: &str) {
 
 #[test]
 fn large_outputs_are_trimmed_except_in_newest_run() {
-    let mut fixture = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::new();
     let hosts: Vec<String> = (0..400).map(|n| format!("n{n:03}")).collect();
     let names: Vec<&str> = hosts.iter().map(String::as_str).collect();
     let runs: Vec<RunId> = (0..3)
@@ -83,12 +83,12 @@ fn large_outputs_are_trimmed_except_in_newest_run() {
 
 #[test]
 fn group_update_records_operator_reason_in_group_history() {
-    let mut fixture = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::new();
     let command =
         |members: &[&str]| LogCommand::DefineGroup { group: group(), definition: definition(members), as_before: None };
     fixture.propose_as(crate::fixture::operator("ana"), "a third server", None, command(&["db1", "db2", "db3"]));
     let last = fixture.state.groups[&group()].record.back().expect("a line").clone();
-    assert_eq!((last.author.why.as_str(), last.what.as_str()), ("a third server", "defined anew, at revision 2"));
+    assert_eq!((last.author.why.as_str(), last.what.as_str()), ("a third server", "group updated to revision 2"));
     let bytes = codec::encode_state(&fixture.state);
     assert_eq!(codec::decode_state(&bytes).expect("the encoded value decodes"), fixture.state);
 }

@@ -14,7 +14,7 @@ fn rolling_back(step: PlanStep) -> PlanStep {
 
 #[test]
 fn failed_step_with_rollback_setting_rolls_back_the_run() {
-    let mut fixture = EngineFixture::at_level(7);
+    let mut fixture = EngineFixture::new();
     let stages = vec![
         vec![undoable("1", &["h1"])],
         vec![rolling_back(undoable("2", &["h2", "h3"]))],
@@ -41,7 +41,7 @@ fn run_halts_without_rollback_after_unknown_outcome_or_role_transfer() {
         (vec![vec![rolling_back(action_step("1", &["h1"]))], vec![transfer("2", false)]], Unknown),
         (vec![vec![transfer("0", false)], vec![rolling_back(action_step("1", &["h1"]))]], Failed),
     ] {
-        let mut fixture = EngineFixture::at_level(7);
+        let mut fixture = EngineFixture::new();
         let run = fixture.start(stages);
         fixture.report(&run, "1@h1#1", outcome);
         assert_eq!(fixture.phase(&run), "halted");

@@ -29,7 +29,7 @@ fn record_outage(fixture: &mut EngineFixture, run: &RunId, from: u64, to: Option
 
 #[test]
 fn run_summaries_and_counters_outlive_pruned_runs() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     for _ in 0..RUN_SUMMARIES_MAX + 5 {
         fixture.start(vec![vec![transfer("1", false)]]);
     }
@@ -44,7 +44,7 @@ fn run_summaries_and_counters_outlive_pruned_runs() {
 
 #[test]
 fn rolled_back_run_summary_shows_no_role_transfer() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     let asked = step_with("2", StepOperation::Confirm { text: "ready?".to_owned() });
     let run = fixture.start(vec![vec![undoable("1", &["h1"])], vec![asked], vec![transfer("3", false)]]);
     fixture.report(&run, "1@h1#1", TaskOutcome::Changed);
@@ -77,7 +77,7 @@ fn repeated_outage_reports_do_not_change_recorded_start_or_end() {
 
 #[test]
 fn lookup_finds_run_that_promoted_primary_but_ignores_adopt_runs() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     let mover = |fixture: &EngineFixture| fixture.state.promoting_run(&group()).map(|run| run.id.number);
     assert_eq!(mover(&fixture), None);
     fixture.start(vec![vec![transfer("1", false)]]);

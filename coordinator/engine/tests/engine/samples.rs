@@ -152,7 +152,7 @@ fn each_run_that_may_lose_data_requires_operator_acceptance() {
 
 #[test]
 fn data_loss_acceptance_is_not_stored_for_lossless_plan() {
-    let mut fixture = EngineFixture::new();
+    let mut fixture = EngineFixture::at_level(1);
     let plan = fixture.plan(vec![vec![action_step("1", &["h1"])]]);
     let acceptance = Some(Box::new(DataLossAcceptance { typed: "pom".to_owned(), bill: data_loss_estimate(&fixture) }));
     let started =
@@ -164,7 +164,7 @@ fn data_loss_acceptance_is_not_stored_for_lossless_plan() {
 /// Query results and data-loss acceptance have their own golden files, so that the older golden files stay unchanged.
 #[test]
 fn replication_sample_and_loss_acceptance_encodings_match_golden_files() {
-    let mut fixture = EngineFixture::new();
+    let mut fixture = EngineFixture::at_level(1);
     sample(&mut fixture, "ag", "h1", "PRIMARY");
     assert_golden("record_sample.json", &fixture.log.last().expect("an entry").1);
     fixture.advance_clock(10);

@@ -143,7 +143,7 @@ fn halted_run_resends_delivered_tasks_but_starts_no_new_ones() {
 fn continue_on_failure_ignores_unknown_outcome_only_if_it_is_harmless() {
     // `reported` is the error code that the agent reports, or `None` if no report arrives.
     let ends = |level: u32, action: &str, params: &Value, reported: Option<&str>| {
-        let mut fixture = EngineFixture::new();
+        let mut fixture = EngineFixture::at_level(1);
         fixture.state.level = FeatureLevel(level);
         let mut step = action_step("1", &["h1"]);
         step.on_failure = StepFailurePolicy::Continue;
@@ -270,15 +270,13 @@ fn stale_plan_is_rejected_with_description_of_the_difference() {
     };
     assert_eq!(
         refused(&|plan| plan.epoch = Epoch(7)),
-        "BTN-0102 the plan is out of date: made when db1 was primary in epoch 7, now db1 is, in epoch 1."
+        "BTN-0102 the plan is out of date: it was made for primary db1 in epoch 7, but db1 is primary in epoch 1."
     );
     assert_eq!(
         refused(&|plan| plan.group_revision = 9),
-        "BTN-0102 the plan is out of date: made at revision 9 of group pom, now 1."
+        "BTN-0102 the plan is out of date: it was made for revision 9 of group pom, but the current revision is 1."
     );
-    assert!(
-        refused(&|plan| plan.runbook_digest = Digest::of_bytes(b"x")).contains("made from runbook move with digest")
-    );
+    assert!(refused(&|plan| plan.runbook_digest = Digest::of_bytes(b"x")).contains("runbook move has changed"));
     assert!(refused(&|plan| plan.runbook = name("gone")).contains("no longer has a runbook gone"));
     assert_eq!(
         refused(&|plan| plan.stages.push(plan.stages[0].clone())),
@@ -315,7 +313,7 @@ fn repeated_request_returns_cached_result() {
         fixture.propose_as(operator("anna"), "", Some("r2"), command),
         ProposalResult::Started { run: name("pom-2") }
     );
-    assert_eq!(fixture.state.audit.entries, 3);
+    assert_eq!(fixture.state.audit.entries, 4, "the definition, the level and two starts");
 }
 
 #[test]

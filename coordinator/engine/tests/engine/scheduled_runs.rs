@@ -53,7 +53,7 @@ fn scheduled_run_starts_once_and_records_when_it_was_scheduled() {
 
 #[test]
 fn canceled_or_missed_scheduled_run_does_not_start() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     let shown = plan(&fixture);
     schedule(&mut fixture, 60, &shown);
     let first = scheduled_run_id(&fixture);
@@ -72,7 +72,7 @@ fn canceled_or_missed_scheduled_run_does_not_start() {
 
 #[test]
 fn scheduling_rejects_forced_runs_and_past_times() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     let shown = plan(&fixture);
     assert_eq!(code(&schedule(&mut fixture, 0, &shown)), "BTN-0351");
     for forced in
@@ -89,7 +89,7 @@ fn schedule_drill(fixture: &mut EngineFixture) -> ProposalResult {
 
 #[test]
 fn successful_drill_schedules_and_completes_failback() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     assert_eq!(schedule_drill(&mut fixture), ProposalResult::Done);
     assert_eq!(schedule_drill(&mut fixture), ProposalResult::Done, "a new drill replaces the scheduled one");
     let there = scheduled_run_id(&fixture);
@@ -109,7 +109,7 @@ fn successful_drill_schedules_and_completes_failback() {
 
 #[test]
 fn failed_drill_schedules_no_failback() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     schedule_drill(&mut fixture);
     let mut plan = fixture.plan(vec![vec![transfer("1", false)], vec![action_step("2", &["h1"])]]);
     plan.reason = "a drill".to_owned();
@@ -125,7 +125,7 @@ fn failed_drill_schedules_no_failback() {
 
 #[test]
 fn running_drill_blocks_other_scheduled_runs() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     schedule_drill(&mut fixture);
     let shown = plan(&fixture);
     let there = fixture.plan(vec![vec![action_step("1", &["h1"])], vec![transfer("2", false)]]);
@@ -143,7 +143,7 @@ fn running_drill_blocks_other_scheduled_runs() {
 
 #[test]
 fn drill_that_succeeds_after_halting_schedules_no_failback() {
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     schedule_drill(&mut fixture);
     let plan = fixture.plan(vec![vec![action_step("1", &["h1"])], vec![transfer("2", false)]]);
     let (schedule_id, digest) = (scheduled_run_id(&fixture), plan.digest());
@@ -159,7 +159,7 @@ fn drill_that_succeeds_after_halting_schedules_no_failback() {
 #[test]
 fn role_transfer_cancels_scheduled_drill_failback() {
     for is_missed in [false, true] {
-        let mut fixture = EngineFixture::at_level(5);
+        let mut fixture = EngineFixture::new();
         schedule_drill(&mut fixture);
         let there = scheduled_run_id(&fixture);
         assert_eq!(code(&start(&mut fixture, there)), "started");
@@ -172,7 +172,7 @@ fn role_transfer_cancels_scheduled_drill_failback() {
         fixture.start(vec![vec![transfer("1", false)]]);
         assert_eq!(fixture.state.groups[&group()].booking, None);
     }
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     let shown = plan(&fixture);
     schedule(&mut fixture, 60, &shown);
     fixture.start(vec![vec![transfer("1", false)]]);
@@ -182,7 +182,7 @@ fn role_transfer_cancels_scheduled_drill_failback() {
 #[test]
 fn postponing_or_canceling_drill_suspends_automatic_drills_for_one_week() {
     for command in [LogCommand::PutOffDrill { group: group() }, LogCommand::Unbook { group: group() }] {
-        let mut fixture = EngineFixture::at_level(5);
+        let mut fixture = EngineFixture::new();
         schedule_drill(&mut fixture);
         assert_eq!(fixture.propose(command), ProposalResult::Done);
         let group = &fixture.state.groups[&group()];
@@ -195,7 +195,7 @@ fn postponing_or_canceling_drill_suspends_automatic_drills_for_one_week() {
 fn coordinator_cancels_only_automatically_scheduled_drills() {
     let coordinator = || ChangeActor::Coordinator("c1".to_owned());
     let back = DrillFailback { runbook: name("move"), stay: TimeSpan::from_secs(1800) };
-    let mut fixture = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::new();
     for (who, expected) in [(coordinator(), "done"), (operator("anna"), "already")] {
         let drill = LogCommand::BookDrill { group: group(), at: fixture.now, there: name("move"), back: back.clone() };
         fixture.propose_as(who, "", None, drill);

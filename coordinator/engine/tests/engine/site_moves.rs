@@ -15,7 +15,7 @@ struct Site(EngineFixture);
 
 impl Site {
     fn new() -> Self {
-        let mut fixture = EngineFixture::at_level(7);
+        let mut fixture = EngineFixture::new();
         for (group, dependencies) in GROUPS {
             let depends_on = dependencies.iter().map(|other| name(other)).collect();
             let definition = GroupDefinition { depends_on, ..definition(&["db1", "db2"]) };

@@ -47,7 +47,7 @@ fn skipped_step_does_not_overwrite_result_of_earlier_step() {
 /// first run.
 #[test]
 fn task_whose_work_was_already_done_reuses_earlier_result() {
-    let mut fixture = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::new();
     let steps = |file: &str| {
         let params = json!({ "argv": ["/opt/make"], "creates": file });
         let mut makes = registers(with_action(action_step("1", &["h1"]), "exec.run", params), "made");
@@ -82,7 +82,7 @@ fn task_whose_work_was_already_done_reuses_earlier_result() {
 
 #[test]
 fn stored_step_result_keeps_old_value_when_host_reports_nothing() {
-    let mut fixture = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::new();
     let step = || {
         let mut step = action_step("1", &["h1", "h2"]);
         step.keep = Some("ended".to_owned());
@@ -103,7 +103,7 @@ fn stored_step_result_keeps_old_value_when_host_reports_nothing() {
 
 #[test]
 fn stored_step_result_keeps_value_of_skipped_host() {
-    let mut fixture = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::new();
     let start = |fixture: &mut EngineFixture, hosts: &[&str]| {
         let mut step = action_step("1", hosts);
         (step.keep, step.unreachable) = (Some("place".to_owned()), UnreachableHostPolicy::Skip);
@@ -145,7 +145,7 @@ fn role_transfer_succeeds_even_if_its_reason_text_references_missing_result() {
 
 #[test]
 fn confirmation_prompt_is_rendered_at_step_start_and_recorded() {
-    let mut fixture = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::new();
     let text = "The lag is ${found.h}. Go on? $${x}".to_owned();
     let mut asks = step_with("2", StepOperation::Confirm { text });
     asks.name = "Lag ${found.h}".to_owned();
@@ -228,7 +228,7 @@ fn operator_can_skip_only_the_host_with_unresolvable_parameters() {
 
 #[test]
 fn skipping_one_host_skips_whole_step_below_feature_level_2() {
-    let mut fixture = EngineFixture::new();
+    let mut fixture = EngineFixture::at_level(1);
     let mut finds = action_step("1", &["h3"]);
     finds.register = Some("found".to_owned());
     let run = fixture.start(vec![vec![finds], vec![without_a_value_on_h1("2")], vec![action_step("3", &["h3"])]]);
@@ -266,7 +266,7 @@ fn oversized_step_result_fails_step_and_is_not_stored() {
     for host in &hosts {
         fixture.report_data(&run, &format!("1@{host}#1"), Changed, json!("x".repeat(DATA_BYTES_MAX - 2)));
     }
-    assert!(fixture.halt_reason(&run).contains("at most 262144 are kept"));
+    assert!(fixture.halt_reason(&run).contains("exceeds the limit of 262144"));
     assert!(fixture.state.groups[&group()].facts.is_empty());
     fixture.skip(&run, None, None);
     assert_eq!(fixture.phase(&run), "succeeded");

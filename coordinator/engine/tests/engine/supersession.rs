@@ -62,7 +62,7 @@ fn failover_supersedes_running_halted_and_aborting_run() {
         |fixture, run| drop(fixture.abort(run)),
     ];
     for prepare in prepare {
-        let mut fixture = EngineFixture::at_level(8);
+        let mut fixture = EngineFixture::new();
         let first = switchover(&mut fixture);
         prepare(&mut fixture, &first);
         let failover = started(try_failover(&mut fixture));
@@ -75,7 +75,7 @@ fn failover_supersedes_running_halted_and_aborting_run() {
 
 #[test]
 fn only_failover_that_names_run_supersedes_it() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let first = switchover(&mut fixture);
     let unnamed = plan(&fixture, RunbookKind::Forced, vec![transfer("1", true)]);
     let planned = ExecutionPlan { kind: RunbookKind::Planned, supersedes: Some(first), ..unnamed.clone() };
@@ -91,7 +91,7 @@ fn failover_is_refused_below_level_8() {
 
 #[test]
 fn second_failover_supersedes_first_only_if_that_cannot_finish() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let first =
         started(try_run(&mut fixture, RunbookKind::Forced, vec![action_step("1", &["h2"]), transfer("2", true)]));
     assert_eq!(code(&try_failover(&mut fixture)), "BTN-0101");
@@ -106,7 +106,7 @@ fn second_failover_supersedes_first_only_if_that_cannot_finish() {
 
 #[test]
 fn role_moves_only_after_superseded_tasks_have_ended() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let first = switchover(&mut fixture);
     let failover = started(try_failover(&mut fixture));
     assert_eq!((fixture.orders().as_str(), fixture.primary().0.as_str()), ("s0@h3#1", "db1"));
@@ -120,7 +120,7 @@ fn role_moves_only_after_superseded_tasks_have_ended() {
 
 #[test]
 fn failover_starts_what_was_stopped_except_on_old_primary() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let first = switchover(&mut fixture);
     fixture.report(&first, "1@h3#1", Changed);
     fixture.report(&first, "2@h1#1", Failed);
@@ -130,7 +130,7 @@ fn failover_starts_what_was_stopped_except_on_old_primary() {
 
 #[test]
 fn failover_starts_service_that_maintenance_run_was_to_start_later() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let start = PlanStep { id: baton_model::ids::StepId("3".to_owned()), ..acting("1", "h3", "service.start") };
     let steps = vec![action_step("1", &["h3"]), acting("2", "h1", "exec.check"), start];
     let first = started(try_run(&mut fixture, RunbookKind::Maintenance, steps));
@@ -149,7 +149,7 @@ fn start_is_omitted_or_precedes_failover_steps_on_its_host() {
     let reloads =
         vec![transfer("1", true), acting("promote", "h2", "exec.run"), acting("reload", "h3", "service.reload")];
     for (steps, expected) in [(repeats_stop, "1 2"), (reloads, "1 promote s2 reload")] {
-        let mut fixture = EngineFixture::at_level(8);
+        let mut fixture = EngineFixture::new();
         let first = switchover(&mut fixture);
         fixture.report(&first, "1@h3#1", Changed);
         fixture.report(&first, "2@h1#1", Failed);
@@ -178,7 +178,7 @@ fn undo_precedes_role_transfer_and_is_not_retried() {
 
 #[test]
 fn failover_back_starts_services_of_its_target_but_undoes_nothing_else() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let steps = vec![draining("1", "h3"), undoable("2", &["h1"]), transfer("3", false), action_step("4", &["h2"])];
     let first = started(try_run(&mut fixture, RunbookKind::Planned, steps));
     for (task, outcome) in [("1@h3#1", Changed), ("2@h1#1", Changed), ("4@h2#1", Failed)] {
@@ -202,7 +202,7 @@ fn halted_failover(fixture: &mut EngineFixture) -> RunId {
 
 #[test]
 fn second_failover_inherits_starts_of_first() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     halted_failover(&mut fixture);
     let second = started(try_failover(&mut fixture));
     assert_eq!(describe_steps(&fixture, &second), "exec.run@h2 service.start@h3");
@@ -212,7 +212,7 @@ fn second_failover_inherits_starts_of_first() {
 
 #[test]
 fn aborted_failover_owes_inherited_starts_also_after_next_move() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let run = halted_failover(&mut fixture);
     fixture.abort(&run);
     assert_eq!(owed(&fixture), "c2.1@h3");
@@ -229,7 +229,7 @@ fn give_up(fixture: &mut EngineFixture, run: &RunId, task: &str) {
 
 #[test]
 fn skipped_start_outlasts_unrelated_run_and_move() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let first = switchover(&mut fixture);
     fixture.report(&first, "1@h3#1", Failed);
     fixture.abort(&first);
@@ -248,7 +248,7 @@ fn skipped_start_outlasts_unrelated_run_and_move() {
 
 #[test]
 fn failover_does_not_wait_for_cancellation_on_unreachable_host() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     switchover(&mut fixture);
     let failover = started(try_failover(&mut fixture));
     give_up(&mut fixture, &failover, "s0@h3#1");
@@ -257,7 +257,7 @@ fn failover_does_not_wait_for_cancellation_on_unreachable_host() {
 
 #[test]
 fn rollback_halts_if_unreachable_target_may_still_write() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let start = PlanStep { undo: action_step("2", &["h2"]).tasks().to_vec(), ..acting("2", "h2", "service.start") };
     let steps = vec![undoable("1", &["h1"]), start, transfer("3", false)];
     let run = started(try_run(&mut fixture, RunbookKind::Planned, steps));
@@ -272,7 +272,7 @@ fn rollback_halts_if_unreachable_target_may_still_write() {
 
 #[test]
 fn former_primary_can_be_declared_lost_during_halted_failover() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let run = started(try_failover(&mut fixture));
     let lost = || LogCommand::DeclareLost { group: group(), member: name("db1") };
     assert_eq!(code(&fixture.propose(lost())), "BTN-0101");
@@ -282,7 +282,7 @@ fn former_primary_can_be_declared_lost_during_halted_failover() {
 
 #[test]
 fn unfinished_steps_on_shared_hosts_do_not_block_automatic_failover() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let steps = vec![transfer("1", false), action_step("2", &["h1"]), action_step("3", &["h3"])];
     let run = started(try_run(&mut fixture, RunbookKind::Planned, steps));
     assert!(fixture.state.blocks_automatic_failover(&group()));
@@ -300,7 +300,7 @@ fn planned_downtime(state: &ReplicatedState) -> String {
 
 #[test]
 fn only_hosts_that_run_has_changed_have_planned_downtime() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let run = switchover(&mut fixture);
     assert_eq!(planned_downtime(&fixture.state), "h3 / ");
     fixture.report(&run, "1@h3#1", Changed);
@@ -312,7 +312,7 @@ fn only_hosts_that_run_has_changed_have_planned_downtime() {
 
 #[test]
 fn maintenance_run_may_reboot_host_until_it_halts() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let steps = vec![acting("1", "h1", "exec.run"), acting("2", "h1", "exec.check")];
     let run = started(try_run(&mut fixture, RunbookKind::Maintenance, steps));
     assert_eq!(planned_downtime(&fixture.state), "h1 / h1");
@@ -324,7 +324,7 @@ fn maintenance_run_may_reboot_host_until_it_halts() {
 
 #[test]
 fn program_on_shared_host_may_stop_primary_while_it_runs() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let steps = vec![acting("1", "h3", "exec.run"), acting("2", "h3", "exec.check")];
     let run = started(try_run(&mut fixture, RunbookKind::Maintenance, steps));
     assert_eq!(planned_downtime(&fixture.state), "h1 h2 h3 / h3");
@@ -337,7 +337,7 @@ fn program_on_shared_host_may_stop_primary_while_it_runs() {
 #[test]
 fn target_keeps_confirmation_of_lease_only_if_role_moves() {
     for moves in [true, false] {
-        let mut fixture = EngineFixture::at_level(8);
+        let mut fixture = EngineFixture::new();
         let holders = [("db1", "h1"), ("db2", "h2")].map(|(member, host)| (name(member), [name(host)].into()));
         let lease = Lease { lasts: TimeSpan::from_secs(10), stop_within: TimeSpan::from_secs(2) };
         let lease = Some(GroupLeaseSettings { lease, holders: holders.into() });

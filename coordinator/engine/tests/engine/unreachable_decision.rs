@@ -1,6 +1,7 @@
 //! Tests that an abort and a skip stop waiting for an unreachable host, and that a futile override is refused.
 
 use baton_engine::command::{LogCommand, ProposalResult};
+use baton_engine::level::FeatureLevel;
 use baton_model::{
     ids::RunId,
     outcome::TaskOutcome::{Changed, Unknown},
@@ -31,7 +32,7 @@ fn give_up(fixture: &mut EngineFixture, run: &RunId, task: &str) -> ProposalResu
 
 #[test]
 fn undo_starts_without_fence_acknowledgement_of_unreachable_host() {
-    let (mut fixture, run) = waiting_for_h2(8);
+    let (mut fixture, run) = waiting_for_h2(FeatureLevel::SUPPORTED.0);
     assert_eq!(code(&give_up(&mut fixture, &run, "2@h2#1")), "already", "a run that is not aborted may await a reboot");
     fixture.abort(&run);
     give_up(&mut fixture, &run, "2@h2#1");
@@ -42,7 +43,7 @@ fn undo_starts_without_fence_acknowledgement_of_unreachable_host() {
 
 #[test]
 fn undo_on_unreachable_host_is_left_for_catch_up() {
-    let (mut fixture, run) = waiting_for_h2(8);
+    let (mut fixture, run) = waiting_for_h2(FeatureLevel::SUPPORTED.0);
     fixture.abort(&run);
     fixture.acknowledge(&run, "h2");
     give_up(&mut fixture, &run, "1/undo@h1#1");
@@ -53,7 +54,7 @@ fn undo_on_unreachable_host_is_left_for_catch_up() {
 
 #[test]
 fn skip_takes_effect_on_unreachable_host_but_retry_waits() {
-    let (mut fixture, run) = waiting_for_h2(8);
+    let (mut fixture, run) = waiting_for_h2(FeatureLevel::SUPPORTED.0);
     let mut retried = fixture.clone();
     fixture.skip(&run, Some("2"), None);
     give_up(&mut fixture, &run, "2@h2#1");
@@ -72,7 +73,7 @@ fn abort_waits_below_level_8() {
 
 #[test]
 fn override_of_check_that_abort_does_not_reach_is_refused() {
-    let mut fixture = EngineFixture::at_level(8);
+    let mut fixture = EngineFixture::new();
     let check = baton_model::plan::StepOperation::ProveUnreachable {
         endpoints: vec!["h1:1".to_owned()],
         from: 1,

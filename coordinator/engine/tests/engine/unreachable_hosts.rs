@@ -58,7 +58,7 @@ fn expired_task_has_unknown_outcome_until_late_report() {
 /// level 3.
 #[test]
 fn dispatched_task_gets_longer_timeout_if_step_skips_unreachable_hosts() {
-    let mut fixture = EngineFixture::new();
+    let mut fixture = EngineFixture::at_level(1);
     fixture.state.level = FeatureLevel(3);
     let mut step = action_step("1", &["h1"]);
     step.unreachable = UnreachableHostPolicy::Skip;

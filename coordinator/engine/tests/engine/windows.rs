@@ -3,7 +3,6 @@
 use baton_engine::{
     command::{LogCommand, ProposalResult},
     due::StageAwaitingMaintenanceWindow,
-    level::FeatureLevel,
     state::run::StepStatus,
 };
 use baton_model::{
@@ -86,7 +85,6 @@ fn step_waits_until_coordinators_confirm_maintenance_window_is_open() {
 #[test]
 fn skipping_one_host_leaves_others_waiting_for_maintenance_window() {
     let mut fixture = EngineFixture::new();
-    fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(2) });
     let run = fixture
         .start(vec![vec![within(action_step("1", &["h1", "h2"]), &[(100, 200)])], vec![action_step("2", &["h3"])]]);
     assert_eq!(fixture.skip(&run, Some("1"), Some("h1")), ProposalResult::Done);
@@ -109,7 +107,6 @@ fn skipping_one_host_leaves_others_waiting_for_maintenance_window() {
 #[test]
 fn skipping_host_in_one_step_leaves_other_steps_unchanged() {
     let mut fixture = EngineFixture::new();
-    fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(2) });
     let night = |id| within(action_step(id, &["h1", "h2"]), &[(100, 200)]);
     let run = fixture.start(vec![vec![night("1"), night("2")], vec![action_step("3", &["h3"])]]);
     fixture.skip(&run, Some("1"), None);
@@ -123,7 +120,6 @@ fn skipping_host_in_one_step_leaves_other_steps_unchanged() {
 #[test]
 fn step_skipped_on_all_hosts_stops_waiting_for_maintenance_window() {
     let mut fixture = EngineFixture::new();
-    fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(2) });
     let without_a_value = |id| {
         let mut step = within(action_step(id, &["h1", "h2"]), &[(0, 50), (500, 600)]);
         let StepOperation::Act { tasks } = &mut step.work else { unreachable!("an action") };

@@ -19,29 +19,33 @@ pub fn is_recorded(installation: &RecordedInstallation) -> bool {
     installation.root().join("groups/mill.yaml").exists()
 }
 
-/// The PostgreSQL servers of the group `ledger`. They run only while a release is recorded.
+/// The PostgreSQL servers of the groups `ledger` and `till`. They run only while a release is recorded.
 pub struct LedgerServers(TempDir);
 
 impl LedgerServers {
-    /// Starts a primary for db1 and its standby for db2. Needs root.
+    /// Starts each group's primary for db1, and its standby for db2. Needs root.
     pub fn start() -> Self {
         let servers = Self(tempfile::tempdir().expect("a folder"));
         let owned = Command::new("chown").arg("postgres").arg(servers.0.path()).status();
         assert!(owned.expect("chown runs").success(), "recording a release needs root and PostgreSQL");
         servers.run(
             r#"mkdir copies
-            initdb --auth=trust db1
-            echo "host replication all 127.0.0.0/8 trust" >>db1/pg_hba.conf
-            echo "port = 5455" >>db1/postgresql.conf
             start() { mkdir "$1.socket"; pg_ctl start -D "$PWD/$1" -l "$1.log" -o "-h $2 -k $PWD/$1.socket"; }
-            start db1 127.55.1.1
-            pg_basebackup -R --checkpoint=fast -D db2 -d "host=127.55.1.1 port=5455 application_name=db2"
-            start db2 127.55.1.2"#,
+            pair() {
+                initdb --auth=trust "$1db1"
+                printf 'host %s all 127.0.0.0/8 trust\n' replication all >>"$1db1/pg_hba.conf"
+                echo "port = $2" >>"$1db1/postgresql.conf"
+                start "$1db1" 127.55.1.1
+                pg_basebackup -R --checkpoint=fast -D "$1db2" -d "host=127.55.1.1 port=$2 application_name=db2"
+                start "$1db2" 127.55.1.2
+            }
+            pair "" 5455
+            pair till- 5456"#,
         );
         servers
     }
 
-    /// The directory that holds one data directory for each host.
+    /// The directory that holds the data directories.
     pub fn directory(&self) -> String {
         self.0.path().display().to_string()
     }
@@ -57,7 +61,7 @@ impl LedgerServers {
 
 impl Drop for LedgerServers {
     fn drop(&mut self) {
-        self.run("for data in db1 db2; do [ ! -e $data/postmaster.pid ] || pg_ctl stop -m immediate -D $data; done");
+        self.run("for data in *db1 *db2; do [ ! -e $data/postmaster.pid ] || pg_ctl stop -m immediate -D $data; done");
     }
 }
 

@@ -4,7 +4,10 @@
 //! This matters during a rolling upgrade, when coordinators of two versions run together. Their state must be
 //! identical. That includes the audit trail's latest digest, which depends on every log entry.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    path::Path,
+    sync::{Arc, Mutex},
+};
 
 use baton_engine::{
     apply::{LogPosition, apply},
@@ -18,6 +21,7 @@ use serde_json::Value;
 use crate::{
     RecordedRelease,
     comparison::{ResponseComparisonMode, incompatibilities},
+    upgraded,
 };
 
 /// The snapshot and entries read from a Raft log.
@@ -47,7 +51,7 @@ impl RaftApplication for RecordingStateMachine {
 }
 
 /// Opens the log of coordinator `number`, which no other process uses, and reads the committed entries.
-fn read_log(directory: &std::path::Path, number: u64) -> RaftLogContents {
+fn read_log(directory: &Path, number: u64) -> RaftLogContents {
     let contents = Arc::new(Mutex::new(RaftLogContents::default()));
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
@@ -73,37 +77,58 @@ fn read_log(directory: &std::path::Path, number: u64) -> RaftLogContents {
     contents.lock().expect("lock is not poisoned").clone()
 }
 
+/// Checks that c3's log leads to the state in the snapshot of coordinator `number`. Returns that state, and the number
+/// of entries that follow the snapshot.
+fn assert_replay_reaches_snapshot(cluster: &Path, number: u64) -> (ReplicatedState, usize) {
+    let (full_log, contents) = (read_log(cluster, 3), read_log(cluster, number));
+    assert!(full_log.snapshot.is_none(), "c3 must have the full log and no snapshot");
+    let snapshot = contents.snapshot.expect("a snapshot");
+    let recorded_state = codec::decode_state(&snapshot).expect("the snapshot is understood");
+
+    let mut state = ReplicatedState::default();
+    for (position, payload) in
+        full_log.entries.iter().take_while(|(position, _)| position.index <= recorded_state.index)
+    {
+        apply(&mut state, *position, &codec::decode_proposal(payload).expect("an entry is understood"));
+    }
+
+    let source = format!("c{number} in {}", cluster.display());
+    let document = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).expect("JSON");
+    let (recorded, current) = (document(&snapshot), document(&codec::encode_state(&state)));
+    assert_eq!(
+        incompatibilities(ResponseComparisonMode::Type, &recorded, &current),
+        Vec::<String>::new(),
+        "of the snapshot of {source}"
+    );
+    assert_eq!(
+        (state.index, &state.audit),
+        (recorded_state.index, &recorded_state.audit),
+        "the audit head of {source}"
+    );
+    assert!(state == recorded_state, "{source} has another state after entry {}", recorded_state.index);
+    (state, contents.entries.len())
+}
+
 #[test]
 fn replaying_raft_logs_from_all_releases_yields_identical_state() {
     for release in RecordedRelease::recorded() {
         let root = release.unpacked();
-        let installation = root.path().join("installation");
-        let full_log = read_log(&installation, 3);
-        assert!(full_log.snapshot.is_none(), "c3 must have the full log and no snapshot");
         for number in [1, 2] {
-            let contents = read_log(&installation, number);
-            let snapshot = contents.snapshot.expect("a snapshot");
-            assert!(!contents.entries.is_empty(), "log entries must follow the snapshot");
-            let recorded_state = codec::decode_state(&snapshot).expect("the snapshot is understood");
-            let mut state = ReplicatedState::default();
-            for (position, payload) in
-                full_log.entries.iter().take_while(|(position, _)| position.index <= recorded_state.index)
-            {
-                apply(&mut state, *position, &codec::decode_proposal(payload).expect("an entry is understood"));
-            }
-            let document = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).expect("JSON");
-            let (recorded, current) = (document(&snapshot), document(&codec::encode_state(&state)));
-            assert_eq!(
-                incompatibilities(ResponseComparisonMode::Type, &recorded, &current),
-                Vec::<String>::new(),
-                "of the snapshot of c{number}"
-            );
-            assert_eq!(
-                (state.index, &state.audit),
-                (recorded_state.index, &recorded_state.audit),
-                "the audit head of c{number}"
-            );
-            assert!(state == recorded_state, "c{number} has another state after entry {}", recorded_state.index);
+            let (_, later_entries) = assert_replay_reaches_snapshot(&root.path().join("installation"), number);
+            assert!(later_entries > 0, "log entries must follow the snapshot");
         }
+    }
+}
+
+#[test]
+fn replaying_logs_that_span_feature_levels_yields_identical_state() {
+    let roots = Vec::from_iter(RecordedRelease::recorded().iter().map(RecordedRelease::unpacked));
+    let clusters = Vec::from_iter(roots.iter().flat_map(|root| upgraded::clusters(root.path())));
+    assert!(!clusters.is_empty(), "no recording has an upgraded cluster");
+
+    for cluster in clusters {
+        let (state, _) = assert_replay_reaches_snapshot(&cluster, 1);
+        let interrupted = state.runs.values().find(|run| run.id.to_string() == "shop-3").expect("the interrupted run");
+        assert!(state.level.0 >= 9 && interrupted.phase.is_finished(), "the snapshot must follow the upgrade");
     }
 }

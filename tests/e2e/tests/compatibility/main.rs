@@ -7,7 +7,8 @@
 //! `record.tar.gz` holds an installation whose agents were killed in the middle of a task. It contains the
 //! certificates, the configurations, the files that shipped with the release, and the data of the agents and three
 //! coordinators. Since commit 8625b53a, it also contains a backup, a cluster restored from that backup, and an audit
-//! trail export. Since commit 23d87247, it contains the schemas of group and runbook files.
+//! trail export. Since commit 23d87247, it contains the schemas of group and runbook files. Since commit
+//! 99d06aab, it contains the logs of the earlier recordings after an upgrade to the release.
 //!
 //! `commands.txt` lists command lines that users' scripts may contain. `answers.json` holds the responses that the
 //! release's own binaries gave for this data, and `descriptors.bin` holds their protobuf descriptors.
@@ -19,6 +20,7 @@ mod automation;
 mod calls;
 mod commands;
 mod comparison;
+mod emergency;
 mod file_keys;
 mod files;
 mod installation;
@@ -26,11 +28,13 @@ mod journals;
 mod logs;
 mod opening;
 mod operations;
+mod postgresql_1;
 mod products;
 mod record;
 mod recovery;
 mod replay;
 mod unattended;
+mod upgraded;
 
 use std::{
     fs,
@@ -52,7 +56,7 @@ impl RecordedRelease {
 
     /// `tests/run` has time to replay only this release.
     pub fn newest() -> Self {
-        Self::named("23d87247")
+        Self::named("99d06aab")
     }
 
     pub fn before_newest() -> impl Iterator<Item = Self> {

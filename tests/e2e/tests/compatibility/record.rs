@@ -18,11 +18,11 @@ use crate::{
     calls,
     commands::{self, RecordedCommandLine},
     comparison::ResponseComparisonMode,
-    file_keys,
+    emergency, file_keys,
     installation::{HEALTH_PORT, HOSTS, NETWORK, RecordedInstallation},
-    operations, recovery,
+    operations, postgresql_1, recovery,
     replay::{ResponseComparisonCallback, replay_requests},
-    unattended,
+    unattended, upgraded,
 };
 
 /// Two validity periods in days: first the CA's, then that of the certificates it issues. Both must last as long as the
@@ -52,6 +52,7 @@ fn record_release_for_compatibility_tests() {
     let deploy = root.path().join("deploy");
     let generated = Command::new(deploy.join("package/plain-files")).arg(&programs.baton).arg(&deploy).status();
     assert!(generated.expect("the release's script starts").success(), "the plain files of {name}");
+    upgraded::record(root.path(), &programs);
     let servers = LedgerServers::start();
     set_up(root.path(), &programs, &servers.directory());
     let mut installation = RecordedInstallation::open(root, programs.clone());
@@ -66,7 +67,7 @@ fn record_release_for_compatibility_tests() {
     let packed = release.archive();
     archive::pack(
         installation.root(),
-        &["installation", "groups", "deploy", file_keys::SCHEMAS_FILE],
+        &["installation", "groups", "deploy", upgraded::DIRECTORY, file_keys::SCHEMAS_FILE],
         &["log"],
         &packed,
     );
@@ -93,7 +94,7 @@ fn record_release_for_compatibility_tests() {
 }
 
 /// Creates the CA, identities and configurations, using the release's own `baton`. `ledger` holds the data
-/// directories of the group of that name.
+/// directories of the PostgreSQL servers.
 fn set_up(root: &Path, programs: &BatonBinaries, ledger: &str) {
     let directory = root.join("installation");
     fs::create_dir_all(directory.join("operators")).expect("a folder");
@@ -183,6 +184,11 @@ fn set_up(root: &Path, programs: &BatonBinaries, ledger: &str) {
         let rehearsal = format!("programs = [\"/usr/bin/psql\"]\npaths = [\"{ledger}/copies\"]\n");
         fs::create_dir(node_dir.join("policy.d")).expect("a folder");
         fs::write(node_dir.join("policy.d/ledger.toml"), rehearsal).expect("written");
+        let till = format!(
+            "programs = [\"/usr/lib/postgresql/15/bin/pg_isready\"]\npostgres = [\"{ledger}/till-{host}\"]\n\
+             services = [\"till-{host}\"]\n"
+        );
+        fs::write(node_dir.join("policy.d/till.toml"), till).expect("written");
     }
     for host in SERVERS {
         ca(&["agent", host, "--out", &format!("{host}/identity"), "--days", days]);
@@ -240,6 +246,8 @@ fn run_scenario(installation: &mut RecordedInstallation) {
     automation::record(installation);
     unattended::record(installation);
     operations::record(installation);
+    emergency::record(installation);
+    postgresql_1::record(installation);
     file_keys::record(installation);
 
     // Record a run that is aborted while one of its tasks is running.

@@ -14,8 +14,9 @@ use serde_json::{Value, json};
 use crate::{
     automation,
     comparison::ResponseComparisonMode,
+    emergency,
     installation::{HOSTS, RecordedInstallation},
-    operations, products, recovery, unattended,
+    operations, postgresql_1, products, recovery, unattended,
 };
 
 /// A callback that records a response or compares it with the recording. It receives the comparison mode, the request's
@@ -46,6 +47,12 @@ pub fn replay_requests(
     if unattended::is_recorded(installation) {
         unattended::check_stored(installation, observe);
     }
+    if emergency::is_recorded(installation) {
+        emergency::check_stored(installation, observe);
+    }
+    if postgresql_1::is_recorded(installation) {
+        postgresql_1::check_stored(installation, observe);
+    }
     check_open_tasks_resume(installation, observe);
     check_cli_commands(installation, observe);
     check_http_and_grpc(installation, pool, observe);
@@ -56,6 +63,9 @@ pub fn replay_requests(
     }
     if unattended::is_recorded(installation) {
         unattended::check_changes(installation, observe);
+    }
+    if emergency::is_recorded(installation) {
+        emergency::check_changes(installation, observe);
     }
     products::check(installation, observe);
     check_shipped_runbooks_plan(installation, shipped, observe);
@@ -119,7 +129,7 @@ fn check_stored_state(installation: &RecordedInstallation, observe: ResponseComp
     }
 }
 
-fn check_open_tasks_resume(installation: &mut RecordedInstallation, observe: ResponseComparisonCallback<'_>) {
+pub fn check_open_tasks_resume(installation: &mut RecordedInstallation, observe: ResponseComparisonCallback<'_>) {
     fs::write(installation.file("app1", "sweep.go"), "").expect("written");
     fs::write(installation.file("db1", "charge.go"), "").expect("written");
     let state = |installation: &RecordedInstallation, task: usize, expected: &str| {
@@ -283,7 +293,7 @@ fn check_http_and_grpc(
     }
 }
 
-fn check_open_runs_finish(installation: &RecordedInstallation, observe: ResponseComparisonCallback<'_>) {
+pub fn check_open_runs_finish(installation: &RecordedInstallation, observe: ResponseComparisonCallback<'_>) {
     fs::write(installation.file("app1", "paper"), "").expect("written");
     check_command(installation, ResponseComparisonMode::Mutation, "retry books-2 1 --host app1 --watch", observe);
     assert_eq!(installation.lines("app1", "print.tried"), 1, "the retry must run the task exactly once");

@@ -1,4 +1,4 @@
-//! The forms of a site move's preview: the sites, one group's options, and the start.
+//! The form of a site move's preview: the sites, one group's options, and the start.
 
 use std::cmp::Reverse;
 
@@ -10,12 +10,31 @@ use super::SitePlanPage;
 use crate::{
     format,
     page::{PageRenderContext, overview, runbook_form::RunbookForm, widgets},
-    query::PageQuery,
-    site_requests::{DisplayedSitePlan, group_request},
+    site_requests::{DisplayedSitePlan, describe_sites, group_request},
     status::Icon,
 };
 
-pub fn render_sites(page: &SitePlanPage, context: &PageRenderContext) -> Markup {
+/// The whole page is one form, so a start submits the options as the operator sees them.
+pub fn render_form(page: &SitePlanPage, content: Markup, context: &PageRenderContext) -> Markup {
+    // Without a plan, the options that led to the error would lead to it again.
+    let open = page.selected.map(|group| format!("{}:", group.name));
+    let is_kept = |name: &str| match page.plan {
+        None => name.ends_with(":except"),
+        Some(_) if matches!(name, "group" | "reason") => true,
+        Some(_) => name.contains(':') && open.as_ref().is_none_or(|prefix| !name.starts_with(prefix)),
+    };
+    html! {
+        form.whole-page method="get" action=(context.url("site")) {
+            input type="hidden" name="chosen_for" value=(describe_sites(page.query));
+            @for (name, value) in page.query.iter().filter(|(name, _)| is_kept(name)) {
+                input type="hidden" name=(name) value=(value);
+            }
+            (content)
+        }
+    }
+}
+
+pub fn render_sites(page: &SitePlanPage) -> Markup {
     let mut sites = Vec::from_iter(overview::sites(&page.status.groups));
     sites.sort_by_key(|(_, primaries)| Reverse(*primaries));
     let options = sites.iter().map(|(site, _)| (*site, *site));
@@ -24,28 +43,18 @@ pub fn render_sites(page: &SitePlanPage, context: &PageRenderContext) -> Markup 
         _ => page.query.clone(),
     };
     html! {
-        form.inline-form data-options action=(context.url("site")) {
-            // Other options can name a member or runbook that does not fit the new choice.
-            (hidden_fields(&query, |name| name.ends_with(":except")))
+        div.inline-form.no-print data-options {
             label { "From" (widgets::select("from", &query, options.clone())) }
             label { "To" (widgets::select("to", &query, options)) }
             label { "Kind" (widgets::select("kind", &query, [("", "Switchover"), ("failover", "Forced failover")])) }
-            button.button.primary[page.plan.is_none()] {
+            button.button.primary[page.plan.is_none()] formnovalidate {
                 @if page.plan.is_some() { "New plan" } @else { "Show the plan" }
             }
         }
     }
 }
 
-fn hidden_fields(query: &PageQuery, is_kept: impl Fn(&str) -> bool) -> Markup {
-    html! {
-        @for (name, value) in query.iter().filter(|(name, _)| is_kept(name)) {
-            input type="hidden" name=(name) value=(value);
-        }
-    }
-}
-
-pub fn render_group_options(shown: &DisplayedSitePlan, group: &GroupView, context: &PageRenderContext) -> Markup {
+pub fn render_group_options(shown: &DisplayedSitePlan, group: &GroupView) -> Markup {
     let (query, prefix, default) = (&shown.query, format!("{}:", group.name), site_move_kind(shown.view.forced));
     let request = group_request(query, group.name.as_str());
     let chosen = if request.runbook.is_empty() { default } else { &request.runbook };
@@ -54,10 +63,9 @@ pub fn render_group_options(shown: &DisplayedSitePlan, group: &GroupView, contex
     let options = [("", default)].into_iter().chain(names.map(|name| (name, name)));
     let except = format!("{prefix}except");
     html! {
-        section #selected .card {
+        section #selected .card.no-print {
             header { h2 { "Options of " (group.name) } }
-            form.body.fields data-options action=(context.url("site")) {
-                (hidden_fields(query, |name| !name.starts_with(&prefix)))
+            div.body.fields data-options {
                 label.field { span { "Runbook" } (widgets::select(&format!("{prefix}runbook"), query, options)) }
                 @for runbook in runbooks.filter(|runbook| runbook.name.as_str() == chosen) {
                     @let form = RunbookForm { group, runbook, request: &request, prefix: &prefix };
@@ -76,10 +84,11 @@ pub fn render_start(shown: &DisplayedSitePlan, context: &PageRenderContext) -> M
     let (view, accepts) = (&shown.view, shown.request.accept_data_loss);
     let denial =
         context.denial(OperatorRole::Operator, view.groups.iter().find_map(|group| group.preview.refused.as_ref()));
+    let has_variants = view.forced || accepts || shown.lacks_consent();
     let is_dangerous =
-        view.forced || accepts || view.groups.iter().any(|group| !group.preview.plan.overwritten_data().is_empty());
+        has_variants || view.groups.iter().any(|group| !group.preview.plan.overwritten_data().is_empty());
     html! {
-        section.card.danger[is_dangerous].confirm[!is_dangerous] {
+        section.card.no-print.danger[is_dangerous].confirm[!is_dangerous] {
             header {
                 h2 { "Start the site " (site_move_kind(view.forced)) }
                 p.end {
@@ -90,8 +99,7 @@ pub fn render_start(shown: &DisplayedSitePlan, context: &PageRenderContext) -> M
                 p.empty { (view.summarize()) }
             } @else if view.start_blocker().is_some() {
                 // Leaving a group behind can add warnings, so the operator sees the plan again.
-                form.body action=(context.url("site")) {
-                    (hidden_fields(&shown.query, |name| name != "group"))
+                div.body {
                     @for group in view.blocked.keys() {
                         label.check {
                             input type="checkbox" name={ (group) ":except" } required;
@@ -104,21 +112,26 @@ pub fn render_start(shown: &DisplayedSitePlan, context: &PageRenderContext) -> M
                     div.buttons { button.button.primary { "Plan the other groups…" } }
                 }
             } @else {
-                form.body method="post" action=(context.url("site")) {
-                    (widgets::ignore_enter())
-                    input type="hidden" name="plan" value=(context.page_id);
+                div.body {
                     p { b { (view.summarize()) } }
                     (widgets::reason_field(&shown.request.reason, true))
                     @if accepts { (widgets::consent_field("source site’s", view.from.as_str(), denial.is_none())) }
-                    div.buttons {
-                        button.button.danger[is_dangerous].primary[!is_dangerous] disabled[denial.is_some()] {
-                            (Icon::Move) @if view.forced { "Fail over " } @else { "Switch over " }
-                            (format::count(view.groups.len(), "group")) " to " (view.to)
+                    @if shown.lacks_consent() {
+                        p { "This move can lose data. Accept that, or leave the groups at risk behind under their Steps." }
+                    }
+                    div.buttons data-start {
+                        @if !shown.lacks_consent() {
+                            button.button.danger[is_dangerous].primary[!is_dangerous] name="plan" value=(context.page_id)
+                                formmethod="post" formaction=(context.url("site")) disabled[denial.is_some()] {
+                                (Icon::Move) @if view.forced { "Fail over " } @else { "Switch over " }
+                                (format::count(view.groups.len(), "group")) " to " (view.to)
+                            }
                         }
+                        @if has_variants { (widgets::variant_button(accepts)) }
                         a.button href=(context.url("")) { "Cancel" }
                     }
                     @if let Some(reason) = denial { p.toned.warn { (reason) } }
-                    (widgets::command(&shown.command()))
+                    @if !shown.lacks_consent() { (widgets::command(&shown.command())) }
                 }
             }
         }
