@@ -25,6 +25,7 @@ use crate::{
     views::health,
 };
 
+pub mod consent;
 mod decision;
 mod maintenance;
 mod observation;
@@ -164,7 +165,7 @@ impl RunAdmissionChecker<'_> {
         });
         let is_responsive_primary = |member: &MemberName| is_primary(member) && is_primary_silent != Some(true);
         if !is_failover || plan.loses_data {
-            if plan.loses_data || plan.transfer_stage().is_some() || plan.steps().any(|step| step.overwrite.is_some()) {
+            if plan.loses_data || plan.transfer_stage().is_some() || !plan.overwritten_data().is_empty() {
                 self.sampler.refresh(group).await;
             }
         } else if trigger == RunTrigger::Automatic {

@@ -302,7 +302,8 @@ impl Loss<'_> {
                 plan.new.as_ref().map_or(Ok(()), |target| self.check_state_known(target))?;
                 self.try_target(runbook, plan, policy)
             };
-            let tried = self.plan(runbook, to.clone(), false).and_then(try_plan);
+            let plan = self.plan(runbook, to.clone(), false).map(|plan| self.with_advance_consent(plan, policy));
+            let tried = plan.and_then(try_plan);
             let tried = tried.or_else(|reason| {
                 // The runbook may do without a proof once an operator accepts the loss.
                 let lossy = self.plan(runbook, to, true).ok().filter(|_| policy.is_none());
@@ -327,6 +328,14 @@ impl Loss<'_> {
         let least_loss =
             lossy.into_iter().min_by_key(|(outcome, is_ready)| (!is_ready, outcome.lag.is_none(), outcome.lag));
         least_loss.map(|(outcome, _)| outcome).ok_or_else(|| refusal.unwrap_or_default())
+    }
+
+    /// Returns the variant that an automatic failover would start.
+    fn with_advance_consent(&self, plan: Rc<ExecutionPlan>, policy: Option<&FailoverPolicy>) -> Rc<ExecutionPlan> {
+        let ForecastInput { state, group, definition, now, .. } = self.input;
+        let needed = policy.filter(|policy| automatic_plan::needs_lossy_variant(group, policy, &plan, &self.observed));
+        let lossy = needed.and_then(|_| automatic_plan::lossy_variant(state, group, definition, &plan, *now));
+        lossy.map_or(plan, Rc::new)
     }
 
     fn plan(
@@ -381,8 +390,6 @@ impl Loss<'_> {
         {
             // Admission does not assess a target that the run marks as rejoined.
             return Err(format!("the server of {target} is down: {}", own.status.reason));
-        } else if policy.is_some() && plan.loses_data {
-            return Err(format!("runbook {runbook} can lose data, which only an operator may accept"));
         } else if let Some(failure) = self.failed_start.filter(|_| self.needs_old_primary(&plan)) {
             return Err(failure.to_owned());
         }
@@ -391,12 +398,12 @@ impl Loss<'_> {
             // The run would be accepted, so this is its outcome and no reason to try another.
             Err(reason) => return Ok((ForecastOutcome::blocked(reason), true)),
         };
-        let is_ready = decision.data_at_risk.is_empty();
+        let is_ready = !decision.is_target_at_risk;
         let is_lossless = !plan.may_lose_writes();
-        // Nothing is known about the data of a target that the run itself marks as rejoined.
-        let needs_acceptance = requires_accepted_loss(&plan) || !is_ready || plan.rejoins_before_transfer(target);
-        let (guards, reasons): (Vec<String>, Vec<String>) = self.required_overrides(&plan)?.into_iter().unzip();
-        let reason = reasons.into_iter().next().or_else(|| power_fence::obstacle(self, target));
+        let needs_acceptance = requires_accepted_loss(&plan) || !decision.data_at_risk.is_empty();
+        let (guards, reasons): (Vec<String>, Vec<String>) =
+            self.required_overrides(&plan, trigger)?.into_iter().unzip();
+        let reason = power_fence::obstacle(self, target).or(reasons.into_iter().next());
         if let Some(reason) = reason.clone().filter(|_| policy.is_some()) {
             return Err(reason);
         }
@@ -468,7 +475,7 @@ impl Loss<'_> {
     }
 
     /// Returns the guards that an operator must override, and why. Fails if a check that would not pass has no guard.
-    fn required_overrides(&self, plan: &ExecutionPlan) -> Result<Vec<(String, String)>, String> {
+    fn required_overrides(&self, plan: &ExecutionPlan, trigger: RunTrigger) -> Result<Vec<(String, String)>, String> {
         let ForecastInput { group, definition, fencing_obstacle, .. } = self.input;
         let failed_server = self.observed.replication.get(&group.primary).map(|sampled| &sampled.host);
         let responds = |endpoint: &String| {
@@ -484,8 +491,10 @@ impl Loss<'_> {
             }
             _ => None,
         });
-        let unfenced =
-            self.observed.unfenced_primary(group, plan).map(|host| format!("first make sure that {host} is off"));
+        let unfenced = self
+            .observed
+            .unfenced_primary(group, plan, trigger)
+            .map(|host| format!("first make sure that {host} is off"));
         let lease = unfenced
             .or(fencing_obstacle.clone())
             .filter(|_| self.is_host_lost)

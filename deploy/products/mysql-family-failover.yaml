@@ -25,7 +25,7 @@ prechecks:
     mysql.state:
       tables: ${accepted_data_loss}
       expect: "!has_unfinished_clone && (replica != null || has_own_data)"
-    refuse: Start ${server_name} on ${new.name}. A former primary needs --accept-data-loss. Otherwise its data may be incomplete, so restore the primary or a backup instead
+    refuse: Start ${server_name} on ${new.name}. If it runs, its data may be incomplete, so restore the primary or a backup instead
     guard: replica
   - name: Check that no lock blocks the replica
     when: accepted_data_loss

@@ -12,7 +12,7 @@ prechecks:
   - name: Check that the primary has lost no commit that a replica has
     on: old.db
     mysql.state: { servers: "${all_addresses}", expect: "!has_lost_commits" }
-    refuse: Run "baton failover ${group.name}", and then rejoin ${old.name}. Set sync-binlog=1 on all servers
+    refuse: Run "baton failover ${group.name} --accept-data-loss", and then rejoin ${old.name}. Set sync-binlog=1 on all servers
     guard: lost-commits
 steps:
   - { name: Make the primary writable, on: old.db, mysql.start: { semi_sync: "${sampled_semi_sync}", asynchronous: "${input.emergency}" } }

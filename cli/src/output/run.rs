@@ -1,8 +1,6 @@
 //! Renders a run in full for `show` (inputs, tasks with errors, output and files, and history), and the list of runs.
 
 use baton_model::{
-    author::ChangeAuthor,
-    data_loss::DataLossAcceptance,
     ids::RunId,
     view::{ChangeHistoryEntry, RunSummary, RunView, TaskView, describe_options, describe_stdin},
 };
@@ -46,13 +44,12 @@ pub fn show(view: &RunView, style: &OutputStyle) -> String {
     }
     lines.extend(tree::footer::lines(view, view.now, style));
     let mut output = draw_all(&lines, style);
-    if let Some(DataLossAcceptance { typed, bill }) = &view.accepted_loss {
-        let ChangeAuthor { who, when, .. } = &view.summary.started;
-        let when = time::format_datetime(*when, &style.zone);
-        let message = format!("{who} accepted data loss by typing \"{typed}\" on {when}, with this estimate:");
+    if let Some(acceptance) = &view.accepted_loss {
+        let when = time::format_datetime(view.summary.started.when, &style.zone);
+        let message = format!("{} on {when}, with this estimate:", view.summary.describe_acceptance(acceptance));
         output.push('\n');
         output.push_str(&draw_all(&paragraph(&message, 0, TextColor::Bad, style), style));
-        output.push_str(&data_loss::render(bill, style));
+        output.push_str(&data_loss::render(&acceptance.bill, style));
     }
     if !view.history.is_empty() {
         output.push('\n');

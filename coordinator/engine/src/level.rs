@@ -178,6 +178,8 @@ pub enum GatedClusterFeature {
     RenamedMembers,
     /// A primary that was shut down cleanly starts again on its timeline, and a planned run measures its own downtime.
     PlannedStops,
+    /// A group file can accept data loss in advance, and a SQL statement does not void the proof of a promotion.
+    AdvanceConsent,
 }
 
 impl GatedClusterFeature {
@@ -247,6 +249,7 @@ impl GatedClusterFeature {
             | Self::AuditedDiscovery
             | Self::RenamedMembers
             | Self::PlannedStops => FeatureLevel(9),
+            Self::AdvanceConsent => FeatureLevel(10),
         }
     }
 }

@@ -102,6 +102,9 @@ pub(crate) fn group_scope(
     let mut value = json!({ "name": group.name, "primary": group_state.primary, "epoch": group_state.epoch });
     value["others"] = others.map(|(_, member)| member.clone()).collect();
     value["members"] = Value::Object(members);
+    if group.stateless {
+        value["stateless"] = true.into();
+    }
     let mut scope = ExpressionScope::new();
     scope.insert("group".to_owned(), value);
     scope.insert("vars".to_owned(), Value::Object(vars));

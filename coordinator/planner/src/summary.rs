@@ -29,6 +29,8 @@ pub fn summarize(plan: &ExecutionPlan) -> String {
     let overwritten = describe_overwrites(plan);
     let loss = if plan.may_lose_writes() {
         format!(" Transactions not yet replicated from {} will be lost.", plan.old)
+    } else if plan.is_stateless() {
+        " The group holds no data.".to_owned()
     } else if plan.kind == RunbookKind::Forced {
         format!(" {new} is promoted only if it is proven to have every acknowledged commit.")
     } else if plan.runs(Capability::LosesData) {

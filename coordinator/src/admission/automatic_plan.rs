@@ -9,6 +9,7 @@ use baton_engine::state::{self, MemberUnavailability, ReplicatedState};
 use baton_model::{
     group::{AutomaticFailoverSetting, FailoverPolicy, FailoverPolicyMode, Group},
     ids::{GroupName, HostName, MemberName, RunbookName},
+    lint,
     outcome::Fault,
     plan::ExecutionPlan,
     replication::StandbyProblem,
@@ -146,6 +147,41 @@ pub fn plan(
     plan_request(state, group, definition, &request)
 }
 
+/// Whether `plan` can start automatically only in its variant that accepts data loss, and the policy permits that.
+pub fn needs_lossy_variant(
+    group: &state::Group,
+    policy: &FailoverPolicy,
+    plan: &ExecutionPlan,
+    observed: &GroupObservation,
+) -> bool {
+    policy.max_data_loss.is_some() && (plan.loses_data || observed.missing_proof(group, plan).is_some())
+}
+
+/// Returns the variant of `plan` that promotes its target without a proof, if the runbook has one.
+pub fn lossy_variant(
+    state: &ReplicatedState,
+    group: &state::Group,
+    definition: &Group,
+    plan: &ExecutionPlan,
+    now: Moment,
+) -> Option<ExecutionPlan> {
+    let request = PlanRequest {
+        reason: plan.reason.clone(),
+        accepted_data_loss: true,
+        ..request(&plan.runbook, plan.new.clone(), now)
+    };
+    // Only an operator may pass a detached member, which adds an override.
+    plan_request(state, group, definition, &request).ok().filter(|own| own.loses_data && own.overrides.is_empty())
+}
+
+/// Returns why automatic failover can never start, with the remedy. `baton apply` refuses such a group file.
+pub fn missing_consent(group: &state::Group, definition: &Group) -> Option<String> {
+    let name = &group.definition.automatic.as_ref()?.runbook;
+    let runbook = definitions::runbook_of(group, definition.name.as_str(), name).ok()?;
+    let issue = lint::check_automatic_consent(definition, name.as_str(), &runbook)?;
+    Some(format!("{} ({}); {}", issue.message, issue.code, issue.remedy))
+}
+
 /// Returns a warning if automatic failover is enabled but blocked. Returns `None` if the group's status already shows
 /// the cause: for example an unfinished run, a pause by an operator, or a member that must rejoin.
 pub fn warning(state: &ReplicatedState, group: &state::Group, definition: &Group, now: Moment) -> Option<String> {
@@ -155,6 +191,7 @@ pub fn warning(state: &ReplicatedState, group: &state::Group, definition: &Group
     let is_explained = group.active_run().is_some()
         || automatic_state.paused.is_some()
         || automatic_state.limited.is_some()
+        || missing_consent(group, definition).is_some()
         || (definition.replication.is_none() && group.standings.values().any(detached));
     if policy.mode != FailoverPolicyMode::On || is_explained {
         return None;
@@ -228,7 +265,7 @@ pub fn find_blocker(
     }
     let message = |fault: Fault| fault.message.trim_end_matches('.').to_owned();
     let blocker = |to| match plan(state, group, definition, policy, to, "", now) {
-        Ok(plan) if plan.loses_data => {
+        Ok(plan) if plan.loses_data && policy.max_data_loss.is_none() => {
             Some(format!("runbook {} can lose data, which only an operator may accept", policy.runbook))
         }
         Ok(plan) => refusal(&plan).map(message),

@@ -10,16 +10,18 @@ use baton_model::{
     action::Capability,
     ids::{HostName, MemberName, RunbookName},
     outcome::Fault,
-    plan::{ExecutionPlan, OverwrittenData, OverwrittenDataOwner, RunbookKind, StepCondition, StepOperation},
+    plan::{ExecutionPlan, RunbookKind, StepCondition, StepOperation},
     replication::{MemberReplicationStatus, ReplicationMode, ReplicationRole, StandbyProblem},
-    runbook::{ADOPT, CATCH_UP, MOVED_GUARD, STANDBY_GUARD},
+    runbook::{ADOPT, MOVED_GUARD, STANDBY_GUARD},
     time::{Moment, TimeSpan},
     view::TaskDryRunResult,
 };
 use baton_planner::prediction::failures_after_transfer;
 
-use crate::admission::{dry_run, maintenance, role_drift};
-use crate::leases::fencing::NO_STANDBY_FENCE;
+use crate::admission::{
+    consent::{self, AdvanceConsent},
+    dry_run, maintenance, role_drift,
+};
 
 /// The initiator of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,6 +62,9 @@ pub(super) struct RunAdmissionEvidence<'a> {
     pub unreachable_lease_holders: Option<(Vec<HostName>, TimeSpan)>,
     /// An unreachable host whose lease is suspended, and so never expires.
     pub suspended_holder: Option<HostName>,
+    /// A host of the primary whose agent does not respond.
+    pub unreachable_primary: Option<HostName>,
+    pub advance_consent: Option<AdvanceConsent>,
     /// The primary's unreachable host, if an operator must vouch that it is off.
     pub unfenced_primary: Option<HostName>,
     /// Whether the run can kill a hung primary and read its WAL. This requires a connected agent on the primary's host.
@@ -87,9 +92,10 @@ pub struct RunAdmissionDecision {
     /// The error to report if the target member is not ready to become primary. The problem also appears in `blockers`
     /// or in `data_at_risk`.
     pub unready_target: Option<Fault>,
-    /// The reasons why an operator must accept data loss for this run. Data-losing actions in the plan itself are not
-    /// listed here.
+    /// The reasons why an operator must accept data loss for this run.
     pub data_at_risk: Vec<String>,
+    /// Whether more is at risk than the writes that a ready target has not received.
+    pub is_target_at_risk: bool,
     /// The steps that are predicted to fail after the role transfer. An operator can start the run despite them with
     /// `--anyway`.
     pub failures_after_transfer: Vec<String>,
@@ -120,7 +126,7 @@ pub(super) fn decide(
 ) -> RunAdmissionDecision {
     let mut decision = RunAdmissionDecision {
         failures_after_transfer: failures_after_transfer(plan, evidence.observations),
-        data_at_risk: unsaved_overwrites(plan, evidence),
+        data_at_risk: consent::unproven_overwrites(plan, evidence),
         warnings: warnings(plan, evidence),
         ..RunAdmissionDecision::default()
     };
@@ -163,16 +169,11 @@ pub(super) fn decide(
     }
     decision.blockers.extend(evidence.slots_refusal.clone());
     decision.blockers.extend(maintenance::last_server_refusal(plan, &evidence.replication));
+    decision.is_target_at_risk = !decision.data_at_risk.is_empty();
+    decision.data_at_risk.extend(consent::unproven_move(plan, evidence));
+    decision.blockers.extend(consent::unattended_refusal(plan, trigger, &decision.data_at_risk, evidence));
     if decision.blockers.is_empty() {
         decision.blockers.extend(unfenced_refusal(plan, evidence));
-    }
-    if let Some(risk) = decision.data_at_risk.first().filter(|_| trigger != RunTrigger::Operator) {
-        let message = format!("runbook {} of {} can lose data: {risk}.", plan.runbook, plan.group);
-        decision.blockers.push(Fault::new(
-            btn::LOSS_NOT_ACCEPTED,
-            message,
-            "Start it manually with --accept-data-loss.",
-        ));
     }
     if let Some(failure) =
         decision.failures_after_transfer.first().filter(|_| trigger == RunTrigger::Scheduled { must_complete: true })
@@ -205,13 +206,19 @@ impl UnreadyFailoverTarget<'_> {
         let message = format!("{member} is not ready to become primary of {}: {reason}.", plan.group);
         let remedy = match trigger {
             RunTrigger::Operator => {
-                format!("Nothing was stopped. Fix the standby first, or pass --override {STANDBY_GUARD}=REASON.")
+                format!("Nothing was stopped. Fix the standby first, or pass {}.", standby_override(plan))
             }
             RunTrigger::Scheduled { .. } => "Nothing was stopped.".to_owned(),
             RunTrigger::Automatic => format!("Nothing was stopped. The failover starts when {member} is ready."),
         };
         Fault::new(btn::STANDBY_NOT_READY, message, remedy)
     }
+}
+
+/// The options that start the run without checking its target.
+fn standby_override(plan: &ExecutionPlan) -> String {
+    let acceptance = if plan.verifies_no_loss() || plan.is_stateless() { "" } else { " and --accept-data-loss" };
+    format!("--override {STANDBY_GUARD}=REASON{acceptance}")
 }
 
 fn unreachable_target<'a>(
@@ -338,10 +345,10 @@ fn serving_primary_refusal(
 }
 
 fn unfenced_refusal(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>) -> Option<Fault> {
-    let host = evidence.unfenced_primary.as_ref().filter(|_| plan.kind == RunbookKind::Forced)?;
+    let host = evidence.unfenced_primary.as_ref().filter(|_| plan.can_pass_old_primary())?;
     Some(Fault::new(
         btn::OLD_PRIMARY_UNFENCED,
-        format!("{host} is unreachable and may still be primary of {}: {NO_STANDBY_FENCE}.", plan.group),
+        format!("{host} is unreachable and may still be primary of {}: nothing keeps it from committing.", plan.group),
         format!("Nothing was stopped. Make sure that {host} is off, then add --override lease=REASON."),
     ))
 }
@@ -359,7 +366,7 @@ fn old_primary_refusal(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>
     Some(Fault::new(
         btn::STANDBY_NOT_READY,
         message,
-        format!("Nothing was stopped. Fix the problem first, or pass --override {STANDBY_GUARD}=REASON."),
+        format!("Nothing was stopped. Fix the problem first, or pass {}.", standby_override(plan)),
     ))
 }
 
@@ -376,30 +383,6 @@ fn asynchronous_afterwards_warning(plan: &ExecutionPlan, evidence: &RunAdmission
             plan.group
         )
     })
-}
-
-fn unsaved_overwrites(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>) -> Vec<String> {
-    let risk = |owner: &OverwrittenDataOwner| match owner {
-        OverwrittenDataOwner::Member(member) if evidence.with_unreplicated_writes.contains(member) => {
-            Some(format!("which may hold the only copy of writes missing on {}", plan.old))
-        }
-        // The `catch-up` runbook runs steps that an earlier run skipped on unreachable hosts. It is no longer safe to
-        // overwrite the member's data: the data may have changed since, and the member may even be the primary now.
-        OverwrittenDataOwner::Member(_) if plan.runbook.as_str() == CATCH_UP => {
-            Some("whose data may have changed since the step was skipped".to_owned())
-        }
-        OverwrittenDataOwner::Member(_) => None,
-        OverwrittenDataOwner::SharedHost(_) => Some("whose data has no known copy".to_owned()),
-    };
-    let mut unsaved = plan.overwritten_data();
-    unsaved.retain(|data| {
-        matches!(&data.owner, OverwrittenDataOwner::Member(member) if evidence.with_emergency_writes.contains(member))
-            || data.step.overwrite.as_ref().is_some_and(|declared| declared.saved_to.is_none())
-    });
-    unsaved.dedup_by_key(|data| data.owner.clone());
-    let describe =
-        |OverwrittenData { owner, step }| Some(format!("step {} overwrites {owner}, {}", step.id, risk(&owner)?));
-    unsaved.into_iter().filter_map(describe).collect()
 }
 
 /// Explains the pause that the operator will see at the role transfer.

@@ -23,6 +23,7 @@ use baton_model::{
 use baton_planner::drift::PrimaryRoleDrift;
 
 use super::{
+    consent::{self, AdvanceConsent},
     decision::{RunAdmissionDecision, RunAdmissionEvidence, RunTrigger, decide},
     permanent_slots, role_drift, unattended_promotion,
 };
@@ -111,6 +112,10 @@ impl GroupObservation {
                 .filter(|_| !holders.is_empty() && !group.is_fenced_by_standbys())
                 .map(|validity| (holders, validity))
         });
+        let mut hosts = group.into_iter().flat_map(|group| &group.definition.hosts);
+        let unreachable_primary =
+            hosts.find(|host| !self.is_connected(host) && plan.member_of(host).as_ref() == Some(&plan.old)).cloned();
+        let definition = group.and_then(|group| definitions::group_of(group).ok());
         RunAdmissionEvidence {
             state_refusal: match trigger {
                 RunTrigger::Automatic => automatic_start_blocker(state, plan),
@@ -134,7 +139,9 @@ impl GroupObservation {
             out_of_service: group.map(|group| group.standings.keys().cloned().collect()).unwrap_or_default(),
             missed_catch_up: None,
             unreachable_target_host: self.unreachable_target_host(plan).cloned(),
-            unfenced_primary: group.and_then(|group| self.unfenced_primary(group, plan)).cloned(),
+            unfenced_primary: group.and_then(|group| self.unfenced_primary(group, plan, trigger)).cloned(),
+            advance_consent: definition.and_then(|own| AdvanceConsent::of(&own, unreachable_primary.is_some())),
+            unreachable_primary,
             unreachable_lease_holders,
             suspended_holder: group
                 .filter(|group| !group.has_quorum_fencing())
@@ -165,11 +172,21 @@ impl GroupObservation {
     }
 
     /// Returns the primary's host if the run could neither stop it nor keep it from committing, and no lease will.
-    pub fn unfenced_primary<'g>(&self, group: &'g Group, plan: &ExecutionPlan) -> Option<&'g HostName> {
-        let host = group.primary_database_host().filter(|host| !self.is_connected(host))?;
-        let is_unproven = self.was_promoted_outside(group, host)
-            || (group.is_fenced_by_standbys() && self.missing_proof(group, plan).is_some());
-        (plan.transfer_stage().is_some() && is_unproven && !plan.overrides.contains_key("lease")).then_some(host)
+    pub fn unfenced_primary<'g>(
+        &self,
+        group: &'g Group,
+        plan: &ExecutionPlan,
+        trigger: RunTrigger,
+    ) -> Option<&'g HostName> {
+        let is_unproven = |host: &&HostName| {
+            self.was_promoted_outside(group, host)
+                || (group.is_fenced_by_standbys() && self.missing_proof(group, plan).is_some())
+        };
+        let needs_fence = plan.transfer_stage().is_some() && !plan.overrides.contains_key("lease");
+        let server = group.primary_database_host().filter(|host| needs_fence && !self.is_connected(host));
+
+        let hosts = consent::hosts_without_fence(group, plan, trigger == RunTrigger::Automatic);
+        server.filter(is_unproven).or_else(|| hosts.into_iter().find(|host| !self.is_connected(host)))
     }
 
     /// Whether a standby streams a timeline that no run has started. The primary was then promoted by hand, as under

@@ -101,7 +101,10 @@ fn syntax_level(root: &YamlNode) -> FeatureLevel {
         |entry: &YamlEntry| (entry.key == "command" && entry.node.entry("stopped").is_some()) || reads_stderr(entry);
     let is_independent = |step: &YamlNode| step.entry("independent").is_some();
     let mut steps = ["prechecks", "steps"].into_iter().filter_map(|key| root.get(key)).flat_map(YamlNode::items);
-    if root.get("replication").and_then(|section| section.get("fencing")?.text()) == Some("standbys") {
+    let consents = root.entry("stateless").or_else(|| root.get("automatic")?.entry("max_data_loss")).is_some();
+    if consents {
+        GatedClusterFeature::AdvanceConsent.level()
+    } else if root.get("replication").and_then(|section| section.get("fencing")?.text()) == Some("standbys") {
         STANDBY_FENCING_LEVEL
     } else if root.get("components").is_some_and(|all| all.entries().iter().any(has_level_9_key)) {
         PROBE_LISTS_LEVEL

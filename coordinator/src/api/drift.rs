@@ -85,6 +85,7 @@ mod tests {
         let sample = "{ on: database, action: { service.running: { name: db } }, primary: is_primary }";
         let directory = tempfile::tempdir().expect("a directory");
         let api = api(directory.path(), &format!("{UNFENCED}samples: {{ db: {sample} }}\n")).await;
+        api.sessions.open(&"db1".parse().expect("a name"), Default::default());
         let shop: GroupName = "shop".parse().expect("a name");
         let request = |runbook: &str| PlanRequest {
             group: shop.to_string(),

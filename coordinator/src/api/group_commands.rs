@@ -278,11 +278,9 @@ fn find_ineffective_overrides(group: &state::Group, plan: &ExecutionPlan) -> Vec
     let runbook = definitions::runbook_of(group, plan.group.as_str(), &plan.runbook);
     let has_window =
         runbook.is_ok_and(|runbook| runbook.window.is_some()) || plan.steps().any(|step| step.window.is_some());
-    let has_lease =
-        (group.definition.lease.is_some() || group.is_fenced_by_standbys()) && plan.transfer_stage().is_some();
     let overrides = [
         ("window", has_window, "neither the runbook nor any of its steps has a window"),
-        ("lease", has_lease, "the run does not wait for a lease"),
+        ("lease", plan.transfer_stage().is_some(), "the run does not move the primary role"),
     ];
     let ineffective =
         overrides.into_iter().filter(|(guard, has_effect, _)| plan.overrides.contains_key(*guard) && !has_effect);
@@ -322,16 +320,16 @@ mod tests {
             let plan = baton_planner::plan(&definition, &runbook, &definitions::situation_of(&group), &request);
             find_ineffective_overrides(&group, &plan.unwrap_or_else(|fault| panic!("{fault}")))
         };
-        let bare = "runbook: failover\nsteps:\n  - role.transfer: {}\n";
+        let bare = "runbook: failover\nsteps:\n  - automatic.rearm: {}\n";
+        let manual = crate::views::tests::group_file();
         let neither = [
             "the window override has no effect: neither the runbook nor any of its steps has a window",
-            "the lease override has no effect: the run does not wait for a lease",
+            "the lease override has no effect: the run does not move the primary role",
         ];
-        assert_eq!(warning(UNFENCED, bare), neither);
+        assert_eq!(warning(&manual, bare), neither);
         let windowed = bare.replace("steps:", "window: noon\nsteps:");
-        assert_eq!(warning(UNFENCED, &windowed), neither[1..]);
-        let leased = UNFENCED.replace("name: db } } }", "name: db } }, exclusive: true }") + "lease: 10s\n";
-        assert_eq!(warning(&leased, &windowed), [""; 0]);
+        assert_eq!(warning(&manual, &windowed), neither[1..]);
+        assert_eq!(warning(&manual, &windowed.replace("automatic.rearm", "role.transfer")), [""; 0]);
     }
 
     #[test]

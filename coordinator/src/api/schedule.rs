@@ -320,6 +320,7 @@ mod tests {
                 .expect("the run is scheduled");
         }
         let OperatorApi { log, sessions, .. } = api.clone();
+        api.sessions.open(&"db1".parse().expect("a name"), Hello::default());
         let mut unresponsive = sessions.open(&"db3".parse().expect("a name"), Hello::default());
         let due: Vec<(GroupName, ScheduledRun)> = log.with(|replica| {
             let groups = replica.state.groups.iter();
@@ -346,8 +347,13 @@ mod tests {
     async fn drill_blockers_are_reported_when_operator_starts_drill() {
         let directory = tempfile::tempdir().expect("a directory");
         let drills = "drills: { there: failover, back: failover, every: 90d, window: noon }\n";
-        let api = api(directory.path(), &format!("{UNFENCED}{drills}")).await;
+        let api = api(directory.path(), UNFENCED).await;
         let (shop, ana): (GroupName, _) = ("shop".parse().expect("a name"), ChangeActor::Operator("ana".to_owned()));
+        let steps = "steps:\n  - { on: old.database, service.stop: { name: db } }\n  - role.transfer: {}\n";
+        let (_, group) = stored(&format!("{UNFENCED}{drills}"), &format!("runbook: failover\n{steps}"));
+        let define =
+            LogCommand::DefineGroup { group: shop.clone(), definition: (*group.definition).clone(), as_before: None };
+        api.proposer.propose(ana.clone(), "", None, define).await.expect("the group is defined");
         let error = api.drill_command(&ana, "", "shop", START).await.expect_err("the primary is unreachable");
         let expected_message = "BTN-0354 cannot start a drill of shop now: a critical alert must be resolved first: no coordinator can reach db1";
         assert!(error.message().starts_with(expected_message), "{error}");
@@ -414,6 +420,7 @@ mod tests {
         let api = api(directory.path(), UNFENCED).await;
         api.proposer.raise_level().await.expect("the feature level is raised");
         // The new primary's host is unreachable.
+        api.sessions.open(&"db1".parse().expect("a name"), Hello::default());
         let starts = "  - { on: new.database, service.start: { name: db } }\n";
         define_bank_group(&api, &format!("runbook: failover\nsteps:\n  - role.transfer: {{}}\n{starts}")).await;
         let group = "bank".to_owned();

@@ -446,6 +446,7 @@ pub(super) mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let api = api(directory.path(), UNFENCED).await;
         let shop: GroupName = "shop".parse().expect("a name");
+        api.sessions.open(&"db1".parse().expect("a name"), Default::default());
         let recorded = || api.log.with(|replica| replica.state.groups[&shop].readiness.len());
         api.readiness.check_now(&shop).await;
         let status: SystemStatusView =

@@ -15,6 +15,7 @@ hosts: { db1: { address: 10.0.0.1 }, db2: { address: 10.0.0.2 }, db3: { address:
 components:
   db: { on: database, probe: { service: { name: db } } }
 runbooks: { failover: failover.yaml }
+stateless: true
 automatic: { mode: on, any: [db], for: 20s, runbook: failover, two_primaries: accepted }
 ";
 const FAILOVER: &str = "runbook: failover\nkind: forced\nsteps:\n  - role.transfer: {}\n  - { on: new.database, service.start: { name: db } }\n";
@@ -63,9 +64,9 @@ fn forecast_prefers_local_target_unless_site_is_lost() {
     assert_eq!(
         forecast_lines(GROUP, &elsewhere(), |_| {}),
         [
-            "if the server of a fails: automatic failover to b, may lose commits (lag unknown), at least 21s",
-            "if host db1 is lost: automatic failover to b, may lose commits (lag unknown), at least 21s",
-            "if site east is lost: automatic failover to c, may lose commits (lag unknown), at least 21s",
+            "if the server of a fails: automatic failover to b, no data loss, at least 21s",
+            "if host db1 is lost: automatic failover to b, no data loss, at least 21s",
+            "if site east is lost: automatic failover to c, no data loss, at least 21s",
         ]
     );
 }
@@ -74,7 +75,8 @@ fn forecast_prefers_local_target_unless_site_is_lost() {
 fn manual_forecast_names_command_and_reason() {
     let lines = forecast_lines(&GROUP.replace("mode: on", "mode: observe"), &elsewhere(), |_| {});
     assert!(
-        lines[2].contains("run \"baton failover shop --to c\"") && lines[2].ends_with("mode: observe"),
+        lines[2].contains("run \"baton failover shop --to c --override lease=…\"")
+            && lines[0].ends_with("mode: observe"),
         "{lines:?}"
     );
 }

@@ -22,6 +22,7 @@ use baton_engine::{
 };
 use baton_log::RaftLog;
 use baton_model::{
+    data_loss::{DataLossAcceptance, DataLossEstimate},
     group::{AutomaticFailoverSetting, FailoverPolicy, FailoverPolicyMode, Group},
     ids::{ComponentName, GroupName, HostName, MemberName, RunId},
     outcome::Fault,
@@ -354,7 +355,7 @@ impl AutomaticFailoverMonitor {
         }
         let (started, waits_for_target) = match self.choose_plan(name, monitored, &failure, &evidence).await {
             Ok(_) if verdict == PrimaryVerdict::Undecided => return self.retry_after(name, EVIDENCE_RETRY),
-            Ok(plan) => (self.start(plan, &evidence).await, false),
+            Ok((plan, acceptance)) => (self.start(plan, acceptance, &evidence).await, false),
             Err((fault, waits_for_target)) => (Err(fault), waits_for_target),
         };
         match started {
@@ -382,7 +383,7 @@ impl AutomaticFailoverMonitor {
         monitored: &MonitoredFailoverPolicy,
         failure: &SuspectedFailure,
         evidence: &str,
-    ) -> Result<ExecutionPlan, (Option<Fault>, bool)> {
+    ) -> Result<(ExecutionPlan, Option<DataLossAcceptance>), (Option<Fault>, bool)> {
         let (definition, policy, now) = (&monitored.group, &monitored.policy, self.proposer.now());
         let state = self.log.with(|replica| replica.group_with_dependencies(name));
         let group = state.groups.get(name).ok_or_else(|| (Some(group_not_found(name)), false))?;
@@ -403,7 +404,11 @@ impl AutomaticFailoverMonitor {
         let is_crash_loop = failure.passes_probes && !group.replication.is_primary_outdated;
         for to in targets {
             match blocking::run_now(|| automatic_plan::plan(&state, group, definition, policy, to, evidence, now)) {
-                Ok(plan) => {
+                Ok(mut plan) => {
+                    if automatic_plan::needs_lossy_variant(group, policy, &plan, &observed) {
+                        let lossy = || automatic_plan::lossy_variant(&state, group, definition, &plan, now);
+                        plan = blocking::run_now(lossy).unwrap_or(plan);
+                    }
                     let plan = self.log.with(|replica| supersession::for_automatic_failover(&replica.state, plan));
                     let decision = self.admission().check_start(&plan, RunTrigger::Automatic).await;
                     let shared = plan.new.as_ref().and_then(|target| {
@@ -411,15 +416,26 @@ impl AutomaticFailoverMonitor {
                         worse.filter(|_| is_crash_loop).or_else(|| self.shared_failure(monitored, failure, target))
                     });
                     if decision.blockers.is_empty() && shared.is_none() {
-                        return Ok(plan);
+                        let acceptance = self.accept_loss(&plan).filter(|_| !decision.data_at_risk.is_empty());
+                        return Ok((plan, acceptance));
                     }
-                    waits_for_target |= decision.unready_target.is_some() || shared.is_some();
+                    // The replication lag may become known, or shrink.
+                    let is_over_limit = policy.max_data_loss.is_some() && !decision.data_at_risk.is_empty();
+                    waits_for_target |= decision.unready_target.is_some() || shared.is_some() || is_over_limit;
                     blocker = blocker.or(decision.first_blocker()).or(shared);
                 }
                 Err(fault) => blocker = blocker.or(Some(fault)),
             }
         }
         Err((blocker, waits_for_target))
+    }
+
+    /// Builds the record of a loss that admission has found to be within `automatic.max_data_loss`.
+    fn accept_loss(&self, plan: &ExecutionPlan) -> Option<DataLossAcceptance> {
+        let replication = self.sampler.replication(&plan.group);
+        let target = replication.get(plan.new.as_ref()?)?;
+        let estimate = DataLossEstimate::from_lag(replication.get(&plan.old), target, self.proposer.now());
+        Some(DataLossAcceptance { typed: plan.group.to_string(), bill: estimate })
     }
 
     fn admission(&self) -> RunAdmissionChecker<'_> {
@@ -434,11 +450,16 @@ impl AutomaticFailoverMonitor {
         }
     }
 
-    async fn start(&self, plan: ExecutionPlan, evidence: &str) -> Result<RunId, Option<Fault>> {
+    async fn start(
+        &self,
+        plan: ExecutionPlan,
+        acceptance: Option<DataLossAcceptance>,
+        evidence: &str,
+    ) -> Result<RunId, Option<Fault>> {
         let command = LogCommand::StartRun {
             digest: plan.digest(),
             plan: Box::new(plan),
-            acceptance: None,
+            acceptance: acceptance.map(Box::new),
             cause: Some(evidence.to_owned()),
         };
         match self.proposer.propose(self.proposer.local_actor(), evidence, None, command).await {

@@ -235,6 +235,7 @@ pub fn automatic(state: &ReplicatedState, group: &state::Group, definition: &Gro
             .iter()
             .map(|decision| FailoverDecisionView { at: decision.at, what: decision.what.clone() })
             .collect(),
+        missing_consent: crate::admission::automatic_plan::missing_consent(group, definition),
         watches,
         watches_any,
     })

@@ -365,7 +365,10 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
         );
         alert.with_since(Some(judged.at)).with_command(recovery_command(group))
     });
-    [paused, limited, missed].into_iter().flatten().collect()
+    let missing_consent = automatic.missing_consent.clone();
+    let missing_consent =
+        missing_consent.map(|message| Alert::for_group(group, "automatic/consent", AlertSeverity::Critical, message));
+    [paused, limited, missed, missing_consent].into_iter().flatten().collect()
 }
 
 /// Alerts about members that cannot take over.

@@ -111,6 +111,9 @@ pub struct Group {
     /// The group's runbooks, as name → file path relative to the group file.
     #[serde(default)]
     pub runbooks: BTreeMap<RunbookName, String>,
+    /// Declares that the group holds no data, so that a failover or a rejoin needs no acceptance of data loss.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stateless: bool,
     /// The automatic failover policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub automatic: Option<AutomaticFailoverSetting>,

@@ -11,6 +11,7 @@ use crate::{
     yaml::{self, SourcePosition},
 };
 
+mod consent;
 mod databases;
 mod runbook;
 mod drills;
@@ -20,6 +21,8 @@ mod passwords;
 pub mod position;
 mod takeover;
 mod unmonitored;
+
+pub use consent::check_automatic_consent;
 
 /// The type of a configuration file, determined by its first key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -166,6 +169,7 @@ pub fn check_files(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
                     &mut diagnostics,
                 );
                 issues.extend(self_healing::check_runbook(group, name, runbook));
+                issues.extend(check_automatic_consent(group, name, runbook));
             }
         }
         let text = files.iter().find(|(own, _)| own == path).map_or("", |(_, text)| text);

@@ -91,8 +91,7 @@ impl ExecutionPlan {
     /// Whether the plan has an unconditional step that marks `member` as a valid standby again, before the primary role
     /// is transferred. Steps with a `when` condition do not count, and neither does the end of a maintenance.
     pub fn rejoins_before_transfer(&self, member: &MemberName) -> bool {
-        let before = self.steps().take_while(|step| !matches!(step.work, StepOperation::Transfer { .. }));
-        before
+        self.steps_before_transfer()
             .filter(|step| step.condition == StepCondition::Always)
             .any(|step| matches!(&step.work, StepOperation::Rejoin { member: back } if back == member))
             && self.members_taken_out().all(|own| own != member)
@@ -115,9 +114,11 @@ impl ExecutionPlan {
     /// Whether the step comes before the primary role transfer and can therefore be undone. Always true if the plan has
     /// no transfer.
     pub fn is_before_transfer(&self, step: &PlanStep) -> bool {
-        self.steps()
-            .take_while(|other| !matches!(other.work, StepOperation::Transfer { .. }))
-            .any(|other| other.id == step.id)
+        self.steps_before_transfer().any(|other| other.id == step.id)
+    }
+    /// All steps if the plan has no transfer.
+    pub fn steps_before_transfer(&self) -> impl Iterator<Item = &PlanStep> {
+        self.steps().take_while(|step| !matches!(step.work, StepOperation::Transfer { .. }))
     }
     /// Whether the plan replaces a primary without its cooperation.
     pub fn is_failover(&self) -> bool {

@@ -165,6 +165,16 @@ pub struct RunSummary {
     pub transfer: Option<RoleTransferView>,
 }
 
+impl RunSummary {
+    /// Says who has accepted the run's data loss, and how.
+    pub fn describe_acceptance(&self, acceptance: &DataLossAcceptance) -> String {
+        match self.trigger {
+            Some(RunTriggerKind::AutomaticFailover) => "automatic.max_data_loss accepted data loss".to_owned(),
+            _ => format!("{} accepted data loss by typing \"{}\"", self.started.who, acceptance.typed),
+        }
+    }
+}
+
 /// The output of `baton show` and `baton watch`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunView {

@@ -313,7 +313,7 @@ test("data loss requires typing the group name, and irreversible actions need co
   await name.fill("billing");
   await start.click();
   await state("Halted");
-  await page.getByText("who typed billing").waitFor();
+  await page.getByText('by typing "billing"').waitFor();
   await page.getByLabel(WHY).fill("only a trial");
   await press("Abort…");
   await heading("billing-1: Abort?");

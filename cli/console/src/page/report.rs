@@ -139,7 +139,7 @@ fn render_run(run: &RunView, group: &GroupView, runs: &[RunSummary], zone: &Time
         (render_steps(&facts))
         @if let Some(loss) = &run.accepted_loss {
             (card("Accepted data loss", html! {
-                p { (summary.started.who) " accepted it by typing " code { (loss.typed) } ": " (loss.bill.verdict()) }
+                p { (summary.describe_acceptance(loss)) ": " (loss.bill.verdict()) }
             }))
         }
         (card(&format!("Active alerts for {}", summary.group), render_active_alerts(group, zone)))

@@ -95,11 +95,7 @@ fn render_request(view: &RunView) -> Markup {
                 @for (name, value) in describe_options(&view.inputs, &view.overrides) { dt { (capitalize(name)) } dd { (value) } }
                 @if let Some(loss) = &view.accepted_loss {
                     dt { "Data loss" }
-                    dd {
-                        (loss.bill.verdict()) "; accepted by " (view.summary.started.who) ", who typed " code {
-                            (loss.typed)
-                        }
-                    }
+                    dd { (loss.bill.verdict()) "; " (view.summary.describe_acceptance(loss)) }
                 }
             }
         }

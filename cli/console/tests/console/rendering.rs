@@ -311,6 +311,7 @@ fn public_status_page_hides_user_names_and_free_text() {
         group_stopped: false,
         limited: None,
         judged: vec![],
+        missing_consent: None,
         watches: vec![],
         watches_any: vec![],
     });

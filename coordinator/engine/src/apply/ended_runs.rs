@@ -7,10 +7,11 @@
 use std::collections::BTreeSet;
 
 use baton_model::{
+    action::Capability,
     ended_run::{FinishedRunSummary, RunResult, loss},
     ids::{GroupName, RunId},
     outcome::TaskReport,
-    plan::RunbookKind,
+    plan::{ExecutionPlan, PlanStep, PlannedTask, RunbookKind},
 };
 use serde_json::Value;
 
@@ -48,7 +49,10 @@ pub(super) fn record_summary(state: &mut ReplicatedState, id: &RunId) {
     if group.ended.len() == RUN_SUMMARIES_MAX {
         group.ended.pop_front();
     }
-    let verifies_no_loss = level >= FeatureLevel(9) && run.plan.verifies_no_loss();
+    let verifies_no_loss = match level.has(GatedClusterFeature::AdvanceConsent) {
+        true => run.plan.verifies_no_loss() || run.plan.is_stateless(),
+        false => level >= FeatureLevel(9) && verifies_no_loss_at_level_9(&run.plan),
+    };
     group.ended.push_back(FinishedRunSummary {
         number: id.number,
         runbook: run.plan.runbook.clone(),
@@ -62,6 +66,12 @@ pub(super) fn record_summary(state: &mut ReplicatedState, id: &RunId) {
         outage: run.outage,
         loss: if run.transferred { loss(run.plan.kind, verifies_no_loss, run.accepted_loss.as_ref()) } else { None },
     });
+}
+
+fn verifies_no_loss_at_level_9(plan: &ExecutionPlan) -> bool {
+    let mut specs = plan.steps().flat_map(PlanStep::tasks).map(PlannedTask::spec);
+    let changes_other_database = specs.any(|spec| spec.has(Capability::ConnectsToDatabase) && !spec.is_read_only());
+    !plan.loses_data && plan.runs(Capability::PromotesWithProof) && !changes_other_database
 }
 
 fn has_skipped_failure(run: &Run) -> bool {

@@ -215,13 +215,12 @@ pub(super) fn begin(
         }
     }
     if let Some(DataLossAcceptance { typed, bill: estimate }) = run.accepted_loss.clone() {
-        run.record_event(
-            context.author,
-            format!(
-                "accepted the loss of data by typing {typed:?}: {}",
-                released_text::data_loss_summary(&estimate, context.level)
-            ),
-        );
+        let consent = match run.cause.is_some() && state.level.has(GatedClusterFeature::AdvanceConsent) {
+            true => "the loss of data is within automatic.max_data_loss".to_owned(),
+            false => format!("accepted the loss of data by typing {typed:?}"),
+        };
+        let summary = released_text::data_loss_summary(&estimate, context.level);
+        run.record_event(context.author, format!("{consent}: {summary}"));
     }
     progress::advance(state, &mut run, context.author, context.index);
     let is_finished = run.phase.is_finished();

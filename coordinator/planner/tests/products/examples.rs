@@ -69,7 +69,7 @@ mod slow {
     }
 
     /// Users must test their health probes before they enable automatic failover: a wrong URL looks like a failed
-    /// service. The manual promises that `mode: on` is then enough, so fencing must already be configured.
+    /// service. The manual then asks only for `mode: on` and consent, so fencing must already be configured.
     #[test]
     fn shipped_groups_prepare_automatic_failover_without_enabling_it() {
         let mut prepared = 0;

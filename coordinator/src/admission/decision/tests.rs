@@ -40,11 +40,11 @@ fn run_trigger_and_kind_determine_whether_unready_standby_blocks_start() {
         (PLANNED, Operator, "primary", "standby", json!("disconnected"), "BTN-0262"),
         (PLANNED, Operator, "primary", "unknown", json!("not_sampled"), "starts"),
         (PLANNED, SCHEDULED, "primary", "unknown", json!("no_answer"), "BTN-0262"),
-        (FORCED, Operator, "unknown", "standby", Value::Null, "starts"),
+        (FORCED, Operator, "unknown", "standby", Value::Null, "acceptance"),
         (FORCED, Operator, "unknown", "standby", json!("stale"), "acceptance"),
         (FORCED, Operator, "unknown", "down", json!("down"), "BTN-0262"),
         (FORCED, Operator, "unknown", "standalone", json!("writable"), "BTN-0262"),
-        (FORCED, Automatic, "primary", "standby", json!("disconnected"), "starts"),
+        (VERIFIED, Automatic, "primary", "standby", json!("disconnected"), "starts"),
         (FORCED, Automatic, "down", "standby", json!("stale"), "BTN-0262"),
         (VERIFIED, Automatic, "down", "standby", json!("stale"), "starts"),
         (VERIFIED, Automatic, "unknown", "standby", json!("stale"), "BTN-0262"),
@@ -54,7 +54,8 @@ fn run_trigger_and_kind_determine_whether_unready_standby_blocks_start() {
         let evidence = evidence(primary, target, problem.clone());
         assert_eq!(outcome(&decide(&plan, trigger, &evidence)), expected, "{steps} {trigger:?} {primary} {problem}");
         plan.overrides.insert(STANDBY_GUARD.to_owned(), "checked by hand".to_owned());
-        assert_eq!(outcome(&decide(&plan, trigger, &evidence)), "starts");
+        let overridden = if steps == VERIFIED { "starts" } else { "acceptance" };
+        assert_eq!(outcome(&decide(&plan, Operator, &evidence)), overridden, "{steps} {primary} {problem}");
     }
 }
 
@@ -75,7 +76,7 @@ fn automatic_failover_is_refused_while_target_host_is_unreachable() {
     let evidence =
         RunAdmissionEvidence { unreachable_target_host: "db2".parse().ok(), ..RunAdmissionEvidence::default() };
     assert_eq!(outcome(&decide(&plan, RunTrigger::Automatic, &evidence)), "BTN-0262");
-    assert_eq!(outcome(&decide(&plan, RunTrigger::Operator, &evidence)), "starts");
+    assert_eq!(outcome(&decide(&plan, RunTrigger::Operator, &evidence)), "acceptance");
 }
 
 #[test]
@@ -89,10 +90,10 @@ fn plan_announces_wait_for_lease_of_unreachable_primary() {
 }
 
 #[test]
-fn failover_starts_with_warning_when_replication_status_is_unknown() {
+fn failover_warns_when_replication_status_is_unknown() {
     let (_, plan) = planned(&group_file(), FORCED);
     let decision = decide(&plan, RunTrigger::Operator, &RunAdmissionEvidence::default());
-    assert_eq!((outcome(&decision), decision.warnings.len()), ("starts", 1));
+    assert_eq!((outcome(&decision), decision.warnings.len()), ("acceptance", 1));
 }
 
 #[test]
@@ -104,7 +105,7 @@ fn overwriting_the_last_data_copy_without_backup_requires_consent() {
     for (keys, trigger, evidence, expected) in [
         ("overwrites_data: true", RunTrigger::Operator, &at_risk, "acceptance"),
         ("overwrites_data: true", SCHEDULED, &at_risk, "BTN-0170"),
-        ("overwrites_data: true", RunTrigger::Operator, &RunAdmissionEvidence::default(), "starts"),
+        ("overwrites_data: true", RunTrigger::Operator, &evidence("primary", "standby", Value::Null), "starts"),
         ("overwrites_data: 1 == 2", RunTrigger::Operator, &at_risk, "starts"),
         ("overwrites_data: true, saved_to: /backup", RunTrigger::Operator, &at_risk, "starts"),
         ("overwrites_data: true, saved_to: false", RunTrigger::Automatic, &at_risk, "BTN-0170"),
@@ -117,12 +118,12 @@ fn overwriting_the_last_data_copy_without_backup_requires_consent() {
 }
 
 #[test]
-fn planned_slony_failover_starts_with_a_warning() {
+fn planned_slony_failover_needs_acceptance() {
     let node = "{ name: n, address: h, port: 1, user: u }";
     let step = format!("{{ on: new.database, slony.failover: {{ databases: [d], failed: {node}, backup: {node} }} }}");
     let (_, plan) = planned(&group_file(), &format!("{PLANNED}  - {step}\n"));
     let decision = decide(&plan, RunTrigger::Operator, &RunAdmissionEvidence::default());
-    assert_eq!((outcome(&decision), plan.loses_data), ("starts", false));
+    assert_eq!((outcome(&decision), plan.loses_data), ("acceptance", false));
     assert!(decision.warnings.iter().any(|warning| warning.starts_with("slony.failover can lose data")));
     assert!(baton_planner::summary::summarize(&plan).contains("from a may be lost"));
 }

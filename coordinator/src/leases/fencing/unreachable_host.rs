@@ -17,7 +17,7 @@ use baton_model::{
 };
 
 use super::{FencingContext, FencingTracker, LeaseHolderKey};
-use crate::agents::sessions::LastGroupReport;
+use crate::{admission::consent, agents::sessions::LastGroupReport};
 
 /// Whether an unreachable host could still be serving as its group's primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +62,9 @@ impl FencingTracker {
         // A task that was already dispatched may still be running. It can only be skipped if it is guaranteed to have
         // stopped.
         if order.dispatched && !has_task_stopped(context, order) {
+            return None;
+        }
+        if is_unfenced_primary(context, &order.task) {
             return None;
         }
         self.fencing_delay(context, &order.task, missing)
@@ -116,6 +119,17 @@ impl FencingTracker {
         };
         report.lease_report.unable.as_deref().map(format_stop_failure).or_else(still_running)
     }
+}
+
+/// Whether skipping the task would let the role leave a primary that nothing stops. Admission refuses such a run, but the
+/// host may be lost after the start.
+fn is_unfenced_primary(context: &FencingContext<'_>, task: &TaskId) -> bool {
+    let found = context.log.with(|replica| {
+        let run = replica.state.runs.get(&task.run).filter(|run| !run.transferred && !run.phase.is_abort())?;
+        let group = replica.state.groups.get(&task.run.group)?;
+        Some(consent::hosts_without_fence(group, &run.plan, run.cause.is_some()).contains(&&task.host))
+    });
+    found == Some(true)
 }
 
 pub const NO_STANDBY_FENCE: &str = "no synchronous standby keeps it from committing";

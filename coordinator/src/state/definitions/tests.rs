@@ -29,17 +29,24 @@ runbooks: { failover: failover.yaml }
 automatic: { mode: on, any: [db], runbook: failover }
 ";
 
-/// Parses the given group file and failover runbook, as if `baton apply` had sent them.
-fn read_one(group: &str, failover: &str) -> (Group, GroupDefinition) {
-    let files = [("shop.yaml", group), ("failover.yaml", failover)];
-    let files = files.map(|(path, text)| DefinitionSource { path: path.to_owned(), text: text.to_owned() });
+fn with_failover(group: &str, failover: &str) -> [(String, String); 2] {
+    [("shop.yaml", group), ("failover.yaml", failover)].map(|(path, text)| (path.to_owned(), text.to_owned()))
+}
+
+/// Parses the files of one group, as if `baton apply` had sent them.
+fn read_one(files: &[(String, String)]) -> (Group, GroupDefinition) {
+    let files = Vec::from_iter(files.iter().cloned().map(|(path, text)| DefinitionSource { path, text }));
     let mut read = read(&files, |_| None).unwrap_or_else(|faults| panic!("{faults:#?}"));
     read.remove(0)
 }
 
 /// Applies the given group file and failover runbook. Returns the parsed group and its entry in the replicated state.
 pub(crate) fn stored(group: &str, failover: &str) -> (Group, state::Group) {
-    let (group, definition) = read_one(group, failover);
+    stored_files(&with_failover(group, failover))
+}
+
+pub(crate) fn stored_files(files: &[(String, String)]) -> (Group, state::Group) {
+    let (group, definition) = read_one(files);
     let mut state = ReplicatedState::default();
     let author = ChangeAuthor { who: ChangeActor::Operator("ana".to_owned()), when: Moment(1), why: String::new() };
     let command = LogCommand::DefineGroup { group: group.name.clone(), definition, as_before: None };
@@ -54,7 +61,7 @@ const FAILOVER: &str = "runbook: failover\nsteps:\n  - role.transfer: {}\n";
 /// Checks a group file for fencing gaps, with `before` as the stored version. Returns the warning codes if the file is
 /// accepted, or the error codes if it is rejected.
 fn codes(text: &str, before: Option<&str>) -> Result<Vec<&'static str>, Vec<&'static str>> {
-    let (group, definition) = read_one(text, FAILOVER);
+    let (group, definition) = read_one(&with_failover(text, FAILOVER));
     let before = before.map(|before| stored(before, FAILOVER).1);
     let found = check_fencing_gaps(&group, &definition.source, before.as_ref());
     found

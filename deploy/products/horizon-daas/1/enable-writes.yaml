@@ -17,13 +17,11 @@ require:
 prechecks:
   - name: Check that the secondary's database is running
     on: new.appliance
-    when: accepted_data_loss
     # Its agent may still be reconnecting after the loss of a coordinator. The other prechecks wait for it.
     unreachable: skip
     sql.query: { connection: fdb, sql: select 1 as one, expect: "${answers}" }
     refuse: Start PostgreSQL on ${new.appliance.name} first, or restart it if it hangs
     guard: database
-  - { name: Check that the secondary subscribes to every database, on: new.appliance, when: "!accepted_data_loss", slony.origin: { is: false } }
   # Later rows are lost unless the primary comes back.
   - { name: Read the secondary's replication lag, on: new.appliance, slony.state: {} }
   # Paths that Baton creates later contain no password. If the current paths contain one, the password file is untested,

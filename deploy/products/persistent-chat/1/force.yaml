@@ -6,11 +6,6 @@ kind: forced
 let:
   is_secondary: ${state != null && state.shipping != null && state.replication.role == 'standby'}
 prechecks:
-  - name: Check that data loss is accepted
-    when: "!accepted_data_loss"
-    on: new.database
-    sql.query: { sql: SELECT 0 AS accepted, expect: "rows[0].accepted == 1" }
-    refuse: Add --accept-data-loss=${group.name} to lose the writes that only ${old.name} has
   - name: Check that the member has an mgc that can be opened
     on: new.database
     sql.query:

@@ -20,5 +20,5 @@ vars:
   replication: { subscription: datamover_sub, slot: datamover_sub, publication: datamover_pub }
 # "observe" only records the failovers that it would have started. Change it to "on" after a day on which
 # "baton status dm" showed every component healthy and no failure was detected: a probe with the wrong port or service
-# name reports a healthy service as down.
+# name reports a healthy service as down. "on" also needs max_data_loss, such as 1m.
 automatic: { mode: observe, to: secondary }

@@ -1,5 +1,5 @@
 # The active daemon, REST service, repository, ActiveMQ, or all agents are unavailable. Baton starts this runbook
-# automatically, and it has no prompts. To start it manually: baton failover GROUP --reason "…".
+# automatically, and it has no prompts. To start it manually: baton failover GROUP --accept-data-loss --reason "…".
 # Unreachable servers are skipped: their agents stop exclusive components when the lease expires, and the role moves
 # only after that. Unreplicated data stays in the old repository, and switchback saves it.
 runbook: failover

@@ -7,11 +7,6 @@ let:
   lost: { member: old, title: active }
   detached: { member: new, title: detached }
 prechecks:
-  - name: Check that data loss is accepted
-    when: "!accepted_data_loss"
-    on: new.repository
-    sql.query: { connection: repository, sql: select false as accepted, expect: "rows[0].accepted" }
-    refuse: Add --accept-data-loss=${group.name} to lose the changes that only ${old.name} has
   # An interrupted rejoin or switchback leaves either no tables, or tables that a subscription has yet to fill.
   - name: Check that the detached repository has a complete copy
     on: new.repository

@@ -81,7 +81,8 @@ pub struct FenceOffParams {
 }
 
 spec! {
-    FenceOffParams = "fence.off", Mutating, level: 9, timeout: 60, [RunsProgram, LinuxOnly], executes: &["device"];
+    FenceOffParams = "fence.off", Mutating, level: 9, timeout: 60, [RunsProgram, PowersOff, LinuxOnly],
+        executes: &["device"];
     policy: |p, needs| p.device.require(needs);
     check: |p, name| p.device.find_invalid(name);
 }

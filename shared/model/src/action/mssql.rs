@@ -152,7 +152,7 @@ of_group! {
     ///   exec.run: { argv: [/usr/sbin/pcs, resource, clear, ag_cluster-clone] }
     /// ```
     AgFailoverParams {}
-    "mssql.ag.failover", Mutating, level: 1, timeout: 600, [ConnectsToDatabase];
+    "mssql.ag.failover", Mutating, level: 1, timeout: 600, [ConnectsToDatabase, DemotesOldPrimary];
 }
 
 of_group! {

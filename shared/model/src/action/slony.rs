@@ -146,7 +146,7 @@ params! {
         /// The new origin. The contents of its databases are replaced.
         pub to: SlonyServer,
     }
-    "slony.copy", Mutating, level: 1, timeout: 3600, [ConnectsToDatabase],
+    "slony.copy", Mutating, level: 1, timeout: 3600, [ConnectsToDatabase, SavesOverwrittenData],
         overwrites_data: |_| true;
     policy: |p, needs| needs.servers(&[Some(&p.from), Some(&p.to)], &p.databases);
 }
@@ -344,7 +344,7 @@ params! {
         /// must be the origin of the replication set.
         pub primary: String,
     }
-    "slony.subscribe", Mutating, level: 1, timeout: 900, [ConnectsToDatabase],
+    "slony.subscribe", Mutating, level: 1, timeout: 900, [ConnectsToDatabase, SavesOverwrittenData],
         overwrites_data: |_| true;
     policy: |p, needs| needs.servers(&[Some(&p.origin), Some(&p.subscriber)], &p.databases);
 }
@@ -384,7 +384,7 @@ params! {
         /// The subscriber that becomes the origin.
         pub new_origin: SlonyServer,
     }
-    "slony.move_set", Mutating, level: 1, timeout: 300, [ConnectsToDatabase];
+    "slony.move_set", Mutating, level: 1, timeout: 300, [ConnectsToDatabase, DemotesOldPrimary];
     policy: |p, needs| needs.servers(&[Some(&p.old_origin), Some(&p.new_origin)], &p.databases);
 }
 

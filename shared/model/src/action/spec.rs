@@ -101,12 +101,18 @@ pub enum Capability {
     UsesLocalServer,
     /// Promotes a standby, and refuses one that may lack an acknowledged commit.
     PromotesWithProof,
+    /// Moves the role together with the old primary, and fails without it.
+    DemotesOldPrimary,
     /// Can lose commits that the old primary acknowledged.
     LosesData,
     /// Although it loses data, stored runbooks of any kind may use it. They get a warning instead of a refusal.
     AllowedUnforced,
     /// On a former primary, discards the transactions that the new primary lacks.
     DiscardsDivergedWrites,
+    /// Keeps a copy of the data that it overwrites.
+    SavesOverwrittenData,
+    /// Powers off the host in its `device` parameter.
+    PowersOff,
     /// Points a standby at the server in its `upstream` parameter, and may restart it.
     Follows,
     /// After a role transfer it concerns only a standby, which a repair can rejoin later.
@@ -216,6 +222,12 @@ impl ActionSpec {
     /// Whether the action is allowed only in a runbook of kind `forced`, whose data loss an operator must accept.
     pub fn needs_forced_run(&self) -> bool {
         self.has(Capability::LosesData) && !self.has(Capability::AllowedUnforced)
+    }
+
+    /// Whether the action may move a database that the proof of a promotion does not cover. A user's SQL statement
+    /// counts as little as a user's program does.
+    pub fn moves_other_database(&self) -> bool {
+        self.has(Capability::ConnectsToDatabase) && !self.is_read_only() && !self.has(Capability::RunsOnce)
     }
 
     /// Returns the message and the remedy for a runbook that is not forced, if the action can lose data.

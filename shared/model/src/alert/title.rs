@@ -45,6 +45,7 @@ impl Alert {
             "unfinished" => "an aborted run is unresolved".to_owned(),
             "automatic" => match subject {
                 "paused" => "automatic failover is paused".to_owned(),
+                "consent" => "automatic failover is on, but cannot start".to_owned(),
                 "limited" => "automatic failover is not re-armed yet".to_owned(),
                 _ => "automatic failover was needed but could not proceed".to_owned(),
             },

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{FencingMode, Group, RepairDefinition};
 use crate::{
     assignment::FastFailureDetection,
+    database::SampledDatabase,
     ids::{ComponentName, MemberName, RunbookName},
     time::TimeSpan,
 };
@@ -33,6 +34,21 @@ impl Group {
             needs_leader_contact: replication.fencing == FencingMode::Quorum && !replication.failsafe_mode,
         })
     }
+
+    /// How long the primary may commit after its last replication sample, before an automatic failover replaces it.
+    /// `None` if the group has no such sample.
+    pub fn unobserved_commits(&self, is_primary_unreachable: bool) -> Option<TimeSpan> {
+        let samples = self.samples.values().filter(|sample| SampledDatabase::of(sample).is_some());
+        let interval = samples.map(|sample| sample.every).max()?;
+
+        let until_stopped = match (&self.lease, &self.automatic) {
+            _ if !is_primary_unreachable => TimeSpan(0),
+            (Some(lease), _) => lease.guaranteed_expiry(),
+            (None, Some(AutomaticFailoverSetting::Policy(policy))) => policy.holds_for,
+            (None, _) => TimeSpan(0),
+        };
+        Some(TimeSpan(interval.0.saturating_add(until_stopped.0)))
+    }
 }
 
 /// When and how to trigger an automatic failover.
@@ -52,6 +68,8 @@ pub struct FailoverPolicy {
     pub grace: TimeSpan,
     /// Minimum time between two automatic failovers.
     pub cooldown: TimeSpan,
+    /// How much of the most recent writes an automatic failover without a proof may lose.
+    pub max_data_loss: Option<TimeSpan>,
     /// Set if the operator accepts a temporary split brain, because nothing fences the old primary.
     pub two_primaries: Option<SplitBrainAcceptance>,
 }
@@ -157,6 +175,10 @@ pub struct RawAutomaticFailoverSetting {
     /// Minimum time between two automatic failovers. Default: 10m.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cooldown: Option<TimeSpan>,
+    /// Let a failover that has no proof start automatically, if it loses at most this much of the most recent writes.
+    /// Default: it waits for an operator.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_data_loss: Option<TimeSpan>,
     /// Accept a temporary split brain after a failover, in a group where nothing fences the old primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub two_primaries: Option<SplitBrainAcceptance>,
@@ -204,6 +226,7 @@ impl TryFrom<RawAutomaticFailoverSetting> for AutomaticFailoverSetting {
             repairs: file.repairs,
             grace: file.grace.unwrap_or(GRACE),
             cooldown: file.cooldown.unwrap_or(COOLDOWN),
+            max_data_loss: file.max_data_loss,
             two_primaries: file.two_primaries,
         }))
     }
@@ -229,6 +252,7 @@ impl From<AutomaticFailoverSetting> for RawAutomaticFailoverSetting {
                 repairs: policy.repairs,
                 grace: Some(policy.grace),
                 cooldown: Some(policy.cooldown),
+                max_data_loss: policy.max_data_loss,
                 two_primaries: policy.two_primaries,
             },
         }

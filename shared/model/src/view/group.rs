@@ -341,6 +341,9 @@ pub struct AutoFailoverView {
     pub limited: Option<FailoverDisarmedView>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub judged: Vec<FailoverDecisionView>,
+    /// Why no automatic failover can start although it is on, with the remedy. Only a stored group can be in this state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_consent: Option<String>,
     /// Components whose failure triggers automatic failover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub watches: Vec<ComponentName>,

@@ -94,6 +94,34 @@ fn errors_and_fencing_gaps(more: &str) -> (String, String) {
 }
 
 #[test]
+fn automatic_failover_without_proof_needs_consent() {
+    let errors = |keys: &str, consent: &str| {
+        let group = format!(
+            "group: shop\nprimary: a\nmembers: {{ a: {{ hosts: {{ db: h1 }} }}, b: {{ hosts: {{ db: h2 }} }} }}
+hosts: {{ h1: {{ address: h1 }}, h2: {{ address: h2 }} }}
+components: {{ db: {{ on: db, exclusive: true, probe: {{ service: {{ name: db }} }} }} }}
+runbooks: {{ failover: f.yaml }}\nlease: 45s
+automatic: {{ mode: on, any: [db], runbook: failover, {consent} }}\n{keys}\n"
+        );
+        let failover = "runbook: failover\nkind: forced\nsteps:\n  - role.transfer: {}\n".to_owned();
+        format_diagnostics(&lint::check_files(&[("g.yaml".to_owned(), group), ("f.yaml".to_owned(), failover)]))
+    };
+    let sample = "samples:
+  lag: { on: db, action: { exec.check: { argv: [/bin/lag] } }, primary: output == '', healthy: 'true', lag: int(output) }";
+
+    assert_eq!(errors("stateless: true", "for: 5s"), "");
+    assert_eq!(errors(sample, "max_data_loss: 10s"), "");
+    for (keys, consent, expected) in [
+        (sample, "for: 5s", "add \"max_data_loss: 2m\" under automatic; if the group holds no data, add \"stateless"),
+        (sample, "max_data_loss: 5s", "sampled only every 10s"),
+        ("", "max_data_loss: 1m", "no sample measures the replication lag"),
+    ] {
+        let errors = errors(keys, consent);
+        assert!(errors.contains("BTN-0866") && errors.contains(expected), "{errors}");
+    }
+}
+
+#[test]
 fn automatic_failover_without_fencing_is_reported() {
     let fine = (String::new(), String::new());
     let component = "components:\n  db: { on: database, probe: { service: { name: db } } }\n";
