@@ -33,7 +33,14 @@ fn order(action: &str, params: Value) -> TaskOrder {
     let run = "g-1".parse().expect("a run");
     let task = TaskId { run, step: StepId("1".into()), host: "db1".parse().expect("a host"), attempt: 1 };
     let fence = FencingToken { generation: 1, term: 1, index: 10 };
-    TaskOrder { task, fence, action: action.to_owned(), params, timeout: TimeSpan::from_secs(60) }
+    TaskOrder {
+        task,
+        fence,
+        action: action.to_owned(),
+        params,
+        timeout: TimeSpan::from_secs(60),
+        discard_permits: None,
+    }
 }
 
 /// Sends a task to the agent, and kills and restarts the agent a random number of times, each time under a new leader.

@@ -382,5 +382,6 @@ pub fn exec(
         action: "exec.run".to_owned(),
         params,
         timeout,
+        discard_permits: None,
     }
 }

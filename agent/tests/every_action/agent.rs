@@ -70,7 +70,14 @@ impl CrashableAgent {
     pub fn order(&self, step: &str, attempt: u32, action: &str, params: &Value, timeout: TimeSpan) -> TaskOrder {
         self.index.set(self.index.get() + 1);
         let fence = FencingToken { generation: 1, term: self.term.get(), index: self.index.get() };
-        TaskOrder { task: self.task(step, attempt), fence, action: action.to_owned(), params: params.clone(), timeout }
+        TaskOrder {
+            task: self.task(step, attempt),
+            fence,
+            action: action.to_owned(),
+            params: params.clone(),
+            timeout,
+            discard_permits: None,
+        }
     }
 
     pub async fn execute_in_process(&self, order: &TaskOrder, dies_at: Option<Failpoint>) -> Option<TaskReport> {

@@ -58,6 +58,7 @@ mod logical;
 mod mysql;
 mod pg;
 mod pg_commits;
+mod pg_discard;
 mod pg_leftovers;
 mod pg_rehearse;
 mod pgbouncer;

@@ -8,22 +8,22 @@ use serde_json::{Value, json};
 
 use super::pg::PostgresPairFixture;
 
-fn append(server: &PostgresServer, file: &str, lines: &str) {
+pub fn append(server: &PostgresServer, file: &str, lines: &str) {
     let path = server.data().join(file);
     fs::write(&path, fs::read_to_string(&path).unwrap_or_default() + lines + "\n").expect("written");
 }
 
-fn follow_params(server: &PostgresServer, upstream: &PostgresServer, at_worst: &str) -> Value {
+pub fn follow_params(server: &PostgresServer, upstream: &PostgresServer, at_worst: &str) -> Value {
     let upstream = json!({ "host": upstream.address, "port": upstream.port, "user": "postgres" });
     json!({ "server": server.location(), "name": server.name, "upstream": upstream, "at_worst": at_worst })
 }
 
-fn promote_params(server: &PostgresServer) -> Value {
+pub fn promote_params(server: &PostgresServer) -> Value {
     json!({ "server": server.location(), "accept_data_loss": true })
 }
 
 /// Checks that the standby has exactly the primary's rows, including a new one.
-async fn assert_replicates(standby: &PostgresServer, primary: &PostgresServer) {
+pub async fn assert_replicates(standby: &PostgresServer, primary: &PostgresServer) {
     primary.run("INSERT INTO t VALUES (1000)").await.expect("it takes writes");
     primary.wait_for_standbys(1).await.expect("the standby has caught up");
     let sum = async |server: &PostgresServer| -> i64 {

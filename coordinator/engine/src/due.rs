@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use baton_model::{
     ids::{HostName, RunId, StepId, TaskId},
     plan::{StepOperation, UnreachableHostPolicy},
+    replication::ReplicationPosition,
     time::{Moment, TimeSpan},
 };
 use serde_json::Value;
@@ -104,6 +105,8 @@ pub struct PendingTaskOrder {
     pub action: String,
     pub params: Value,
     pub timeout: TimeSpan,
+    /// See [`baton_model::order::TaskOrder::discard_permits`].
+    pub discard_permits: Option<Vec<ReplicationPosition>>,
     pub since: Moment,
     pub unreachable: UnreachableHostPolicy,
     /// Whether the Raft log already records that this task is being sent. For a step with `unreachable: skip`, the
@@ -216,6 +219,7 @@ fn collect_run_work(
     work: &mut LeaderPendingWork,
 ) {
     let needs_record = |task: &TaskState| crate::unfinished_work::needs_dispatch_record(state, &run.id, task);
+    let discard_permits = |task: &TaskState| progress::discard_permits::for_task(state, run, task);
     let wake = |work: &mut LeaderPendingWork, at: Moment| {
         work.wake = Some(work.wake.map_or(at, |other| other.min(at)));
     };
@@ -286,6 +290,7 @@ fn collect_run_work(
                         action: task.action.clone(),
                         params: task.params.clone(),
                         timeout: task.timeout,
+                        discard_permits: discard_permits(task),
                         since: *since,
                         dispatched: task.dispatched,
                         needs_record: needs_record(task),

@@ -180,6 +180,8 @@ pub enum GatedClusterFeature {
     PlannedStops,
     /// A group file can accept data loss in advance, and a SQL statement does not void the proof of a promotion.
     AdvanceConsent,
+    /// A proven failover records which WAL may be discarded, and a primary that was restored to a new timeline is outdated.
+    DiscardPermits,
 }
 
 impl GatedClusterFeature {
@@ -249,7 +251,7 @@ impl GatedClusterFeature {
             | Self::AuditedDiscovery
             | Self::RenamedMembers
             | Self::PlannedStops => FeatureLevel(9),
-            Self::AdvanceConsent => FeatureLevel(10),
+            Self::AdvanceConsent | Self::DiscardPermits => FeatureLevel(10),
         }
     }
 }
@@ -443,6 +445,9 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(9), "command[command=record_sample].sampled.progress.differs_since"),
     (FeatureLevel(9), "state.groups.*.samples.*.*.latest.progress.differs_since"),
     (FeatureLevel(9), "state.groups.*.samples.*.*.as_primary.progress.differs_since"),
+    (FeatureLevel(10), "state.groups.*.replication.discard_permits"),
+    (FeatureLevel(10), "state.groups.*.replication.promoted_timeline"),
+    (FeatureLevel(10), "state.groups.*.replication.refused_discards"),
 ];
 
 /// Returns the feature level required to apply this proposal.

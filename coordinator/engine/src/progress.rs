@@ -27,6 +27,7 @@ use crate::{
 
 mod attempt;
 mod unknown_outcome;
+pub(crate) mod discard_permits;
 mod downtime;
 mod effect;
 mod gate;

@@ -140,7 +140,10 @@ impl OperatorGate {
             RequestScope::Run(run) => api.authorize_run(actor, call, &run)?,
             RequestScope::Plan(plan) => api.authorize_plan(actor, plan)?,
             RequestScope::Start(StartRequest { plan, accepted_data_loss, .. }) => {
-                plan.iter().try_for_each(|plan| api.authorize_start(actor, plan, !accepted_data_loss.is_empty()))?;
+                if let Some(plan) = plan {
+                    // The flag lets a step discard WAL, even if the plan shows no estimate that needs the group's name.
+                    api.authorize_start(actor, plan, plan.accept_data_loss || !accepted_data_loss.is_empty())?;
+                }
             }
             RequestScope::Command(command) => {
                 // Skipping a step can require more than the verb alone does.

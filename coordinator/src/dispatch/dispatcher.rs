@@ -517,6 +517,7 @@ impl AgentTaskDispatcher {
                 action: order.action,
                 params: order.params,
                 timeout: order.timeout,
+                discard_permits: order.discard_permits,
             });
             let is_repair = self
                 .log

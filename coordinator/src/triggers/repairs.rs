@@ -320,7 +320,10 @@ impl RepairMonitor {
         let mut holding = BTreeSet::from_iter(catch_up.filter(|_| observations.is_primary_up()).cloned());
         let (level, drained) =
             self.log.with(|replica| (replica.state.level, replica.state.drained_members(&definition.name)));
-        let members = definition.members.keys().filter(|member| !drained.contains(*member));
+        // Another attempt to rejoin such a member would be refused too. It must still be detached first.
+        let awaits_operator = |member| group.has_refused_discard(member) && group.standings.contains_key(member);
+        let members =
+            definition.members.keys().filter(|member| !drained.contains(*member) && !awaits_operator(*member));
         for member in members.filter(|member| !observations.may_contradict_file(member)) {
             let scope = observations.scope(member, level);
             let holds = |rule: &RepairDefinition| {

@@ -41,6 +41,7 @@ pub fn replication(group: &Group) -> Option<GroupReplicationView> {
         fencing: if group.has_quorum_fencing() { FencingMode::Quorum } else { FencingMode::Lease },
         failsafe_mode: rule.failsafe_mode,
         possibly_diverged: others().filter(|member| state.possibly_diverged.contains(*member)).cloned().collect(),
+        diverged: others().filter(|member| group.has_refused_discard(member)).cloned().collect(),
         consumers_ahead: baton_model::replication::slots::consumers_ahead(&group.facts),
     })
 }

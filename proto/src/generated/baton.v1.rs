@@ -194,6 +194,9 @@ pub struct Execute {
     /// The files of repairs are pruned apart from those of other runs.
     #[prost(bool, tag = "6")]
     pub is_repair: bool,
+    /// JSON: the positions after which the task may discard log. Empty if the order sets no limit.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub discard_permits: ::prost::bytes::Bytes,
 }
 /// The order has been durably written to the agent's journal.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

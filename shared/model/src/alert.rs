@@ -387,9 +387,11 @@ fn member_alerts(group: &GroupView) -> Vec<Alert> {
             None => ("the next role change", false),
         };
         let (consequence, rejoin_command) = if may_have_diverged && !member.follows {
+            let keeping = remedy::describe_keeping_diverged(group, &member.name);
+            let (verb, keeping) = keeping.map_or(("may have", String::new()), |way| ("has", format!(", {way}")));
             let consequence = format!(
-                " and may have diverged: it may hold commits that {} lacks; save the data that you need before you \
-                 rejoin it",
+                " and {verb} diverged: it may hold commits that {} lacks; save the data that you need before you \
+                 rejoin it{keeping}",
                 group.primary
             );
             (consequence, member.way_back.clone())

@@ -209,15 +209,17 @@ pub struct FailoverSamples<'a> {
     pub now: Moment,
 }
 
-/// What a primary has seen of its synchronous standbys.
+/// What a primary knows about the commits that were acknowledged.
 #[derive(Debug, Default)]
 pub struct CommitEvidence {
-    /// The position that a quorum of them had replayed.
+    /// The position that a quorum of its synchronous standbys had replayed.
     pub confirmed: Option<ReplicationPosition>,
     /// Whether a second server replicates under the name of one of them.
     pub has_shared_name: bool,
     /// The listed standbys that confirm commits only if one with a higher priority fails.
     pub potential: BTreeSet<String>,
+    /// Where its timeline left the one before. It lacks all later commits of that timeline.
+    pub forked_from: Option<ReplicationPosition>,
 }
 
 impl CommitEvidence {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{fence::FencingToken, ids::TaskId, time::TimeSpan};
+use crate::{fence::FencingToken, ids::TaskId, replication::ReplicationPosition, time::TimeSpan};
 
 /// A task order: a command from the leader that tells an agent to perform one task. It carries a fencing token.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -16,4 +16,8 @@ pub struct TaskOrder {
     pub params: Value,
     /// After this time the agent aborts the task by killing its process group or cancelling its query.
     pub timeout: TimeSpan,
+    /// If set, the task may discard only log that its upstream has too, or that follows one of these positions on the
+    /// same timeline. It is not a parameter, so that no runbook can omit or forge it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub discard_permits: Option<Vec<ReplicationPosition>>,
 }

@@ -16,7 +16,10 @@ pub use assessment::{
     assess,
 };
 pub use progress::ReplicationProgress;
-pub use replica::{CommitQuorum, PLACEHOLDER_STANDBY, REPLICA_KEY, ReplicaState, ReplicationPosition, StreamPosition};
+pub use replica::{
+    CommitQuorum, DISCARD_PERMIT_KEY, PLACEHOLDER_STANDBY, REPLICA_KEY, ReplicaState, ReplicationPosition,
+    StreamPosition,
+};
 pub use status::{
     ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus, STATUS_KEY, TABLE_PREFIX, TableDefinitions,
 };

@@ -82,6 +82,7 @@ pub fn execute(order: &TaskOrder) -> pb::Execute {
         action: order.action.clone(),
         params: to_json(&order.params).into(),
         timeout_ms: order.timeout.as_millis(),
+        discard_permits: order.discard_permits.as_ref().map(to_json).unwrap_or_default().into(),
     }
 }
 
@@ -90,7 +91,9 @@ pub fn parse_execute(message: pb::Execute) -> Result<TaskOrder, MalformedMessage
     if message.timeout_ms == 0 {
         return Err(malformed(NAME, "timeout_ms", "the task timeout must be greater than 0"));
     }
+    let permits = Some(&message.discard_permits).filter(|permits| !permits.is_empty());
     Ok(TaskOrder {
+        discard_permits: permits.map(|permits| parse_json(NAME, "discard_permits", permits)).transpose()?,
         task: parse_task_id(NAME, message.task)?,
         fence: parse_fence(NAME, message.fence)?,
         action: message.action,
@@ -289,6 +292,7 @@ mod tests {
             action: "exec.run".into(),
             params: serde_json::json!({ "argv": ["/bin/true"] }),
             timeout: TimeSpan::from_secs(5),
+            discard_permits: Some(Vec::new()),
         }
     }
 

@@ -14,6 +14,7 @@ use std::{
 use baton_model::{
     ids::TaskId,
     outcome::{Fault, TaskAttachment},
+    replication::ReplicationPosition,
     text::TextWithSecrets,
 };
 use baton_platform::private_files;
@@ -67,6 +68,7 @@ pub struct ActionContext {
     output: TaskOutputSink,
     attachments: Arc<Mutex<Vec<TaskAttachment>>>,
     failure_data: Mutex<Value>,
+    discard_permits: Option<Vec<ReplicationPosition>>,
 }
 
 impl ActionContext {
@@ -77,7 +79,24 @@ impl ActionContext {
         let output = TaskOutputSink::open(options.directory.as_deref(), redactor.clone())?;
         let limits =
             DeadlineAndCancellation { cancel: options.cancel.clone(), deadline: Instant::now() + options.timeout };
-        Ok(Self { options, limits, redactor, output, attachments: Arc::default(), failure_data: Mutex::default() })
+        Ok(Self {
+            options,
+            limits,
+            redactor,
+            output,
+            attachments: Arc::default(),
+            failure_data: Mutex::default(),
+            discard_permits: None,
+        })
+    }
+
+    pub fn with_discard_permits(self, discard_permits: Option<Vec<ReplicationPosition>>) -> Self {
+        Self { discard_permits, ..self }
+    }
+
+    /// See [`baton_model::order::TaskOrder::discard_permits`].
+    pub fn discard_permits(&self) -> Option<&[ReplicationPosition]> {
+        self.discard_permits.as_deref()
     }
 
     /// Returns a context for work that must not be interrupted halfway. It has its own timeout and is not cancelled with

@@ -36,7 +36,7 @@ mod slot_files;
 
 pub use abandoned_timelines::HiddenTimelines;
 pub use control::{PgControlData, PgControlState};
-pub use history::{is_segment, switch_point, timeline_at};
+pub use history::{is_segment, switch_point, switch_points, timeline_at};
 pub use lsn::Lsn;
 pub use settings::{AUTO_CONF_FILE, PgSetting, quoted, with_settings};
 pub use slot_files::SlotFiles;
@@ -413,6 +413,11 @@ impl LocalPgServer {
             history.and_then(|history| history::switch_point(&history, timeline)).is_some_and(|fork| replayed > fork)
         };
         control.min_recovery_point.filter(has_diverged).map_or(newest, |(_, timeline)| timeline).max(control.timeline)
+    }
+
+    /// The text of a timeline's history file. Timeline 1 has none.
+    pub fn read_history(&self, timeline: u32) -> Option<String> {
+        fs::read_to_string(self.history_file(timeline)).ok()
     }
 
     /// The newest timeline for which the server has a history file.

@@ -24,6 +24,7 @@ fn order(task: TaskId, (generation, term, index): (u64, u64, u64)) -> TaskOrder 
         action: "exec.run".into(),
         params: serde_json::Value::Null,
         timeout: TimeSpan::from_secs(1),
+        discard_permits: None,
     }
 }
 

@@ -85,6 +85,7 @@ async fn perform(
         action: "service.stop".to_owned(),
         params: json!({ "name": "app" }),
         timeout: TimeSpan::from_secs(60),
+        discard_permits: None,
     };
     let (requests, mut receiver) = mpsc::channel(1);
     let host_state = options.host_state.clone();

@@ -27,6 +27,7 @@ fn order(step: &str) -> TaskOrder {
         action: "exec.run".into(),
         params: serde_json::json!({ "argv": ["/bin/true"] }),
         timeout: TimeSpan::from_secs(1),
+        discard_permits: None,
     }
 }
 

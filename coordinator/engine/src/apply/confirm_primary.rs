@@ -104,6 +104,8 @@ fn record_moved_role(
         text!(context.level, detached_by_recovery, "another member was confirmed as primary after disaster recovery");
     let detached = MemberUnavailability::Detached { by, since: context.author.when, because };
     group.standings.insert(old, detached);
+    crate::progress::discard_permits::revoke(&mut group.replication);
+    group.replication.refused_discards.clear();
     crate::progress::record_unproven_transfer(group, context.author.when);
     if let Some(run) = run {
         run.transferred = true;

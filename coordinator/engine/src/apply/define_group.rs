@@ -192,10 +192,12 @@ pub(super) fn define(
     if definition.replication.is_none() {
         // An agent stays in failsafe mode until it has received the new definition.
         let failsafe = std::mem::take(&mut group.replication.failsafe);
-        group.replication = crate::state::ReplicationState { failsafe, ..Default::default() };
+        let discard_permits = std::mem::take(&mut group.replication.discard_permits);
+        group.replication = crate::state::ReplicationState { failsafe, discard_permits, ..Default::default() };
     }
     group.replication.possibly_diverged.retain(|member| definition.members.contains(member));
     flag_diverged_hosts(group, diverged);
+    group.replication.refused_discards.retain(|host| definition.hosts.contains(host));
     group.emergency.retain(|host, _| definition.hosts.contains(host));
     group.repairs.retain(|repair, members| {
         members.retain(|member, _| definition.members.contains(member));

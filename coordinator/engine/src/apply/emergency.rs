@@ -39,6 +39,7 @@ pub(super) fn record(
     match record.or(before.as_ref()).map(|own| &own.member) {
         Some(member) if *member != group.primary => {
             group.replication.possibly_diverged.insert(member.clone());
+            progress::discard_permits::revoke(&mut group.replication);
             // A member that serves is not lost, which would prevent its adoption.
             if record.is_none() || matches!(group.standings.get(member), Some(MemberUnavailability::Lost { .. })) {
                 let by = RunId { group: name.clone(), number: group.last_run };

@@ -50,7 +50,8 @@ pub(super) fn record(
     if stored.is_some_and(|stored| stored.latest.seen >= sampled.seen) {
         return Ok(ProposalResult::Already);
     }
-    crate::progress::detect_outdated_primary(group, host, sampled);
+    crate::progress::detect_outdated_primary(group, host, sampled, level);
+    crate::progress::discard_permits::clear_disproved_refusal(group, host, sampled);
     crate::progress::resume_if_started(group, host, sampled);
     let counts_senders = level.has(GatedClusterFeature::StandbyIdentityChecks);
     crate::progress::weaken_contradicted_set(group, host, sampled, counts_senders);

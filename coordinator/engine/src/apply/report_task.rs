@@ -87,6 +87,7 @@ pub(super) fn report(
             stored.data = previous_data;
         }
         task.report = Some(stored);
+        progress::discard_permits::record_report(state, run, id, report);
         if report.outcome.is_success() {
             progress::record_replica_report(state, run, id, &report.data, context.author.when);
             progress::pause_if_stopped(state, run, id, context.author.when);

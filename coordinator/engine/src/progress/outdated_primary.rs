@@ -5,15 +5,24 @@
 
 use baton_model::{
     data_loss::{HostSamples, TimestampedHostSample},
-    ids::HostName,
-    replication::ReplicaState,
+    database::CommitEvidence,
+    ids::{HostName, MemberName},
+    replication::{ReplicaState, ReplicationPosition},
 };
 
-use crate::state::Group;
+use crate::{
+    level::{FeatureLevel, GatedClusterFeature},
+    state::Group,
+};
 
 /// Marks the primary as outdated if `sample` shows it at a lower position than before its last restart. The mark stays,
 /// because the server may write enough to pass that position.
-pub(crate) fn detect_outdated_primary(group: &mut Group, host: &HostName, sample: &TimestampedHostSample) {
+pub(crate) fn detect_outdated_primary(
+    group: &mut Group,
+    host: &HostName,
+    sample: &TimestampedHostSample,
+    level: FeatureLevel,
+) {
     if group.definition.replication.as_ref().is_none_or(|rule| rule.hosts.get(&group.primary) != Some(host)) {
         return;
     }
@@ -25,6 +34,42 @@ pub(crate) fn detect_outdated_primary(group: &mut Group, host: &HostName, sample
     let mut earlier = stored.filter_map(as_primary).filter(|before| before.incarnation != now.incarnation);
     group.replication.is_primary_outdated |= earlier
         .any(|before| now.position.as_ref().zip(before.position).is_some_and(|(now, before)| !now.covers(&before)));
+
+    let timeline = now.position.as_ref().map(ReplicationPosition::timeline);
+    if level.has(GatedClusterFeature::DiscardPermits)
+        && timeline > group.replication.last_timeline
+        && timeline.is_some_and(|timeline| has_forked_too_early(group, host, sample, timeline))
+    {
+        group.replication.is_primary_outdated = true;
+        // A failover must not start a timeline with the same number.
+        group.replication.last_timeline = timeline;
+    }
+}
+
+/// Whether the primary has just left its timeline before a position that it or a standby had reached. Every recovery from
+/// an archive starts a timeline, so a restored backup looks newer than the data that it lacks.
+fn has_forked_too_early(group: &Group, host: &HostName, sample: &TimestampedHostSample, timeline: u64) -> bool {
+    let Some(fork) = CommitEvidence::of(&sample.data).forked_from else { return false };
+    let is_on_parent = |position: &ReplicationPosition| position.timeline() == fork.timeline();
+    let stored = group.samples.values().filter_map(|hosts| hosts.get(host).and_then(HostSamples::primary));
+    let mut current = stored.filter(|before| before.seen >= group.primary_since);
+    let before = current.find_map(|before| ReplicaState::from_result(&before.data)?.position);
+    // Otherwise an earlier sample has shown this timeline already.
+    let Some(before) = before.filter(|before| before.timeline() < timeline) else { return false };
+
+    let is_standby = |member: &MemberName| {
+        *member != group.primary
+            && !group.standings.contains_key(member)
+            && !group.replication.possibly_diverged.contains(member)
+    };
+    let members = group.definition.replication.iter().flat_map(|rule| &rule.hosts);
+    let standbys = members.filter(|(member, _)| is_standby(member)).filter_map(|(_, own)| sampled_position(group, own));
+    standbys.filter(is_on_parent).chain([before]).any(|reached| !fork.covers(&reached))
+}
+
+/// The position in the host's last stored sample.
+pub(super) fn sampled_position(group: &Group, host: &HostName) -> Option<ReplicationPosition> {
+    group.samples.values().find_map(|hosts| ReplicaState::from_result(&hosts.get(host)?.latest.data)?.position)
 }
 
 /// Fails while the primary is outdated. `host` is the primary's database host.

@@ -108,6 +108,7 @@ pub(super) fn transfer(
             .standings
             .insert(old.clone(), MemberUnavailability::Detached { by: run.id.clone(), since: author.when, because });
     }
+    super::discard_permits::record_transfer(group, run, proof.as_ref(), level);
     super::synchronous_set::record_transfer(group, run, proof, author.when, level);
     let note = format!("{new} is primary of {} in epoch {}, after {old}", run.plan.group, group.epoch);
     run.transferred = true;
@@ -191,6 +192,9 @@ pub(super) fn rejoin(state: &mut ReplicatedState, run: &mut Run, member: &Member
     }
     group.forget_rejoin_attempts(member, run);
     group.replication.possibly_diverged.remove(member);
+    if let Some(host) = group.definition.replication.as_ref().and_then(|rule| rule.hosts.get(member)) {
+        group.replication.refused_discards.remove(host);
+    }
     group.revision += 1;
     StepStatus::Done { note: format!("{member} is a standby again"), by: None }
 }

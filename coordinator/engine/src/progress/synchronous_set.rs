@@ -100,6 +100,9 @@ fn allocate_timeline(level: FeatureLevel, group: &mut Group, run: &Run, host: &H
     let keeps_timeline =
         !run.transferred && own == Some(last) && state.is_some_and(|state| proof::is_shut_down(level, state));
     group.replication.last_timeline = Some(last + u64::from(!keeps_timeline));
+    if !keeps_timeline && level.has(GatedClusterFeature::DiscardPermits) {
+        group.replication.promoted_timeline = Some(last + 1);
+    }
     last
 }
 

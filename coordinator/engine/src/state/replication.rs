@@ -76,6 +76,16 @@ pub struct ReplicationState {
     /// The highest timeline that a promotion may have started, whether or not it was reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_timeline: Option<u64>,
+    /// The timeline that a run has ordered the current primary to start. Since feature level 10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promoted_timeline: Option<u64>,
+    /// No commit that follows one of these positions on its timeline was acknowledged. Oldest first. A group without a
+    /// `replication` section has them too. Since feature level 10.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub discard_permits: Vec<ReplicationPosition>,
+    /// The hosts that cannot follow the primary without discarding WAL that no permit covers. Since feature level 10.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub refused_discards: BTreeSet<HostName>,
     /// The lease holders that may extend their own lease in failsafe mode.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub failsafe: BTreeMap<HostName, super::FailsafeStandbys>,
@@ -165,6 +175,14 @@ impl ReplicationState {
 
     pub fn is_default(&self) -> bool {
         *self == Self::default()
+    }
+}
+
+impl super::Group {
+    /// Whether the member's agent has refused to discard its WAL, so that an operator must decide.
+    pub fn has_refused_discard(&self, member: &MemberName) -> bool {
+        let host = self.definition.replication.as_ref().and_then(|rule| rule.hosts.get(member));
+        host.is_some_and(|host| self.replication.refused_discards.contains(host))
     }
 }
 

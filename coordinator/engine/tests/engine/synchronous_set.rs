@@ -19,6 +19,8 @@ use crate::fixture::*;
 use crate::repairs::{start_failover, started, with_repairs};
 use crate::samples::data_loss_estimate;
 
+mod discard_permits;
+
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
 
 /// Returns a group with a lease, in which `h2` and `h3` have been the synchronous standbys since offset 100.

@@ -362,6 +362,7 @@ fn order_on(host: &str) -> PendingTaskOrder {
         action: "service.stop".to_owned(),
         params: Value::Null,
         timeout: TimeSpan::from_secs(60),
+        discard_permits: None,
         since: Moment(0),
         unreachable: UnreachableHostPolicy::Skip,
         dispatched: false,

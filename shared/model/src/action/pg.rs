@@ -285,6 +285,10 @@ params! {
     /// - `copy` may also replace all data with a new base backup from `pg_basebackup`. The previous data is kept next
     ///   to the data directory. Set a `timeout` that is long enough for the copy, which can take hours.
     ///
+    /// With any method, WAL that the upstream lacks is discarded only if a failover has proved that none of its commits
+    /// was acknowledged. Otherwise the step fails (BTN-0870), unless it may rewind or copy and the operator passed
+    /// `--accept-data-loss`. This includes WAL that a standby has not replayed yet.
+    ///
     /// A dry run logs in to the upstream, so a missing line in its `pg_hba.conf` is found before the primary role
     /// moves. The action drops the replication slot that the upstream had used on this server, and keeps all other
     /// slots. It also keeps the other options in `primary_conninfo`, such as `sslmode`. The password goes into the file

@@ -314,8 +314,16 @@ fn missing_members(group: &GroupView, alerts: &mut Vec<Alert>) -> Option<Inciden
             Some(repair::inspect_command(group, attempts)),
         ),
         (Some(member), None) if running.is_none() => {
-            let task = if member.drained { "after the maintenance, rejoin" } else { "rejoin" };
-            OperatorAction::soon(format!("{task} {}", member.name), member.way_back.clone())
+            let name = &member.name;
+            let task = match super::remedy::describe_keeping_diverged(group, name) {
+                Some(keeping) => format!(
+                    "{name} may hold commits that {} lacks: rejoin it, which discards them, {keeping}",
+                    group.primary
+                ),
+                None if member.drained => format!("after the maintenance, rejoin {name}"),
+                None => format!("rejoin {name}"),
+            };
+            OperatorAction::soon(task, member.way_back.clone())
         }
         _ => unreadable.and_then(|member| {
             OperatorAction::soon(format!("check {}, unless its server is still starting", member.name), None)

@@ -18,6 +18,16 @@ pub(super) fn adopt_command(group: &GroupView) -> String {
     format!("baton adopt {} --reason …", group.name)
 }
 
+/// For a member that has diverged, says how to keep its data instead of the primary's.
+pub(super) fn describe_keeping_diverged(group: &GroupView, member: &MemberName) -> Option<String> {
+    group.replication.as_ref()?.diverged.contains(member).then(|| {
+        format!(
+            "or keep its data instead with \"baton failover {} --to {member} --accept-data-loss --override standby=REASON\"",
+            group.name
+        )
+    })
+}
+
 /// Returns the command that previews the best way to restore a service that is down. The forecast includes whatever has
 /// failed already, so its run would be accepted.
 pub(super) fn recovery_command(group: &GroupView) -> String {

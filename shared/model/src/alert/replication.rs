@@ -70,9 +70,9 @@ fn unusable_databases(group: &GroupView) -> impl Iterator<Item = Alert> {
 
 fn outdated_primary(group: &GroupView) -> Alert {
     let message = format!(
-        "{} was restarted on an old copy of its data, and lacks commits that its standbys have; fail over, or keep \
-         its data by rejoining each standby with --accept-data-loss",
-        group.primary
+        "{} was restarted on an old copy of its data, and lacks commits that its standbys have; run \
+         \"baton failover {}\", or keep its data by rejoining each standby with --accept-data-loss",
+        group.primary, group.name
     );
     Alert::for_group(group, "outdated-primary", AlertSeverity::Critical, message).with_command(status_command(group))
 }

@@ -646,6 +646,17 @@ fn detached_member_alert_suggests_rejoin_only_if_no_repair_will() {
 }
 
 #[test]
+fn diverged_member_alert_names_rejoin_and_failover() {
+    let mut view =
+        group(json!({ "replication": replication(json!({ "possibly_diverged": ["b"], "diverged": ["b"] })) }));
+    (view.members[1].standing, view.members[1].way_back) = ("detached".into(), Some("rejoin".to_owned()));
+
+    let alert = group_alerts(&view).into_iter().find(|alert| alert.key == "shop/member/b").expect("an alert");
+    assert!(alert.says.contains("baton failover shop --to b --accept-data-loss"), "{}", alert.says);
+    assert_eq!(alert.command.as_deref(), Some("rejoin"));
+}
+
+#[test]
 fn detached_member_alert_says_why_no_repair_starts() {
     let refusal = "repair rejoin of b was not started: BTN-0170";
     for (refused_at, problem, has_own_writes, text) in [

@@ -108,7 +108,8 @@ impl Database for PostgreSql {
         let has_shared_name = !shared_standby_names(&primary, &[]).is_empty();
         let potential = primary.standbys.iter().filter(|sender| sender.sync == "potential");
         let potential = potential.map(|sender| sender.name.clone()).collect();
-        Some(CommitEvidence { confirmed: confirmed_position(&primary), has_shared_name, potential })
+        let confirmed = confirmed_position(&primary);
+        Some(CommitEvidence { confirmed, has_shared_name, potential, forked_from: primary.forked_from })
     }
 
     fn crashes(&self, sample: &TimestampedHostSample) -> Option<RecentCrashes> {

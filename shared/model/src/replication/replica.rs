@@ -9,6 +9,9 @@ use serde_json::Value;
 /// The key under which every `replica.*` action puts a [`ReplicaState`] into its result.
 pub const REPLICA_KEY: &str = "replica";
 
+/// The key under which a promotion that checks its own proof reports the position after which no commit was acknowledged.
+pub const DISCARD_PERMIT_KEY: &str = "discard_permit";
+
 /// Stands for the missing standbys in a primary's setting, so that its commits block.
 pub const PLACEHOLDER_STANDBY: &str = "baton: no standby";
 

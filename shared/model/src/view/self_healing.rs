@@ -39,6 +39,9 @@ pub struct GroupReplicationView {
     pub failsafe_mode: bool,
     /// Members that may have commits that the primary lacks.
     pub possibly_diverged: Vec<MemberName>,
+    /// Members whose data was kept, because nothing proves that the primary has all of their acknowledged commits.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub diverged: Vec<MemberName>,
     /// The logical slots whose consumers may have changes that a failover has lost.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub consumers_ahead: Vec<String>,

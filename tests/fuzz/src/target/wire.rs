@@ -46,6 +46,7 @@ fn order() -> TaskOrder {
         action: "service.stop".to_owned(),
         params: json!({ "name": "POM" }),
         timeout: TimeSpan(60_000),
+        discard_permits: None,
     }
 }
 

@@ -242,6 +242,7 @@ impl DispatchModelHost {
             action: task.step.0.clone(),
             params: Value::Null,
             timeout: TimeSpan::from_secs(60),
+            discard_permits: None,
         };
         let presence = match self.active.get(task) {
             None => TaskExecutionState::Absent,

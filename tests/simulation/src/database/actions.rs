@@ -21,7 +21,7 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
-use super::{ModelDatabase, ModelServers};
+use super::{ModelDatabase, ModelServers, reports::offset_after};
 use crate::incarnation::SimulatedProcessInstance;
 
 /// A change takes this long before and after its effect, so that faults can interrupt it.
@@ -70,7 +70,13 @@ impl DatabaseAction {
         let result = match process.is_dead() {
             true => Ok(Value::Null),
             false => {
-                database.lock().perform(&process.name, &self.action, context.task().map_or(0, |task| task.run.number))
+                let mut servers = database.lock();
+                if let (Action::PgFollow(follow), Some(permits)) = (&self.action, context.discard_permits())
+                    && servers.has_protected_wal(&process.name, &follow.upstream.host, permits)
+                {
+                    return Err(Fault::new("BTN-0870", "no permit covers its diverged WAL", ""));
+                }
+                servers.perform(&process.name, &self.action, context.task().map_or(0, |task| task.run.number))
             }
         };
         result.map_err(|error| Fault::new("BTN-0498", format!("{}: {error}", self.action.name()), ""))
@@ -211,6 +217,18 @@ impl ModelServers {
         own.has_standby_signal = role == PgRole::Standby;
         own.start();
         Ok(())
+    }
+
+    /// Whether following a reachable primary would discard a record that no permit covers.
+    fn has_protected_wal(&self, host: &str, upstream: &str, permits: &[ReplicationPosition]) -> bool {
+        let (own, source) = (&self.servers[host], &self.servers[upstream]);
+        let is_permitted = |length: usize| {
+            let timeline = u64::from(own.wal[length].timeline);
+            let mut streams = permits.iter().flat_map(|permit| permit.streams.values());
+            streams.any(|after| after.timeline == timeline && after.offset <= offset_after(length))
+        };
+        let mut diverged = (0..own.wal.len()).filter(|index| source.wal.get(*index) != own.wal.get(*index));
+        source.is_primary() && self.can_connect(host, upstream) && !diverged.all(is_permitted)
     }
 
     fn follow(&mut self, host: &str, upstream: &str, at_worst: PgRejoinMethod) -> Result<()> {

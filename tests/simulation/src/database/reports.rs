@@ -9,10 +9,14 @@ use super::{ModelServer, ModelServers};
 
 const SYSTEM: &str = "1";
 
+/// An odd number, because a position at the end of a WAL page has a special meaning.
+pub(super) fn offset_after(records: usize) -> u64 {
+    records as u64 * 100 + 1
+}
+
 impl ModelServer {
-    /// An odd number, because a position at the end of a WAL page has a special meaning.
     fn offset(&self) -> u64 {
-        self.wal.len() as u64 * 100 + 1
+        offset_after(self.wal.len())
     }
 
     pub(super) fn position(&self) -> ReplicationPosition {

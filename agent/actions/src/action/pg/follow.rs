@@ -2,7 +2,8 @@
 //! that works.
 //!
 //! The action first starts the server as a standby and checks whether it streams WAL. If it does not, the action uses
-//! `pg_rewind` or a new base backup, provided the step allows that.
+//! `pg_rewind` or a new base backup, provided the step allows that. No method discards WAL that the upstream lacks, unless
+//! the order permits it.
 //!
 //! The action does not try to predict which method is needed, because `pg_control` may be stale, and `pg_rewind` has
 //! been seen to report "no rewind required" for a diverged server.
@@ -45,7 +46,9 @@ use crate::{
 mod context;
 mod copy;
 mod copy_limits;
+mod discard;
 mod diverged_wal;
+mod divergence;
 mod forecast;
 mod host_files;
 mod in_place;
@@ -147,6 +150,9 @@ impl PgFollowContext<'_> {
         let mut status = server.inspect(context.lookup_timeout()).await?;
         let own = server.timeline(&status.control);
         let fork = self.upstream.find_fork_point(upstream_identity, own).await?;
+        if let Some(fork) = fork {
+            self.check_timeline_switch(&status, own, fork).await?;
+        }
         if self.needs_restart_for_socket(&status).await {
             context.output().line(format!("restarting {}, whose Unix socket is missing", server.name));
             status = stop_standby(server, context).await?;
@@ -444,6 +450,7 @@ impl HostAction for PgFollowParams {
         if let Some(server) = &empty {
             let target = PgFollowContext::new(self, server, context).await?;
             let reason = "its data directory is empty or incomplete";
+            target.check_discard().await?;
             target.rebuild(&target.upstream.identify_system().await?, reason).await?;
         }
         let server = find_server(self, context).await?;
@@ -477,8 +484,12 @@ impl HostAction for PgFollowParams {
             }
             (method, reason) = (PgRejoinMethod::Copy, loss);
         }
-        let mut is_damaged = false;
+        let (mut is_damaged, mut may_discard) = (false, empty.is_some());
         while method <= self.at_worst {
+            if method > PgRejoinMethod::Follow && !may_discard {
+                target.check_discard().await?;
+                may_discard = true;
+            }
             let obstacle = match method {
                 PgRejoinMethod::Follow => None,
                 // `pg_rewind` would find nothing to do, and WAL from the upstream may keep the server from starting.
@@ -538,10 +549,13 @@ impl HostAction for PgFollowParams {
             }
             method = if is_damaged { PgRejoinMethod::Copy } else { next_method(method) };
         }
+        // Do not advise a method that would be refused. An upstream that is a standby may merely be behind.
+        if !may_discard && !context.is_cancelled() && target.upstream.is_in_recovery().await.is_ok_and(|is| !is) {
+            target.check_discard().await?;
+        }
         let message = format!("PostgreSQL server {} cannot follow {}: {reason}", server.name, target.address());
         let remedy = "To allow pg_rewind, set \"at_worst: rewind\" in the step; to allow a new base backup, set \
-         \"at_worst: copy\". Or run the \"rejoin\" runbook. Do this only if you can afford to lose data \
-         that no other server has.";
+         \"at_worst: copy\". Or run the \"rejoin\" runbook.";
         Err(Fault::new(btn::PG_CANNOT_FOLLOW, message, remedy).into())
     }
 

@@ -10,16 +10,19 @@ use baton_macros::async_trait;
 use baton_model::{
     action::pg::{PgForcePromoteParams, PgPromoteParams, PgServer},
     outcome::{DryRunObservation, Fault},
+    replication::DISCARD_PERMIT_KEY,
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
     ready::read_promotion_candidate,
+    replica::fork_position,
     restart::restart_if_unreachable,
     server::{
         ConnectedServer,
         conflict::current_conflict,
+        conninfo::application_name,
         find_and_inspect,
         proof::NoDataLossProof,
         slots,
@@ -146,9 +149,20 @@ async fn promote(
     if proof.is_none() && !status.is_promotion_requested() {
         skip_unseen_timelines(&standby, context).await?;
     }
-    let promoted = promote_and_wait(server, status, Some(session), &reason, context).await?;
+    let mut promoted = promote_and_wait(server, status, Some(session), &reason, context).await?;
+    if let Some(proof) = proof {
+        add_discard_permit(&mut promoted.data, server, status, proof);
+    }
     checkpoint_new_timeline(session, context).await;
     Ok(promoted)
+}
+
+/// If `proof` rests on synchronous replication to this promoted server, no commit after its fork was acknowledged.
+fn add_discard_permit(data: &mut Value, server: &LocalPgServer, status: &LocalPgServerStatus, proof: &Value) {
+    let fork = fork_position(server, status).filter(|fork| proof["timeline"] == fork.timeline());
+    if let Some(fork) = fork.filter(|fork| proof["system"] == fork.system_id && proof["wal"].is_null()) {
+        data[DISCARD_PERMIT_KEY] = json!(fork);
+    }
 }
 
 /// A server that has received no WAL since its start may have missed a promotion. Without a `replication` section, the
@@ -219,11 +233,6 @@ pub(super) async fn promote_and_wait(
     Ok(ActionSuccess::changed(summary, wal_end_json(server, &status, "primary", None)))
 }
 
-async fn read_promotion_result(location: &PgServer, context: &ActionContext) -> Result<Value, Fault> {
-    let (server, status) = find_and_inspect(location, context).await?;
-    Ok(wal_end_json(&server, &status, "primary", None))
-}
-
 #[async_trait]
 impl HostAction for PgPromoteParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
@@ -235,7 +244,15 @@ impl HostAction for PgPromoteParams {
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        read_promotion_result(&self.server, context).await
+        let (server, status) = find_and_inspect(&self.server, context).await?;
+        let mut data = wal_end_json(&server, &status, "primary", None);
+
+        // An earlier attempt may have promoted the server, or an operator who did not check the proof.
+        let name = server.configured_value("primary_conninfo").and_then(|conninfo| application_name(&conninfo));
+        if name.zip(self.proof["standbys"].as_array()).is_some_and(|(name, names)| names.contains(&json!(name))) {
+            add_discard_permit(&mut data, &server, &status, &self.proof);
+        }
+        Ok(data)
     }
 }
 
@@ -258,7 +275,8 @@ impl HostAction for PgForcePromoteParams {
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        read_promotion_result(&self.server, context).await
+        let (server, status) = find_and_inspect(&self.server, context).await?;
+        Ok(wal_end_json(&server, &status, "primary", None))
     }
 }
 

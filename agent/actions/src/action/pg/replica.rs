@@ -1,7 +1,7 @@
 //! The `replica.*` actions for PostgreSQL. Their results carry a [`ReplicaState`], from which the coordinators verify
 //! that a promotion loses no acknowledged commit.
 
-use std::{collections::BTreeSet, fs};
+use std::collections::BTreeSet;
 
 use baton_model::{
     action::pg::PgServer,
@@ -18,7 +18,7 @@ use super::server::{
 use crate::{
     action::{ActionContext, ActionSuccess},
     host::{
-        postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, timeline_at},
+        postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, switch_points, timeline_at},
         processes::ProcessHandle,
     },
 };
@@ -95,6 +95,13 @@ fn position(status: &LocalPgServerStatus, timeline: u32, lsn: Lsn) -> Replicatio
     ReplicationPosition { system_id: status.control.system.to_string(), streams: [(WAL_STREAM.to_owned(), wal)].into() }
 }
 
+/// The position at which the server's timeline left the one before.
+pub(super) fn fork_position(server: &LocalPgServer, status: &LocalPgServerStatus) -> Option<ReplicationPosition> {
+    let history = server.read_history(server.timeline(&status.control))?;
+    let (parent, end) = switch_points(&history).last()?;
+    Some(position(status, parent, end))
+}
+
 /// The position of a primary that was shut down cleanly: the end of its checkpoint record, where its standbys end too.
 async fn shutdown_position(
     server: &LocalPgServer,
@@ -113,9 +120,9 @@ async fn shutdown_position(
 /// lags until the next restartpoint, so the timeline comes from the history file.
 fn replay_position(server: &LocalPgServer, status: &LocalPgServerStatus, replayed: Lsn) -> ReplicationPosition {
     let newest = server.timeline(&status.control);
-    let timeline = match fs::read_to_string(server.data.join(format!("pg_wal/{newest:08X}.history"))) {
-        Ok(history) => timeline_at(&history, replayed).unwrap_or(newest),
-        Err(_) => status.control.timeline,
+    let timeline = match server.read_history(newest) {
+        Some(history) => timeline_at(&history, replayed).unwrap_or(newest),
+        None => status.control.timeline,
     };
     position(status, timeline.max(status.control.timeline), replayed)
 }

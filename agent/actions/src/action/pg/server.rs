@@ -38,6 +38,7 @@ pub mod torn_record;
 pub mod upstream;
 pub mod wal_end;
 pub mod wal_reader;
+pub mod wal_segments;
 
 /// Maximum interval between polls.
 pub const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);

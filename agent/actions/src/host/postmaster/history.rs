@@ -9,24 +9,24 @@ use super::Lsn;
 const SEGMENT_NAME_LEN: usize = 24;
 const TIMELINE_DIGITS: usize = 8;
 
+/// Returns each ancestor in a history file with the LSN at which it ended, oldest first.
+pub fn switch_points(history: &str) -> impl Iterator<Item = (u32, Lsn)> {
+    history.lines().filter_map(|line| {
+        let mut fields = line.split_whitespace();
+        Some((fields.next()?.parse().ok()?, fields.next()?.parse().ok()?))
+    })
+}
+
 /// Returns the LSN at which `timeline` ended, according to the history file of a later timeline. Returns `None` if
 /// `timeline` is not an ancestor of that later timeline.
 pub fn switch_point(history: &str, timeline: u32) -> Option<Lsn> {
-    history.lines().find_map(|line| {
-        let mut fields = line.split_whitespace();
-        let is_match = fields.next()?.parse() == Ok(timeline);
-        fields.next()?.parse().ok().filter(|_| is_match)
-    })
+    switch_points(history).find(|(ancestor, _)| *ancestor == timeline).map(|(_, end)| end)
 }
 
 /// Returns the ancestor timeline that contains the record ending at `end`, or `None` if the record is on the history
 /// file's own timeline.
 pub fn timeline_at(history: &str, end: Lsn) -> Option<u32> {
-    history.lines().find_map(|line| {
-        let mut fields = line.split_whitespace();
-        let timeline = fields.next()?.parse().ok()?;
-        (end <= fields.next()?.parse().ok()?).then_some(timeline)
-    })
+    switch_points(history).find(|(_, switch)| end <= *switch).map(|(ancestor, _)| ancestor)
 }
 
 /// Whether this file in `pg_wal` is a WAL segment.

@@ -11,7 +11,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::crashes::PgCrashHistory;
-use crate::{open_enum::open_enum, replication::ReplicaState};
+use crate::{
+    open_enum::open_enum,
+    replication::{ReplicaState, ReplicationPosition},
+};
 
 open_enum! {
     #[derive(Default)]
@@ -81,6 +84,9 @@ pub struct PgServerState {
     /// Whether `replica.promote` can start this stopped primary without recovery, which would empty unlogged tables.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub starts_without_recovery: bool,
+    /// Where a primary's timeline left the one before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forked_from: Option<ReplicationPosition>,
     /// What keeps a database from working on this host, each with a database that it concerns.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub database_problems: BTreeMap<String, String>,

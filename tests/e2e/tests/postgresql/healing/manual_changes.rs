@@ -26,6 +26,10 @@ fn restore_primary_from_backup(group: &HealingGroup) -> Result<()> {
 
 fn restart_primary_on_backup(group: &HealingGroup) -> Result<()> {
     restore_primary_from_backup(group)?;
+    start_outdated_primary(group)
+}
+
+fn start_outdated_primary(group: &HealingGroup) -> Result<()> {
     group.servers[0].run_init_script("start")?;
     poll_until(RECOVERY_TIMEOUT, "alert", || {
         ensure!(group.status()?["replication"]["primary_outdated"] == true);
@@ -66,6 +70,23 @@ mod long {
             })?;
             ensure!(group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)? == 0, "a1 is not the primary");
             Ok(())
+        });
+    }
+
+    #[test]
+    fn primary_restored_to_a_new_timeline_is_replaced_by_a_standby() {
+        with_group(&HealingOptions::default(), |group| {
+            restore_primary_from_backup(group)?;
+            let data = group.servers[0].data();
+            let settings = data.join("postgresql.auto.conf");
+            fs::write(&settings, fs::read_to_string(&settings)? + "restore_command = 'false'\n")?;
+            fs::write(data.join("recovery.signal"), "")?;
+            start_outdated_primary(group)?;
+
+            group.command(&["auto", "resume", NAME])?;
+            let writer = group.clients.wait_for_commit(Instant::now(), RECOVERY_TIMEOUT)?;
+            ensure!(group.query(writer, "SELECT count(*) FROM newer")? == "2", "acknowledged commits are lost");
+            group.check_commits(writer)
         });
     }
 
@@ -167,14 +188,17 @@ mod long {
             group.command(&["auto", "resume", NAME])?;
             group.wait_for_output("status", "a2 is detached")?;
 
+            group.wait_for_output("status", "--to a2 --accept-data-loss --override standby=REASON")?;
+
             group.sql(1, "SELECT pg_wal_replay_resume()")?;
-            poll_until(RECOVERY_TIMEOUT, "end of a rejoin", || {
-                let runs = String::from_utf8(group.cluster.baton(&["runs", NAME])?.stdout)?;
-                let has_ended = |line: &str| line.contains(" rejoin ") && !line.contains("running");
-                ensure!(runs.lines().any(|line| has_ended(line) && !line.contains("paused")), "{runs}");
+            poll_until(RECOVERY_TIMEOUT, "the acknowledged commits on a2", || {
+                ensure!(group.query(1, "SELECT count(*) FROM newer")? == "2");
                 Ok(())
             })?;
-            ensure!(group.query(1, "SELECT count(*) FROM newer")? == "2", "a2 has lost acknowledged commits");
+
+            let acceptance = format!("--accept-data-loss={NAME}");
+            group.run("failover", &["--to", "a2", &acceptance, "--override", "standby=it has the commits"])?;
+            ensure!(group.query(1, "SELECT count(*) = 2 AND NOT pg_is_in_recovery() FROM newer")? == "true");
             Ok(())
         });
     }

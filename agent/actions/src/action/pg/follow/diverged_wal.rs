@@ -3,13 +3,13 @@
 use std::{
     cmp::Reverse,
     fs::{self, File},
-    io::{self, Read as _},
+    io,
     path::{Path, PathBuf},
 };
 
 use super::context::PgFollowContext;
 use crate::{
-    action::pg::server::torn_record::{segment_name, segment_size},
+    action::pg::server::{torn_record::segment_size, wal_segments::written_segments},
     host::{
         ownership,
         postmaster::{LocalPgServer, LocalPgServerStatus, Lsn},
@@ -45,13 +45,14 @@ impl PgFollowContext<'_> {
 /// Copies the segments from `fork` on, and describes where they are.
 fn save(server: &LocalPgServer, timeline: u32, fork: Lsn) -> io::Result<Option<String>> {
     let (wal, size) = (server.data.join("pg_wal"), segment_size(server).ok_or(io::ErrorKind::NotFound)?);
-    let first = segment_name(timeline, fork, size);
-    // A recycled segment still has the address of its earlier position.
-    let is_written = |name: &String| {
-        first_page_address(&wal.join(name)).is_ok_and(|address| segment_name(timeline, address, size) == *name)
-    };
-    let mut segments: Vec<String> =
-        server.wal_files().into_iter().filter(|name| *name >= first).filter(is_written).collect();
+    let mut segments = Vec::new();
+    for segment in written_segments(server, Some(timeline), size) {
+        let segment = segment?;
+        if segment.start.0 + size <= fork.0 {
+            break;
+        }
+        segments.push(segment.name);
+    }
     if segments.is_empty() {
         return Ok(None);
     }
@@ -89,14 +90,6 @@ fn copy_segment(from: &Path, to: &Path, owner: (u32, u32)) -> io::Result<()> {
     io::copy(&mut File::open(from)?, &mut copy)?;
     copy.sync_all()?;
     ownership::set_owner(to, owner)
-}
-
-/// Reads `xlp_pageaddr` from the header of a segment's first page.
-fn first_page_address(segment: &Path) -> io::Result<Lsn> {
-    let (mut file, mut field) = (File::open(segment)?, [0; 8]);
-    file.read_exact(&mut field)?;
-    file.read_exact(&mut field)?;
-    Ok(Lsn(u64::from_ne_bytes(field)))
 }
 
 /// Makes room for one more directory in `root`.

@@ -9,7 +9,9 @@ use baton_model::{
 };
 use serde_json::json;
 
-use super::{position, quorum, read_incarnation, replay_position, shutdown_position, streaming_standbys};
+use super::{
+    fork_position, position, quorum, read_incarnation, replay_position, shutdown_position, streaming_standbys,
+};
 use crate::action::{
     ActionContext, ActionFailure, ActionSuccess, HostAction,
     pg::{
@@ -93,7 +95,8 @@ async fn read_status(params: &ReplicaStatusParams, context: &ActionContext) -> R
     let would_not_start = data.start_error.is_some();
     let state = ReplicaState { incarnation: read_incarnation(&server, &status)?, would_not_start, ..state };
     let starts_without_recovery = state.incarnation.is_none() && state.position.is_some();
-    let data = PgServerState { replica: Some(state), starts_without_recovery, ..data };
+    let forked_from = state.is_primary.then(|| fork_position(&server, &status)).flatten();
+    let data = PgServerState { replica: Some(state), starts_without_recovery, forked_from, ..data };
     Ok(ActionSuccess::unchanged(summary + &warnings, json!(data)))
 }
 

@@ -140,10 +140,17 @@ impl<'a> UpstreamClient<'a> {
         if upstream_identity.timeline <= timeline {
             return Ok(None);
         }
-        let response =
-            self.run_replication_command(&format!("TIMELINE_HISTORY {}", upstream_identity.timeline)).await?;
+        Ok(switch_point(&self.read_history(upstream_identity.timeline).await?, timeline))
+    }
+
+    /// Returns the text of a timeline's history file, which is empty for the first timeline.
+    pub async fn read_history(&self, timeline: u32) -> Result<String, Fault> {
+        if timeline == 1 {
+            return Ok(String::new());
+        }
+        let response = self.run_replication_command(&format!("TIMELINE_HISTORY {timeline}")).await?;
         // The first column is the history file's name.
-        Ok(switch_point(response.split_once('|').map_or(response.as_str(), |(_, history)| history), timeline))
+        Ok(response.split_once('|').map_or(response.as_str(), |(_, history)| history).to_owned())
     }
 }
 
