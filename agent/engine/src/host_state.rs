@@ -34,7 +34,7 @@ mod http_endpoint;
 mod permission;
 mod suspension;
 
-pub use confirmation::{BLOCKED_COMMIT_MAX, CommitCheck};
+pub use confirmation::{BLOCKED_COMMIT_MAX, CommitCheck, GateDecision};
 pub use failsafe::FailsafeHeartbeat;
 pub use history::StoredProbeHistory;
 pub use permission::ComponentStartPermission;
@@ -409,7 +409,13 @@ impl HostState {
 
     /// The shortest heartbeat period that a group on this host needs for fast failure detection.
     pub fn fast_heartbeat_period(&self) -> Option<TimeSpan> {
-        self.assigned.list.iter().filter_map(|assignment| Some(assignment.fast_detection?.heartbeat_period())).min()
+        let periods = self.assigned.list.iter().filter_map(|assignment| {
+            // The answers keep a primary's gate open while its standbys are down, also without automatic failover.
+            let fence = assignment.supervision.standby_fence.as_ref().filter(|fence| fence.quorum.required_acks > 0);
+            let for_gate = fence.map(|fence| TimeSpan(fence.unreachable_after.0 / 3));
+            assignment.fast_detection.map(|detection| detection.heartbeat_period()).or(for_gate)
+        });
+        periods.min()
     }
 
     /// Whether a quorum-confirmed leader has answered a heartbeat that was sent less than `max_age` ago.

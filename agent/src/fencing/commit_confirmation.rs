@@ -1,11 +1,17 @@
-//! Writes the commits that confirm the role of a primary without a lease, while no coordinator confirms it.
+//! Writes the commits that confirm the role of a primary that standbys fence, while no coordinator confirms it. Closes
+//! the server to clients while those fail too.
 //!
 //! The session stays open, because clients may have taken every connection slot by the time it is needed. Samples and
 //! repairs then borrow it, so a primary with a lease has one too.
 
 mod standby_hosts;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::BTreeSet,
+    convert::Infallible,
+    sync::atomic::{AtomicU32, Ordering},
+    time::Duration,
+};
 
 use baton_model::{
     action::pg::PgServer,
@@ -14,21 +20,24 @@ use baton_model::{
     outcome::Fault,
 };
 use tokio::{
+    sync::watch,
     task::JoinSet,
-    time::{Instant, sleep},
+    time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
 use self::standby_hosts::StandbyHosts;
 use crate::{
-    action::pg::CommitTester, assignments::server_of, host_state::CommitCheck, runner::ActionRunner,
+    action::pg::{ClientGate, CommitTester},
+    assignments::server_of,
+    host_state::{CommitCheck, GateDecision},
+    runner::ActionRunner,
     state::shared_state::SharedHostState,
 };
 
-const TICK: Duration = Duration::from_millis(100);
+const TICK_MAX: Duration = Duration::from_millis(100);
 /// How often the assignments, and the state of a server and its standbys, are read.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Longer than a commit may stay blocked.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 /// A commit is written after this time even if no standby's host responds, so that only a real one stops the server.
@@ -44,9 +53,8 @@ pub async fn maintain(host_state: SharedHostState, runner: ActionRunner, stop: C
         });
         for (group, server) in primaries {
             if open.insert(group.clone()) {
-                sessions.spawn(
-                    RoleConfirmer { host_state: host_state.clone(), runner: runner.clone(), group, server }.run(),
-                );
+                let (host_state, runner) = (host_state.clone(), runner.clone());
+                sessions.spawn(RoleConfirmer { host_state, runner, group, server, test_commits: 0.into() }.run());
             }
         }
 
@@ -70,6 +78,8 @@ struct RoleConfirmer {
     runner: ActionRunner,
     group: GroupName,
     server: PgServer,
+    /// Counted since the gate closed.
+    test_commits: AtomicU32,
 }
 
 impl RoleConfirmer {
@@ -92,54 +102,129 @@ impl RoleConfirmer {
         })
     }
 
-    async fn hold_session(&self) -> Result<(), Fault> {
-        let mut tester = CommitTester::connect(&self.server, &self.runner, SESSION_TIMEOUT).await?;
-        let _reservation = tester.reserve(&self.runner);
-        let mut standbys = StandbyHosts::default();
+    fn tick(&self) -> Duration {
+        let interval = self.host_state.read(|state, _| state.gate_check_interval(&self.group));
+        interval.map_or(TICK_MAX, |interval| interval.to_std().min(TICK_MAX))
+    }
 
-        while self.is_assigned() && tester.renew(&self.runner, SESSION_TIMEOUT).await? {
+    async fn hold_session(&self) -> Result<(), Fault> {
+        let tester = CommitTester::connect(&self.server, &self.runner, SESSION_TIMEOUT).await?;
+        let _reservation = tester.reserve(&self.runner);
+        let standbys = watch::Sender::new(StandbyHosts::default());
+
+        // Side by side, because neither a confirmation nor the gate may wait for the others.
+        tokio::select! {
+            result = self.refresh(&tester, &standbys) => result,
+            result = self.confirm_when_due(&tester, &standbys) => result,
+            never = self.operate_gate(&tester) => match never {},
+        }
+    }
+
+    /// Returns when the session must end.
+    async fn refresh(&self, tester: &CommitTester, standbys: &watch::Sender<StandbyHosts>) -> Result<(), Fault> {
+        while self.is_assigned() && tester.may_stay_open(&self.runner, SESSION_TIMEOUT).await? {
             // The policy may have changed since the login.
             self.runner.policy.load().check_postgres(self.server.name())?;
+            sleep(REFRESH_INTERVAL).await;
 
-            let refreshed = Instant::now();
-            while refreshed.elapsed() < REFRESH_INTERVAL {
-                if let Some(check) = self.host_state.read(|state, now_ms| state.due_commit_check(&self.group, now_ms)) {
-                    self.confirm(&tester, &mut standbys, &check).await?;
-                }
-                sleep(TICK).await;
-            }
             // The query also ends a session that the server has closed.
-            let addresses = tester.standby_addresses().await?;
-            if self.is_fenced_by_standbys() {
-                standbys.update(addresses).await;
+            let addresses = tester.renewed(&self.runner, SESSION_TIMEOUT).standby_addresses().await?;
+            let is_outdated = standbys.borrow().is_outdated(&addresses);
+            if is_outdated && self.is_fenced_by_standbys() {
+                standbys.send_replace(StandbyHosts::check(addresses).await);
             }
         }
         Ok(())
     }
 
+    async fn confirm_when_due(
+        &self,
+        tester: &CommitTester,
+        standbys: &watch::Sender<StandbyHosts>,
+    ) -> Result<(), Fault> {
+        loop {
+            if let Some(check) = self.host_state.read(|state, now_ms| state.due_commit_check(&self.group, now_ms)) {
+                self.confirm(&tester.renewed(&self.runner, SESSION_TIMEOUT), standbys, &check).await?;
+            }
+            sleep(self.tick()).await;
+        }
+    }
+
     async fn confirm(
         &self,
         tester: &CommitTester,
-        standbys: &mut StandbyHosts,
+        standbys: &watch::Sender<StandbyHosts>,
         check: &CommitCheck,
     ) -> Result<(), Fault> {
         // WAL that is sent into a broken network starts TCP's backoff, which blocks commits after the network returns.
         // Once clients have written some, there is nothing to gain.
-        let begun = Instant::now();
-        let position = tester.flush_position().await?;
-        while standbys.are_unreachable().await && tester.flush_position().await? == position {
-            if begun.elapsed() >= WRITE_DELAY_MAX {
-                *standbys = StandbyHosts::default();
+        let hosts = standbys.borrow().clone();
+        let wait_for_hosts = async {
+            while hosts.are_unreachable().await {
+                sleep(self.tick()).await;
             }
-            if !self.host_state.record_commit_check(check, false) {
+        };
+        tokio::select! {
+            biased;
+            waited = timeout(WRITE_DELAY_MAX, wait_for_hosts) => if waited.is_err() {
+                standbys.send_replace(StandbyHosts::default());
+            },
+            is_due = self.wait_for_other_wal(tester, check) => if !is_due? {
                 return Ok(());
-            }
-            sleep(FLUSH_POLL_INTERVAL).await;
+            },
         }
 
-        let lsn = tester.commit().await?;
-        while self.host_state.record_commit_check(check, tester.is_flushed(&lsn, &check.quorum).await?) {
-            sleep(FLUSH_POLL_INTERVAL).await;
+        self.test_commits.fetch_add(1, Ordering::Relaxed);
+        let commit = tester.commit().await?;
+        while self.host_state.record_commit_check(check, tester.is_flushed(&commit, &check.quorum).await?) {
+            sleep(self.tick()).await;
+        }
+        Ok(())
+    }
+
+    /// Returns `false` if the check is no longer needed.
+    async fn wait_for_other_wal(&self, tester: &CommitTester, check: &CommitCheck) -> Result<bool, Fault> {
+        let position = tester.flush_position().await?;
+        while self.host_state.record_commit_check(check, false) {
+            sleep(self.tick()).await;
+            if tester.flush_position().await? != position {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn operate_gate(&self, tester: &CommitTester) -> Infallible {
+        let mut gate = ClientGate::new(tester, self.runner.clone());
+        let (mut previous, mut last_error) = (GateDecision::Open, None);
+        loop {
+            // A demoted server is being stopped, and must not reopen meanwhile.
+            let decision =
+                if self.is_assigned() { self.host_state.check_gate(&self.group) } else { GateDecision::Undecided };
+            if decision == GateDecision::Close && previous != GateDecision::Close {
+                self.test_commits.store(0, Ordering::Relaxed);
+                tracing::warn!(group = %self.group, "closing the primary to clients: nothing confirms its role");
+            }
+            previous = decision;
+
+            let result = match decision {
+                GateDecision::Open => gate.open().await,
+                GateDecision::Close => self.close(&mut gate).await,
+                GateDecision::Undecided => Ok(()),
+            };
+            let error = result.err().map(|fault| fault.message);
+            if let Some(error) = error.as_ref().filter(|_| error != last_error) {
+                tracing::warn!(group = %self.group, error, "cannot close or reopen the primary");
+            }
+            last_error = error;
+            sleep(self.tick()).await;
+        }
+    }
+
+    async fn close(&self, gate: &mut ClientGate) -> Result<(), Fault> {
+        // A client's write and a test commit look alike.
+        if gate.close(self.tick()).await? > self.test_commits.load(Ordering::Relaxed) {
+            self.host_state.record_gate_bypass(&self.group);
         }
         Ok(())
     }

@@ -20,8 +20,8 @@ use tokio::sync::{Notify, watch};
 use crate::{
     assignments::{ComponentHostResources, units_of_other_groups},
     host_state::{
-        CommitCheck, ComponentKey, ComponentSupervisorAction, DesiredWatchdogState, FailsafeHeartbeat, HostState,
-        RequiredComponentStop, StoredProbeHistory, WatchdogStatus,
+        CommitCheck, ComponentKey, ComponentSupervisorAction, DesiredWatchdogState, FailsafeHeartbeat, GateDecision,
+        HostState, RequiredComponentStop, StoredProbeHistory, WatchdogStatus,
     },
     ledger::{AcceptedLeader, JournalContents, StoredRoleAssignments},
     state::counters::AgentCounters,
@@ -154,6 +154,16 @@ impl SharedHostState {
     /// See [`HostState::record_commit_check`].
     pub(crate) fn record_commit_check(&self, check: &CommitCheck, is_flushed: bool) -> bool {
         self.change(|state, now_ms| state.record_commit_check(check, is_flushed, now_ms))
+    }
+
+    pub(crate) fn check_gate(&self, group: &GroupName) -> GateDecision {
+        let mut locked = self.lock();
+        locked.state.check_gate(group, self.now_ms())
+    }
+
+    pub(crate) fn record_gate_bypass(&self, group: &GroupName) {
+        self.change(|state, now_ms| state.record_gate_bypass(group, now_ms));
+        self.0.wake.notify_one();
     }
 
     /// Changes the evidence about components or the role. Unlike `change`, it is cheap enough for every probe.

@@ -82,8 +82,7 @@ pub fn supervision(
     };
 
     let is_primary = group.primary_database_host() == Some(host);
-    let needs_confirmation = group.is_fenced_by_standbys() || (is_suspended && group.has_quorum_fencing());
-    let standby_fence = needs_confirmation.then(|| StandbyFence {
+    let standby_fence = group.has_quorum_fencing().then(|| StandbyFence {
         unreachable_after: group.confirmation_timeout(),
         quorum: if is_primary { group.replication.set.quorum() } else { CommitQuorum::default() },
     });

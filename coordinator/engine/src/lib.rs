@@ -10,6 +10,7 @@ mod released_text;
 pub mod apply;
 pub mod assign;
 pub mod audit;
+pub mod closing;
 pub mod codec;
 pub mod command;
 pub mod due;

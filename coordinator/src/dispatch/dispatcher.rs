@@ -27,7 +27,7 @@ use baton_platform::supervisor::spawn_child;
 use baton_proto::v1::{self, to_agent};
 use futures::future::join_all;
 use tokio::{
-    sync::{Semaphore, mpsc, watch},
+    sync::{Notify, Semaphore, mpsc, watch},
     task::JoinHandle,
     time::Instant,
 };
@@ -51,9 +51,11 @@ use crate::{
     triggers::automatic_failover::AutomaticFailoverMonitor,
 };
 
+mod closing;
 mod proposals;
 mod unreachable;
 
+use closing::ClosingHolds;
 use proposals::{CompletedDispatcherProposal, ProposalCompletionNotifier, propose};
 
 /// Maximum interval between dispatch passes. It covers changes that trigger no event.
@@ -77,6 +79,8 @@ pub struct AgentTaskDispatcher {
     /// Proposal tasks report their completion on this channel.
     done_tx: mpsc::UnboundedSender<CompletedDispatcherProposal>,
     done_rx: mpsc::UnboundedReceiver<CompletedDispatcherProposal>,
+    /// Notified when the wait for an old primary to close has ended.
+    primary_closed: Arc<Notify>,
     reachability: ReachabilityPoller,
     peer_checks: PeerCoordinatorChecks,
     lease_renewal: LeaseRenewalManager,
@@ -126,6 +130,7 @@ struct DispatcherTermState {
     disconnected_since: HashMap<HostName, Instant>,
     assigner: RoleAssignmentSender,
     fencing: FencingTracker,
+    closing: ClosingHolds,
 }
 
 /// Tasks that a dispatch pass could not send to their agents, grouped by reason.
@@ -172,6 +177,7 @@ impl LeaderTask for AgentTaskDispatcher {
             Ok(()) = self.applied.changed() => {}
             Some(event) = self.events.recv() => self.handle_event(event),
             Some(settled) = self.done_rx.recv() => self.on_proposal_done(settled),
+            () = self.primary_closed.notified() => {}
         }
     }
 
@@ -195,6 +201,7 @@ impl AgentTaskDispatcher {
             applied: log.applied(),
             done_tx,
             done_rx: settled,
+            primary_closed: Arc::default(),
             log,
             proposer,
             sessions,
@@ -289,6 +296,7 @@ impl AgentTaskDispatcher {
                 disconnected_since: HashMap::new(),
                 assigner: RoleAssignmentSender::default(),
                 fencing: FencingTracker::default(),
+                closing: ClosingHolds::default(),
             });
         }
         self.announce_term();
@@ -314,6 +322,7 @@ impl AgentTaskDispatcher {
         }
         let leases = std::mem::take(&mut duties.leases);
         self.evaluate_lease_holders(&leases);
+        self.hold_until_old_primary_closes(&mut duties.orders);
         // Send tasks before fence requests. A fence request cancels every task that the host received with an older
         // fencing token. A task that should keep running must therefore first be resent with the new token.
         let UnsentTaskOrders { disconnected, unrecorded, skipped } = self.send_orders(duties.orders);

@@ -213,7 +213,7 @@ impl ReachabilityPoller {
     pub async fn poll_until(
         &self,
         timeout: Duration,
-        is_conclusive: impl Fn(&ReachabilitySnapshot) -> bool,
+        mut is_conclusive: impl FnMut(&ReachabilitySnapshot) -> bool,
     ) -> ReachabilitySnapshot {
         let poll = |peer: PeerClient, delay: Duration| async move {
             tokio::time::sleep(delay).await;
@@ -224,6 +224,7 @@ impl ReachabilityPoller {
         let mut survey = ReachabilitySnapshot { coordinators: self.voters(), ..ReachabilitySnapshot::default() };
         let started = Instant::now();
         loop {
+            survey.applied.insert(self.local_name.clone(), self.log.with(|replica| replica.state.index));
             let (hosts, health) = (silence::reachable_hosts(&self.log, &self.sessions), self.sessions.observations());
             survey.record(&self.local_name, hosts, (*health).clone(), self.sessions.is_warmed_up());
             let has_majority = survey.connected_hosts.len() > survey.coordinators / 2;
@@ -235,6 +236,7 @@ impl ReachabilityPoller {
                 Some((reply, peer)) = requests.next() => {
                     if let Some(reply) = reply {
                         survey.record(&peer.name, parse_hosts(&reply), parse_observations(&reply), reply.settled);
+                        survey.applied.insert(peer.name.clone(), reply.state_index);
                     }
                     requests.push(poll(peer, REPOLL_INTERVAL));
                 }
@@ -332,6 +334,7 @@ impl ReachabilityPoller {
             learner_hosts,
             missing_agents,
             unreachable_voters,
+            applied: BTreeMap::new(),
             clocks,
             observations,
             warmed_up,

@@ -18,7 +18,7 @@ pub use assessment::{
 pub use progress::ReplicationProgress;
 pub use replica::{
     CommitQuorum, DISCARD_PERMIT_KEY, PLACEHOLDER_STANDBY, REPLICA_KEY, ReplicaState, ReplicationPosition,
-    StreamPosition,
+    StreamPosition, WAL_AGE_KEY,
 };
 pub use status::{
     ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus, STATUS_KEY, TABLE_PREFIX, TableDefinitions,

@@ -172,6 +172,7 @@ impl AvailabilityModel {
 
         if inputs.is_confirmed {
             state.confirm_role(&group_name(), now_ms);
+            state.record_epoch_answer(&group_name(), agent::LEADER, 1, now_ms);
         }
         in_flight.take_if(|check| !state.record_commit_check(check, inputs.is_flushed, now_ms));
         let in_flight = in_flight.or_else(|| state.due_commit_check(&group_name(), now_ms));

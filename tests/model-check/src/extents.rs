@@ -5,6 +5,7 @@ use self::ModelSize::{Bounded, Full, Small};
 use crate::{
     auto_start::{AutoStartModel, InjectedAutoStartBug},
     availability::{AvailabilityModel, AvailabilityModelBounds},
+    closing::{ClosingModel, ClosingModelBounds},
     exploration::{ModelCheckResult, explore},
     lease::{self, LeaseModel},
     orders::{self, ActionEffectDetectability, TaskDispatchModel},
@@ -45,6 +46,7 @@ pub enum ModelCheckBounds {
     Lease(lease::LeaseModelBounds),
     StandbySet(StandbySetModelBounds),
     Availability(AvailabilityModelBounds),
+    Closing(ClosingModelBounds),
     AutoStart(Option<InjectedAutoStartBug>),
 }
 
@@ -55,6 +57,7 @@ impl ModelCheckBounds {
             ModelCheckBounds::Lease(extent) => explore(LeaseModel::new(extent), states_max),
             ModelCheckBounds::StandbySet(extent) => explore(StandbySetModel::new(extent), states_max),
             ModelCheckBounds::Availability(extent) => explore(AvailabilityModel::new(extent), states_max),
+            ModelCheckBounds::Closing(extent) => explore(ClosingModel::new(extent), states_max),
             ModelCheckBounds::AutoStart(bug) => explore(AutoStartModel::new(bug), states_max),
         }
     }
@@ -149,6 +152,8 @@ pub const ROLLBACK: StandbySetModelBounds = StandbySetModelBounds {
 };
 
 pub const AVAILABILITY: AvailabilityModelBounds = AvailabilityModelBounds { bug: None, events: 3 };
+
+pub const CLOSING: ClosingModelBounds = ClosingModelBounds { bug: None, events: 2 };
 
 /// Returns all named model-checking configurations.
 pub fn all() -> Vec<NamedModelCheckConfig> {
@@ -309,6 +314,12 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
         NamedModelCheckConfig {
             name: "availability-four-events",
             extent: ModelCheckBounds::Availability(AvailabilityModelBounds { events: 4, ..AVAILABILITY }),
+            size: Full,
+        },
+        NamedModelCheckConfig { name: "closing", extent: ModelCheckBounds::Closing(CLOSING), size: Small },
+        NamedModelCheckConfig {
+            name: "closing-three-events",
+            extent: ModelCheckBounds::Closing(ClosingModelBounds { events: 3, ..CLOSING }),
             size: Full,
         },
         NamedModelCheckConfig { name: "auto-start", extent: ModelCheckBounds::AutoStart(None), size: Small },

@@ -19,6 +19,8 @@
 //!
 //! [`availability`] models a primary without a lease while parts of Baton fail, and [`auto_start`] the restart of a
 //! service that its agent has stopped. Both use the agent's real state and the leader's real judgement.
+//!
+//! [`closing`] models a cut-off primary and its successor. It uses the agent's real gate, and the leader's real wait.
 
 pub mod extents;
 
@@ -29,6 +31,7 @@ pub mod orders;
 pub mod lease;
 pub mod standby_set;
 pub mod availability;
+pub mod closing;
 pub mod auto_start;
 
 pub mod exploration;

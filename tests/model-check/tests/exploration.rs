@@ -4,6 +4,7 @@
 use baton_exploration::{
     auto_start::{InjectedAutoStartBug, OPERATOR_STOP_LASTS, STARTED_IN_SAME_EPOCH},
     availability::{AvailabilityModelBounds, InjectedAvailabilityBug, PRIMARY_SURVIVES, REPLACED_PRIMARY_STOPS},
+    closing::{CLOSES_BEFORE_SUCCESSOR, CONFIRMED_PRIMARY_STAYS_OPEN, ClosingModelBounds, InjectedClosingBug},
     exploration::ModelCheckResult,
     extents::{self, LEASE, ModelCheckBounds, ModelSize, ORDERS, STANDBY_SET},
     lease, orders,
@@ -276,6 +277,32 @@ fn failover_without_failed_login_replaces_healthy_primary() {
 fn false_confirmation_keeps_replaced_primary_running() {
     assert_breaks_availability(InjectedAvailabilityBug::LocalCommitConfirms, REPLACED_PRIMARY_STOPS);
     assert_breaks_availability(InjectedAvailabilityBug::MinorityConfirms, REPLACED_PRIMARY_STOPS);
+}
+
+#[test]
+fn cut_off_primary_closes_before_its_successor_opens() {
+    assert_holds("closing");
+}
+
+fn assert_breaks_closing(bug: InjectedClosingBug, rule: &str) {
+    assert_violates(ModelCheckBounds::Closing(ClosingModelBounds { bug: Some(bug), ..extents::CLOSING }), &[rule]);
+}
+
+#[test]
+fn overlooked_confirmation_leaves_two_open_primaries() {
+    assert_breaks_closing(InjectedClosingBug::WalAgeIgnored, CLOSES_BEFORE_SUCCESSOR);
+    assert_breaks_closing(InjectedClosingBug::UnappliedTransferIgnored, CLOSES_BEFORE_SUCCESSOR);
+    assert_breaks_closing(InjectedClosingBug::MinorityConfirms, CLOSES_BEFORE_SUCCESSOR);
+}
+
+#[test]
+fn clock_beyond_allowance_leaves_two_open_primaries() {
+    assert_breaks_closing(InjectedClosingBug::ClockTooSlow, CLOSES_BEFORE_SUCCESSOR);
+}
+
+#[test]
+fn ignoring_commits_closes_primary_without_quorum() {
+    assert_breaks_closing(InjectedClosingBug::CommitsIgnored, CONFIRMED_PRIMARY_STAYS_OPEN);
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod archive;
 mod check_databases;
 mod check_login;
 mod checkpoint;
+mod client_gate;
 mod commit_check;
 mod commit_monitor;
 mod consumers;
@@ -32,7 +33,8 @@ mod stop;
 mod sync_slots;
 mod synchronous;
 
-pub use commit_check::CommitTester;
+pub use client_gate::ClientGate;
+pub use commit_check::{CommitTester, TestCommit};
 pub use commit_monitor::CommitMonitor;
 pub use discover::discover_servers;
 pub use heartbeat::write_heartbeat;

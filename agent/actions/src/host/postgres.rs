@@ -294,6 +294,12 @@ impl PgSession {
         self.with_limits(Box::pin(self.client.batch_execute(sql))).await
     }
 
+    /// Executes statements that must outlive the agent. They have no deadline, and are never cancelled.
+    pub async fn batch_unattended(&self, sql: &str) -> Result<(), PgError> {
+        let request: BoxFuture<'_, _> = Box::pin(self.client.batch_execute(sql));
+        request.await.map_err(|error| self.classify(&error))
+    }
+
     /// The process id of this session's backend on the server.
     pub async fn backend_pid(&self) -> Result<i32, PgError> {
         Ok(self.row("SELECT pg_backend_pid()", &[]).await?.get(0))

@@ -431,6 +431,13 @@ impl LocalPgServer {
         entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
     }
 
+    /// How long ago a WAL segment was last written. `None` if a file's time is unreadable, or in the future.
+    pub fn wal_age(&self) -> Option<Duration> {
+        let segments = self.wal_files().into_iter().filter(|name| history::is_segment(name));
+        let written = |name: String| fs::metadata(self.data.join("pg_wal").join(name)).ok()?.modified().ok();
+        segments.map(|name| written(name)?.elapsed().ok()).min()?
+    }
+
     /// The directories that the links in `pg_tblspc` point to.
     pub fn tablespaces(&self) -> Vec<PathBuf> {
         let links = fs::read_dir(self.data.join("pg_tblspc")).into_iter().flatten().flatten();

@@ -1,8 +1,14 @@
 //! Decides whether a primary without a lease still has its role.
 //!
 //! A coordinator confirms the role, or else a commit that the synchronous standbys have flushed: a failover would have
-//! disconnected them. With neither, the host stops attracting clients, and later stops its server. No coordinator
-//! relies on that, so it needs no watchdog and no margin for clocks.
+//! disconnected them. With neither, the host closes its server to clients, and later stops it.
+//!
+//! The leader lets a successor open once the last confirmation is `unreachable_after` old (`baton_engine::closing`).
+//! The gate closes after three quarters of that time. The rest covers a clock that is 10% slow, and the closing itself.
+//! Only a majority of the coordinators keeps it open, because the leader can ask no more than a majority about their
+//! last reply. Synchronous commits rely on none of this, so it needs no watchdog.
+
+use std::collections::BTreeMap;
 
 use baton_model::{
     assignment::{AssignedComponent, ComponentHealth, HostRole, RoleAssignment, StandbyFence},
@@ -26,6 +32,46 @@ pub(super) struct RoleConfirmation {
     by_coordinator_ms: Option<u64>,
     by_commit_ms: Option<u64>,
     blocked: Option<BlockedCommit>,
+    gate: GateEvidence,
+}
+
+#[derive(Debug, Clone, Default)]
+struct GateEvidence {
+    /// For each coordinator, when the last heartbeat was sent that it answered without knowing of a later epoch.
+    answered_ms: BTreeMap<String, u64>,
+    by_majority_ms: Option<u64>,
+    checked_ms: Option<u64>,
+    /// Since when the gate has been checked without a pause.
+    awake_since_ms: u64,
+    is_closed: bool,
+    /// When a client last wrote although the gate was closed.
+    bypassed_ms: Option<u64>,
+}
+
+impl RoleConfirmation {
+    fn gate_confirmed_ms(&self) -> Option<u64> {
+        self.gate.by_majority_ms.max(self.by_commit_ms)
+    }
+
+    fn may_stay_open(&self, fence: &StandbyFence, now_ms: u64) -> bool {
+        let is_recent = |at_ms: u64| now_ms.saturating_sub(at_ms) < open_for_ms(fence);
+        // Without synchronous standbys, the role moves only after a stop, or on an operator's word.
+        fence.quorum.required_acks == 0 || self.gate_confirmed_ms().is_some_and(is_recent)
+    }
+}
+
+/// How long a confirmation keeps the gate open.
+fn open_for_ms(fence: &StandbyFence) -> u64 {
+    fence.unreachable_after.0 * 3 / 4
+}
+
+/// Whether a primary's server may admit clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GateDecision {
+    Open,
+    Close,
+    /// The agent has just started or was paused, and has had no time to get a confirmation.
+    Undecided,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -55,9 +101,11 @@ impl HostState {
                 tracked_since_ms: now_ms,
                 by_coordinator_ms: known.as_ref().and_then(|known| known.by_coordinator_ms),
                 by_commit_ms: known
+                    .as_ref()
                     .filter(|known| known.epoch == assignment.epoch)
                     .and_then(|known| known.by_commit_ms),
                 blocked: None,
+                gate: GateEvidence { bypassed_ms: None, ..known.map(|known| known.gate).unwrap_or_default() },
             };
             self.role_confirmations.insert(assignment.group.clone(), confirmation);
         }
@@ -81,11 +129,59 @@ impl HostState {
         }
     }
 
+    /// Records that one of `coordinators` knew of no later epoch when it answered the heartbeat sent at `sent_ms`.
+    pub fn record_epoch_answer(&mut self, group: &GroupName, coordinator: &str, coordinators: usize, sent_ms: u64) {
+        let Some(RoleConfirmation { gate, .. }) = self.role_confirmations.get_mut(group) else { return };
+        let answered_ms = gate.answered_ms.entry(coordinator.to_owned()).or_default();
+        *answered_ms = sent_ms.max(*answered_ms);
+
+        let mut times = Vec::from_iter(gate.answered_ms.values().copied());
+        times.sort_unstable();
+        gate.by_majority_ms = gate.by_majority_ms.max(times.into_iter().nth_back(coordinators / 2));
+    }
+
+    /// The period at which to call [`Self::check_gate`]. `None` if the host is not a primary that standbys fence.
+    pub fn gate_check_interval(&self, group: &GroupName) -> Option<TimeSpan> {
+        self.standby_fence(group).map(|(fence, _)| TimeSpan(fence.unreachable_after.0 / 40))
+    }
+
+    /// Decides whether the server may admit clients now.
+    pub fn check_gate(&mut self, group: &GroupName, now_ms: u64) -> GateDecision {
+        let fence = self.standby_fence(group).map(|(fence, _)| fence.clone());
+        let Some((fence, own)) = fence.zip(self.role_confirmations.get_mut(group)) else { return GateDecision::Open };
+        let timeout_ms = fence.unreachable_after.0;
+
+        let checked_ms = own.gate.checked_ms.replace(now_ms);
+        if checked_ms.is_none_or(|at_ms| now_ms.saturating_sub(at_ms) > timeout_ms / 8) {
+            own.gate.awake_since_ms = now_ms;
+        }
+        if own.may_stay_open(&fence, now_ms) {
+            own.gate.is_closed = false;
+            return GateDecision::Open;
+        }
+
+        // A paused agent would otherwise disconnect the clients of a healthy primary when it resumes.
+        let has_tried = now_ms.saturating_sub(own.gate.awake_since_ms) >= timeout_ms / 4;
+        let since_ms = own.gate_confirmed_ms().unwrap_or(own.tracked_since_ms);
+        if has_tried && now_ms.saturating_sub(since_ms) >= open_for_ms(&fence) {
+            own.gate.is_closed = true;
+        }
+        if own.gate.is_closed { GateDecision::Close } else { GateDecision::Undecided }
+    }
+
+    /// Records that a client has written although the gate is closed. Only a stop keeps such a client out.
+    pub fn record_gate_bypass(&mut self, group: &GroupName, now_ms: u64) {
+        if let Some(own) = self.role_confirmations.get_mut(group).filter(|own| own.gate.is_closed) {
+            own.gate.bypassed_ms = Some(now_ms);
+        }
+    }
+
     /// Whether clients should be sent to this primary. `None` if the host is not a primary that standbys fence.
     pub fn is_role_confirmed(&self, group: &GroupName, now_ms: u64) -> Option<bool> {
         let (fence, own) = self.standby_fence(group)?;
         let latest_ms = own.by_coordinator_ms.max(own.by_commit_ms);
-        Some(latest_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < fence.unreachable_after.0))
+        let is_closed = own.gate.is_closed && !own.may_stay_open(fence, now_ms);
+        Some(!is_closed && latest_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < fence.unreachable_after.0))
     }
 
     /// Returns the commit that must confirm the role now, if the other confirmations are about to expire.
@@ -93,7 +189,8 @@ impl HostState {
         let (fence, own) = self.standby_fence(group)?;
         let is_older = |at_ms: u64, share: u64| now_ms.saturating_sub(at_ms) >= fence.unreachable_after.0 / share;
         // An agent that has just started first gives the coordinators time to say that it was replaced.
-        let is_due = is_older(own.by_coordinator_ms.unwrap_or(own.tracked_since_ms), 2)
+        let by_coordinators_ms = own.by_coordinator_ms.min(own.gate.by_majority_ms);
+        let is_due = is_older(by_coordinators_ms.unwrap_or(own.tracked_since_ms), 2)
             && own.by_commit_ms.is_none_or(|at_ms| is_older(at_ms, 4));
         is_due.then(|| CommitCheck {
             group: group.clone(),
@@ -122,10 +219,10 @@ impl HostState {
     }
 
     pub(super) fn is_withdrawing(&self, group: &GroupName) -> bool {
-        self.role_confirmations
-            .get(group)
-            .and_then(|own| own.blocked)
-            .is_some_and(|blocked| blocked.waited_ms >= BLOCKED_COMMIT_MAX.0)
+        self.role_confirmations.get(group).is_some_and(|own| {
+            let is_bypassed = own.gate.bypassed_ms > own.gate_confirmed_ms();
+            is_bypassed || own.blocked.is_some_and(|blocked| blocked.waited_ms >= BLOCKED_COMMIT_MAX.0)
+        })
     }
 
     /// A failed server can show no blocked commit, but may have been replaced. It is left to recover, and only its
@@ -164,6 +261,7 @@ impl HostState {
             && let Some(own) = self.role_confirmations.get_mut(group)
         {
             own.blocked = None;
+            (own.gate.is_closed, own.gate.bypassed_ms) = (false, None);
         }
     }
 }

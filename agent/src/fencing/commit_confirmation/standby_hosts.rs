@@ -11,7 +11,7 @@ use tokio::{
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(400);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct StandbyHosts {
     addresses: Vec<SocketAddr>,
     /// Unless all have responded before, silence may be a firewall's doing.
@@ -20,12 +20,14 @@ pub(super) struct StandbyHosts {
 }
 
 impl StandbyHosts {
-    pub async fn update(&mut self, addresses: Vec<SocketAddr>) {
-        if addresses != self.addresses || self.checked.is_none_or(|at| at.elapsed() >= RECHECK_INTERVAL) {
-            self.checked = Some(Instant::now());
-            self.addresses = addresses;
-            self.have_responded = !self.addresses.is_empty() && !self.connect().join_all().await.contains(&false);
-        }
+    pub async fn check(addresses: Vec<SocketAddr>) -> Self {
+        let hosts = Self { addresses, have_responded: false, checked: Some(Instant::now()) };
+        let have_responded = !hosts.addresses.is_empty() && !hosts.connect().join_all().await.contains(&false);
+        Self { have_responded, ..hosts }
+    }
+
+    pub fn is_outdated(&self, addresses: &[SocketAddr]) -> bool {
+        addresses != self.addresses || self.checked.is_none_or(|at| at.elapsed() >= RECHECK_INTERVAL)
     }
 
     pub async fn are_unreachable(&self) -> bool {

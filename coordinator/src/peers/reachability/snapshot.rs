@@ -27,6 +27,8 @@ pub struct ReachabilitySnapshot {
     pub missing_agents: MissingAgents,
     /// For each peer that responded, the voters that do not respond on its Raft connections.
     pub unreachable_voters: BTreeMap<String, Vec<String>>,
+    /// The Raft log index that each voter had applied before it listed its hosts. Only `poll_until` sets it.
+    pub applied: BTreeMap<String, u64>,
     /// The wall clock time of each coordinator that responded.
     pub clocks: BTreeMap<String, Moment>,
     /// For each coordinator, the component health that agents have reported to it.

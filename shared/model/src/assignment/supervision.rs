@@ -9,7 +9,7 @@ use crate::{ids::ComponentName, replication::CommitQuorum, time::TimeSpan};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SupervisionSettings {
-    /// Set if the standbys can fence the primary, and no lease would stop it afterwards.
+    /// Set if the role can move as soon as the standbys fence the primary.
     pub standby_fence: Option<StandbyFence>,
     pub suspension: LeaseSuspension,
     /// The components whose probes only check the database server. A commit contradicts their failure.

@@ -8,6 +8,8 @@ use serde_json::Value;
 
 /// The key under which every `replica.*` action puts a [`ReplicaState`] into its result.
 pub const REPLICA_KEY: &str = "replica";
+/// The key under which `replica.stop_replication` reports how many milliseconds ago the standby last received WAL.
+pub const WAL_AGE_KEY: &str = "wal_age_ms";
 
 /// The key under which a promotion that checks its own proof reports the position after which no commit was acknowledged.
 pub const DISCARD_PERMIT_KEY: &str = "discard_permit";

@@ -3,6 +3,7 @@
 mod archive;
 mod availability;
 mod clients;
+mod closing;
 mod commit_obstacles;
 mod dead_ends;
 mod detection;

@@ -13,20 +13,35 @@ use super::{
     server::{FALLBACK_DATABASE, find_and_inspect, log_in, reserved_session::SessionReservation},
 };
 use crate::{
-    host::{postgres::PgSession, postmaster::LocalPgServer},
+    host::{
+        postgres::{PgSession, PgSocketLogin},
+        postmaster::LocalPgServer,
+    },
     runner::ActionRunner,
 };
 
+const LIST_SENT: &str = "SELECT pid, sent_lsn::text FROM pg_stat_replication WHERE flush_lsn <= sent_lsn";
+/// A standby with a backlog needs long to reach the commit. Any WAL that was sent after the check began proves as much.
 const LIST_FLUSHED: &str = "SELECT application_name, sync_priority > 0 FROM pg_stat_replication \
-    WHERE flush_lsn BETWEEN $1::text::pg_lsn AND pg_current_wal_flush_lsn()";
+    LEFT JOIN unnest($2::int[], $3::text[]) AS earlier (pid, sent) USING (pid) \
+    WHERE (flush_lsn >= $1::text::pg_lsn OR flush_lsn > sent::pg_lsn) AND flush_lsn <= pg_current_wal_flush_lsn()";
 const LIST_ADDRESSES: &str = "SELECT DISTINCT client_addr, current_setting('port')::int FROM pg_stat_replication \
     WHERE sync_priority > 0 AND client_addr IS NOT NULL ORDER BY 1";
 const FALLBACK_SESSION_TIME: Duration = Duration::from_secs(2);
 
+/// A commit that is on the primary's disk.
+pub struct TestCommit {
+    lsn: String,
+    /// The WAL senders, and how far each had sent before the commit.
+    senders: Vec<i32>,
+    sent: Vec<String>,
+}
+
 /// A session for test commits.
 pub struct CommitTester {
-    server: LocalPgServer,
-    session: PgSession,
+    pub(super) server: LocalPgServer,
+    pub(super) session: PgSession,
+    pub(super) login: Option<PgSocketLogin>,
     /// A session in the fallback database must not stay open.
     close_at: Option<Instant>,
 }
@@ -41,7 +56,8 @@ impl CommitTester {
         let session = log_in(&server, &status, &context).await?;
         let is_fallback: bool =
             session.row("SELECT current_database()::text = $1", &[&FALLBACK_DATABASE]).await?.get(0);
-        Ok(Self { server, session, close_at: is_fallback.then(|| Instant::now() + FALLBACK_SESSION_TIME) })
+        let login = server.socket_login(&status);
+        Ok(Self { server, session, login, close_at: is_fallback.then(|| Instant::now() + FALLBACK_SESSION_TIME) })
     }
 
     /// Lets the agent's other work use this session whenever the server has no free connection slot, or no socket.
@@ -49,24 +65,30 @@ impl CommitTester {
         SessionReservation::new(&self.server, &self.session, &runner.context(Duration::ZERO))
     }
 
-    /// Makes the session usable for another `timeout`. Returns `false` if it must be closed instead, because the server
-    /// is no running primary (a smart shutdown waits for every session), or it is in the fallback database.
-    pub async fn renew(&mut self, runner: &ActionRunner, timeout: Duration) -> Result<bool, Fault> {
-        let context = runner.context(timeout);
-        self.session.replace_limits(context.limits().clone());
+    /// Returns a handle on the same session that can be used for another `timeout`.
+    pub fn renewed(&self, runner: &ActionRunner, timeout: Duration) -> Self {
+        let session = self.session.share(runner.context(timeout).limits());
+        Self { server: self.server.clone(), session, login: self.login.clone(), close_at: self.close_at }
+    }
+
+    /// The session must be closed if the server is no running primary (a smart shutdown waits for every session), or if
+    /// it is in the fallback database.
+    pub async fn may_stay_open(&self, runner: &ActionRunner, timeout: Duration) -> Result<bool, Fault> {
         let is_due = self.close_at.is_some_and(|at| Instant::now() >= at);
-        Ok(!is_due && self.server.inspect(context.lookup_timeout()).await?.accepts_writes())
+        Ok(!is_due && self.server.inspect(runner.context(timeout).lookup_timeout()).await?.accepts_writes())
     }
 
-    /// Returns the LSN of a new commit that is on the primary's disk.
-    pub async fn commit(&self) -> Result<String, Fault> {
-        Ok(commit_heartbeat(&self.session).await?)
+    pub async fn commit(&self) -> Result<TestCommit, Fault> {
+        let rows = self.session.rows(LIST_SENT, &[]).await?;
+        let (senders, sent) = rows.iter().map(|row| (row.get::<_, i32>(0), row.get::<_, String>(1))).unzip();
+        Ok(TestCommit { lsn: commit_heartbeat(&self.session).await?, senders, sent })
     }
 
-    /// Whether enough standbys have flushed `lsn`, both for the server's own setting and for `recorded`.
-    pub async fn is_flushed(&self, lsn: &str, recorded: &CommitQuorum) -> Result<bool, Fault> {
+    /// Whether enough standbys have flushed WAL that was sent since `commit` began, both for the server's own setting
+    /// and for `recorded`.
+    pub async fn is_flushed(&self, commit: &TestCommit, recorded: &CommitQuorum) -> Result<bool, Fault> {
         let actual = read_setting(&self.session).await?.quorum();
-        let rows = self.session.rows(LIST_FLUSHED, &[&lsn]).await?;
+        let rows = self.session.rows(LIST_FLUSHED, &[&commit.lsn, &commit.senders, &commit.sent]).await?;
 
         let synchronous = rows.iter().filter(|row| row.get::<_, bool>(1)).count();
         let has_flushed = |name: &&String| rows.iter().any(|row| name.eq_ignore_ascii_case(row.get(0)));

@@ -1,7 +1,12 @@
 //! Reads and writes `postgresql.auto.conf`, which the server reads last, so that its values take precedence. `ALTER
 //! SYSTEM` writes the same file, but needs a responsive server.
 
-use std::{fs, io, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use baton_model::outcome::Fault;
 
@@ -18,8 +23,11 @@ const RECOVERY_TARGET_SETTINGS: [&str; 5] =
 /// PostgreSQL's own limit for nested includes.
 const INCLUDE_DEPTH_MAX: usize = 10;
 
-/// Ends each line of [`LocalPgServer::add_temporary_setting`].
+/// Ends each line of [`LocalPgServer::add_temporary_setting`]. `client_gate/keeper.sql` looks for it too.
 const TEMPORARY_SUFFIX: &str = " # Baton removes this line after the start";
+
+/// A lock for each [`AUTO_CONF_FILE`]. The agent's fencing edits it too, and must not undo a task's change.
+static EDIT_LOCKS: Mutex<BTreeMap<PathBuf, Arc<Mutex<()>>>> = Mutex::new(BTreeMap::new());
 
 /// A setting's name and its new value.
 pub type PgSetting<'a> = (&'a str, &'a str);
@@ -143,6 +151,9 @@ impl LocalPgServer {
 
     fn edit_auto_conf(&self, edit: impl FnOnce(&str) -> String) -> Result<(), Fault> {
         let path = self.data.join(AUTO_CONF_FILE);
+        let lock = EDIT_LOCKS.lock().unwrap_or_else(PoisonError::into_inner).entry(path.clone()).or_default().clone();
+        let _editing = lock.lock().unwrap_or_else(PoisonError::into_inner);
+
         let written = if_found(fs::read_to_string(&path)).and_then(|text| {
             let text = text.unwrap_or_default();
             let edited = edit(&text);

@@ -47,6 +47,62 @@ fn primary_without_confirmation_stops_only_for_blocked_commit() {
     assert_eq!(stop_reason(&state, 133_000), None);
 }
 
+/// Checks the gate as often as the agent does, and returns the last decision.
+fn check_gate_during(state: &mut HostState, from_ms: u64, until_ms: u64) -> GateDecision {
+    let decisions = Vec::from_iter((from_ms..=until_ms).step_by(50).map(|now_ms| state.check_gate(&key().0, now_ms)));
+    *decisions.last().unwrap()
+}
+
+#[test]
+fn only_majority_or_flushed_commit_keeps_gate_open() {
+    let mut state = state(fenced_by_standbys(HostRole::Primary), 0);
+    ["c1", "c2"].into_iter().for_each(|name| state.record_epoch_answer(&key().0, name, 3, 0));
+    state.record_epoch_answer(&key().0, "c1", 3, 1_400);
+    state.confirm_role(&key().0, 1_400);
+    assert_eq!(check_gate_during(&mut state, 0, 1_450), GateDecision::Open);
+    assert_eq!(state.check_gate(&key().0, 1_500), GateDecision::Close);
+    assert_eq!(state.is_role_confirmed(&key().0, 1_500), Some(false));
+
+    let check = state.due_commit_check(&key().0, 1_500).unwrap();
+    state.record_commit_check(&check, true, 1_510);
+    assert_eq!(check_gate_during(&mut state, 1_550, 2_950), GateDecision::Open);
+    assert_eq!(state.check_gate(&key().0, 3_000), GateDecision::Close);
+
+    ["c2", "c3"].into_iter().for_each(|name| state.record_epoch_answer(&key().0, name, 3, 3_000));
+    assert_eq!(state.check_gate(&key().0, 3_050), GateDecision::Open);
+}
+
+#[test]
+fn paused_agent_seeks_confirmation_before_it_closes_gate() {
+    let mut state = state(fenced_by_standbys(HostRole::Primary), 0);
+    state.record_epoch_answer(&key().0, "c1", 1, 0);
+    assert_eq!(state.check_gate(&key().0, 0), GateDecision::Open);
+
+    assert_eq!(check_gate_during(&mut state, 60_000, 60_450), GateDecision::Undecided);
+    assert_eq!(state.check_gate(&key().0, 60_500), GateDecision::Close);
+    assert_eq!(state.check_gate(&key().0, 90_000), GateDecision::Close, "a pause reopens nothing");
+}
+
+#[test]
+fn asynchronous_primary_never_closes_gate() {
+    let mut assignment = fenced_by_standbys(HostRole::Primary);
+    assignment.supervision.standby_fence.as_mut().unwrap().quorum = CommitQuorum::default();
+    assert_eq!(check_gate_during(&mut state(assignment, 0), 0, 5_000), GateDecision::Open);
+}
+
+#[test]
+fn write_past_closed_gate_stops_primary_until_confirmed() {
+    let mut state = state(fenced_by_standbys(HostRole::Primary), 0);
+    assert_eq!(check_gate_during(&mut state, 0, 1_500), GateDecision::Close);
+    assert_eq!(stop_reason(&state, 1_500), None);
+
+    state.record_gate_bypass(&key().0, 1_600);
+    assert_eq!(stop_reason(&state, 1_600), Some(ComponentStopReason::Unconfirmed));
+
+    state.record_epoch_answer(&key().0, "c1", 1, 1_700);
+    assert_eq!(stop_reason(&state, 1_700), None);
+}
+
 #[test]
 fn unconfirmed_primary_with_failed_server_gives_up_virtual_ip() {
     let mut assignment = fenced_by_standbys(HostRole::Primary);

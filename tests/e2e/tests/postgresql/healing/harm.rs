@@ -7,7 +7,10 @@ use anyhow::{Context as _, Result};
 use baton_lab::{cluster::TestBatonCluster, group_file::LabGroupFile, processes::TestProcessRegistry};
 
 use self::baton_faults::{BatonFaults, BatonProcess, HarmLab};
-use super::fixture::{HOSTS, HealingGroup, HealingOptions, with_group};
+use super::{
+    closing::check_reopening,
+    fixture::{HOSTS, HealingGroup, HealingOptions, with_group},
+};
 
 mod baton_faults;
 
@@ -63,6 +66,15 @@ fn check_no_harm(options: &HealingOptions, stream: u64, duration: Duration) {
 
 fn without_automatic_failover() -> HealingOptions {
     HealingOptions { is_automatic: false, ..HealingOptions::default() }
+}
+
+#[test]
+fn closed_primary_reopens_after_its_agent_is_killed() {
+    with_group(&without_automatic_failover(), |group| {
+        check_reopening(group, |group| group.cluster.kill_agent(HOSTS[0]))?;
+        group.start_agent(0)?;
+        group.wait_until_healthy().map(drop)
+    });
 }
 
 mod long {

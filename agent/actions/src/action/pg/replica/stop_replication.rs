@@ -7,7 +7,7 @@ use baton_macros::async_trait;
 use baton_model::{
     action::replica::ReplicaStopReplicationParams,
     outcome::{DryRunObservation, Fault},
-    replication::ReplicaState,
+    replication::{ReplicaState, WAL_AGE_KEY},
 };
 use serde_json::Value;
 use tokio::time::Instant;
@@ -248,12 +248,20 @@ impl HostAction for ReplicaStopReplicationParams {
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let stop = || async {
             let (server, status) = find_and_inspect(&self.server, context).await?;
-            if status.is_closed_standby() && !status.is_promotion_requested() {
-                return Ok(closed_standby::stop_replication(&server, &status, context).await?);
+            let mut stopped = if status.is_closed_standby() && !status.is_promotion_requested() {
+                closed_standby::stop_replication(&server, &status, context).await?
+            } else {
+                let found = (server.clone(), status);
+                let standby =
+                    ConnectedServer::expect(found, "standby", LocalPgServerStatus::is_running_standby, context);
+                standby.await?.stop_replication().await?
+            };
+
+            // That WAL may have confirmed the old primary's role, which a successor must wait out.
+            if let Some(age) = server.wal_age() {
+                stopped.data[WAL_AGE_KEY] = (age.as_millis() as u64).into();
             }
-            let standby =
-                ConnectedServer::expect((server, status), "standby", LocalPgServerStatus::is_running_standby, context);
-            Ok(standby.await?.stop_replication().await?)
+            Ok(stopped)
         };
         despite_hung_restore_command(&self.server, context, stop).await
     }

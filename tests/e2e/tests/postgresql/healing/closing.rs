@@ -1,0 +1,182 @@
+//! A cut-off primary closes before its successor opens, also for clients that do not wait for a standby.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::postgresql::PostgresServer;
+use baton_test_kit::poll::poll_until;
+use tokio::time::{sleep, timeout};
+use tokio_postgres::NoTls;
+
+use super::fixture::{HOSTS, HealingGroup, HealingOptions, RECOVERY_TIMEOUT, with_group};
+
+const WRITE_INTERVAL: Duration = Duration::from_millis(20);
+const INSERT: &str = "INSERT INTO notes DEFAULT VALUES";
+const LOCAL_COMMIT: &str = "BEGIN; SET LOCAL synchronous_commit = local; INSERT INTO notes DEFAULT VALUES; COMMIT";
+const NEVER: Duration = Duration::from_secs(3600);
+
+/// A client of the first primary that reconnects at once, whatever the server's state.
+struct ImpatientClient {
+    sql: &'static str,
+    last_acknowledged: Arc<Mutex<Option<Instant>>>,
+}
+
+impl ImpatientClient {
+    /// The client cancels its statement after `patience`. PostgreSQL then acknowledges a commit that waits for a standby.
+    fn start(group: &HealingGroup, sql: &'static str, patience: Duration) -> Result<Self> {
+        group.sql(0, "CREATE TABLE IF NOT EXISTS notes ()")?;
+        let last_acknowledged = Arc::new(Mutex::new(None));
+        let (server, record) = (group.servers[0].clone(), last_acknowledged.clone());
+        group.runtime.spawn(async move {
+            loop {
+                let acknowledge = || *record.lock().expect("the lock is not poisoned") = Some(Instant::now());
+                if write_until_failure(&server, sql, patience, acknowledge).await.is_err() {
+                    sleep(WRITE_INTERVAL).await;
+                }
+            }
+        });
+
+        let client = Self { sql, last_acknowledged };
+        poll_until(RECOVERY_TIMEOUT, "the client's first commit", || client.last_acknowledged())?;
+        Ok(client)
+    }
+
+    fn last_acknowledged(&self) -> Result<Instant> {
+        self.last_acknowledged.lock().expect("the lock is not poisoned").context("no commit")
+    }
+}
+
+async fn write_until_failure(
+    server: &PostgresServer,
+    sql: &str,
+    patience: Duration,
+    acknowledge: impl Fn(),
+) -> Result<()> {
+    let client = server.client().await?;
+    loop {
+        let mut write = Box::pin(client.batch_execute(sql));
+        match timeout(patience, &mut write).await {
+            Ok(result) => result?,
+            Err(_) => {
+                client.cancel_token().cancel_query(NoTls).await?;
+                write.await?;
+            }
+        }
+        acknowledge();
+        sleep(WRITE_INTERVAL).await;
+    }
+}
+
+/// Has `fault` replace the first primary, and checks that it acknowledged nothing after its successor's first commit.
+fn check_order(
+    group: &mut HealingGroup,
+    clients: &[ImpatientClient],
+    fault: impl FnOnce(&mut HealingGroup) -> Result<()>,
+) -> Result<()> {
+    fault(group)?;
+    let opened = poll_until(RECOVERY_TIMEOUT, "a commit of the successor", || {
+        let commits = group.clients.acknowledgements();
+        commits.into_iter().find(|commit| commit.host != 0).context("there is none")
+    })?;
+    group.wait_until_stopped(0)?;
+
+    for client in clients {
+        let last = client.last_acknowledged()?;
+        ensure!(last < opened.acknowledged, "{:?} succeeded {:?} too late", client.sql, last - opened.acknowledged);
+        println!("  last acknowledged {:.2?} before the successor's first commit", opened.acknowledged - last);
+    }
+    group.check_commits(opened.host)
+}
+
+fn start_clients(group: &HealingGroup) -> Result<Vec<ImpatientClient>> {
+    let kinds = [(LOCAL_COMMIT, NEVER), (INSERT, Duration::from_millis(100)), (INSERT, Duration::from_secs(5))];
+    kinds.into_iter().map(|(sql, patience)| ImpatientClient::start(group, sql, patience)).collect()
+}
+
+/// Cuts the primary off until it has closed, and calls `meanwhile`. The same server must commit again afterwards.
+pub fn check_reopening(group: &mut HealingGroup, meanwhile: impl FnOnce(&mut HealingGroup)) -> Result<()> {
+    let postmaster = group.servers[0].postmaster();
+    group.isolate(0)?;
+    poll_until(RECOVERY_TIMEOUT, "a closed primary", || {
+        ensure!(group.query(0, "current_setting('transaction_read_only')")? == "on", "it is open");
+        Ok(())
+    })?;
+
+    meanwhile(group);
+    group.end_faults()?;
+    ensure!(group.wait_for_writer()? == 0, "the primary has moved");
+    ensure!(group.servers[0].postmaster() == postmaster, "the primary was stopped");
+    poll_until(RECOVERY_TIMEOUT, "the end of the keeper", || {
+        let keepers = group.query(0, "SELECT count(*) FROM pg_stat_activity WHERE application_name ^@ 'baton gate'")?;
+        ensure!(keepers == "0", "it is running");
+        Ok(())
+    })
+}
+
+#[test]
+fn cut_off_primary_acknowledges_nothing_after_its_successor() {
+    with_group(&HealingOptions::pair(), |group| {
+        let clients = start_clients(group)?;
+        group.wait_for_automatic_failover_forecast()?;
+        check_order(group, &clients, |group| group.isolate(0))?;
+
+        group.end_faults()?;
+        let primary = group.wait_until_healthy()?;
+        ensure!(group.query(0, "current_setting('default_transaction_read_only')")? == "off", "{} is closed", HOSTS[0]);
+        group.check_commits(primary)
+    });
+}
+
+mod long {
+    use super::*;
+
+    fn manual(options: HealingOptions) -> HealingOptions {
+        HealingOptions { is_automatic: false, ..options }
+    }
+
+    #[test]
+    fn failover_waits_for_primary_that_still_has_its_standbys() {
+        with_group(&HealingOptions::default(), |group| {
+            let clients = start_clients(group)?;
+            check_order(group, &clients, |group| {
+                group.set_baton_links(0, false)?;
+                group.wait_for_output("status", "no coordinator can reach pg1")?;
+                group.run("failover", &["--to", "a2"])
+            })
+        });
+    }
+
+    #[test]
+    fn primary_with_quorum_fencing_closes_before_its_lease_ends() {
+        with_group(&HealingOptions::with_fencing("quorum", ""), |group| {
+            let clients = start_clients(group)?;
+            check_order(group, &clients, |group| group.isolate(0))
+        });
+    }
+
+    #[test]
+    fn client_that_overrides_read_only_stops_closed_primary() {
+        with_group(&HealingOptions::default(), |group| {
+            let sql = "BEGIN READ WRITE; SET LOCAL synchronous_commit = off; INSERT INTO notes DEFAULT VALUES; COMMIT";
+            let clients = [ImpatientClient::start(group, sql, NEVER)?];
+            check_order(group, &clients, |group| group.isolate(0))
+        });
+    }
+
+    #[test]
+    fn closed_primary_reopens_when_network_returns() {
+        with_group(&manual(HealingOptions::default()), |group| check_reopening(group, |_| ()));
+    }
+
+    #[test]
+    fn lost_standby_disconnects_no_client() {
+        with_group(&manual(HealingOptions::pair()), |group| {
+            let session = group.runtime.block_on(group.servers[0].client())?;
+            group.power_off(1)?;
+            Ok(group.runtime.block_on(session.batch_execute("SELECT pg_sleep(8)"))?)
+        });
+    }
+}
