@@ -9,12 +9,13 @@ prechecks:
     on: new.db
     mysql.state: { expect: is_replicating }
     refuse: Check the replication status on ${new.name}, or run "baton run ${group.name} rejoin -i member=${new.name}"
+  - include: check_unreplicated
 steps:
   - { include: save_options, on: new.db }
   - { name: Read the primary's settings, on: old.db, mysql.state: {}, register: old_state }
   - { name: Save which scheduled events are enabled, on: [old.db, new.db], mysql.save_events: { source: "${old.db.address}" } }
   - { name: Disable the scheduled events, on: old.db, timeout: 30s, mysql.disable_events: {}, undo: { mysql.restore_events: {} } }
-  - { name: Make the old primary read-only, on: old.db, mysql.stop: { mode: wait }, undo: { mysql.start: {} } }
+  - { name: Make the old primary read-only, on: old.db, mysql.stop: "${planned_stop}", undo: { mysql.start: {} } }
   - { name: Wait until the replica has every transaction, on: new.db, mysql.wait_for_source: { source: "${old.db.address}" } }
   - role.transfer: {}
   # The first commit needs a semi-synchronous replica, so the replicas follow during the promotion.

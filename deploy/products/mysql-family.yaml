@@ -8,6 +8,7 @@ let:
   # The primary may be gone, or have lost its settings in a restart.
   sampled_semi_sync: "${has(group.primary_settings) ? group.primary_settings.semi_sync : null}"
   is_pair: ${size(group.members) == 2}
+  planned_stop: { mode: wait }
 components:
   # All servers run. Only the primary accepts writes.
   writes:
@@ -33,6 +34,7 @@ runbooks:
   rejoin: rejoin.yaml
   start: mysql-family-start.yaml
 blocks:
+  check_unreplicated: { steps: [] }
   # A promotion and a rejoin erase the replica's configuration, and an old primary has none. So it is kept as a fact.
   save_options:
     steps:
@@ -73,3 +75,14 @@ blocks:
       - { name: Restore any replication delay, on: input.member.db, mysql.follow: { source: "${old.db.address}", options: "${options}" } }
       - role.rejoined: { member: "${input.member}" }
       - automatic.rearm: {}
+cases:
+  - when: feature_level >= 10
+    let:
+      planned_stop: { disposable_tables: "${vars.disposable_tables}" }
+    blocks:
+      check_unreplicated:
+        steps:
+          - name: Check that no MEMORY table has rows
+            on: old.db
+            mysql.check_unreplicated: { disposable_tables: "${vars.disposable_tables}" }
+            refuse: Nothing was stopped

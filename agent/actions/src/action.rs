@@ -30,6 +30,8 @@ pub mod sql;
 mod table_definitions;
 #[cfg(test)]
 pub(crate) mod test_support;
+mod unlogged_tables;
+mod unreplicated;
 pub mod virtual_ip;
 pub mod wait;
 

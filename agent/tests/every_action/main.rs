@@ -61,6 +61,7 @@ mod pg_commits;
 mod pg_discard;
 mod pg_leftovers;
 mod pg_rehearse;
+mod pg_unreplicated;
 mod pgbouncer;
 mod replica;
 mod snapshot;
@@ -88,6 +89,7 @@ fn tested_action_names() -> Vec<&'static str> {
         mysql::ROWS,
         pg::ROWS,
         pg_rehearse::ROWS,
+        pg_unreplicated::ROWS,
         pgbouncer::ROWS,
         programs::ROWS,
         replica::ROWS,

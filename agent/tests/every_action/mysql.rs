@@ -26,6 +26,7 @@ rows! {
         "mysql.wait_for_source", "mysql.catch_up", "mysql.promote", "mysql.follow", "mysql.restore_events",
         "mysql.end_sessions", "mysql.start"
     );
+    memory_table_refuses_check_and_planned_stop("mysql.check_unreplicated");
     clone_is_repeated_after_crash("mysql.choose_rejoin", "mysql.disconnect", "mysql.clone");
 }
 
@@ -59,24 +60,27 @@ impl ServerPair {
         Self { servers, _registry: registry, _network: network, _directory: directory }
     }
 
-    /// Performs a step with a crash, and checks that another attempt changes nothing. Returns the step's data.
-    async fn perform(
-        &self,
-        agent: &CrashableAgent,
-        host: usize,
-        action: &'static str,
-        mut params: Value,
-        point: Failpoint,
-    ) -> Value {
+    fn with_server(&self, host: usize, mut params: Value) -> Value {
         let MariaDbServer { flavor, address, port, .. } = &self.servers[host];
         let client = flavor.bin_dir().join(flavor.name());
         params["server"] = json!({
             "flavor": flavor.name(), "client": client, "host": address, "port": port, "user": "baton",
             "password": PASSWORD, "environment": { "MYSQL_HOME": "/nonexistent" },
         });
+        params
+    }
 
+    /// Performs a step with a crash, and checks that another attempt changes nothing. Returns the step's data.
+    async fn perform(
+        &self,
+        agent: &CrashableAgent,
+        host: usize,
+        action: &'static str,
+        params: Value,
+        point: Failpoint,
+    ) -> Value {
         agent.next_run();
-        let case = ActionTestCase::changes(action, params, ActionUndoMethod::NextRun, self);
+        let case = ActionTestCase::changes(action, self.with_server(host, params), ActionUndoMethod::NextRun, self);
         let is_check = baton_model::action::ActionSpec::of(action).is_check();
         let report = agent.perform_with_crash("1", &case, if is_check { Failpoint::Received } else { point }).await;
         assert!(matches!(report.outcome, TaskOutcome::Changed | TaskOutcome::Unchanged), "{action}: {report:?}");
@@ -140,6 +144,24 @@ async fn role_moves_despite_crashes(
         assert_eq!(states, ["1\t0\tSLAVESIDE_DISABLED", "0\t1\tENABLED"], "{point:?}");
         assert_eq!(pair.servers[old].upstream().expect("a status").as_ref(), Some(&addresses[new]));
     }
+}
+
+async fn memory_table_refuses_check_and_planned_stop(check: &'static str) {
+    let (agent, pair) = (CrashableAgent::new(), ServerPair::start(Flavor::MariaDb));
+    pair.servers[0].sql("CREATE TABLE shop.carts (id INT) ENGINE = MEMORY").expect("a table");
+    pair.perform(&agent, 0, check, json!({}), Failpoint::Received).await;
+    pair.servers[0].sql("INSERT INTO shop.carts VALUES (1)").expect("a row");
+
+    for (action, params) in [(check, json!({})), ("mysql.stop", json!({ "mode": "wait" }))] {
+        agent.next_run();
+        let report = agent.perform("1", action, &pair.with_server(0, params)).await;
+        assert!(report.fault.as_ref().is_some_and(|fault| fault.message.contains("shop.carts")), "{report:?}");
+        assert_eq!(pair.servers[0].sql("SELECT @@read_only + 0").expect("a result"), "0");
+    }
+
+    pair.perform(&agent, 0, check, json!({ "disposable_tables": ["shop.*"] }), Failpoint::Received).await;
+    let stop = json!({ "mode": "wait", "disposable_tables": ["shop.carts"] });
+    pair.perform(&agent, 0, "mysql.stop", stop, Failpoint::Acted).await;
 }
 
 async fn clone_is_repeated_after_crash(choose_rejoin: &'static str, disconnect: &'static str, clone: &'static str) {

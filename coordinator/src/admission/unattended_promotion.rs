@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use baton_engine::state::{Group, MemberUnavailability};
 use baton_model::{
     data_loss::{GroupSamples, HostSamples},
+    database::PgServerState,
     ids::{HostName, MemberName},
     replication::{ReplicaState, ReplicationRole, ReplicationState::Paused},
 };
@@ -33,6 +34,11 @@ fn last_states_as_primary(host: &HostName, samples: &GroupSamples) -> impl Itera
     as_primary.filter_map(|sample| ReplicaState::from_result(&sample.data))
 }
 
+fn last_asynchronous_subscription(host: &HostName, samples: &GroupSamples) -> Option<String> {
+    let mut as_primary = samples.values().filter_map(|hosts| hosts.get(host).and_then(HostSamples::primary));
+    as_primary.find_map(|sample| PgServerState::parse(&sample.data)?.asynchronous_subscription)
+}
+
 /// Returns the reason why `target` must not be promoted automatically.
 pub(super) fn obstacle(group: &Group, target: &MemberName, samples: &GroupSamples) -> Option<String> {
     let rule = group.definition.replication.as_ref()?;
@@ -48,6 +54,17 @@ pub(super) fn missing_proof(group: &Group, observed: &GroupObservation) -> Optio
     let rule = group.definition.replication.as_ref()?;
     let (old, set) = (rule.hosts.get(&group.primary)?, &group.replication.set);
     let replicas = latest_replicas(&observed.samples);
+
+    // The standbys' positions cover only the commits that have waited for them.
+    if set.required_acks > 0
+        && !observed.is_connected(old)
+        && let Some(subscription) = last_asynchronous_subscription(old, &observed.samples)
+    {
+        return Some(format!(
+            "it may lack rows that subscription {subscription} has confirmed with synchronous_commit = off. While \
+             {old} is up, \"baton run GROUP synchronous\" corrects that setting"
+        ));
+    }
 
     let counted = Vec::from_iter(rule.hosts.iter().filter_map(|(member, host)| {
         let state = replicas.get(host).filter(|state| set.trusts(host, state) && !state.is_paused)?;

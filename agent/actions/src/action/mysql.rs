@@ -12,6 +12,7 @@ mod client;
 mod endpoints;
 mod events;
 mod follow;
+mod memory_tables;
 mod own_address;
 mod probe;
 mod promote;

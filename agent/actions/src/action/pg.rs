@@ -7,6 +7,7 @@
 mod archive;
 mod check_databases;
 mod check_login;
+mod check_unreplicated;
 mod checkpoint;
 mod client_gate;
 mod commit_check;
@@ -16,6 +17,7 @@ mod discover;
 mod follow;
 mod heartbeat;
 mod hung_restore;
+mod inherit_tls;
 mod listeners;
 mod logical;
 mod promote;

@@ -214,6 +214,9 @@ impl HostAction for SlonyCaughtUpParams {
         {
             let pair = catch_up::SlonyNodePair::open(&origin, &subscriber, context).await?;
             pair.check_coverage().await?;
+            if let Some(disposable) = &self.disposable_tables {
+                catch_up::check_unlogged_tables(std::slice::from_ref(&pair), disposable).await?;
+            }
             let pending = pair.count_pending_changes().await?;
             let sessions = pair.find_move_blockers().await?;
             parts.push((
@@ -252,6 +255,7 @@ impl HostAction for SlonyCaughtUpParams {
 
         // A precheck precedes a planned move. As a step, this may be part of a failover, which a backup must not halt.
         if context.task().is_some_and(|task| task.step.is_precheck()) {
+            catch_up::check_unlogged_tables(&synced, self.disposable_tables.as_deref().unwrap_or_default()).await?;
             for pair in &synced {
                 let sessions = pair.find_move_blockers().await?;
                 if !sessions.is_empty() {

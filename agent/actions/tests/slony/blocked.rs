@@ -37,6 +37,22 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn unlogged_rows_block_a_switchover_but_no_failover() {
+        let fixture = SlonyFixture::replicated().await;
+        let origin = fixture.a.client("edb").await;
+        origin.batch_execute("CREATE UNLOGGED TABLE token AS SELECT 1").await.expect("a table");
+        let mut params = json!({ "origin": fixture.a.server(), "subscriber": fixture.b.server() });
+        fixture.act("slony.caught_up", params.clone()).await.expect("a failover goes on");
+
+        params["disposable_tables"] = json!([]);
+        let fault = fixture.observe("slony.caught_up", params.clone()).await.expect_err("the rows would be lost");
+        assert!(fault.remedy.ends_with(r#"disposable_tables: ["edb.public.token"]"#), "{fault}");
+
+        params["disposable_tables"] = json!(["edb.public.token"]);
+        fixture.observe("slony.caught_up", params).await.expect("the table is disposable");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn interrupted_slony_move_set_is_rolled_back_or_resumed() {
         let fixture = SlonyFixture::replicated().await;
         let (a, b) = (&fixture.a, &fixture.b);

@@ -78,7 +78,13 @@ pub fn expand(
     expansion.warnings = sources.diagnostics(warnings);
     let vars = site.get("vars").map_or_else(|| json!({}), |vars| settings::unescape(&vars.to_json()));
     let has_drills = site.get("drills").is_some_and(tree::is_map);
-    let variables = [("vars", vars), ("feature_level", json!(inputs.level)), ("has_drills", json!(has_drills))];
+    let is_automatic = site.get("automatic").and_then(|section| section.get("mode")?.text()) == Some("on");
+    let variables = [
+        ("vars", vars),
+        ("feature_level", json!(inputs.level)),
+        ("has_drills", json!(has_drills)),
+        ("is_automatic", json!(is_automatic)),
+    ];
     let outer =
         FileScope::with_variables(ExpressionScope::from(variables.map(|(name, value)| (name.to_owned(), value))));
 
@@ -172,8 +178,9 @@ fn expand_definition(file: &YamlNode, site: &YamlNode, scope: &FileScope) -> Exp
     })
 }
 
-/// Evaluates each entry's `when` condition to true or false. A condition can read only `vars`, `feature_level` and
-/// `has_drills`. If it is false, the entry's other keys are dropped, because they may read settings that are not set.
+/// Evaluates each entry's `when` condition to true or false. A condition can read only `vars`, `feature_level`,
+/// `has_drills` and `is_automatic`. If it is false, the entry's other keys are dropped, because they may read settings
+/// that are not set.
 fn evaluate_conditions(section: &YamlNode, scope: &FileScope) -> ExpandResult<YamlNode> {
     tree::map_values(section, |entry| {
         let Some(when) = entry.node.get("when") else { return Ok(entry.node.clone()) };

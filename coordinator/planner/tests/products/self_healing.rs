@@ -118,3 +118,21 @@ fn hold_consumers_is_refused_before_version_17() {
     let errors = expand_with("postgresql@3", "permanent_slots: [cdc], hold_consumers: true", "").err().unwrap();
     assert!(errors.contains("needs PostgreSQL 17 or later"), "{errors}");
 }
+
+#[test]
+fn consumers_are_held_by_default_only_with_repairs_on_17() {
+    for (vars, mode, expected) in [
+        ("version: 17, permanent_slots: [cdc]", "on", true),
+        ("version: 17, permanent_slots: [cdc]", "observe", false),
+        ("version: 17, permanent_slots: [cdc], hold_consumers: true", "observe", true),
+        ("version: 17, permanent_slots: [cdc], hold_consumers: false", "on", false),
+        ("version: 16, permanent_slots: [cdc]", "on", false),
+        ("version: 17", "on", false),
+    ] {
+        let rest = format!("replication: {{ synchronous: {{ count: 1 }} }}\nautomatic: {{ mode: {mode} }}");
+        let site = format!("{SITE}use: postgresql@3\nvars: {{ {vars} }}\n{rest}\n");
+        let expansion = expand(&[("orders.yaml", &site)]).unwrap_or_else(|errors| panic!("{errors}"));
+        let switchover = expanded_file(&expansion, "switchover").to_string();
+        assert_eq!(switchover.contains(r#""hold_consumers":true"#), expected, "{vars}, {mode}");
+    }
+}

@@ -13,6 +13,7 @@ use baton_engine::{
 use baton_model::{
     assignment::ComponentHealth,
     data_loss::GroupSamples,
+    database::PgServerState,
     expression::ExpressionScope,
     group::RepairRateLimit,
     group::{FailoverCondition, FailoverPolicy, Group},
@@ -307,6 +308,16 @@ impl<'a> GroupObservations<'a> {
         let is_recorded = (set.required_acks, &set.standbys) == (desired.required_acks, &desired.standbys);
         // A rejoin must not be preempted for the change that it is making itself.
         let is_unfinished = set.is_changing && group.active_run().is_none();
-        Some(is_unfinished || !is_recorded || *setting != Some(desired.quorum()))
+        // The subscriptions can wait for the end of a base backup, which a failing repair would preempt again and again.
+        let must_alter_subscription =
+            desired.required_acks > 0 && group.active_run().is_none() && self.subscriptions_need_update();
+        Some(is_unfinished || must_alter_subscription || !is_recorded || *setting != Some(desired.quorum()))
+    }
+
+    fn subscriptions_need_update(&self) -> bool {
+        let primary = self.replication.get(&self.group.primary);
+        let sampled = primary.and_then(|primary| self.samples.get(&primary.sample)?.get(&primary.host));
+        let state = sampled.and_then(|sampled| PgServerState::parse(&sampled.latest.data));
+        state.is_some_and(|state| state.subscriptions_need_update)
     }
 }

@@ -30,6 +30,7 @@ settings:
   jdbc_options: { default: ssl=true, description: "the query string of a JDBC URL that is missing, or has a password or a backslash; other URLs keep their own" }
   av_setup: { default: /usr/local/desktone/scripts/av-setup, description: "the vendor's script, or av-setup-once to resume a failover after a crash" }
   av_setup_done: { description: the file in which av_setup records that it has run; the vendor's script records nothing }
+  disposable_tables: { since: 14, type: list, default: [], description: "the unlogged tables whose rows a switchover may leave behind, as DATABASE.SCHEMA.TABLE; a final * matches any text" }
   dumps: { default: /var/lib, description: "a directory on the disk of the agent's state, where copy_database writes its dumps" }
   slon_scripts:
     on: appliance
@@ -57,6 +58,8 @@ let:
   has_lost_list: ${lost != null}
   this_server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${slony_password}" }
   old_server: { name: "${old.appliance.name}", address: "${old.appliance.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${slony_password}" }
+  has_caught_up:
+    subscriber: { name: "${new.appliance.name}", address: "${new.appliance.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${slony_password}" }
   # A connection omits PostgreSQL's default port.
   connection_port: "${vars.port == 5432 ? null : vars.port}"
   release_directory: "${host.vars.root}${vars.release}"
@@ -440,6 +443,9 @@ cases:
       provider_host: "${input.provider != null ? input.provider : dependencies[vars.provider_group].appliance.name}"
       needs_provider_input: false
   - { when: feature_level >= 8, let: { av_sequence: av-setup, capabilities_sequence: capabilities } }
+  - when: feature_level >= 10
+    let:
+      has_caught_up: { disposable_tables: "${vars.disposable_tables}" }
   - when: feature_level >= 9
     defaults:
       slony.join: { complete_set: true }

@@ -39,8 +39,8 @@ prechecks:
           expect: ${no_rows}
         refuse: Wait for the transaction, or end it on ${old.appliance.name} with pg_terminate_backend(PID) or ROLLBACK PREPARED
         guard: transactions
-  # Also fails for a table or sequence outside the set, and for a column that the standby lacks.
-  - { name: Check that the standby has caught up, on: old.appliance, slony.caught_up: { subscriber: "${new_server}" } }
+  # Also fails for a table or sequence outside the set, an unlogged table with rows, and a column that the standby lacks.
+  - { name: Check that the standby has caught up, on: old.appliance, slony.caught_up: "${has_caught_up}" }
   - { include: check_provider, with: "${moved_capabilities}", when: knows_provider }
   # Without a known provider, the run updates whichever of the provider's appliances is writable.
   - name: Read whether the fdb of ${item} is writable

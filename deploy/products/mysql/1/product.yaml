@@ -7,6 +7,7 @@ settings:
   save_dir: { required: true, description: "the directory in which a rejoin saves the member's errant transactions, or else a dump of its data" }
   port: { type: integer, default: 3306, description: the port of all servers }
   bin_dir: { default: /usr/bin, description: "the directory that contains mysql, mysqlbinlog and mysqldump" }
+  disposable_tables: { since: 16, type: list, default: [], description: "the MEMORY tables whose rows a switchover may lose, as DATABASE.TABLE; a final * matches any text" }
 let:
   db_password: ${secret('mysql')}
   password_environment: { MYSQL_PWD: "${db_password}" }

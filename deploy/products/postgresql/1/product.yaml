@@ -13,6 +13,8 @@ settings:
   patch: { type: list, default: [/usr/bin/apt-get, install, -y, --only-upgrade, "postgresql-${vars.version}"], description: the command that installs a minor version }
   self_healing: { type: boolean, default: false, description: "manage synchronous replication, and repair the group if automatic.mode is on" }
   permanent_slots: { type: list, default: [], description: "with self_healing, the replication slots that survive a move" }
+  disposable_tables: { since: 5, type: list, default: [], description: "the unlogged tables that a planned move may empty, as DATABASE.SCHEMA.TABLE; a final * matches any text" }
+  disposable_slots: { since: 5, type: list, default: [], description: "the logical replication slots that a planned move may leave behind" }
   replicate_from: { on: database, type: upstream, default: "", description: "with self_healing, the host that this cascading standby replicates from" }
   local_server: { on: database, type: any, default: "${vars.server}", description: "this host's server, if it differs from the others" }
 defaults:
@@ -64,6 +66,7 @@ let:
     ${group.others.map(member, member.database.name).filter(name,
     !(name in servers && servers[name] != null && has(servers[name].delay_ms) && (servers[name].delay_ms > 0
     || servers[name].streaming && !servers[old.database.name].standbys.exists(direct, direct.name == servers[name].name))))}
+  planned_stop: {}
   start_as_primary: { pg.start: { role: primary } }
 blocks:
   check_target:
@@ -73,6 +76,10 @@ blocks:
         on: new.database
         pg.ready: {}
         refuse: Check "baton status ${group.name}"${hint}
+      - include: check_unreplicated
+  check_unreplicated: { steps: [] }
+  carry_tls: { steps: [] }
+  inherit_tls: { steps: [] }
   # Every promotion with a proof uses this block, so that none can omit "keep".
   promote:
     params: [proof]
@@ -88,8 +95,9 @@ blocks:
       - { name: Point the other standbys to the new primary, on: others.database, unreachable: skip, on_failure: continue, pg.follow: {} }
   switch_over:
     steps:
+      - include: carry_tls
       - hook: before_stop
-      - { name: Stop the old primary after it has sent all WAL, on: old.database, timeout: 2m, pg.stop: {}, register: stopped, undo: "${start_as_primary}" }
+      - { name: Stop the old primary after it has sent all WAL, on: old.database, timeout: 2m, pg.stop: "${planned_stop}", register: stopped, undo: "${start_as_primary}" }
       - { name: Check that the new primary has received all WAL, on: new.database, timeout: 10s, pg.ready: { proof: "${stopped}" } }
       - { include: promote, with: { proof: "${stopped}" } }
       - include: repoint_servers
@@ -130,6 +138,34 @@ cases:
       archive_wal:
         steps:
           - { name: Archive the WAL that the old primary did not archive, on: new.database, on_failure: continue, timeout: 30s, pg.archive: {} }
+  - when: feature_level >= 10
+    let:
+      planned_stop:
+        exempt:
+          disposable_tables: "${vars.disposable_tables}"
+          disposable_slots: "${vars.disposable_slots}"
+          permanent_slots: "${vars.self_healing ? vars.permanent_slots : []}"
+    blocks:
+      check_unreplicated:
+        steps:
+          - name: Check that the move leaves no table or slot behind
+            on: old.database
+            pg.check_unreplicated: "${planned_stop}"
+            refuse: Nothing was stopped
+      # A server that has never been a standby has no TLS options of its own.
+      carry_tls:
+        steps:
+          - { name: Read the TLS options of replication, on: new.database, pg.read_tls: {}, register: tls }
+          - { name: Give the old primary those TLS options, on: old.database, pg.inherit_tls: { source: "${tls}" } }
+          - name: Check that the old primary can log in with those TLS options
+            when: size(tls.options) > 0
+            on: old.database
+            pg.check_login:
+              upstream: { host: "${new.database.address}", port: "${vars.port}", user: "${vars.replicator}", password: "${replication_password}" }
+      inherit_tls:
+        steps:
+          - { name: Read the TLS options of replication, on: old.database, unreachable: skip, on_failure: continue, timeout: 5s, pg.read_tls: {}, register: tls }
+          - { name: Give the server those TLS options, on: input.member.database, pg.inherit_tls: { source: "${tls}" } }
   - when: vars.self_healing
     replication: { on: database }
     defaults:
@@ -181,6 +217,7 @@ cases:
     blocks:
       switch_over:
         steps:
+          - include: carry_tls
           # These standbys then need not reconnect during the outage, when the first commit waits for one of them.
           - name: Point the other standbys to the new primary in advance
             when: new.database.vars.replicate_from == ''
@@ -206,7 +243,7 @@ cases:
       move_primary:
         optional: { needs_standbys: true }
         steps:
-          - { name: Stop the old primary after it has sent all WAL, on: old.database, timeout: 2m, replica.stop: {}, undo: "${start_as_primary}" }
+          - { name: Stop the old primary after it has sent all WAL, on: old.database, timeout: 2m, replica.stop: "${planned_stop}", undo: "${start_as_primary}" }
           - { name: Check that the new primary has received all WAL, on: new.database, timeout: 10s, replica.catch_up: {} }
           - role.transfer: {}
           # If the new primary is lost next, a failover can count on the old one only if it has reported before the promotion.
@@ -275,6 +312,7 @@ cases:
             pg.sync_slots: { primary: "${primary_slots}" }
       switch_over:
         steps:
+          - include: carry_tls
           - hook: before_stop
           # A switchover to a standby that lacks a copy is refused before it starts. A stale copy only repeats changes.
           - { include: sync_slots, with: { standbys: new.database, on_failure: continue } }

@@ -13,6 +13,7 @@ steps:
   - name: Stop the rejoining server if it accepts writes
     on: input.member.database
     pg.stop: { checkpoint: false }
+  - include: inherit_tls
   - name: Make the server a standby of the primary
     on: input.member.database
     timeout: 24h

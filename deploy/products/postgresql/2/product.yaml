@@ -14,8 +14,10 @@ settings:
   drain_time: { since: 5, default: 5s, description: "how long load balancers get to move readers off a standby before it is stopped" }
   restore: { type: list, default: [], description: "the command that fills a standby's data directory, instead of pg_basebackup from the primary" }
   permanent_slots: { type: list, default: [], description: "the replication slots that survive a move" }
-  hold_consumers: { since: 6, type: boolean, default: false, description: "from PostgreSQL 17: logical consumers with the option failover get a commit only after the synchronous standbys" }
+  hold_consumers: { since: 6, type: boolean, description: "from PostgreSQL 17: logical consumers with the option failover get a commit only after the synchronous standbys; unless set, true with permanent_slots and automatic.mode on" }
   timing: { type: choice, choices: [standard, fast, distant], default: standard, description: "the timeouts and fencing: fast for a reliable local network, distant for sites far apart" }
+  disposable_tables: { since: 10, type: list, default: [], description: "the unlogged tables that a planned move may empty, as DATABASE.SCHEMA.TABLE; a final * matches any text" }
+  disposable_slots: { since: 10, type: list, default: [], description: "the logical replication slots that a planned move may leave behind" }
   replicate_from: { on: database, type: upstream, default: "", description: "the host that this cascading standby replicates from" }
   local_server: { on: database, type: any, default: "${vars.server}", description: "this host's server, if it differs from the others" }
   local_restore: { on: database, type: list, default: "${vars.restore}", description: "this host's restore command, if it differs from the others" }
@@ -110,6 +112,7 @@ let:
   install_update: { argv: "${vars.patch}", environment: { DEBIAN_FRONTEND: noninteractive }, repeatable: true }
   item_host: ${group.members[item].database.name}
   is_shut_down: false
+  planned_stop: {}
   start_as_primary: { pg.start: { role: primary } }
   # Whether enough synchronous standbys already replicate from the target to confirm its first commit.
   target_has_quorum: >-
@@ -131,7 +134,11 @@ blocks:
         refuse: Correct pg_hba.conf or the certificate of ${new.database.name}, or the host's secret
         guard: login
       - include: check_databases
+      - include: check_unreplicated
   check_databases: { steps: [] }
+  check_unreplicated: { steps: [] }
+  carry_tls: { steps: [] }
+  inherit_tls: { steps: [] }
   check_consumers: { steps: [] }
   check_reconnection: { steps: [] }
   prepare_standbys: { steps: [] }
@@ -158,6 +165,7 @@ blocks:
       - { name: Point the other servers to the new primary, on: [old.database, others.database], unreachable: skip, pg.follow: {} }
   switch_over:
     steps:
+      - include: carry_tls
       - { name: Read the standbys of the old primary, when: has_other_standbys, on: old.database, on_failure: continue, timeout: 10s, replica.status: {}, register: source }
       # These standbys then need not reconnect during the outage, when the first commit waits for one of them. A target
       # that replicates from one of them would lose its source.
@@ -181,7 +189,7 @@ blocks:
   move_primary:
     optional: { needs_standbys: true }
     steps:
-      - { name: Stop the old primary after it has sent all WAL, on: old.database, timeout: 2m, replica.stop: {}, undo: "${start_as_primary}" }
+      - { name: Stop the old primary after it has sent all WAL, on: old.database, timeout: 2m, replica.stop: "${planned_stop}", undo: "${start_as_primary}" }
       - { name: Check that the new primary has received all WAL, on: new.database, timeout: 10s, replica.catch_up: {} }
       - role.transfer: {}
       # If the new primary is lost next, a failover can count on the old one only if it has reported before the promotion.
@@ -285,6 +293,34 @@ cases:
           - { name: "Check whether ${item} needs a restart", per_standby: true, on: "host:${item_host}", unreachable: skip, pg.check_restart: { role: standby }, register: pending }
           - { include: restart_standby, per_standby: true, when: "pending != null && pending.needed_on == item_host" }
           - include: restore_synchronous
+  - when: feature_level >= 10
+    let:
+      planned_stop:
+        exempt:
+          disposable_tables: "${vars.disposable_tables}"
+          disposable_slots: "${vars.disposable_slots}"
+          permanent_slots: "${vars.permanent_slots}"
+    blocks:
+      check_unreplicated:
+        steps:
+          - name: Check that the move leaves no table or slot behind
+            on: old.database
+            pg.check_unreplicated: "${planned_stop}"
+            refuse: Nothing was stopped
+      # A server that has never been a standby has no TLS options of its own.
+      carry_tls:
+        steps:
+          - { name: Read the TLS options of replication, on: new.database, pg.read_tls: {}, register: tls }
+          - { name: Give the old primary those TLS options, on: old.database, pg.inherit_tls: { source: "${tls}" } }
+          - name: Check that the old primary can log in with those TLS options
+            when: size(tls.options) > 0
+            on: old.database
+            pg.check_login:
+              upstream: { host: "${upstream_address}", port: "${vars.port}", user: "${vars.replicator}", password: "${replication_password}" }
+      inherit_tls:
+        steps:
+          - { name: Read the TLS options of replication, on: old.database, unreachable: skip, on_failure: continue, timeout: 5s, pg.read_tls: {}, register: tls }
+          - { name: Give the server those TLS options, on: input.member.database, pg.inherit_tls: { source: "${tls}" } }
   - when: vars.timing == 'fast'
     replication: { fencing: quorum }
     automatic: { for: 1ms, unreachable_after: 750ms }
@@ -332,6 +368,7 @@ cases:
             pg.sync_slots: { primary: "${primary_slots}" }
       switch_over:
         steps:
+          - include: carry_tls
           - hook: before_stop
           # A switchover to a standby that lacks a copy is refused before it starts. A stale copy only repeats changes.
           - { include: sync_slots, with: { standbys: new.database, on_failure: continue } }
@@ -358,10 +395,13 @@ cases:
             timeout: 10s
             pg.check_consumers: { has_synchronous_wal: "${!accepted_data_loss}", slots: "${vars.permanent_slots}" }
             keep: consumers_ahead
-  - when: vars.hold_consumers
+  # Without repairs, a lost standby would hold the consumers until an operator acts.
+  - when: >-
+      vars.hold_consumers == null ? is_automatic && vars.version >= 17 && size(vars.permanent_slots) > 0 && feature_level >= 9
+      : vars.hold_consumers
     defaults:
       pg.sync_slots: { hold_consumers: true }
-  - when: vars.hold_consumers && (vars.version < 17 || size(vars.permanent_slots) == 0)
+  - when: vars.hold_consumers == true && (vars.version < 17 || size(vars.permanent_slots) == 0)
     refuses: { vars.hold_consumers: "remove it: it needs PostgreSQL 17 or later, and permanent_slots" }
 changelog:
   1:

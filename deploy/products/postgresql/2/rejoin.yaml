@@ -13,6 +13,7 @@ steps:
   - { include: restore_synchronous, when: input.in_place, on_failure: continue }
   # This fails for an empty directory. The next step refuses a server that accepts writes.
   - { name: Stop the rejoining server if it accepts writes, on: input.member.database, on_failure: continue, pg.stop: { checkpoint: false } }
+  - include: inherit_tls
   - name: Make the server a standby of the primary
     on: input.member.database
     timeout: 24h

@@ -139,11 +139,22 @@ params! {
     "mysql.read_options", ReadOnly, level: 9, timeout: 60, [];
 }
 
+params! {
+    /// Checks that no MEMORY table has rows (BTN-0890). A replica lacks them after any restart, and its GTIDs do not
+    /// show that.
+    MySqlCheckUnreplicatedParams {
+        /// The tables to ignore, as `DATABASE.TABLE`. A final `*` matches any text.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub disposable_tables: Vec<String>,
+    }
+    "mysql.check_unreplicated", ReadOnly, level: 10, timeout: 300, [];
+}
+
 /// What `mysql.stop` does about sessions that keep the server from becoming read-only.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MySqlStopMode {
-    /// Wait for five seconds, and then fail.
+    /// For a planned move: wait for five seconds, and then fail. Also fail if `mysql.check_unreplicated` would.
     Wait,
     /// End the sessions.
     #[default]
@@ -162,8 +173,12 @@ params! {
         /// What to do if running writes or table locks block the change. Default: `disconnect`.
         #[serde(default)]
         pub mode: MySqlStopMode,
+        /// With `mode: wait`, as for `mysql.check_unreplicated`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub disposable_tables: Vec<String>,
     }
-    "mysql.stop", Mutating, level: 9, timeout: 30, [RunsProgram, StopsComponent, KillsServer];
+    "mysql.stop", Mutating, level: 9, timeout: 30, [RunsProgram, StopsComponent, KillsServer],
+        parameter_levels: &[(10, &["disposable_tables"])];
     policy: |p, needs| needs.at_run_time.push(RunTimeRequirement::Process(p.server.flavor.server_program()));
 }
 

@@ -101,6 +101,23 @@ pub struct PgUpstream {
     pub password: Option<TextWithSecrets>,
 }
 
+/// The tables and slots that do not keep a planned move from starting.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "Exemptions")]
+pub struct PgMoveExemptions {
+    /// The unlogged tables and sequences that may be empty afterwards, as `DATABASE.SCHEMA.NAME`. A final `*` matches
+    /// any text.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disposable_tables: Vec<String>,
+    /// The logical slots whose consumers may be cut off. A final `*` matches any text.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disposable_slots: Vec<String>,
+    /// The slots that `pg.sync_slots` copies. Default: those of its last run on this server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub permanent_slots: Option<Vec<String>>,
+}
+
 fn port() -> u16 {
     5432
 }
@@ -200,6 +217,9 @@ params! {
     /// Afterwards the server starts as a standby, however it is started, until `pg.start` makes it a primary. This also
     /// applies to a server that was already down, because it may be in the middle of a restart.
     ///
+    /// With `checkpoint`, the stop counts as part of a planned move. The step then leaves the server running, and fails,
+    /// if `pg.check_unreplicated` would.
+    ///
     /// When you use this action as the `stop` of an [exclusive component](../../concepts/leases.md), set
     /// `checkpoint: false`. On the primary, such a component is healthy only while the server accepts writes,
     /// regardless of its probe.
@@ -212,9 +232,13 @@ params! {
         /// If the server has crashed, find the end of its WAL with `pg_waldump`, without starting it. Default: `false`.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub read_log: bool,
+        /// As for `pg.check_unreplicated`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub exempt: Option<PgMoveExemptions>,
     }
     "pg.stop", Mutating, level: 5, timeout: 60,
         [UsesLocalServer, StopsServer, StopsComponent, LinuxOnly],
+        parameter_levels: &[(10, &["exempt"])],
         standby_start: start_as_standby;
 }
 
@@ -401,7 +425,7 @@ params! {
 }
 
 params! {
-    /// Opens every database, checks its locale, collation versions and libraries, and lists its unlogged tables.
+    /// Opens every database, and checks its locale, collation versions and libraries.
     ///
     /// - Registers: `problems`, which maps each problem to a database that has it.
     PgCheckDatabasesParams {
@@ -410,6 +434,37 @@ params! {
         pub target_problems: BTreeMap<String, String>,
     }
     "pg.check_databases", ReadOnly, level: 9, timeout: 300, [UsesLocalServer, LinuxOnly];
+}
+
+params! {
+    /// Checks that a primary has nothing that a move would leave behind (BTN-0890): no rows in an unlogged table, no
+    /// used unlogged sequence, and no logical slot. It also fails if it cannot read such a table, in any database.
+    PgCheckUnreplicatedParams {
+        /// The tables and slots to ignore. Default: only the permanent slots.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub exempt: Option<PgMoveExemptions>,
+    }
+    "pg.check_unreplicated", ReadOnly, level: 10, timeout: 300, [UsesLocalServer, LinuxOnly];
+}
+
+params! {
+    /// Reads the TLS options with which a server replicates, or last replicated. The server need not be running.
+    ///
+    /// - Registers: `options`, which is empty unless they are stricter than libpq's defaults. It has no secrets.
+    PgReadTlsParams {}
+    "pg.read_tls", ReadOnly, level: 10, timeout: 20, [UsesLocalServer, NeedsNoDirectory, LinuxOnly];
+}
+
+params! {
+    /// Makes the next `pg.follow` step on this host, and logins before it, use another server's TLS options, if
+    /// those are stricter than this server's own. The server keeps the certificate files that it names itself.
+    ///
+    /// The step fails if a file that it takes over is missing on this host (BTN-0891).
+    PgInheritTlsParams {
+        /// The result of `pg.read_tls`. If it is null, the step fails unless this server has a `primary_conninfo`.
+        pub source: Value,
+    }
+    "pg.inherit_tls", Transient, level: 10, timeout: 20, [UsesLocalServer, ConcernsStandby, LinuxOnly];
 }
 
 params! {
@@ -468,7 +523,7 @@ params! {
     /// - Registers: a [proof](pg.md#proofs).
     ///
     /// Run the action on the primary. Each commit then waits for all of the standbys, so commits block while one of
-    /// them is unavailable. The proof is valid as long as the `host` that it names is the primary, and no later
+    /// them is unavailable. Subscriptions with `synchronous_commit = off` are set to `on`. The proof is valid as long as the `host` that it names is the primary, and no later
     /// [replication sample](../../concepts/standby-health.md) contradicts it.
     PgSynchronousParams {
         /// The names of the standbys, as set by `pg.follow`. An empty list turns synchronous replication off.
@@ -508,7 +563,7 @@ params! {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub primary: Option<Value>,
         /// Keeps `synchronized_standby_slots` at the slots of the synchronous standbys. Needs PostgreSQL 17.
-        /// Default: false.
+        /// A value that the server already has is left alone. Default: false.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub hold_consumers: bool,
     }

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ReplicaOperation,
-    pg::{EXPECT_FIELDS, PgServer, PgUpstream},
+    pg::{EXPECT_FIELDS, PgMoveExemptions, PgServer, PgUpstream},
     spec::spec,
     validate::check_pg_server,
 };
@@ -77,8 +77,12 @@ params! {
         /// third of the step's timeout is killed.
         #[serde(default = "crate::default_true")]
         pub checkpoint: bool,
+        /// As for `pg.stop`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub exempt: Option<PgMoveExemptions>,
     }
     "replica.stop", Mutating, level: 7, timeout: 60, [StopsServer, LinuxOnly],
+        parameter_levels: &[(10, &["exempt"])],
         replica: Some(ReplicaOperation::Stop),
         standby_start: super::pg::start_as_standby;
 }
@@ -160,6 +164,8 @@ params! {
     ///
     /// The coordinators choose the standbys from the results of earlier `replica.status` steps of the run, which must
     /// cover the primary and the standbys.
+    ///
+    /// If commits wait for a standby, subscriptions with `synchronous_commit = off` are set to `on`.
     ReplicaSetSynchronousParams {
         /// Turns synchronous replication on or off. The choice lasts until a step changes it. Default: keep it.
         #[serde(default, skip_serializing_if = "Option::is_none")]

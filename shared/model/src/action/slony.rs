@@ -357,14 +357,20 @@ params! {
     /// The action changes no application data. It fails if a table, sequence or large object is not replicated
     /// (BTN-0791), or if the subscriber lacks a column. A dry run accepts changes that are still in transit, provided
     /// that both slon daemons are running and the last applied SYNC is at most 30 seconds old. As a precheck, the
-    /// action also fails while the locks of a session, such as `pg_dump`, would block MOVE SET (BTN-0770).
+    /// action also fails while the locks of a session, such as `pg_dump`, would block MOVE SET (BTN-0770), and if
+    /// an unlogged table has rows (BTN-0890).
     SlonyCaughtUpParams {
         /// The origin of the set.
         pub origin: SlonyServer,
         /// The node to wait for.
         pub subscriber: SlonyServer,
+        /// The unlogged tables that a precheck ignores, as `DATABASE.SCHEMA.TABLE`. A final `*` matches any text. If
+        /// this is set, a dry run checks the others too.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub disposable_tables: Option<Vec<String>>,
     }
-    "slony.caught_up", Probing, level: 1, timeout: 300, [ConnectsToDatabase];
+    "slony.caught_up", Probing, level: 1, timeout: 300, [ConnectsToDatabase],
+        parameter_levels: &[(10, &["disposable_tables"])];
     policy: |p, needs| needs.servers(&[Some(&p.origin), Some(&p.subscriber)], &p.databases);
 }
 

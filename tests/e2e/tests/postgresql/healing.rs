@@ -52,4 +52,5 @@ mod long {
     mod saturation;
     mod special_standbys;
     mod tablespaces;
+    mod unreplicated;
 }

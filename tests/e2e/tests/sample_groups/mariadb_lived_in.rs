@@ -87,6 +87,30 @@ mod long {
     }
 
     #[test]
+    fn switchover_is_refused_until_memory_table_is_disposable() {
+        let mut db = MariaDbPair::start_product(Flavor::MariaDb);
+        db.sql(
+            0,
+            "CREATE TABLE shop.`my carts` (id INT) ENGINE = MEMORY; INSERT INTO shop.`my carts` VALUES (1);
+             CREATE TABLE shop.unused (id INT) ENGINE = MEMORY",
+        );
+        wait_for_replica(&db, 0, "before the restart");
+        db.servers[1].kill();
+        db.restart(1);
+        db.group.wait_until_healthy();
+
+        let refused = db.group.switchover();
+        let line = r#"disposable_tables: ["shop.my carts"]"#;
+        assert!(refused.code != 0 && refused.stderr.contains(line), "{}{}", refused.stdout, refused.stderr);
+        assert!(db.insert_order(0, "still primary"));
+        assert_eq!(db.sql(0, "SELECT COUNT(*) FROM shop.`my carts`"), "1");
+
+        db.group.apply(&[], &[("vars: {", &format!("vars: {{ {line},"))]);
+        db.group.wait_until_healthy();
+        assert_exit(&db.group.switchover(), 0);
+    }
+
+    #[test]
     fn mariadb_rejoin_and_switchover_work_in_oracle_mode() {
         let db = MariaDbPair::start_product(Flavor::MariaDb);
         for member in [0, 1] {

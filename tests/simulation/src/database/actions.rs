@@ -156,7 +156,11 @@ impl ModelServers {
             }
             Action::PgReady(_) => ensure!(self.streams_from(host).is_some(), "it is not streaming"),
             Action::PgCheckDatabases(_) => return Ok(json!({ "problems": {} })),
-            Action::PgCheckLogin(_) | Action::PgArchive(_) => {}
+            Action::PgReadTls(_) => return Ok(json!({ "options": {} })),
+            Action::PgCheckLogin(_)
+            | Action::PgCheckUnreplicated(_)
+            | Action::PgInheritTls(_)
+            | Action::PgArchive(_) => {}
             Action::PgStop(_) | Action::ReplicaStop(_) => return Ok(json!({ REPLICA_KEY: self.stop(host) })),
             Action::PgStart(start) => self.start(host, start.role)?,
             Action::PgFollow(follow) => self.follow(host, &follow.upstream.host, follow.at_worst)?,

@@ -15,6 +15,7 @@ use tokio::{net::lookup_host, time::timeout};
 
 use super::{
     client::{Client, DEFAULT_PORT, Row, ServerError},
+    memory_tables::MemoryTables,
     not_previewed, own_address, self_verifying,
     state::is_writable,
 };
@@ -136,6 +137,18 @@ impl HostAction for MySqlStopParams {
         let name = self.server.flavor.name();
         let client = Client::new(&self.server, context);
         let fenced = match self.mode {
+            // The run's precheck is not enough, because a client may have written since.
+            MySqlStopMode::Wait
+                if context.task().is_some() && !context.is_undo() && client.accepts_writes().await? =>
+            {
+                let tables = MemoryTables::list(client, &self.disposable_tables).await?;
+                tables.take_inventory().await?.check()?;
+                let fenced = client.fence(self.mode).await;
+                if fenced.is_ok() {
+                    tables.take_inventory().await?.check()?;
+                }
+                fenced
+            }
             MySqlStopMode::Wait => client.fence(self.mode).await,
             MySqlStopMode::Disconnect | MySqlStopMode::Kill => client.fence_in_time().await,
         };

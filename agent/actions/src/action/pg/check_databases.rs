@@ -1,6 +1,6 @@
 //! `pg.check_databases`: checks before a move that the target can run every database that the primary can.
 
-use baton_encoding::{count, join_truncated};
+use baton_encoding::count;
 use baton_macros::async_trait;
 use baton_model::{
     action::pg::PgCheckDatabasesParams,
@@ -13,8 +13,6 @@ use super::server::{
     find_and_inspect, open_session,
 };
 use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
-
-const NAMED_TABLES_MAX: usize = 10;
 
 async fn check(
     params: &PgCheckDatabasesParams,
@@ -38,13 +36,6 @@ async fn check(
 
     let mut notes = vec![format!("checked {}", count(survey.0.len(), "database"))];
     notes.extend(problems.iter().map(|(problem, database)| format!("database {database} {problem}")));
-    let unlogged = survey.0.iter().flat_map(|(database, findings)| {
-        findings.unlogged_tables.iter().map(move |table| format!("{table} in {database}"))
-    });
-    let unlogged = join_truncated(unlogged, NAMED_TABLES_MAX);
-    if !unlogged.is_empty() {
-        notes.push(format!("these unlogged tables are empty after a move: {unlogged}"));
-    }
     Ok(ActionSuccess::unchanged(notes.join("; "), json!({ "problems": problems })))
 }
 

@@ -47,7 +47,8 @@ pub(super) async fn pending_settings(
     session: &PgSession,
 ) -> Result<Vec<(&'static str, String)>, Fault> {
     let mut wanted = Vec::new();
-    if should_hold {
+    let is_users_setting = || !are_held(server) && server.configured_value(AWAITED_SLOTS).is_some();
+    if should_hold && !is_users_setting() {
         let standbys = read_setting(session).await?.quorum().standbys;
         let names = Vec::from_iter(standbys.iter().map(|name| member_slot_name(name)));
         let slots = session.row(AWAITABLE_SLOTS_QUERY, &[&names]).await?.get(0);

@@ -30,6 +30,7 @@ use super::{
         slots::drop_unneeded,
         state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
         tablespaces::{find_lost_tablespaces, forget_lost_tablespaces},
+        tls_options::remove_inherited,
         upstream::UpstreamServerIdentity,
     },
     stop::stop_standby,
@@ -126,6 +127,7 @@ impl PgFollowContext<'_> {
                 match outcome {
                     StandbyStartOutcome::Streaming => {
                         copy_limits::forget_attempts(self.server);
+                        remove_inherited(self.context)?;
                         self.resume_wal_sources().await?;
                     }
                     StandbyStartOutcome::ReplayHeld(WalReplayStallReason::Delayed) => {
@@ -428,20 +430,11 @@ impl HostAction for PgFollowParams {
             PgRejoinMethod::Rewind => "; changes that only it has may be discarded",
             PgRejoinMethod::Copy => "; all of its data may be replaced",
         };
-        // Warn if the server has no `primary_conninfo` to copy options from. The new connection then has no `sslmode`,
-        // which matters to operators who rely on TLS verification.
-        let bare = if target.upstream.conninfo.has_no_site_options {
-            "; without a primary_conninfo it has no options such as sslmode"
-        } else {
-            ""
-        };
         let warnings = if context.task().is_none() { target.rebuild_warnings().await } else { String::new() };
         let (name, upstream) = (&server.name, target.address());
         let restart = if lacks_socket { "; it is restarted, because its Unix socket is missing" } else { "" };
-        let change = format!(
-            "make {name} a standby of {upstream}{foreign}{restart}{allowed}{warnings}{bare}: {}",
-            status.describe()
-        );
+        let change =
+            format!("make {name} a standby of {upstream}{foreign}{restart}{allowed}{warnings}: {}", status.describe());
         Ok(DryRunObservation::Differs { change })
     }
 

@@ -190,9 +190,9 @@ impl HostAction for PgRestartParams {
         // Otherwise an earlier attempt has stopped the server, or it has another role and the start refuses it.
         let is_running = is_running_as(self.role, &status);
         if self.role == PgRole::Primary {
-            let stop = PgStopParams { server: self.server.clone(), checkpoint: true, read_log: false };
+            let stop = PgStopParams { server: self.server.clone(), checkpoint: true, read_log: false, exempt: None };
             let (served, summary) = if is_running {
-                let (mut stopped, stuck_session) = stop_and_mark(&stop, UNLOGGED_TABLES_WAIT, context).await?;
+                let (mut stopped, stuck_session) = stop_and_mark(&stop, None, UNLOGGED_TABLES_WAIT, context).await?;
                 (stopped.data[SERVED_MS_KEY].take(), note_forced_shutdown(summary, stuck_session))
             } else {
                 (json!(0), summary)

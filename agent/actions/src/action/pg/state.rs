@@ -30,6 +30,7 @@ use super::server::{
         ASYNCHRONOUS_OVERRIDES_QUERY, StandbyReplicationState, WalSenderState, has_stalled_commit, is_name_shared,
         read_config_error, read_confirmed_standby_state, read_flush_lsn, read_synchronous_commit, read_wal_senders,
     },
+    subscriptions::AsynchronousSubscriptions,
     tablespaces::{describe_full_tablespace, find_lost_tablespaces},
 };
 use crate::{
@@ -195,6 +196,9 @@ async fn query_state(
             state.archive_failure = describe_archive_failure(&session).await?;
         }
         if is_sample {
+            let subscriptions = AsynchronousSubscriptions::read(server, &session).await?;
+            state.asynchronous_subscription = subscriptions.enabled;
+            state.subscriptions_need_update = subscriptions.need_update;
             state.agent_lockout = describe_agent_lockout(&session).await?;
             state.crash_history = read_start_times(&session).await?;
             let full = describe_full_tablespace(server, context).await;

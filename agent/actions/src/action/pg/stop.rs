@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use baton_macros::async_trait;
 use baton_model::{
-    action::pg::{PgServer, PgStopParams},
+    action::pg::{PgMoveExemptions, PgServer, PgStopParams},
     outage::SERVED_MS_KEY,
     outcome::{DryRunObservation, Fault},
 };
@@ -17,14 +17,15 @@ use tokio::time::{Instant, timeout};
 
 use self::sessions::{SessionExitTracker, has_unlogged_tables};
 use super::{
+    check_unreplicated::take_inventory,
     checkpoint::{checkpoint_timeout, checkpoint_until_quick},
     server::{
-        POLL_INTERVAL_MAX, archive::wait_for_archiver, find_and_inspect, open_session, wal_end::read_wal_end,
-        wal_end_json,
+        POLL_INTERVAL_MAX, archive::wait_for_archiver, find_and_inspect, open_session, slots::may_have_slots,
+        wal_end::read_wal_end, wal_end_json,
     },
 };
 use crate::{
-    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff, unlogged_tables::EmptyTables},
     host::{
         postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgControlData, PgControlState, PgServerMode, damaged},
         processes::{self, ProcessHandle, ProcessInfo, Signal},
@@ -75,7 +76,10 @@ impl HostAction for PgStopParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        let (stopped, stuck_session) = stop_and_mark(self, Duration::ZERO, context).await?;
+        // Fencing and a rollback must stop the server, whatever it holds.
+        let may_refuse = context.task().is_some() && !context.is_undo();
+        let exempt = may_refuse.then(|| self.exempt.clone().unwrap_or_default());
+        let (stopped, stuck_session) = stop_and_mark(self, exempt.as_ref(), Duration::ZERO, context).await?;
         let Some(session) = stuck_session else { return Ok(stopped) };
         // Without a shutdown checkpoint, no later step can prove that a standby has every commit.
         let message = format!("PostgreSQL server {} was not shut down cleanly: {session}", self.server.name());
@@ -94,8 +98,11 @@ impl HostAction for PgStopParams {
 }
 
 /// Stops a primary, and marks it as a standby. Also describes a session that has forced an immediate shutdown.
+///
+/// With `move_exemptions`, a planned stop is refused if a move would lose anything else.
 pub(super) async fn stop_and_mark(
     params: &PgStopParams,
+    move_exemptions: Option<&PgMoveExemptions>,
     unlogged_wait: Duration,
     context: &ActionContext,
 ) -> Result<(ActionSuccess, Option<String>), ActionFailure> {
@@ -123,6 +130,16 @@ pub(super) async fn stop_and_mark(
     let mut senders = match is_planned {
         true => prepare_shutdown(&server, &status, context).await?,
         false => WalSenderTracker::default(),
+    };
+    // The run's precheck may be minutes old. The shutdown ends the sessions that hold the locks.
+    let _locking_sessions = match move_exemptions.filter(|_| is_planned) {
+        Some(exempt) => {
+            let (inventory, sessions) =
+                take_inventory(&server, &status, exempt, EmptyTables::KeepEmpty, context).await?;
+            inventory.check()?;
+            sessions
+        }
+        None => Vec::new(),
     };
     let started = Instant::now();
     // If the step sets `checkpoint: false`, kill the server once the shutdown has taken a third of the remaining
@@ -232,8 +249,7 @@ async fn find_logical_senders(
     status: &LocalPgServerStatus,
     context: &ActionContext,
 ) -> Result<Vec<i32>, Fault> {
-    // Most servers have no replication slot, and need no session for this.
-    if server.data.join("pg_replslot").read_dir().is_ok_and(|mut slots| slots.next().is_none()) {
+    if !may_have_slots(server) {
         return Ok(Vec::new());
     }
     Ok(open_session(server, status, context).await?.row(LOGICAL_SENDERS_QUERY, &[]).await?.get(0))

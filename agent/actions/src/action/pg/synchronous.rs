@@ -15,6 +15,7 @@ use super::server::state::read_synchronous_commit;
 use super::server::{
     ConnectedServer, POLL_INTERVAL_MAX, find_and_inspect,
     state::{ASYNCHRONOUS_OVERRIDES_QUERY, WalSenderState, is_name_shared, read_flush_lsn, read_wal_senders},
+    subscriptions::AsynchronousSubscriptions,
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
@@ -157,8 +158,13 @@ impl HostAction for PgSynchronousParams {
         let missing = not_yet_synchronous(&self.standbys, &read_wal_senders(&session).await?);
         let exempt = read_asynchronous_commit_reason(&session).await?.filter(|_| !self.standbys.is_empty());
         let description = if current.is_empty() { "none".to_owned() } else { current.clone() };
+        let must_alter =
+            !self.standbys.is_empty() && AsynchronousSubscriptions::read(&server, &session).await?.need_update;
         Ok(match (exempt, current == wanted && missing.is_empty()) {
             (Some(reason), _) => DryRunObservation::Differs { change: format!("{}: {reason}", server.name) },
+            (None, true) if must_alter => DryRunObservation::Differs {
+                change: format!("make the subscriptions of {} wait for its synchronous standbys", server.name),
+            },
             (None, true) => {
                 DryRunObservation::InPlace { note: format!("synchronous standbys of {}: {description}", server.name) }
             }
@@ -181,6 +187,7 @@ impl HostAction for PgSynchronousParams {
                 let remedy = "Set synchronous_commit = on, reload the configuration, then retry the step.";
                 return Err(Fault::new(btn::PG_NOT_SYNCHRONOUS, message, remedy).into());
             }
+            primary.make_subscriptions_synchronous().await?;
             for row in session.rows(ASYNCHRONOUS_OVERRIDES_QUERY, &[]).await.map_err(Fault::from)? {
                 context.output().line(format!(
                     "commits by {} bypass synchronous replication (synchronous_commit override)",

@@ -9,7 +9,11 @@ use std::time::Duration;
 use baton_model::outcome::Fault;
 
 use crate::{
-    action::{ActionContext, large_objects},
+    action::{
+        ActionContext, large_objects,
+        unlogged_tables::{EmptyTables, find_unlogged_data},
+        unreplicated::{UnreplicatedInventory, UnreplicatedKind},
+    },
     host::postgres::PgSession,
 };
 
@@ -169,4 +173,16 @@ impl<'a> SlonyNodePair<'a> {
             }
         }
     }
+}
+
+/// Fails if an origin has unlogged data that is not `disposable`. Such tables stay out of the replication set.
+pub(super) async fn check_unlogged_tables(pairs: &[SlonyNodePair<'_>], disposable: &[String]) -> Result<(), Fault> {
+    let mut tables = Vec::new();
+    for pair in pairs {
+        tables.extend(find_unlogged_data(&pair.origin.1, disposable, EmptyTables::Ignore).await?);
+    }
+
+    let mut inventory = UnreplicatedInventory::default();
+    inventory.add(UnreplicatedKind::UnloggedTable, &tables, disposable);
+    inventory.check()
 }

@@ -105,7 +105,7 @@ pub(super) async fn describe_unlogged_tables(session: &PgSession, node: &SlonyNo
     let names: Vec<String> = session.rows(sql, &[]).await?.iter().map(|row| row.get(0)).collect();
     Ok((!names.is_empty()).then(|| {
         format!(
-            "{} has unlogged tables, whose rows a switchover or failover loses: {}. To keep them, run ALTER TABLE … SET \
+            "{} has unlogged tables, whose rows a failover loses: {}. To keep them, run ALTER TABLE … SET \
              LOGGED on both nodes, then rejoin",
             node.database,
             abbreviate(&names)

@@ -56,6 +56,12 @@ pub struct PgServerState {
     pub synchronous_commit: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub asynchronous_override: Option<AsynchronousOverride>,
+    /// An enabled subscription with `synchronous_commit = off`, which confirms rows before a standby has them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub asynchronous_subscription: Option<String>,
+    /// Whether `replica.set_synchronous` would alter a subscription, and has not just failed to.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub subscriptions_need_update: bool,
     /// Whether a commit has waited for a synchronous standby for many seconds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub commits_stalled: bool,

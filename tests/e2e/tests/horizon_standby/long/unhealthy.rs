@@ -230,6 +230,11 @@ async fn unhealthy_standby_is_reported_and_not_promoted() {
         Ok(())
     });
     warned.expect("status names it");
+
+    let stops = lab.service_stops();
+    let (code, output) = lab.attempt(&["switchover", PROVIDER]);
+    assert!(code != Some(0) && output.contains(r#"disposable_tables: ["fdb.public.token"]"#), "{output}");
+    assert_eq!(lab.service_stops(), stops);
 }
 
 /// Checks that the failover succeeds once data loss is accepted, or after the operator applies the fix suggested in the

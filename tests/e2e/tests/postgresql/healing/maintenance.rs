@@ -253,7 +253,11 @@ mod long {
 
     #[test]
     fn frozen_logical_consumer_does_not_defeat_a_switchover() {
-        let options = HealingOptions { server_settings: "wal_level = logical".into(), ..HealingOptions::pair() };
+        let options = HealingOptions {
+            overrides: "vars: { disposable_slots: [cdc] }".into(),
+            server_settings: "wal_level = logical".into(),
+            ..HealingOptions::pair()
+        };
         with_group(&options, |group| {
             group.sql(0, "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")?;
             let mut command = Command::new(options.bin_dir().join("pg_recvlogical"));

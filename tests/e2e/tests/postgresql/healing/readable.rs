@@ -26,6 +26,26 @@ mod long {
     use super::*;
 
     #[test]
+    fn changed_collation_is_readable_only_if_the_primary_has_it() {
+        with_group(&HealingOptions::pair(), |group| {
+            group.sql(0, "CREATE COLLATION old (provider = icu, locale = 'en', version = '1')")?;
+            group.sql(0, "CREATE TABLE words (word text COLLATE old PRIMARY KEY)")?;
+            // A new agent checks the databases at once.
+            group.stop_agent(1);
+            group.start_agent(1)?;
+            group.wait_for_output("status", "on pg2, database postgres was sorted by version 1")?;
+            wait_for_response(group, 1, 200, "a2")?;
+
+            // Both hosts have the same library here, so the primary is kept from confirming that.
+            let rules = group.servers[0].data().join("pg_hba.conf");
+            let rejection = format!("host all all {}/32 reject\n", group.servers[1].address);
+            std::fs::write(&rules, rejection + &std::fs::read_to_string(&rules)?)?;
+            group.sql(0, "SELECT pg_reload_conf()")?;
+            wait_for_response(group, 1, 503, "collation")
+        });
+    }
+
+    #[test]
     fn only_a_standby_that_streams_within_the_lag_is_readable() {
         with_group(
             &HealingOptions { is_automatic: false, requires_password: true, ..HealingOptions::default() },

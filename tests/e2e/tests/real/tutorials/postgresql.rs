@@ -25,6 +25,9 @@ autovacuum = off
 ";
 const COMMANDS_MAX: usize = 10;
 const WORDS_MAX: usize = 1_200;
+/// Calls the functions that `pg_rewind` needs.
+const REWIND_QUERIES: &str = "SET ROLE replicator; SELECT pg_ls_dir($$.$$, true, false), pg_stat_file($$base$$, true), \
+    pg_read_binary_file($$PG_VERSION$$), pg_read_binary_file($$PG_VERSION$$, 0, 1, true), pg_control_checkpoint()";
 const INIT: &str = "baton init postgresql --group orders db1 db2";
 
 /// Creates the `main` cluster, as Debian's package does. All clusters get settings for a small server, but the tutorial
@@ -178,6 +181,9 @@ mod long {
             // The generated policies do not allow discovery.
             site.wait_for_output(INIT, "discovery = true")?;
             write_and_replicate(site, "db1", "db2", 3)?;
+            // A rejoin would hide a missing privilege behind a full copy.
+            ensure!(query(site, "db1", "SELECT rolsuper FROM pg_roles WHERE rolname = $$replicator$$")? == "f");
+            query(site, "db1", REWIND_QUERIES)?;
             site.check_agent_logs()
         });
     }

@@ -266,7 +266,10 @@ impl HostAction for ReplicaSetSynchronousParams {
         let quorum = self.quorum.as_ref().ok_or_else(|| missing_parameter("quorum"))?;
         let found = find_and_inspect(&self.server, context).await?;
         let primary = ConnectedServer::expect(found, "primary", LocalPgServerStatus::accepts_writes, context).await?;
-        let changed = primary.apply_quorum(quorum).await?;
+        let mut changed = primary.apply_quorum(quorum).await?;
+        if quorum.required_acks > 0 {
+            changed |= primary.make_subscriptions_synchronous().await?;
+        }
         Ok(primary.report_primary(&format!("{} is primary", primary.server.name), changed).await?)
     }
 

@@ -12,7 +12,8 @@ use super::{position, with_state};
 use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction, pg::server::find_and_inspect};
 
 fn pg_stop(params: &ReplicaStopParams) -> PgStopParams {
-    PgStopParams { server: params.server.clone(), checkpoint: params.checkpoint, read_log: false }
+    let ReplicaStopParams { server, checkpoint, exempt } = params.clone();
+    PgStopParams { server, checkpoint, read_log: false, exempt }
 }
 
 async fn add_state(params: &ReplicaStopParams, data: Value, context: &ActionContext) -> Result<Value, Fault> {

@@ -2,7 +2,7 @@
 //!
 //! The runbook step supplies the upstream's address and the replication user. All other options, such as TLS settings
 //! and timeouts, are copied from the server's existing `primary_conninfo`. A primary may have that setting too,
-//! although it does not use it.
+//! although it does not use it. `pg.inherit_tls` adds the TLS options that it lacks.
 
 use std::{
     fs,
@@ -12,7 +12,11 @@ use std::{
 use baton_model::{action::pg::PgUpstream, outcome::Fault};
 use percent_encoding::percent_decode_str;
 
-use super::{program::read_configured_value, saved_files_directory};
+use super::{
+    program::read_configured_value,
+    saved_files_directory,
+    tls_options::{self, TlsOptions},
+};
 use crate::{
     action::ActionContext,
     host::{ownership, postmaster::LocalPgServer},
@@ -61,8 +65,6 @@ pub struct UpstreamConninfo<'a> {
     /// Baton's passfile that the existing `primary_conninfo` names. It may be in another place than `passfile`.
     passfile_in_use: Option<PathBuf>,
     options: Vec<ConninfoParameter>,
-    /// True if the server had no `primary_conninfo`, so that options such as `sslmode` could not be copied from it.
-    pub has_no_site_options: bool,
 }
 
 impl<'a> UpstreamConninfo<'a> {
@@ -77,7 +79,7 @@ impl<'a> UpstreamConninfo<'a> {
             context.output().line(format!("cannot read {PRIMARY_CONNINFO} of {}: {}", server.name, fault.message));
             String::new()
         });
-        let existing = parse_conninfo(&existing).unwrap_or_else(|| {
+        let mut existing = parse_conninfo(&existing).unwrap_or_else(|| {
             context.output().line(format!(
                 "{PRIMARY_CONNINFO} of {} is not a valid connection string and will be replaced",
                 server.name
@@ -87,6 +89,12 @@ impl<'a> UpstreamConninfo<'a> {
         for (name, value) in existing.iter().filter(|(name, _)| SECRET_PARAMETERS.contains(&name.as_str())) {
             context.redactor().remember(name, &Secret::new(value.clone()));
         }
+
+        let inherited =
+            tls_options::find_missing(&tls_options::select(&existing), &tls_options::load_inherited(context)?);
+        existing.retain(|(name, _)| !inherited.contains_key(name));
+        existing.extend(inherited);
+
         let named = parameter_value(&existing, "passfile").map(PathBuf::from);
         let passfile_in_use = named.filter(|path| server.passfile_locations().contains(path));
         Ok(Self { passfile_in_use, ..Self::new(upstream, explicit, existing, server.passfile()) })
@@ -102,7 +110,6 @@ impl<'a> UpstreamConninfo<'a> {
         let is_same_role = parameter_value(&existing, "user") == Some(upstream.user.as_str());
         let saved = parameter_value(&existing, "password").filter(|_| is_same_role);
         let password = explicit.or_else(|| saved.map(|password| Secret::new(password.to_owned())));
-        let is_bare = existing.is_empty();
         let mut options: Vec<ConninfoParameter> =
             existing.into_iter().filter(|(name, _)| !OVERRIDDEN_PARAMETERS.contains(&name.as_str())).collect();
         options.retain(|(name, _)| name != "passfile" || password.is_none());
@@ -110,7 +117,7 @@ impl<'a> UpstreamConninfo<'a> {
         if parameter_value(&options, name).is_none() {
             options.push((name.to_owned(), seconds.to_owned()));
         }
-        Self { upstream, password, passfile, passfile_in_use: None, options, has_no_site_options: is_bare }
+        Self { upstream, password, passfile, passfile_in_use: None, options }
     }
 
     /// The new `primary_conninfo`, which needs [`Self::write_passfile`]. `name` is the standby's `application_name`.
@@ -172,6 +179,12 @@ async fn read_primary_conninfo(server: &LocalPgServer, context: &ActionContext) 
         return Ok(server.saved_primary_conninfo().filter(|_| written.is_empty()).unwrap_or(written));
     }
     read_configured_value(server, PRIMARY_CONNINFO, context).await
+}
+
+/// Returns the TLS options in the server's `primary_conninfo`, or `None` if it has no valid one.
+pub async fn read_tls_options(server: &LocalPgServer, context: &ActionContext) -> Result<Option<TlsOptions>, Fault> {
+    let parameters = parse_conninfo(&read_primary_conninfo(server, context).await?);
+    Ok(parameters.filter(|parameters| !parameters.is_empty()).as_deref().map(tls_options::select))
 }
 
 fn format_passfile(user: &str, password: &str) -> String {
@@ -236,7 +249,7 @@ fn parameter_value<'a>(parameters: &'a [ConninfoParameter], name: &str) -> Optio
     parameters.iter().rev().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
 }
 
-fn format_parameter(name: &str, value: &str) -> String {
+pub(super) fn format_parameter(name: &str, value: &str) -> String {
     format!("{name}='{}'", value.replace('\\', "\\\\").replace('\'', "\\'"))
 }
 

@@ -38,12 +38,11 @@ const DATABASES_QUERY: &str =
 const LOCKED_QUERY: &str = "SELECT ARRAY(SELECT datname::text FROM pg_locks JOIN pg_database d
     ON classid = 'pg_database'::regclass AND objid = d.oid OR database = d.oid AND relation < 16384
     WHERE mode = 'AccessExclusiveLock')";
-const CONTENTS_QUERY: &str = "SELECT ARRAY(SELECT DISTINCT probin FROM pg_proc WHERE oid >= 16384 AND prolang = 13),
-    ARRAY(SELECT oid::regclass::text FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r' ORDER BY 1)";
-const COLLATIONS_QUERY: &str = "SELECT collname::text, collversion, pg_collation_actual_version(oid) FROM pg_collation
-    WHERE oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass)";
+const LIBRARIES_QUERY: &str = "SELECT ARRAY(SELECT DISTINCT probin FROM pg_proc WHERE oid >= 16384 AND prolang = 13)";
+const COLLATIONS_QUERY: &str = "SELECT collname::text, collversion, pg_collation_actual_version(oid), false
+    FROM pg_collation WHERE oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass)";
 const DEFAULT_COLLATION_QUERY: &str =
-    "SELECT datcollate::text, datcollversion, pg_database_collation_actual_version(oid)
+    "SELECT datcollate::text, datcollversion, pg_database_collation_actual_version(oid), true
     FROM pg_database WHERE datname = current_database()";
 /// The first version that records the version of a database's default collation.
 const RECORDS_DEFAULT_COLLATION: u32 = 150_000;
@@ -56,9 +55,19 @@ static KNOWN: Mutex<KnownDatabases> = Mutex::new(BTreeMap::new());
 pub struct DatabaseFindings {
     /// Each completes "database NAME …", and reads the same on every host that has the problem.
     pub problems: Vec<String>,
-    pub unlogged_tables: Vec<String>,
+    pub changed_collations: Vec<ChangedCollation>,
     /// Whether its problem makes every login fail.
     pub is_closed: bool,
+}
+
+/// A collation of which this host has another version than the one that the database has recorded.
+#[derive(Debug, Clone)]
+pub struct ChangedCollation {
+    pub name: String,
+    pub recorded: String,
+    pub actual: String,
+    /// Whether it is the database's default, which is not in `pg_collation`.
+    pub is_default: bool,
 }
 
 /// Which findings to renew.
@@ -177,21 +186,23 @@ pub async fn inspect(
 
 /// Also returns the libraries that the database's functions are in.
 async fn read_catalog(session: &PgSession) -> Result<(DatabaseFindings, Vec<String>), PgError> {
-    let contents = session.row(CONTENTS_QUERY, &[]).await?;
+    let libraries = session.row(LIBRARIES_QUERY, &[]).await?.get(0);
     let mut collations = session.rows(COLLATIONS_QUERY, &[]).await?;
     if session.is_version_at_least(RECORDS_DEFAULT_COLLATION) {
         collations.extend(session.rows(DEFAULT_COLLATION_QUERY, &[]).await?);
     }
 
-    let mismatches = collations.iter().filter_map(|row| {
-        let (name, recorded, actual) = (row.get::<_, &str>(0), row.get::<_, Option<&str>>(1)?, row.get::<_, Option<&str>>(2)?);
-        (recorded != actual).then(|| {
-            format!("was sorted by version {recorded} of the collation {name}, but the host has {actual}, so its indexes may be wrong")
-        })
-    });
-    let findings =
-        DatabaseFindings { problems: mismatches.collect(), unlogged_tables: contents.get(1), is_closed: false };
-    Ok((findings, contents.get(0)))
+    let changed_collations = Vec::from_iter(collations.iter().filter_map(|row| {
+        let (recorded, actual) = (row.get::<_, Option<String>>(1)?, row.get::<_, Option<String>>(2)?);
+        (recorded != actual).then(|| ChangedCollation { name: row.get(0), recorded, actual, is_default: row.get(3) })
+    }));
+    let problems = Vec::from_iter(changed_collations.iter().map(|ChangedCollation { name, recorded, actual, .. }| {
+        format!(
+            "was sorted by version {recorded} of the collation {name}, but the host has {actual}, so its indexes may \
+             be wrong"
+        )
+    }));
+    Ok((DatabaseFindings { problems, changed_collations, is_closed: false }, libraries))
 }
 
 fn describe_lasting(error: &PgError) -> Option<String> {

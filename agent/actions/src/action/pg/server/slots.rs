@@ -21,6 +21,11 @@ const UNUSED_SLOTS_QUERY: &str = "SELECT slot_name::text, slot_type = 'logical',
 /// A slot's name and the bytes of WAL that it retains.
 type UnusedReplicationSlot = (String, i64);
 
+/// Most servers have no replication slot, and need no session to show that.
+pub fn may_have_slots(server: &LocalPgServer) -> bool {
+    !server.data.join("pg_replslot").read_dir().is_ok_and(|mut slots| slots.next().is_none())
+}
+
 /// Returns the server's unused physical replication slots, and a warning for each logical slot.
 async fn read_slots(server: &str, session: &PgSession) -> Result<(Vec<UnusedReplicationSlot>, Vec<String>), Fault> {
     let rows = session.rows(UNUSED_SLOTS_QUERY, &[]).await?;

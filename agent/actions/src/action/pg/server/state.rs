@@ -22,11 +22,15 @@ const SYNCHRONOUS_COMMIT_QUERY: &str = "SELECT CASE WHEN source IN ('global', 'd
         WHERE lower(name) = 'synchronous_commit' ORDER BY seqno DESC LIMIT 1), 'on')
     ELSE setting END FROM pg_settings WHERE name = 'synchronous_commit'";
 
-/// Lists the roles and databases whose `synchronous_commit` bypasses synchronous replication, and whether it is `off`.
+/// Lists the roles, databases and subscriptions whose `synchronous_commit` bypasses synchronous replication, and whether
+/// a crash loses their commits. After a crash, a subscription receives its own again.
 pub const ASYNCHRONOUS_OVERRIDES_QUERY: &str =
     "SELECT coalesce(rolname::text, 'every role') || ' in ' || coalesce(datname::text, 'every database'), one !~* '=local$'
     FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase,
-    unnest(setconfig) AS one WHERE one ~* '^synchronous_commit=(off|local|false|no|0)$' ORDER BY 2 DESC, 1";
+    unnest(setconfig) AS one WHERE one ~* '^synchronous_commit=(off|local|false|no|0)$'
+    UNION ALL SELECT 'subscription ' || subname || ' in ' || datname, false
+    FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
+    WHERE subenabled AND subsynccommit ~* '^(off|local|false|no|0)$' ORDER BY 2 DESC, 1";
 
 /// Identifies the commits that wait for a synchronous standby in a statement that is over ten seconds old.
 const WAITING_COMMITS_QUERY: &str = "SELECT ARRAY(SELECT concat_ws(' ', pid, backend_xid, query_start)

@@ -2,9 +2,14 @@
 //! replication role, host and OS user. This detects a missing `pg_hba.conf` entry or a wrong password before the
 //! primary changes. The queries use `psql`, which speaks the replication protocol and ships with every server.
 
+use baton_encoding::to_hex;
 use baton_model::{action::pg::PgUpstream, outcome::Fault};
 
-use super::{conninfo::UpstreamConninfo, program::run_pg_program};
+use super::{
+    conninfo::{UpstreamConninfo, format_parameter},
+    databases::ChangedCollation,
+    program::run_pg_program,
+};
 use crate::{
     action::ActionContext,
     host::postmaster::{LocalPgServer, Lsn, switch_point},
@@ -123,8 +128,34 @@ impl<'a> UpstreamClient<'a> {
 
     /// Like `pg_rewind`, this needs access to the database `postgres`.
     pub(super) async fn query_boolean(&self, query: &str) -> Result<bool, Fault> {
+        self.query_boolean_in("postgres", query).await
+    }
+
+    /// Whether the upstream is a primary with the same version of the collation as this host. False if it cannot be
+    /// asked.
+    pub async fn has_same_collation(&self, database: &str, collation: &ChangedCollation) -> bool {
+        let literal = |text: &str| format!("convert_from(decode('{}', 'hex'), 'UTF8')", to_hex(text.as_bytes()));
+        let (function, rows, name) = match collation.is_default {
+            true => ("pg_database_collation_actual_version", "pg_database WHERE datname", database),
+            false => ("pg_collation_actual_version", "pg_collation WHERE collname", collation.name.as_str()),
+        };
+        let (actual, name) = (literal(&collation.actual), literal(name));
+        let query =
+            format!("SELECT NOT pg_is_in_recovery() AND bool_and({function}(oid) = {actual}) FROM {rows} = {name}");
+
+        // The replication role often has access only to `postgres`, which has all but the user's own collations.
+        for candidate in [database, "postgres"] {
+            match self.query_boolean_in(candidate, &query).await {
+                Ok(is_same) => return is_same,
+                Err(fault) => tracing::debug!(%fault, "cannot read the upstream's collation version"),
+            }
+        }
+        false
+    }
+
+    async fn query_boolean_in(&self, database: &str, query: &str) -> Result<bool, Fault> {
         let Self { server, conninfo, context } = self;
-        let target = conninfo.format_argument("dbname=postgres");
+        let target = conninfo.format_argument(&format_parameter("dbname", database));
         let arguments = ["psql", "-X", "-A", "-t", "-w", "-d", &target, "-c", query].map(str::to_owned);
         Ok(run_pg_program(server, arguments.into(), conninfo.environment(), context).await?.trim() == "t")
     }

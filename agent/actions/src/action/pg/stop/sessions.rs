@@ -1,14 +1,13 @@
 //! Detects a session that ignores a fast shutdown, for example while `dblink` connects to a hung server. PostgreSQL would
 //! wait for it without a limit, and meanwhile refuse all clients.
 
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::host::{
-    blocking::{self, BlockingCallHandle},
-    postmaster::LocalPgServer,
-    processes::ProcessInfo,
+use crate::{
+    action::pg::server::init_forks::find_databases_with_init_fork,
+    host::{postmaster::LocalPgServer, processes::ProcessInfo},
 };
 
 /// The remaining sessions count as stuck if none has ended for this long.
@@ -39,24 +38,9 @@ impl SessionExitTracker {
     }
 }
 
-/// Looks for an initialization fork, which only unlogged relations have: a server that shuts down admits no login. If the
-/// search times out, assumes that there is one.
+/// A server that shuts down admits no login. If its files cannot be searched, assumes that it has such a table.
 pub(super) async fn has_unlogged_tables(server: &LocalPgServer, io_timeout: Duration) -> bool {
-    let data = server.data.clone();
-    let search = move |call: &BlockingCallHandle| {
-        call.enter(&data).is_err()
-            || contains_init_fork(&data.join("base"), 1)
-            || contains_init_fork(&data.join("pg_tblspc"), 3)
-    };
-    blocking::run_blocking_call(io_timeout, search).await.unwrap_or(true)
-}
-
-/// `depth` is the number of directory levels above the relation files.
-fn contains_init_fork(directory: &Path, depth: u32) -> bool {
-    directory.read_dir().into_iter().flatten().flatten().any(|entry| match depth {
-        0 => entry.file_name().to_string_lossy().ends_with("_init"),
-        _ => contains_init_fork(&entry.path(), depth - 1),
-    })
+    !find_databases_with_init_fork(server, io_timeout).await.is_ok_and(|databases| databases.is_empty())
 }
 
 /// A client's title has its address, as `[local]` or `HOST(PORT)`.

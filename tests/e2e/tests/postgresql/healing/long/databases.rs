@@ -35,7 +35,7 @@ fn expect_no_switchover(group: &HealingGroup) -> Result<()> {
 #[test]
 fn switchover_waits_until_the_target_has_the_library() {
     with_group(&HealingOptions::pair(), |group| {
-        group.sql(0, "CREATE UNLOGGED TABLE cache ()")?;
+        group.sql(0, "CREATE UNLOGGED TABLE empty ()")?;
         use_library(group)?;
         group.expect_no_harm(|group| expect_no_switchover(group))?;
         group.wait_for_replication(1, "reason", MISSING)?;
@@ -43,9 +43,7 @@ fn switchover_waits_until_the_target_has_the_library() {
         group.wait_for_output("status", &format!("{NAME}/databases/a2"))?;
 
         install_library(group, 1)?;
-        let plan = || anyhow::Ok(String::from_utf8(group.cluster.baton(&["plan", NAME, "switchover"])?.stdout)?);
         group.wait_for_clean_status()?;
-        ensure!(plan()?.contains("public.cache"), "{}", plan()?);
         group.run("switchover", &[])?;
         group.query(1, "show_limit()").map(drop)
     });
