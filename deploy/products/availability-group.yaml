@@ -358,3 +358,20 @@ cases:
             when: rejoining.role != 'SECONDARY'
             on: input.member.database
             mssql.ag.demote: { replicas: "${all_replicas}", primary: "${old.database.vars.instance}" }
+  - when: feature_level >= 10
+    # Without a cluster manager, a replaced primary is still primary when it returns.
+    components:
+      writes:
+        on: database
+        exclusive: true
+        replaced_only: true
+        # A replica that does not respond takes some of this time.
+        timeout: 20s
+        probe:
+          sql:
+            connection: ${own_connection}
+            sql: >-
+              select d.role_desc from sys.dm_hadr_availability_replica_states d ${of_group} and d.is_local = 1 and d.role_desc = 'PRIMARY'
+            params: ["${vars.ag}"]
+            expect: ${one_row}
+        stop: { mssql.ag.fence: { replicas: "${all_replicas}", primary: "${group.members[group.primary].database.vars.instance}" } }

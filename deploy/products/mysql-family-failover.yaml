@@ -58,5 +58,6 @@ steps:
       - { name: Promote the replica, on: new.db, mysql.promote: { semi_sync: "${sampled_semi_sync}", alone: "${is_pair}" } }
       - { include: repoint_others, timeout: 8s }
   - hook: after_promote
+  - include: enable_sampled_events
   - include: disconnect_old_clients
   - include: repoint_others

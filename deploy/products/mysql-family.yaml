@@ -23,7 +23,7 @@ components:
         stopped: output.matches('^(1|ON|NO_LOCK)') || stderr.matches('connect to .*[(]11[15][)]')
     stop: { mysql.stop: {} }
   commits: { on: db, probe: { mysql: { server: "${server}", check: commits } } }
-  # A replica stores enabled and disabled events alike, so a failover cannot know which to enable.
+  # A replica stores enabled and disabled events alike, so a failover enables only those in the primary's last sample.
   events: { on: db, probe: { mysql: { server: "${server}", check: events } } }
   event-scheduler: { on: db, probe: { mysql: { server: "${server}", check: event_scheduler, servers: "${all_addresses}" } } }
 samples:
@@ -35,6 +35,7 @@ runbooks:
   start: mysql-family-start.yaml
 blocks:
   check_unreplicated: { steps: [] }
+  enable_sampled_events: { steps: [] }
   # A promotion and a rejoin erase the replica's configuration, and an old primary has none. So it is kept as a fact.
   save_options:
     steps:
@@ -86,3 +87,11 @@ cases:
             on: old.db
             mysql.check_unreplicated: { disposable_tables: "${vars.disposable_tables}" }
             refuse: Nothing was stopped
+      enable_sampled_events:
+        steps:
+          - name: Enable the scheduled events on the new primary
+            on: new.db
+            when: has(group.primary_settings) && has(group.primary_settings.events)
+            on_failure: continue
+            mysql.restore_events:
+              sampled: "${has(group.primary_settings) && has(group.primary_settings.events) ? group.primary_settings.events : null}"

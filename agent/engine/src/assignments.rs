@@ -129,7 +129,10 @@ fn former_assignment(existing: &RoleAssignment, in_use: &[ComponentHostResources
         let footprint = ComponentHostResources::of(component);
         in_use.iter().any(|other| other.overlaps(&footprint))
     };
-    let exclusive = existing.components.iter().filter(|component| component.exclusive && !is_in_use(component));
+    // No rejoin could end these, and the host may become the primary of another group.
+    let is_lasting =
+        |component: &&AssignedComponent| !existing.supervision.replaced_only.contains(&component.component);
+    let exclusive = existing.components.iter().filter(|own| own.exclusive && !is_in_use(own)).filter(is_lasting);
     let components: Vec<AssignedComponent> = exclusive.cloned().collect();
     let is_supervised = is_supervised && !components.is_empty();
     is_supervised.then(|| RoleAssignment { member: None, part: HostRole::Standby, components, ..existing.clone() })
@@ -142,13 +145,14 @@ pub fn is_former(assignment: &RoleAssignment) -> bool {
 }
 
 /// Whether the component can count as stopped while its process still runs, for example as a read-only replica. This is
-/// the case if its stop action defines "stopped" in its own way. `pg.stop` and `mysql.stop` do so, and so does a command that has an
-/// `unless` or `creates` parameter.
+/// the case if its stop action defines "stopped" in its own way. The actions for databases do so, and so does a
+/// command that has an `unless` or `creates` parameter.
 pub fn may_serve_stopped(component: &AssignedComponent) -> bool {
     let stop = component.stop.as_ref().and_then(|stop| Action::parse(&stop.action, &stop.params).ok());
     match stop {
         Some(Action::ExecRun(run)) => run.unless.is_some() || run.creates.is_some(),
         Some(Action::PgStop(_) | Action::MySqlStop(_)) => true,
+        Some(Action::SlonyFence(_) | Action::MssqlAgFence(_) | Action::MssqlLogShippingFence(_)) => true,
         _ => false,
     }
 }

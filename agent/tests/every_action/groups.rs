@@ -4,7 +4,7 @@
 use std::{fmt::Write as _, fs, path::Path};
 
 use baton_macros::async_trait;
-use baton_model::time::TimeSpan;
+use baton_model::{outcome::TaskOutcome, time::TimeSpan};
 use baton_sqlserver::world::group::AvailabilityGroupClusterType;
 use serde_json::{Value, json};
 
@@ -25,6 +25,7 @@ rows! {
     removing_database_from_availability_group_is_idempotent("mssql.ag.leave");
     joining_database_to_availability_group_is_idempotent("mssql.ag.join");
     applying_later_log_backups_is_idempotent("mssql.ag.apply_logs");
+    fencing_replaced_primary_is_idempotent("mssql.ag.fence");
     demoting_former_primary_is_idempotent("mssql.ag.demote");
     requiring_secondaries_is_idempotent("mssql.ag.require_secondaries");
     adding_database_to_availability_group_is_idempotent("mssql.ag.add");
@@ -221,6 +222,21 @@ async fn applying_later_log_backups_is_idempotent(action: &'static str) {
         ("mssql.restore", json!({ "connection": secondary, "database": "db2", "paths": [full], "replace": true })),
         ("mssql.backup", json!({ "connection": primary, "database": "db2", "path": log, "kind": "log" })),
     ];
+    run_cycle(&CrashableAgent::new(), &case).await;
+}
+
+async fn fencing_replaced_primary_is_idempotent(action: &'static str) {
+    let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::None)).await;
+    let mut group = AvailabilityGroupFixture::new(lab, "").await;
+    let params = group.params("S1", json!({ "primary": "S2" }));
+
+    // S2 is a secondary, so S1 is the only primary.
+    assert_eq!(CrashableAgent::new().perform("0", action, &params).await.outcome, TaskOutcome::Unchanged);
+    assert!(group.sql_server.control.world().expect("the simulator state").accepts_writes("S1", "db1"));
+
+    group.down_instance = Some("S2");
+    group.undo().await;
+    let case = ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &group);
     run_cycle(&CrashableAgent::new(), &case).await;
 }
 

@@ -136,7 +136,8 @@ async fn role_moves_despite_crashes(
         pair.perform(&agent, new, wait_for_source, source, point).await;
         pair.perform(&agent, new, promote, json!({ "semi_sync": semi_sync, "alone": true }), point).await;
         pair.perform(&agent, old, follow, json!({ "source": addresses[new], "options": options }), point).await;
-        pair.perform(&agent, new, restore_events, json!({}), point).await;
+        let sampled = json!({ "sampled": { "is_scheduler_on": false, "enabled": { "`shop`.`tick`": true } } });
+        pair.perform(&agent, new, restore_events, if round % 2 == 0 { json!({}) } else { sampled }, point).await;
         pair.perform(&agent, old, end_sessions, json!({}), point).await;
 
         let query = "SELECT @@read_only + 0, @@rpl_semi_sync_master_enabled + 0, status FROM information_schema.events";

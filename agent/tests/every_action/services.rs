@@ -47,7 +47,7 @@ exit 0
 "#;
 
 /// A SysV init service named `pom`, backed by a real process.
-struct SysvServiceFixture {
+pub struct SysvServiceFixture {
     directory: tempfile::TempDir,
     /// The init script command to count. Each call of that command counts as one effect of the action.
     counted: &'static str,
@@ -56,7 +56,7 @@ struct SysvServiceFixture {
 }
 
 impl SysvServiceFixture {
-    fn new(counted: &'static str, runs: bool) -> Self {
+    pub fn new(counted: &'static str, runs: bool) -> Self {
         let service = Self { directory: tempfile::tempdir().expect("a directory"), counted, initially_running: runs };
         fs::write(service.path("pom"), SCRIPT).expect("written");
         fs::set_permissions(service.path("pom"), fs::Permissions::from_mode(0o755)).expect("set");
@@ -73,12 +73,12 @@ impl SysvServiceFixture {
         assert!(status.success(), "{verb}: {status:?}");
     }
 
-    fn is_running(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         let pid = fs::read_to_string(self.path("pid")).unwrap_or_default();
         is_running(pid.trim())
     }
 
-    fn agent(&self) -> CrashableAgent {
+    pub fn agent(&self) -> CrashableAgent {
         let mut agent = CrashableAgent::new();
         agent.init_scripts = Some(self.path(""));
         agent

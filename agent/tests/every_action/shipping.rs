@@ -31,6 +31,7 @@ rows! {
     copying_log_backups_is_idempotent("mssql.log_shipping.copy");
     applying_log_backups_is_idempotent("mssql.log_shipping.apply");
     recovering_log_shipping_secondary_is_idempotent("mssql.log_shipping.recover");
+    fencing_log_shipping_primary_is_idempotent("mssql.log_shipping.fence");
     configuring_log_shipping_primary_is_idempotent("mssql.log_shipping.primary");
     configuring_log_shipping_secondary_is_idempotent("mssql.log_shipping.secondary");
     removing_log_shipping_is_idempotent("mssql.log_shipping.remove");
@@ -295,6 +296,14 @@ async fn recovering_log_shipping_secondary_is_idempotent(action: &'static str) {
         &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &shipped),
     )
     .await;
+}
+
+async fn fencing_log_shipping_primary_is_idempotent(action: &'static str) {
+    let shipped = LogShippingSystemUnderTest::new(with_five_log_backups(false).await, Some((PRIMARY, "SET READ_ONLY")));
+    let params = shipped.params(PRIMARY, json!({ "replaced_at": 1 }));
+    let undo =
+        ActionUndoMethod::Action("mssql.log_shipping.recover", shipped.params(PRIMARY, json!({ "read_write": true })));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, undo, &shipped)).await;
 }
 
 fn primary(shipped: &LogShippingSystemUnderTest) -> Value {

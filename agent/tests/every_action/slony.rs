@@ -10,7 +10,7 @@ use std::{
 };
 
 use baton_macros::async_trait;
-use baton_model::time::TimeSpan;
+use baton_model::{outcome::TaskOutcome, time::TimeSpan};
 use baton_test_kit::poll::block_until;
 use serde_json::{Value, json};
 
@@ -19,6 +19,7 @@ use super::{
     appliances::{DATABASES, SlonyFixture, SlonyTestServer, processes, signal},
     case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
     cycle::run_cycle,
+    services::SysvServiceFixture,
 };
 
 rows! {
@@ -26,6 +27,7 @@ rows! {
     slony_move_set_is_idempotent("slony.move_set");
     slony_init_and_drop_are_idempotent("slony.init", "slony.drop");
     slony_start_and_stop_are_idempotent("slony.start", "slony.stop");
+    slony_fence_stops_only_services_of_replaced_origin("slony.fence");
     slony_join_is_idempotent("slony.join");
     slony_subscribe_is_idempotent("slony.subscribe");
     slony_copy_is_idempotent("slony.copy");
@@ -305,6 +307,23 @@ async fn slony_start_and_stop_are_idempotent(start: &'static str, stop: &'static
     .await;
     agent.prepare(start, &running).await;
     run_cycle(&agent, &ActionTestCase::changes(stop, ended, ActionUndoMethod::Action(start, running), &pair)).await;
+}
+
+async fn slony_fence_stops_only_services_of_replaced_origin(fence: &'static str) {
+    let (fixture, service) = (SlonyFixture::replicated().await, SysvServiceFixture::new("stop", true));
+    let (origin, subscriber) = (fixture.a.server(), fixture.b.server());
+    let params = |server: &Value, primary: &Value| {
+        with_databases(json!({ "server": server, "primary": primary, "services": ["pom"], "manager": "sysv" }))
+    };
+
+    for spared in [params(&subscriber, &origin), params(&origin, &subscriber)] {
+        assert_eq!(service.agent().perform("0", fence, &spared).await.outcome, TaskOutcome::Unchanged);
+        assert!(service.is_running(), "{spared}");
+    }
+
+    let replaced = params(&origin, &origin);
+    let case = ActionTestCase::changes(fence, replaced, ActionUndoMethod::RestoreFixture, &service);
+    run_cycle(&service.agent(), &case).await;
 }
 
 async fn slony_join_is_idempotent(join: &'static str) {

@@ -1,18 +1,18 @@
 //! Derives each host's current role in its group from the committed state, so that every leader sends the agents the
 //! same role assignments.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
     assignment::{HostRole, LeaseSuspension, StandbyFence, SupervisionSettings},
     ids::{GroupName, HostName, MemberName},
     replication::CommitQuorum,
-    time::TimeSpan,
+    time::{Moment, TimeSpan},
 };
 
 use crate::{
     level::{FeatureLevel, GatedClusterFeature},
-    state::{Group, ReplicatedState, Run},
+    state::{Group, MemberUnavailability, ReplicatedState, Run},
 };
 
 /// Whether the primary is being demoted: a role transfer is waiting for its lease to end.
@@ -37,6 +37,19 @@ pub fn host_role_with(group: &Group, is_releasing: bool, member: Option<&MemberN
         Some(_) if is_releasing || is_replaced => HostRole::Yielding,
         Some(_) => HostRole::Primary,
     }
+}
+
+/// Returns the members that have the `replaced_only` components, and since when. The target of the open run has none,
+/// because a runbook may open it before the role transfer.
+pub fn replaced_members(group: &Group, open_run: Option<&Run>) -> BTreeMap<MemberName, Moment> {
+    let target = open_run.and_then(|run| run.plan.new.as_ref());
+    let replaced = group.standings.iter().filter(|(member, _)| **member != group.primary && Some(*member) != target);
+    replaced
+        .map(|(member, standing)| {
+            let (MemberUnavailability::Detached { since, .. } | MemberUnavailability::Lost { since, .. }) = standing;
+            (member.clone(), *since)
+        })
+        .collect()
 }
 
 /// Returns the hosts whose leases must end before the primary role can move to another member. Empty if the group has
@@ -99,6 +112,7 @@ pub fn supervision(
         suspension,
         was_never_primary,
         server_probes: BTreeSet::new(),
+        replaced_only: BTreeSet::new(),
         start_steps: Vec::new(),
         is_emergency_recorded: group.emergency.contains_key(host),
         is_primary_lost,

@@ -11,6 +11,7 @@ use baton_model::{
     group::{ComponentProbe, Group, GroupConfigIssue, MonitoredComponent},
     ids::{ComponentName, Epoch, HostName, MemberName},
     outcome::Fault,
+    time::Moment,
 };
 
 use crate::{
@@ -79,6 +80,33 @@ pub fn assignments(
             (host.clone(), assignment)
         })
         .collect()
+}
+
+/// Adds the `replaced_only` components to the assignment of a host whose member was replaced at `since`.
+pub fn add_replaced_components(
+    group: &Group,
+    state: &GroupPlanningState,
+    host: &HostName,
+    since: Moment,
+    assignment: &mut RoleAssignment,
+) {
+    let Some(member) = &assignment.member else { return };
+    let components = group.replaced_components.iter();
+    for (name, component) in components.filter(|(_, own)| group.hosts_of(member, &own.on).contains(host)) {
+        let mut scope = scope::group_scope(group, state, group.vars.clone().into_iter().collect());
+        scope.insert("host".to_owned(), scope::host_of_member(group, host, Some(member)));
+
+        assignment.components.push(monitored_component(group, name, component, &with_replaced_at(scope, since)));
+        assignment.supervision.replaced_only.insert(name.clone());
+    }
+}
+
+/// Adds `host.replaced_at`, which only `replaced_only` components can read.
+pub(crate) fn with_replaced_at(mut scope: ExpressionScope, since: Moment) -> ExpressionScope {
+    if let Some(host) = scope.get_mut("host") {
+        host["replaced_at"] = since.0.into();
+    }
+    scope
 }
 
 fn monitored_component(

@@ -57,7 +57,7 @@ pub struct ExpansionFileSources<'a> {
 /// The feature level to expand for if there is no cluster to ask.
 pub const NEWEST_LEVEL: u32 = 10;
 /// The lowest feature level at which the built-in products expand as they do at [`NEWEST_LEVEL`].
-pub const COMPLETE_EXPANSION_LEVEL: u32 = 9;
+pub const COMPLETE_EXPANSION_LEVEL: u32 = 10;
 
 /// Expands a group file and all of its runbooks. Returns `None` if the group file needs no expansion. Also returns
 /// `None` if it is not valid YAML, because validation reports that later.

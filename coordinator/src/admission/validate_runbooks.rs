@@ -102,8 +102,11 @@ fn syntax_level(root: &YamlNode) -> FeatureLevel {
     let is_independent = |step: &YamlNode| step.entry("independent").is_some();
     let mut steps = ["prechecks", "steps"].into_iter().filter_map(|key| root.get(key)).flat_map(YamlNode::items);
     let consents = root.entry("stateless").or_else(|| root.get("automatic")?.entry("max_data_loss")).is_some();
+    let components = root.get("components").map_or(&[][..], YamlNode::entries);
     if consents {
         GatedClusterFeature::AdvanceConsent.level()
+    } else if components.iter().any(|component| component.node.entry("replaced_only").is_some()) {
+        REPLACED_ONLY_LEVEL
     } else if root.get("replication").and_then(|section| section.get("fencing")?.text()) == Some("standbys") {
         STANDBY_FENCING_LEVEL
     } else if root.get("components").is_some_and(|all| all.entries().iter().any(has_level_9_key)) {
@@ -148,6 +151,7 @@ fn is_maintenance_syntax(entry: &YamlEntry) -> bool {
 const ROUTES_LEVEL: FeatureLevel = FeatureLevel(8);
 const SYNCHRONOUS_CHOICES_LEVEL: FeatureLevel = FeatureLevel(8);
 const STANDBY_FENCING_LEVEL: FeatureLevel = FeatureLevel(9);
+const REPLACED_ONLY_LEVEL: FeatureLevel = FeatureLevel(10);
 const PROBE_LISTS_LEVEL: FeatureLevel = FeatureLevel(9);
 const REHEARSAL_LEVEL: FeatureLevel = FeatureLevel(8);
 

@@ -15,9 +15,10 @@ use baton_log::RaftLog;
 use baton_model::{
     assignment::{GROUPS_MAX, HostRole, RoleAssignment, RoleAssignmentList, SupervisionSettings},
     fence::FencingToken,
-    ids::{Epoch, GroupName, HostName},
+    ids::{Epoch, GroupName, HostName, MemberName},
     plan::RunbookKind,
     replication::CommitQuorum,
+    time::Moment,
 };
 use baton_wire::assignment::assign as message;
 
@@ -49,6 +50,8 @@ struct CachedRoleAssignments {
     supervision: (FeatureLevel, Option<CommitQuorum>, bool),
     epoch: Epoch,
     yielding: bool,
+    /// See [`assign::replaced_members`].
+    replaced: BTreeMap<MemberName, Moment>,
     hosts: BTreeMap<HostName, Arc<RoleAssignment>>,
     /// Hosts that must receive no new role assignments, for any group, and so keep their last ones. After a disaster
     /// recovery, this lists all of the group's hosts until its primary is confirmed. Otherwise it is empty.
@@ -83,6 +86,7 @@ impl CachedRoleAssignments {
             definition_index: 0,
             epoch: removed.epoch,
             yielding: false,
+            replaced: BTreeMap::new(),
             hosts: share_equal(hosts.iter().map(|host| (host.clone(), release.clone()))),
             withheld_hosts: BTreeSet::new(),
             unparsable_group_hosts: BTreeSet::new(),
@@ -112,7 +116,7 @@ impl RoleAssignmentSender {
     pub fn refresh(&mut self, log: &RaftLog<StateReplica>) -> u64 {
         let (changed, removed, index, recovery, level) = log.with(|replica| {
             let removed = newly_removed_groups(&replica.state, &self.cache);
-            let changed: Vec<(GroupName, state::Group, bool, bool, u64)> = replica
+            let changed: Vec<_> = replica
                 .state
                 .groups
                 .iter()
@@ -120,13 +124,14 @@ impl RoleAssignmentSender {
                     let yielding = assign::is_demoting(&replica.state, name);
                     let defined = index_to_confirm(group, replica.state.open_run(name));
                     let supervision = supervision_inputs(group, replica.state.level);
-                    let now = (group.revision, group.epoch, yielding, defined, &supervision);
-                    let known = self.cache.get(name).map(|known| {
-                        (known.revision, known.epoch, known.yielding, known.definition_index, &known.supervision)
+                    let replaced = assign::replaced_members(group, replica.state.open_run(name));
+                    let now = (group.revision, group.epoch, yielding, defined, &supervision, &replaced);
+                    let known = self.cache.get(name).map(|own| {
+                        (own.revision, own.epoch, own.yielding, own.definition_index, &own.supervision, &own.replaced)
                     });
                     let forced = yielding
                         && replica.state.open_run(name).is_some_and(|run| run.plan.kind == RunbookKind::Forced);
-                    (known != Some(now)).then(|| (name.clone(), group.clone(), yielding, forced, defined))
+                    (known != Some(now)).then(|| (name.clone(), group.clone(), yielding, forced, defined, replaced))
                 })
                 .collect();
             (changed, removed, replica.state.index, replica.state.last_recovery, replica.state.level)
@@ -134,7 +139,7 @@ impl RoleAssignmentSender {
         for (name, released) in removed {
             self.replace(&name, Some(released));
         }
-        for (name, group, yielding, forced, defined) in changed {
+        for (name, group, yielding, forced, defined, replaced) in changed {
             let (mut withheld_hosts, mut unparsable) = (BTreeSet::new(), BTreeSet::new());
             let hosts = match definitions::group_of(&group) {
                 // The group's primary is unconfirmed, so the roles of its hosts are unknown.
@@ -157,6 +162,11 @@ impl RoleAssignmentSender {
                             start_steps: start_steps::plan(&group, &parsed, host, assignment).unwrap_or_default(),
                             ..assign::supervision(&group, level, host, assignment.member.as_ref())
                         };
+                        if let Some(since) = assignment.member.as_ref().and_then(|member| replaced.get(member)) {
+                            baton_planner::assign::add_replaced_components(
+                                &parsed, &situation, host, *since, assignment,
+                            );
+                        }
                     }
                     for (host, standbys) in &group.replication.failsafe {
                         if let Some(assignment) = hosts.get_mut(host) {
@@ -180,6 +190,7 @@ impl RoleAssignmentSender {
                     supervision: supervision_inputs(&group, level),
                     epoch,
                     yielding,
+                    replaced,
                     hosts,
                     withheld_hosts,
                     unparsable_group_hosts: unparsable,

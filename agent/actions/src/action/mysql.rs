@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use baton_model::outcome::{DryRunObservation, Fault};
 
+mod admin_privilege;
 mod admin_writes;
 mod catalog;
 mod catch_up;
@@ -23,7 +24,7 @@ mod stop;
 
 pub use endpoints::{check_readable, check_writable};
 pub use probe::probe;
-pub use stop::kill;
+pub use stop::{accepts_writes, kill};
 
 /// Each poll starts a client.
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);

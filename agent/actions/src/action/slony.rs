@@ -27,6 +27,7 @@ mod coverage;
 mod daemon;
 mod evidence;
 mod failover;
+mod fence;
 mod init;
 mod join;
 mod lost_rows;

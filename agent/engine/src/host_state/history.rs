@@ -52,6 +52,7 @@ pub(super) fn carry_over(
     };
     history.predates_definition = (history.predates_definition || is_newly_forbidden)
         && spec.exclusive
+        && !new.supervision.replaced_only.contains(&spec.component)
         && new.part == HostRole::Standby
         && !has_moved;
 }

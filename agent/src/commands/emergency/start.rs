@@ -37,6 +37,7 @@ pub(super) async fn run_prechecks(steps: &[LocalStep], runner: &ActionRunner) ->
 
 pub(super) async fn start_components(assignment: &RoleAssignment, runner: &ActionRunner) -> Result<()> {
     let mut components = Vec::from_iter(assignment.components.iter().filter(|own| own.exclusive));
+    components.retain(|own| !assignment.supervision.replaced_only.contains(&own.component));
     components.sort_by_key(|own| server_of(own).is_none());
     if components.is_empty() {
         println!("The group has no exclusive component on this host. Start its service by hand.");

@@ -290,6 +290,22 @@ impl ComponentSupervisor {
         {
             return self.skip_stop(&fault);
         }
+        // Only administrators can write there. That is worth neither an alert nor killing a replica.
+        if let (Ok(ComponentRunningState::Running(_)), Ok((action, host_action))) = (&state, &action)
+            && stopping.reason == ComponentStopReason::Standby
+            && self.is_read_only_mysql_server().await
+        {
+            return match self.stop_gracefully(stopping, action, host_action.as_ref(), inputs).await {
+                Ok(summary) => {
+                    tracing::info!(component = %self.watched.component, "{summary}");
+                    self.mark_stopped(stopping, &summary)
+                }
+                Err(fault) => {
+                    tracing::warn!(component = %self.watched.component, "{fault}");
+                    self.skip_stop(&fault)
+                }
+            };
+        }
         if matches!(state, Ok(ComponentRunningState::Running(_)))
             && let Some(pause) = self.spare_if_only_file_forbids()
         {

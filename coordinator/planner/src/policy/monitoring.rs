@@ -9,7 +9,7 @@ use baton_model::{
     group::{ComponentProbe, Group},
     ids::HostName,
     policy::{probe_actions, systemd_services},
-    time::TimeSpan,
+    time::{Moment, TimeSpan},
 };
 use serde_json::json;
 
@@ -18,13 +18,16 @@ use crate::{GroupPlanningState, assign, sample};
 
 /// Whether the operations could differ with the primary. Expressions see it only through the variable `group`.
 pub(super) fn may_read_primary(group: &Group) -> bool {
-    json!([group.components, group.samples, group.alike, group.connections]).to_string().contains("group")
+    json!([group.components, group.replaced_components, group.samples, group.alike, group.connections])
+        .to_string()
+        .contains("group")
 }
 
 /// Returns each operation with its host and origin.
 pub(super) fn list_operations(group: &Group, state: &GroupPlanningState) -> Vec<(HostName, String, HostOperation)> {
     let mut found = Vec::new();
-    for (host, assignment) in assign::assignments(group, state, |_| HostRole::Standby) {
+    for (host, mut assignment) in assign::assignments(group, state, |_| HostRole::Standby) {
+        assign::add_replaced_components(group, state, &host, Moment::default(), &mut assignment);
         for component in &assignment.components {
             let origin = format!("component {}", component.component);
             let operations = component_operations(component, assignment.member.is_some());

@@ -9,6 +9,7 @@ use baton_model::{
     group::{Group, HostSampleDefinition, MonitoredComponent},
     ids::{HostName, HostRole},
     lint::position::under_keys,
+    time::Moment,
 };
 use serde_json::Value;
 
@@ -41,6 +42,12 @@ pub(super) fn findings(
     let components = group.components.iter().map(|(name, definition)| {
         ("components", name.as_str(), on_hosts(&definition.on, &|scope| validate_component(group, definition, scope)))
     });
+    let replaced = group.replaced_components.iter().map(|(name, definition)| {
+        let check = |scope: &ExpressionScope| {
+            validate_component(group, definition, &assign::with_replaced_at(scope.clone(), Moment::default()))
+        };
+        ("components", name.as_str(), on_hosts(&definition.on, &check))
+    });
     let samples = group.samples.iter().map(|(name, definition)| {
         ("samples", name.as_str(), on_hosts(&definition.on, &|scope| validate_sample(group, definition, scope)))
     });
@@ -54,7 +61,7 @@ pub(super) fn findings(
         let diagnostic = file.diagnostic(at, format!("{verdict}: {message}"), remedy);
         Some(ConfigValidationFinding { diagnostic, is_fatal, key: format!("{key} {name}") })
     };
-    components.chain(samples).chain(alike).filter_map(finding).collect()
+    components.chain(replaced).chain(samples).chain(alike).filter_map(finding).collect()
 }
 
 struct AgentConfigValidationError {

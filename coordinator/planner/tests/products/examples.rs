@@ -35,6 +35,21 @@ fn examples_of_add_ons_use_the_current_postgresql() {
     }
 }
 
+#[test]
+fn replaced_only_needs_exclusive_and_satisfies_no_lease() {
+    let check = |keys: &str, lease: &str| {
+        let component = format!("writes: {{ on: database, probe: {{ service: {{ name: db }} }}, {keys} }}");
+        let parsed = parse_group("orders.yaml", &format!("{}{lease}components:\n  {component}\n", crate::SITE));
+        parsed.map_err(|faults| format!("{faults:?}"))
+    };
+
+    let group = check("exclusive: true, replaced_only: true", "").expect("a valid group");
+    assert_eq!((group.components.len(), group.replaced_components.len()), (0, 1));
+    assert!(check("replaced_only: true", "").expect_err("not exclusive").contains("add exclusive: true"));
+    let leased = check("exclusive: true, replaced_only: true", "lease: 10s\n");
+    assert!(leased.expect_err("nothing for the lease to stop").contains("no exclusive component"));
+}
+
 /// Returns the expanded examples and the sample for users' own software, each with its path.
 fn shipped_groups() -> Vec<(String, Group)> {
     let examples = products::examples().into_iter().map(|(_, path)| {
@@ -51,6 +66,30 @@ fn shipped_groups() -> Vec<(String, Group)> {
 
 mod slow {
     use super::*;
+
+    #[test]
+    fn every_product_that_moves_a_role_fences_the_replaced_primary() {
+        let mut checked = 0;
+        for (id, path) in products::examples() {
+            let (path, text) = (path.display().to_string(), repository::read(&path));
+            let files = expand(&[(&path, &text)]).unwrap_or_else(|errors| panic!("{errors}")).files;
+            if !files.iter().any(|(_, runbook)| runbook.contains("role.transfer")) {
+                continue;
+            }
+
+            let group = parse_group(&files[0].0, &files[0].1).unwrap_or_else(|faults| panic!("{faults:#?}"));
+            let components = group.components.values().chain(group.replaced_components.values());
+            // Clients can reach a server without its virtual IP.
+            let fences =
+                Vec::from_iter(components.filter(|own| own.exclusive && own.probe.get("virtual_ip").is_none()));
+            for member in group.members.keys() {
+                let is_fenced = fences.iter().any(|own| !group.hosts_of(member, &own.on).is_empty());
+                assert!(is_fenced, "{id} has no exclusive component on {member}");
+            }
+            checked += 1;
+        }
+        assert!(checked >= 11, "only {checked} products move a role");
+    }
 
     /// A newer `baton` must not make a group look outdated unless its expansion lacks something.
     #[test]

@@ -60,6 +60,8 @@ let:
   old_server: { name: "${old.appliance.name}", address: "${old.appliance.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${slony_password}" }
   has_caught_up:
     subscriber: { name: "${new.appliance.name}", address: "${new.appliance.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${slony_password}" }
+  primary_appliance: "${group.members[group.primary].appliance}"
+  primary_server: { name: "${primary_appliance.name}", address: "${primary_appliance.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${slony_password}" }
   # A connection omits PostgreSQL's default port.
   connection_port: "${vars.port == 5432 ? null : vars.port}"
   release_directory: "${host.vars.root}${vars.release}"
@@ -468,3 +470,18 @@ cases:
             on: old.appliance
             slony.columns: { subscriber: "${subscriber}" }
             refuse: Start PostgreSQL on ${subscriber.name} if it is down. Otherwise apply the primary's schema changes there
+  - when: feature_level >= 10
+    # A replaced primary starts its services at boot, and they write to its own databases.
+    components:
+      writes:
+        on: appliance
+        exclusive: true
+        replaced_only: true
+        timeout: 20s
+        probe:
+          sql:
+            connection: fdb
+            sql: select tgname::text from pg_trigger where tgname::text = $1 and tgenabled <> 'D' limit 1
+            params: ["_${vars.cluster}_denyaccess"]
+            expect: ${no_rows}
+        stop: { slony.fence: { primary: "${primary_server}", services: "${vars.services}", manager: sysv } }

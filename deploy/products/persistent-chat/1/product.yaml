@@ -178,7 +178,26 @@ cases:
               settings: >-
                 ${has(of_standby.secondary_settings) && of_standby.secondary_settings != null ? of_standby.secondary_settings
                 : has(of_primary.secondary_settings) ? of_primary.secondary_settings : null}
+  - when: feature_level >= 10
+    # A replaced site opens its mgc when it returns, and its chat servers may still be active.
+    components:
+      writes:
+        on: database
+        exclusive: true
+        replaced_only: true
+        probe:
+          sql:
+            connection: sql
+            sql: SELECT name FROM sys.databases WHERE name = @P1 AND state_desc = 'ONLINE' AND is_read_only = 0
+            params: ["${mgc}"]
+            expect: size(rows) == 1
+        stop: { mssql.log_shipping.fence: { replaced_at: "${host.replaced_at}" } }
+    blocks:
+      lift_fence:
+        steps:
+          - { name: Make the new primary's mgc writable if it was fenced, on: new.database, mssql.log_shipping.recover: { read_write: true } }
 blocks:
+  lift_fence: { steps: [] }
   read_settings: { params: [primary, standby], steps: [] }
   add_secondary:
     params: [primary_server]

@@ -13,8 +13,8 @@
 //!   returns an error (41131, 41149) may have happened, and one that returns no error may not have.
 //! - After an error or a lost session, the action reads the state again. It repeats a statement only if the statement
 //!   certainly had no effect and the error is transient.
-//! - If two replicas report the PRIMARY role, every action except `sample` and `demote` fails with BTN-0630 without
-//!   sending a statement.
+//! - If two replicas report the PRIMARY role, every action except `sample`, `fence` and `demote` fails with BTN-0630
+//!   without sending a statement.
 //!
 //! # Backups and restores
 //!
@@ -34,7 +34,7 @@
 //! # Log shipping
 //!
 //! The `mssql.log_shipping` actions need the sysadmin role, and the same policy entries as backups. They work on the
-//! secondary, except for `primary`, and for `state`, which works on both sides.
+//! secondary, except for `primary` and `fence`, and for `state`, which works on both sides.
 //!
 //! - Before anything is restored, the log chain is verified by LSN: each backup must satisfy FirstLSN ≤ last applied
 //!   LSN < LastLSN, and belong to the same database family and recovery fork. File names and dates are ignored.
@@ -53,7 +53,7 @@ use serde::{Deserialize, Serialize};
 use super::{ExpectVariables, requirements::RunTimeRequirement, spec::spec, sql::Connection};
 use crate::{
     database::{AvailabilityGroup, Reported},
-    time::TimeSpan,
+    time::{Moment, TimeSpan},
 };
 
 /// The parameters that all availability group actions have.
@@ -188,6 +188,18 @@ of_group! {
     "mssql.ag.force_failover", Mutating, level: 1, timeout: 600,
         [ConnectsToDatabase, LosesData],
         planned_alternative: Some("mssql.ag.failover");
+}
+
+of_group! {
+    /// Takes a replaced primary offline, in an availability group with cluster type NONE.
+    ///
+    /// This closes its sessions, and keeps its data. The action changes nothing under a cluster manager, on a replica
+    /// that is not primary, or if `primary` has given up the role, as after a failback by hand.
+    AgFenceParams {
+        /// The instance name of the replica that has replaced it.
+        pub primary: String,
+    }
+    "mssql.ag.fence", Mutating, level: 10, timeout: 60, [ConnectsToDatabase, StopsComponent];
 }
 
 of_group! {
@@ -616,8 +628,28 @@ of_database! {
     /// Readers of a STANDBY database are disconnected. If the database is already online, the task is `unchanged`. If a
     /// log backup that Baton started is still running on the instance, the action waits for it first, because that
     /// backup may leave the database in the restoring state.
-    LogShippingRecoverParams {}
-    "mssql.log_shipping.recover", Mutating, level: 1, timeout: 3600, [ConnectsToDatabase];
+    LogShippingRecoverParams {
+        /// Also make a READ_ONLY database writable, which reverses `mssql.log_shipping.fence`. Default: false.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub read_write: bool,
+    }
+    "mssql.log_shipping.recover", Mutating, level: 1, timeout: 3600, [ConnectsToDatabase],
+        parameter_levels: &[(10, &["read_write"])];
+}
+
+of_database! {
+    /// Sets the database of a replaced primary to READ_ONLY, and closes its sessions.
+    ///
+    /// The database can still be read and backed up. If it is the principal of a mirror, the action first ends the
+    /// mirroring, without which SQL Server refuses the change. It leaves a database alone that is missing or not
+    /// writable.
+    LogShippingFenceParams {
+        /// When the primary was replaced, in Unix milliseconds. A database that was restored later, as in a failback
+        /// by hand, is left alone.
+        #[schemars(with = "u64")]
+        pub replaced_at: Moment,
+    }
+    "mssql.log_shipping.fence", Mutating, level: 10, timeout: 60, [ConnectsToDatabase, StopsComponent];
 }
 
 of_database! {

@@ -17,7 +17,7 @@ use super::{
     ExpectVariables, exec::CommandSpec, requirements::RunTimeRequirement, spec::spec, validate::check_program,
 };
 use crate::{
-    database::mysql::{MySql, MySqlFlavor, SemiSyncSettings},
+    database::mysql::{MySql, MySqlFlavor, SampledEvents, SemiSyncSettings},
     text::TextWithSecrets,
 };
 
@@ -166,7 +166,12 @@ pub enum MySqlStopMode {
 params! {
     /// Makes a writable server read-only, and ends its clients' sessions. A server that is down counts as stopped.
     ///
-    /// - Observed by: `read_only`.
+    /// - Observed by: `super_read_only` in MySQL; `read_only` and the accounts' privileges in MariaDB.
+    ///
+    /// In MariaDB, it also suspends `READ_ONLY ADMIN` until the next `FLUSH PRIVILEGES` or restart, unless the server
+    /// is a read-only replica already. The agent's user keeps it, and so do the local accounts `root` and `mysql` if
+    /// they define no procedure or enabled event. The mode `wait` changes nothing and fails if such a program could
+    /// still write afterwards.
     ///
     /// If this is the `stop` of a component with a lease, the agent kills the server after `stop_within`.
     MySqlStopParams {
@@ -307,8 +312,14 @@ params! {
 
 params! {
     /// Sets the events and the scheduler as `mysql.save_events` has saved them. Nothing is replicated.
-    MySqlRestoreEventsParams {}
-    "mysql.restore_events", Mutating, level: 9, timeout: 60, [RunsProgram];
+    MySqlRestoreEventsParams {
+        /// Use `group.primary_settings.events` instead, after a failover. This changes only the events that are
+        /// disabled as on a replica, and never turns the scheduler off.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub sampled: Option<SampledEvents>,
+    }
+    "mysql.restore_events", Mutating, level: 9, timeout: 60, [RunsProgram],
+        parameter_levels: &[(10, &["sampled"])];
 }
 
 params! {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{requirements::PolicyRequirement, spec::spec};
+use super::{requirements::PolicyRequirement, service::ServiceManagerSpec, spec::spec, validate::check_service};
 use crate::{database::Reported, text::TextWithSecrets, time::TimeSpan};
 
 /// The PostgreSQL server of a Slony node. The database names come from the action's `databases`.
@@ -409,6 +409,32 @@ params! {
         [ConnectsToDatabase, LosesData, AllowedUnforced],
         planned_alternative: Some("slony.move_set");
     policy: |p, needs| needs.servers(&[Some(&p.failed), Some(&p.backup)], &p.databases);
+}
+
+params! {
+    /// Stops the services of a replaced origin, which would write to its databases.
+    ///
+    /// - Policy: also the `services`.
+    ///
+    /// The databases keep running, so that their lost rows can be listed. The action changes nothing if the node is a
+    /// subscriber, or if `primary` is one, as after a MOVE SET by hand.
+    SlonyFenceParams {
+        /// The node on this host.
+        pub server: SlonyServer,
+        /// The node that has replaced it.
+        pub primary: SlonyServer,
+        /// The services to stop.
+        pub services: Vec<String>,
+        /// Their service manager, as in `service.stop`.
+        #[serde(default)]
+        pub manager: ServiceManagerSpec,
+    }
+    "slony.fence", Mutating, level: 10, timeout: 300, [ConnectsToDatabase, StopsComponent, LinuxOnly];
+    policy: |p, needs| {
+        needs.servers(&[Some(&p.server), Some(&p.primary)], &p.databases);
+        p.services.iter().for_each(|name| needs.service(name, &p.manager, None));
+    };
+    check: |p, name| check_service(name, &p.manager, None);
 }
 
 params! {

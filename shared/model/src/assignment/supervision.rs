@@ -14,6 +14,9 @@ pub struct SupervisionSettings {
     pub suspension: LeaseSuspension,
     /// The components whose probes only check the database server. A commit contradicts their failure.
     pub server_probes: BTreeSet<ComponentName>,
+    /// The components that this host has only because its member is detached or lost.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub replaced_only: BTreeSet<ComponentName>,
     /// No run has moved the role away from this host, so a component that already runs here is not an old primary.
     pub was_never_primary: bool,
     /// The coordinators know that this host is under emergency control.

@@ -19,8 +19,8 @@ pub use fetch::OldPrimary;
 pub use gtid::{GtidSet, InvalidGtid};
 pub use rejoin::{MySqlRejoinMethod, RejoinFacts};
 pub use state::{
-    MySqlCatalog, MySqlFlavor, MySqlState, ReceiverState, ReplicationChannel, ScheduledEventsState, SemiSyncSettings,
-    SemiSyncState,
+    MySqlCatalog, MySqlFlavor, MySqlState, ReceiverState, ReplicationChannel, SampledEvents, ScheduledEventsState,
+    SemiSyncSettings, SemiSyncState,
 };
 
 const REJOIN: &str = "run the rejoin runbook";
@@ -77,7 +77,11 @@ impl Database for MySql {
     fn primary_settings(&self, data: &Value) -> Option<Value> {
         let own = parse(data)?;
         let inherited = own.executed.without_origins(&own.local_origins());
-        Some(json!({ "semi_sync": own.semi_sync.source, "inherited": inherited }))
+        let mut settings = json!({ "semi_sync": own.semi_sync.source, "inherited": inherited });
+        if let Some(events) = own.sampled_events {
+            settings["events"] = json!(events);
+        }
+        Some(settings)
     }
 }
 

@@ -47,6 +47,11 @@ pub struct MonitoredComponent {
     /// also stopped when the lease expires.
     #[serde(default)]
     pub exclusive: bool,
+    /// The exclusive component exists only on a member that is detached or lost, such as a primary that a failover has
+    /// replaced, and not while a run moves the role to that member. Status does not list it, and it needs no lease.
+    /// Its templates can read `host.replaced_at`, in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaced_only: bool,
     /// The probe interval, from 100ms to 1h.
     #[serde(default = "default_interval")]
     pub every: TimeSpan,
@@ -57,8 +62,9 @@ pub struct MonitoredComponent {
     #[serde(default = "checks")]
     #[schemars(range(min = 1, max = 100))]
     pub checks: u32,
-    /// The action that stops the component: service.stop, process.stop, exec.run, pg.stop, mysql.stop or
-    /// net.virtual_ip. Default: stop the probed service or process, or remove the probed virtual IP.
+    /// The action that stops the component: service.stop, process.stop, exec.run, pg.stop, mysql.stop,
+    /// net.virtual_ip, slony.fence, mssql.ag.fence or mssql.log_shipping.fence. Default:
+    /// stop the probed service or process, or remove the probed virtual IP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Value>")]
     pub stop: Option<BTreeMap<String, Value>>,

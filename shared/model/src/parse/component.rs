@@ -88,6 +88,10 @@ fn read_component(
         let message = format!("{label} is exclusive, but a list of probes cannot show that it has stopped");
         faults.add(entry.at, btn::CONTRADICTION, message, "define one component for each service");
     }
+    if is_replaced_only(entry) && !is_exclusive(entry) {
+        let message = format!("{label} has replaced_only, but agents stop only exclusive components");
+        faults.add(entry.at, btn::CONTRADICTION, message, "add exclusive: true, or remove \"replaced_only\"");
+    }
     check_connections(&own, root, faults);
     uses.vars.append(&mut own.vars);
     if let Some(stop) = entry.node.entry("stop") {
@@ -142,7 +146,15 @@ fn check_alert_condition(node: &YamlNode, uses: &mut CrossFileReferences, faults
 }
 
 fn is_exclusive(entry: &YamlEntry) -> bool {
-    entry.node.get("exclusive").and_then(YamlNode::scalar).is_some_and(|scalar| scalar.value == Value::Bool(true))
+    is_set(entry, "exclusive")
+}
+
+fn is_replaced_only(entry: &YamlEntry) -> bool {
+    is_set(entry, "replaced_only")
+}
+
+fn is_set(entry: &YamlEntry, key: &str) -> bool {
+    entry.node.get(key).and_then(YamlNode::scalar).is_some_and(|scalar| scalar.value == Value::Bool(true))
 }
 
 fn probe_kind(entry: &YamlEntry) -> Option<&str> {
@@ -190,7 +202,8 @@ fn check_numbers(entry: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
 /// the lease expires.
 pub(super) fn check_lease(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let Some(lease) = root.entry("lease") else { return };
-    let exclusive = root.get("components").map_or(&[][..], YamlNode::entries).iter().any(is_exclusive);
+    let components = root.get("components").map_or(&[][..], YamlNode::entries);
+    let exclusive = components.iter().any(|entry| is_exclusive(entry) && !is_replaced_only(entry));
     let node = lease.node.get("lasts").unwrap_or(&lease.node);
     let Some(span) = node.text().and_then(|text| text.parse::<TimeSpan>().ok()).filter(|span| span.0 > 0) else {
         return;

@@ -66,7 +66,9 @@ pub(super) fn read(root: &YamlNode, uses: &mut CrossFileReferences, faults: &mut
         }
     }
     match serde_json::from_value::<Group>(decoded) {
-        Ok(group) => {
+        Ok(mut group) => {
+            (group.replaced_components, group.components) =
+                std::mem::take(&mut group.components).into_iter().partition(|(_, component)| component.replaced_only);
             check_grace_covers_probe_interval(&group, root, faults);
             Some(group)
         }

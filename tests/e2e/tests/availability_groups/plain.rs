@@ -53,6 +53,28 @@ async fn group_without_cluster_is_protected_again_after_lost_database() {
     check_without_cluster(Case::Failover(Loss::Server)).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn returned_primary_without_cluster_is_taken_offline_with_its_data() -> Result<()> {
+    let mut lab = PlainLab::start(AvailabilityGroupClusterType::None).await?;
+    lab.check_replicates_from(0).await?;
+    lab.operator().wait_for_assessment("b", "ready", "");
+    lab.lose(0, Loss::Host).await?;
+    let accept = format!("--accept-data-loss={GROUP}");
+    lab.operator().run_to(&["failover", GROUP, &accept, "--override", "lease=it is off"], "succeeded");
+
+    lab.restart(0, Loss::Host).await?;
+    poll_until(WAIT_TIMEOUT, "the fence", || {
+        let world = lab.instances.control().world()?;
+        ensure!(world.replica(INSTANCES[0], "Orders").is_some_and(|replica| replica.taken_offline));
+        Ok(())
+    })?;
+    assert!(!lab.database(0).is_writable().await.unwrap_or(false) && lab.database(1).is_writable().await?);
+    assert_eq!(writer::hardened(lab.instances.control(), INSTANCES[0], GROUP)?.len(), 1);
+
+    lab.operator().run_to(&["run", GROUP, "rejoin", "-i", "member=a", &accept], "succeeded");
+    lab.check_replicates_from(1).await
+}
+
 async fn check_without_cluster(case: Case) {
     let mut lab = PlainLab::start(AvailabilityGroupClusterType::None).await.expect("a lab");
     // After this case the secondary has the newer configuration, and would ignore a switchover's change of its mode.

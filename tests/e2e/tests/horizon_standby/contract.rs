@@ -170,6 +170,36 @@ mod long {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn returned_primary_stops_serving_and_keeps_its_lost_rows() {
+    let mut lab = Lab::start().await;
+    lab.horizon.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+    lab.horizon.crash("sp-a");
+    lab.horizon.run(&[
+        "failover",
+        PROVIDER,
+        &format!("--accept-data-loss={PROVIDER}"),
+        "--override",
+        "lease=it is off",
+    ]);
+
+    let stops = lab.horizon.service_stops();
+    lab.horizon.boot("sp-a").await;
+    baton_test_kit::poll::until("the services of sp-a have stopped", || {
+        lab.horizon.service_stops() >= stops + ApplianceService::ALL.len()
+    })
+    .await;
+    lab.horizon.assert_serves("sp-b").await;
+
+    assert!(!lab.runs_dtservice("sp-a").await);
+    lab.horizon.sql("sp-a", "insert into canary values ('only on sp-a')").await;
+    let rejoin = lab.horizon.run(&["run", PROVIDER, "rejoin", "-i", "member=a"]);
+    let (_, listed) = lab.horizon.baton(&["lost-rows", &rejoin, "--format", "sql"]);
+    assert!(listed.contains("only on sp-a"), "{listed}");
+    lab.check_replicates_from(1).await.expect("the pair works");
+    assert!(lab.runs_dtservice("sp-a").await);
+}
+
 async fn check_contract(case: Case) {
     contract::check(&mut Lab::start().await, case).await.expect("the contract holds");
 }

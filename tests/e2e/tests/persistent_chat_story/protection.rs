@@ -1,7 +1,7 @@
 //! Tests `rejoin`, `switchover`, `start`, `adopt` and `force` in states that the contract of all products does not reach.
 
 mod long {
-    use std::fs;
+    use std::{collections::BTreeSet, fs};
 
     use anyhow::{Context as _, Result, ensure};
     use baton_lab::{
@@ -221,6 +221,73 @@ mod long {
         lab.check_replicates_from(1).await
     }
 
+    /// Loses Atlanta with rows that it has not shipped, fails over, and boots Atlanta. Returns those rows once it is fenced.
+    async fn fence_returned_atlanta(lab: &mut Lab) -> Result<BTreeSet<i64>> {
+        let lost = lab.write(Atlanta, 3).await?;
+        lab.lose(0, Loss::Host).await?;
+        succeed(lab, &["failover", GROUP, ACCEPT, "--override", "lease=it is off"])?;
+
+        lab.restart(0, Loss::Host).await?;
+        wait_until_atlanta_is_fenced(lab)?;
+        Ok(lost)
+    }
+
+    fn wait_until_atlanta_is_fenced(lab: &Lab) -> Result<()> {
+        poll_until(TIMEOUT, "the fence", || {
+            ensure!(lab.chat.control().world()?.servers[&Atlanta.instance()].databases["mgc"].read_only);
+            Ok(())
+        })
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn returned_site_is_read_only_until_rejoin_saves_its_rows() -> Result<()> {
+        let mut lab = Lab::start(false).await?;
+        let lost = fence_returned_atlanta(&mut lab).await?;
+        assert!(!lab.chat.endpoint(Atlanta).is_writable().await.unwrap_or(false));
+        assert!(lab.chat.endpoint(Dallas).is_writable().await?);
+
+        succeed(&lab, &REJOIN_ATLANTA)?;
+        assert!(lost.is_subset(&lab.chat.saved_rows(Atlanta, &saved_prefix(&lab)?).await?));
+        succeed(&lab, &SWITCHOVER)?;
+        lab.check_replicates_from(0).await
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn force_makes_fenced_site_writable() -> Result<()> {
+        let mut lab = Lab::start(false).await?;
+        let rows = fence_returned_atlanta(&mut lab).await?;
+        lab.lose(1, Loss::Host).await?;
+
+        succeed(&lab, &["run", GROUP, "force", ACCEPT, "--override", "lease=it is off"])?;
+        lab.write(Atlanta, 1).await?;
+        assert!(rows.is_subset(&lab.chat.rows(Atlanta)?));
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn database_that_was_failed_back_by_hand_is_not_fenced() -> Result<()> {
+        let mut lab = Lab::start(false).await?;
+        fence_returned_atlanta(&mut lab).await?;
+        let file = lab.chat.share().join("by-hand.bak").display().to_string();
+        lab.chat.run_in_master(Dallas, &format!("BACKUP DATABASE mgc TO DISK = N'{file}'")).await?;
+
+        let count_checks =
+            |lab: &Lab| lab.chat.instances.requests_containing(&Atlanta.instance(), "m.mirroring_role_desc FROM").len();
+        let wait_for_checks = |lab: &Lab| {
+            let before = count_checks(lab);
+            poll_until(TIMEOUT, "two checks of the fence", || {
+                ensure!(count_checks(lab) >= before + 2);
+                Ok(())
+            })
+        };
+        // A restore in the failover's own second would not count as later.
+        wait_for_checks(&lab)?;
+        lab.chat.run_in_master(Atlanta, &format!("RESTORE DATABASE mgc FROM DISK = N'{file}' WITH REPLACE")).await?;
+        wait_for_checks(&lab)?;
+        assert!(lab.chat.endpoint(Atlanta).is_writable().await?);
+        Ok(())
+    }
+
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn rejoin_leaves_open_the_database_that_the_pool_uses() -> Result<()> {
         let mut lab = Lab::start(false).await?;
@@ -231,7 +298,13 @@ mod long {
         lab.restart(0, Loss::Host).await?;
         lab.chat.run_in_master(Dallas, "RESTORE DATABASE mgc WITH RECOVERY").await?;
         let (_, failure) = run(&lab, &REJOIN_ATLANTA, "halted")?;
-        assert!(failure.contains("FailedOver") && lab.chat.endpoint(Atlanta).is_writable().await?, "{failure}");
+        assert!(failure.contains("FailedOver"), "{failure}");
+        // The role has moved, so users can only read.
+        wait_until_atlanta_is_fenced(&lab)?;
+        assert_eq!(
+            lab.chat.control().world()?.servers[&Atlanta.instance()].databases["mgc"].state,
+            DatabaseState::Online
+        );
         Ok(())
     }
 

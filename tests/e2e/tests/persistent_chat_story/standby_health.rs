@@ -213,10 +213,11 @@ mod long {
         crash_atlanta(&mut chat)?;
         assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &FAILOVER)?);
 
-        // Boot the old primary in Atlanta and write more rows there. Its next log backup then ends at a later LSN than the
+        // Write more rows in Atlanta before its agent fences it. Its next log backup then ends at a later LSN than the
         // log of the new primary in Dallas.
-        chat.boot(ATLANTA).await?;
+        chat.start_services(ATLANTA).await?;
         lost.extend(write_rows(&chat, ATLANTA, 1000, 40).await?);
+        chat.start_agents(ATLANTA)?;
         chat.run_job(ATLANTA, LogShippingJobType::Backup)?;
         let stale = chat.backups_on_share()?.pop_last().context("a log backup")?;
         assert!(wait_for_alert(&chat, "drift")?.contains("TWO ACTIVE"));

@@ -4,6 +4,7 @@ mod mariadb;
 mod mariadb_contract;
 mod mariadb_emergency;
 mod mariadb_events;
+mod mariadb_fence;
 mod mariadb_forecast;
 mod mariadb_lived_in;
 mod mariadb_pair;

@@ -125,8 +125,6 @@ mod long {
 
         db.servers[1].kill();
         assert_exit(&db.group.failover_accepting_loss(), 0);
-        db.group.wait_for_alert("serving/events");
-        db.sql(0, "ALTER EVENT shop.tick ENABLE");
         db.restart(1);
         assert_exit(&db.group.rejoin(1), 0);
         assert_event_runs_on_primary(&db);

@@ -137,7 +137,7 @@ mod long {
     }
 
     #[test]
-    fn mariadb_switchover_rolls_back_only_while_root_writes() {
+    fn mariadb_switchover_loses_no_write_of_remote_root() {
         let db = MariaDbPair::start_product(Flavor::MariaDb);
         db.sql(0, "RENAME USER root@'127.0.0.1' TO root@'%'");
         wait_for_replica(&db, 0, "before the switchover");
@@ -157,13 +157,9 @@ mod long {
             is_done.store(true, Ordering::Relaxed);
             (moved.expect("the command ends"), writer.join().expect("the writer ends"))
         });
-        assert_exit(&moved, 1);
-        assert!(format!("{moved:?}").contains("would miss commits"), "{moved:?}");
+        assert_exit(&moved, 0);
 
-        // The account alone is no obstacle. A commit may have succeeded in a session that was then ended.
-        wait_for_replica(&db, 0, "after the rollback");
-        db.group.wait_for_assessment(1, "ready", "");
-        assert_exit(&db.group.switchover(), 0);
+        // A commit may have succeeded in a session that was then ended.
         assert!(db.count(1, "root").parse::<usize>().expect("a number") >= acknowledged);
     }
 

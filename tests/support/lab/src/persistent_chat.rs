@@ -216,6 +216,10 @@ impl PersistentChatLab {
     /// Restarts a crashed data centre: its SQL Server instance, its chat servers and its agents.
     pub async fn boot(&mut self, site: PersistentChatSite) -> Result<()> {
         self.start_services(site).await?;
+        self.start_agents(site)
+    }
+
+    pub fn start_agents(&mut self, site: PersistentChatSite) -> Result<()> {
         for host in site.agents() {
             self.cluster.start_agent(self.fleet.registry(), &host)?;
         }

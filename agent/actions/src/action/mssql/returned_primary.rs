@@ -1,11 +1,12 @@
-//! `mssql.ag.demote`: makes a replaced primary a secondary when there is no cluster manager to do so.
+//! `mssql.ag.fence` and `mssql.ag.demote`: take a replaced primary offline, and make it a secondary, when there is no
+//! cluster manager to do so.
 
 use baton_macros::async_trait;
 use baton_model::{
-    action::mssql::AgDemoteParams,
+    action::mssql::{AgDemoteParams, AgFenceParams},
     outcome::{DryRunObservation, Fault},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     decide::target_replica,
@@ -14,9 +15,64 @@ use super::{
         SqlServerStatementOutcome, StatementResendThrottle, alter_group_sql, classify_result, send,
         unconfirmed_role_failure, wait_for_next_poll,
     },
-    state::{AvailabilityGroupClusterType, AvailabilityGroupState, AvailabilityReplicaRole, same_name},
+    state::{
+        AvailabilityGroupClusterType, AvailabilityGroupState, AvailabilityReplicaRole, AvailabilityReplicaState,
+        ReplicaOperationalState, same_name,
+    },
 };
 use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
+
+fn is_offline(replica: &AvailabilityReplicaState) -> bool {
+    replica.operation == Some(ReplicaOperationalState::Offline)
+}
+
+/// Returns the target's name if it accepts writes beside `primary`.
+async fn find_second_primary(params: &AgFenceParams, context: &ActionContext) -> Result<Option<String>, Fault> {
+    let mut local = AvailabilityGroupSessions::new(&params.group, &params.connection, &[], context).await?;
+    let state = local.read_state_unchecked().await;
+    let own = target_replica(&state)?;
+    let is_open = own.role == AvailabilityReplicaRole::Primary && !is_offline(own);
+    if !is_open || own.cluster != AvailabilityGroupClusterType::None || same_name(&own.name, &params.primary) {
+        return Ok(None);
+    }
+
+    // A primary that does not respond may still serve its clients.
+    let all = AvailabilityGroupSessions::open(params, context).await?.read_state_unchecked().await;
+    let has_yielded = all
+        .replica(&params.primary)
+        .is_some_and(|other| other.role == AvailabilityReplicaRole::Secondary || is_offline(other));
+    Ok((!has_yielded).then(|| own.name.clone()))
+}
+
+fn describe_fenced(params: &AgFenceParams) -> String {
+    format!("{} accepts no writes beside {}", params.connection.instance(), params.primary)
+}
+
+#[async_trait]
+impl HostAction for AgFenceParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        Ok(match find_second_primary(self, context).await? {
+            None => DryRunObservation::InPlace { note: describe_fenced(self) },
+            Some(name) => DryRunObservation::Differs { change: format!("take {} offline on {name}", self.group) },
+        })
+    }
+
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        let Some(name) = find_second_primary(self, context).await? else {
+            return Ok(ActionSuccess::unchanged(describe_fenced(self), Value::Null));
+        };
+
+        let sessions = AvailabilityGroupSessions::open(self, context).await?;
+        let result = send(sessions.action_target(), &alter_group_sql(&self.group, "OFFLINE"), context).await;
+        match classify_result(&result) {
+            SqlServerStatementOutcome::Accepted | SqlServerStatementOutcome::AlreadyUnderway => {
+                Ok(ActionSuccess::changed(format!("took {} offline on {name}", self.group), Value::Null))
+            }
+            SqlServerStatementOutcome::Uncertain(fault) => Err(ActionFailure::UnknownOutcome(fault)),
+            SqlServerStatementOutcome::Refused(fault) => Err(fault.into()),
+        }
+    }
+}
 
 #[async_trait]
 impl HostAction for AgDemoteParams {

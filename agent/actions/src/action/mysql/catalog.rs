@@ -16,6 +16,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::{
+    admin_privilege,
     client::{Client, NO_QUERY, Row, ServerError},
     state::USER_SCHEMAS,
 };
@@ -73,19 +74,22 @@ impl Client<'_> {
             )
         });
         let is_serving = state.is_writable && !state.may_have_blocked_commits();
-        let [replicas, tables] = [self.old_passwords_query(), self.unclonable_tables_query()]
+        let unfenced = self.flavor().pick(admin_privilege::unfenced_program_query(), NO_QUERY.to_owned());
+        let [replicas, tables, unfenced] = [self.old_passwords_query(), self.unclonable_tables_query(), unfenced]
             .map(|query| if is_serving { query } else { NO_QUERY.to_owned() });
         let accounts = self.accounts_query();
         let views = self.flavor().pick(format!("{PLACEHOLDER_VIEWS} AND {USER_SCHEMAS}"), NO_QUERY.to_owned());
-        let queries: [&str; 8] =
-            [&accounts, &routines, &triggers, &events, self.position_query(), &replicas, &tables, &views];
+        let queries: [&str; 9] =
+            [&accounts, &routines, &triggers, &events, self.position_query(), &replicas, &tables, &views, &unfenced];
         let (results, is_denied) = self.query_despite(queries, Some(ServerError::TableAccessDenied)).await?;
-        let [accounts, programs @ .., position, replicas, tables, views] = results;
+        let [accounts, programs @ .., position, replicas, tables, views, unfenced] = results;
         let placeholder_views =
             (!views.is_empty()).then(|| join_truncated(views.iter().map(|row| row.text("name")), NAMED_TABLES_MAX));
 
         let mut warnings = Vec::from_iter(replicas.iter().map(|row| self.describe_old_password(row)));
         warnings.extend(self.describe_clone_obstacle(&tables));
+        let unfenced = unfenced.iter().map(|row| self.describe_unfenced_program(row));
+        warnings.extend(unfenced.map(|(problem, remedy)| format!("{problem}. {remedy}")));
         if is_denied {
             let user = &self.server.user;
             warnings.push(format!(

@@ -51,6 +51,7 @@ pub(super) enum ServerError {
     UnknownThread = 1094,
     TableAccessDenied = 1142,
     LockWaitTimeout = 1205,
+    PrivilegeDenied = 1227,
     UnknownEvent = 1539,
     /// A clone is complete, but no supervisor restarts the server.
     RestartFailed = 3707,

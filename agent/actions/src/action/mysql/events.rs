@@ -1,11 +1,11 @@
 //! Moves scheduled events with the role. A replica stores enabled and disabled events alike, so their states are saved.
 
-use std::path::PathBuf;
+use std::{collections::BTreeMap, path::PathBuf};
 
 use baton_macros::async_trait;
 use baton_model::{
     action::mysql::{MySqlDisableEventsParams, MySqlRestoreEventsParams, MySqlSaveEventsParams},
-    database::mysql::MySqlFlavor,
+    database::mysql::{MySqlFlavor, SampledEvents},
     outcome::{DryRunObservation, Fault},
 };
 use serde::{Deserialize, Serialize};
@@ -13,16 +13,23 @@ use serde_json::Value;
 
 use super::{
     POLL_INTERVAL_MAX,
-    client::{Client, Row, ServerError, quote_name},
-    not_previewed, self_verifying, unexpected_state,
+    client::{Client, Row, ServerError, quote, quote_name},
+    not_previewed, self_verifying,
+    stop::LIFT_SUPER_READ_ONLY,
+    unexpected_state,
 };
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
     host::{blocking, files},
 };
 
-const EVENTS: &str = "SELECT event_schema, event_name, definer, status FROM information_schema.events
-    WHERE status IN ('ENABLED', 'DISABLED')";
+/// Longer names are not sampled, so that the sample can be stored.
+const SAMPLED_NAMES_BYTES_MAX: usize = 4000;
+
+pub(super) const EVENTS: &str = "SELECT event_schema, event_name, definer, status, collation_connection
+    FROM information_schema.events WHERE status IN ('ENABLED', 'DISABLED')";
+const REPLICA_DISABLED: &str = "SELECT event_schema, event_name, definer, collation_connection
+    FROM information_schema.events WHERE status LIKE '%SIDE_DISABLED'";
 const MARIADB_RUNNING: &str = "SELECT id FROM information_schema.processlist
     WHERE command = 'Connect' AND db IS NOT NULL AND user != 'system user'";
 const MYSQL_RUNNING: &str =
@@ -36,14 +43,29 @@ struct EventStates {
     events: Vec<(String, bool)>,
 }
 
-/// Without `DEFINER`, the statement would make the agent's user the definer.
+/// The statement would otherwise give the event the agent's user as its definer, and the session's collation.
 fn alter_event(row: &Row) -> String {
     let definer = match row.text("definer").rsplit_once('@') {
         Some((user, host)) if !host.is_empty() => format!("{}@{}", quote_name(user), quote_name(host)),
         _ => quote_name(row.text("definer").trim_end_matches('@')),
     };
-    let [schema, name] = ["event_schema", "event_name"].map(|column| quote_name(row.text(column)));
-    format!("ALTER DEFINER = {definer} EVENT {schema}.{name}")
+    let collation = quote(row.text("collation_connection"));
+    format!("SET collation_connection = {collation}; ALTER DEFINER = {definer} EVENT {}", qualified_name(row))
+}
+
+fn qualified_name(row: &Row) -> String {
+    ["event_schema", "event_name"].map(|column| quote_name(row.text(column))).join(".")
+}
+
+fn set_state(alter: &str, is_enabled: bool) -> String {
+    format!("{alter} {};\n", if is_enabled { "ENABLE" } else { "DISABLE" })
+}
+
+/// `events` is the result of [`EVENTS`].
+pub(super) fn sample(events: &[Row], is_scheduler_on: bool) -> Option<SampledEvents> {
+    let enabled = BTreeMap::from_iter(events.iter().map(|row| (qualified_name(row), row.text("status") == "ENABLED")));
+    let bytes = Value::from_iter(enabled.clone()).to_string().len();
+    (!enabled.is_empty() && bytes <= SAMPLED_NAMES_BYTES_MAX).then_some(SampledEvents { is_scheduler_on, enabled })
 }
 
 fn file_error(error: impl std::fmt::Display) -> Fault {
@@ -70,6 +92,19 @@ impl Client<'_> {
         self.execute_despite(&script, ServerError::UnknownEvent).await.map(drop)
     }
 
+    /// An event that is newer than the sample stays as it is, and the `events` probe reports it.
+    async fn restore_sampled_events(self, sampled: &SampledEvents) -> Result<usize, Fault> {
+        let [scheduler, events] = self.query(["SELECT @@event_scheduler AS value", REPLICA_DISABLED]).await?;
+        let restore = |row: &Row| Some(set_state(&alter_event(row), *sampled.enabled.get(&qualified_name(row))?));
+        let statements = Vec::from_iter(events.iter().filter_map(restore));
+
+        let mut script = statements.concat();
+        if sampled.is_scheduler_on && scheduler.iter().any(|row| row.text("value") == "OFF") {
+            script += "SET GLOBAL event_scheduler = ON;";
+        }
+        self.alter_events(&script).await.map(|()| statements.len())
+    }
+
     async fn disable_events(self) -> Result<usize, Fault> {
         let is_writable = self.accepts_writes().await?;
         let count = self.disable_enabled_events(is_writable).await?;
@@ -91,7 +126,7 @@ impl Client<'_> {
 
         // The statements need super_read_only off, and an administrator's event ignores read_only.
         if self.flavor() == MySqlFlavor::MySql && !enabled.is_empty() && !is_writable {
-            script = format!("SET GLOBAL super_read_only = 0;\n{script}SET GLOBAL super_read_only = 1;");
+            script = format!("{LIFT_SUPER_READ_ONLY}\n{script}SET GLOBAL super_read_only = 1;");
             if scheduler == "ON" {
                 script = format!("SET GLOBAL event_scheduler = OFF; {script} SET GLOBAL event_scheduler = ON;");
             }
@@ -159,15 +194,18 @@ impl HostAction for MySqlRestoreEventsParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
+        let client = Client::new(&self.server, context);
+        if let Some(sampled) = &self.sampled {
+            let count = client.before_timeout(client.restore_sampled_events(sampled)).await?;
+            return Ok(ActionSuccess::changed(format!("restored {count} event(s)"), Value::Null));
+        }
+
         let path = saved_states_path(context)?;
         let read = blocking::run_blocking_io(context.lookup_timeout(), move |_| files::read_json::<EventStates>(&path));
         let saved = read.await.map_err(file_error)?.ok_or_else(|| file_error("mysql.save_events has not run"))?;
 
-        let client = Client::new(&self.server, context);
-        let restore = |(alter, is_enabled): &(String, bool)| {
-            format!("{alter} {};\n", if *is_enabled { "ENABLE" } else { "DISABLE" })
-        };
-        let mut script = String::from_iter(saved.events.iter().map(restore));
+        let mut script =
+            String::from_iter(saved.events.iter().map(|(alter, is_enabled)| set_state(alter, *is_enabled)));
         // The probe of the scheduler reports one that is disabled.
         if client.read_events().await?.scheduler != "DISABLED" {
             script += &format!("SET GLOBAL event_scheduler = {};", u8::from(saved.scheduler == "ON"));

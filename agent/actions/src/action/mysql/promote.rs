@@ -10,7 +10,10 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use super::{POLL_INTERVAL_MAX, client::Client, self_verifying, semi_sync::Side, state::describe, unexpected_state};
+use super::{
+    POLL_INTERVAL_MAX, admin_privilege, client::Client, self_verifying, semi_sync::Side, state::describe,
+    unexpected_state,
+};
 use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff};
 
 /// How long the first commit waits for the replicas, which connect at the same time.
@@ -20,6 +23,11 @@ const HOST_CACHE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const COMMIT_CHECK: &str = "DROP TABLE IF EXISTS mysql.baton_commit_check;";
 
 impl Client<'_> {
+    /// Reverses `mysql.stop`.
+    fn open_script(self) -> String {
+        format!("SET GLOBAL read_only = 0; {}", self.flavor().pick(admin_privilege::resume_script(), String::new()))
+    }
+
     /// If the first commit times out, the server is asynchronous until a replica has caught up, and no setting differs.
     async fn open(self, state: &MySqlState, wanted: Option<&SemiSyncSettings>, wait_ms: u64) -> Result<String, Fault> {
         if let Some(refusal) = &state.refusal {
@@ -33,7 +41,7 @@ impl Client<'_> {
             format!("SET gtid_next = '{}:{number}'; BEGIN; COMMIT; SET gtid_next = AUTOMATIC;", state.origin),
         );
         let commit = format!("SET lock_wait_timeout = 10; {commit}");
-        let open = "SET GLOBAL read_only = 0;";
+        let open = self.open_script();
         let Some(settings) = wanted.or(state.semi_sync.source.as_ref()) else {
             self.execute(&format!("{commit} {open}")).await?;
             return Ok(format!("{} is writable", self.flavor().name()));
@@ -43,7 +51,7 @@ impl Client<'_> {
         let first = SemiSyncSettings { timeout_ms: wait_ms, waits_without_replica: true, ..settings.clone() };
         let committed = self.execute(&format!("{} {commit}", plugin.enable_source(&first))).await;
         let restore = plugin.restore_source(settings);
-        let restored = self.execute(&(restore + if committed.is_ok() { open } else { "" })).await;
+        let restored = self.execute(&(restore + if committed.is_ok() { open.as_str() } else { "" })).await;
         committed.and(restored)?;
         let mode = match self.read_state().await?.semi_sync.is_waiting {
             true => "semi-synchronous",
@@ -66,7 +74,7 @@ impl Client<'_> {
         if let Some(settings) = wanted.filter(|_| state.semi_sync.source.is_none()) {
             self.execute(&self.ensure_plugin(Side::Source).await?.enable_source(settings)).await?;
         }
-        self.execute("SET GLOBAL read_only = 0").await?;
+        self.execute(&self.open_script()).await?;
         Ok(format!("{} is writable again", self.flavor().name()))
     }
 

@@ -17,6 +17,7 @@ use super::{
     self_verifying,
     semi_sync::Side,
     state::{USER_SCHEMAS, parse_gtids},
+    stop::LIFT_SUPER_READ_ONLY,
     unexpected_state,
 };
 use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
@@ -167,7 +168,7 @@ impl HostAction for MySqlCloneParams {
         let donor = quote(&format!("{}:{port}", self.source));
         let tls = if self.options.output.contains("SOURCE_SSL=1") { "REQUIRE SSL" } else { "" };
         let script = format!(
-            "SET GLOBAL clone_valid_donor_list = {donor}, GLOBAL super_read_only = 0;
+            "SET GLOBAL clone_valid_donor_list = {donor}; {LIFT_SUPER_READ_ONLY}
              CLONE INSTANCE FROM {user}@{source}:{port} IDENTIFIED BY {password} {tls};"
         );
         if let Err(mut fault) = client.execute_despite(&script, ServerError::RestartFailed).await {

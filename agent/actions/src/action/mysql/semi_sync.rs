@@ -6,6 +6,7 @@ use baton_model::{
 };
 
 use super::client::{Client, Row};
+use super::stop::LIFT_SUPER_READ_ONLY;
 
 pub(super) fn parse(variables: &Row, status: &Row) -> SemiSyncState {
     let source = variables.is_on("rpl_semi_sync_source_enabled").then(|| SemiSyncSettings {
@@ -100,7 +101,7 @@ impl Client<'_> {
     pub async fn install_plugin(self, plugin: SemiSyncPlugin) -> Result<(), Fault> {
         let role_name = plugin.role_name(plugin.side);
         let install = format!("INSTALL PLUGIN rpl_semi_sync_{role_name} SONAME 'semisync_{role_name}.so'");
-        let installed = self.execute(&format!("SET GLOBAL super_read_only = 0; {install}")).await;
+        let installed = self.execute(&format!("{LIFT_SUPER_READ_ONLY} {install}")).await;
         installed.and(self.execute("SET GLOBAL super_read_only = 1").await)
     }
 }

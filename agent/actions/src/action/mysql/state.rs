@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use super::{
     channel,
     client::{Client, NO_QUERY, Row, ServerError},
+    events,
     follow::RESPONSE_TIMEOUT,
     semi_sync, unexpected_state,
 };
@@ -32,7 +33,7 @@ const PARALLEL_THREADS_MIN: u32 = 8;
 
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE variable_name LIKE 'rpl_semi_sync%' OR variable_name IN (
     'version', 'port', 'server_id', 'server_uuid', 'gtid_domain_id', 'gtid_mode', 'gtid_strict_mode', 'read_only', 'log_bin',
-    'log_slave_updates', 'log_replica_updates', 'slave_parallel_threads', 'tx_read_only', 'transaction_read_only',
+    'super_read_only', 'log_slave_updates', 'log_replica_updates', 'slave_parallel_threads', 'tx_read_only', 'transaction_read_only',
     'offline_mode', 'max_connections', 'sync_binlog', 'event_scheduler', 'wsrep_on', 'group_replication_group_name', 'clone_max_concurrency')";
 const STATUS: &str =
     "SHOW GLOBAL STATUS WHERE variable_name LIKE 'rpl_semi_sync%' OR variable_name = 'threads_connected'";
@@ -127,6 +128,7 @@ impl Client<'_> {
                 .map(|name| format!("{name} is on")),
             congestion: find_congestion(&variables, &status, &clients),
             events: parse_events(&variables, &events),
+            sampled_events: None,
             databases: Vec::new(),
             catalog: None,
             placeholder_views: None,
@@ -164,7 +166,7 @@ impl Client<'_> {
         join_all(others.map(|other| other.within(limit, other.read_state()))).await.into_iter().flatten().collect()
     }
 
-    /// Adds whether the binary log is filtered, and with `tables` the databases.
+    /// Adds whether the binary log is filtered, and with `tables` the databases and a primary's events.
     async fn read_details(self, state: &mut MySqlState, tables: bool) -> Result<(), Fault> {
         let databases = format!(
             "SELECT table_schema AS name, COUNT(*) AS size FROM information_schema.tables
@@ -172,9 +174,14 @@ impl Client<'_> {
         );
         // In MariaDB, the statement waits behind blocked commits, and its session would outlive the client.
         let binlog = self.flavor().pick("SHOW MASTER STATUS", "SHOW BINARY LOG STATUS");
-        let queries = [tables.then_some(databases.as_str()), (!state.may_have_blocked_commits()).then_some(binlog)];
-        if queries != [None; 2] {
-            let [databases, binlog] = self.query(queries.map(|query| query.unwrap_or(NO_QUERY))).await?;
+        let queries = [
+            tables.then_some(databases.as_str()),
+            (!state.may_have_blocked_commits()).then_some(binlog),
+            (tables && state.is_writable).then_some(events::EVENTS),
+        ];
+        if queries != [None; 3] {
+            let [databases, binlog, scheduled] = self.query(queries.map(|query| query.unwrap_or(NO_QUERY))).await?;
+            state.sampled_events = events::sample(&scheduled, state.events.is_scheduler_on);
             state.databases = describe_databases(&databases);
             state.has_binlog_filter = binlog.iter().any(|row| row.has_value_under("binlog_"));
         }
@@ -231,7 +238,10 @@ fn find_missing_options(flavor: MySqlFlavor, variables: &Row) -> Vec<String> {
 }
 
 fn find_recommended_options(flavor: MySqlFlavor, variables: &Row, facts: &Row) -> Vec<String> {
-    let starts_read_only = !is_writable(variables.text("read_only")) || facts.is_on("was_set");
+    let starts_read_only = match is_writable(variables.text("read_only")) {
+        true => facts.is_on("was_set"),
+        false => flavor.pick(true, variables.is_on("super_read_only")),
+    };
     let threads = format!("slave-parallel-threads={PARALLEL_THREADS_MIN}");
     let options = match flavor {
         MySqlFlavor::MariaDb => vec![

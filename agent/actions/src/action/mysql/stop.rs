@@ -8,13 +8,15 @@ use baton_model::{
         mysql::{MySqlEndSessionsParams, MySqlServer, MySqlStopMode, MySqlStopParams},
         process::ProcessSelector,
     },
+    database::mysql::MySqlFlavor,
     outcome::{DryRunObservation, Fault},
 };
 use serde_json::Value;
 use tokio::{net::lookup_host, time::timeout};
 
 use super::{
-    client::{Client, DEFAULT_PORT, Row, ServerError},
+    admin_privilege,
+    client::{Client, DEFAULT_PORT, NO_QUERY, Row, ServerError},
     memory_tables::MemoryTables,
     not_previewed, own_address, self_verifying,
     state::is_writable,
@@ -34,6 +36,26 @@ const CLIENT_SESSIONS: &str = "SELECT id FROM information_schema.processlist
     WHERE user NOT IN ('system user', 'event_scheduler', 'unauthenticated user', SUBSTRING_INDEX(USER(), '@', 1))
     AND command != 'Daemon' AND command NOT LIKE 'Binlog Dump%'";
 
+/// Lets a session write on a read-only MySQL server. The agent leaves the variable off until that session ends.
+pub(super) const LIFT_SUPER_READ_ONLY: &str = "DO GET_LOCK('baton_fence', 5); SET GLOBAL super_read_only = 0;";
+const MYSQL_FENCE: &str = "SELECT @@global.read_only AS value,
+    @@global.super_read_only OR IS_USED_LOCK('baton_fence') IS NOT NULL AS binds_admins";
+const READ_ONLY: &str = "SELECT @@global.read_only AS value";
+
+/// The clients that can write on a server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum WriteAccess {
+    AllClients,
+    /// Accounts that pass `read_only`, and the callers of their programs.
+    Admins,
+    Fenced,
+}
+
+/// Whether `read_only` is off. False for a server that is down.
+pub async fn accepts_writes(server: &MySqlServer, context: &ActionContext) -> Result<bool, Fault> {
+    Client::new(server, context).accepts_writes().await
+}
+
 impl Client<'_> {
     pub fn may_kill(self) -> bool {
         self.context.policy().check_process(self.flavor().server_program()).is_ok()
@@ -41,11 +63,45 @@ impl Client<'_> {
 
     /// False for a server that is down.
     pub async fn accepts_writes(self) -> Result<bool, Fault> {
-        match self.query(["SELECT @@global.read_only AS value"]).await {
+        match self.query([READ_ONLY]).await {
             Ok([rows]) => Ok(rows.iter().all(|row| is_writable(row.text("value")))),
             Err(fault) if fault.code == btn::MYSQL_NOT_RUNNING => Ok(false),
             Err(fault) => Err(fault),
         }
+    }
+
+    async fn read_write_access(self) -> Result<WriteAccess, Fault> {
+        let queries = self.flavor().pick([READ_ONLY, "SHOW SLAVE STATUS"], [MYSQL_FENCE, NO_QUERY]);
+        let ([variables, channels], is_denied) =
+            match self.query_despite(queries, Some(ServerError::PrivilegeDenied)).await {
+                Err(fault) if fault.code == btn::MYSQL_NOT_RUNNING => return Ok(WriteAccess::Fenced),
+                results => results?,
+            };
+        if variables.iter().all(|row| is_writable(row.text("value"))) {
+            return Ok(WriteAccess::AllClients);
+        }
+
+        let admins_can_write = match self.flavor() {
+            MySqlFlavor::MySql => !variables.iter().all(|row| row.is_on("binds_admins")),
+            // On a replica, root could otherwise never repair anything.
+            MySqlFlavor::MariaDb => channels.is_empty() && !is_denied && self.needs_suspension().await?,
+        };
+        Ok(if admins_can_write { WriteAccess::Admins } else { WriteAccess::Fenced })
+    }
+
+    /// A planned move must not begin if a program could write after the fence.
+    async fn check_programs(self, mode: MySqlStopMode) -> Result<(), Fault> {
+        if mode != MySqlStopMode::Wait || self.flavor() == MySqlFlavor::MySql {
+            return Ok(());
+        }
+        let [programs] = match self.query([&admin_privilege::unfenced_program_query()]).await {
+            Err(fault) if fault.code == btn::MYSQL_NOT_RUNNING => return Ok(()),
+            programs => programs?,
+        };
+        let Some(program) = programs.first() else { return Ok(()) };
+
+        let (problem, remedy) = self.describe_unfenced_program(program);
+        Err(Fault::new(btn::MYSQL_NOT_FENCED, problem, format!("{remedy}, and try again.")))
     }
 
     async fn end_sessions(self) -> Result<usize, Fault> {
@@ -63,13 +119,18 @@ impl Client<'_> {
 
     /// Returns whether the server was writable. The pending change blocks new writes, so none can replace an ended one.
     pub async fn fence(self, mode: MySqlStopMode) -> Result<bool, Fault> {
-        if !self.accepts_writes().await? {
-            return Ok(false);
-        }
+        let fence = match (self.read_write_access().await?, self.flavor()) {
+            (WriteAccess::Fenced, _) => return Ok(false),
+            // It applies to open sessions too, so a replica keeps its readers.
+            (WriteAccess::Admins, MySqlFlavor::MySql) => {
+                let statement = format!("SET lock_wait_timeout = {LOCK_WAIT_SECONDS}; SET GLOBAL super_read_only = 1");
+                return self.execute(&statement).await.map(|()| true);
+            }
+            (WriteAccess::AllClients, MySqlFlavor::MySql) => "SET GLOBAL super_read_only = 1".to_owned(),
+            (_, MySqlFlavor::MariaDb) => format!("SET GLOBAL read_only = 1; {}", admin_privilege::suspend_script()),
+        };
 
-        // MySQL's variable also stops administrators and scheduled events.
-        let variable = self.flavor().pick("read_only", "super_read_only");
-        let statement = format!("SET lock_wait_timeout = {LOCK_WAIT_SECONDS}; SET GLOBAL {variable} = 1");
+        let statement = format!("SET lock_wait_timeout = {LOCK_WAIT_SECONDS}; {fence}");
         let mut change = std::pin::pin!(self.execute(&statement));
         match mode {
             MySqlStopMode::Wait => change.await?,
@@ -118,12 +179,13 @@ impl HostAction for MySqlStopParams {
         let client = Client::new(&self.server, context);
         own_address::record(&self.server, context);
 
-        Ok(match client.accepts_writes().await {
-            Ok(true) => {
+        Ok(match client.read_write_access().await {
+            Ok(WriteAccess::AllClients | WriteAccess::Admins) => {
                 own_address::check(&self.server, context).await?;
+                client.check_programs(self.mode).await?;
                 DryRunObservation::Differs { change: format!("make {name} read-only, and end its sessions") }
             }
-            Ok(false) => DryRunObservation::InPlace { note: format!("{name} is read-only or down") },
+            Ok(WriteAccess::Fenced) => DryRunObservation::InPlace { note: format!("{name} is read-only or down") },
             Err(fault) if self.mode != MySqlStopMode::Wait && client.may_kill() => {
                 DryRunObservation::CannotTell { why: fault.message }
             }
@@ -136,6 +198,8 @@ impl HostAction for MySqlStopParams {
 
         let name = self.server.flavor.name();
         let client = Client::new(&self.server, context);
+        client.check_programs(self.mode).await?;
+
         let fenced = match self.mode {
             // The run's precheck is not enough, because a client may have written since.
             MySqlStopMode::Wait
@@ -155,7 +219,7 @@ impl HostAction for MySqlStopParams {
 
         let summary = match fenced {
             Ok(false) => return Ok(ActionSuccess::unchanged(format!("{name} is read-only or down"), Value::Null)),
-            Ok(true) => format!("made {name} read-only, and ended its sessions"),
+            Ok(true) => format!("made {name} read-only for all clients"),
             Err(fault) if self.mode == MySqlStopMode::Kill && !context.is_cancelled() => {
                 match kill(&self.server, context).await {
                     Ok(killed) => format!("{killed}, because it did not become read-only ({})", fault.message),

@@ -15,8 +15,8 @@ use baton_model::{
 
 use super::{ComponentSupervisor, EXPIRED_LEASE_CHECK_TIMEOUT};
 use crate::{
-    action::{HostAction, process::AMBIGUOUS_PROCESS_REMEDY, wait::http::ParsedHttpUrl},
-    assignments::{ComponentHostResources, may_serve_stopped, server_of},
+    action::{HostAction, mysql, process::AMBIGUOUS_PROCESS_REMEDY, wait::http::ParsedHttpUrl},
+    assignments::{ComponentHostResources, may_serve_stopped, mysql_server_of, server_of},
     fencing::stray_processes,
     host::{
         addresses,
@@ -100,6 +100,15 @@ impl ComponentSupervisor {
         let Some(location) = server_of(&self.watched) else { return false };
         let Ok(server) = LocalPgServer::find(&location, EXPIRED_LEASE_CHECK_TIMEOUT).await else { return false };
         server.inspect(EXPIRED_LEASE_CHECK_TIMEOUT).await.is_ok_and(|status| status.mode() == PgServerMode::ReadOnly)
+    }
+
+    /// Whether the component is a MariaDB or MySQL server that is known to have `read_only` on.
+    pub(super) async fn is_read_only_mysql_server(&self) -> bool {
+        let Some(server) = mysql_server_of(&self.watched).filter(|_| self.performer.host.simulator.is_none()) else {
+            return false;
+        };
+        let context = self.performer.context(self.watched.timeout.to_std());
+        mysql::accepts_writes(&server, &context).await == Ok(false)
     }
 
     /// The remedy for a component that the probe sees running but the stop action does not.

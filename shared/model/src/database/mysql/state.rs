@@ -86,6 +86,9 @@ pub struct MySqlState {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub congestion: Option<String>,
     pub events: ScheduledEventsState,
+    /// Only in a primary's sample. Absent if it has no events, or too many for a sample.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sampled_events: Option<SampledEvents>,
 
     /// Each database with its number of tables, or a checksum of them all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -190,6 +193,16 @@ pub struct ScheduledEventsState {
     /// One of the events that are disabled as on a replica.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replica_disabled: Option<String>,
+}
+
+/// The states of a primary's scheduled events, which its replicas do not record.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SampledEvents {
+    /// Whether the event scheduler is on.
+    pub is_scheduler_on: bool,
+    /// Whether each event is enabled, by its quoted and qualified name.
+    pub enabled: BTreeMap<String, bool>,
 }
 
 impl MySqlCatalog {

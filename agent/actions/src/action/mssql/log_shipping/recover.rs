@@ -23,7 +23,10 @@ use super::{
     },
     recovery_marker,
 };
-use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
+use crate::{
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
+    host::sqlserver::text::name,
+};
 
 /// Poll interval while a backup is still running.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -66,6 +69,14 @@ async fn wait_for_backup(
     }
 }
 
+async fn needs_read_write(
+    params: &LogShippingRecoverParams,
+    instance: &mut SqlServerInstanceSession<'_>,
+) -> Result<bool, Fault> {
+    const READ_ONLY: &str = "SELECT name FROM sys.databases WHERE name = @P1 AND is_read_only = 1";
+    Ok(params.read_write && !instance.rows(READ_ONLY, &[params.database.as_str().into()]).await?.is_empty())
+}
+
 /// The action is safe to retry: recovering a database that is already online only returns error 3153.
 #[async_trait]
 impl HostAction for LogShippingRecoverParams {
@@ -75,6 +86,9 @@ impl HostAction for LogShippingRecoverParams {
         if copy.is_writable() && is_backup_running {
             let change = format!("bring {} back online if the running log backup leaves it RESTORING", self.database);
             return Ok(DryRunObservation::Differs { change });
+        }
+        if copy.is_writable() && needs_read_write(self, &mut instance).await? {
+            return Ok(DryRunObservation::Differs { change: format!("set {} to READ_WRITE", self.database) });
         }
         if copy.is_writable() {
             return Ok(DryRunObservation::InPlace { note: format!("{} is online", self.database) });
@@ -93,12 +107,17 @@ impl HostAction for LogShippingRecoverParams {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
         let before = wait_for_backup(&mut instance, &self.database).await?;
         let mut killed = KilledSessions::default();
-        let changed = !before.is_writable();
+        let mut changed = !before.is_writable();
         if changed {
             if let Some(restored) = instance.restore_state(&self.database).await? {
                 recovery_marker::write(&instance, &restored);
             }
             recover(&mut instance, &self.database, &mut killed).await?;
+        }
+        if needs_read_write(self, &mut instance).await? {
+            let statement = format!("ALTER DATABASE {} SET READ_WRITE WITH ROLLBACK IMMEDIATE", name(&self.database));
+            instance.batch(&statement).await.map_err(Fault::from)?;
+            changed = true;
         }
         let lsn = instance.restore_state(&self.database).await?.map(|restored| restored.applied);
         let lsn_text = lsn.map_or("unknown".to_owned(), |lsn| lsn.to_string());
