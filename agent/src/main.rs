@@ -84,8 +84,8 @@ struct AgentArgs {
     /// Validate a file for policy.d, then exit.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["check_config", "may_restart"])]
     check_policy: Option<PathBuf>,
-    /// Check whether the running agent can be restarted without stopping a service or interrupting a runbook step.
-    /// Exits with 0 if so. Intended for package scripts.
+    /// Check whether the running agent can be restarted without stopping a service, interrupting a runbook step or
+    /// disabling a probe. Exits with 0 if so. Intended for package scripts.
     #[arg(long, conflicts_with = "check_config")]
     may_restart: bool,
     /// Like --may-restart, but fails on every primary.
@@ -216,6 +216,9 @@ async fn run(arguments: AgentArgs, executor_runtime: &tokio::runtime::Handle) ->
     }
     // Handle `--may-restart` only after the configuration has loaded. If the configuration is invalid, a restart is
     // unsafe, because the agent would not start again.
+    if arguments.may_restart || arguments.may_reboot {
+        restart_check::check_stored_probes(&configuration.state, &policy)?;
+    }
     if arguments.may_restart {
         return restart_check::may_restart(&configuration.state).map_err(anyhow::Error::new);
     }

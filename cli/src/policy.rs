@@ -23,7 +23,7 @@ use document::PolicyDocument;
 /// their runbooks. A host that belongs to several groups gets the permissions of all of them.
 pub fn format_policies(files: &[(String, String)]) -> Result<BTreeMap<String, String>, CliError> {
     let documents = collect_documents(files)?;
-    Ok(documents.into_iter().map(|(host, document)| (host.to_string(), document.format(&host, true))).collect())
+    Ok(documents.into_iter().map(|(host, document)| (host.to_string(), document.format(&host))).collect())
 }
 
 /// Returns the files for each host's `policy.d`, by host and then by group.
@@ -34,7 +34,7 @@ pub fn format_group_policies(
     for_each_host_of_group(files, |host, group, operations| {
         let mut document = PolicyDocument::default();
         document.add_group(group, operations);
-        policies.entry(host.to_string()).or_default().insert(group.to_string(), document.format(&host, false));
+        policies.entry(host.to_string()).or_default().insert(group.to_string(), document.format(&host));
     })?;
     Ok(policies)
 }

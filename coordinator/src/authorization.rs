@@ -18,6 +18,7 @@ pub mod host_access;
 pub enum OperatorApiCall {
     Members,
     View,
+    ReadData,
     Plan,
     QueryHosts,
     Audit,
@@ -86,7 +87,7 @@ const fn person_only(row: PermissionRule) -> PermissionRule {
 }
 
 /// The permission rule for each operator API call, in the order of the enum's variants.
-pub static PERMISSION_RULES: [PermissionRule; 26] = [
+pub static PERMISSION_RULES: [PermissionRule; 27] = [
     row(
         OperatorApiCall::Members,
         "List: members",
@@ -99,7 +100,15 @@ pub static PERMISSION_RULES: [PermissionRule; 26] = [
         "Get, List, Watch, ReadTaskFile",
         OperatorRole::Viewer,
         PermissionScope::Group,
-        "`status`, `hosts`, `runs`, `show`, `watch`, `output`, `lost-rows`, `report`",
+        "`status`, `hosts`, `runs`, `show`, `watch`, `output`, `report`",
+    ),
+    // A task's files other than its output hold a database's data, such as the rows that a failover has lost.
+    row(
+        OperatorApiCall::ReadData,
+        "ReadTaskFile: not the output",
+        OperatorRole::Operator,
+        PermissionScope::Group,
+        "`lost-rows`, `output --file`",
     ),
     row(OperatorApiCall::Plan, "Plan, PlanSite", OperatorRole::Viewer, PermissionScope::Group, "`plan`"),
     row(

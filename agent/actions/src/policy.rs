@@ -1,7 +1,7 @@
 //! The agent's local policy, which lists what the agent may access on this host. Anything not listed is denied.
 //!
-//! The policy is the last check before every change to the host. With `probes = true`, it is also checked before every
-//! health probe. Only the host's administrator can change the policy; it cannot be changed over the network.
+//! The policy is the last check before every change to the host, and before every health probe.
+//! Only the host's administrator can change the policy; it cannot be changed over the network.
 
 use std::{
     io,
@@ -9,7 +9,11 @@ use std::{
 };
 
 use baton_model::action::dns::normalize_dns_name;
-use baton_model::{action::virtual_ip::CidrAddress, outcome::Fault};
+use baton_model::{
+    action::virtual_ip::CidrAddress,
+    outcome::Fault,
+    policy::{CommandLine, CommandPattern},
+};
 use baton_platform::{
     config::{ConfigError, ConfigSource},
     os,
@@ -17,6 +21,7 @@ use baton_platform::{
 use glob::Pattern;
 use serde::Deserialize;
 
+mod commands;
 mod directory;
 mod lint;
 mod search_paths;
@@ -31,7 +36,7 @@ use crate::host::{
     users,
 };
 
-/// The contents of the policy file. List entries are glob patterns (`*`, `?`, `[...]`). In `paths` and `programs`, `*`
+/// The contents of the policy file. List entries are glob patterns (`*`, `?`, `[...]`). In lists of files, `*`
 /// matches within one directory, while `**` also matches subdirectories.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -40,8 +45,12 @@ pub struct PolicyFile {
     pub services: Vec<String>,
     /// Files that may be read and changed.
     pub paths: Vec<String>,
-    /// Programs that may be run, and whose processes may be stopped.
+    /// Whole command lines that may be run. These entries are not glob patterns: see [`CommandPattern`].
+    pub commands: Vec<CommandLine>,
+    /// Programs that may be run with any arguments, and whose processes may be stopped.
     pub programs: Vec<String>,
+    /// Programs whose processes may be stopped.
+    pub processes: Vec<String>,
     /// The databases that may be accessed, each as a name on any server (`fdb`) or on one server (`HOST:PORT/fdb`).
     pub databases: Vec<String>,
     /// SQL Server hosts that the agent may log in to with its own Windows account.
@@ -53,7 +62,7 @@ pub struct PolicyFile {
     /// Sensitive environment variables, such as `BASH_ENV`, that may be passed to programs. A variable is sensitive if
     /// it affects which code a program runs. Entries are exact names, not patterns.
     pub environment: Vec<String>,
-    /// PowerShell cmdlets. The shell itself must also be among `programs`.
+    /// PowerShell cmdlets. The shell itself must also be allowed.
     pub cmdlets: Vec<String>,
     /// DNS names whose records may be changed. Case and a final dot are ignored.
     pub dns_names: Vec<String>,
@@ -66,9 +75,8 @@ pub struct PolicyFile {
     pub postgres: Vec<String>,
     /// IP addresses that may be assigned to this host and removed from it. A prefix length is ignored.
     pub virtual_ips: Vec<String>,
-    /// Whether the policy also applies to the probes in group files. Off by default, because policy files from older
-    /// versions lack this key and their probes must keep working.
-    pub probes: bool,
+    /// Before 0.6.0, a policy applied to probes only with `probes = true`.
+    pub probes: Option<bool>,
     /// Whether admins may inspect this host with `baton init`.
     pub discovery: bool,
 }
@@ -82,7 +90,10 @@ pub struct Policy {
     /// The allowed working directories, derived from `paths`. For example, the entry `/srv/app/*` also allows
     /// `/srv/app`.
     directories: Vec<Pattern>,
+    commands: Vec<CommandPattern>,
     programs: Vec<Pattern>,
+    /// The entries of both `programs` and `processes`.
+    processes: Vec<Pattern>,
     databases: Vec<Pattern>,
     windows_auth_hosts: Vec<Pattern>,
     users: Vec<Pattern>,
@@ -128,6 +139,7 @@ impl Policy {
             paths: all("**"),
             directories: all("**"),
             programs: all("**"),
+            processes: all("**"),
             databases: all("*"),
             windows_auth_hosts: all("*"),
             users: all("*"),
@@ -146,15 +158,11 @@ impl Policy {
 
     fn from_source(path: &Path, source: &ConfigSource) -> Result<Self, PolicyError> {
         let unusable = |error: ConfigError| PolicyError::Unusable { path: path.to_owned(), reason: error.reason() };
-        Self::from_file(path, source.parse().map_err(unusable)?, source)
-    }
-
-    fn from_file(path: &Path, file: PolicyFile, source: &ConfigSource) -> Result<Self, PolicyError> {
-        let unusable = |error: ConfigError| PolicyError::Unusable { path: path.to_owned(), reason: error.reason() };
+        let file: PolicyFile = source.parse().map_err(unusable)?;
         let list = |key: &str, texts: &[String]| -> Result<Vec<Pattern>, PolicyError> {
             let pattern = |(number, text): (usize, &String)| {
                 let wrong = |kind: String| unusable(source.invalid_value(&[key, &number.to_string()], kind));
-                if matches!(key, "paths" | "programs") && !paths::is_absolute(text) {
+                if matches!(key, "paths" | "programs" | "processes") && !paths::is_absolute(text) {
                     return Err(wrong(format!("{key}: {text:?} must begin with {}", paths::ABSOLUTE_PREFIX)));
                 }
                 Pattern::new(text).map_err(|error| wrong(format!("{key}: {text:?}: {error}")))
@@ -168,13 +176,21 @@ impl Policy {
                 unusable(source.invalid_value(&["urls", &number.to_string()], format!("urls: {entry:?} {reason}")))
             })
         };
+        let command_pattern = |(number, entry): (usize, &CommandLine)| {
+            commands::parse_entry(entry).map_err(|reason| {
+                unusable(source.invalid_value(&["commands", &number.to_string()], format!("commands: {reason}")))
+            })
+        };
+        let programs = list("programs", &file.programs)?;
         Ok(Self {
             warnings: lint::lint_policy(&file, source),
             file: path.to_owned(),
             services: list("services", &file.services)?,
             paths: list("paths", &file.paths)?,
             directories: directories(&file.paths),
-            programs: list("programs", &file.programs)?,
+            commands: file.commands.iter().enumerate().map(command_pattern).collect::<Result<_, _>>()?,
+            processes: [programs.clone(), list("processes", &file.processes)?].concat(),
+            programs,
             databases: list("databases", &file.databases)?,
             windows_auth_hosts: list("windows_auth_hosts", &file.windows_auth_hosts)?,
             users: list("users", &file.users)?,
@@ -186,7 +202,7 @@ impl Policy {
             start_conditions: list("start_conditions", &file.start_conditions)?,
             postgres: list("postgres", &file.postgres)?,
             virtual_ips: list("virtual_ips", &virtual_ips)?,
-            probes: file.probes,
+            probes: file.probes == Some(true),
             discovery: file.discovery,
         })
     }
@@ -196,13 +212,13 @@ impl Policy {
         &self.warnings
     }
 
-    /// Whether the policy also applies to probes.
-    pub fn applies_to_probes(&self) -> bool {
+    /// Whether the file sets `probes = true`, so that agents before 0.6.0 apply it to probes too.
+    pub fn sets_probes(&self) -> bool {
         self.probes
     }
 
     /// Checks that everything an action will access is allowed. A path check may hang, so threads that must not block
-    /// use [`Policy::check_within`], [`Policy::path_within`] and [`Policy::program_within`].
+    /// use [`Policy::check_with_timeout`] and [`Policy::check_path_with_timeout`].
     pub fn check(&self, needs: &[PolicyRequirement]) -> Result<(), Fault> {
         self.check_with_hook(needs, &allow_any_path)
     }
@@ -211,7 +227,7 @@ impl Policy {
         needs.iter().try_for_each(|need| match need {
             PolicyRequirement::Service(name) => self.check_service(name),
             PolicyRequirement::Path(path) => self.check_path_with_hook(path, enter).map(drop),
-            PolicyRequirement::Program(program) => self.check_program_with_hook(program, enter).map(drop),
+            PolicyRequirement::Command(command) => self.check_command_with_hook(command, enter),
             PolicyRequirement::Process(program) => self.check_process_with_hook(program, enter),
             PolicyRequirement::Database { host, port, database } => self.check_database(host, *port, database),
             PolicyRequirement::InstanceDatabase { host, instance, database } => {
@@ -252,22 +268,16 @@ impl Policy {
     pub fn check_path_with_hook(&self, path: &str, enter: PathAccessHook<'_>) -> Result<PathBuf, Fault> {
         self.resolve_and_check(btn::PATH_DENIED, "path", "paths", &self.paths, path, enter)
     }
-    /// Checks that a program may be run, and returns its real path. A symlinked program may be listed by its own path
+    /// Checks that a program may be run in any way, and returns its real path. A symlinked program may be listed by its own path
     /// or by its target, because distributions install programs through such links.
     pub fn check_program(&self, program: &str) -> Result<PathBuf, Fault> {
         self.check_program_with_hook(program, &allow_any_path)
     }
     fn check_program_with_hook(&self, program: &str, enter: PathAccessHook<'_>) -> Result<PathBuf, Fault> {
-        if self.lists_program(program) {
+        if lists_program(&self.programs, program) {
             return Ok(PathBuf::from(program));
         }
         self.resolve_and_check(btn::PROGRAM_DENIED, "program", "programs", &self.programs, program, enter)
-    }
-    /// Whether the policy lists this program path, without resolving symlinks. `.` components are removed first, so
-    /// `/opt/./start` is treated as `/opt/start`.
-    fn lists_program(&self, program: &str) -> bool {
-        let path: PathBuf = Path::new(program).components().collect();
-        is_normal(&path) && self.programs.iter().any(|pattern| pattern.matches_path_with(&path, PATH_MATCH_OPTIONS))
     }
     /// Checks that a program may be started in this working directory. The directory is allowed if the program is in it
     /// or in one of its subdirectories. Otherwise the policy's `paths` list must allow it.
@@ -292,22 +302,28 @@ impl Policy {
     }
     fn check_process_with_hook(&self, program: &str, enter: PathAccessHook<'_>) -> Result<(), Fault> {
         if paths::has_directory(program) {
-            return self.check_program_with_hook(program, enter).map(drop);
+            if lists_program(&self.processes, program) {
+                return Ok(());
+            }
+            let listed = &self.processes;
+            return self
+                .resolve_and_check(btn::PROGRAM_DENIED, "program", "processes", listed, program, enter)
+                .map(drop);
         }
         let named = |pattern: &Pattern| {
             let last = paths::program_name(paths::last_component(pattern.as_str()));
             let is_named = |last: Pattern| last.matches_with(paths::program_name(program), NAME_MATCH_OPTIONS);
             is_literal(last) && Pattern::new(last).is_ok_and(is_named)
         };
-        if self.programs.iter().any(named) {
+        if self.processes.iter().any(named) {
             Ok(())
         } else {
             // Suggest a full path in the remedy, because a bare program name is not a valid policy entry.
             let example = format!("{}{}", paths::EXAMPLE_PROGRAM_DIRECTORY, Pattern::escape(program));
-            let mut fault = self.denial(btn::PROGRAM_DENIED, "program", "programs", program);
+            let mut fault = self.denial(btn::PROGRAM_DENIED, "program", "processes", program);
             fault.remedy = format!(
                 "The host's administrator can allow it in {}, by adding the full path of each program with \
-                 that name (for example, programs = [{example:?}]). The administrator then {}.",
+                 that name (for example, processes = [{example:?}]). The administrator then {}.",
                 self.file.display(),
                 os::RELOAD_HINT
             );
@@ -325,10 +341,10 @@ impl Policy {
                     .is_ok_and(|real| paths::is_same_path(&real, executable))
         };
         // Match the patterns first, because resolving symlinks needs disk access.
-        if self.programs.iter().any(listed) || self.programs.iter().any(resolves_to_executable) {
+        if self.processes.iter().any(listed) || self.processes.iter().any(resolves_to_executable) {
             Ok(())
         } else {
-            Err(self.denial(btn::PROGRAM_DENIED, "program", "programs", &executable.display().to_string()))
+            Err(self.denial(btn::PROGRAM_DENIED, "program", "processes", &executable.display().to_string()))
         }
     }
     pub fn check_database(&self, host: &str, port: u16, database: &str) -> Result<(), Fault> {
@@ -449,7 +465,7 @@ impl Policy {
 
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
-        io::ErrorKind::NotFound => "Create it; a file with only the line \"probes = true\" allows nothing",
+        io::ErrorKind::NotFound => "Create it; an empty file allows nothing",
         _ => "Check that it is a file that the agent's user can read",
     }
 }
@@ -459,6 +475,13 @@ fn remedy(error: &io::Error) -> &'static str {
 fn directories(paths: &[String]) -> Vec<Pattern> {
     let opened = paths.iter().filter_map(|path| paths::wildcard_directory(path));
     paths.iter().map(String::as_str).chain(opened).filter_map(|path| Pattern::new(path).ok()).collect()
+}
+
+/// Whether a list has this program's path, without resolving symlinks. `.` components are removed first, so
+/// `/opt/./start` is treated as `/opt/start`.
+fn lists_program(patterns: &[Pattern], program: &str) -> bool {
+    let path: PathBuf = Path::new(program).components().collect();
+    is_normal(&path) && patterns.iter().any(|pattern| pattern.matches_path_with(&path, PATH_MATCH_OPTIONS))
 }
 
 fn is_literal(pattern: &str) -> bool {

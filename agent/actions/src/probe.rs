@@ -138,13 +138,8 @@ impl HealthProbe {
         }
         self.is_repairable = false;
         // The policy may have changed since the last check.
-        let policy = context.policy();
-        // Old policies cannot depend on the probes of routes, so these are always subject to the policy.
-        let is_route = matches!(self.kind, HealthProbeKind::DnsRecord(_) | HealthProbeKind::PgBouncer(_));
-        let allowed = match policy.applies_to_probes() || is_route {
-            true => policy.check_with_timeout(Self::policy_requirements(&self.spec), context.lookup_timeout()).await,
-            false => Ok(()),
-        };
+        let needs = Self::policy_requirements(&self.spec);
+        let allowed = context.policy().check_with_timeout(needs, context.lookup_timeout()).await;
         let result = match (allowed, &mut self.kind) {
             (Err(fault), _) => ProbeResult::Unknown(fault.to_string()),
             (Ok(()), HealthProbeKind::Service(service)) => service.check(context).await,

@@ -228,7 +228,10 @@ fn policy_matches_windows_paths_case_insensitively() {
 #[test]
 fn shipped_persistent_chat_policy_allows_powershell_cmdlets() {
     let policy = policy(include_str!("../../../deploy/products/persistent-chat/policy.toml"));
-    policy.check_program(r"C:\Windows\System32\WindowsPowerShell\v1.0\powershell.exe").expect("allowed");
+    let shell = r"C:\Windows\System32\WindowsPowerShell\v1.0\powershell.exe";
+    let line = serde_json::json!({ "argv": [shell], "only_for": "exec.powershell" });
+    let line = serde_json::from_value(line).expect("a command line");
+    policy.check(&[baton_model::policy::PolicyRequirement::Command(line)]).expect("allowed");
     for cmdlet in ["Get-CsPersistentChatState", "Install-CsMirrorDatabase", "Uninstall-CsMirrorDatabase"] {
         policy.check_cmdlet(cmdlet).expect("allowed");
     }

@@ -18,7 +18,6 @@ use crate::config::AgentConfig;
 
 /// The default policy for a new host, which denies every change.
 const POLICY: &str = "# Agent policy: everything is denied by default. The sample policy.toml explains every key.\n\
-                      probes = true\n\
                       # Lets admins inspect this host with \"baton init\".\n\
                       discovery = true\n";
 
@@ -105,7 +104,7 @@ mod tests {
         assert_eq!((read.identity, read.policy), ("/etc/baton/identity".into(), "/etc/baton/policy.toml".into()));
         assert_eq!(read.secrets.directory, Some("/etc/baton/secrets".into()));
         let policy = Policy::parse(Path::new("policy.toml"), POLICY).expect("a policy");
-        assert!(policy.applies_to_probes() && policy.warnings().is_empty());
+        assert!(policy.warnings().is_empty());
         assert_eq!(policy.check_discovery(), Ok(()));
     }
 

@@ -27,6 +27,8 @@ use super::emergency::ControlStatus;
 use crate::{
     host::processes,
     lease::is_leased,
+    policy::Policy,
+    probe::HealthProbe,
     state::{journal, shared_state::SharedHostState},
 };
 
@@ -47,6 +49,9 @@ pub(super) struct RestartSafetyStatus {
     /// The groups in which this host is a primary that its agent fences. Older agents omit them.
     #[serde(default)]
     fences: Vec<GroupName>,
+    /// Whether the agent applies its policy to probes whatever the file says. Agents before 0.6.0 do not.
+    #[serde(default)]
+    restricts_probes: bool,
     /// Older agents omit this.
     pub control: Option<ControlStatus>,
 }
@@ -71,6 +76,7 @@ impl RestartSafetyStatus {
                 is_leased(own) || (own.part == HostRole::Primary && own.supervision.standby_fence.is_some())
             }),
             works: task_running,
+            restricts_probes: true,
             control: None,
             primary_of: Some(groups_where(&|own| own.part == HostRole::Primary && own.member.is_some())),
         }
@@ -176,6 +182,40 @@ pub fn may_remove(state: &Path) -> Result<(), Fault> {
     };
     let message = format!("this host is primary of {group}, which needs its agent");
     Err(Fault::new(btn::RESTART_INTERRUPTS_SERVICE, message, "Move the primary role, or remove the group."))
+}
+
+/// Checks that `policy` allows the probes of the running agent. After a restart, a component whose probe it refuses
+/// would be unknown, which can prevent an automatic failover.
+pub fn check_stored_probes(state: &Path, policy: &Policy) -> Result<(), Fault> {
+    let path = state.join(journal::FILE);
+    if !journal::is_open(&path) {
+        return Ok(());
+    }
+    let restricts_probes = || RestartSafetyStatus::read(state).is_some_and(|status| status.restricts_probes);
+    let stored = match journal::read_copy(&path) {
+        Ok(stored) => stored,
+        // On Windows, the lock also prevents reading. The restart changes nothing if the policy applies already.
+        Err(_) if policy.sets_probes() || restricts_probes() => return Ok(()),
+        Err(error) => {
+            let message = format!("cannot determine whether the policy allows this host's probes: {error}");
+            let remedy = "Add the entries that BTN-0412 names in the agent's log to the policy, and \"probes = true\".";
+            return Err(Fault::new(btn::RESTART_SAFETY_UNKNOWN, message, remedy));
+        }
+    };
+
+    for assignment in &stored.assigned.list {
+        for component in &assignment.components {
+            let Ok(probe) = &component.probe else { continue };
+            policy.check(&HealthProbe::policy_requirements(probe)).map_err(|fault| {
+                let message = format!(
+                    "after a restart, the probe of {} in group {} could not run: {}",
+                    component.component, assignment.group, fault.message
+                );
+                Fault::new(btn::PROBES_DENIED, message, fault.remedy)
+            })?;
+        }
+    }
+    Ok(())
 }
 
 /// Checks whether the agent with this state directory can be restarted safely. The error says what would be

@@ -6,7 +6,6 @@ use baton_model::{
     action::Action,
     assignment::{AssignedComponent, ProbeTrial},
     outcome::{DryRunObservation, Fault},
-    policy::probe_actions,
 };
 
 use crate::{
@@ -19,15 +18,6 @@ pub(super) async fn run(runner: &ActionRunner, params: &[u8], timeout: Duration)
     let invalid = |reason: String| Fault::new(btn::ORDER_NOT_UNDERSTOOD, reason, "Upgrade baton-agent on this host.");
     let component: AssignedComponent = serde_json::from_slice(params).map_err(|error| invalid(error.to_string()))?;
     let probe = component.probe.clone()?;
-
-    // A dry run has no audit record, so a policy that exempts probes does not exempt these.
-    let is_passive =
-        |action: &Action| matches!(action, Action::ServiceRunning(_) | Action::ProcessRunning(_) | Action::WaitTcp(_));
-    if !runner.policy.load().applies_to_probes() {
-        for action in probe_actions(&probe).iter().filter(|action| !is_passive(action)) {
-            runner.prepare(action, timeout).await?;
-        }
-    }
 
     let result = HealthProbe::new(&probe)?.check(&runner.context(timeout)).await;
     let runs = match result {

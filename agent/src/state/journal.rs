@@ -6,7 +6,7 @@
 use std::{
     fs,
     io::{self, ErrorKind},
-    panic::{UnwindSafe, catch_unwind},
+    panic::{AssertUnwindSafe, UnwindSafe, catch_unwind},
     path::Path,
     thread,
     time::{Duration, Instant},
@@ -14,6 +14,7 @@ use std::{
 
 use redb::{
     Database, DatabaseError, ReadOnlyDatabase, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
+    backends::InMemoryBackend,
 };
 
 use baton_platform::{atomic_file, clock::Clock, os};
@@ -256,6 +257,15 @@ fn create(path: &Path) -> Result<(), JournalError> {
 /// just starting.
 pub fn is_open(path: &Path) -> bool {
     matches!(catch_corruption(|| ReadOnlyDatabase::open(path)), Ok(Err(DatabaseError::DatabaseAlreadyOpen)))
+}
+
+/// Reads a journal that a running agent has locked, by opening a copy in memory as if after a crash.
+pub fn read_copy(path: &Path) -> Result<JournalContents, JournalError> {
+    let bytes = fs::read(path)?;
+    let copy = InMemoryBackend::new();
+    copy.set_len(bytes.len() as u64)?;
+    copy.write(0, &bytes)?;
+    catch_corruption(AssertUnwindSafe(|| Ok(Journal::open_backend(copy)?.ledger)))?
 }
 
 /// When redb opens a file, it parses its allocator state without verifying checksums, and may panic if that is corrupt.

@@ -132,6 +132,30 @@ async fn primary_without_lease_may_restart_its_agent_but_not_reboot() {
 }
 
 #[tokio::test]
+async fn restart_is_refused_until_policy_allows_stored_probes() {
+    let mut env = AgentTestEnv::new();
+    let mut coordinator = env.coordinator("c1").await;
+    let peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let component = serde_json::json!({
+        "component": "web", "probe": { "Ok": { "command": { "argv": ["/bin/true", "web"] } } },
+        "every": "1s", "timeout": "1s", "checks": 3, "exclusive": false,
+    });
+    let component = serde_json::from_value(component).expect("a component");
+    peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![component])]).await;
+
+    let entry = r#"commands = [{ argv = ["/bin/true", "web"] }]"#;
+    until("its refusal", || {
+        let (may, output) = env.run_with_flag("--may-restart");
+        !may && output.contains("BTN-0412") && output.contains(entry)
+    })
+    .await;
+    assert!(env.run_with_flag("--may-reboot").1.contains("BTN-0412"));
+
+    std::fs::write(env.path("policy.toml"), entry).expect("written");
+    until("its consent", || env.run_with_flag("--may-restart").0).await;
+}
+
+#[tokio::test]
 async fn agent_stops_primary_only_components_before_shutting_down() {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));

@@ -12,15 +12,6 @@ const AGENT: &str = include_str!("../../../deploy/samples/agent.toml");
 const POLICY: &str = include_str!("../../../deploy/samples/policy.toml");
 const UNIT: &str = include_str!("../../../deploy/systemd/baton-agent.service");
 const COORDINATORS_UNIT: &str = include_str!("../../../deploy/systemd/baton-coordinator.service");
-/// The example host policy for a custom product. It must allow every program and secret used by that product's example
-/// group file and runbooks (`OWN_FILES`).
-const OWN_POLICY: &str = include_str!("../../../deploy/samples/your-product/policy.toml");
-const OWN_FILES: [&str; 4] = [
-    include_str!("../../../deploy/samples/your-product/group.yaml"),
-    include_str!("../../../deploy/samples/your-product/switchover.yaml"),
-    include_str!("../../../deploy/samples/your-product/failover.yaml"),
-    include_str!("../../../deploy/samples/your-product/rejoin.yaml"),
-];
 
 /// Whether the line is a commented-out setting: "# key = …" or "# [table]".
 fn is_commented_setting(line: &str) -> bool {
@@ -103,14 +94,9 @@ fn example_policy_allows_only_resources_that_its_product_needs() {
         policy.check_path(&format!("/usr/local/desktone/{path}")).expect("allowed");
     }
     policy.check_path("/usr/local/xmpms/diagnose/config/application.properties").expect("allowed");
-    for script in ["av-setup", "start_slon_fdb.sh", "start_slon_edb.sh", "start_slon_avdb.sh"] {
-        policy.check_program(&format!("/usr/local/desktone/scripts/{script}")).expect("allowed");
-    }
-    policy.check_program("/usr/local/lib/baton/av-setup-once").expect("allowed");
     for process in ["slon", "slon_watchdog"] {
         policy.check_process(process).expect("allowed");
     }
-    policy.check_program("/bin/grep").expect("allowed");
     for secret in ["slony", "database"] {
         policy.check_secret(secret).expect("allowed");
     }
@@ -119,29 +105,9 @@ fn example_policy_allows_only_resources_that_its_product_needs() {
     }
     assert!(policy.check_service("sshd").is_err());
     assert!(policy.check_path("/etc/shadow").is_err());
-    assert!(policy.check_program("/bin/sh").is_err());
+    assert!(policy.check_program("/bin/grep").is_err());
     assert!(policy.check_process("postgres").is_err());
     assert!(policy.check_database("10.0.0.11", 5432, "postgres").is_err());
+    assert!(policy.check_database("10.0.9.9", 5432, "fdb").is_err());
     assert!(policy.check_user("postgres").is_err());
-}
-
-#[test]
-fn example_policy_for_custom_product_allows_its_programs_and_secrets() {
-    let policy = Policy::parse(Path::new("/etc/baton/policy.toml"), OWN_POLICY).expect("a policy");
-    for file in OWN_FILES {
-        let lines = || file.lines().filter(|line| !line.trim_start().starts_with('#'));
-        let programs: Vec<&str> =
-            lines().flat_map(|line| line.split([' ', ',', '[', ']'])).filter(|word| word.starts_with('/')).collect();
-        let secrets: Vec<&str> = lines()
-            .flat_map(|line| line.split("secret('").skip(1))
-            .filter_map(|rest| rest.split('\'').next())
-            .collect();
-        assert!(!programs.is_empty() && !secrets.is_empty(), "{file}");
-        for program in programs {
-            policy.check_program(program).expect("allowed");
-        }
-        for secret in secrets {
-            policy.check_secret(secret).expect("allowed");
-        }
-    }
 }

@@ -2,7 +2,7 @@
 
 use baton_model::{
     ids::{HostName, RunId},
-    outcome::TaskOutput,
+    outcome::{OUTPUT_FILE, TaskOutput},
     view::{RunView, TaskView},
 };
 use baton_proto::v1::ReadTaskFileRequest;
@@ -10,9 +10,6 @@ use clap::Args;
 
 use super::CliSession;
 use crate::{client::CoordinatorClient, exit::CliExitStatus, failure::CliError, terminal::StdOutputStream};
-
-/// The name of the file that holds a task's full output.
-const OUTPUT_FILE: &str = "output.txt";
 
 /// Print the full output of a task, or another of its files
 ///

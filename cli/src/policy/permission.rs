@@ -3,7 +3,7 @@
 
 use baton_model::{
     action::Action,
-    policy::{PolicyRequirement, PolicyRequirements, RunTimeRequirement},
+    policy::{CommandLine, PolicyRequirement, PolicyRequirements, RunTimeRequirement},
 };
 use baton_planner::policy::has_placeholder;
 
@@ -15,7 +15,8 @@ pub(super) enum PolicyKey {
     Postgres,
     Databases,
     WindowsAuthHosts,
-    Programs,
+    Processes,
+    Commands,
     Cmdlets,
     Users,
     Environment,
@@ -34,7 +35,8 @@ impl PolicyKey {
             Self::Postgres => "postgres",
             Self::Databases => "databases",
             Self::WindowsAuthHosts => "windows_auth_hosts",
-            Self::Programs => "programs",
+            Self::Processes => "processes",
+            Self::Commands => "commands",
             Self::Cmdlets => "cmdlets",
             Self::Users => "users",
             Self::Environment => "environment",
@@ -52,6 +54,7 @@ impl PolicyKey {
 pub(super) enum Permission {
     /// A value that is matched literally.
     Literal(PolicyKey, String),
+    Command(CommandLine),
     /// A glob pattern of files.
     FilePattern(String),
     /// A directory and the files in it.
@@ -99,7 +102,8 @@ fn declared(requirement: PolicyRequirement) -> Option<Permission> {
         PolicyRequirement::Process(name) if !name.contains(['/', '\\']) && !has_placeholder(&name) => {
             Permission::ProcessName(name)
         }
-        PolicyRequirement::Program(path) | PolicyRequirement::Process(path) => Literal(PolicyKey::Programs, path),
+        PolicyRequirement::Process(path) => Literal(PolicyKey::Processes, path),
+        PolicyRequirement::Command(command) => Permission::Command(command),
         PolicyRequirement::Database { host, port: 0, database } => Permission::DatabaseOnUnknownPort { host, database },
         PolicyRequirement::Database { host, port, database } => {
             Literal(PolicyKey::Databases, format!("{host}:{port}/{database}"))

@@ -18,12 +18,13 @@ use crate::GroupPlanningState;
 
 mod monitoring;
 mod placeholder;
+mod possible_values;
 mod scenario;
 mod scopes;
 mod steps;
 mod tasks;
 
-pub use placeholder::{display_placeholders, has_placeholder, replace_epochs};
+pub use placeholder::{display_placeholders, format_pattern, has_placeholder, replace_epochs};
 
 /// Something that a host may be asked to do.
 #[derive(Debug, Clone, PartialEq)]

@@ -6,6 +6,7 @@
 use baton_model::{
     author::ChangeActor,
     ids::{GroupName, RunId},
+    outcome::OUTPUT_FILE,
 };
 use baton_platform::identity::{OperatorRole, require_operator};
 use baton_proto::v1::{
@@ -176,7 +177,10 @@ permissions! {
     SiteStartRequest => |_| (OperatorApiCall::Start, RequestScope::SeveralGroups),
     ActRequest => |request| (call_of_command(request.into()), RequestScope::Command(request)),
     WatchRequest => |request| (OperatorApiCall::View, RequestScope::Run(parse_name(&request.run)?)),
-    ReadTaskFileRequest => |request| (OperatorApiCall::View, RequestScope::Run(parse_name(&request.run)?)),
+    ReadTaskFileRequest => |request| {
+        let call = if request.name == OUTPUT_FILE { OperatorApiCall::View } else { OperatorApiCall::ReadData };
+        (call, RequestScope::Run(parse_name(&request.run)?))
+    },
     BackupRequest => |_| (OperatorApiCall::Backup, RequestScope::Cluster),
     GetRequest => |request| match DocumentQuery::parse(request)? {
         DocumentQuery::Run(run, _) => (OperatorApiCall::View, RequestScope::Run(run)),

@@ -120,6 +120,11 @@ pub fn check_apply(
         {
             return Some(host_refused(operator, permissions, &group.name, host));
         }
+        if permissions.as_ref().is_some_and(|permissions| permissions.groups.is_some() && permissions.hosts.is_none())
+            && let Some(host) = definition.hosts.iter().find(|host| is_unassigned(state, host))
+        {
+            return Some(unassigned_host_refused(operator, &group.name, host));
+        }
         let is_added = |host: &&HostName| stored.is_none_or(|stored| !stored.definition.hosts.contains(*host));
         let added: Vec<&HostName> = definition.hosts.iter().filter(is_added).collect();
         // Adding a host also affects the other groups that already use it, because their probes and status queries keep
@@ -137,6 +142,19 @@ pub fn check_apply(
             })
         })
     })
+}
+
+/// A host's policy and secrets are installed before its first group is applied, so it may be meant for another team.
+fn is_unassigned(state: &ReplicatedState, host: &HostName) -> bool {
+    !state.groups.values().any(|group| group.definition.hosts.contains(host))
+}
+
+fn unassigned_host_refused(operator: &str, group: &GroupName, host: &HostName) -> Fault {
+    Fault::new(
+        btn::HOST_ACCESS_DENIED,
+        format!("{operator} may not add host {host} to group {group}: it belongs to none of the groups of {operator}."),
+        "Ask an admin to apply the file, or to list your hosts under \"hosts\" in the access file.",
+    )
 }
 
 fn host_claimed(group: &GroupName, host: &HostName, other: Option<&GroupName>, admin: &str) -> Fault {

@@ -20,6 +20,7 @@ use serde_json::Value;
 
 mod explain;
 mod cache;
+mod form;
 mod number;
 mod quoted;
 mod renderer;
@@ -28,6 +29,7 @@ mod value;
 mod variables;
 
 pub(crate) use explain::RESERVED;
+pub use form::ExpressionForm;
 pub use quoted::escape_quoted_values;
 pub use renderer::TemplateRenderer;
 pub use template::{RenderedTemplateValue, StringTemplate, TemplatePart, escape, render};

@@ -175,6 +175,9 @@ pub struct TaskReport {
     pub ended: Moment,
 }
 
+/// The name of the file that holds a task's full output on its host.
+pub const OUTPUT_FILE: &str = "output.txt";
+
 /// A file on the host that belongs to a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TaskAttachment {

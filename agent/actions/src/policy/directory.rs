@@ -1,13 +1,13 @@
 //! `policy.d`: one file of permissions for each group, next to the host's own policy file.
 //!
-//! These files only add entries. Whether probes are checked and discovery is allowed stays with the host's own file.
+//! These files only add entries. Whether discovery is allowed stays with the host's own file.
 
 use std::{collections::BTreeMap, fs, io, path::Path};
 
 use baton_platform::config::{ConfigError, ConfigSource};
 use serde::de::IgnoredAny;
 
-use super::{Policy, PolicyError, PolicyFile};
+use super::{Policy, PolicyError};
 use crate::host::file_permissions;
 
 const OWN_KEYS: [&str; 2] = ["probes", "discovery"];
@@ -24,8 +24,7 @@ impl Policy {
                 source.invalid_value(&[key], format!("only the host's own policy file can set {key}")),
             ));
         }
-        // With `probes`, there is no warning about its absence.
-        Self::from_file(path, PolicyFile { probes: true, ..source.parse().map_err(unusable)? }, &source)
+        Self::from_source(path, &source)
     }
 
     /// Adds every `*.toml` in `directory`, if that exists. Editors and Ansible hide their temporary files with a dot.
@@ -61,7 +60,9 @@ impl Policy {
             services,
             paths,
             directories,
+            commands,
             programs,
+            processes,
             databases,
             windows_auth_hosts,
             users,

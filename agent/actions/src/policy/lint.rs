@@ -1,5 +1,5 @@
-//! Warns about policy entries that look valid but allow nothing, such as `"/bin/grep -q"` or two names in one string,
-//! and about a policy that does not cover probes. These are only warnings, so that existing policies keep working.
+//! Warns about policy entries that look valid but allow nothing, such as `"/bin/grep -q"` or two names in one string.
+//! These are only warnings, so that existing policies keep working.
 
 use baton_platform::config::ConfigSource;
 
@@ -12,6 +12,7 @@ pub(super) fn lint_policy(file: &PolicyFile, source: &ConfigSource) -> Vec<Strin
         ("services", &file.services),
         ("paths", &file.paths),
         ("programs", &file.programs),
+        ("processes", &file.processes),
         ("databases", &file.databases),
         ("windows_auth_hosts", &file.windows_auth_hosts),
         ("users", &file.users),
@@ -29,13 +30,9 @@ pub(super) fn lint_policy(file: &PolicyFile, source: &ConfigSource) -> Vec<Strin
         let location = source.location(&[key, &number.to_string()]);
         Some(format!("BTN-0324 {location}: {entry:?} in {key} {problem}"))
     });
-    let probes_warning = (!file.probes).then(|| {
+    let probes_warning = (file.probes == Some(false)).then(|| {
         let location = source.location(&["probes"]);
-        format!(
-            "BTN-0412 {location}: without \"probes = true\", the probes of a group file can run any program \
-             as the agent's user, regardless of this policy. The agent's log lists the policy entries that \
-             those health probes need. Add these entries to the policy, then set \"probes = true\""
-        )
+        format!("BTN-0324 {location}: \"probes = false\" has no effect, because a policy always applies to probes")
     });
     warnings.chain(probes_warning).collect()
 }
@@ -47,11 +44,11 @@ fn lint_entry(key: &str, entry: &str) -> Option<String> {
         "has leading or trailing whitespace, which must match literally: remove it"
     } else if entry.contains(char::is_control) {
         r"allows nothing: in double quotes \ begins an escape, as \t for a tab. Write it in single quotes"
-    } else if matches!(key, "paths" | "programs") && entry.ends_with(paths::SEPARATORS) {
+    } else if matches!(key, "paths" | "programs" | "processes") && entry.ends_with(paths::SEPARATORS) {
         "matches no file: append * for the files in that directory, or ** to include subdirectories"
     } else if key == "programs" && has_arguments(entry) {
-        "is read as one file name: list programs without their arguments"
-    } else if matches!(key, "paths" | "programs") {
+        "is read as one file name: list a program with its arguments under commands"
+    } else if matches!(key, "paths" | "programs" | "processes") {
         if !entry.contains(", /") {
             return None;
         }
@@ -124,7 +121,7 @@ mod tests {
             (r#"paths = ["/srv/a,b/**"]"#, ""),
             (r#"databases = ["10.0.0.1:5432/my db"]"#, ""),
         ] {
-            let found = warnings_for(&format!("{line}\nprobes = true"));
+            let found = warnings_for(line);
             let is_right =
                 if expected.is_empty() { found.is_empty() } else { found.starts_with("BTN-0324 policy.toml:") };
             assert!(is_right && found.contains(expected), "{line}: {found}");
@@ -132,12 +129,8 @@ mod tests {
     }
 
     #[test]
-    fn policy_without_probes_setting_produces_warning() {
-        assert!(
-            warnings_for("").starts_with("BTN-0412 policy.toml:1:1: without \"probes = true\""),
-            "{}",
-            warnings_for("")
-        );
-        assert_eq!(warnings_for("probes = true"), "");
+    fn only_disabling_probes_produces_warning() {
+        assert!(warnings_for("probes = false").starts_with("BTN-0324 policy.toml:1:"));
+        assert_eq!([warnings_for(""), warnings_for("probes = true")], ["", ""]);
     }
 }

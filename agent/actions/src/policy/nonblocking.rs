@@ -8,7 +8,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use baton_model::outcome::Fault;
 
-use super::{Policy, PolicyRequirement, is_ancestor};
+use super::{Policy, PolicyRequirement, is_ancestor, lists_program};
 use crate::host::{
     blocking::{BlockingCallHandle, run_skipping_hung_paths},
     paths,
@@ -40,24 +40,15 @@ impl Policy {
         .await
     }
 
-    /// Checks a program like [`Policy::check_program`], on a separate thread and with a timeout.
-    pub async fn check_program_with_timeout(
-        self: &Arc<Self>,
-        program: &str,
-        timeout: Duration,
-    ) -> Result<PathBuf, Fault> {
-        let program = program.to_owned();
-        self.run_blocking(timeout, move |policy, call| {
-            policy.check_program_with_hook(&program, &|location| call.enter(location))
-        })
-        .await
-    }
-
     fn needs_disk_access(&self, need: &PolicyRequirement) -> bool {
         match need {
             PolicyRequirement::Path(_) => true,
-            PolicyRequirement::Program(program) => !self.lists_program(program),
-            PolicyRequirement::Process(program) => paths::has_directory(program) && !self.lists_program(program),
+            PolicyRequirement::Command(command) => {
+                !self.lists_command(command) && !lists_program(&self.programs, command.program())
+            }
+            PolicyRequirement::Process(program) => {
+                paths::has_directory(program) && !lists_program(&self.processes, program)
+            }
             PolicyRequirement::Directory { directory, program } => !is_ancestor(directory, program),
             PolicyRequirement::SearchPath { variable, value, .. } => self.needs_directory_check(variable, value),
             PolicyRequirement::Service(_)

@@ -262,7 +262,7 @@ fn policy_directory_adds_to_the_hosts_own_file() {
     let policy = load_with_additions(&files, 0o644).expect("a policy");
     let allowed = ["own", "orders", "billing", "old", "draft"].map(|name| policy.check_service(name).is_ok());
     assert_eq!(allowed, [true, true, true, false, false]);
-    assert!(policy.applies_to_probes() && policy.check_discovery().is_err() && policy.warnings().is_empty());
+    assert!(policy.check_discovery().is_err() && policy.warnings().is_empty());
 }
 
 #[test]

@@ -372,15 +372,11 @@ async fn probe_under_policy(policy: &'static str) -> (ProbeResult, bool) {
 
 #[tokio::test]
 async fn command_probe_denied_by_policy_is_not_run() {
-    let (answer, has_run) = probe_under_policy("probes = true\nservices = ['*']").await;
-    assert!(matches!(&answer, ProbeResult::Unknown(reason) if reason.contains("BTN-0403")), "{answer:?}");
-    assert!(!has_run, "the program ran despite the policy");
-}
-
-#[tokio::test]
-async fn policy_without_probes_setting_allows_every_probe() {
-    let (answer, has_run) = probe_under_policy("services = ['*']").await;
-    assert!(matches!(answer, ProbeResult::Healthy(_)) && has_run, "{answer:?}");
+    for policy in ["", "probes = false", "probes = true"] {
+        let (answer, has_run) = probe_under_policy(policy).await;
+        assert!(matches!(&answer, ProbeResult::Unknown(reason) if reason.contains("BTN-0403")), "{answer:?}");
+        assert!(!has_run, "the program ran despite the policy {policy:?}");
+    }
 }
 
 #[test]
@@ -389,8 +385,9 @@ fn probe_requires_policy_permission_for_resources_it_accesses() {
     assert_eq!(build(json!({ "service": { "name": "moverd" } })), [PolicyRequirement::Service("moverd".into())]);
     let command = json!({ "command": { "argv": ["/bin/ask"], "user": "dm",
         "environment": { "P": { "pieces": [{ "secret": "repository" }] } } } });
+    let line = json!({ "argv": ["/bin/ask"], "user": "dm", "environment": { "P": "${secret('repository')}" } });
     let expected = [
-        PolicyRequirement::Program("/bin/ask".into()),
+        PolicyRequirement::Command(serde_json::from_value(line).expect("a command line")),
         PolicyRequirement::User("dm".into()),
         PolicyRequirement::Secret("repository".into()),
     ];

@@ -8,6 +8,7 @@ use baton_model::{
     expression::escape,
     ids::HostName,
     outcome::Fault,
+    policy::{CommandLine, CommandPurpose},
 };
 use baton_planner::discovery::{CatalogQuery, DiscoveryQuery, DiscoveryQueryResult, mysql_client, secret_reference};
 use serde::de::DeserializeOwned;
@@ -223,7 +224,13 @@ impl ProductLogin {
             ReplicationKind::AvailabilityGroup | ReplicationKind::LogShipping => "databases = [\"master\"]".to_owned(),
             ReplicationKind::Slony => format!("databases = {:?}", slony::DATABASES),
             ReplicationKind::MySql(flavor) => {
-                format!("programs = [{:?}]", mysql_client(flavor, draft.setting("bin_dir").and_then(Value::as_str)))
+                let client = CommandLine {
+                    argv: vec![mysql_client(flavor, draft.setting("bin_dir").and_then(Value::as_str))],
+                    only_for: Some(CommandPurpose::MySql),
+                    environment: [("MYSQL_PWD".to_owned(), format!("${{secret('{}')}}", self.secret))].into(),
+                    ..CommandLine::default()
+                };
+                format!("commands = [{client}]")
             }
         };
         let credentials = match uses_windows_account(draft) {

@@ -10,7 +10,7 @@ use baton_model::{
     action::Capability,
     ended_run::{FinishedRunSummary, RunResult, loss},
     ids::{GroupName, RunId},
-    outcome::TaskReport,
+    outcome::{OUTPUT_FILE, TaskReport},
     plan::{ExecutionPlan, PlanStep, PlannedTask, RunbookKind},
 };
 use serde_json::Value;
@@ -22,10 +22,6 @@ use crate::{
         ReplicatedState, Run, RunPhase, TRIMMED_OUTPUT_BYTES, TaskStatus,
     },
 };
-
-/// The name of the file that holds a task's full output on its host. Runs that left files on hosts are kept longer, but
-/// this file is not counted for that purpose, because every task with large output has one.
-const OUTPUT_FILE: &str = "output.txt";
 
 /// Stores a summary of a finished run and updates the permanent counters.
 pub(super) fn record_summary(state: &mut ReplicatedState, id: &RunId) {
@@ -158,6 +154,7 @@ fn referenced_runs(state: &ReplicatedState, group: &GroupName) -> BTreeSet<RunId
 
 /// Returns whether a finished run is worth keeping longer: it may have lost data, or it left files on hosts.
 fn is_significant(run: &Run) -> bool {
+    // Every task with large output has a file for it, so that one does not count.
     let files = |report: &TaskReport| report.attachments.iter().any(|file| file.name != OUTPUT_FILE);
     run.plan.kind == RunbookKind::Forced || run.accepted_loss.is_some() || reports(run).any(files)
 }

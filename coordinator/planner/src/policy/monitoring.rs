@@ -1,11 +1,14 @@
 //! Lists what agents do outside runs: probes, stopping and killing components, start conditions, samples and
 //! configuration drift checks.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use baton_model::{
     action::{Action, process::ProcessStopParams},
-    assignment::{AssignedComponent, HostRole},
+    assignment::{AssignedComponent, HostRole, RoleAssignment},
     group::{ComponentProbe, Group},
     ids::HostName,
     policy::{probe_actions, systemd_services},
@@ -13,7 +16,7 @@ use baton_model::{
 };
 use serde_json::json;
 
-use super::HostOperation;
+use super::{HostOperation, placeholder};
 use crate::{GroupPlanningState, assign, sample};
 
 /// Whether the operations could differ with the primary. Expressions see it only through the variable `group`.
@@ -25,9 +28,12 @@ pub(super) fn may_read_primary(group: &Group) -> bool {
 
 /// Returns each operation with its host and origin.
 pub(super) fn list_operations(group: &Group, state: &GroupPlanningState) -> Vec<(HostName, String, HostOperation)> {
-    let mut found = Vec::new();
-    for (host, mut assignment) in assign::assignments(group, state, |_| HostRole::Standby) {
-        assign::add_replaced_components(group, state, &host, Moment::default(), &mut assignment);
+    let mut assignments = assign::assignments(group, state, |_| HostRole::Standby);
+    for (host, assignment) in &mut assignments {
+        assign::add_replaced_components(group, state, host, Moment::default(), assignment);
+    }
+    let mut found = list_remote_probes(group, &assignments);
+    for (host, assignment) in &assignments {
         for component in &assignment.components {
             let origin = format!("component {}", component.component);
             let operations = component_operations(component, assignment.member.is_some());
@@ -45,6 +51,52 @@ pub(super) fn list_operations(group: &Group, state: &GroupPlanningState) -> Vec<
         }
     }
     found
+}
+
+/// While a host's agent is down, the other hosts with the same component run those of its command probes that name
+/// its address. Probes that differ only in that address become one operation.
+fn list_remote_probes(
+    group: &Group,
+    assignments: &BTreeMap<HostName, RoleAssignment>,
+) -> Vec<(HostName, String, HostOperation)> {
+    const ADDRESS: &str = "host.address";
+    let any_address = placeholder::word(ADDRESS);
+    let mut hosts: BTreeMap<_, Vec<&HostName>> = BTreeMap::new();
+    let mut probes: BTreeMap<_, Vec<(_, BTreeSet<String>)>> = BTreeMap::new();
+    for (host, assignment) in assignments {
+        let Some(address) = group.hosts.get(host).map(|host| &host.address) else { continue };
+        for component in &assignment.components {
+            hosts.entry(&component.component).or_default().push(host);
+            let Ok(ComponentProbe::Command(command)) = &component.probe else { continue };
+            if !command.argv.contains(address) {
+                continue;
+            }
+            let mut command = command.clone();
+            replace_argument(&mut command.argv, address, &any_address);
+            let probes = probes.entry(&component.component).or_default();
+            match probes.iter_mut().find(|(known, _)| *known == command) {
+                Some((_, addresses)) => drop(addresses.insert(address.clone())),
+                None => probes.push((command, BTreeSet::from([address.clone()]))),
+            }
+        }
+    }
+
+    let mut found = Vec::new();
+    for (component, probes) in probes {
+        for (mut command, addresses) in probes {
+            replace_argument(&mut command.argv, &any_address, &placeholder::one_of(ADDRESS, &addresses));
+            for action in probe_actions(&ComponentProbe::Command(command)) {
+                let operation = HostOperation::Action(Arc::new(action));
+                let on_host = |host: &&HostName| ((*host).clone(), format!("component {component}"), operation.clone());
+                found.extend(hosts[component].iter().map(on_host));
+            }
+        }
+    }
+    found
+}
+
+fn replace_argument(argv: &mut [String], old: &str, new: &str) {
+    argv.iter_mut().filter(|argument| *argument == old).for_each(|argument| new.clone_into(argument));
 }
 
 fn component_operations(component: &AssignedComponent, is_on_member: bool) -> Vec<HostOperation> {

@@ -31,8 +31,8 @@ use crate::{
     rule,
 };
 
-/// The variables that earlier runs change.
-const RUN_STATE: [&str; 2] = ["facts", "group.epoch"];
+/// The variables that earlier runs and samples change.
+const RUN_STATE: [&str; 3] = ["facts", "group.epoch", "group.primary_settings"];
 
 type HostOperations = Vec<(HostName, HostOperation)>;
 

@@ -17,7 +17,7 @@ pub(super) struct TaskOperationBuilder<'a> {
     scope: &'a mut ExpressionScope,
     /// The inputs that can have any value.
     typed: BTreeSet<String>,
-    /// The facts and the results of steps.
+    /// The facts, the sampled settings and the results of steps.
     results: BTreeSet<String>,
 }
 
@@ -25,7 +25,7 @@ impl<'a> TaskOperationBuilder<'a> {
     pub(super) fn new(runbook: &Runbook, scope: &'a mut ExpressionScope, typed: BTreeSet<String>) -> Self {
         let mut results: BTreeSet<String> = runbook.all_steps().filter_map(|step| step.register.clone()).collect();
         scope.extend(results.iter().map(|name| (name.clone(), Value::Null)));
-        results.insert("facts".to_owned());
+        results.extend(["facts", "group.primary_settings"].map(str::to_owned));
         Self { scope, typed, results }
     }
 
@@ -65,15 +65,21 @@ impl<'a> TaskOperationBuilder<'a> {
             self.scope,
             is_unknown,
         ) {
-            Ok(params) => HostOperation::from_params(&task.action, &params),
-            Err(error) => HostOperation::Unresolved(format!("{}: {error}", task.action)),
+            Ok(variants) => variants.iter().map(|params| HostOperation::from_params(&task.action, params)).collect(),
+            Err(error) => vec![HostOperation::Unresolved(format!("{}: {error}", task.action))],
         };
-        let with_any_result = render(&|one| one.reads(&typed) || one.reads(&self.results));
+        let is_action = |operation: &HostOperation| matches!(operation, HostOperation::Action(_));
+
+        let mut found: Vec<HostOperation> = render(&|one| one.reads(&typed) || one.reads(&self.results));
+        // A variant with invalid parameters never runs.
+        if found.iter().any(is_action) {
+            found.retain(is_action);
+        }
+
         // An expression such as `has(facts.path) ? facts.path : vars.path` has a fallback that is known offline.
         let has_fallback = |one: &Expression| one.evaluate(self.scope).is_ok_and(|value| !value.is_null());
-        match render(&|one| one.reads(&typed) || (one.reads(&self.results) && !has_fallback(one))) {
-            with_fallbacks @ HostOperation::Action(_) => vec![with_any_result, with_fallbacks],
-            _ => vec![with_any_result],
-        }
+        let with_fallbacks = render(&|one| one.reads(&typed) || (one.reads(&self.results) && !has_fallback(one)));
+        found.extend(with_fallbacks.into_iter().filter(is_action));
+        found
     }
 }

@@ -58,6 +58,7 @@ const CALLERS: [(&str, &str); 8] = [
 const EXPECTED_PERMISSIONS: &str = "
 List: members                  ++++++++
 Get, List, Watch, ReadTaskFile +++++-++
+ReadTaskFile: not the output   -++++-+-
 Plan, PlanSite                 +++++-++
 Plan: with host queries        -++++-+-
 Get: audit                     ++++--++
@@ -101,6 +102,11 @@ async fn try_call(client: &mut TestOperatorClient, channel: &Channel, call: Oper
     let list = |kind: &str, group: &str| ListRequest { kind: kind.to_owned(), group: group.to_owned() };
     let get = |kind: &str, name: &str| GetRequest { kind: kind.to_owned(), name: name.to_owned(), allow_stale: false };
     let apply = |files| ApplyRequest { files, dry_run: true, ..ApplyRequest::default() };
+    let task_file = |name: &str| ReadTaskFileRequest {
+        run: "shop-9".to_owned(),
+        name: name.to_owned(),
+        ..ReadTaskFileRequest::default()
+    };
     let errors = match call {
         OperatorApiCall::Members => vec![client.list(list("members", "")).await.err()],
         OperatorApiCall::View => vec![
@@ -108,10 +114,11 @@ async fn try_call(client: &mut TestOperatorClient, channel: &Channel, call: Oper
             client.get(get("group", "shop")).await.err(),
             client.list(list("runs", "shop")).await.err(),
             client.watch(WatchRequest { run: "shop-9".to_owned() }).await.err(),
-            client
-                .read_task_file(ReadTaskFileRequest { run: "shop-9".to_owned(), ..ReadTaskFileRequest::default() })
-                .await
-                .err(),
+            client.read_task_file(task_file("output.txt")).await.err(),
+        ],
+        OperatorApiCall::ReadData => vec![
+            client.read_task_file(task_file("lost-rows-fdb.csv")).await.err(),
+            client.read_task_file(task_file("lost-rows-fdb.sql")).await.err(),
         ],
         OperatorApiCall::Plan => vec![client.plan(plan_request("failover")).await.err()],
         OperatorApiCall::QueryHosts => {

@@ -26,9 +26,10 @@ let:
   has_invalid_views: ${ignored != null && ignored.output != ''}
   # An argv has a fixed length, so the options that omit those views are read from standard input.
   dump_option_files: "${!has_invalid_views ? option_files : ignores_option_files ? '--defaults-file=/dev/stdin' : '--defaults-extra-file=/dev/stdin'}"
+  # The tests with "matches" also tell "baton policy" which input to allow.
   dump_options: |
     [mysqldump]
-    ${ignored != null ? ignored.output : ''}
+    ${ignored != null && ignored.output.matches('^(ignore-table=.*\n?)*$') ? ignored.output : ''}
 defaults:
   exec.*: "${client}"
   exec.run: { repeatable: true }
@@ -149,13 +150,13 @@ blocks:
       - name: Create the placeholders for the invalid views
         when: placeholders != null && placeholders.output != ''
         exec.run:
-          argv: [--safe-updates=0]
+          argv: [--safe-updates=0, --binary-mode]
           stdin: |
             SET sql_log_bin = 0;
             CREATE OR REPLACE DATABASE baton_invalid_view;
             USE baton_invalid_view;
             CREATE TABLE t (placeholder INT);
-            ${placeholders.output}
+            ${placeholders.output.matches('^(CREATE OR REPLACE VIEW (`[^`]*`)+[.](`[^`]*`)+ AS SELECT [*] FROM t;\n?)*$') ? placeholders.output : ''}
             DROP DATABASE baton_invalid_view;
       - { name: Disable the restored events, mysql.disable_events: {} }
       - name: Turn the event scheduler on again

@@ -2,7 +2,7 @@
 //!
 //! A command is a list of arguments, and is never passed through a shell. The host's policy must allow:
 //!
-//! - the program, under `programs`;
+//! - the whole command under `commands`, or its program under `programs`;
 //! - its `user`, under `users`;
 //! - its `directory`, under `paths`, unless the directory is above the program;
 //! - any variable that determines which other code runs, under `environment`.
@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::{
     ExpectVariables, InvalidActionParams, requirements::PolicyRequirement, spec::spec, validate::check_program,
 };
-use crate::text::TextWithSecrets;
+use crate::{policy::CommandPurpose, text::TextWithSecrets};
 
 /// The variables that expose a command's exit code and output to an expression.
 pub(crate) const COMMAND_VARIABLES: ExpectVariables = ExpectVariables {
@@ -46,6 +46,12 @@ pub struct CommandSpec {
     /// The working directory.
     #[serde(default)]
     pub directory: Option<String>,
+}
+
+impl CommandSpec {
+    pub fn new(argv: impl Into<Vec<String>>) -> Self {
+        Self { argv: argv.into(), environment: BTreeMap::new(), user: None, directory: None }
+    }
 }
 
 /// Runs a command.
@@ -122,8 +128,7 @@ spec! {
         parameter_levels: &[(5, &["expect"])],
         expect: Some(COMMAND_VARIABLES);
     policy: |p, needs| {
-        needs.command(&p.command());
-        p.stdin.iter().for_each(|text| needs.text(text));
+        needs.command_with_input(Some(CommandPurpose::Changes), &p.command(), p.stdin.as_ref());
         p.unless.iter().for_each(|command| needs.command(command));
         p.creates.iter().for_each(|path| needs.path(path));
     };
@@ -251,7 +256,7 @@ pub struct PowershellCredential {
 ///
 /// - Repeatable: only with `get` and `expect`, or with `repeatable`.
 /// - Observed by: `get` and `expect`. Without them, the outcome is unknown after a crash.
-/// - Policy: the shell under `programs`, and each cmdlet under `cmdlets`.
+/// - Policy: the shell under `commands`, and each cmdlet under `cmdlets`.
 /// - Registers: the output of `run`.
 ///
 /// The agent runs a fixed script, `baton-cmdlet.ps1`, and passes the call on standard input, so no text from a runbook
@@ -319,7 +324,7 @@ spec! {
         expect: Some(ExpectVariables { names: &["result"], examples: "result.State == 'Online'" }),
         parser_checks_expect: false;
     policy: |p, needs| {
-        needs.program(std::slice::from_ref(&p.shell));
+        needs.command_for(CommandPurpose::PowerShell, &CommandSpec::new([p.shell.clone()]));
         for cmdlet in std::iter::once(&p.run).chain(&p.get) {
             needs.declared.push(PolicyRequirement::Cmdlet(cmdlet.cmdlet.clone()));
             cmdlet.credentials.values().for_each(|credential| needs.text(&credential.password));

@@ -13,7 +13,7 @@ use super::{
     spec::spec,
     validate::{InvalidActionParams, check_program},
 };
-use crate::text::TextWithSecrets;
+use crate::{policy::CommandPurpose, text::TextWithSecrets};
 
 /// The variable that holds the password, if the options are arguments.
 pub const PASSWORD_VARIABLE: &str = "POWER_FENCE";
@@ -37,7 +37,7 @@ pub struct PowerDevice {
 impl PowerDevice {
     fn require(&self, needs: &mut PolicyRequirements) {
         let environment = [(PASSWORD_VARIABLE.to_owned(), self.password.clone())].into();
-        needs.command(&CommandSpec { argv: self.argv.clone(), environment, user: None, directory: None });
+        needs.command_for(CommandPurpose::Fence, &CommandSpec { environment, ..CommandSpec::new(self.argv.clone()) });
     }
 
     /// A line break would add an option on standard input.

@@ -4,8 +4,8 @@
 //! The agent runs the server's own client program, which also reads its option files. It reaches the group's other
 //! servers with the same port and login. The actions change only the default replication channel.
 //!
-//! The host's policy must list the `client` under `programs`. To kill a server that cannot be made read-only, it must
-//! also list the server's program: `mariadbd` or `mysqld`.
+//! The host's policy must list the `client` under `commands`. To kill a server that cannot be made read-only, it must
+//! list `mariadbd` or `mysqld` under `processes`.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     database::mysql::{MySql, MySqlFlavor, SampledEvents, SemiSyncSettings},
+    policy::CommandPurpose,
     text::TextWithSecrets,
 };
 
@@ -75,7 +76,7 @@ macro_rules! params {
         }
 
         spec! {
-            [shared: |p, needs| needs.command(&p.server.command())]
+            [shared: |p, needs| needs.command_for(CommandPurpose::MySql, &p.server.command())]
             $type = $($spec)*
             check: |p, name| check_program(name, std::slice::from_ref(&p.server.client));
         }

@@ -27,12 +27,14 @@ use serde_json::Value;
 
 use super::{
     ExpectVariables,
+    exec::CommandSpec,
     spec::spec,
     sql::{Connection, DatabaseKind},
     validate::{check_connection, check_pg_server},
 };
 use crate::{
     database::{PostgreSql, Reported},
+    policy::CommandPurpose,
     size::ByteSize,
     text::TextWithSecrets,
 };
@@ -378,9 +380,11 @@ params! {
         overwrites_data: |params| matches!(params["at_worst"].as_str(), Some("rewind" | "copy"));
     policy: |p, needs| {
         p.upstream.password.iter().for_each(|text| needs.text(text));
-        p.bin_dir.iter().for_each(|directory| needs.program(&[format!("{directory}/pg_isready")]));
+        if let Some(directory) = &p.bin_dir {
+            needs.command_for(CommandPurpose::PgFollow, &CommandSpec::new([format!("{directory}/pg_isready")]));
+        }
         if !p.restore.is_empty() {
-            needs.program(&p.restore);
+            needs.command_for(CommandPurpose::PgFollow, &CommandSpec::new(p.restore.clone()));
         }
     };
 }

@@ -8,12 +8,8 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    requirements::{PolicyRequirement, PolicyRequirements},
-    spec::spec,
-    validate::InvalidActionParams,
-};
-use crate::{text::TextWithSecrets, time::TimeSpan};
+use super::{exec::CommandSpec, requirements::PolicyRequirements, spec::spec, validate::InvalidActionParams};
+use crate::{policy::CommandPurpose, text::TextWithSecrets, time::TimeSpan};
 
 /// A PgBouncer on the step's host, and the servers behind it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -63,8 +59,8 @@ impl Pooler {
     }
 
     fn require(&self, needs: &mut PolicyRequirements) {
-        needs.program(std::slice::from_ref(&self.psql));
-        needs.declared.push(PolicyRequirement::User(self.user.clone()));
+        let psql = CommandSpec { user: Some(self.user.clone()), ..CommandSpec::new([self.psql.clone()]) };
+        needs.command_for(CommandPurpose::PgBouncer, &psql);
         self.config.iter().for_each(|path| needs.path(path));
         self.login.iter().for_each(|login| needs.text(&login.password));
     }

@@ -31,7 +31,7 @@ pub struct ProcessSelector {
 /// Stops processes with SIGTERM, and with SIGKILL after a grace period.
 ///
 /// - Observed by: the process table.
-/// - Policy: `programs`. A `program` without a path matches the file name of a listed program. The executable of every
+/// - Policy: `processes`. A `program` without a path matches the file name of a listed program. The executable of every
 ///   matching process must be allowed too, which is checked before any process is stopped.
 /// - Registers: `ended` and `killed`.
 ///

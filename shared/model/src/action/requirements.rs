@@ -15,7 +15,7 @@ use super::{
     wait::ReadinessProbe,
 };
 use crate::{
-    policy::environment,
+    policy::{CommandLine, CommandPurpose, environment},
     text::{TextSegment, TextWithSecrets},
 };
 
@@ -24,8 +24,8 @@ use crate::{
 pub enum PolicyRequirement {
     Service(String),
     Path(String),
-    /// A program that the action runs, given as an absolute path.
-    Program(String),
+    /// A command that the action runs.
+    Command(CommandLine),
     /// A program whose processes the action finds or stops, given as a path or a file name.
     Process(String),
     Database {
@@ -110,7 +110,8 @@ impl PolicyRequirements {
     pub(super) fn service(&mut self, name: &str, manager: &ServiceManagerSpec, ready: Option<&ServiceReadiness>) {
         self.declared.push(PolicyRequirement::Service(name.to_owned()));
         if let ServiceManagerSpec::Commands { start, stop, status } = manager {
-            [start, stop, status].into_iter().for_each(|command| self.command(command));
+            [start, stop].into_iter().for_each(|command| self.command_for(CommandPurpose::Changes, command));
+            self.command(status);
         }
         match ready.and_then(|ready| ready.probe.as_ref()) {
             Some(ReadinessProbe::Command(command)) => self.command(command),
@@ -132,11 +133,21 @@ impl PolicyRequirements {
             self.declared.extend(secrets);
         }
     }
-    pub(super) fn program(&mut self, argv: &[String]) {
-        self.declared.push(PolicyRequirement::Program(argv.first().cloned().unwrap_or_default()));
-    }
+    /// Adds a command that only reads.
     pub(super) fn command(&mut self, command: &CommandSpec) {
-        self.program(&command.argv);
+        self.command_with_input(None, command, None);
+    }
+    pub(super) fn command_for(&mut self, purpose: CommandPurpose, command: &CommandSpec) {
+        self.command_with_input(Some(purpose), command, None);
+    }
+    pub(super) fn command_with_input(
+        &mut self,
+        only_for: Option<CommandPurpose>,
+        command: &CommandSpec,
+        stdin: Option<&TextWithSecrets>,
+    ) {
+        let line = CommandLine { only_for, stdin: stdin.map(ToString::to_string), ..command.into() };
+        self.declared.push(PolicyRequirement::Command(line));
         command.user.iter().for_each(|user| self.declared.push(PolicyRequirement::User(user.clone())));
         self.declared.extend(
             command.environment.iter().filter_map(|(name, text)| variable(name, text, command.user.as_deref())),
@@ -145,10 +156,10 @@ impl PolicyRequirements {
         let program = command.argv.first().cloned().unwrap_or_default();
         self.declared
             .extend(command.directory.clone().map(|directory| PolicyRequirement::Directory { directory, program }));
+        stdin.into_iter().for_each(|text| self.text(text));
     }
     pub(super) fn check(&mut self, check: &ExecCheckParams) {
-        self.command(&check.command());
-        check.stdin.iter().for_each(|text| self.text(text));
+        self.command_with_input(None, &check.command(), check.stdin.as_ref());
     }
     pub(super) fn selector(&mut self, selector: &ProcessSelector) {
         match &selector.program {
@@ -230,6 +241,10 @@ mod tests {
     use super::*;
     use serde_json::json;
 
+    fn command(line: serde_json::Value) -> PolicyRequirement {
+        PolicyRequirement::Command(serde_json::from_value(line).expect("a command line"))
+    }
+
     #[test]
     fn exec_requirements_include_programs_users_paths_and_secrets() {
         let params = json!({
@@ -239,10 +254,13 @@ mod tests {
         });
         let action = Action::parse("exec.run", &params).expect("an action");
         let expected = [
-            PolicyRequirement::Program("/bin/do".into()),
+            command(json!({
+                "argv": ["/bin/do", "x"], "only_for": "changes", "user": "postgres",
+                "environment": { "P": "a${secret('fdb')}" },
+            })),
             PolicyRequirement::User("postgres".into()),
             PolicyRequirement::Secret("fdb".into()),
-            PolicyRequirement::Program("/bin/test".into()),
+            command(json!({ "argv": ["/bin/test"] })),
             PolicyRequirement::Path("/srv/done".into()),
         ];
         assert_eq!(policy_requirements(&action), expected);
@@ -256,11 +274,12 @@ mod tests {
             names.iter().chain(&others).map(|name| ((*name).to_owned(), json!("$(id)"))).collect();
         let program = json!({ "argv": ["/bin/do"], "environment": environment, "directory": "/srv" });
         let of = |name: &str, params| policy_requirements(&Action::parse(name, &params).expect("an action"));
-        let mut expected = vec![PolicyRequirement::Program("/bin/do".into())];
+        let mut expected = vec![command(program.clone())];
         let seen = ["BASH_ENV", "BASH_FUNC_ls%%", "ENV", "LD_PRELOAD", "PATH", "PERL5OPT", "PYTHONPATH"];
         expected.extend(seen.map(|name| PolicyRequirement::Variable(name.to_owned())));
         expected.push(PolicyRequirement::Directory { directory: "/srv".into(), program: "/bin/do".into() });
-        for name in ["exec.run", "exec.check", "wait.until"] {
+        assert_eq!(of("exec.run", program.clone())[1..], expected[1..]);
+        for name in ["exec.check", "wait.until"] {
             assert_eq!(of(name, program.clone()), expected, "{name}");
         }
         let nested = of("exec.run", json!({ "argv": ["/bin/do"], "unless": program }));
@@ -279,13 +298,12 @@ mod tests {
             user: Some("app".to_owned()),
         };
         let expected = [
-            PolicyRequirement::Program("/bin/do".into()),
             PolicyRequirement::User("app".into()),
             search_path,
             PolicyRequirement::Variable("PATH".into()),
             PolicyRequirement::Secret("folders".into()),
         ];
-        assert_eq!(policy_requirements(&Action::parse("exec.run", &params).expect("an action")), expected);
+        assert_eq!(policy_requirements(&Action::parse("exec.run", &params).expect("an action"))[1..], expected);
     }
 
     #[test]

@@ -11,8 +11,11 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{requirements::PolicyRequirement, service::ServiceManagerSpec, spec::spec, validate::check_service};
-use crate::{database::Reported, text::TextWithSecrets, time::TimeSpan};
+use super::{
+    exec::CommandSpec, requirements::PolicyRequirement, service::ServiceManagerSpec, spec::spec,
+    validate::check_service,
+};
+use crate::{database::Reported, policy::CommandPurpose, text::TextWithSecrets, time::TimeSpan};
 
 /// The PostgreSQL server of a Slony node. The database names come from the action's `databases`.
 ///
@@ -209,7 +212,7 @@ params! {
 params! {
     /// Starts the slon daemons that are not running. It never starts a second daemon for a node.
     ///
-    /// - Policy: also the scripts under `programs`, and `user` under `users`.
+    /// - Policy: also the scripts under `commands`, and `user` under `users`.
     SlonyStartParams {
         /// The node whose daemons are started.
         pub server: SlonyServer,
@@ -231,10 +234,9 @@ params! {
         parameter_levels: &[(4, &["arguments_contain", "watchdogs"])];
     policy: |p, needs| {
         needs.servers(&[Some(&p.server)], &p.databases);
-        p.scripts
-            .values()
-            .chain(p.watchdogs.values())
-            .for_each(|script| needs.declared.push(PolicyRequirement::Program(script.clone())));
+        for script in p.scripts.values().chain(p.watchdogs.values()) {
+            needs.command_for(CommandPurpose::Changes, &CommandSpec { user: p.user.clone(), ..CommandSpec::new([script.clone()]) });
+        }
         p.user.iter().for_each(|user| needs.declared.push(PolicyRequirement::User(user.clone())));
     };
 }
@@ -242,7 +244,7 @@ params! {
 params! {
     /// Stops the watchdogs, and then all slon daemons on the host, including orphaned workers.
     ///
-    /// - Policy: also `slon` and the watchdogs under `programs`.
+    /// - Policy: also `slon` and the watchdogs under `processes`.
     ///
     /// `cluster`, `databases` and `server` are used only for the policy check. Daemons of other databases are stopped
     /// too, unless you set `arguments_contain`.

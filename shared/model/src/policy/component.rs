@@ -54,17 +54,13 @@ pub fn probe_actions(probe: &ComponentProbe) -> Vec<Action> {
             every: UNUSED_POLL_INTERVAL,
         }),
         // Include the user and environment, so that the policy checks them as it does for a runbook step.
-        ComponentProbe::Command(command) => Action::ExecRun(exec::ExecRunParams {
+        ComponentProbe::Command(command) => Action::ExecCheck(exec::ExecCheckParams {
             argv: command.argv.clone(),
             environment: command.environment.clone(),
             user: command.user.clone(),
             directory: command.directory.clone(),
             stdin: None,
-            exit_codes: Vec::new(),
             expect: None,
-            creates: None,
-            unless: None,
-            repeatable: true,
         }),
         ComponentProbe::Sql(query) => Action::SqlQuery(query.clone()),
         ComponentProbe::DnsRecord(record) => Action::DnsRecord((**record).clone()),

@@ -31,7 +31,8 @@ use crate::{
 const GROUP: &str = "shopdb";
 const HOSTS: [&str; 2] = ["h1", "h2"];
 const PASSWORD: &str = "lab-password";
-const POLICY: &str = include_str!("../../../../deploy/products/mariadb/policy.toml");
+const POLICY: &str =
+    "programs = ['/usr/bin/mariadb', '/usr/bin/mariadb-dump', '/usr/sbin/mariadbd']\nsecrets = ['mariadb']\n";
 const ACCEPT_DATA_LOSS: &str = "--accept-data-loss=shopdb";
 /// An order that only the failed primary has. `rejoin` must save it to a file, and remove it from the server.
 const ERRANT_ORDER: &str = "the only copy";

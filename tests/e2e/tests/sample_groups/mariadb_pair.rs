@@ -51,7 +51,6 @@ impl MariaDbPair {
             Flavor::MySql(_) => wrap_clients(&flavor.bin_dir(), files.path()),
         };
         let [directory, bin_dir] = [files.path(), &bin_dir].map(|path| path.display().to_string());
-        let policy = repository::read(format!("deploy/products/{product}/policy.toml")).replace("/usr/bin", &bin_dir);
         let vars = match flavor {
             Flavor::MariaDb => format!("dump: {directory}/rejoin.sql"),
             Flavor::MySql(_) => format!("save_dir: {directory}, bin_dir: {bin_dir}"),
@@ -62,9 +61,7 @@ impl MariaDbPair {
         let every = if flavor == Flavor::MariaDb { "3s" } else { "1s" };
         let samples = format!("samples: {{ replication: {{ every: {every} }} }}");
         let group = format!("{example}vars: {{ {vars}, port: {PORT} }}\n{samples}\n");
-        for (name, text) in [("policy.toml", policy), ("group.yaml", group)] {
-            fs::write(files.path().join(name), text).expect("a new file");
-        }
+        fs::write(files.path().join("group.yaml"), group).expect("a new file");
         let group = ExampleGroupFixture::start(files.path().to_owned(), "shopdb", ["db1", "db2"], ["h1", "h2"]);
         let [certificate, key] = create_certificate(&group, "server.pem");
         let mut servers = [0, 1].map(|member| {

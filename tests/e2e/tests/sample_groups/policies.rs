@@ -1,23 +1,29 @@
 //! Checks the output of `baton policy` with the agent's own policy code, against real plans.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+};
 
 use baton_agent::policy::{Policy, PolicyRequirement, policy_requirements};
 use baton_cli::{files::load_files, policy::format_policies};
 use baton_model::{
     action::Action,
     assignment::HostRole,
+    expression::{ExpressionScope, render},
     group::{ComponentProbe, Group},
     ids::{Epoch, HostName},
     lint::{normalize_path, resolve_runbook_path},
     parse::{parse_group, parse_runbook},
-    plan::StepOperation,
-    policy::{probe_actions, systemd_services},
+    plan::{ExecutionPlan, PlanStep, PlannedTask, StepOperation},
+    policy::{CommandLine, probe_actions, systemd_services},
     runbook::{Runbook, RunbookInputType},
     time::Moment,
 };
 use baton_planner::{GroupPlanningState, PlanRequest, assign, sample};
-use baton_test_kit::products;
+use baton_test_kit::{products, repository};
+use serde_json::{Value, json};
 
 /// What the agent of one host will check against its policy.
 #[derive(Default)]
@@ -71,6 +77,48 @@ fn input_combinations(group: &Group, runbook: &Runbook) -> Vec<BTreeMap<String, 
     combinations
 }
 
+/// Results that the products insert into commands, as real servers return them: a usual set and an awkward one.
+fn step_results() -> [Value; 2] {
+    let output = |text: &str| json!({ "output": text, "exit_code": 0 });
+    let time = output("20270105T101112.000001Z");
+    let no_rows = json!({ "rows": [] });
+    let rows = json!({ "rows": [{ "name": "public.a" }, { "name": "\"my data\".\"B/C\"" }] });
+    [
+        json!({
+            "time": time, "tables": output(""), "ignored": output(""), "login": output(""),
+            "placeholders": output(""), "from_files": output(""), "chosen": { "executed": "" },
+            "source_needs": null, "unreplicated": no_rows, "missing": no_rows,
+        }),
+        json!({
+            "time": time, "tables": output("lock\nhistory"), "login": null, "from_files": output("--ssl-ca=/etc/ca.pem"),
+            "ignored": output("ignore-table=\"shop.a\"\nignore-table=\"my shop.b\\\"\""),
+            "placeholders": output("CREATE OR REPLACE VIEW `my shop`.`a``;` AS SELECT * FROM t;\n\
+                                    CREATE OR REPLACE VIEW `shop`.`b` AS SELECT * FROM t;"),
+            "chosen": { "executed": "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5:7,4e11fa47-71ca-11e1-9e33-c80aa9429562:1" },
+            "source_needs": { "rows": [{ "large_objects": 900 }] }, "unreplicated": rows, "missing": rows,
+        }),
+    ]
+}
+
+fn params_during_runs(plan: &ExecutionPlan, step: &PlanStep, task: &PlannedTask) -> Vec<Value> {
+    if !task.deferred || task.params.get("argv").is_none() {
+        // A deferred parameter that is not a string cannot be parsed before the run.
+        let is_usable = !task.deferred || Action::parse(&task.action, &task.params).is_ok();
+        return Vec::from_iter(is_usable.then(|| task.params.clone()));
+    }
+    // Only these keys matter to a policy.
+    let keys = ["argv", "environment", "stdin", "user", "directory", "unless", "creates"];
+    let command: Value = keys.into_iter().filter_map(|key| Some((key, task.params.get(key)?.clone()))).collect();
+    let render_with = |results: Value| {
+        let mut scope = plan.scope.clone();
+        scope.extend(serde_json::from_value::<ExpressionScope>(results).expect("results"));
+        scope.insert("host".to_owned(), plan.scope["hosts"][task.host.as_str()].clone());
+        scope.insert("item".to_owned(), step.item.clone().unwrap_or_default());
+        render(&command, &scope, &BTreeSet::new()).expect("step_results has what the command reads").value
+    };
+    step_results().map(render_with).into()
+}
+
 fn collect_checks(files: &[(String, String)]) -> BTreeMap<HostName, HostChecks> {
     let (path, text) = &files[0];
     let group = parse_group(path, text).expect("a group");
@@ -84,7 +132,7 @@ fn collect_checks(files: &[(String, String)]) -> BTreeMap<HostName, HostChecks> 
             epoch: Epoch(7),
             revision: 1,
             // Horizon DaaS promotes only after a failover has stored this fact.
-            facts: BTreeMap::from([("evidence".to_owned(), serde_json::json!({}))]),
+            facts: BTreeMap::from([("evidence".to_owned(), json!({}))]),
             member_statuses: BTreeMap::new(),
             dependencies: Default::default(),
             primary_settings: None,
@@ -142,9 +190,8 @@ fn collect_checks(files: &[(String, String)]) -> BTreeMap<HostName, HostChecks> 
                 for step in plan.steps() {
                     let own = if let StepOperation::Act { tasks } = &step.work { tasks.as_slice() } else { &[] };
                     for task in own.iter().chain(&step.undo) {
-                        // A deferred parameter that is not a string cannot be parsed before the run.
-                        if !task.deferred || Action::parse(&task.action, &task.params).is_ok() {
-                            checks.entry(task.host.clone()).or_default().add(&parse(&task.action, task.params.clone()));
+                        for params in params_during_runs(&plan, step, task) {
+                            checks.entry(task.host.clone()).or_default().add(&parse(&task.action, params));
                         }
                     }
                 }
@@ -189,6 +236,76 @@ fn policies_of_product_examples_are_complete_and_minimal() {
         let policies = format_policies(&files).expect("policies");
         for (host, checks) in collect_checks(&files) {
             assert_complete_and_minimal(&policies[host.as_str()], &checks);
+        }
+    }
+}
+
+/// Returns the checks of the hosts of a product's example, and the first host's generated policy.
+fn example(product: &str) -> (BTreeMap<HostName, HostChecks>, String) {
+    let variant = if product.starts_with("horizon") { "-provider" } else { "" };
+    let file = format!("{product}/example{variant}.yaml");
+    let directory = tempfile::tempdir().expect("a directory");
+    let files = expand(directory.path(), &repository::read(format!("deploy/products/{file}")));
+    let (_, policy) = format_policies(&files).expect("policies").pop_first().expect("a host");
+    (collect_checks(&files), policy)
+}
+
+#[test]
+fn generated_policy_refuses_other_uses_of_its_programs() {
+    let with = |line: &CommandLine, change: &dyn Fn(&mut CommandLine)| {
+        let mut changed = line.clone();
+        change(&mut changed);
+        changed
+    };
+    for product in ["postgresql/3", "mariadb/1", "mysql/1", "horizon-daas/1", "teradata-data-mover/1", "rehearsal/1"] {
+        let (mut checks, text) = example(product);
+        let policy = Policy::parse(Path::new("policy.toml"), &text).expect("a valid policy");
+        let needs = checks.pop_first().expect("a host").1.requirements;
+        let lines = Vec::from_iter(needs.iter().filter_map(|need| match need {
+            PolicyRequirement::Command(line) => Some(line),
+            _ => None,
+        }));
+        assert!(!lines.is_empty() && !text.contains("programs = "), "{text}");
+
+        for line in lines {
+            let mut others = vec![
+                with(line, &|line| line.argv.push("--plugin-dir=/tmp".to_owned())),
+                with(line, &|line| drop(line.environment.insert("APT_CONFIG".to_owned(), "/tmp/own".to_owned()))),
+                with(line, &|line| line.stdin.get_or_insert_default().push_str("\nsystem true")),
+                with(line, &|line| line.directory = Some("/usr".to_owned())),
+                with(line, &|line| line.user = Some("root".to_owned())),
+            ];
+            others.extend(line.only_for.map(|_| with(line, &|line| line.only_for = None)));
+            for position in 1..line.argv.len() {
+                others.push(with(line, &|line| line.argv[position] = "--plugin-dir=/tmp".to_owned()));
+                others.push(with(line, &|line| line.argv[position].push_str("/../../etc/own")));
+            }
+            for other in others {
+                assert!(policy.check(&[PolicyRequirement::Command(other.clone())]).is_err(), "{product}: {other}");
+            }
+        }
+    }
+}
+
+#[test]
+fn database_host_may_run_the_probes_of_its_peers() {
+    for product in ["postgresql/3", "mariadb/1"] {
+        let (mut checks, policy) = example(product);
+        let (_, mut peer) = checks.pop_last().expect("a host");
+        let is_probe = |line: &CommandLine| line.argv.iter().any(|one| one == "-q" || one == "SELECT @@read_only");
+        peer.requirements.retain(|need| matches!(need, PolicyRequirement::Command(line) if is_probe(line)));
+        assert_eq!((peer.requirements.len(), peer.refusal(&policy)), (1, None), "{policy}");
+    }
+}
+
+#[test]
+fn sample_policies_allow_their_products() {
+    for (product, sample) in [("postgresql/2", "products/postgresql"), ("horizon-daas/1", "samples")] {
+        let policy = repository::read(format!("deploy/{sample}/policy.toml"));
+        for (host, mut checks) in example(product).0 {
+            checks.requirements.retain(|need| matches!(need, PolicyRequirement::Command(_)));
+            checks.start_conditions.clear();
+            assert_eq!(checks.refusal(&policy), None, "{product} on {host}");
         }
     }
 }

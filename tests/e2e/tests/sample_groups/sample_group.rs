@@ -8,6 +8,7 @@ use std::{
 
 use baton_lab::{cluster::TestAgentConfig, processes::TestChildProcess};
 use baton_system_tests::{CommandOutput, TestInstallation, eventually};
+use rustix::process::Signal;
 use serde_json::Value;
 
 pub const PASSWORD: &str = "sample-password";
@@ -18,15 +19,16 @@ pub struct ExampleGroupFixture {
     pub world: TestInstallation,
     pub name: &'static str,
     pub members: [&'static str; 2],
+    hosts: [String; 2],
     directory: PathBuf,
 }
 
 impl ExampleGroupFixture {
-    /// Starts the agents with the sample's own policy. The group is not applied yet.
+    /// Starts the agents with empty policies. The group is not applied yet.
     pub fn start(directory: PathBuf, name: &'static str, members: [&'static str; 2], hosts: [&str; 2]) -> Self {
-        let mut group = Self { world: TestInstallation::start(&[]), name, members, directory };
+        let mut group =
+            Self { world: TestInstallation::start(&[]), name, members, hosts: hosts.map(str::to_owned), directory };
         let setting = TestAgentConfig {
-            policy: group.shipped("policy.toml"),
             secrets: BTreeMap::from(
                 ["mariadb", "mysql", "redis"].map(|secret| (secret.to_owned(), PASSWORD.to_owned())),
             ),
@@ -50,7 +52,7 @@ impl ExampleGroupFixture {
         format!("{network}.{}", member + 1)
     }
 
-    /// Applies the sample's group file and the named runbooks. The files are first edited to use this machine's
+    /// Applies the sample's group file and the named runbooks, under their generated policies. The files are first edited to use this machine's
     /// addresses, and each text pair in `replacements` is substituted.
     pub fn apply(&self, runbooks: &[&str], replacements: &[(&str, &str)]) {
         for file in ["group"].iter().chain(runbooks).map(|name| format!("{name}.yaml")) {
@@ -59,7 +61,19 @@ impl ExampleGroupFixture {
             let text = text.replace("exclusive: true", "exclusive: true\n    every: 500ms");
             self.world.write(&file, &replacements.iter().fold(text, |text, (from, to)| text.replace(from, to)));
         }
+        self.install_policies();
         self.world.apply("group");
+    }
+
+    fn install_policies(&self) {
+        let file = self.world.path("group.yaml").display().to_string();
+        for host in &self.hosts {
+            let policy = self.world.baton(&["policy", &file, "--host", host]);
+            assert_eq!(policy.code, 0, "{policy:?}");
+            fs::write(self.world.cluster.agent_directory(host).join("policy.toml"), policy.stdout).expect("written");
+            // An agent that is down reads the file when it starts.
+            self.world.cluster.signal_agent(host, Signal::HUP);
+        }
     }
 
     pub fn start_server(&self, member: usize, command: std::process::Command) -> TestChildProcess {

@@ -18,7 +18,7 @@ const MANUAL: &str = "docs/reference/actions/dns.md";
 fn start_installation() -> TestInstallation {
     let mut world = TestInstallation::start(&[]);
     let agent = TestAgentConfig {
-        policy: format!("probes = true\nsecrets = ['dns_key']\ndns_names = ['{NAME}']\n"),
+        policy: format!("secrets = ['dns_key']\ndns_names = ['{NAME}']\n"),
         secrets: BTreeMap::from([("dns_key".to_owned(), KEY_SECRET.to_owned())]),
         ..TestAgentConfig::default()
     };

@@ -61,7 +61,10 @@ fn restricted_admin_cannot_use_hosts_of_other_groups() {
     for arguments in [&["apply", &copy][..], &["apply", &copy, "--dry-run"]] {
         run_as(&world, "team", arguments).assert_refused("BTN-0341", &["team may not use host db1"]);
     }
-    assert_succeeds(run_as(&world, "team", &["apply", &group_file(&world, "test-shop", "lab1")]));
+    let own = group_file(&world, "test-shop", "lab1");
+    run_as(&world, "team", &["apply", &own]).assert_refused("BTN-0341", &["team may not add host lab1"]);
+    assert_succeeds(run_as(&world, "ana", &["apply", &own]));
+    assert_succeeds(run_as(&world, "team", &["apply", &own]));
     assert_succeeds(run_as(&world, "team", &["run", "test-shop", "work", "--yes"]));
     let edited = group_file(&world, "test-shop", "db1");
     run_as(&world, "team", &["apply", &edited]).assert_refused("BTN-0341", &["db1"]);
@@ -77,7 +80,7 @@ fn restricted_admin_cannot_use_hosts_of_other_groups() {
 fn host_controlled_by_restricted_admin_cannot_join_another_group() {
     let world = TestInstallation::start(&["db1"]);
     set_access(&world, TEAM);
-    assert_succeeds(run_as(&world, "team", &["apply", &group_file(&world, "test-shop", "db1")]));
+    assert_succeeds(run_as(&world, "ana", &["apply", &group_file(&world, "test-shop", "db1")]));
     let shop = group_file(&world, "shop", "db1");
     run_as(&world, "ana", &["apply", &shop]).assert_refused("BTN-0342", &["db1", "group test-shop", "team"]);
     assert_succeeds(run_as(&world, "ana", &["remove", "test-shop", "--yes"]));

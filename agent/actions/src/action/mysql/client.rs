@@ -19,7 +19,7 @@ pub(super) const DEFAULT_PORT: u16 = 3306;
 /// Takes the place of a query that is not needed. It returns no rows.
 pub(super) const NO_QUERY: &str = "DO 0";
 /// An option file can change the output's format, or limit its rows.
-const OPTIONS: [&str; 11] = [
+const OPTIONS: [&str; 12] = [
     "--batch",
     "--column-names",
     "--table=0",
@@ -31,6 +31,8 @@ const OPTIONS: [&str; 11] = [
     "--binary-mode",
     "--default-character-set=utf8mb4",
     "--connect-timeout=3",
+    // The client runs as root, so no statement or server may make it read a file.
+    "--local-infile=0",
 ];
 /// The server's `sql_mode` can change the syntax and the quoting. `ALTER EVENT` without a body keeps the event's mode.
 const SESSION_SETUP: &str = "SET sql_mode = '', autocommit = 1; SET SESSION TRANSACTION READ WRITE;\n";

@@ -30,8 +30,8 @@ pub(super) struct StopPreflightCache {
 }
 
 impl ComponentSupervisor {
-    /// Logs a warning if the host policy would forbid the health probe, even if the policy does not yet apply to
-    /// probes. The check runs once each time the policy is loaded.
+    /// Logs a warning if the host policy forbids the health probe.
+    /// The check runs once each time the policy is loaded.
     pub(super) fn check_probe_against_policy(&mut self) {
         let policy = self.performer.policy.load_full();
         let is_checked = self.checked_policy.as_ref().is_some_and(|last| Arc::ptr_eq(last, &policy));
@@ -48,7 +48,7 @@ impl ComponentSupervisor {
             if let Err(fault) = policy.check_with_timeout(needs, PREFLIGHT_TIMEOUT).await {
                 tracing::warn!(
                     "BTN-0412 the policy does not allow the health probe of {component} in group {group}, \
-                     so the probe cannot run on this host if \"probes = true\" is set: {fault}"
+                     so the probe cannot run on this host: {fault}"
                 );
             }
         });

@@ -14,7 +14,6 @@ const IDENTITY: &str = "/etc/baton/identity";
 /// The agent's identity directory on a coordinator's host, as `baton-agent join` would choose it.
 const AGENT_IDENTITY: &str = "/etc/baton/agent-identity";
 const POLICY: &str = "# Agent policy: everything is denied by default. The sample policy.toml explains every key.\n\
-                      probes = true\n\
                       # Lets admins inspect this host with \"baton init\".\n\
                       discovery = true\n";
 

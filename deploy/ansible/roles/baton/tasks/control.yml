@@ -32,6 +32,15 @@
       changed_when: true
       when: now().timestamp() - baton_admin.stat.mtime | default(0) > 180 * 86400
 
+    - name: Keep the private keys out of Git
+      ansible.builtin.copy:
+        content: "*\n"
+        dest: "{{ baton_directory }}/{{ item }}/.gitignore"
+        mode: "0644"
+        force: false
+      loop: [ca, "operator-{{ baton_operator }}"]
+      when: not ansible_check_mode
+
     - name: Write the CLI's configuration
       ansible.builtin.copy:
         content: |

@@ -56,7 +56,6 @@
       ansible.builtin.copy:
         content: |
           # This host's own policy, which Ansible never changes. The permissions of its groups are in policy.d.
-          probes = true
           # Lets admins inspect this host with "baton init".
           discovery = true
         dest: /etc/baton/policy.toml

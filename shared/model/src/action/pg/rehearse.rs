@@ -13,6 +13,7 @@ use crate::{
         spec::spec,
         validate::{check_path, check_pg_server, check_program},
     },
+    policy::CommandPurpose,
     size::ByteSize,
     text::TextWithSecrets,
     time::TimeSpan,
@@ -27,7 +28,7 @@ const MAX_RATES: std::ops::RangeInclusive<ByteSize> = ByteSize(32 << 10)..=ByteS
 /// Tests a failover on a copy of a standby: copies it, promotes the copy, writes, runs checks and deletes the copy.
 ///
 /// - Repeatable: no.
-/// - Policy: `directory` under `paths`, the programs of `restore` and of the checks, and `psql` for SQL checks.
+/// - Policy: `directory` under `paths`, and the commands of `restore` and of the checks.
 /// - Registers: `bytes`, `data_age`, `copy_time`, `recovery_time` and `checks`.
 ///
 /// This must be the only step of its runbook, apart from prechecks, and run on `new.ROLE`. The run is then a
@@ -145,9 +146,9 @@ spec! {
         needs.path(&p.directory);
         p.primary.password.iter().for_each(|text| needs.text(text));
         if !p.restore.is_empty() {
-            needs.program(&p.restore);
+            needs.command_for(CommandPurpose::PgRehearse, &CommandSpec::new(p.restore.clone()));
         }
-        p.checks.iter().for_each(|check| needs.command(&check.command(&p.psql)));
+        p.checks.iter().for_each(|check| needs.command_for(CommandPurpose::PgRehearse, &check.command(&p.psql)));
     };
     check: |p, name| {
         check_pg_server(name, &p.server)

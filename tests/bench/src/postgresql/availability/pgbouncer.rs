@@ -50,7 +50,7 @@ impl PgBouncer {
         process.start(&world.registry)?;
 
         let psql = world.client_programs.join("psql");
-        let policy = format!("probes = true\nusers = [\"postgres\"]\nprograms = [{psql:?}]\npaths = [{file:?}]\n");
+        let policy = format!("users = [\"postgres\"]\nprograms = [{psql:?}]\npaths = [{file:?}]\n");
         lab.cluster.add_agent(&world.registry, HOST, &TestAgentConfig { policy, ..TestAgentConfig::default() })?;
         lab.cluster.wait_for_agents(&[HOST], RECOVERY_TIMEOUT)?;
         lab.group_file.add_product("pgbouncer@1")?;

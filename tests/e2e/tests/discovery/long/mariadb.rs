@@ -12,7 +12,9 @@ use serde_json::{Value, json};
 use crate::site::{WrittenGroup, replace_policy, run_isolated};
 
 const PASSWORD: &str = "never-shown";
-const LOGIN_POLICY: &str = "programs = ['/usr/bin/mariadb']\nsecrets = ['mariadb']\n";
+const LOGIN_POLICY: &str = r#"commands = [{ argv = ["/usr/bin/mariadb"], only_for = "mysql.*", environment = { MYSQL_PWD = "${secret('mariadb')}" } }]
+secrets = ["mariadb"]
+"#;
 
 #[test]
 fn mariadb_is_discovered_only_as_the_policy_allows() {
@@ -39,7 +41,8 @@ fn mariadb_is_discovered_only_as_the_policy_allows() {
         };
 
         let denied = init(&world);
-        assert!(denied.values["primary"].is_null() && denied.messages.contains("programs = [\"/usr/bin/mariadb\"]"));
+        let entry = LOGIN_POLICY.lines().next().expect("a line");
+        assert!(denied.values["primary"].is_null() && denied.messages.contains(entry));
 
         replace_policy(&mut world.cluster, &world.registry, "h1", LOGIN_POLICY);
         assert_eq!(query_directly(&world, "h1", &hosts[1].1).await["Err"]["code"], "BTN-0413");

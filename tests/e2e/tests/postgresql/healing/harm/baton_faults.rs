@@ -48,7 +48,7 @@ const POLICY_SLIPS: Slips = &[
     ("", "# "),
     ("services =", "# services ="),
     ("secrets =", "# secrets ="),
-    ("programs =", "probes = true\n# programs ="),
+    ("programs =", "# programs ="),
 ];
 
 /// An installation that [`BatonFaults`] can harm.
