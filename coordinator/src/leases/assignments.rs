@@ -415,6 +415,7 @@ mod tests {
             epoch: Epoch(1),
             yielding: true,
             hosts: share_equal(hosts),
+            replaced: BTreeMap::new(),
             withheld_hosts: BTreeSet::new(),
             unparsable_group_hosts: BTreeSet::new(),
             removed: false,

@@ -114,7 +114,8 @@ mod long {
         // show which backups are missing and ask the operator to decide.
         let (share, away) = (chat.share(), chat.fleet.directory().join("away"));
         fs::rename(&share, &away).expect("the share goes");
-        let failover = ["failover", GROUP, "--reason", "Atlanta is lost"];
+        let failover =
+            ["failover", GROUP, standby_health::ACCEPT, standby_health::IS_OFF, "--reason", "Atlanta is lost"];
         let run = start_run(&chat, &reporter, &failover).expect("a run");
         let view = wait_for_prompt(&chat, &run, "cannot be read");
         assert!(view.to_string().contains("nothing was copied"), "{view}");

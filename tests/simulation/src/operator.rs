@@ -357,6 +357,10 @@ impl SimulatedOperator {
         plan_request.overrides.extend(override_guard.map(|guard| (guard.to_owned(), token.clone())));
         if group == "ledger" {
             plan_request.inputs.insert("token".to_owned(), token.clone());
+            // The group has no lease, and no exclusive component that could run twice.
+            if runbook == "failover" {
+                plan_request.overrides.insert("lease".to_owned(), token.clone());
+            }
             let view = self.group(group).await?;
             let other = view.members.iter().find(|member| !member.primary);
             plan_request.to = other.map(|member| member.name.to_string()).unwrap_or_default();

@@ -41,6 +41,7 @@ const HOSTS: &str = "hosts:
 
 const LEDGER: &str = "group: ledger
 description: steps of every kind, and no lease
+stateless: true
 primary: east
 members:
   east: { hosts: { database: e1, app: e2 } }
@@ -150,6 +151,7 @@ steps:
 
 const LONE: &str = "group: lone
 description: one that must not run twice, and fails over by itself
+stateless: true
 primary: east
 members:
   east: { hosts: { service: e1 } }
@@ -203,6 +205,7 @@ steps:
 
 const PAIR: &str = "group: pair
 description: one that must not run on two members, on two hosts each
+stateless: true
 primary: west
 members:
   east: { hosts: { service: [e1, e2] } }

@@ -137,7 +137,7 @@ impl Situation {
         let runbook = definitions::runbook_of(&group, definition.name.as_str(), name).unwrap();
         let standby = *standbys.last()?;
         let mut inputs = runbook.tried_with.clone();
-        inputs.extend(runbook.required_inputs().map(|input| (input.clone(), standby.to_string())));
+        inputs.extend(runbook.required_inputs().map(|input| (input.to_owned(), standby.to_string())));
         let overridden = self.overridden.into_iter().chain(runbook.window.as_ref().map(|_| "window"));
         let request = PlanRequest {
             inputs,

@@ -12,7 +12,7 @@ use baton_lab::{
     cluster::TestBatonCluster,
     data_mover::{
         DataMoverInstallation, DataMoverJobClient, DataMoverSite, checker,
-        installation::{DataMoverGroupOptions, NAME},
+        installation::{ACCEPT_DATA_LOSS, DataMoverGroupOptions, NAME},
         side::{AGENT, BROKER, DAEMON, DSA, REST, SYNC, services},
     },
     horizon::properties,
@@ -133,7 +133,7 @@ pub async fn build(
         client.wait_for_accepted_jobs(DataMoverSite::Primary.server(), 5, SHORT_TIMEOUT).await?;
     }
     if runbook == "switchback" {
-        complete(&mut lab, &["failover", NAME], SETUP_RUN_TIMEOUT).await?;
+        complete(&mut lab, &["failover", NAME, ACCEPT_DATA_LOSS], SETUP_RUN_TIMEOUT).await?;
         client.wait_for_accepted_jobs(DataMoverSite::Secondary.server(), 5, SHORT_TIMEOUT).await?;
     }
     if runbook == "rejoin" {
@@ -194,7 +194,7 @@ impl RunbookFixture for DataMoverFixture {
 
     fn start_args(&self) -> Vec<String> {
         match self.runbook {
-            "failover" => args(&["failover", NAME]),
+            "failover" => args(&["failover", NAME, ACCEPT_DATA_LOSS]),
             "rejoin" => args(&["run", NAME, "rejoin", "-i", "member=secondary"]),
             other => args(&["run", NAME, other]),
         }

@@ -17,7 +17,7 @@ use baton_lab::{
     },
     processes::TestProcessRegistry,
     sqlserver::SERVICE,
-    story::genesys::GenesysStateSnapshot,
+    story::{command::PRIMARY_IS_OFF, genesys::GenesysStateSnapshot},
 };
 use baton_test_kit::poll::poll_until;
 
@@ -133,7 +133,7 @@ pub async fn build(
 }
 
 fn failover() -> Vec<String> {
-    args(&["failover", NAME, ACCEPT_DATA_LOSS])
+    args(&["failover", NAME, ACCEPT_DATA_LOSS, PRIMARY_IS_OFF])
 }
 
 /// Kills every process at site one, including its Baton coordinator. Waits until a new leader reports the site's hosts

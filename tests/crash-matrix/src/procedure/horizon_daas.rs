@@ -22,6 +22,7 @@ use baton_lab::{
     installation::{HorizonEnvironmentSize, HorizonInstallation},
     packages,
     processes::{TestProcessRegistry, kill_until_gone, registry},
+    story::command::PRIMARY_IS_OFF,
 };
 use baton_test_kit::poll::poll_until;
 
@@ -96,7 +97,8 @@ pub async fn build(
         })?;
     }
     if matches!(runbook, "promote-provider" | "promote-tenant" | "rejoin") {
-        complete(&mut lab, &["failover", group], SETUP_RUN_TIMEOUT).await?;
+        let accept = format!("--accept-data-loss={group}");
+        complete(&mut lab, &["failover", group, &accept, PRIMARY_IS_OFF], SETUP_RUN_TIMEOUT).await?;
     }
     if runbook == "rejoin" {
         complete(&mut lab, &["run", group, "promote"], SETUP_RUN_TIMEOUT).await?;
@@ -215,7 +217,7 @@ impl RunbookFixture for HorizonDaasFixture {
     fn start_args(&self) -> Vec<String> {
         let group = self.group();
         match self.runbook {
-            "enable-writes" => args(&["failover", group]),
+            "enable-writes" => args(&["failover", group, &format!("--accept-data-loss={group}"), PRIMARY_IS_OFF]),
             "promote-provider" => args(&["run", group, "promote"]),
             "promote-tenant" => {
                 let provider =

@@ -15,7 +15,8 @@ use async_trait::async_trait;
 use baton_lab::{
     cluster::TestBatonCluster,
     persistent_chat::{
-        COMPLIANCE, DATABASE, GROUP, PersistentChatLab, PersistentChatSite, log_backups::is_unbroken_chain,
+        ACCEPT_DATA_LOSS, COMPLIANCE, DATABASE, GROUP, PersistentChatLab, PersistentChatSite,
+        log_backups::is_unbroken_chain,
     },
     processes::TestProcessRegistry,
     sqlserver::{
@@ -25,6 +26,7 @@ use baton_lab::{
             StatementFaultKind::{self, DieAfter, DieBefore},
         },
     },
+    story::command::PRIMARY_IS_OFF,
 };
 
 use super::{CrashTestBinaries, DynRunbookFixture, RunbookFixture, args, record_group_status};
@@ -112,7 +114,7 @@ pub async fn build(
     chat.crash(&[LOST_SITE.database(), one, two])?;
     let mut writer = None;
     if runbook == "failback" {
-        complete(&mut chat, &["failover", GROUP], SETUP_RUN_TIMEOUT).await?;
+        complete(&mut chat, &["failover", GROUP, ACCEPT_DATA_LOSS, PRIMARY_IS_OFF], SETUP_RUN_TIMEOUT).await?;
         writer = Some(boot_lost_site(&mut chat, last).await?);
     }
     let before = OperationCountsBeforeRun::of(&chat)?;
@@ -207,7 +209,7 @@ impl RunbookFixture for PersistentChatFixture {
 
     fn start_args(&self) -> Vec<String> {
         match self.runbook {
-            "failover" => args(&["failover", GROUP]),
+            "failover" => args(&["failover", GROUP, ACCEPT_DATA_LOSS, PRIMARY_IS_OFF]),
             other => args(&["run", GROUP, other]),
         }
     }

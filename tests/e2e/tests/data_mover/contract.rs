@@ -82,7 +82,7 @@ mod long {
         lab.sql(Primary, "drop table history_2").await;
         lab.installation.wait_for_standby("not_ready", "table public.history_2").expect("a dropped partition");
         lab.installation.data_mover.inject_fault(Primary, DataMoverComponentToKill::Rest).expect("killed");
-        drive(&mut lab.installation, &["failover", NAME], async |_, _| {}).await;
+        drive(&mut lab.installation, &["failover", NAME, "--accept-data-loss=dm"], async |_, _| {}).await;
         lab.client.wait_for_accepted_jobs("dm2", 5, TIMEOUT).await.expect("dm2 serves");
     }
 

@@ -4,12 +4,17 @@
 use std::{fs, process::Command};
 
 use anyhow::ensure;
-use baton_lab::horizon::{ApplianceDatabase, appliance::ApplianceService};
+use baton_lab::{
+    horizon::{ApplianceDatabase, appliance::ApplianceService},
+    story::command::PRIMARY_IS_OFF,
+};
 use baton_system_tests::verdict::wait_for_service;
 use baton_test_kit::poll::poll_until;
 use serde_json::Value;
 
 use crate::lab::{HorizonTestEnvironment, PROVIDER, TENANT, WAIT_TIMEOUT};
+
+const ACCEPT_PROVIDER: &str = "--accept-data-loss=desktone-provider";
 
 /// Returns the path of the database dump that the run's `slony.subscribe` step reports.
 fn saved_dump(run: &Value) -> String {
@@ -30,7 +35,7 @@ async fn promote_finishes_although_database_of_living_appliance_is_down() {
     let lab = HorizonTestEnvironment::build(false).await;
     lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
     lab.installation.world.server(&lab.appliance("sp-a")).stop().await.expect("stopped");
-    lab.run(&["failover", PROVIDER, &format!("--accept-data-loss={PROVIDER}")]);
+    lab.run(&["failover", PROVIDER, ACCEPT_PROVIDER]);
     lab.run(&["run", PROVIDER, "promote"]);
     lab.assert_serves("sp-b").await;
     lab.sql("sp-b", "insert into canary values ('after the promotion')").await;
@@ -48,7 +53,7 @@ mod long {
 
         lab.crash("sp-a");
         lab.assert_refused(&["failover", PROVIDER]);
-        lab.run(&["failover", PROVIDER, "--accept-data-loss=desktone-provider"]);
+        lab.run(&["failover", PROVIDER, ACCEPT_PROVIDER, PRIMARY_IS_OFF]);
         lab.assert_serves("sp-b").await;
 
         // Boot the old primary, which still considers itself the Slony origin. The new primary has no Slony schema yet.
@@ -117,7 +122,7 @@ mod long {
 
         // The failover builds a new set.
         lab.crash("sp-a");
-        lab.run(&["failover", PROVIDER, "--accept-data-loss=desktone-provider", "-i", "permanent=true"]);
+        lab.run(&["failover", PROVIDER, ACCEPT_PROVIDER, PRIMARY_IS_OFF, "-i", "permanent=true"]);
         assert_eq!(lab.count("sp-b", "_slony.sl_table where tab_idxname = 'Member key'").await, 1);
     }
 
@@ -131,10 +136,11 @@ mod long {
         lab.run(&["switchover", PROVIDER]);
         lab.crash("ta-a");
         for wrong in ["provider=sp-a", "provider=ta-b"] {
-            let refusal = lab.assert_refused(&["failover", TENANT, "-i", "permanent=true", "-i", wrong]);
+            let refusal =
+                lab.assert_refused(&["failover", TENANT, PRIMARY_IS_OFF, "-i", "permanent=true", "-i", wrong]);
             assert!(refusal.contains("current primary"), "{refusal}");
         }
-        lab.run(&["failover", TENANT]);
+        lab.run(&["failover", TENANT, &format!("--accept-data-loss={TENANT}"), PRIMARY_IS_OFF]);
         let refusal = lab.assert_refused(&["run", TENANT, "promote", "-i", "provider=sp-a"]);
         assert!(refusal.contains("current primary"), "{refusal}");
         lab.run(&["run", TENANT, "promote", "-i", "provider=sp-b"]);
@@ -143,7 +149,7 @@ mod long {
         // Fail over the service provider pair, then boot its old primary. That server comes back as a second Slony origin.
         lab.wait_for_standby(PROVIDER, "a", "ready", "replicating");
         lab.crash("sp-b");
-        lab.run(&["failover", PROVIDER, "-i", "permanent=true"]);
+        lab.run(&["failover", PROVIDER, ACCEPT_PROVIDER, PRIMARY_IS_OFF, "-i", "permanent=true"]);
         lab.boot("sp-b").await;
         lab.wait_for_alert(PROVIDER, "drift");
         let stops = lab.service_stops();
@@ -175,7 +181,8 @@ mod long {
         // Use `--override` to bypass the replication health check that would refuse the run. The run then starts, but a
         // precheck in the runbook must still halt it.
         create_table_outside_the_set(&lab).await;
-        let (_, output) = lab.attempt(&["switchover", PROVIDER, "--override", "standby=test", "--anyway"]);
+        let (_, output) =
+            lab.attempt(&["switchover", PROVIDER, "--override", "standby=test", ACCEPT_PROVIDER, "--anyway"]);
         assert!(output.contains("BTN-0791") && output.contains("table fdb.public.upgrade"), "{output}");
         assert_eq!(lab.service_stops(), 0);
         lab.abort_halted_run(PROVIDER);

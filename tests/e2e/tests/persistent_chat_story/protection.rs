@@ -28,7 +28,9 @@ mod long {
     use crate::{
         TIMEOUT, WRITE_INTERVAL, abort,
         contract::Lab,
-        standby_health::{ACCEPT, LogShippingSecondaryFault, assert_refused, modify_server, wait_for_assessment},
+        standby_health::{
+            ACCEPT, IS_OFF, LogShippingSecondaryFault, assert_refused, modify_server, wait_for_assessment,
+        },
         wait_for_prompt,
     };
 
@@ -136,7 +138,7 @@ mod long {
         // Enough for Dallas' last log backup to end after those of the next primary.
         let lost = lab.write(Dallas, 40).await?;
         lab.lose(1, Loss::Host).await?;
-        succeed(&lab, &["failover", GROUP, ACCEPT])?;
+        succeed(&lab, &["failover", GROUP, ACCEPT, IS_OFF])?;
         assert_eq!(lab.chat.topology().pool_state()?, "Normal");
         lab.restart(1, Loss::Host).await?;
         lab.chat.run_job(Dallas, LogShippingJobType::Backup)?;
@@ -153,7 +155,7 @@ mod long {
     async fn rejoin_settles_failback_that_was_aborted_after_its_transfer() -> Result<()> {
         let mut lab = Lab::start(false).await?;
         lab.lose(0, Loss::Host).await?;
-        succeed(&lab, &["failover", GROUP, ACCEPT])?;
+        succeed(&lab, &["failover", GROUP, ACCEPT, IS_OFF])?;
         lab.restart(0, Loss::Host).await?;
         refuse_statement(&lab, Dallas, "RESTORE DATABASE")?;
         abort(&lab.chat, &run(&lab, &["run", GROUP, "failback"], "halted")?.0, "aborted");
@@ -209,7 +211,7 @@ mod long {
         lab.check_replicates_from(0).await?;
         lab.lose(0, Loss::Host).await?;
         refuse_statement(&lab, Dallas, "WITH RECOVERY")?;
-        abort(&lab.chat, &run(&lab, &["failover", GROUP, ACCEPT], "halted")?.0, "aborted");
+        abort(&lab.chat, &run(&lab, &["failover", GROUP, ACCEPT, IS_OFF], "halted")?.0, "aborted");
         lab.chat.control().heal()?;
         lab.restart(0, Loss::Host).await?;
         assert_refused(&lab.chat, &REJOIN_ATLANTA, &[], &["baton run persistent-chat start"]);
@@ -225,7 +227,7 @@ mod long {
     async fn fence_returned_atlanta(lab: &mut Lab) -> Result<BTreeSet<i64>> {
         let lost = lab.write(Atlanta, 3).await?;
         lab.lose(0, Loss::Host).await?;
-        succeed(lab, &["failover", GROUP, ACCEPT, "--override", "lease=it is off"])?;
+        succeed(lab, &["failover", GROUP, ACCEPT, IS_OFF])?;
 
         lab.restart(0, Loss::Host).await?;
         wait_until_atlanta_is_fenced(lab)?;
@@ -258,7 +260,7 @@ mod long {
         let rows = fence_returned_atlanta(&mut lab).await?;
         lab.lose(1, Loss::Host).await?;
 
-        succeed(&lab, &["run", GROUP, "force", ACCEPT, "--override", "lease=it is off"])?;
+        succeed(&lab, &["run", GROUP, "force", ACCEPT, IS_OFF])?;
         lab.write(Atlanta, 1).await?;
         assert!(rows.is_subset(&lab.chat.rows(Atlanta)?));
         Ok(())
@@ -293,7 +295,7 @@ mod long {
         let mut lab = Lab::start(false).await?;
         lab.lose(0, Loss::Host).await?;
         refuse_statement(&lab, Dallas, "WITH RECOVERY")?;
-        abort(&lab.chat, &run(&lab, &["failover", GROUP, ACCEPT], "halted")?.0, "aborted");
+        abort(&lab.chat, &run(&lab, &["failover", GROUP, ACCEPT, IS_OFF], "halted")?.0, "aborted");
         lab.chat.control().heal()?;
         lab.restart(0, Loss::Host).await?;
         lab.chat.run_in_master(Dallas, "RESTORE DATABASE mgc WITH RECOVERY").await?;
@@ -341,8 +343,8 @@ mod long {
         lab.lose(1, Loss::Host).await?;
         lab.chat.control().heal()?;
 
-        assert_refused(&lab.chat, &["run", GROUP, "force", "--reason", "test"], &[], &["--accept-data-loss"]);
-        succeed(&lab, &["run", GROUP, "force", ACCEPT])?;
+        assert_refused(&lab.chat, &["run", GROUP, "force", IS_OFF, "--reason", "test"], &[], &["--accept-data-loss"]);
+        succeed(&lab, &["run", GROUP, "force", ACCEPT, IS_OFF])?;
         assert!(lab.committed.is_subset(&lab.chat.rows(Atlanta)?));
         lab.write(Atlanta, 1).await?;
         lab.restart(1, Loss::Host).await?;

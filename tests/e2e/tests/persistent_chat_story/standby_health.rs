@@ -24,9 +24,9 @@ use super::{TIMEOUT, WRITE_INTERVAL, assert_succeeds, build};
 
 const ATLANTA: PersistentChatSite = PersistentChatSite::Atlanta;
 const DALLAS: PersistentChatSite = PersistentChatSite::Dallas;
-const FAILOVER: [&str; 4] = ["failover", GROUP, "--reason", "Atlanta is lost"];
+const FAILOVER: [&str; 5] = ["failover", GROUP, IS_OFF, "--reason", "Atlanta is lost"];
 const FAILBACK: [&str; 5] = ["run", GROUP, "failback", "--reason", "Atlanta is back"];
-pub const ACCEPT: &str = "--accept-data-loss=persistent-chat";
+pub use baton_lab::{persistent_chat::ACCEPT_DATA_LOSS as ACCEPT, story::command::PRIMARY_IS_OFF as IS_OFF};
 
 /// A fault of the log shipping secondary.
 #[derive(Debug, Clone, Copy)]
@@ -211,7 +211,7 @@ mod long {
         chat.ship(ATLANTA, DALLAS)?;
         let mut lost = write_rows(&chat, ATLANTA, 0, 3).await?;
         crash_atlanta(&mut chat)?;
-        assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &FAILOVER)?);
+        assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &[&FAILOVER[..], &[ACCEPT]].concat())?);
 
         // Write more rows in Atlanta before its agent fences it. Its next log backup then ends at a later LSN than the
         // log of the new primary in Dallas.
@@ -252,7 +252,7 @@ mod long {
 
         // The two failback attempts left files on the backup share. These files must not block the next failover.
         crash_atlanta(&mut chat)?;
-        assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &FAILOVER)?);
+        assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &[&FAILOVER[..], &[ACCEPT]].concat())?);
         assert!(kept.is_subset(&chat.rows(DALLAS)?));
         Ok(())
     }

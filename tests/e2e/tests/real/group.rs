@@ -41,7 +41,7 @@ pub fn write(files: &Path, service: &PackagedService, mode: &str) -> Result<Path
     ] {
         fs::write(directory.join(format!("{runbook}.yaml")), format!("runbook: {runbook}\nsteps:\n{steps}"))?;
     }
-    let mut text = format!("group: {name}\nprimary: {}\nmembers:\n", member(HOSTS[0]));
+    let mut text = format!("group: {name}\nstateless: true\nprimary: {}\nmembers:\n", member(HOSTS[0]));
     for host in HOSTS {
         text += &format!("  {}: {{ hosts: {{ server: {host} }} }}\n", member(host));
     }

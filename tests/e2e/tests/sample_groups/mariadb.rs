@@ -94,7 +94,7 @@ fn check_case_with_remedy(db: &mut MariaDbPair, assessment: &str, remedy: &str, 
 
 fn start_with_automatic_failover() -> MariaDbPair {
     let db = MariaDbPair::start();
-    let automatic = "automatic: { mode: on, any: [writes], for: 1s, grace: 1s, cooldown: 1s, runbook: failover }";
+    let automatic = "automatic: { mode: on, any: [writes], for: 1s, grace: 1s, cooldown: 1s, runbook: failover, max_data_loss: 1m }";
     db.apply(&[("runbooks:", &format!("lease: 60s\n{automatic}\nrunbooks:"))]);
     db.group.wait_until_healthy();
     db
@@ -144,7 +144,7 @@ fn failover_waits_for_replica_to_apply_its_relay_log(db: &mut MariaDbPair) {
     });
     db.group.wait_for_assessment(new, "ready", "");
     db.servers[old].kill();
-    let run = db.group.world.start_run(&["failover", "shopdb"]);
+    let run = db.group.world.start_run(&["failover", "shopdb", "--accept-data-loss=shopdb"]);
     db.group.world.wait_for_run(&run, "waits for the relay log", |view| {
         let mut steps = view["steps"].as_array().into_iter().flatten();
         steps.any(|step| step["name"] == "Apply the relay log, and fetch missing commits" && step["state"] == "running")

@@ -16,7 +16,7 @@ table_tests! {
 
 async fn check_forecast(case @ (standby, loss, recovery): (Standby, Loss, Recovery)) {
     let mut db = MariaDbPair::start();
-    let automatic = "automatic: { mode: on, any: [writes], for: 1s, grace: 1s, runbook: failover }";
+    let automatic = "automatic: { mode: on, any: [writes], for: 1s, grace: 1s, runbook: failover, max_data_loss: 1m }";
     db.apply(&[("runbooks:", &format!("lease: 15s\n{automatic}\nrunbooks:"))]);
     db.group.wait_until_healthy();
     match standby {

@@ -259,7 +259,7 @@ mod long {
             db.group.wait_for_assessment(1, "not_ready", "account late");
         }
         db.servers[0].kill();
-        assert_exit(&db.group.failover(), 0);
+        assert_exit(&db.group.failover_accepting_loss(), 0);
         assert!(db.insert_order(1, "after the failover"));
     }
 

@@ -18,7 +18,8 @@ mod long {
     #[test]
     fn dead_agent_causes_no_failover_until_server_is_read_only() {
         let mut db = MariaDbPair::start();
-        let automatic = "automatic: { mode: on, any: [writes], for: 1s, grace: 1s, runbook: failover }";
+        let automatic =
+            "automatic: { mode: on, any: [writes], for: 1s, grace: 1s, runbook: failover, max_data_loss: 1m }";
         db.apply(&[("runbooks:", &format!("lease: {{ lasts: 10s, stop_within: 3s }}\n{automatic}\nrunbooks:"))]);
         db.group.wait_until_healthy();
 

@@ -95,8 +95,8 @@ fn wait_for_alert(world: &TestInstallation, key: &str) -> Value {
 fn unhealthy_standby_blocks_switchover_and_automatic_failover() {
     let switchover = runbook("switchover", "", &[STOP, TRANSFER, START]);
     let failover = runbook("failover", "kind: forced\n", &[STOP, TRANSFER, START]);
-    let automatic =
-        "automatic: { mode: on, any: [service], for: 500ms, grace: 1s, runbook: failover, two_primaries: accepted }\n";
+    let automatic = "automatic: { mode: on, any: [service], for: 500ms, grace: 1s, runbook: failover, \
+        two_primaries: accepted, max_data_loss: 1m }\n";
     let world =
         start_installation(&format!("{SAMPLE}{automatic}"), &[("switchover", &switchover), ("failover", &failover)]);
 
@@ -288,7 +288,7 @@ fn outage_alert_is_raised_even_while_run_is_in_progress() {
     let backup = runbook("backup", "", &[&long_step("backup")]);
     let failover =
         runbook("failover", "kind: forced\n", &[STOP, &long_step("before"), TRANSFER, &long_step("after"), START]);
-    let world = start_installation("", &[("backup", &backup), ("failover", &failover)]);
+    let world = start_installation("stateless: true\n", &[("backup", &backup), ("failover", &failover)]);
     let is_outage =
         |status: &Value| alert(status, "shop/serving/service").is_some_and(|alert| alert["grade"] == "critical");
 

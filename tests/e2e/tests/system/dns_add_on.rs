@@ -39,6 +39,7 @@ fn dns_name_follows_the_primary_in_planned_and_forced_moves() {
     let group = format!(
         "group: orders
 use: dns@1
+stateless: true
 primary: a1
 members: {{ a1: {{ hosts: {{ database: db1 }} }}, a2: {{ hosts: {{ database: db2 }} }} }}
 hosts: {{ db1: {{ address: 127.0.0.1 }}, db2: {{ address: 127.0.0.2, vars: {{ dns_value: 192.0.2.2 }} }} }}
@@ -99,6 +100,7 @@ mod long {
         let group = format!(
             "group: orders
 use: dns@1
+stateless: true
 primary: a1
 members: {{ a1: {{ hosts: {{ database: db1 }} }}, a2: {{ hosts: {{ database: db2 }} }} }}
 hosts: {{ db1: {{ address: 127.0.0.1 }}, db2: {{ address: 127.0.0.2 }} }}

@@ -27,7 +27,7 @@ fn interrupted_switchover() -> (TestInstallation, String) {
         "runbook: failover\nkind: forced\nsteps:\n  - role.transfer: {{}}\n  - {{ on: new.database, {} }}\n",
         record("promoted")
     );
-    write(&world, "", &[("switchover", &switchover), ("failover", &failover)]);
+    write(&world, "stateless: true\n", &[("switchover", &switchover), ("failover", &failover)]);
     world.apply("shop");
     let run = world.start_run(&["switchover", "shop"]);
     world.wait_for_gate("prepare", 1);
@@ -45,7 +45,7 @@ fn failover_supersedes_switchover_and_restarts_application() {
     let plan = world.json(&["plan", "shop", "failover"]);
     assert_eq!(plan["plan"]["supersedes"], run.as_str());
     assert!(plan["warnings"].to_string().contains("Stop the shop"), "{}", plan["warnings"]);
-    let output = world.baton(&["failover", "shop", "--yes", "--reason", "db1 is lost"]);
+    let output = world.baton(&["failover", "shop", "--yes", "--override", "lease=db1 is off"]);
     assert_eq!(output.code, 0, "{output:?}");
     assert_eq!(["promoted", "app.started", "db.started"].map(|name| world.lines(name)), [1, 1, 0]);
     // The agent ran the failover's task only after it had killed the switchover's.
@@ -113,7 +113,7 @@ fn supersede_after(step: &str) -> TestInstallation {
         "runbook: switchover\nsteps:\n  - {{ name: Close the shop, on: app, {step} }}\n  - confirm: Go on?\n  - role.transfer: {{}}\n"
     );
     let failover = "runbook: failover\nkind: forced\nsteps:\n  - role.transfer: {}\n";
-    write(&world, "", &[("switchover", &switchover), ("failover", failover)]);
+    write(&world, "stateless: true\n", &[("switchover", &switchover), ("failover", failover)]);
     world.write("proxy.conf", "open\n");
     world.apply("shop");
 

@@ -6,7 +6,7 @@ use baton_model::{
     view::{GateKind, RunPhaseView, SiteMovePhase, SiteMoveView, SitePlanView},
 };
 use baton_platform::random::RandomSource;
-use baton_proto::v1::{ActRequest, SitePlanRequest};
+use baton_proto::v1::{ActRequest, SiteGroupOptions, SitePlanRequest};
 use serde::{Deserialize, Serialize};
 
 use super::{OperatorRequestLog, SimulatedOperator};
@@ -68,11 +68,14 @@ impl SimulatedOperator {
     }
 
     async fn move_site(&mut self, scenario: SiteScenario) -> Result<(), CliError> {
+        let overrides = [("lease".to_owned(), "east is off".to_owned())].into();
+        let is_off = SiteGroupOptions { groups: "*".to_owned(), overrides, ..SiteGroupOptions::default() };
         let request = SitePlanRequest {
             from: "east".to_owned(),
             to: "west".to_owned(),
             forced: scenario.forced,
             accept_data_loss: scenario.forced,
+            options: Vec::from_iter(scenario.forced.then_some(is_off)),
             reason: self.token(),
             ..SitePlanRequest::default()
         };

@@ -66,6 +66,7 @@ pub fn files(scenario: SiteScenario) -> Vec<SourceFile> {
         let depends_on = scenario.shape.dependency_of(group).map(|name| format!("depends_on: [{name}]\n"));
         let text = format!(
             "group: {group}
+stateless: true
 primary: east
 members:
   east: {{ site: east, hosts: {{ service: {OLD_HOST} }} }}

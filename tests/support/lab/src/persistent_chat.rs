@@ -37,6 +37,7 @@ pub use topology::ChatPoolTopology;
 
 /// The group's name.
 pub const GROUP: &str = "persistent-chat";
+pub const ACCEPT_DATA_LOSS: &str = "--accept-data-loss=persistent-chat";
 /// The fully qualified domain name of the Lync Persistent Chat server pool.
 pub const POOL: &str = "atl-cs-001.litwareinc.com";
 /// The chat database, which fails over between the sites. The compliance database (`COMPLIANCE`) does not.

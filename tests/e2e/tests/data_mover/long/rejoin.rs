@@ -268,7 +268,7 @@ async fn failover_and_switchback_do_not_reuse_keys_of_deleted_rows() {
     sql(&lab, Primary, &[queue]).await;
     lab.installation.wait_for_standby("ready", "").expect("a ready standby");
     lab.installation.data_mover.inject_fault(Primary, DataMoverComponentToKill::Rest).expect("killed");
-    drive(&mut lab.installation, &["failover", NAME], async |_, _| {}).await;
+    drive(&mut lab.installation, &["failover", NAME, "--accept-data-loss=dm"], async |_, _| {}).await;
     let key = lab.installation.data_mover.repository(Secondary).add_event("next").await.expect("a key");
     assert!(key > 20, "{key}");
 

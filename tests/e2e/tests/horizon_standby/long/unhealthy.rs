@@ -246,7 +246,7 @@ async fn check_forced_failover((fault, assessment, text): (SlonySubscriberFault,
     lab.wait_for_standby(PROVIDER, "b", assessment, text);
     lab.crash(PRIMARY);
 
-    let mut failover = vec!["failover", PROVIDER, "--accept-data-loss=desktone-provider"];
+    let mut failover = vec!["failover", PROVIDER, "--accept-data-loss=desktone-provider", "--override=lease=it is off"];
     match fault {
         SlonySubscriberFault::ServerStopped => {
             let refusal = lab.assert_refused(&failover);

@@ -156,7 +156,7 @@ vars:
 
             hosts.power_off(1)?;
             hosts.network.unplug(network::HOSTS[1])?;
-            hosts.run("failover", 0)?;
+            hosts.fail_over("", 0)?;
             ensure!(devices.path().join("h2.off").exists(), "the old primary's host was not powered off");
             check_routes(hosts, &dns, 0)
         })

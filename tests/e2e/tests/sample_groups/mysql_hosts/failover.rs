@@ -17,7 +17,7 @@ fn commits_are_fetched_from_the_other_replica(flavor: Flavor) -> Result<()> {
         hosts.servers[0].kill();
         ensure!(!hosts.missing_orders(1)?.is_empty(), "only h3 has the last orders");
 
-        hosts.run("failover --to h2", 0)?;
+        hosts.fail_over("--to h2", 0)?;
         ensure!(hosts.wait_for_writer(None)? == 1);
         hosts.check_no_loss(1)?;
         hosts.wait_until_semi_sync(1)?;
@@ -33,7 +33,7 @@ mod long {
 
     use super::{
         super::{
-            fixture::{GROUP, HostOptions, PAIR},
+            fixture::{HostOptions, PAIR, STRICT_FAILOVER},
             flavor_tests,
         },
         *,
@@ -55,7 +55,8 @@ mod long {
     }
 
     fn commits_of_a_living_primary_are_fetched_or_not_discarded(flavor: Flavor) -> Result<()> {
-        with_hosts(flavor, PATIENT, |hosts| {
+        let overrides = format!("{}\n{STRICT_FAILOVER}", PATIENT.overrides);
+        with_hosts(flavor, HostOptions { overrides: &overrides, ..PATIENT }, |hosts| {
             hosts.network.cut(NODES[0], NODES[1])?;
             hosts.wait_for_writer(None)?;
             let refusal = hosts.run("failover", 1)?;
@@ -77,7 +78,7 @@ mod long {
 
             let refusal = hosts.run("failover", 5)?;
             ensure!(refusal.contains("may have dropped its relay log"), "{refusal}");
-            hosts.run(&format!("failover --accept-data-loss={GROUP}"), 0)?;
+            hosts.fail_over("", 0)?;
             ensure!(hosts.wait_for_writer(None)? == 1);
             Ok(())
         })
@@ -102,7 +103,7 @@ mod long {
                 Ok(())
             })?;
 
-            hosts.run(&format!("failover --detach --accept-data-loss={GROUP}"), 0)?;
+            hosts.fail_over("--detach", 0)?;
             poll_until(DEADLINE, "a writable server", || {
                 ensure!(hosts.sql(1, "SELECT @@read_only + 0")? == "0");
                 Ok(())
@@ -130,7 +131,7 @@ mod long {
                 poll_until(Duration::from_secs(30), "all orders on h2", || hosts.check_no_loss(1))?;
                 hosts.servers[0].kill();
             }
-            hosts.run("failover --to h2", 0)?;
+            hosts.fail_over("--to h2", 0)?;
             ensure!(hosts.sql(1, "SHOW TABLES FROM shop")? == "orders");
             Ok(())
         })

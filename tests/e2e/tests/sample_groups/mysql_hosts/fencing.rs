@@ -44,7 +44,7 @@ mod long {
     fn hung_primary_is_killed_by_failover(flavor: Flavor) -> Result<()> {
         with_hosts(flavor, PAIR, |hosts| {
             ensure!(hosts.servers[0].signal(Signal::STOP));
-            hosts.run("failover", 0)?;
+            hosts.fail_over("", 0)?;
             ensure!(hosts.wait_for_writer(Some(0))? == 1 && hosts.servers[0].has_exited());
 
             hosts.boot(0)?;
@@ -77,7 +77,7 @@ mod long {
             hosts.wait_until_ready()?;
 
             ensure!(hosts.servers[1].signal(Signal::STOP));
-            let halted = hosts.run("failover", 3)?;
+            let halted = hosts.fail_over("", 3)?;
             ensure!(halted.contains("BTN-0863") && hosts.servers[1].signal(Signal::CONT), "{halted}");
             Ok(())
         })
@@ -115,7 +115,7 @@ mod long {
             let event =
                 "CREATE EVENT shop.tick ON SCHEDULE EVERY 1 SECOND DO INSERT INTO shop.orders (note) VALUES ('tick')";
             hosts.sql(0, &format!("SET GLOBAL event_scheduler = ON; {event}"))?;
-            hosts.run("failover", 0)?;
+            hosts.fail_over("", 0)?;
             ensure!(hosts.sql(0, "SELECT status FROM information_schema.events")? == "SLAVESIDE_DISABLED");
             hosts.rejoin(0)?;
             hosts.check_follows(0, 1)

@@ -33,7 +33,10 @@ pub const NODES: [&str; 3] = [network::HOSTS[0], network::HOSTS[1], network::EXT
 pub const TIMEOUT: Duration = Duration::from_secs(90);
 pub const HTTP_PORT: u16 = 7410;
 pub const AUTOMATIC: &str = "lease: { lasts: 10s, stop_within: 2s }
-automatic: { mode: on, any: [writes], for: 1s, grace: 1s, cooldown: 1s, runbook: failover }";
+automatic: { mode: on, any: [writes], for: 1s, grace: 1s, cooldown: 1s, runbook: failover, max_data_loss: 1m }";
+/// Lets a test start by hand the variant of the failover that otherwise only starts automatically. It gives up no commit
+/// that a reachable server has.
+pub const STRICT_FAILOVER: &str = "stateless: true";
 const PASSWORD: &str = "lab-password";
 /// Long enough that a commit never falls back to asynchronous replication by itself.
 pub const SEMI_SYNC_TIMEOUT_MS: u32 = 3_600_000;
@@ -215,6 +218,11 @@ samples: {{ replication: {{ every: 2s }} }}\ncomponents: {{ writes: {{ every: 1s
         let output = self.cluster.baton(&[&words[..], &["--yes", "--reason", "test"]].concat())?;
         ensure!(output.status.code() == Some(code), "{line}: {}: {}", output.status, text_of(&output));
         Ok(text_of(&output))
+    }
+
+    /// Runs a failover that accepts data loss. Returns its output.
+    pub fn fail_over(&self, options: &str, code: i32) -> Result<String> {
+        self.run(format!("failover --accept-data-loss={GROUP} {options}").trim_end(), code)
     }
 
     pub fn rejoin(&self, host: usize) -> Result<()> {

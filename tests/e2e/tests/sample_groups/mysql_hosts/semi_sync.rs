@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use baton_lab::mariadb::Flavor;
 
-use super::fixture::{HostOptions, PAIR, with_hosts};
+use super::fixture::{HostOptions, PAIR, STRICT_FAILOVER, with_hosts};
 
 #[test]
 fn mysql_switchover_moves_semi_sync_and_keeps_other_channels() -> Result<()> {
@@ -89,7 +89,7 @@ mod long {
             hosts.wait_until_ready()?;
 
             hosts.servers[0].kill();
-            hosts.run("failover", 0)?;
+            hosts.fail_over("", 0)?;
             ensure!(hosts.wait_for_writer(None)? == 1);
             hosts.check_no_loss(1)?;
             hosts.wait_for_status("h2 has fallen back to asynchronous replication")?;
@@ -143,8 +143,8 @@ mod long {
     }
 
     fn rolled_back_failover_leaves_commits_waiting(flavor: Flavor) -> Result<()> {
-        let options = HostOptions { overrides: "samples: { replication: { max_lag: 1h } }", ..SEMI_SYNC_PAIR };
-        with_hosts(flavor, options, |hosts| {
+        let overrides = format!("samples: {{ replication: {{ max_lag: 1h }} }}\n{STRICT_FAILOVER}");
+        with_hosts(flavor, HostOptions { overrides: &overrides, ..SEMI_SYNC_PAIR }, |hosts| {
             // The primary gets a commit that the replica cannot fetch. No client waits, so it is not killed.
             let paused = hosts.clients.pause();
             hosts.set_semi_sync(0, false)?;

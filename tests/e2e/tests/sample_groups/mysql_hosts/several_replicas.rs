@@ -11,7 +11,7 @@ mod long {
     use baton_test_kit::poll::poll_until;
 
     use super::super::{
-        fixture::{AUTOMATIC, GROUP, HostOptions, MySqlHosts, NODES, SEMI_SYNC_TRIO, TIMEOUT, with_hosts},
+        fixture::{AUTOMATIC, HostOptions, MySqlHosts, NODES, SEMI_SYNC_TRIO, STRICT_FAILOVER, TIMEOUT, with_hosts},
         flavor_tests,
     };
 
@@ -49,7 +49,7 @@ mod long {
             hosts.wait_for_writer(None)?;
             hosts.servers[0].kill();
 
-            hosts.run("failover --to h2", 0)?;
+            hosts.fail_over("--to h2", 0)?;
             ensure!(hosts.wait_for_writer(None)? == 1);
             hosts.wait_for_status("its relay log has")?;
             let lost = hosts.missing_orders(1)?.pop_first().context("only h3 has the last orders")?;
@@ -125,7 +125,7 @@ mod long {
                 hosts.wait_for_status("1236")?;
                 hosts.wait_for_result(replica, "SHOW STATUS LIKE 'slave_running'", "OFF")?;
             }
-            hosts.run("failover --to h2", 0)?;
+            hosts.fail_over("--to h2", 0)?;
             ensure!(hosts.wait_for_writer(None)? == 1);
             hosts.check_no_loss(1)?;
             hosts.rejoin(0)?;
@@ -144,7 +144,7 @@ mod long {
 
     #[test]
     fn mariadb_failover_refuses_to_ignore_a_replica_that_it_cannot_read() -> Result<()> {
-        with_hosts(Flavor::MariaDb, SEMI_SYNC_TRIO, |hosts| {
+        with_hosts(Flavor::MariaDb, HostOptions { overrides: STRICT_FAILOVER, ..SEMI_SYNC_TRIO }, |hosts| {
             hosts.network.cut(NODES[0], NODES[1])?;
             hosts.wait_for_writer(None)?;
             hosts.servers[0].kill();
@@ -155,7 +155,7 @@ mod long {
             ensure!(refusal.contains("BTN-0864") && hosts.sql(1, "SELECT @@read_only + 0")? == "1", "{refusal}");
 
             hosts.sql(2, &format!("SET sql_log_bin = 0; GRANT ALL ON *.* TO {user}"))?;
-            hosts.run(&format!("failover --to h2 --accept-data-loss={GROUP}"), 0)?;
+            hosts.fail_over("--to h2", 0)?;
             hosts.check_no_loss(1)
         })
     }
@@ -191,7 +191,7 @@ mod long {
             hosts.wait_for_status("which is not the primary")?;
 
             hosts.servers[1].kill();
-            hosts.run(&format!("failover --to h3 --accept-data-loss={GROUP}"), 0)?;
+            hosts.fail_over("--to h3", 0)?;
             hosts.check_no_loss(2)
         })
     }

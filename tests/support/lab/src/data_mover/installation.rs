@@ -260,7 +260,7 @@ components:
   repository: {{ {timing} }}
   activemq: {{ {timing} }}{process_probes}
 samples: {{ replication: {{ every: 2s, max_lag: {max_lag} }} }}
-automatic: {{ mode: off, to: secondary, for: 1s, grace: 1s, cooldown: 1s }}
+automatic: {{ mode: off, to: secondary, for: 1s, grace: 1s, cooldown: 1s, max_data_loss: 2m }}
 lease: {{ lasts: {lease_duration}, stop_within: 2s }}
 ",
             port = self.data_mover.repository(DataMoverSite::Primary).address.port(),

@@ -127,7 +127,8 @@ pub fn write(files: &Path, root: &Path, helper: &Path, timings: &GroupFailoverTi
     write("switchback.yaml", &switchback)?;
     write("start.yaml", &format!("runbook: start\nsteps:\n{}", start("old", "${string(group.epoch)}")))?;
     write("note.yaml", NOTE_RUNBOOK)?;
-    let mut text = format!("group: {GROUP}\ndescription: one that must not run twice\nprimary: a\nmembers:\n");
+    let mut text =
+        format!("group: {GROUP}\ndescription: one that must not run twice\nstateless: true\nprimary: a\nmembers:\n");
     for (member, host) in MEMBERS.iter().zip(HOSTS) {
         text += &format!("  {member}: {{ hosts: {{ service: {host} }} }}\n");
     }

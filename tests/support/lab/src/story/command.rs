@@ -16,6 +16,8 @@ use serde_json::Value;
 use super::{RunSummary, ScenarioReporter};
 use crate::cluster::TestBatonCluster;
 
+/// Lets a failover pass an unreachable primary that nothing fences.
+pub const PRIMARY_IS_OFF: &str = "--override=lease=it has no power";
 const EXIT_REFUSED: i32 = 5;
 /// Steps that take longer than this are reported as slow.
 const SLOW_STEP_MS: u64 = 2_000;

@@ -23,7 +23,7 @@ use crate::{
     sqlserver::{SERVICE, SqlServerWriter, writer},
     story::{
         RunOutputVerbosity, ScenarioReporter,
-        command::{check_refused, run},
+        command::{PRIMARY_IS_OFF, check_refused, run},
     },
 };
 
@@ -121,8 +121,8 @@ async fn fail_site_one(
     data_loss::check_figures(lab, reporter, &dead)?;
 
     reporter.chapter("Failover to site 2");
-    let id =
-        run(&lab.cluster, reporter, show, &["failover", NAME, "--reason", "site 1 has no power", ACCEPT_DATA_LOSS])?;
+    let failover = ["failover", NAME, "--reason", "site 1 has no power", ACCEPT_DATA_LOSS, PRIMARY_IS_OFF];
+    let id = run(&lab.cluster, reporter, show, &failover)?;
     data_loss::check_acceptance_recorded(lab, reporter, &id)?;
     check_primary(lab, reporter, GenesysSite::Two, epoch)?;
     let primaries = lab.genesys.instances.control().primaries(GROUP)?;

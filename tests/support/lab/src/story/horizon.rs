@@ -18,7 +18,7 @@ use crate::{
     ledger::{self, LedgerWriter},
     story::{
         ScenarioReporter,
-        command::{self, find_group},
+        command::{self, PRIMARY_IS_OFF, find_group},
     },
 };
 
@@ -87,7 +87,9 @@ async fn run_round(
     for organization in &organizations {
         let group = installation.group(*organization);
         reporter.chapter(&format!("Failover of {group}"));
-        let mut arguments = vec!["failover", group, "--reason", "the primary appliance is dead"];
+        let accept = format!("--accept-data-loss={group}");
+        let mut arguments =
+            vec!["failover", group, &accept, PRIMARY_IS_OFF, "--reason", "the primary appliance is dead"];
         // Make the service provider's failover permanent at once, by also recording the new primary in Horizon's
         // database (promotion). The tenant's promotion happens later, in a separate run.
         if *organization == HorizonOrganization::Provider {

@@ -15,9 +15,11 @@ use serde_json::Value;
 use super::{RunOutputVerbosity, RunSummary, ScenarioReporter, command};
 use crate::{
     persistent_chat::{
-        CHAT_PORT, COMPLIANCE, DATABASE, GROUP, PersistentChatLab, PersistentChatSite, log_backups::is_unbroken_chain,
+        ACCEPT_DATA_LOSS, CHAT_PORT, COMPLIANCE, DATABASE, GROUP, PersistentChatLab, PersistentChatSite,
+        log_backups::is_unbroken_chain,
     },
     sqlserver::{SqlServerWriter, control::LogShippingJobType},
+    story::command::PRIMARY_IS_OFF,
 };
 
 const EVENT_TIMEOUT: Duration = Duration::from_secs(90);
@@ -67,7 +69,7 @@ pub async fn run_scenario(
          services still respond",
     );
     let wrong = format!("active_servers={},{}", new.chat()[0], dead.chat()[0]);
-    let reason = ["--reason", "Atlanta is lost"];
+    let reason = [ACCEPT_DATA_LOSS, PRIMARY_IS_OFF, "--reason", "Atlanta is lost"];
     let arguments = [["failover", GROUP, "--yes", "-i", &wrong].as_slice(), &reason].concat();
     check_refused(chat, reporter, &arguments, "BTN-0139", &["in dallas, where", &new.chat()[0], &new.chat()[1]])?;
     let changes = chat.topology().changes().len();

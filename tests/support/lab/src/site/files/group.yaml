@@ -1,5 +1,6 @@
 # The lab appends "hosts".
 group: web
+stateless: true
 depends_on: [orders]
 primary: e
 members:

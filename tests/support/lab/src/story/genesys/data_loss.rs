@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::actual_state::EndOfLogLsnsByDatabase;
 use crate::{
     genesys::{GenesysInstallation, installation::NAME},
-    story::ScenarioReporter,
+    story::{ScenarioReporter, command::PRIMARY_IS_OFF},
 };
 
 /// Checks that Baton refuses the failover if `--accept-data-loss` is missing or names the wrong group.
@@ -17,7 +17,7 @@ pub fn check_refusals(lab: &GenesysInstallation, reporter: &mut ScenarioReporter
         ("refused without --accept-data-loss", None, "BTN-0170"),
         ("refused with the wrong group name", Some("--accept-data-loss=frame"), "BTN-0171"),
     ] {
-        let mut parts = vec!["failover", NAME, "--reason", "site 1 has no power", "--yes"];
+        let mut parts = vec!["failover", NAME, "--reason", "site 1 has no power", PRIMARY_IS_OFF, "--yes"];
         parts.extend(flag);
         let output = lab.cluster.baton(&parts)?;
         let (shown, error) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
