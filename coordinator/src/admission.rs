@@ -5,10 +5,11 @@
 
 use std::time::Duration;
 
+use baton_engine::command::TaskSelector;
 use baton_log::RaftLog;
 use baton_model::{
     data_loss::GroupSamples,
-    ids::{GroupName, MemberName, RunId},
+    ids::{GroupName, HostName, MemberName, RunId},
     outcome::Fault,
     plan::{ExecutionPlan, RunbookKind},
     replication::{MemberReplicationStatus, StandbyProblem},
@@ -151,6 +152,12 @@ impl RunAdmissionChecker<'_> {
         let Some(host) = lost else { return Ok(()) };
         let message = format!("{id} cannot continue: its target {host} is unreachable.");
         Err(Fault::new(btn::HOST_UNREACHABLE, message, "Start the host and its agent, or abort the run."))
+    }
+
+    /// See [`consent::check_skip`].
+    pub fn check_skip(&self, id: &RunId, target: &TaskSelector) -> Result<(), Fault> {
+        let is_reachable = |host: &HostName| self.sessions.session_of(host).is_some();
+        self.log.with(|replica| consent::check_skip(&replica.state, id, target, is_reachable))
     }
 
     /// Takes fresh replication samples for the decision on whether the run may start.

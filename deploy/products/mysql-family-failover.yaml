@@ -2,12 +2,17 @@
 runbook: failover
 description: Promote a replica after the primary is lost, with every commit that a reachable server has
 kind: forced
+inputs:
+  give_up: { type: boolean, default: false, description: continue without commits that another reachable server has }
 defaults:
   mysql.catch_up:
     old_primary: ${old.db.address}
     inherited: "${has(group.primary_settings) ? group.primary_settings.inherited : ''}"
     servers: ${all_addresses}
-    accept_data_loss: ${accepted_data_loss}
+    # Every manual failover accepts data loss, so that alone gives up no commit that another server can supply.
+    accept_data_loss: >-
+      ${accepted_data_loss && (input.give_up || states == null
+      || states.all(name, name == new.db.name || states[name] == null))}
 blocks:
   read_servers:
     steps:

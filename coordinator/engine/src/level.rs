@@ -178,7 +178,8 @@ pub enum GatedClusterFeature {
     RenamedMembers,
     /// A primary that was shut down cleanly starts again on its timeline, and a planned run measures its own downtime.
     PlannedStops,
-    /// A group file can accept data loss in advance, and a SQL statement does not void the proof of a promotion.
+    /// A group file can accept data loss in advance, and a SQL statement does not void the proof of a promotion. An
+    /// operator can vouch during any move that the old primary is off, and retries no overwrite without consent.
     AdvanceConsent,
     /// A proven failover records which WAL may be discarded, and a primary that was restored to a new timeline is outdated.
     DiscardPermits,

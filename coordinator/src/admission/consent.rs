@@ -11,7 +11,8 @@ use baton_model::{
     ids::{HostName, MemberName},
     outcome::Fault,
     plan::{
-        ExecutionPlan, OverwrittenData, OverwrittenDataOwner, PlanStep, RunbookKind, StepCondition, StepFailurePolicy,
+        ExecutionPlan, OverwrittenData, OverwrittenDataOwner, PlanStep, PlannedTask, RunbookKind, StepCondition,
+        StepFailurePolicy,
     },
     replication::{ReplicationRole, StandbyProblem},
     runbook::{ADOPT, CATCH_UP, MOVED_GUARD, STANDBY_GUARD},
@@ -21,18 +22,25 @@ use baton_model::{
 use super::decision::{RunAdmissionEvidence, RunTrigger};
 use crate::state::definitions;
 
+mod skips;
+
+pub use skips::{check_skip, forbids_automatic_skip};
+
 /// The loss that the group file accepts in an automatic failover.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct AdvanceConsent {
     pub max_data_loss: TimeSpan,
     /// How long the old primary may have committed after its last sample.
     pub unobserved: TimeSpan,
+    /// Whether it commits for as long as it is unreachable, because no lease stops it.
+    pub is_still_committing: bool,
 }
 
 impl AdvanceConsent {
     pub fn of(group: &Group, is_primary_unreachable: bool) -> Option<Self> {
         let max_data_loss = policy_of(group)?.max_data_loss?;
-        Some(Self { max_data_loss, unobserved: group.unobserved_commits(is_primary_unreachable)? })
+        let unobserved = group.unobserved_commits(is_primary_unreachable)?;
+        Some(Self { max_data_loss, unobserved, is_still_committing: is_primary_unreachable && group.lease.is_none() })
     }
 }
 
@@ -148,7 +156,7 @@ pub(super) fn unattended_refusal(
 
 fn exceeded_consent(
     plan: &ExecutionPlan,
-    AdvanceConsent { max_data_loss, unobserved }: AdvanceConsent,
+    AdvanceConsent { max_data_loss, unobserved, is_still_committing }: AdvanceConsent,
     evidence: &RunAdmissionEvidence<'_>,
 ) -> Option<String> {
     let target = plan.new.as_ref().and_then(|new| evidence.replication.get(new));
@@ -158,6 +166,11 @@ fn exceeded_consent(
     let Some(lag) = target.and_then(|own| own.status.lag) else {
         return Some("the replication lag is unknown, so automatic.max_data_loss does not apply".to_owned());
     };
+
+    // The failover may have been delayed, as by a cooldown or a lost quorum.
+    let last_seen = evidence.replication.get(&plan.old).and_then(|own| own.seen).filter(|_| is_still_committing);
+    let silence = target.and_then(|own| own.seen).zip(last_seen).map(|(now, last_seen)| now.since(last_seen));
+    let unobserved = silence.map_or(unobserved, |silence| silence.max(unobserved));
 
     let loss = TimeSpan(lag.0.saturating_add(unobserved.0));
     (loss > max_data_loss).then(|| {
@@ -170,18 +183,21 @@ fn exceeded_consent(
 }
 
 /// Returns the old primary's hosts that the run may pass only while their agents respond. Nothing else would stop them,
-/// and nobody has vouched that they are off. Standbys that fence their primary are judged by their proof instead.
+/// and nobody has vouched that they are off.
 pub fn hosts_without_fence<'g>(group: &'g state::Group, plan: &ExecutionPlan, is_automatic: bool) -> Vec<&'g HostName> {
-    let has_lease = group.definition.lease.is_some() && assign::lease_holders(group).next().is_some();
-    let is_fenced = has_lease || group.is_fenced_by_standbys() || plan.overrides.contains_key("lease");
     let is_accepted =
         || is_automatic && definitions::group_of(group).is_ok_and(|own| definitions::accepts_two_primaries(&own));
-    if is_fenced || !plan.can_pass_old_primary() || is_accepted() {
+    if plan.overrides.contains_key("lease") || !plan.can_pass_old_primary() || is_accepted() {
         return Vec::new();
     }
+    unfenced_hosts(group, plan).filter(|host| !powers_off(plan, host)).collect()
+}
 
-    let is_of_old = |host: &&HostName| plan.member_of(host).as_ref() == Some(&plan.old);
-    group.definition.hosts.iter().filter(is_of_old).filter(|host| !powers_off(plan, host)).collect()
+/// The old primary's hosts, unless it has a lease. Standbys that fence their primary are judged by their proof instead.
+fn unfenced_hosts<'g>(group: &'g state::Group, plan: &ExecutionPlan) -> impl Iterator<Item = &'g HostName> {
+    let has_lease = group.definition.lease.is_some() && assign::lease_holders(group).next().is_some();
+    let is_fenced = has_lease || group.is_fenced_by_standbys();
+    group.definition.hosts.iter().filter(move |host| !is_fenced && plan.member_of(host).as_ref() == Some(&plan.old))
 }
 
 /// Whether the run halts before its role transfer unless it can power the host off.
@@ -189,8 +205,11 @@ fn powers_off(plan: &ExecutionPlan, host: &HostName) -> bool {
     let is_required = |step: &&PlanStep| {
         step.on_failure != StepFailurePolicy::Continue && !matches!(step.condition, StepCondition::Never(_))
     };
-    let mut tasks = plan.steps_before_transfer().filter(is_required).flat_map(PlanStep::tasks);
-    tasks.any(|task| task.spec().has(Capability::PowersOff) && task.params["device"]["host"] == host.as_str())
+    plan.steps_before_transfer().filter(is_required).flat_map(PlanStep::tasks).any(|task| is_power_off(task, host))
+}
+
+fn is_power_off(task: &PlannedTask, host: &HostName) -> bool {
+    task.spec().has(Capability::PowersOff) && task.params["device"]["host"] == host.as_str()
 }
 
 #[cfg(test)]

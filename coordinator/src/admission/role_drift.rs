@@ -30,7 +30,7 @@ pub fn drift_refusal(state: &ReplicatedState, drift: &PrimaryRoleDrift, plan: &E
     let message = format!("the primary of {group} was changed outside Baton: {}.", drift.describe());
     let remedy = format!(
         "Record the new primary with \"baton adopt {group} --reason …\". To start this run anyway, pass \
-         --override {MOVED_GUARD}=REASON."
+         --override {MOVED_GUARD}=REASON and --accept-data-loss."
     );
     (!drift.is_ambiguous() && !completes_role_move(state, drift, plan))
         .then(|| Fault::new(btn::ROLE_MOVED_EXTERNALLY, message, remedy))
@@ -208,7 +208,7 @@ pub fn suggest_alternative(stored: &state::Group, group: &GroupName, drift: &Pri
     Some(format!(
         "adoption does not move applications, and afterwards no run can target {member} because it is \
          already primary. If applications must move, run \"baton run {group} {runbook_name} --to {member} --override \
-         {MOVED_GUARD}=REASON\" instead"
+         {MOVED_GUARD}=REASON\" instead, with the consent that its plan asks for"
     ))
 }
 

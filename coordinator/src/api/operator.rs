@@ -333,10 +333,11 @@ impl OperatorApi {
         if let LogCommand::ResumeRun { run } | LogCommand::PauseRun { run, before: Some(_) } = &command {
             self.admission().check_resume(run).map_err(|fault| to_status(&fault))?;
         }
-        if let LogCommand::SkipTasks { run, target } = &command
-            && self.log.with(|replica| skips_all_hosts(&replica.state, run, target))
-        {
-            self.proposer.require_level(GatedClusterFeature::SkipOneHost.level()).await.map_err(status_of)?;
+        if let LogCommand::SkipTasks { run, target } = &command {
+            self.admission().check_skip(run, target).map_err(|fault| to_status(&fault))?;
+            if self.log.with(|replica| skips_all_hosts(&replica.state, run, target)) {
+                self.proposer.require_level(GatedClusterFeature::SkipOneHost.level()).await.map_err(status_of)?;
+            }
         }
         let id = (!request.request_id.is_empty()).then_some(request.request_id.clone());
         self.proposer.propose(actor.clone(), &request.reason, id, command).await.map_err(status_of)?;

@@ -94,6 +94,11 @@ impl OperatorApi {
     pub(super) fn check_schedulable(&self, plan_request: &PlanRequest, plan: &ExecutionPlan) -> Result<(), Status> {
         match plan_request.at_unix_ms {
             0 => Ok(()),
+            _ if plan_request.accept_data_loss => Err(error_status(
+                btn::LOSS_NOT_ACCEPTED,
+                format!("a run of {} that accepts data loss cannot be scheduled.", plan.group),
+                "Schedule it without --accept-data-loss, or start it yourself at that time.",
+            )),
             at => {
                 check_schedulable(plan, Moment(at), self.proposer.now(), self.log.with(|replica| replica.state.level))
                     .map_err(|fault| to_status(&fault))

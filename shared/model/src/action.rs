@@ -229,6 +229,7 @@ actions! { $
     WaitPause(wait::WaitPauseParams),
 }
 
+pub(crate) mod command_purpose;
 pub mod dns;
 pub mod exec;
 pub mod fence;

@@ -6,6 +6,7 @@ mod component;
 pub mod environment;
 pub mod pattern;
 
+pub use crate::action::command_purpose::CommandPurpose;
 pub use crate::action::requirements::{PolicyRequirement, PolicyRequirements, RunTimeRequirement, policy_requirements};
-pub use command::{CommandLine, CommandPattern, CommandPurpose, quote};
+pub use command::{CommandLine, CommandPattern, quote};
 pub use component::{probe_actions, systemd_services};

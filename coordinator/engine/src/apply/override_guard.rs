@@ -85,7 +85,10 @@ fn overridable_guards(state: &ReplicatedState, run: &Run) -> Vec<String> {
         moves || (run.phase.is_abort() && state.level.has(GatedClusterFeature::UnreachableHostDecision));
     let has_hosts_to_fence =
         state.groups.get(&run.plan.group).is_some_and(|group| assign::hosts_to_fence(group).next().is_some());
-    if state.level.has(GatedClusterFeature::LeaseOverridePerHost) && needs_fencing && has_hosts_to_fence {
+    // Without a fence, the override is the operator's word that an unreachable primary is off.
+    let may_vouch = moves && state.level.has(GatedClusterFeature::AdvanceConsent);
+    if may_vouch || (state.level.has(GatedClusterFeature::LeaseOverridePerHost) && needs_fencing && has_hosts_to_fence)
+    {
         guards.push("lease".to_owned());
     }
     guards.extend(dependency_gate(run).map(|_| DEPENDENCIES.to_owned()));

@@ -90,7 +90,9 @@ fn check_retry(state: &ReplicatedState, id: &RunId, plan: &ExecutionPlan, target
         return Err(fault);
     }
 
-    if plan.steps().any(|step| step.overwrite.is_some()) || !plan.losing_hosts().is_empty() {
+    let overwrites = plan.steps().any(|step| step.overwrite.is_some())
+        || (state.level.has(GatedClusterFeature::AdvanceConsent) && !plan.overwritten_data().is_empty());
+    if overwrites || !plan.losing_hosts().is_empty() {
         let message = format!("cannot retry {id}: it has finished, and a step that it owes can lose data.");
         let remedy = format!("Run \"baton run {} {CATCH_UP} --accept-data-loss\".", id.group);
         return Err(Fault::new(btn::LOSS_NOT_ACCEPTED, message, remedy));

@@ -25,7 +25,10 @@ const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
 
 /// Returns a group with a lease, in which `h2` and `h3` have been the synchronous standbys since offset 100.
 fn replicated(fencing: &str, min: u8) -> EngineFixture {
-    let mut fixture = EngineFixture::new();
+    with_replicated_group(EngineFixture::new(), fencing, min)
+}
+
+fn with_replicated_group(mut fixture: EngineFixture, fencing: &str, min: u8) -> EngineFixture {
     let hosts = json!({ "db1": "h1", "db2": "h2", "db3": "h3" });
     let rule = json!({ "hosts": hosts, "synchronous": { "min": min }, "fencing": fencing });
     let lease = Lease { lasts: TimeSpan::from_secs(10), stop_within: TimeSpan::from_secs(5) };

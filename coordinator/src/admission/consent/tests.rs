@@ -2,8 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use baton_engine::state::{MemberUnavailability, ReplicatedState};
-use baton_model::{ids::RunbookName, time::Moment};
+use baton_engine::{
+    command::{LogCommand, ProposalResult, TaskSelector},
+    level::FeatureLevel,
+    state::{MemberUnavailability, ReplicatedState},
+};
+use baton_model::{
+    ids::{RunbookName, TaskId},
+    time::Moment,
+};
 use baton_planner::{
     PlanRequest,
     expand::{BuiltInProduct, ExpansionFileSources, NEWEST_LEVEL, expand_group},
@@ -16,6 +23,7 @@ use super::*;
 use crate::{
     admission::{GroupObservation, RunAdmissionDecision, automatic_plan},
     state::definitions::tests::{stored, stored_files},
+    views::tests::RunFixture,
 };
 
 const GROUP: &str = "group: shop
@@ -226,6 +234,72 @@ fn limit_counts_commits_until_unreachable_primarys_lease_expires() {
 
     assert_eq!(outcome("max_data_loss: 15s"), btn::LOSS_NOT_ACCEPTED);
     assert_eq!(outcome("max_data_loss: 30s"), "starts");
+}
+
+#[test]
+fn limit_counts_whole_silence_of_primary_without_lease() {
+    let stored = stored(
+        &format!("{GROUP}{}", automatic("max_data_loss: 1m, two_primaries: accepted")),
+        &format!("runbook: failover\n{FAILOVER}"),
+    );
+    let cut_off = Situation { trigger: RunTrigger::Automatic, is_primary_reachable: false, ..USUAL };
+    let (plan, _) = cut_off.decide(&stored, &"failover".parse().unwrap()).unwrap();
+    let mut state = ReplicatedState { level: FeatureLevel::SUPPORTED, ..ReplicatedState::default() };
+    state.groups.insert(plan.group.clone(), stored.1.clone());
+
+    let is_refused = |silent_seconds: u64| {
+        let mut observed = cut_off.observe(&stored.0);
+        for (member, status) in &mut observed.replication {
+            status.seen = Some(Moment(if *member == plan.old { 0 } else { silent_seconds * 1000 }));
+        }
+        let blockers = observed.decide(&state, &plan, RunTrigger::Automatic, &[]).blockers;
+        blockers.iter().any(|fault| fault.code == btn::LOSS_NOT_ACCEPTED)
+    };
+    assert!(!is_refused(30) && is_refused(90));
+}
+
+/// Starts a run whose first step stops the old primary, and returns that task.
+fn start_stopping(group_keys: &str, runbook_keys: &str, step_keys: &str) -> (RunFixture, TaskId) {
+    let stop = format!("{{ on: old.db, service.stop: {{ name: db }}, {step_keys} }}");
+    let steps = format!("{runbook_keys}steps:\n  - {stop}\n  - role.transfer: {{}}\n");
+    let fixture = RunFixture::start(&format!("{GROUP}{group_keys}"), &steps);
+    let step = fixture.run().current_steps().remove(0);
+    let task = TaskId { run: fixture.run.clone(), step, host: "db1".parse().unwrap(), attempt: 1 };
+    (fixture, task)
+}
+
+fn vouch(fixture: &mut RunFixture) {
+    let command = LogCommand::OverrideGuard { run: fixture.run.clone(), guard: "lease".to_owned() };
+    assert_eq!(fixture.apply_command("ana", command), ProposalResult::Done);
+}
+
+#[test]
+fn primary_lost_during_run_is_skipped_only_with_fence_and_consent() {
+    let is_skipped = |group_keys, runbook_keys| {
+        let (fixture, task) = start_stopping(group_keys, runbook_keys, "unreachable: skip");
+        !forbids_automatic_skip(&fixture.state, &task)
+    };
+    assert!(is_skipped(LEASE, "kind: forced\n"));
+    assert!(!is_skipped(LEASE, ""), "a switchover has accepted no loss");
+
+    let (mut fixture, task) = start_stopping("", "kind: forced\n", "unreachable: skip");
+    assert!(forbids_automatic_skip(&fixture.state, &task));
+    vouch(&mut fixture);
+    assert!(!forbids_automatic_skip(&fixture.state, &task));
+}
+
+#[test]
+fn operator_skips_unfenced_primary_only_after_vouching() {
+    let (mut fixture, _) = start_stopping("", "", "timeout: 1m");
+    let skip = |fixture: &RunFixture, is_reachable: bool| {
+        let target = TaskSelector { step: None, host: None };
+        check_skip(&fixture.state, &fixture.run, &target, |_| is_reachable).map_err(|fault| fault.code.to_string())
+    };
+
+    assert_eq!(skip(&fixture, true), Ok(()));
+    assert_eq!(skip(&fixture, false), Err(btn::OLD_PRIMARY_UNFENCED.to_string()));
+    vouch(&mut fixture);
+    assert_eq!(skip(&fixture, false), Ok(()));
 }
 
 #[test]

@@ -64,7 +64,7 @@ impl FencingTracker {
         if order.dispatched && !has_task_stopped(context, order) {
             return None;
         }
-        if is_unfenced_primary(context, &order.task) {
+        if context.log.with(|replica| consent::forbids_automatic_skip(&replica.state, &order.task)) {
             return None;
         }
         self.fencing_delay(context, &order.task, missing)
@@ -119,17 +119,6 @@ impl FencingTracker {
         };
         report.lease_report.unable.as_deref().map(format_stop_failure).or_else(still_running)
     }
-}
-
-/// Whether skipping the task would let the role leave a primary that nothing stops. Admission refuses such a run, but the
-/// host may be lost after the start.
-fn is_unfenced_primary(context: &FencingContext<'_>, task: &TaskId) -> bool {
-    let found = context.log.with(|replica| {
-        let run = replica.state.runs.get(&task.run).filter(|run| !run.transferred && !run.phase.is_abort())?;
-        let group = replica.state.groups.get(&task.run.group)?;
-        Some(consent::hosts_without_fence(group, &run.plan, run.cause.is_some()).contains(&&task.host))
-    });
-    found == Some(true)
 }
 
 pub const NO_STANDBY_FENCE: &str = "no synchronous standby keeps it from committing";

@@ -190,7 +190,7 @@ cases:
             connection: sql
             sql: SELECT name FROM sys.databases WHERE name = @P1 AND state_desc = 'ONLINE' AND is_read_only = 0
             params: ["${mgc}"]
-            expect: size(rows) == 1
+            expect: size(rows) > 0
         stop: { mssql.log_shipping.fence: { replaced_at: "${host.replaced_at}" } }
     blocks:
       lift_fence:

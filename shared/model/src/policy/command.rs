@@ -2,11 +2,14 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::json;
 
 use super::pattern::{self, TextPattern};
-use crate::{action::exec::CommandSpec, passwords::LiteralPasswords};
+use crate::{
+    action::{command_purpose::CommandPurpose, exec::CommandSpec},
+    passwords::LiteralPasswords,
+};
 
 /// Everything that a group file decides about a program's run. Secrets appear as `${secret('NAME')}`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -19,27 +22,6 @@ pub struct CommandLine {
     #[serde(default)]
     pub environment: BTreeMap<String, String>,
     pub stdin: Option<String>,
-}
-
-/// The only actions that may run a command. Most of them add arguments or input of their own, or choose the user. The
-/// same line would do something else in `exec.run`: a database client without arguments runs whatever its input says.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum CommandPurpose {
-    /// Actions that change the host. Probes, samples and checks also run in dry runs, which leave no audit record.
-    #[serde(rename = "changes")]
-    Changes,
-    #[serde(rename = "exec.powershell")]
-    PowerShell,
-    #[serde(rename = "fence.*")]
-    Fence,
-    #[serde(rename = "mysql.*")]
-    MySql,
-    #[serde(rename = "pg.follow")]
-    PgFollow,
-    #[serde(rename = "pg.rehearse")]
-    PgRehearse,
-    #[serde(rename = "pgbouncer.*")]
-    PgBouncer,
 }
 
 impl From<&CommandSpec> for CommandLine {

@@ -211,7 +211,7 @@ impl HostAction for MySqlCatchUpParams {
             Some(missing) => {
                 let message = format!("{} cannot get {missing}", client.host);
                 let remedy = "Correct that, or fail over to a server that has these commits. To lose them, add \
-                              --accept-data-loss, or skip this step if the role has moved.";
+                              --accept-data-loss and -i give_up=true, or skip this step if the role has moved.";
                 return Err(Fault::new(btn::MYSQL_COMMITS_MISSING, message, remedy).into());
             }
         };

@@ -137,7 +137,7 @@ fn promotion_that_checks_its_own_proof_grants_the_permit_that_it_reports() {
 
 #[test]
 fn failover_before_the_upgrade_grants_its_permit_afterwards() {
-    let mut fixture = replicated("quorum", 0);
+    let mut fixture = with_replicated_group(EngineFixture::at_level(9), "quorum", 0);
     let mut stages = failover_stages(&["h2", "h3"], "replica.promote");
     stages[0][0].register = Some("proof".to_owned());
     fixture.start(stages);

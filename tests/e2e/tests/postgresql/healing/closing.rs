@@ -25,15 +25,15 @@ struct ImpatientClient {
 }
 
 impl ImpatientClient {
-    /// The client cancels its statement after `patience`. PostgreSQL then acknowledges a commit that waits for a standby.
-    fn start(group: &HealingGroup, sql: &'static str, patience: Duration) -> Result<Self> {
+    /// The client cancels its statement after `cancel_after`. PostgreSQL then acknowledges a commit that waits for a standby.
+    fn start(group: &HealingGroup, sql: &'static str, cancel_after: Duration) -> Result<Self> {
         group.sql(0, "CREATE TABLE IF NOT EXISTS notes ()")?;
         let last_acknowledged = Arc::new(Mutex::new(None));
         let (server, record) = (group.servers[0].clone(), last_acknowledged.clone());
         group.runtime.spawn(async move {
             loop {
                 let acknowledge = || *record.lock().expect("the lock is not poisoned") = Some(Instant::now());
-                if write_until_failure(&server, sql, patience, acknowledge).await.is_err() {
+                if write_until_failure(&server, sql, cancel_after, acknowledge).await.is_err() {
                     sleep(WRITE_INTERVAL).await;
                 }
             }
@@ -52,13 +52,13 @@ impl ImpatientClient {
 async fn write_until_failure(
     server: &PostgresServer,
     sql: &str,
-    patience: Duration,
+    cancel_after: Duration,
     acknowledge: impl Fn(),
 ) -> Result<()> {
     let client = server.client().await?;
     loop {
         let mut write = Box::pin(client.batch_execute(sql));
-        match timeout(patience, &mut write).await {
+        match timeout(cancel_after, &mut write).await {
             Ok(result) => result?,
             Err(_) => {
                 client.cancel_token().cancel_query(NoTls).await?;
@@ -93,7 +93,7 @@ fn check_order(
 
 fn start_clients(group: &HealingGroup) -> Result<Vec<ImpatientClient>> {
     let kinds = [(LOCAL_COMMIT, NEVER), (INSERT, Duration::from_millis(100)), (INSERT, Duration::from_secs(5))];
-    kinds.into_iter().map(|(sql, patience)| ImpatientClient::start(group, sql, patience)).collect()
+    kinds.into_iter().map(|(sql, cancel_after)| ImpatientClient::start(group, sql, cancel_after)).collect()
 }
 
 /// Cuts the primary off until it has closed, and calls `meanwhile`. The same server must commit again afterwards.

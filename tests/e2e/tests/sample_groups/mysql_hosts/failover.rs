@@ -33,7 +33,7 @@ mod long {
 
     use super::{
         super::{
-            fixture::{HostOptions, PAIR, STRICT_FAILOVER},
+            fixture::{HostOptions, PAIR},
             flavor_tests,
         },
         *,
@@ -55,16 +55,15 @@ mod long {
     }
 
     fn commits_of_a_living_primary_are_fetched_or_not_discarded(flavor: Flavor) -> Result<()> {
-        let overrides = format!("{}\n{STRICT_FAILOVER}", PATIENT.overrides);
-        with_hosts(flavor, HostOptions { overrides: &overrides, ..PATIENT }, |hosts| {
+        with_hosts(flavor, PATIENT, |hosts| {
             hosts.network.cut(NODES[0], NODES[1])?;
             hosts.wait_for_writer(None)?;
-            let refusal = hosts.run("failover", 1)?;
+            let refusal = hosts.fail_over("", 1)?;
             ensure!(refusal.contains("BTN-0864") && hosts.wait_for_writer(None)? == 0, "{refusal}");
 
             // The replica's connection stays silent, but it can make a new one.
             hosts.network.heal()?;
-            hosts.run("failover", 0)?;
+            hosts.fail_over("", 0)?;
             ensure!(hosts.wait_for_writer(None)? == 1);
             hosts.check_no_loss(1)
         })

@@ -34,9 +34,6 @@ pub const TIMEOUT: Duration = Duration::from_secs(90);
 pub const HTTP_PORT: u16 = 7410;
 pub const AUTOMATIC: &str = "lease: { lasts: 10s, stop_within: 2s }
 automatic: { mode: on, any: [writes], for: 1s, grace: 1s, cooldown: 1s, runbook: failover, max_data_loss: 1m }";
-/// Lets a test start by hand the variant of the failover that otherwise only starts automatically. It gives up no commit
-/// that a reachable server has.
-pub const STRICT_FAILOVER: &str = "stateless: true";
 const PASSWORD: &str = "lab-password";
 /// Long enough that a commit never falls back to asynchronous replication by itself.
 pub const SEMI_SYNC_TIMEOUT_MS: u32 = 3_600_000;

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use baton_lab::mariadb::Flavor;
 
-use super::fixture::{HostOptions, PAIR, STRICT_FAILOVER, with_hosts};
+use super::fixture::{HostOptions, PAIR, with_hosts};
 
 #[test]
 fn mysql_switchover_moves_semi_sync_and_keeps_other_channels() -> Result<()> {
@@ -143,8 +143,8 @@ mod long {
     }
 
     fn rolled_back_failover_leaves_commits_waiting(flavor: Flavor) -> Result<()> {
-        let overrides = format!("samples: {{ replication: {{ max_lag: 1h }} }}\n{STRICT_FAILOVER}");
-        with_hosts(flavor, HostOptions { overrides: &overrides, ..SEMI_SYNC_PAIR }, |hosts| {
+        let options = HostOptions { overrides: "samples: { replication: { max_lag: 1h } }", ..SEMI_SYNC_PAIR };
+        with_hosts(flavor, options, |hosts| {
             // The primary gets a commit that the replica cannot fetch. No client waits, so it is not killed.
             let paused = hosts.clients.pause();
             hosts.set_semi_sync(0, false)?;
@@ -153,7 +153,7 @@ mod long {
             hosts.set_semi_sync(0, true)?;
             hosts.wait_for_new_sample(0)?;
 
-            hosts.run("failover", 1)?;
+            hosts.fail_over("", 1)?;
             ensure!(hosts.sql(0, "SELECT @@read_only + 0")? == "0");
             let status = hosts.sql(0, "SHOW STATUS LIKE 'rpl_semi_sync_master_status'")?;
             ensure!(status.ends_with("ON"), "the primary would acknowledge commits alone");

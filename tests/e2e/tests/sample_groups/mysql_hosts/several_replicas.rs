@@ -11,7 +11,7 @@ mod long {
     use baton_test_kit::poll::poll_until;
 
     use super::super::{
-        fixture::{AUTOMATIC, HostOptions, MySqlHosts, NODES, SEMI_SYNC_TRIO, STRICT_FAILOVER, TIMEOUT, with_hosts},
+        fixture::{AUTOMATIC, HostOptions, MySqlHosts, NODES, SEMI_SYNC_TRIO, TIMEOUT, with_hosts},
         flavor_tests,
     };
 
@@ -144,14 +144,14 @@ mod long {
 
     #[test]
     fn mariadb_failover_refuses_to_ignore_a_replica_that_it_cannot_read() -> Result<()> {
-        with_hosts(Flavor::MariaDb, HostOptions { overrides: STRICT_FAILOVER, ..SEMI_SYNC_TRIO }, |hosts| {
+        with_hosts(Flavor::MariaDb, SEMI_SYNC_TRIO, |hosts| {
             hosts.network.cut(NODES[0], NODES[1])?;
             hosts.wait_for_writer(None)?;
             hosts.servers[0].kill();
             let user = hosts.sql(2, "SELECT CONCAT('baton@', QUOTE(host)) FROM mysql.user WHERE user = 'baton'")?;
             hosts.sql(2, &format!("SET sql_log_bin = 0; REVOKE ALL ON *.* FROM {user}"))?;
 
-            let refusal = hosts.run("failover --to h2", 1)?;
+            let refusal = hosts.fail_over("--to h2", 1)?;
             ensure!(refusal.contains("BTN-0864") && hosts.sql(1, "SELECT @@read_only + 0")? == "1", "{refusal}");
 
             hosts.sql(2, &format!("SET sql_log_bin = 0; GRANT ALL ON *.* TO {user}"))?;
