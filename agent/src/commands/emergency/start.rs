@@ -39,7 +39,9 @@ pub(super) async fn start_components(assignment: &RoleAssignment, runner: &Actio
     let mut components = Vec::from_iter(assignment.components.iter().filter(|own| own.exclusive));
     components.retain(|own| !assignment.supervision.replaced_only.contains(&own.component));
     components.sort_by_key(|own| server_of(own).is_none());
-    if components.is_empty() {
+    if !assignment.supervision.replaced_only.is_empty() {
+        println!("This member was replaced, so it may be fenced. Reverse that by hand: see docs/how-to/emergency.md.");
+    } else if components.is_empty() {
         println!("The group has no exclusive component on this host. Start its service by hand.");
     }
 

@@ -373,7 +373,7 @@ impl ComponentSupervisor {
         };
         match stopped {
             // The component was stopped. Probe it again soon, because something may restart it automatically.
-            Ok(summary) if is_running => self.mark_stopped(stopping, &summary).min(EXIT_TIMEOUT),
+            Ok(summary) if is_running => self.mark_stopped(stopping, &self.add_ways_out(summary)).min(EXIT_TIMEOUT),
             Ok(summary) => self.mark_stopped(stopping, &summary),
             Err(_) if is_changed(inputs) => self.abandon_stop(),
             // The stop failed, but the component was never seen running. It may not be installed.

@@ -111,6 +111,18 @@ impl ComponentSupervisor {
         status.await.is_ok_and(|own| own.postmaster().is_some()) && self.host_state.spare_last_server(key)
     }
 
+    /// A replaced primary is never spared, because it looks the same after a restart as when someone has opened it.
+    pub(super) fn add_ways_out(&self, summary: String) -> String {
+        let (group, component) = &self.recorder.key;
+        let is_replaced = self.host_state.read(|state, _| {
+            state.assigned().of(group).is_some_and(|own| own.supervision.replaced_only.contains(component))
+        });
+        if !is_replaced {
+            return summary;
+        }
+        format!("{summary}; to serve here, move the role back, or first run \"baton-agent take-control {group}\"")
+    }
+
     /// Records that the server is a standby, as the file says, although its stop action cannot tell.
     pub(super) fn record_agreement_with_file(&self) {
         self.host_state.record_evidence(|state, _| {

@@ -46,13 +46,20 @@ struct MockComponentState {
     answer: Option<ProbeResult>,
     /// Whether a stop completes or hangs.
     stop_ends: bool,
+    is_replaced: bool,
     /// Operations performed on the component, in order.
     calls: Vec<&'static str>,
 }
 
 impl MockComponent {
     fn new(is_seen: bool, answer: ProbeResult) -> Self {
-        let state = MockComponentState { is_seen, answer: Some(answer), stop_ends: true, calls: Vec::new() };
+        let state = MockComponentState {
+            is_seen,
+            answer: Some(answer),
+            stop_ends: true,
+            is_replaced: false,
+            calls: Vec::new(),
+        };
         Self { clock: ManualClock::default(), state: Arc::new(Mutex::new(state)) }
     }
 
@@ -75,7 +82,7 @@ impl MockComponent {
             ..exclusive_component()
         };
         let key = ("g".parse().expect("a name"), watched.component.clone());
-        let assignment = RoleAssignment {
+        let mut assignment = RoleAssignment {
             group: "g".parse().expect("a name"),
             epoch: Epoch(3),
             index: 10,
@@ -88,6 +95,9 @@ impl MockComponent {
             failsafe_standbys: Default::default(),
             supervision: Default::default(),
         };
+        if self.state().is_replaced {
+            assignment.supervision.replaced_only.insert(watched.component.clone());
+        }
         let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
         let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list: vec![assignment] });
         let clock = Arc::new(self.clock.clone());
@@ -232,6 +242,28 @@ async fn read_only_server_on_primary_host_is_unhealthy() {
     assert_eq!(supervisor.probe_as_primary().await, ProbeResult::Unhealthy("its unit is down".to_owned()));
     component.state().is_seen = true;
     assert_eq!(supervisor.probe_as_primary().await, healthy_probe_result());
+}
+
+#[tokio::test]
+async fn stop_of_replaced_primary_names_the_ways_out() {
+    let component = MockComponent::new(true, healthy_probe_result());
+    component.state().is_replaced = true;
+    component.state().stop_ends = false;
+    let (mut supervisor, host_state, duty) = component.supervisor(HostRole::Standby, postgres());
+    let (_sender, duties) = watch::channel(ComponentSupervisorInput::new(duty));
+    let ComponentSupervisorAction::Stop(stopping) = duty else { panic!("a standby must stop it") };
+
+    let end_stop = async {
+        wait_for(|| !component.state().calls.is_empty()).await;
+        let mut state = component.state();
+        state.is_seen = false;
+        state.answer = Some(ProbeResult::Stopped("none runs".to_owned()));
+        state.stop_ends = true;
+    };
+    tokio::join!(supervisor.enforce_stop(&stopping, &duties), end_stop);
+
+    let text = host_state.health_since(0).0[0].what.clone();
+    assert!(text.contains("move the role back") && text.contains("baton-agent take-control g"), "{text}");
 }
 
 #[tokio::test]
