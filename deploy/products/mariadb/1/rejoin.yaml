@@ -26,10 +26,11 @@ let:
   has_invalid_views: ${ignored != null && ignored.output != ''}
   # An argv has a fixed length, so the options that omit those views are read from standard input.
   dump_option_files: "${!has_invalid_views ? option_files : ignores_option_files ? '--defaults-file=/dev/stdin' : '--defaults-extra-file=/dev/stdin'}"
-  # The tests with "matches" also tell "baton policy" which input to allow.
+  # The tests with "matches" also tell "baton policy" which input to allow. The client reads the rest of a line after 4094 bytes
+  # as another option. Two escaped names have at most 259 characters.
   dump_options: |
     [mysqldump]
-    ${ignored != null && ignored.output.matches('^(ignore-table=.*\n?)*$') ? ignored.output : ''}
+    ${ignored != null && ignored.output.matches('^(ignore-table=.{1,300}(\nignore-table=.{1,300})*\n?)?$') ? ignored.output : ''}
 defaults:
   exec.*: "${client}"
   exec.run: { repeatable: true }

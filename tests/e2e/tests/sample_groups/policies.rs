@@ -288,6 +288,26 @@ fn generated_policy_refuses_other_uses_of_its_programs() {
 }
 
 #[test]
+fn mariadb_policy_refuses_option_line_that_the_client_would_split() {
+    let (mut checks, text) = example("mariadb/1");
+    let policy = Policy::parse(Path::new("policy.toml"), &text).expect("a valid policy");
+    let needs = checks.pop_first().expect("a host").1.requirements;
+    let dump = needs.iter().find_map(|need| match need {
+        PolicyRequirement::Command(line) if line.stdin.as_ref()?.contains("ignore-table") => Some(line),
+        _ => None,
+    });
+    let allows = |options: String| {
+        let mut line = dump.expect("a dump").clone();
+        line.stdin = Some(format!("[mysqldump]\n{options}\n"));
+        policy.check(&[PolicyRequirement::Command(line)]).is_ok()
+    };
+
+    assert!(allows(format!("ignore-table=\"{0}.{0}\"", "ü".repeat(64))));
+    assert!(!allows(format!("ignore-table={}", "a".repeat(4094))));
+    assert!(!allows("ignore-table=a.b".repeat(300)));
+}
+
+#[test]
 fn database_host_may_run_the_probes_of_its_peers() {
     for product in ["postgresql/3", "mariadb/1"] {
         let (mut checks, policy) = example(product);
