@@ -170,7 +170,7 @@ blocks:
         exec.run:
           argv: [--safe-updates=0, --abort-source-on-error]
           stdin: |
-            SET sql_log_bin = 0;
+            SET sql_log_bin = 0, sql_safe_updates = 0;
             CREATE OR REPLACE DATABASE baton_accounts;
             USE baton_accounts;
             SOURCE ${vars.dump}.accounts

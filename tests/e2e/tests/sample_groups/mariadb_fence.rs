@@ -54,6 +54,16 @@ mod long {
     use super::*;
 
     #[test]
+    fn fence_works_with_global_safe_updates() {
+        let db = MariaDbPair::start_product(Flavor::MariaDb);
+        create_procedure(&db, "root@localhost");
+        db.sql(0, "SET GLOBAL sql_safe_updates = 1");
+
+        assert_exit(&db.group.switchover(), 0);
+        assert!(!succeeds(&db, 0, CALL) && succeeds(&db, 1, CALL));
+    }
+
+    #[test]
     fn roles_procedure_cannot_write_on_returned_primary() {
         let mut db = MariaDbPair::start_product(Flavor::MariaDb);
         db.sql(0, "CREATE ROLE owner; GRANT ALL ON *.* TO owner");

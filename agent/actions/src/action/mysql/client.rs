@@ -35,7 +35,8 @@ const OPTIONS: [&str; 12] = [
     "--local-infile=0",
 ];
 /// The server's `sql_mode` can change the syntax and the quoting. `ALTER EVENT` without a body keeps the event's mode.
-const SESSION_SETUP: &str = "SET sql_mode = '', autocommit = 1; SET SESSION TRANSACTION READ WRITE;\n";
+const SESSION_SETUP: &str =
+    "SET sql_mode = '', autocommit = 1, sql_safe_updates = 0; SET SESSION TRANSACTION READ WRITE;\n";
 /// The client prints nothing between two results, so this query separates them.
 const SEPARATOR: &str = "SELECT 1 AS baton_result, 1 AS baton_separator";
 const SEPARATOR_OUTPUT: &str = "baton_result\tbaton_separator\n1\t1\n";
