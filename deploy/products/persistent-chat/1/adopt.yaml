@@ -25,6 +25,5 @@ steps:
   - role.transfer: {}
   - { role.detached: { member: "${old.name}", because: "it did not respond when ${new.name} was adopted" }, when: old_state == null }
   - { name: Remove any log shipping from the new primary's mgc, when: new_responds, on: new.database, mssql.log_shipping.remove: {} }
-  - { include: lift_fence, when: new_responds }
   - { include: read_topology, when: new_responds, on: new.tools }
   - { include: serve, when: new_responds, with: { member: "${new_member}" } }

@@ -110,7 +110,7 @@ steps:
     on: new.database
     mssql.log_shipping.recover: {}
     timeout: 1h
-  - { include: lift_fence, when: input.use_recovered_copy }
+  - { include: lift_fence, when: input.use_recovered_copy, with: { member: "${new_member}" } }
 
   # Normal only when the backup data centre is lost while it has the primary role.
   - include: set_pool_state

@@ -30,5 +30,4 @@ steps:
   - role.rejoined: { member: "${new.name}" }
   - role.transfer: { because: "${new.name} was forced to serve without its latest writes" }
   - { name: Remove any log shipping from the new primary's mgc, on: new.database, mssql.log_shipping.remove: {} }
-  - include: lift_fence
   - { include: serve, with: { member: "${new_member}" } }

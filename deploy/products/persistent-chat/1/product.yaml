@@ -194,10 +194,11 @@ cases:
         stop: { mssql.log_shipping.fence: { replaced_at: "${host.replaced_at}" } }
     blocks:
       lift_fence:
+        params: [member]
         steps:
-          - { name: Make the new primary's mgc writable if it was fenced, on: new.database, mssql.log_shipping.recover: { read_write: true } }
+          - { name: Make the primary's mgc writable if it was fenced, on: "${member.database}", mssql.log_shipping.recover: { read_write: true } }
 blocks:
-  lift_fence: { steps: [] }
+  lift_fence: { params: [member], steps: [] }
   read_settings: { params: [primary, standby], steps: [] }
   add_secondary:
     params: [primary_server]
@@ -283,6 +284,7 @@ blocks:
     params: [member]
     steps:
       - { name: Bring the primary's mgc online, on: "${member.database}", mssql.log_shipping.recover: {} }
+      - { include: lift_fence, with: { member: "${member}" } }
       - { include: set_pool_state, on: "${member.tools}", with: { title: Point the pool to the primary's mgc, pool_state: "${member.pool_state}" } }
       - { include: activate_servers, with: { primary: primary, member: "${member}", servers: "${member.chat.map(h, h.name)}", chosen: null } }
   check_databases_down:

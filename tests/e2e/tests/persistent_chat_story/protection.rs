@@ -255,6 +255,16 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn start_makes_fenced_primary_writable() -> Result<()> {
+        let lab = Lab::start(false).await?;
+        lab.chat.run_in_master(Atlanta, "ALTER DATABASE mgc SET READ_ONLY WITH ROLLBACK IMMEDIATE").await?;
+
+        succeed(&lab, &["run", GROUP, "start"])?;
+        assert!(lab.chat.endpoint(Atlanta).is_writable().await?);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn force_makes_fenced_site_writable() -> Result<()> {
         let mut lab = Lab::start(false).await?;
         let rows = fence_returned_atlanta(&mut lab).await?;
