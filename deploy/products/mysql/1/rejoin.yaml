@@ -1,14 +1,17 @@
 # Makes a member a replica again. An intact member that has missed a move simply follows the primary. Any other member
-# is replaced by a clone of the primary, after the transactions that only it has are saved.
+# is replaced by a clone of the primary, after its data is saved.
 runbook: rejoin
 description: Make a member a replica again, by a clone unless it can follow the primary
-inputs: { member: { type: member, required: true, description: the member to rejoin } }
+inputs:
+  member: { type: member, required: true, description: the member to rejoin }
+  dump: { type: boolean, default: true, description: dump the member's data before a clone replaces it }
 require:
   - { expect: input.member.name != group.primary, because: "${input.member.name} is the primary and cannot follow itself" }
 let:
   needs_clone: ${chosen.method != 'follow'}
   needs_binlog_copy: ${chosen.method == 'save_and_clone'}
-  needs_dump: ${chosen.method == 'dump_and_clone'}
+  # A write with sql_log_bin = 0 leaves no trace in the GTIDs, so any member may have one.
+  needs_dump: ${input.dump && chosen.method != 'follow'}
   login_option: --(loose.)?(ssl|tls|server.public|get.server|plugin|default.auth)
   filter_option: --(loose.)?(ignore.[tvd]|no.(data|create)|where|skip.(trig|gtid)|database|start|stop|offset|include|server.id|short|base64)
   # It must be the first argument. The alternative is any option without an effect.
@@ -62,7 +65,7 @@ steps:
     on: input.member.db
     when: needs_clone
     overwrites_data: true
-    saved_to: ${vars.save_dir} (only if it has transactions that the primary lacks, or no GTIDs)
+    saved_to: "${input.dump ? vars.save_dir : ''}"
     mysql.clone: { source: "${old.db.address}", options: "${options}" }
   - { name: Disable the cloned events, when: needs_clone, on: input.member.db, mysql.disable_events: {} }
   - { include: catch_up, on: input.member.db }

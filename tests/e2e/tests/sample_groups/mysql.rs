@@ -100,6 +100,22 @@ mod long {
     }
 
     #[test]
+    fn mysql_rejoin_saves_unlogged_writes_unless_dump_is_off() {
+        let Some(db) = start("8.4") else { return };
+        let write_unlogged = |note: &str| {
+            write_on_replica(&db, 1, &format!("SET sql_log_bin = 0; INSERT INTO shop.orders VALUES (1000000, {note})"));
+        };
+        write_unlogged("'unlogged'");
+        assert!(rejoin(&db, 1));
+        assert_eq!(count_saved_files(&db, "dump-", "'unlogged'"), 1);
+
+        write_unlogged("'given up'");
+        let without_dump = ["run", "shopdb", "rejoin", "--yes", "-i", "member=db2", "-i", "dump=false"];
+        assert_exit(&db.group.world.baton(&without_dump), 0);
+        assert_eq!(count_saved_files(&db, "dump-", "'given up'"), 0);
+    }
+
+    #[test]
     fn mysql_8_replica_rejoins_from_any_state() {
         check_rejoins("8.4");
     }
