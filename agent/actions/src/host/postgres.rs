@@ -46,8 +46,6 @@ pub enum PgTlsMode {
     Off,
     /// Require TLS. The server's certificate must match the host name and be signed by the CA in the given file.
     Verify(String),
-    /// Like `Verify`, but falls back to an unencrypted connection.
-    Attempt(String),
     /// libpq's default: TLS without certificate verification if both sides support it, otherwise unencrypted.
     Prefer,
 }
@@ -85,7 +83,6 @@ pub struct PgSession {
     tls: Option<MakeRustlsConnect>,
     /// The Unix socket path, for a local session.
     socket: Option<PathBuf>,
-    unencrypted_reason: Option<String>,
     in_flight: Arc<AtomicBool>,
     version: Option<u32>,
 }
@@ -99,27 +96,14 @@ impl PgSession {
 
     async fn open_encrypted(target: &PgConnectParams, limits: &DeadlineAndCancellation) -> Result<Self, PgError> {
         let deadline = limits.deadline.min(Instant::now() + target.connect_timeout);
-        let path = match &target.encryption {
-            PgTlsMode::Off => return Self::connect(target, None, limits, deadline).await,
-            PgTlsMode::Prefer => return Self::prefer(target, limits, deadline).await,
-            PgTlsMode::Verify(path) | PgTlsMode::Attempt(path) => path,
-        };
-        let opened = match TlsTrustConfig::from_ca_file(path).await {
-            Ok(trust) => Self::connect(target, Some(&trust), limits, deadline).await,
-            Err(reason) => Err(PgError::Authority { path: path.clone(), reason }),
-        };
-        let is_attempt = matches!(target.encryption, PgTlsMode::Attempt(_));
-        match opened {
-            Err(
-                error @ (PgError::Authority { .. }
-                | PgError::Certificate { .. }
-                | PgError::Connect { insecure: true, .. }),
-            ) if is_attempt => {
-                let mut session = Self::connect(target, None, limits, deadline).await?;
-                session.unencrypted_reason = Some(error.to_string());
-                Ok(session)
+        match &target.encryption {
+            PgTlsMode::Off => Self::connect(target, None, limits, deadline).await,
+            PgTlsMode::Prefer => Self::prefer(target, limits, deadline).await,
+            PgTlsMode::Verify(path) => {
+                let trust = TlsTrustConfig::from_ca_file(path).await;
+                let trust = trust.map_err(|reason| PgError::Authority { path: path.clone(), reason })?;
+                Self::connect(target, Some(&trust), limits, deadline).await
             }
-            opened => opened,
         }
     }
 
@@ -196,8 +180,7 @@ impl PgSession {
                 .map_err(|_| failed(format!("no response within {:?}; the server may be frozen", target.connect_timeout)))??,
         };
         let (client, limits) = (Arc::new(client), limits.clone());
-        let (socket, unencrypted_reason, in_flight) = (None, None, Arc::default());
-        Ok(Self { client, label, limits, connection, tls, socket, unencrypted_reason, in_flight, version })
+        Ok(Self { client, label, limits, connection, tls, socket: None, in_flight: Arc::default(), version })
     }
 
     /// Whether the server has at least this version (90300 for 9.3, 100000 for 10). True if the server reports no
@@ -208,11 +191,6 @@ impl PgSession {
 
     pub fn supports_lock_timeout(&self) -> bool {
         self.is_version_at_least(90_300)
-    }
-
-    /// Why the connection is unencrypted although encryption was preferred.
-    pub fn plaintext_fallback_reason(&self) -> Option<&str> {
-        self.unencrypted_reason.as_deref()
     }
 
     /// The database and server, for messages.
@@ -235,7 +213,6 @@ impl PgSession {
             connection: self.connection.clone(),
             tls: self.tls.clone(),
             socket: self.socket.clone(),
-            unencrypted_reason: self.unencrypted_reason.clone(),
             in_flight: Arc::default(),
             version: self.version,
         }

@@ -54,8 +54,6 @@ pub enum SqlServerEncryptionMode {
     Strict(CertificateVerificationSettings),
     /// TLS with any certificate.
     Trust,
-    /// Uses TLS with certificate verification if possible, and otherwise behaves like `Off`.
-    Prefer(CertificateVerificationSettings),
 }
 
 /// What a server's certificate is checked against.
@@ -156,7 +154,6 @@ pub struct SqlServerSession {
     label: SqlServerSessionLabel,
     limits: DeadlineAndCancellation,
     id: i64,
-    unencrypted_reason: Option<String>,
     /// The session cannot be used any more: a statement was abandoned, or the server closed the connection.
     is_closed: bool,
 }
@@ -190,30 +187,8 @@ impl SqlServerSession {
     ) -> Result<Self, SqlServerError> {
         let deadline = limits.deadline.min(Instant::now() + target.connect_timeout);
         let target = &browser::resolve(target, limits, deadline).await?;
-        let with = |encryption: SqlServerEncryptionMode| SqlServerConnectionTarget { encryption, ..target.clone() };
         match &target.encryption {
             SqlServerEncryptionMode::Off => Self::open_with_login_encryption(target, limits, deadline).await,
-            SqlServerEncryptionMode::Prefer(verification) => {
-                match Self::connect(&with(SqlServerEncryptionMode::Verify(verification.clone())), limits, deadline)
-                    .await
-                {
-                    // Fall back to encrypting only the login. Do this for connection errors too, because an old server
-                    // closes the connection instead of reporting a TLS error.
-                    Err(
-                        error @ (SqlServerError::Insecure { .. }
-                        | SqlServerError::CaFile { .. }
-                        | SqlServerError::Handshake { .. }
-                        | SqlServerError::Unreachable { .. }),
-                    ) => {
-                        let mut session =
-                            Self::open_with_login_encryption(&with(SqlServerEncryptionMode::Off), limits, deadline)
-                                .await?;
-                        session.unencrypted_reason = Some(error.to_string());
-                        Ok(session)
-                    }
-                    connected => connected,
-                }
-            }
             _ => Self::connect(target, limits, deadline).await,
         }
     }
@@ -260,7 +235,7 @@ impl SqlServerSession {
                 .await
                 .map_err(|error| SqlServerError::from_login_error(&label, target, error))?;
             let (label, limits) = (label.clone(), limits.clone());
-            let mut session = Self { client, label, limits, id: 0, unencrypted_reason: None, is_closed: false };
+            let mut session = Self { client, label, limits, id: 0, is_closed: false };
             session.verify_instance(target).await?;
             Ok(session)
         };
@@ -294,11 +269,6 @@ impl SqlServerSession {
     /// The server's number for this session, `@@SPID`.
     pub fn id(&self) -> i64 {
         self.id
-    }
-
-    /// Why the connection is unencrypted although encryption was preferred.
-    pub fn unencrypted_reason(&self) -> Option<&str> {
-        self.unencrypted_reason.as_deref()
     }
 
     /// Whether the session is unusable and a new one is needed.
@@ -423,7 +393,7 @@ async fn configuration(
             config.encryption(EncryptionLevel::Required);
             config.trust_cert();
         }
-        SqlServerEncryptionMode::Verify(verification) | SqlServerEncryptionMode::Prefer(verification) => {
+        SqlServerEncryptionMode::Verify(verification) => {
             config.encryption(EncryptionLevel::Required);
             configure_verification(&mut config, verification, label).await?;
         }

@@ -36,9 +36,6 @@ pub use impact::{SqlQuerySideEffect, dry_run_skip_reason};
 /// - `trust`: SQL Server only. Any certificate is accepted, which protects against eavesdropping but not against a
 ///   man-in-the-middle attack. An instance without a configured certificate generates one that only this mode accepts.
 ///
-/// With `ca_file` but without `tls`, a PostgreSQL connection is encrypted if the server's certificate is valid, and
-/// falls back to no encryption otherwise. Set `tls: verify` to prevent the fallback.
-///
 /// `authentication: windows` needs an agent on Windows. Without `user` and `password`, the agent logs in with its own
 /// account, such as a gMSA, and the policy must list `host` under `windows_auth_hosts`. The protocol is NTLM: the
 /// domain must allow it, and the instance must not require Extended Protection.
@@ -70,7 +67,7 @@ pub struct Connection {
     /// The login's password.
     #[serde(default)]
     pub password: Option<TextWithSecrets>,
-    /// The TLS mode, as described below. Default: `off`, unless `ca_file` is set.
+    /// The TLS mode, as described below. Default: `verify` if `ca_file` is set, otherwise `off`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<SqlTlsMode>,
     /// The path on the host of the CA certificate. For SQL Server, it is trusted in addition to the host's own CAs.

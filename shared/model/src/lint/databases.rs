@@ -162,19 +162,9 @@ impl DatabaseUsageLinter<'_> {
             DatabaseKind::Sqlserver => "set tls: verify",
         };
         match (tls, ca_file) {
-            (None, Some(ca_file)) => {
-                let message = format!(
-                    "{label} sets ca_file but not tls: it falls back to an unencrypted connection if the \
-                     server's certificate is invalid"
-                );
-                self.warn(
-                    ca_file.at,
-                    btn::UNENCRYPTED_CONNECTION,
-                    message,
-                    "set tls: verify once the server's certificate is valid",
-                );
-            }
-            (None | Some("off"), _) if definition.get("password").is_some() && !is_local(definition.get("host")) => {
+            (None, None) | (Some("off"), _)
+                if definition.get("password").is_some() && !is_local(definition.get("host")) =>
+            {
                 let read = match kind {
                     DatabaseKind::Postgres => {
                         "traffic is unencrypted, and the password is sent in clear text if the server requests it"
@@ -293,7 +283,7 @@ mod tests {
             ("host: db1, password: x", "BTN-0727"),
             ("host: db1, password: x, tls: off", "BTN-0727"),
             ("kind: sqlserver, host: db1, password: x", "BTN-0727"),
-            ("host: db1, ca_file: /ca.pem", "BTN-0727"),
+            ("host: db1, password: x, ca_file: /ca.pem", ""),
             ("host: db1, tls: off, ca_file: /ca.pem", "BTN-0728"),
             ("host: db1, server_name: DB1", "BTN-0728"),
             ("kind: sqlserver, host: db1, server_name: DB1\\LYNC", "BTN-0618"),

@@ -33,8 +33,7 @@ pub(in crate::action) async fn target(
         user: connection.user.clone().unwrap_or_default(),
         password: context.password(connection.password.as_ref()).await?,
         encryption: match connection.tls {
-            // If the connection has a `ca_file` but no `tls` setting, try TLS but do not require it.
-            None => connection.ca_file.clone().map_or(PgTlsMode::Off, PgTlsMode::Attempt),
+            None => connection.ca_file.clone().map_or(PgTlsMode::Off, PgTlsMode::Verify),
             Some(SqlTlsMode::Off) => PgTlsMode::Off,
             Some(SqlTlsMode::Strict | SqlTlsMode::Trust) => {
                 return Err(Fault::new(
@@ -62,11 +61,7 @@ pub(super) fn open<'a>(
 ) -> BoxFuture<'a, Result<PgSession, Fault>> {
     Box::pin(async move {
         let target = target(connection, context).await?;
-        let session = PgSession::open(&target, context.limits()).await?;
-        if let Some(reason) = session.plaintext_fallback_reason() {
-            context.output().line(format!("{}: the connection is not encrypted: {reason}", session.label()));
-        }
-        Ok(session)
+        Ok(PgSession::open(&target, context.limits()).await?)
     })
 }
 

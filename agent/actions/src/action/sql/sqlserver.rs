@@ -64,8 +64,7 @@ pub(in crate::action) fn target<'a>(
             user: connection.user.clone().unwrap_or_else(|| "of the agent's Windows account".to_owned()),
             password: context.password(connection.password.as_ref()).await?,
             encryption: match connection.tls {
-                // If the connection has a `ca_file` but no `tls` setting, try TLS but do not require it.
-                None if connection.ca_file.is_some() => SqlServerEncryptionMode::Prefer(authority),
+                None if connection.ca_file.is_some() => SqlServerEncryptionMode::Verify(authority),
                 None | Some(SqlTlsMode::Off) => SqlServerEncryptionMode::Off,
                 Some(SqlTlsMode::Verify) => SqlServerEncryptionMode::Verify(authority),
                 Some(SqlTlsMode::Strict) => SqlServerEncryptionMode::Strict(authority),
@@ -84,13 +83,7 @@ pub(in crate::action) fn open<'a>(
 ) -> BoxFuture<'a, Result<SqlServerSession, Fault>> {
     Box::pin(async move {
         let target = target(connection, context).await?;
-        let session = SqlServerSession::open(&target, context.limits()).await?;
-        if let Some(reason) = session.unencrypted_reason() {
-            context
-                .output()
-                .line(format!("{}: the connection is not encrypted: {reason}", session.session_label().target));
-        }
-        Ok(session)
+        Ok(SqlServerSession::open(&target, context.limits()).await?)
     })
 }
 

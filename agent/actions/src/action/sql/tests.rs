@@ -121,6 +121,21 @@ async fn connection_settings_are_converted_for_postgres_and_sql_server() {
     assert_eq!((target.connect_timeout, target.database.as_str()), (Duration::from_secs(2), "shop"));
 }
 
+#[tokio::test]
+async fn ca_file_without_tls_requires_verification() {
+    let fixture = ActionTestFixture::new();
+    let context = fixture.context("1", Duration::from_secs(20));
+    let connection = |kind: &str| -> Connection {
+        let keys = json!({ "kind": kind, "host": "db1", "database": "shop", "user": "ana", "ca_file": "/ca.pem" });
+        serde_json::from_value(keys).expect("a connection")
+    };
+
+    let server = postgres::target(&connection("postgres"), &context).await.expect("a server");
+    assert_eq!(server.encryption, host::postgres::PgTlsMode::Verify("/ca.pem".to_owned()));
+    let instance = sqlserver::target(&connection("sqlserver"), &context).await.expect("an instance");
+    assert!(matches!(instance.encryption, host::sqlserver::SqlServerEncryptionMode::Verify(_)));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn named_instance_is_reached_through_browser() {
     let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;

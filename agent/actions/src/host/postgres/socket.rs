@@ -113,7 +113,6 @@ impl PgSession {
             connection,
             tls: None,
             socket: Some(login.socket.clone()),
-            unencrypted_reason: None,
             in_flight: Arc::default(),
             version,
         })

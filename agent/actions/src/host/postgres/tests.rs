@@ -54,16 +54,11 @@ async fn connection_falls_back_to_plaintext_unless_verification_is_required() {
     let limits = DeadlineAndCancellation::detached(Duration::from_secs(20));
     let port = start_plaintext_server().await;
     for ca_file in [path.as_str(), "/nowhere/ca.pem"] {
-        let session = PgSession::open(&target(PgTlsMode::Attempt(ca_file.to_owned()), port), &limits).await;
-        let session = session.expect("the connection falls back to plaintext");
-        assert!(session.plaintext_fallback_reason().is_some(), "{ca_file}: the fallback is reported");
         let verified = PgSession::open(&target(PgTlsMode::Verify(ca_file.to_owned()), port), &limits).await;
         assert!(verified.is_err(), "{ca_file}");
     }
     for encryption in [PgTlsMode::Off, PgTlsMode::Prefer] {
-        let open =
-            PgSession::open(&target(encryption, port), &limits).await.expect("a plaintext connection is allowed");
-        assert_eq!(open.plaintext_fallback_reason(), None);
+        PgSession::open(&target(encryption, port), &limits).await.expect("a plaintext connection is allowed");
     }
 }
 

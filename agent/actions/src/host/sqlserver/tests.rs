@@ -526,21 +526,4 @@ async fn server_certificate_must_have_trusted_ca_and_matching_name() {
     let error =
         open_error(&SqlServerConnectionTarget { encryption: SqlServerEncryptionMode::Trust, ..plain.target() }).await;
     assert!(matches!(error, SqlServerError::Insecure { .. }), "a server without TLS: {error}");
-
-    // With `Prefer`, the session falls back to an unencrypted connection if TLS fails. `open` is true for the cases
-    // that should fall back.
-    for (target, open) in [
-        (with(SqlServerEncryptionMode::Prefer(ours.verification_for(Some("sql7.example")))), false),
-        (with(SqlServerEncryptionMode::Prefer(theirs.verification_for(Some("sql7.example")))), true),
-        (
-            SqlServerConnectionTarget {
-                encryption: SqlServerEncryptionMode::Prefer(ours.verification_for(None)),
-                ..plain.target()
-            },
-            true,
-        ),
-    ] {
-        let session = SqlServerSession::open(&target, &limits()).await.expect("a session");
-        assert_eq!(session.unencrypted_reason().is_some(), open, "{:?}", target.encryption);
-    }
 }
