@@ -196,7 +196,7 @@ async fn lose_primary_while_down(lab: &mut impl ProductLab, primary: usize, down
 }
 
 /// Returns the new primary.
-fn fail_over_as_forecast(lab: &impl ProductLab, lost: usize) -> Result<usize> {
+pub fn fail_over_as_forecast(lab: &impl ProductLab, lost: usize) -> Result<usize> {
     let mut shown: Option<(String, Instant)> = None;
     let line = poll_until(TIMEOUT, "a failover in the forecast", || {
         let earlier = shown.take();

@@ -63,16 +63,41 @@ async fn returned_primary_without_cluster_is_taken_offline_with_its_data() -> Re
     lab.operator().run_to(&["failover", GROUP, &accept, "--override", "lease=it is off"], "succeeded");
 
     lab.restart(0, Loss::Host).await?;
-    poll_until(WAIT_TIMEOUT, "the fence", || {
-        let world = lab.instances.control().world()?;
-        ensure!(world.replica(INSTANCES[0], "Orders").is_some_and(|replica| replica.taken_offline));
-        Ok(())
-    })?;
+    wait_until_first_replica_is_fenced(&lab)?;
     assert!(!lab.database(0).is_writable().await.unwrap_or(false) && lab.database(1).is_writable().await?);
     assert_eq!(writer::hardened(lab.instances.control(), INSTANCES[0], GROUP)?.len(), 1);
 
     lab.operator().run_to(&["run", GROUP, "rejoin", "-i", "member=a", &accept], "succeeded");
     lab.check_replicates_from(1).await
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn failover_returns_to_fenced_primary_without_cluster() -> Result<()> {
+        let mut lab = PlainLab::start(AvailabilityGroupClusterType::None).await?;
+        lab.check_replicates_from(0).await?;
+        lab.operator().wait_for_assessment("b", "ready", "");
+        lab.lose(0, Loss::Host).await?;
+        let accept = format!("--accept-data-loss={GROUP}");
+        lab.operator().run_to(&["failover", GROUP, &accept, "--override", "lease=it is off"], "succeeded");
+        lab.restart(0, Loss::Host).await?;
+        wait_until_first_replica_is_fenced(&lab)?;
+
+        lab.lose(1, Loss::Host).await?;
+        contract::fail_over_as_forecast(&lab, 1)?;
+        assert!(lab.database(0).is_writable().await?);
+        Ok(())
+    }
+}
+
+fn wait_until_first_replica_is_fenced(lab: &PlainLab) -> Result<()> {
+    poll_until(WAIT_TIMEOUT, "the fence", || {
+        let world = lab.instances.control().world()?;
+        ensure!(world.replica(INSTANCES[0], "Orders").is_some_and(|replica| replica.taken_offline));
+        Ok(())
+    })
 }
 
 async fn check_without_cluster(case: Case) {
