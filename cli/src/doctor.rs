@@ -157,7 +157,7 @@ fn check_failover(groups: &[GroupView]) -> Vec<ChecklistMiss> {
     let observed = ChecklistMiss::naming(
         "automatic failover is in observe mode for",
         names_where(groups, |group| group.automatic.as_ref().is_some_and(|own| own.mode == AutoFailoverMode::Observe)),
-        "Set \"automatic: { mode: on }\", or \"off\" for manual failovers: docs/how-to/automatic-failover.md",
+        "Set \"automatic: { mode: on }\", with max_data_loss if a failover can lose writes, or \"off\": docs/how-to/automatic-failover.md",
     );
     groups.iter().filter_map(check).chain(observed).collect()
 }
