@@ -30,13 +30,13 @@ use crate::{
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const RELOAD_TIMEOUT: Duration = Duration::from_millis(250);
-const RELOAD_POLL_INTERVAL: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The keeper's `application_name` ends in the number of writes that it has noticed.
 const KEEPERS: &str = "pg_stat_activity WHERE application_name ~ '^baton gate [0-9]{1,3}$' AND usename = session_user";
-/// An administrator can still open `psql` on the server's host.
+/// An administrator can still open `psql` on the server's host. PostgreSQL 18 lists a login before it has a name.
 const CLIENTS: &str = "pg_stat_activity WHERE backend_type = 'client backend' \
-    AND application_name !~ '^baton( gate [0-9]+)?$' \
+    AND state IS DISTINCT FROM 'starting' AND application_name !~ '^baton( gate [0-9]+)?$' \
     AND NOT (application_name = 'psql' AND client_port = -1 AND usename = session_user \
         AND backend_start > coalesce((SELECT min(backend_start) FROM {keepers}), 'infinity'))";
 const KEEPER: &str = include_str!("client_gate/keeper.sql");
@@ -48,11 +48,21 @@ const PREPARE_KEEPER: &str = "SELECT set_config(name, value, false) FROM (
 ) AS settings (name, value)";
 /// A crash of any backend ends the keeper, but the postmaster keeps the setting.
 const IS_LEFT_READ_ONLY: &str = "SELECT setting = 'on' AND source = 'configuration file' AND NOT EXISTS ( \
-    SELECT FROM pg_file_settings AS file WHERE lower(file.name) = own.name AND applied AND file.sourcefile = own.sourcefile) \
+    SELECT FROM pg_file_settings AS file WHERE file.sourcefile = own.sourcefile \
+        AND CASE WHEN lower(file.name) = own.name AND applied THEN file.setting::bool END) \
     FROM pg_settings AS own WHERE name = 'default_transaction_read_only'";
 
 fn expand(sql: &str) -> String {
     sql.replace("{clients}", CLIENTS).replace("{keepers}", KEEPERS)
+}
+
+async fn has_keeper(session: &PgSession) -> Result<bool, Fault> {
+    Ok(session.row(&expand("SELECT EXISTS (SELECT FROM {keepers})"), &[]).await?.get(0))
+}
+
+/// Whether this agent or an earlier one has closed the server.
+pub(super) async fn is_closed(session: &PgSession) -> Result<bool, Fault> {
+    Ok(has_keeper(session).await? || session.row(IS_LEFT_READ_ONLY, &[]).await?.get::<_, bool>(0))
 }
 
 /// Both [`Self::close`] and [`Self::open`] must be repeated for as long as that state is wanted.
@@ -89,9 +99,14 @@ impl ClientGate {
         let last_keeper = self.take_ended_keeper().await;
         if writes.is_none() && self.keeper.is_none() {
             self.start_keeper(&session, tick * 2).await?;
+            // Only the keeper reopens the server if the agent dies.
+            let started = Instant::now();
+            while started.elapsed() < tick && !has_keeper(&session).await? {
+                sleep(POLL_INTERVAL).await;
+            }
         }
 
-        let is_read_only = self.loaded_at.replace(loaded_at) == Some(loaded_at);
+        let is_read_only = self.loaded_at == Some(loaded_at);
         let made_read_only = if is_read_only { Ok(()) } else { self.make_read_only(&session, loaded_at).await };
         if !is_read_only || writes.is_none() {
             self.session().batch(&expand("SELECT pg_terminate_backend(pid) FROM {clients}")).await?;
@@ -112,8 +127,7 @@ impl ClientGate {
         self.edit_settings(LocalPgServer::remove_temporary_settings).await?;
 
         let session = self.session();
-        let has_keeper: bool = session.row(&expand("SELECT EXISTS (SELECT FROM {keepers})"), &[]).await?.get(0);
-        if has_keeper || self.loaded_at.is_some() || session.row(IS_LEFT_READ_ONLY, &[]).await?.get::<_, bool>(0) {
+        if self.loaded_at.is_some() || is_closed(&session).await? {
             session.batch(&expand("SELECT pg_reload_conf(); SELECT pg_terminate_backend(pid) FROM {keepers}")).await?;
             tracing::info!(server = self.tester.server.name, "reopened the primary to clients");
         }
@@ -155,7 +169,7 @@ impl ClientGate {
                 self.loaded_at = Some(loaded_at);
                 return Ok(());
             }
-            sleep(RELOAD_POLL_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
         Err(closing_fault(&self.tester.server, "it has not reloaded default_transaction_read_only"))
     }

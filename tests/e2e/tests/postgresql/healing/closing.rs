@@ -96,14 +96,16 @@ fn start_clients(group: &HealingGroup) -> Result<Vec<ImpatientClient>> {
     kinds.into_iter().map(|(sql, cancel_after)| ImpatientClient::start(group, sql, cancel_after)).collect()
 }
 
+pub fn check_read_only(group: &HealingGroup) -> Result<()> {
+    ensure!(group.query(0, "current_setting('transaction_read_only')")? == "on", "it is open");
+    Ok(())
+}
+
 /// Cuts the primary off until it has closed, and calls `meanwhile`. The same server must commit again afterwards.
 pub fn check_reopening(group: &mut HealingGroup, meanwhile: impl FnOnce(&mut HealingGroup)) -> Result<()> {
     let postmaster = group.servers[0].postmaster();
     group.isolate(0)?;
-    poll_until(RECOVERY_TIMEOUT, "a closed primary", || {
-        ensure!(group.query(0, "current_setting('transaction_read_only')")? == "on", "it is open");
-        Ok(())
-    })?;
+    poll_until(RECOVERY_TIMEOUT, "a closed primary", || check_read_only(group))?;
 
     meanwhile(group);
     group.end_faults()?;
@@ -169,6 +171,21 @@ mod long {
     #[test]
     fn closed_primary_reopens_when_network_returns() {
         with_group(&manual(HealingOptions::default()), |group| check_reopening(group, |_| ()));
+    }
+
+    #[test]
+    fn closed_primary_reopens_without_its_keeper() {
+        with_group(&manual(HealingOptions::default()), |group| {
+            // After a backend's crash, only the loaded setting is left of the gate.
+            group.cluster.kill_agent(HOSTS[0]);
+            group.sql(0, "ALTER SYSTEM SET default_transaction_read_only = on")?;
+            group.sql(0, "SELECT pg_reload_conf()")?;
+            poll_until(RECOVERY_TIMEOUT, "a read-only primary", || check_read_only(group))?;
+            group.sql(0, "ALTER SYSTEM SET default_transaction_read_only = off")?;
+
+            group.start_agent(0)?;
+            poll_until(RECOVERY_TIMEOUT, "an open primary", || group.sql(0, "CREATE TABLE notes ()"))
+        });
     }
 
     #[test]

@@ -6,7 +6,7 @@ use baton_model::{outcome::Fault, size::ByteSize};
 
 use super::{settings::describe_agent_lockout, tablespaces::find_lost_tablespaces};
 use crate::{
-    action::ActionContext,
+    action::{ActionContext, pg::client_gate},
     host::{
         blocking::{self, BlockingCallError, BlockingCallHandle},
         files::touch_directory,
@@ -90,6 +90,9 @@ pub async fn find_commit_obstacle(
 ) -> Result<Option<String>, Fault> {
     let (settings, limits) = (read_settings(session).await?, session.row(LIMITS_QUERY, &[]).await?);
     if let Some(databases) = settings.read_only_databases {
+        if client_gate::is_closed(session).await? {
+            return Ok(Some("it is closed to clients until the coordinators or its standbys confirm its role".into()));
+        }
         let command = if settings.is_read_only_server { "ALTER SYSTEM and a reload" } else { "ALTER DATABASE" };
         return Ok(Some(format!("default_transaction_read_only is on for {databases}. Turn it off with {command}")));
     }
