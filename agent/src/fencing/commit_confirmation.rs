@@ -6,12 +6,7 @@
 
 mod standby_hosts;
 
-use std::{
-    collections::BTreeSet,
-    convert::Infallible,
-    sync::atomic::{AtomicU32, Ordering},
-    time::Duration,
-};
+use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
 use baton_model::{
     action::pg::PgServer,
@@ -54,7 +49,7 @@ pub async fn maintain(host_state: SharedHostState, runner: ActionRunner, stop: C
         for (group, server) in primaries {
             if open.insert(group.clone()) {
                 let (host_state, runner) = (host_state.clone(), runner.clone());
-                sessions.spawn(RoleConfirmer { host_state, runner, group, server, test_commits: 0.into() }.run());
+                sessions.spawn(RoleConfirmer { host_state, runner, group, server }.run());
             }
         }
 
@@ -78,8 +73,6 @@ struct RoleConfirmer {
     runner: ActionRunner,
     group: GroupName,
     server: PgServer,
-    /// Counted since the gate closed.
-    test_commits: AtomicU32,
 }
 
 impl RoleConfirmer {
@@ -174,7 +167,6 @@ impl RoleConfirmer {
             },
         }
 
-        self.test_commits.fetch_add(1, Ordering::Relaxed);
         let commit = tester.commit().await?;
         while self.host_state.record_commit_check(check, tester.is_flushed(&commit, &check.quorum).await?) {
             sleep(self.tick()).await;
@@ -202,7 +194,6 @@ impl RoleConfirmer {
             let decision =
                 if self.is_assigned() { self.host_state.check_gate(&self.group) } else { GateDecision::Undecided };
             if decision == GateDecision::Close && previous != GateDecision::Close {
-                self.test_commits.store(0, Ordering::Relaxed);
                 tracing::warn!(group = %self.group, "closing the primary to clients: nothing confirms its role");
             }
             previous = decision;
@@ -222,8 +213,7 @@ impl RoleConfirmer {
     }
 
     async fn close(&self, gate: &mut ClientGate) -> Result<(), Fault> {
-        // A client's write and a test commit look alike.
-        if gate.close(self.tick()).await? > self.test_commits.load(Ordering::Relaxed) {
+        if gate.close(self.tick()).await? {
             self.host_state.record_gate_bypass(&self.group);
         }
         Ok(())

@@ -7,8 +7,9 @@
 //! The *keeper* (`client_gate/keeper.sql`) is a statement that runs in the server meanwhile. If the agent dies, it keeps
 //! the server closed until the standbys return, and then reopens it.
 //!
-//! A lock on a catalog that logins need would be simpler, but it makes clients hang instead of trying another host. It
-//! would also reach a standby through the WAL, and keep the agent there from logging in for the failover.
+//! A client can override the default. Refusing logins would keep it out, but libpq tries no other host after a `FATAL`.
+//! A lock on a catalog that logins need makes clients hang. It would also reach a standby through the WAL, and keep the
+//! agent there from logging in for the failover. So the keeper reports such a write, and the agent stops the server.
 
 use std::time::{Duration, SystemTime};
 
@@ -32,11 +33,11 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const RELOAD_TIMEOUT: Duration = Duration::from_millis(250);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The keeper's `application_name` ends in the number of writes that it has noticed.
-const KEEPERS: &str = "pg_stat_activity WHERE application_name ~ '^baton gate [0-9]{1,3}$' AND usename = session_user";
+/// The keeper's `application_name` ends in 1 once it has noticed a client's write.
+const KEEPERS: &str = "pg_stat_activity WHERE application_name ~ '^baton gate [01]$' AND usename = session_user";
 /// An administrator can still open `psql` on the server's host. PostgreSQL 18 lists a login before it has a name.
 const CLIENTS: &str = "pg_stat_activity WHERE backend_type = 'client backend' \
-    AND state IS DISTINCT FROM 'starting' AND application_name !~ '^baton( gate [0-9]+)?$' \
+    AND state IS DISTINCT FROM 'starting' AND application_name !~ '^baton( gate [01])?$' \
     AND NOT (application_name = 'psql' AND client_port = -1 AND usename = session_user \
         AND backend_start > coalesce((SELECT min(backend_start) FROM {keepers}), 'infinity'))";
 const KEEPER: &str = include_str!("client_gate/keeper.sql");
@@ -85,19 +86,19 @@ impl ClientGate {
         self.tester.renewed(&self.runner, TIMEOUT).session
     }
 
-    /// Closes the server. Sessions end after twice `tick` even if it has not become read-only by then. Returns the
-    /// number of writes that the keeper has noticed since.
-    pub async fn close(&mut self, tick: Duration) -> Result<u32, Fault> {
+    /// Closes the server. Sessions end after twice `tick` even if it has not become read-only by then. Returns
+    /// whether a client has written since.
+    pub async fn close(&mut self, tick: Duration) -> Result<bool, Fault> {
         self.is_open = false;
         let session = self.session();
         let query =
-            expand("SELECT pg_conf_load_time(), (SELECT max(substr(application_name, 12)::int) FROM {keepers})");
+            expand("SELECT pg_conf_load_time(), (SELECT bool_or(application_name = 'baton gate 1') FROM {keepers})");
         let row = session.row(&query, &[]).await?;
-        let (loaded_at, writes): (SystemTime, Option<i32>) = (row.get(0), row.get(1));
+        let (loaded_at, is_bypassed): (SystemTime, Option<bool>) = (row.get(0), row.get(1));
 
         // Without a free connection slot, the keeper can start only after the sessions have ended.
         let last_keeper = self.take_ended_keeper().await;
-        if writes.is_none() && self.keeper.is_none() {
+        if is_bypassed.is_none() && self.keeper.is_none() {
             self.start_keeper(&session, tick * 2).await?;
             // Only the keeper reopens the server if the agent dies.
             let started = Instant::now();
@@ -108,13 +109,13 @@ impl ClientGate {
 
         let is_read_only = self.loaded_at == Some(loaded_at);
         let made_read_only = if is_read_only { Ok(()) } else { self.make_read_only(&session, loaded_at).await };
-        if !is_read_only || writes.is_none() {
+        if !is_read_only || is_bypassed.is_none() {
             self.session().batch(&expand("SELECT pg_terminate_backend(pid) FROM {clients}")).await?;
         }
         if !is_read_only {
             self.edit_settings(LocalPgServer::remove_temporary_settings).await?;
         }
-        made_read_only.and(last_keeper).map(|()| writes.map_or(0, i32::unsigned_abs))
+        made_read_only.and(last_keeper).map(|()| is_bypassed == Some(true))
     }
 
     /// Reopens the server, if this agent or an earlier one has closed it.
@@ -159,7 +160,12 @@ impl ClientGate {
 
     /// The postmaster reloads before it signals the backends, so a reload of this session holds for every new one.
     async fn make_read_only(&mut self, session: &PgSession, loaded_before: SystemTime) -> Result<(), Fault> {
-        self.edit_settings(|server| server.add_temporary_setting("default_transaction_read_only", "on")).await?;
+        self.edit_settings(|server| {
+            // The keeper would take an ANALYZE for a client's write.
+            server.add_temporary_setting("autovacuum", "off")?;
+            server.add_temporary_setting("default_transaction_read_only", "on")
+        })
+        .await?;
         session.batch("SELECT pg_reload_conf()").await?;
 
         let started = Instant::now();

@@ -18,8 +18,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A diverged standby can report a position beyond the end of the WAL, which would seem to confirm future records.
 const LIST_SENDERS: &str = "SELECT application_name, pid FROM pg_stat_replication \
      WHERE state IN ('streaming', 'catchup') AND flush_lsn <= pg_current_wal_flush_lsn()";
+/// On a closed primary, the transaction stays open until the keeper has seen that it is not a client's.
 const WRITE_RECORD: &str = "SELECT pg_logical_emit_message(true, 'baton', ''::text)::text,
-    set_config('synchronous_commit', 'local', true)";
+    set_config('synchronous_commit', 'local', true),
+    (SELECT pg_sleep(0.1)::text FROM pg_stat_get_activity(NULL) WHERE application_name = 'baton gate 0' LIMIT 1)";
 const READ_PROGRESS: &str = "SELECT application_name, coalesce(flush_lsn >= $1::text::pg_lsn, false) \
      FROM pg_stat_replication WHERE pid = ANY($2)";
 

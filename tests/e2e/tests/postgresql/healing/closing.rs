@@ -96,7 +96,7 @@ fn start_clients(group: &HealingGroup) -> Result<Vec<ImpatientClient>> {
     kinds.into_iter().map(|(sql, cancel_after)| ImpatientClient::start(group, sql, cancel_after)).collect()
 }
 
-pub fn check_read_only(group: &HealingGroup) -> Result<()> {
+fn check_read_only(group: &HealingGroup) -> Result<()> {
     ensure!(group.query(0, "current_setting('transaction_read_only')")? == "on", "it is open");
     Ok(())
 }
@@ -185,6 +185,33 @@ mod long {
 
             group.start_agent(0)?;
             poll_until(RECOVERY_TIMEOUT, "an open primary", || group.sql(0, "CREATE TABLE notes ()"))
+        });
+    }
+
+    #[test]
+    fn reader_and_autovacuum_stop_no_closed_primary() {
+        with_group(&manual(HealingOptions::default()), |group| {
+            group.sql(0, "ALTER SYSTEM SET autovacuum_naptime = 1")?;
+            group.sql(0, "SELECT pg_reload_conf()")?;
+            let _reader = ImpatientClient::start(group, "SELECT count(*) FROM notes", NEVER)?;
+            // These rows make an ANALYZE due at every moment until the gate closes.
+            let rows = "SET synchronous_commit = off; INSERT INTO notes SELECT FROM generate_series(1, 1000)";
+            let _writer = ImpatientClient::start(group, rows, NEVER)?;
+            group.sql(0, "ALTER TABLE notes SET (autovacuum_analyze_scale_factor = 0)")?;
+            check_reopening(group, |_| std::thread::sleep(Duration::from_secs(3)))
+        });
+    }
+
+    #[test]
+    fn clearing_standby_names_reopens_primary_without_agent() {
+        with_group(&manual(HealingOptions::default()), |group| {
+            group.isolate(0)?;
+            poll_until(RECOVERY_TIMEOUT, "a closed primary", || check_read_only(group))?;
+            group.cluster.kill_agent(HOSTS[0]);
+
+            let clear = "ALTER SYSTEM SET synchronous_standby_names = ''";
+            poll_until(RECOVERY_TIMEOUT, "the new setting", || group.sql(0, clear))?;
+            poll_until(RECOVERY_TIMEOUT, "an open primary", || group.sql(0, "CREATE TABLE IF NOT EXISTS notes ()"))
         });
     }
 

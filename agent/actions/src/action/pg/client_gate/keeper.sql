@@ -6,13 +6,19 @@ DECLARE
     required_acks constant int := current_setting('baton.required_acks');
     closed_at timestamptz;
     ended int;
+    has_old_sessions boolean;
     has_queries boolean;
     had_queries boolean := false;
     activity text;
     previous_activity text;
-    writes int := 0;
+    is_busy boolean;
+    quiet_rounds int := 0;
+    rounds bigint := 0;
     test_commit pg_lsn;
 BEGIN
+    RAISE LOG 'Baton has closed this primary to clients until its standbys or the coordinators confirm its role'
+        USING HINT = 'If the agent is down and no standby was promoted, clear synchronous_standby_names to reopen it.';
+
     -- Clients reconnect at once, so the server has to be read-only first.
     PERFORM pg_sleep(current_setting('baton.delay')::float8);
     closed_at := clock_timestamp();
@@ -20,14 +26,21 @@ BEGIN
     LOOP
         -- Each round needs a new view of the sessions.
         COMMIT;
-        SELECT count(pg_terminate_backend(pid)), coalesce(bool_or(backend_start > closed_at AND query <> ''), false)
-            INTO ended, has_queries FROM {clients};
-
-        -- A write takes a transaction ID, or ends a prepared transaction. ANALYZE takes one too, but has no client.
+        -- A write takes a transaction ID, or ends a prepared transaction.
         activity := age('3'::xid) || ' ' || (SELECT count(*) FROM pg_prepared_xacts);
-        IF activity <> previous_activity AND (has_queries OR had_queries) AND writes < 100 THEN
-            writes := writes + 1;
-            PERFORM set_config('application_name', 'baton gate ' || writes, false);
+        SELECT count(pg_terminate_backend(pid)), bool_or(query <> ''), bool_or(backend_start < closed_at)
+            INTO ended, has_queries, has_old_sessions FROM {clients};
+
+        -- Others take IDs too: a session that drops its temporary tables, a heartbeat, and a remaining autovacuum worker.
+        is_busy := has_old_sessions OR EXISTS (
+            SELECT FROM pg_stat_activity
+            WHERE application_name = 'baton' AND backend_xid IS NOT NULL
+                OR backend_type = 'autovacuum worker'
+                    AND (query ~ 'ANALYZE' OR coalesce(xact_start > now() - interval '1s', true))
+        );
+        quiet_rounds := CASE WHEN is_busy THEN 0 ELSE quiet_rounds + 1 END;
+        IF activity <> previous_activity AND (has_queries OR had_queries) AND quiet_rounds > 2 THEN
+            PERFORM set_config('application_name', 'baton gate 1', false);
         END IF;
         previous_activity := activity;
         had_queries := has_queries;
@@ -42,10 +55,19 @@ BEGIN
             SELECT count(*) FROM pg_stat_replication
             WHERE sync_priority > 0 AND flush_lsn BETWEEN test_commit AND pg_current_wal_flush_lsn()
         );
+
+        -- A running statement sees no reload. An error without a name means that some files were not read.
+        rounds := rounds + 1;
+        IF test_commit IS NOT NULL AND rounds % 100 = 0 THEN
+            EXIT WHEN NOT EXISTS (SELECT FROM pg_file_settings WHERE name IS NULL) AND '' = coalesce((
+                SELECT setting FROM pg_file_settings WHERE lower(name) = 'synchronous_standby_names'
+                ORDER BY seqno DESC LIMIT 1
+            ), '');
+        END IF;
         PERFORM pg_sleep(0.01);
     END LOOP;
 
-    -- The line is still there if the agent died while it closed the server. A function cannot run ALTER SYSTEM.
+    -- The lines are still there if the agent died while it closed the server. A function cannot run ALTER SYSTEM.
     IF position('# Baton removes this line' IN pg_read_binary_file('postgresql.auto.conf')) > 0 THEN
         COPY (SELECT WHERE false) TO PROGRAM 'sed -i "/# Baton removes this line/d" postgresql.auto.conf';
     END IF;
