@@ -180,7 +180,7 @@ impl GroupObservation {
     ) -> Option<&'g HostName> {
         let is_unproven = |host: &&HostName| {
             self.was_promoted_outside(group, host)
-                || (group.is_fenced_by_standbys() && self.missing_proof(group, plan).is_some())
+                || (group.is_fenced_by_standbys() && unattended_promotion::lacks_fence(group, self))
         };
         let needs_fence = plan.transfer_stage().is_some() && !plan.overrides.contains_key("lease");
         let server = group.primary_database_host().filter(|host| needs_fence && !self.is_connected(host));

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use baton_engine::state::{Group, MemberUnavailability};
 use baton_model::{
     data_loss::{GroupSamples, HostSamples},
-    database::PgServerState,
     ids::{HostName, MemberName},
     replication::{ReplicaState, ReplicationRole, ReplicationState::Paused},
 };
@@ -34,11 +33,6 @@ fn last_states_as_primary(host: &HostName, samples: &GroupSamples) -> impl Itera
     as_primary.filter_map(|sample| ReplicaState::from_result(&sample.data))
 }
 
-fn last_asynchronous_subscription(host: &HostName, samples: &GroupSamples) -> Option<String> {
-    let mut as_primary = samples.values().filter_map(|hosts| hosts.get(host).and_then(HostSamples::primary));
-    as_primary.find_map(|sample| PgServerState::parse(&sample.data)?.asynchronous_subscription)
-}
-
 /// Returns the reason why `target` must not be promoted automatically.
 pub(super) fn obstacle(group: &Group, target: &MemberName, samples: &GroupSamples) -> Option<String> {
     let rule = group.definition.replication.as_ref()?;
@@ -51,20 +45,20 @@ pub(super) fn obstacle(group: &Group, target: &MemberName, samples: &GroupSample
 
 /// Returns the reason why a failover could obtain no proof, whichever standby is its target.
 pub(super) fn missing_proof(group: &Group, observed: &GroupObservation) -> Option<String> {
+    let subscription =
+        group.definition.replication.as_ref()?.asynchronous_subscription(&group.primary, &observed.samples);
+    explain_missing_proof(group, observed, subscription)
+}
+
+/// Whether a failover could not stop a quorum of the standbys. They fence a primary whatever its subscriptions do.
+pub(super) fn lacks_fence(group: &Group, observed: &GroupObservation) -> bool {
+    explain_missing_proof(group, observed, None).is_some()
+}
+
+fn explain_missing_proof(group: &Group, observed: &GroupObservation, subscription: Option<String>) -> Option<String> {
     let rule = group.definition.replication.as_ref()?;
     let (old, set) = (rule.hosts.get(&group.primary)?, &group.replication.set);
     let replicas = latest_replicas(&observed.samples);
-
-    // The standbys' positions cover only the commits that have waited for them.
-    if set.required_acks > 0
-        && !observed.is_connected(old)
-        && let Some(subscription) = last_asynchronous_subscription(old, &observed.samples)
-    {
-        return Some(format!(
-            "it may lack rows that subscription {subscription} has confirmed with synchronous_commit = off. While \
-             {old} is up, \"baton run GROUP synchronous\" corrects that setting"
-        ));
-    }
 
     let counted = Vec::from_iter(rule.hosts.iter().filter_map(|(member, host)| {
         let state = replicas.get(host).filter(|state| set.trusts(host, state) && !state.is_paused)?;
@@ -81,7 +75,7 @@ pub(super) fn missing_proof(group: &Group, observed: &GroupObservation) -> Optio
     let would_not_start = last_states_as_primary(old, &observed.samples).any(|state| state.would_not_start);
 
     let reason = match set.required_acks {
-        _ if has_quorum && counted.iter().any(may_have_baseline) => return None,
+        _ if has_quorum && subscription.is_none() && counted.iter().any(may_have_baseline) => return None,
         _ if group.replication.is_primary_outdated => {
             return Some(format!("it may lack acknowledged commits, and {old} runs on an old copy of its data"));
         }
@@ -91,6 +85,12 @@ pub(super) fn missing_proof(group: &Group, observed: &GroupObservation) -> Optio
             return Some(format!("it may lack acknowledged commits, and the server on {old} would not start again"));
         }
         _ if observed.is_connected(old) => return None,
+        1.. if let Some(subscription) = &subscription => {
+            return Some(format!(
+                "it may lack rows that subscription {subscription} has confirmed with synchronous_commit = off. While \
+                 {old} is up, \"baton run GROUP synchronous\" corrects that setting"
+            ));
+        }
         _ if has_quorum => "no synchronous standby has replayed its last recorded position",
         0 if rule.keeps_count && group.replication.count(rule) == 0 => {
             "replication was asynchronous (to change that, add \"replication: { synchronous: { count: 1 } }\" to the \

@@ -220,6 +220,8 @@ pub struct CommitEvidence {
     pub potential: BTreeSet<String>,
     /// Where its timeline left the one before. It lacks all later commits of that timeline.
     pub forked_from: Option<ReplicationPosition>,
+    /// A subscription that confirms rows to its publisher before a standby has them.
+    pub asynchronous_subscription: Option<String>,
 }
 
 impl CommitEvidence {

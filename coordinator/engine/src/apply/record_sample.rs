@@ -57,9 +57,11 @@ pub(super) fn record(
     crate::progress::weaken_contradicted_set(group, host, sampled, counts_senders);
     crate::progress::clear_disproved_divergence(group, host, sampled);
     if level.has(GatedClusterFeature::ReplicationProgress) {
+        let counts_subscriptions = level.has(GatedClusterFeature::DiscardPermits);
         let mut voided = false;
         for fact in group.facts.values_mut() {
-            voided |= void_contradicted_proof(fact, host, &sampled.data, sampled.seen, counts_senders);
+            voided |=
+                void_contradicted_proof(fact, host, &sampled.data, sampled.seen, counts_senders, counts_subscriptions);
         }
         group.revision += u64::from(voided);
     }

@@ -57,11 +57,17 @@ pub(super) fn record_transfer(group: &mut Group, run: &Run, proof: Option<&Promo
     if !level.has(GatedClusterFeature::DiscardPermits) {
         return;
     }
+    let rule = group.definition.replication.as_ref();
+    let subscription = rule.and_then(|rule| rule.asynchronous_subscription(&run.plan.old, &group.samples));
     let replication = &mut group.replication;
     let promoted_timeline = replication.promoted_timeline.take();
     replication.refused_discards.clear();
 
     match proof {
+        // The old primary may have the only copy of rows that it has confirmed to a publisher.
+        Some(proof) if !proof.fenced_by.is_empty() && subscription.is_some() => {
+            replication.possibly_diverged.insert(run.plan.old.clone());
+        }
         // A restored primary has written WAL of which the synchronous standby set says nothing.
         Some(proof) if !proof.fenced_by.is_empty() && !replication.is_primary_outdated => {
             grant(replication, proof.position.clone());

@@ -42,7 +42,11 @@ pub(super) fn find(level: FeatureLevel, group: &Group, run: &Run) -> Result<Prom
 
     let counted: BTreeSet<&HostName> =
         stopped.keys().copied().filter(|host| set.trusts(host, &replicas[*host])).collect();
+    let subscription = rule.asynchronous_subscription(&run.plan.old, &group.samples);
+    // A run that accepts the loss of its rows must still fetch the standbys' WAL, and is still fenced by them.
+    let is_bypassed = subscription.is_some() && !run.plan.loses_data && level.has(GatedClusterFeature::DiscardPermits);
     if set.is_intersected_by(counted.len())
+        && !is_bypassed
         && let Some(proof) = most_advanced(&counted, counted.iter().copied().cloned().collect())
         && confirmed.is_none_or(|confirmed| proof.position.covers(&confirmed))
     {
@@ -63,6 +67,7 @@ pub(super) fn find(level: FeatureLevel, group: &Group, run: &Run) -> Result<Prom
     let missing: Vec<&str> = set.standbys.keys().filter(|host| !counted.contains(host)).map(HostName::as_str).collect();
     let reason = match (set.required_acks, set.is_intersected_by(counted.len())) {
         (0, _) => "replication was asynchronous".to_owned(),
+        _ if is_bypassed => "a subscription did not wait for the synchronous standbys".to_owned(),
         (_, true) => "the synchronous standbys lack the last recorded position, or have diverged".to_owned(),
         (_, false) if missing.is_empty() => "the group has no synchronous standby".to_owned(),
         (_, false) => format!("{} has restarted or has not stopped replication", missing.join(" or ")),

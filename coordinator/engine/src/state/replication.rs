@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
+    data_loss::{GroupSamples, HostSamples},
     database::CommitEvidence,
     group::{FencingMode, SynchronousSettings, SynchronousSite},
     ids::{HostName, MemberName, SiteName},
@@ -36,6 +37,13 @@ pub struct ReplicationRule {
 }
 
 impl ReplicationRule {
+    /// Returns a subscription whose rows the synchronous standbys may lack, from the member's last sample as primary.
+    pub fn asynchronous_subscription(&self, member: &MemberName, samples: &GroupSamples) -> Option<String> {
+        let host = self.hosts.get(member)?;
+        let mut as_primary = samples.values().filter_map(|hosts| hosts.get(host).and_then(HostSamples::primary));
+        as_primary.find_map(|sample| CommitEvidence::of(&sample.data).asynchronous_subscription)
+    }
+
     /// Whether a standby is at the site that the synchronous standbys of `primary` should be at.
     pub fn is_at_wanted_site(&self, primary: &MemberName, standby: &HostName) -> bool {
         let is_same = self.hosts.get(primary).and_then(|host| self.sites.get(host)) == self.sites.get(standby);

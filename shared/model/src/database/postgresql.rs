@@ -109,7 +109,8 @@ impl Database for PostgreSql {
         let potential = primary.standbys.iter().filter(|sender| sender.sync == "potential");
         let potential = potential.map(|sender| sender.name.clone()).collect();
         let confirmed = confirmed_position(&primary);
-        Some(CommitEvidence { confirmed, has_shared_name, potential, forked_from: primary.forked_from })
+        let PgServerState { forked_from, asynchronous_subscription, .. } = primary;
+        Some(CommitEvidence { confirmed, has_shared_name, potential, forked_from, asynchronous_subscription })
     }
 
     fn crashes(&self, sample: &TimestampedHostSample) -> Option<RecentCrashes> {
@@ -427,10 +428,20 @@ mod tests {
         ] {
             let mut fact =
                 json!({ "host": "pg1", "system": "7", "timeline": 2, "standbys": ["pg2", "pg3"], "taken_ms": 10 });
-            assert_eq!(void_contradicted_proof(&mut fact, &host, &data, Moment(5), true), is_voided, "{data}");
+            assert_eq!(void_contradicted_proof(&mut fact, &host, &data, Moment(5), true, true), is_voided, "{data}");
             assert_eq!(valid_proof(&fact).is_none(), is_voided);
             let raises_alert = is_voided && data["timeline"] == 2;
             assert_eq!(voided_proof_time(&[("waited".to_owned(), fact)].into()), raises_alert.then_some(Moment(5)));
+        }
+    }
+
+    #[test]
+    fn asynchronous_subscription_voids_the_stored_proof() {
+        let host = HostName::new("pg1").expect("a name");
+        let data = primary("pg2", json!({ "asynchronous_subscription": "feed in shop" }));
+        for is_counted in [false, true] {
+            let mut fact = json!({ "host": "pg1", "system": "7", "timeline": 2, "standbys": ["pg2"] });
+            assert_eq!(void_contradicted_proof(&mut fact, &host, &data, Moment(5), true, is_counted), is_counted);
         }
     }
 

@@ -40,10 +40,16 @@ fn fail_over_at_120(fixture: &mut EngineFixture) {
 }
 
 fn sample(fixture: &mut EngineFixture, host: &str, state: Value, forked_from: Option<Value>) {
+    sample_with(fixture, host, state, json!({ "forked_from": forked_from }));
+}
+
+fn sample_with(fixture: &mut EngineFixture, host: &str, state: Value, mut data: Value) {
     fixture.advance_clock(1);
-    let data = json!({ "role": "primary", "system": "1", "timeline": 1, "replica": state, "forked_from": forked_from });
+    (data["role"], data["system"], data["timeline"]) = (json!("primary"), json!("1"), json!(1));
+    data["replica"] = state;
+    let is_primary = data["replica"]["is_primary"] == true;
     let mut sampled = TimestampedHostSample::new(fixture.now, data);
-    sampled.progress.primary = state["is_primary"] == true;
+    sampled.progress.primary = is_primary;
     fixture.propose(LogCommand::RecordSample { group: group(), sample: name("wal"), host: name(host), sampled });
 }
 
@@ -177,4 +183,43 @@ fn primary_on_a_timeline_of_its_own_is_outdated_if_it_forked_too_early() {
         sample(&mut fixture, "h1", primary("second", position_on(2, 900)), Some(position(fork)));
         assert_eq!(replication(&fixture).is_primary_outdated, is_outdated, "{fork} and {standby}");
     }
+}
+
+fn with_asynchronous_subscription() -> EngineFixture {
+    let mut fixture = current();
+    let state = json!({ "is_primary": true, "position": position(100) });
+    sample_with(&mut fixture, "h1", state, json!({ "asynchronous_subscription": "feed in shop" }));
+    fixture
+}
+
+/// Starts a failover to `db2` that accepts data loss, and answers the orders to stop replication.
+fn force_with(fixture: &mut EngineFixture, h2: Option<Value>, h3: Option<Value>) {
+    let plan = fixture.plan(failover_stages(&["h2", "h3"], "replica.force_promote"));
+    let plan = Box::new(ExecutionPlan { kind: RunbookKind::Forced, loses_data: true, ..plan });
+    let acceptance = Some(Box::new(DataLossAcceptance { typed: "pom".to_owned(), bill: data_loss_estimate(fixture) }));
+    started(fixture.propose(LogCommand::StartRun { digest: plan.digest(), plan, acceptance, cause: None }));
+    answer(fixture, "h2", h2);
+    answer(fixture, "h3", h3);
+}
+
+#[test]
+fn asynchronous_subscription_needs_the_old_primarys_wal() {
+    let mut fixture = with_asynchronous_subscription();
+    let run = fail_over(&mut fixture, &[("h2", stopped(120)), ("h3", stopped(110))]);
+    assert_halted(&fixture, &run, "a subscription did not wait");
+
+    let mut fixture = with_asynchronous_subscription();
+    let run = fail_over(&mut fixture, &[("h1", stopped(130)), ("h2", stopped(120)), ("h3", stopped(110))]);
+    assert_halted(&fixture, &run, "has not reached the final position of db1");
+}
+
+#[test]
+fn accepted_loss_of_subscribed_rows_is_fenced_but_grants_no_permit() {
+    let mut fixture = with_asynchronous_subscription();
+    force_with(&mut fixture, stopped(120), stopped(110));
+    assert_eq!(fixture.primary().0, "db2", "the run waits for the lease");
+
+    apply_setting(&mut fixture);
+    assert_eq!(possibly_diverged(&fixture), ["db1"]);
+    assert_eq!(permits(&mut fixture), json!([]));
 }

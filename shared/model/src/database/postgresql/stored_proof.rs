@@ -48,7 +48,8 @@ pub fn has_stored_proof(facts: &BTreeMap<String, Value>, primary: &HostName, sta
 
 /// Invalidates `fact` if the host's current status contradicts it. `fact` is a stored `pg.synchronous` result, which
 /// proves that replication is synchronous. `data` is the `pg.state` result from `host`. Returns whether the proof was
-/// invalidated. With `counts_senders`, a second server under a standby's name contradicts it too.
+/// invalidated. With `counts_senders`, a second server under a standby's name contradicts it too. With
+/// `counts_subscriptions`, so does a subscription that does not wait for the standbys.
 ///
 /// The proof is invalidated by adding a `role` field to it. This works with every Baton release, because all agents and
 /// runbooks reject a proof that has this field. The proof is not deleted, because older runbooks would then fall back
@@ -59,6 +60,7 @@ pub fn void_contradicted_proof(
     data: &Value,
     seen: Moment,
     counts_senders: bool,
+    counts_subscriptions: bool,
 ) -> bool {
     let Some((proof, server)) = valid_proof(fact).zip(PgServerState::parse(data)) else { return false };
     let is_same_primary = server.role == PgServerRole::Primary
@@ -72,7 +74,8 @@ pub fn void_contradicted_proof(
     // server is promoted again later, it starts a new timeline, which invalidates the proof.
     let confirms =
         |standby: &String| server.always_waits_for(standby) && !(counts_senders && server.is_name_shared(standby));
-    let holds = server.timeline == proof.timeline && proof.standbys.iter().all(confirms);
+    let is_bypassed = counts_subscriptions && server.asynchronous_subscription.is_some();
+    let holds = server.timeline == proof.timeline && !is_bypassed && proof.standbys.iter().all(confirms);
     let is_contradicted = is_same_primary && is_newer && !holds;
     if is_contradicted {
         fact["role"] = "primary".into();
