@@ -449,6 +449,7 @@ pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(10), "state.groups.*.replication.discard_permits"),
     (FeatureLevel(10), "state.groups.*.replication.promoted_timeline"),
     (FeatureLevel(10), "state.groups.*.replication.refused_discards"),
+    (FeatureLevel(10), "state.groups.*.replication.restored_timeline"),
 ];
 
 /// Returns the feature level required to apply this proposal.

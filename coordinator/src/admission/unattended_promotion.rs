@@ -40,6 +40,9 @@ pub(super) fn obstacle(group: &Group, target: &MemberName, samples: &GroupSample
     if !rule.synchronous.is_candidate(target) {
         return Some("it is not listed in replication.synchronous.candidates".to_owned());
     }
+    if latest_replicas(samples).get(new).is_some_and(|own| group.replication.is_on_restored_timeline(own)) {
+        return Some("it has followed the primary to an old copy of its data".to_owned());
+    }
     (!is_direct_standby(group, new, samples)).then(|| "it did not replicate directly from the primary".to_owned())
 }
 
@@ -61,7 +64,7 @@ fn explain_missing_proof(group: &Group, observed: &GroupObservation, subscriptio
     let replicas = latest_replicas(&observed.samples);
 
     let counted = Vec::from_iter(rule.hosts.iter().filter_map(|(member, host)| {
-        let state = replicas.get(host).filter(|state| set.trusts(host, state) && !state.is_paused)?;
+        let state = replicas.get(host).filter(|state| group.replication.trusts(host, state) && !state.is_paused)?;
         let is_lost = matches!(group.standings.get(member), Some(MemberUnavailability::Lost { .. }));
         (observed.is_connected(host) && !is_lost).then_some((member, state))
     }));

@@ -110,13 +110,13 @@ pub(crate) fn record_report(state: &mut ReplicatedState, run: &Run, id: &TaskId,
 
 /// Forgets a host's refusal once it replays the primary's timeline, as after an operator has rebuilt it by hand.
 pub(crate) fn clear_disproved_refusal(group: &mut Group, host: &HostName, sample: &TimestampedHostSample) {
-    if !group.replication.refused_discards.contains(host) {
+    if !group.replication.refused_discards.contains(host) || group.replication.is_primary_outdated {
         return;
     }
     let own = ReplicaState::from_result(&sample.data).filter(|own| own.is_streaming).and_then(|own| own.position);
     let primary = group.primary_database_host().and_then(|host| super::outdated_primary::sampled_position(group, host));
 
-    if own.zip(primary).is_some_and(|(own, primary)| own.timeline() == primary.timeline()) {
+    if own.zip(primary).is_some_and(|(own, primary)| own.timeline() == primary.timeline() && primary.covers(&own)) {
         group.replication.refused_discards.remove(host);
     }
 }

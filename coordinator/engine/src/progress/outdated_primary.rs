@@ -29,6 +29,10 @@ pub(crate) fn detect_outdated_primary(
     let as_primary =
         |sample: &TimestampedHostSample| ReplicaState::from_result(&sample.data).filter(|state| state.is_primary);
     let Some(now) = as_primary(sample) else { return };
+    if !group.replication.is_primary_outdated {
+        group.replication.restored_timeline = None;
+    }
+
     let stored = group.samples.values().filter_map(|hosts| hosts.get(host).and_then(HostSamples::primary));
     // Two samples of one incarnation may have been taken in either order.
     let mut earlier = stored.filter_map(as_primary).filter(|before| before.incarnation != now.incarnation);
@@ -41,6 +45,7 @@ pub(crate) fn detect_outdated_primary(
         && timeline.is_some_and(|timeline| has_forked_too_early(group, host, sample, timeline))
     {
         group.replication.is_primary_outdated = true;
+        group.replication.restored_timeline = group.replication.restored_timeline.or(timeline);
         // A failover must not start a timeline with the same number.
         group.replication.last_timeline = timeline;
     }

@@ -41,7 +41,7 @@ pub(super) fn find(level: FeatureLevel, group: &Group, run: &Run) -> Result<Prom
     };
 
     let counted: BTreeSet<&HostName> =
-        stopped.keys().copied().filter(|host| set.trusts(host, &replicas[*host])).collect();
+        stopped.keys().copied().filter(|host| group.replication.trusts(host, &replicas[*host])).collect();
     let subscription = rule.asynchronous_subscription(&run.plan.old, &group.samples);
     // A run that accepts the loss of its rows must still fetch the standbys' WAL, and is still fenced by them.
     let is_bypassed = subscription.is_some() && !run.plan.loses_data && level.has(GatedClusterFeature::DiscardPermits);

@@ -74,6 +74,9 @@ pub struct ReplicationState {
     /// Whether the primary was restarted on an old copy of its data. Only a role transfer or a rejoin clears this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_primary_outdated: bool,
+    /// The timeline that the outdated primary has started, if any. Since feature level 10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_timeline: Option<u64>,
     /// Members that may have commits that the primary lacks, because it was promoted without a proof.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub possibly_diverged: BTreeSet<MemberName>,
@@ -139,6 +142,17 @@ impl ReplicationState {
             standbys.extend(paused.into_iter().take(min.saturating_sub(standbys.len())));
         }
         Some(self.set_of(rule, standbys))
+    }
+
+    /// Whether a standby has followed the outdated primary. Its position then looks newer than the commits that it lacks.
+    pub fn is_on_restored_timeline(&self, state: &ReplicaState) -> bool {
+        let restored = self.restored_timeline.filter(|_| self.is_primary_outdated);
+        restored.zip(state.position.as_ref()).is_some_and(|(restored, own)| own.timeline() >= restored)
+    }
+
+    /// Whether a standby still has every commit that it has confirmed.
+    pub fn trusts(&self, host: &HostName, state: &ReplicaState) -> bool {
+        self.set.trusts(host, state) && !self.is_on_restored_timeline(state)
     }
 
     /// The number of standbys that confirm each commit, if that many are available.

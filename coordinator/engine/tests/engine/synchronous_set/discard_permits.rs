@@ -166,8 +166,8 @@ fn refusal_is_recorded_until_the_member_replays_the_primarys_timeline() {
     assert_eq!(possibly_diverged(&fixture), ["db3"]);
 
     sample(&mut fixture, "h1", json!({ "is_primary": true, "position": position_on(2, 150) }), None);
-    for (timeline, is_refused) in [(1, true), (2, false)] {
-        sample(&mut fixture, "h3", json!({ "is_streaming": true, "position": position_on(timeline, 150) }), None);
+    for (timeline, offset, is_refused) in [(1, 150, true), (2, 160, true), (2, 150, false)] {
+        sample(&mut fixture, "h3", json!({ "is_streaming": true, "position": position_on(timeline, offset) }), None);
         assert_eq!(fixture.state.groups[&group()].has_refused_discard(&name("db3")), is_refused);
     }
 }
@@ -222,4 +222,24 @@ fn accepted_loss_of_subscribed_rows_is_fenced_but_grants_no_permit() {
     apply_setting(&mut fixture);
     assert_eq!(possibly_diverged(&fixture), ["db1"]);
     assert_eq!(permits(&mut fixture), json!([]));
+}
+
+#[test]
+fn standby_that_followed_a_restored_primary_proves_nothing() {
+    let restored = || {
+        let mut fixture = current();
+        sample(&mut fixture, "h1", json!({ "is_primary": true, "position": position(200) }), None);
+        sample(&mut fixture, "h1", json!({ "is_primary": true, "position": position_on(2, 160) }), Some(position(150)));
+        fixture
+    };
+    let followed = || Some(json!({ "incarnation": "first", "position": position_on(2, 160), "is_final": true }));
+
+    let mut fixture = restored();
+    let run = fail_over(&mut fixture, &[("h2", followed()), ("h3", stopped(200))]);
+    assert_halted(&fixture, &run, "cannot prove");
+
+    let mut fixture = restored();
+    force_with(&mut fixture, stopped(200), followed());
+    end_lease(&mut fixture);
+    assert_eq!(fixture.primary().0, "db2");
 }
