@@ -449,7 +449,7 @@ impl TaskAttempt {
             cancel: self.cancel.clone(),
             progress: Some(progress),
         })
-        .map(|context| context.with_discard_permits(self.order.discard_permits.clone()))
+        .map(|context| context.with_order(&self.order))
     }
 
     /// Returns the time until the task's deadline.

@@ -40,6 +40,7 @@ fn order(action: &str, params: Value) -> TaskOrder {
         params,
         timeout: TimeSpan::from_secs(60),
         discard_permits: None,
+        is_planned_move: false,
     }
 }
 

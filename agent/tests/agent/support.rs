@@ -383,5 +383,6 @@ pub fn exec(
         params,
         timeout,
         discard_permits: None,
+        is_planned_move: false,
     }
 }

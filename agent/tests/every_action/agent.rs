@@ -77,6 +77,7 @@ impl CrashableAgent {
             params: params.clone(),
             timeout,
             discard_permits: None,
+            is_planned_move: false,
         }
     }
 
@@ -93,6 +94,12 @@ impl CrashableAgent {
 
     pub async fn perform(&self, step: &str, action: &str, params: &Value) -> TaskReport {
         self.attempt(step, 1, action, params).await
+    }
+
+    pub async fn perform_in_planned_move(&self, action: &str, params: &Value) -> TaskReport {
+        self.next_run();
+        let order = TaskOrder { is_planned_move: true, ..self.order("1", 1, action, params, LONG_TIMEOUT) };
+        self.execute_in_process(&order, None).await.expect("the agent process is not killed")
     }
 
     pub async fn attempt(&self, step: &str, attempt: u32, action: &str, params: &Value) -> TaskReport {

@@ -154,14 +154,19 @@ async fn memory_table_refuses_check_and_planned_stop(check: &'static str) {
     pair.servers[0].sql("INSERT INTO shop.carts VALUES (1)").expect("a row");
 
     for (action, params) in [(check, json!({})), ("mysql.stop", json!({ "mode": "wait" }))] {
-        agent.next_run();
-        let report = agent.perform("1", action, &pair.with_server(0, params)).await;
+        let report = agent.perform_in_planned_move(action, &pair.with_server(0, params)).await;
         assert!(report.fault.as_ref().is_some_and(|fault| fault.message.contains("shop.carts")), "{report:?}");
         assert_eq!(pair.servers[0].sql("SELECT @@read_only + 0").expect("a result"), "0");
     }
 
     pair.perform(&agent, 0, check, json!({ "disposable_tables": ["shop.*"] }), Failpoint::Received).await;
     let stop = json!({ "mode": "wait", "disposable_tables": ["shop.carts"] });
+    assert_eq!(agent.perform_in_planned_move("mysql.stop", &pair.with_server(0, stop)).await.fault, None);
+
+    // The server is read-only now. Only a planned move looks at its tables.
+    let stop = json!({ "mode": "wait" });
+    let repeated = agent.perform_in_planned_move("mysql.stop", &pair.with_server(0, stop.clone())).await;
+    assert!(repeated.fault.as_ref().is_some_and(|fault| fault.message.contains("shop.carts")), "{repeated:?}");
     pair.perform(&agent, 0, "mysql.stop", stop, Failpoint::Acted).await;
 }
 

@@ -27,8 +27,7 @@ async fn unreplicated_data_refuses_check_and_planned_stop(check: &'static str) {
     run_cycle(&agent, &ActionTestCase::checks(check, json!({ "server": server }), TimeSpan::from_secs(10), &pair))
         .await;
     let perform = async |action: &str, exempt: Value| {
-        agent.next_run();
-        agent.perform("1", action, &json!({ "server": server, "exempt": exempt })).await
+        agent.perform_in_planned_move(action, &json!({ "server": server, "exempt": exempt })).await
     };
 
     // Another database, which then admits no login.
@@ -57,6 +56,15 @@ async fn unreplicated_data_refuses_check_and_planned_stop(check: &'static str) {
 
     assert_eq!(perform("pg.stop", exempt).await.fault, None);
     assert!(pair.a.postmaster().is_none());
+}
+
+#[tokio::test]
+async fn unlogged_rows_refuse_no_stop_outside_a_planned_move() {
+    let pair = PostgresPairFixture::new().await;
+    pair.a.run("CREATE UNLOGGED TABLE carts AS SELECT 1").await.expect("a table");
+
+    let stopped = pair.agent().perform("1", "pg.stop", &json!({ "server": pair.a.location() })).await;
+    assert_eq!(stopped.fault, None);
 }
 
 async fn inherited_tls_options_apply_to_later_logins(read: &'static str, inherit: &'static str) {

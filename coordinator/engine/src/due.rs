@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use baton_model::{
     ids::{HostName, RunId, StepId, TaskId},
-    plan::{StepOperation, UnreachableHostPolicy},
+    plan::{RunbookKind, StepOperation, UnreachableHostPolicy},
     replication::ReplicationPosition,
     time::{Moment, TimeSpan},
 };
@@ -107,6 +107,8 @@ pub struct PendingTaskOrder {
     pub timeout: TimeSpan,
     /// See [`baton_model::order::TaskOrder::discard_permits`].
     pub discard_permits: Option<Vec<ReplicationPosition>>,
+    /// See [`baton_model::order::TaskOrder::is_planned_move`].
+    pub is_planned_move: bool,
     pub since: Moment,
     pub unreachable: UnreachableHostPolicy,
     /// Whether the Raft log already records that this task is being sent. For a step with `unreachable: skip`, the
@@ -220,6 +222,11 @@ fn collect_run_work(
 ) {
     let needs_record = |task: &TaskState| crate::unfinished_work::needs_dispatch_record(state, &run.id, task);
     let discard_permits = |task: &TaskState| progress::discard_permits::for_task(state, run, task);
+    let is_planned_move = |task: &TaskState| {
+        run.plan.kind == RunbookKind::Planned
+            && run.plan.transfer_stage().is_some()
+            && run.plan.member_of(&task.host).is_none_or(|member| member == run.plan.old)
+    };
     let wake = |work: &mut LeaderPendingWork, at: Moment| {
         work.wake = Some(work.wake.map_or(at, |other| other.min(at)));
     };
@@ -291,6 +298,7 @@ fn collect_run_work(
                         params: task.params.clone(),
                         timeout: task.timeout,
                         discard_permits: discard_permits(task),
+                        is_planned_move: is_planned_move(task),
                         since: *since,
                         dispatched: task.dispatched,
                         needs_record: needs_record(task),

@@ -527,6 +527,7 @@ impl AgentTaskDispatcher {
                 params: order.params,
                 timeout: order.timeout,
                 discard_permits: order.discard_permits,
+                is_planned_move: order.is_planned_move,
             });
             let is_repair = self
                 .log

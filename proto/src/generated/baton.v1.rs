@@ -197,6 +197,9 @@ pub struct Execute {
     /// JSON: the positions after which the task may discard log. Empty if the order sets no limit.
     #[prost(bytes = "bytes", tag = "7")]
     pub discard_permits: ::prost::bytes::Bytes,
+    /// The run moves the role away from this host as planned.
+    #[prost(bool, tag = "8")]
+    pub is_planned_move: bool,
 }
 /// The order has been durably written to the agent's journal.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -20,4 +20,7 @@ pub struct TaskOrder {
     /// same timeline. It is not a parameter, so that no runbook can omit or forge it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub discard_permits: Option<Vec<ReplicationPosition>>,
+    /// Whether the run moves the role away from this host as planned. A stop then fails if data would be left behind.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_planned_move: bool,
 }

@@ -83,6 +83,7 @@ pub fn execute(order: &TaskOrder) -> pb::Execute {
         params: to_json(&order.params).into(),
         timeout_ms: order.timeout.as_millis(),
         discard_permits: order.discard_permits.as_ref().map(to_json).unwrap_or_default().into(),
+        is_planned_move: order.is_planned_move,
     }
 }
 
@@ -94,6 +95,7 @@ pub fn parse_execute(message: pb::Execute) -> Result<TaskOrder, MalformedMessage
     let permits = Some(&message.discard_permits).filter(|permits| !permits.is_empty());
     Ok(TaskOrder {
         discard_permits: permits.map(|permits| parse_json(NAME, "discard_permits", permits)).transpose()?,
+        is_planned_move: message.is_planned_move,
         task: parse_task_id(NAME, message.task)?,
         fence: parse_fence(NAME, message.fence)?,
         action: message.action,
@@ -293,6 +295,7 @@ mod tests {
             params: serde_json::json!({ "argv": ["/bin/true"] }),
             timeout: TimeSpan::from_secs(5),
             discard_permits: Some(Vec::new()),
+            is_planned_move: true,
         }
     }
 

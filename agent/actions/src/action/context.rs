@@ -13,6 +13,7 @@ use std::{
 
 use baton_model::{
     ids::TaskId,
+    order::TaskOrder,
     outcome::{Fault, TaskAttachment},
     replication::ReplicationPosition,
     text::TextWithSecrets,
@@ -69,6 +70,7 @@ pub struct ActionContext {
     attachments: Arc<Mutex<Vec<TaskAttachment>>>,
     failure_data: Mutex<Value>,
     discard_permits: Option<Vec<ReplicationPosition>>,
+    is_planned_move: bool,
 }
 
 impl ActionContext {
@@ -87,14 +89,21 @@ impl ActionContext {
             attachments: Arc::default(),
             failure_data: Mutex::default(),
             discard_permits: None,
+            is_planned_move: false,
         })
     }
 
-    pub fn with_discard_permits(self, discard_permits: Option<Vec<ReplicationPosition>>) -> Self {
-        Self { discard_permits, ..self }
+    /// Adds the limits that the order sets.
+    pub fn with_order(self, order: &TaskOrder) -> Self {
+        Self { discard_permits: order.discard_permits.clone(), is_planned_move: order.is_planned_move, ..self }
     }
 
-    /// See [`baton_model::order::TaskOrder::discard_permits`].
+    /// See [`TaskOrder::is_planned_move`]. A rollback must stop a server, whatever it holds.
+    pub fn is_planned_move(&self) -> bool {
+        self.is_planned_move && !self.is_undo()
+    }
+
+    /// See [`TaskOrder::discard_permits`].
     pub fn discard_permits(&self) -> Option<&[ReplicationPosition]> {
         self.discard_permits.as_deref()
     }

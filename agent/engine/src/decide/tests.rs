@@ -25,6 +25,7 @@ fn order(task: TaskId, (generation, term, index): (u64, u64, u64)) -> TaskOrder 
         params: serde_json::Value::Null,
         timeout: TimeSpan::from_secs(1),
         discard_permits: None,
+        is_planned_move: false,
     }
 }
 

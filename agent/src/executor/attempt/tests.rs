@@ -86,6 +86,7 @@ async fn perform(
         params: json!({ "name": "app" }),
         timeout: TimeSpan::from_secs(60),
         discard_permits: None,
+        is_planned_move: false,
     };
     let (requests, mut receiver) = mpsc::channel(1);
     let host_state = options.host_state.clone();

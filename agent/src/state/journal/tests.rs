@@ -28,6 +28,7 @@ fn order(step: &str) -> TaskOrder {
         params: serde_json::json!({ "argv": ["/bin/true"] }),
         timeout: TimeSpan::from_secs(1),
         discard_permits: None,
+        is_planned_move: false,
     }
 }
 

@@ -363,6 +363,7 @@ fn order_on(host: &str) -> PendingTaskOrder {
         params: Value::Null,
         timeout: TimeSpan::from_secs(60),
         discard_permits: None,
+        is_planned_move: false,
         since: Moment(0),
         unreachable: UnreachableHostPolicy::Skip,
         dispatched: false,

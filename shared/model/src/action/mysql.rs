@@ -155,7 +155,7 @@ params! {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MySqlStopMode {
-    /// For a planned move: wait for five seconds, and then fail. Also fail if `mysql.check_unreplicated` would.
+    /// For a planned move: wait for five seconds, and then fail.
     Wait,
     /// End the sessions.
     #[default]
@@ -179,7 +179,7 @@ params! {
         /// What to do if running writes or table locks block the change. Default: `disconnect`.
         #[serde(default)]
         pub mode: MySqlStopMode,
-        /// With `mode: wait`, as for `mysql.check_unreplicated`.
+        /// In a planned move, the step fails if `mysql.check_unreplicated` would with this list.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub disposable_tables: Vec<String>,
     }

@@ -219,8 +219,7 @@ params! {
     /// Afterwards the server starts as a standby, however it is started, until `pg.start` makes it a primary. This also
     /// applies to a server that was already down, because it may be in the middle of a restart.
     ///
-    /// With `checkpoint`, the stop counts as part of a planned move. The step then leaves the server running, and fails,
-    /// if `pg.check_unreplicated` would.
+    /// In a planned move, the step leaves the old primary running, and fails, if `pg.check_unreplicated` would.
     ///
     /// When you use this action as the `stop` of an [exclusive component](../../concepts/leases.md), set
     /// `checkpoint: false`. On the primary, such a component is healthy only while the server accepts writes,

@@ -47,6 +47,7 @@ fn order() -> TaskOrder {
         params: json!({ "name": "POM" }),
         timeout: TimeSpan(60_000),
         discard_permits: None,
+        is_planned_move: false,
     }
 }
 

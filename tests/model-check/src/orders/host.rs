@@ -243,6 +243,7 @@ impl DispatchModelHost {
             params: Value::Null,
             timeout: TimeSpan::from_secs(60),
             discard_permits: None,
+            is_planned_move: false,
         };
         let presence = match self.active.get(task) {
             None => TaskExecutionState::Absent,

@@ -43,6 +43,16 @@ impl<'a> MemoryTables<'a> {
         Ok(Self { client, disposable, tables: tables.filter(|(name, _)| !is_disposable(name, disposable)).collect() })
     }
 
+    /// Fails if a table has rows. Returns the tables for a second check, or `None` if the server is down.
+    pub async fn check_before_stop(client: Client<'a>, disposable: &'a [String]) -> Result<Option<Self>, Fault> {
+        let tables = match Self::list(client, disposable).await {
+            Err(fault) if fault.code == btn::MYSQL_NOT_RUNNING => return Ok(None),
+            tables => tables?,
+        };
+        tables.take_inventory().await?.check()?;
+        Ok(Some(tables))
+    }
+
     pub async fn take_inventory(&self) -> Result<UnreplicatedInventory, Fault> {
         let mut inventory = UnreplicatedInventory::default();
         if self.tables.is_empty() {

@@ -200,22 +200,18 @@ impl HostAction for MySqlStopParams {
         let client = Client::new(&self.server, context);
         client.check_programs(self.mode).await?;
 
+        // The run's precheck is not enough, because a client may have written since.
+        let memory_tables = match context.is_planned_move() {
+            true => MemoryTables::check_before_stop(client, &self.disposable_tables).await?,
+            false => None,
+        };
         let fenced = match self.mode {
-            // The run's precheck is not enough, because a client may have written since.
-            MySqlStopMode::Wait
-                if context.task().is_some() && !context.is_undo() && client.accepts_writes().await? =>
-            {
-                let tables = MemoryTables::list(client, &self.disposable_tables).await?;
-                tables.take_inventory().await?.check()?;
-                let fenced = client.fence(self.mode).await;
-                if fenced.is_ok() {
-                    tables.take_inventory().await?.check()?;
-                }
-                fenced
-            }
             MySqlStopMode::Wait => client.fence(self.mode).await,
             MySqlStopMode::Disconnect | MySqlStopMode::Kill => client.fence_in_time().await,
         };
+        if let Some(tables) = memory_tables.filter(|_| fenced.is_ok()) {
+            tables.take_inventory().await?.check()?;
+        }
 
         let summary = match fenced {
             Ok(false) => return Ok(ActionSuccess::unchanged(format!("{name} is read-only or down"), Value::Null)),

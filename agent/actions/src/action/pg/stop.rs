@@ -76,9 +76,7 @@ impl HostAction for PgStopParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
-        // Fencing and a rollback must stop the server, whatever it holds.
-        let may_refuse = context.task().is_some() && !context.is_undo();
-        let exempt = may_refuse.then(|| self.exempt.clone().unwrap_or_default());
+        let exempt = context.is_planned_move().then(|| self.exempt.clone().unwrap_or_default());
         let (stopped, stuck_session) = stop_and_mark(self, exempt.as_ref(), Duration::ZERO, context).await?;
         let Some(session) = stuck_session else { return Ok(stopped) };
         // Without a shutdown checkpoint, no later step can prove that a standby has every commit.
@@ -99,7 +97,7 @@ impl HostAction for PgStopParams {
 
 /// Stops a primary, and marks it as a standby. Also describes a session that has forced an immediate shutdown.
 ///
-/// With `move_exemptions`, a planned stop is refused if a move would lose anything else.
+/// With `move_exemptions`, the stop is refused if a move would lose anything else.
 pub(super) async fn stop_and_mark(
     params: &PgStopParams,
     move_exemptions: Option<&PgMoveExemptions>,
@@ -132,7 +130,7 @@ pub(super) async fn stop_and_mark(
         false => WalSenderTracker::default(),
     };
     // The run's precheck may be minutes old. The shutdown ends the sessions that hold the locks.
-    let _locking_sessions = match move_exemptions.filter(|_| is_planned) {
+    let _locking_sessions = match move_exemptions.filter(|_| status.accepts_connections()) {
         Some(exempt) => {
             let (inventory, sessions) =
                 take_inventory(&server, &status, exempt, EmptyTables::KeepEmpty, context).await?;

@@ -243,3 +243,16 @@ fn standby_that_followed_a_restored_primary_proves_nothing() {
     end_lease(&mut fixture);
     assert_eq!(fixture.primary().0, "db2");
 }
+
+#[test]
+fn only_a_planned_run_with_a_transfer_orders_a_planned_move() {
+    use RunbookKind::{Forced, Maintenance, Planned};
+
+    for (kind, stages, is_planned_move) in [(Planned, 2, true), (Forced, 2, false), (Maintenance, 1, false)] {
+        let mut fixture = current();
+        let all = [vec![replica_step("1", "pg.stop", &["h1"], json!({}))], vec![transfer("2", true)]];
+        let plan = Box::new(ExecutionPlan { kind, ..fixture.plan(all[..stages].to_vec()) });
+        started(fixture.propose(LogCommand::StartRun { digest: plan.digest(), plan, acceptance: None, cause: None }));
+        assert_eq!(fixture.due().orders[0].is_planned_move, is_planned_move, "{kind:?}");
+    }
+}
