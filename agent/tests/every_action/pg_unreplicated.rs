@@ -93,3 +93,18 @@ async fn inherited_tls_options_apply_to_later_logins(read: &'static str, inherit
     assert_eq!(agent.perform("2", inherit, &params(&json!({ "options": {} }))).await.fault, None);
     assert_eq!(agent.perform("3", "pg.check_login", &login).await.fault, None);
 }
+
+#[tokio::test]
+async fn precheck_logs_in_with_the_targets_tls_options() {
+    let pair = PostgresPairFixture::new().await;
+    let (agent, root) = (pair.agent(), pair.a.home.join("root.crt"));
+    let upstream = json!({ "host": pair.b.address, "port": pair.b.port, "user": "postgres" });
+    let mut login = json!({ "server": pair.a.location(), "upstream": upstream });
+    assert_eq!(agent.perform("p1", "pg.check_login", &login).await.fault, None);
+
+    login["tls"] = json!({ "options": { "sslmode": "verify-full", "sslrootcert": root } });
+    assert_fault(&agent.perform("p2", "pg.check_login", &login).await, "root.crt");
+    std::fs::write(&root, "").expect("a file");
+    // These servers have no TLS.
+    assert_fault(&agent.perform("p3", "pg.check_login", &login).await, "SSL");
+}

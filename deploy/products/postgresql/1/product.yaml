@@ -152,16 +152,18 @@ cases:
             on: old.database
             pg.check_unreplicated: "${planned_stop}"
             refuse: Nothing was stopped
-      # A server that has never been a standby has no TLS options of its own.
-      carry_tls:
-        steps:
-          - { name: Read the TLS options of replication, on: new.database, pg.read_tls: {}, register: tls }
-          - { name: Give the old primary those TLS options, on: old.database, pg.inherit_tls: { source: "${tls}" } }
+          - { name: Read the TLS options of the new primary, on: new.database, pg.read_tls: {}, register: tls }
           - name: Check that the old primary can log in with those TLS options
             when: size(tls.options) > 0
             on: old.database
             pg.check_login:
               upstream: { host: "${new.database.address}", port: "${vars.port}", user: "${vars.replicator}", password: "${replication_password}" }
+              tls: "${tls}"
+      # A server that has never been a standby has no TLS options of its own.
+      carry_tls:
+        steps:
+          - { name: Read the TLS options of replication, on: new.database, pg.read_tls: {}, register: tls }
+          - { name: Give the old primary those TLS options, on: old.database, pg.inherit_tls: { source: "${tls}" } }
       inherit_tls:
         steps:
           - { name: Read the TLS options of replication, on: old.database, unreachable: skip, on_failure: continue, timeout: 5s, pg.read_tls: {}, register: tls }

@@ -503,8 +503,12 @@ params! {
     PgCheckLoginParams {
         /// The server to log in to, as for `pg.follow`.
         pub upstream: PgUpstream,
+        /// A result of `pg.read_tls`. The login uses those options as after `pg.inherit_tls`, but nothing is saved.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub tls: Option<Value>,
     }
-    "pg.check_login", ReadOnly, level: 8, timeout: 20, [UsesLocalServer, LinuxOnly];
+    "pg.check_login", ReadOnly, level: 8, timeout: 20, [UsesLocalServer, LinuxOnly],
+        parameter_levels: &[(10, &["tls"])];
     policy: |p, needs| p.upstream.password.iter().for_each(|text| needs.text(text));
 }
 

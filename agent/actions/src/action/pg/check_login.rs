@@ -7,7 +7,10 @@ use baton_model::{
 };
 use serde_json::json;
 
-use super::server::upstream::UpstreamClient;
+use super::{
+    inherit_tls::{check_files, parse_source},
+    server::upstream::UpstreamClient,
+};
 use crate::{
     action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::postmaster::LocalPgServer,
@@ -15,7 +18,13 @@ use crate::{
 
 async fn log_in(params: &PgCheckLoginParams, context: &ActionContext) -> Result<String, Fault> {
     let server = LocalPgServer::find(&params.server, context.lookup_timeout()).await?;
-    UpstreamClient::new(&server, &params.upstream, context).await?.identify_system().await?;
+    let mut client = UpstreamClient::new(&server, &params.upstream, context).await?;
+    if let Some(source) = params.tls.as_ref().map_or(Ok(None), parse_source)? {
+        let inherited = client.conninfo.inherit_tls(&source);
+        check_files(&inherited, context).await?;
+    }
+
+    client.identify_system().await?;
     Ok(format!("{} can log in to {}:{}", server.name, params.upstream.host, params.upstream.port))
 }
 

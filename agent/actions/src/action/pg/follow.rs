@@ -556,6 +556,7 @@ impl HostAction for PgFollowParams {
         // An earlier attempt may have ended after the standby connected.
         let server = find_server(self, context).await?;
         copy_limits::forget_attempts(&server);
+        remove_inherited(context)?;
         if server.has_saved_wal_sources() {
             PgFollowContext::new(self, &server, context).await?.resume_wal_sources().await?;
         }

@@ -56,9 +56,9 @@ impl HostAction for PgReadTlsParams {
     }
 }
 
-fn parse_source(params: &PgInheritTlsParams) -> Result<Option<TlsOptions>, Fault> {
-    let source = Option::<ReplicationTls>::deserialize(&params.source).map_err(|error| {
-        let message = format!("\"source\" is not a result of pg.read_tls: {error}");
+pub(super) fn parse_source(source: &Value) -> Result<Option<TlsOptions>, Fault> {
+    let source = Option::<ReplicationTls>::deserialize(source).map_err(|error| {
+        let message = format!("the TLS options are not a result of pg.read_tls: {error}");
         Fault::new(btn::INVALID_PARAMS, message, "Register the result of pg.read_tls, and pass it.")
     })?;
     Ok(source.map(|source| select(&Vec::from_iter(source.options))))
@@ -77,7 +77,7 @@ async fn read_own_options(params: &PgInheritTlsParams, context: &ActionContext) 
 }
 
 /// libpq ignores a missing revocation list or client certificate.
-async fn check_files(options: &TlsOptions, context: &ActionContext) -> Result<(), Fault> {
+pub(super) async fn check_files(options: &TlsOptions, context: &ActionContext) -> Result<(), Fault> {
     for name in FILE_OPTIONS {
         let Some(file) = options.get(name).map(PathBuf::from).filter(|file| file.is_absolute()) else { continue };
         let shown = file.display().to_string();
@@ -95,7 +95,7 @@ async fn check_files(options: &TlsOptions, context: &ActionContext) -> Result<()
 #[async_trait]
 impl HostAction for PgInheritTlsParams {
     fn validate(&self) -> Result<(), Fault> {
-        parse_source(self).map(drop)
+        parse_source(&self.source).map(drop)
     }
 
     async fn observe(&self, _: &ActionContext) -> Result<DryRunObservation, Fault> {
@@ -104,7 +104,7 @@ impl HostAction for PgInheritTlsParams {
 
     async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let (name, own) = (self.server.name(), read_own_options(self, context).await);
-        let Some(source) = parse_source(self)? else {
+        let Some(source) = parse_source(&self.source)? else {
             if own.is_some() {
                 return Ok(ActionSuccess::unchanged(format!("{name} keeps its own TLS options"), Value::Null));
             }

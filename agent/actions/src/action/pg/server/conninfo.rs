@@ -90,14 +90,19 @@ impl<'a> UpstreamConninfo<'a> {
             context.redactor().remember(name, &Secret::new(value.clone()));
         }
 
-        let inherited =
-            tls_options::find_missing(&tls_options::select(&existing), &tls_options::load_inherited(context)?);
-        existing.retain(|(name, _)| !inherited.contains_key(name));
-        existing.extend(inherited);
-
         let named = parameter_value(&existing, "passfile").map(PathBuf::from);
         let passfile_in_use = named.filter(|path| server.passfile_locations().contains(path));
-        Ok(Self { passfile_in_use, ..Self::new(upstream, explicit, existing, server.passfile()) })
+        let mut conninfo = Self { passfile_in_use, ..Self::new(upstream, explicit, existing, server.passfile()) };
+        conninfo.inherit_tls(&tls_options::load_inherited(context)?);
+        Ok(conninfo)
+    }
+
+    /// Makes the options as strict as `source`. Returns those that it has taken over.
+    pub fn inherit_tls(&mut self, source: &TlsOptions) -> TlsOptions {
+        let missing = tls_options::find_missing(&tls_options::select(&self.options), source);
+        self.options.retain(|(name, _)| !missing.contains_key(name));
+        self.options.extend(missing.clone());
+        missing
     }
 
     fn new(
