@@ -64,7 +64,12 @@ fn failover_proven_by_standbys_grants_a_permit() {
 #[test]
 fn forced_failover_grants_no_permit_under_any_member_name() {
     let mut fixture = current();
+    let earlier = serde_json::from_value(position(50)).expect("a position");
+    fixture.state.groups.get_mut(&group()).expect("the group").replication.discard_permits.push(earlier);
+    assert_eq!(permits(&mut fixture), json!([position(50)]));
+
     force(&mut fixture);
+    assert_eq!(replication(&fixture).discard_permits, []);
     let original = GroupDefinition::clone(&fixture.state.groups[&group()].definition);
     redefine_h1(&mut fixture, &original, Some("east"));
     assert_eq!(permits(&mut fixture), json!([]));

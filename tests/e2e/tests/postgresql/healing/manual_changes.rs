@@ -50,8 +50,81 @@ fn break_configuration(group: &HealingGroup, host: usize) -> Result<()> {
     Ok(fs::write(&file, fs::read_to_string(&file)? + "work_mem = 64 MB\n")?)
 }
 
+/// Admission takes `saved_to` on trust, so it admits this runbook whether or not the member is possibly diverged.
+const REWIND: &str = r#"runbook: rewind
+description: Rewind a member
+on_failure: rollback
+inputs:
+  member: { type: member, required: true, description: the member to rewind }
+steps:
+  - { name: Stop, on: input.member.database, pg.stop: { server: "${host.vars.local_server}", checkpoint: false } }
+  - name: Rewind
+    on: input.member.database
+    overwrites_data: true
+    saved_to: nowhere
+    pg.follow:
+      server: "${host.vars.local_server}"
+      name: "${host.name}"
+      at_worst: rewind
+      upstream: { host: "${old.database.address}", port: "${vars.port}", user: "${vars.replicator}" }
+"#;
+
+/// Orders a rewind that only the missing permit can prevent, and checks that the host still has the rows of `newer`.
+fn expect_refused_rewind(group: &HealingGroup, member: &str, host: usize) -> Result<()> {
+    fs::write(group.group_file.path().with_file_name("rewind.yaml"), REWIND)?;
+    poll_until(RECOVERY_TIMEOUT, "the runbook", || group.reconfigure("runbooks: { rewind: rewind.yaml }"))?;
+    poll_until(RECOVERY_TIMEOUT, "the agent's refusal", || {
+        let outcome = group.run("rewind", &["-i", &format!("member={member}")]);
+        ensure!(outcome.as_ref().is_err_and(|error| error.to_string().contains("BTN-0870")), "{outcome:?}");
+        Ok(())
+    })?;
+
+    poll_until(RECOVERY_TIMEOUT, "the acknowledged commits", || {
+        group.sql(host, "SELECT pg_wal_replay_resume()")?;
+        ensure!(group.query(host, "SELECT count(*) FROM newer")? == "2");
+        Ok(())
+    })
+}
+
 mod long {
     use super::*;
+
+    #[test]
+    fn missing_permit_alone_protects_a_paused_standby() {
+        for (min, standby_names) in [(1, r#"ANY 1 ("pg2")"#), (0, "")] {
+            let overrides = format!("replication: {{ synchronous: {{ count: 1, min: {min} }} }}");
+            with_group(&HealingOptions { overrides, ..HealingOptions::pair() }, |group| {
+                group.sql(1, "SELECT pg_wal_replay_pause()")?;
+                wait_for_standby_names(group, standby_names)?;
+                restore_primary_from_backup(group)?;
+                group.command(&["auto", "resume", NAME])?;
+                group.wait_for_output("status", "a2 is detached")?;
+
+                expect_refused_rewind(group, "a2", 1)
+            });
+        }
+    }
+
+    #[test]
+    fn missing_permit_alone_protects_a_renamed_old_primary() {
+        with_group(&HealingOptions::bare_pair(), |group| {
+            group.servers[1].run_init_script("stop")?;
+            group.sql(0, "CREATE TABLE newer AS SELECT generate_series(1, 2)")?;
+            group.servers[0].kill()?;
+            group.power_off(0)?;
+            group.clients.accept_loss_of(0)?;
+            group.servers[1].run_init_script("start")?;
+
+            let acceptance = format!("--accept-data-loss={NAME}");
+            let failover = ["--to", "a2", &acceptance, "--override", "lease=it is off"];
+            poll_until(RECOVERY_TIMEOUT, "the failover", || group.run("failover", &failover))?;
+            group.end_faults()?;
+
+            let text = fs::read_to_string(group.group_file.path())?;
+            group.group_file.write(&text.replace("primary: a1", "primary: a2").replace(" a1:", " renamed:"))?;
+            expect_refused_rewind(group, "renamed", 0)
+        });
+    }
 
     #[test]
     fn operator_can_keep_restored_primary() {

@@ -79,7 +79,7 @@ impl<'a> UpstreamConninfo<'a> {
             context.output().line(format!("cannot read {PRIMARY_CONNINFO} of {}: {}", server.name, fault.message));
             String::new()
         });
-        let mut existing = parse_conninfo(&existing).unwrap_or_else(|| {
+        let existing = parse_conninfo(&existing).unwrap_or_else(|| {
             context.output().line(format!(
                 "{PRIMARY_CONNINFO} of {} is not a valid connection string and will be replaced",
                 server.name
