@@ -396,8 +396,8 @@ impl CoordinatorSession<'_> {
                 if let Some(sent_ms) = acknowledged_sent_ms {
                     let groups: Vec<GroupName> =
                         host_state.lease_reports().into_iter().map(|lease_report| lease_report.group).collect();
-                    // Without the list of coordinators, the size of a majority is unknown.
-                    let answer = reply.confirmation.as_ref().filter(|_| !addresses.is_empty());
+                    let voters = reply.confirmation.as_ref().and_then(|answer| answer.voters).unwrap_or(1) as usize;
+                    let answer = reply.confirmation.as_ref().filter(|_| voters > 0);
                     let is_answered = |group: &&GroupName| {
                         answer.is_some_and(|answer| answer.groups.iter().any(|own| own == group.as_str()))
                     };
@@ -407,7 +407,7 @@ impl CoordinatorSession<'_> {
                     confirmations.record_response(sent_ms, reply.confirmation, groups.iter().cloned());
                     host_state.record_evidence(|state, _| {
                         for group in answered {
-                            state.record_epoch_answer(group, &from, addresses.len(), sent_ms);
+                            state.record_epoch_answer(group, &from, voters, sent_ms);
                         }
                         let confirmed =
                             groups.iter().filter_map(|group| Some((group, confirmations.last(group.as_str())?)));

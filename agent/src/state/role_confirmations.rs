@@ -72,7 +72,11 @@ mod tests {
         let confirmations = RoleConfirmations::default();
         let confirm = |sent_ms, groups: &[&str], majority_ago_ms| {
             let groups = groups.iter().map(|group| (*group).to_owned()).collect();
-            confirmations.record_response(sent_ms, Some(Confirmation { groups, majority_ago_ms }), self::groups());
+            confirmations.record_response(
+                sent_ms,
+                Some(Confirmation { groups, majority_ago_ms, voters: None }),
+                self::groups(),
+            );
         };
         confirm(10_000, &[], 0);
         assert_eq!(confirmations.last("g"), None, "g has another primary, or its primary is unknown");

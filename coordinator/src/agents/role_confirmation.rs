@@ -31,7 +31,11 @@ pub fn for_host(log: &RaftLog<StateReplica>, sessions: &AgentSessionRegistry, ho
         });
         current.map(|lease_report| lease_report.group.to_string()).collect()
     });
-    Confirmation { groups, majority_ago_ms: u64::try_from(ago.as_millis()).unwrap_or(u64::MAX) }
+
+    let status = log.status();
+    let is_voter = status.members.get(&status.node_id).is_some_and(|own| own.voter);
+    let voters = status.members.values().filter(|member| is_voter && member.voter).count() as u32;
+    Confirmation { groups, majority_ago_ms: u64::try_from(ago.as_millis()).unwrap_or(u64::MAX), voters: Some(voters) }
 }
 
 /// The list of coordinators is sent to agents only if a quorum has confirmed this node's state within this time. After

@@ -80,7 +80,8 @@ async fn primary_endpoint_needs_coordinator_confirmation_if_group_has_no_lease()
     peer.assign((1, 10), std::slice::from_ref(&primary)).await;
     peer.assigned(10).await;
     assert_eq!(http_get(port, &primary_path).0, 503);
-    peer.confirmation = Some(pb::Confirmation { groups: vec![primary.group.to_string()], majority_ago_ms: 0 });
+    peer.confirmation =
+        Some(pb::Confirmation { groups: vec![primary.group.to_string()], majority_ago_ms: 0, voters: None });
     peer.until("200", async |_| http_get(port, &primary_path).0 == 200).await;
     // Restart the agent and leave its heartbeats unanswered. It must not report itself as primary, because the role may
     // have moved while it was down.
