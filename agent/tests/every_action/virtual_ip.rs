@@ -146,7 +146,8 @@ async fn unsuitable_interface_is_refused_with_the_reason() {
 #[tokio::test]
 async fn virtual_ip_probe_is_healthy_while_host_has_address() {
     let Some(segment) = NetworkSegment::create().await else { return };
-    let context = ActionTestFixture::new().context("1", Duration::from_secs(60));
+    let fixture = ActionTestFixture { policy: "virtual_ips = ['*']", ..ActionTestFixture::new() };
+    let context = fixture.context("1", Duration::from_secs(60));
     for (_, address) in ADDRESSES {
         let probe = ComponentProbe::parse(json!({ "virtual_ip": { "address": address } })).expect("a probe");
         let mut probe = HealthProbe::new(&probe).expect("valid");

@@ -354,6 +354,9 @@ pub struct Confirmation {
     /// How long before this reply a quorum of coordinators last confirmed that state.
     #[prost(uint64, tag = "2")]
     pub majority_ago_ms: u64,
+    /// The number of voters in the cluster, or 0 if this coordinator is none of them.
+    #[prost(uint32, optional, tag = "3")]
+    pub voters: ::core::option::Option<u32>,
 }
 /// A lease renewal for one group: this host's member is primary in this epoch, under the assignment with this index.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -88,7 +88,8 @@ pub struct Group {
     pub components: BTreeMap<ComponentName, MonitoredComponent>,
     /// The file's components with `replaced_only`. They say nothing about the service's health, so the parser moves
     /// them out of `components`.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(skip)]
     pub replaced_components: BTreeMap<ComponentName, MonitoredComponent>,
     /// Status queries that Baton runs regularly on hosts, such as replication status. The last results remain available
     /// after a host fails.

@@ -123,7 +123,7 @@ mod tests {
         ] {
             let error = Policy::parse(Path::new("policy.toml"), &format!("\ncommands = [{entry}]")).expect_err(entry);
             let error = error.to_string();
-            assert!(error.contains("BTN-0409") && error.contains(":2:") && error.contains(reason), "{error}");
+            assert!(error.contains("BTN-0409") && error.contains("line 2") && error.contains(reason), "{error}");
         }
     }
 }

@@ -26,9 +26,9 @@ const RECORDED: [(u32, u64, &str); 9] = [
     (4, 20, "721f02d8515f747a5f96bb904a16f30c8540b0fc538e5dbf66aa33b4320627d3"),
     (5, 20, "6789128026f639eec3d3b305dcdcd8bf3eeed1a686bd86385d8166268db09512"),
     (6, 300, "fc8a181ecd04d1dc297c8bade9a4ce0aaf590f74dad5b2f2071061827ed31377"),
-    (7, 60, "SEVEN"),
-    (8, 60, "EIGHT"),
-    (9, 150, "NINE"),
+    (7, 60, "784ae098a9eb3c142abc1f0a0d5352a6ba64a86cfeec46848f5d690f88756a23"),
+    (8, 60, "c3c7851361e32c824f3851b53d45546ffa7b4b734a05d40bb4b441e6d70fb987"),
+    (9, 150, "b0dc0d11af05d8af08bc4027608b4681098afe0e08f5db9eedd570eb63b415d0"),
 ];
 const COMMANDS_PER_SEQUENCE: usize = 120;
 const START: u64 = 1_700_000_000_000;

@@ -27,16 +27,19 @@ fn outline(steps: &Value) -> Vec<String> {
 #[test]
 fn user_hooks_run_before_pgbouncer_pauses_and_after_it_resumes() {
     let runbook = postgresql_runbook("[postgresql@1, pgbouncer@1]", "switchover");
-    assert_eq!(outline(&runbook["prechecks"]), ["Check that", "H precheck", "Check that"]);
-    let expected = "H stop|Pause PgBouncer|Stop the|Check that|H fence|transfer|Promote the|Point PgBouncer|H start|H planned|Point the";
-    assert_eq!(outline(&runbook["steps"])[..11].join("|"), expected);
+    assert_eq!(
+        outline(&runbook["prechecks"]),
+        ["Check that", "Check that", "Read the", "Check that", "H precheck", "Check that"]
+    );
+    let expected = "Read the|Give the|H stop|Pause PgBouncer|Stop the|Check that|H fence|transfer|Promote the|Point PgBouncer|H start|H planned|Point the";
+    assert_eq!(outline(&runbook["steps"])[..13].join("|"), expected);
 }
 
 #[test]
 fn hook_results_do_not_overwrite_results_of_the_runbook() {
     let steps = &postgresql_runbook("postgresql@1", "switchover")["steps"];
-    assert_eq!([&steps[0]["register"], &steps[1]["register"]], ["site_hook_stopped", "stopped"]);
-    assert_eq!(steps[7]["when"], "site_hook_stopped != null");
+    assert_eq!([&steps[2]["register"], &steps[3]["register"]], ["site_hook_stopped", "stopped"]);
+    assert_eq!(steps[9]["when"], "site_hook_stopped != null");
 }
 
 /// The `start` runbook includes the steps of the `after_promote` hook, but omits those of the `before_stop` hook.

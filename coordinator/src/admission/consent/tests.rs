@@ -434,15 +434,18 @@ mod slow {
     fn no_built_in_product_loses_data_without_proof_or_consent() {
         let built_in = built_in_products();
         let read_file = |_: &str| Err(String::new());
-        let (mut unplanned, mut started) = (BTreeSet::new(), 0);
+        let (mut risky, mut planned, mut started) = (BTreeSet::new(), BTreeSet::new(), 0);
 
         // A tenant's plans need its provider. Its runbooks are those of the provider.
-        for (id, path) in products::examples().into_iter().filter(|(_, path)| !path.ends_with("example-tenant.yaml")) {
+        let examples = products::examples().into_iter().filter(|(_, path)| !path.ends_with("example-tenant.yaml"));
+        let mut examples = Vec::from_iter(examples.map(|(id, path)| (id, repository::read(&path))));
+        // Data Mover's switchback starts only away from its home.
+        let (id, at_home) = examples.iter().find(|(id, _)| id.starts_with("teradata")).unwrap();
+        examples.push((id.clone(), at_home.replace("\nvars:\n", "\nvars:\n  home: secondary\n")));
+
+        for (id, example) in examples {
             let sources =
                 ExpansionFileSources { read_file: &read_file, built_in: &built_in, level: NEWEST_LEVEL, stored: &[] };
-            // Data Mover's switchback returns to its home.
-            let home = if id.starts_with("teradata") { "\nvars:\n  home: secondary\n" } else { "\nvars:\n" };
-            let example = repository::read(&path).replace("\nvars:\n", home);
             let expansion = expand_group("example.yaml", &example, sources).unwrap().unwrap();
             let group = stored_files(&expansion.files);
 
@@ -454,14 +457,15 @@ mod slow {
                 }
                 let decided = situations().into_iter().filter_map(|own| Some((own, own.decide(&group, name)?)));
                 let decided = Vec::from_iter(decided);
-                unplanned.extend(decided.is_empty().then(|| format!("{id} {name}")));
+                risky.insert(format!("{id} {name}"));
+                planned.extend((!decided.is_empty()).then(|| format!("{id} {name}")));
                 for (situation, (plan, decision)) in decided {
                     situation.check(&group.0, &plan, &decision);
                     started += usize::from(decision.blockers.is_empty() && decision.data_at_risk.is_empty());
                 }
             }
         }
-        assert_eq!(unplanned, BTreeSet::new());
+        assert_eq!(planned, risky);
         assert!(started > 100, "runs with a proof must start, but only {started} did");
     }
 

@@ -8,7 +8,7 @@ prechecks:
   - name: Check that the new primary's mgc is open for writing
     on: new.database
     unreachable: skip
-    sql.query: { sql: "${select_writable}", params: ["${mgc}"], expect: size(rows) == 1 }
+    sql.query: { sql: "${select_writable}", params: ["${mgc}"], expect: "${one_row}" }
     register: opened
     refuse: There is nothing to adopt. To move the role, run "baton switchover ${group.name}"
     guard: role

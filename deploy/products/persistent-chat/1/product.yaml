@@ -77,6 +77,7 @@ runbooks:
   force: force.yaml
 automatic: { manual_only: "the vendor's failover is designed to be a manual process" }
 let:
+  one_row: size(rows) == 1
   mgc: "${vars.database}"
   mgccomp: "${vars.compliance_database}"
   identity: "${vars.pool_prefix}${vars.pool}"
@@ -190,7 +191,7 @@ cases:
             connection: sql
             sql: SELECT name FROM sys.databases WHERE name = @P1 AND state_desc = 'ONLINE' AND is_read_only = 0
             params: ["${mgc}"]
-            expect: size(rows) > 0
+            expect: ${one_row}
         stop: { mssql.log_shipping.fence: { replaced_at: "${host.replaced_at}" } }
     blocks:
       lift_fence:

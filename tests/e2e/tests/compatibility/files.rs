@@ -33,6 +33,13 @@ pub fn files_with_suffix(dir: &Path, suffix: &str) -> Vec<PathBuf> {
 fn validate_groups_and_runbooks(release: &RecordedRelease) {
     let programs = BatonBinaries::locate().expect("the programs are built");
     let root = release.unpacked();
+    // The upgrade step of 0.6.0 for a group whose automatic failover has no proof.
+    let kiln = root.path().join("groups/kiln.yaml");
+    if kiln.exists() {
+        let text = std::fs::read_to_string(&kiln).expect("a group file");
+        std::fs::write(&kiln, text + "stateless: true\n").expect("written");
+    }
+
     let mut files = [
         files_with_suffix(&root.path().join("deploy"), ".yaml"),
         files_with_suffix(&root.path().join("groups"), ".yaml"),

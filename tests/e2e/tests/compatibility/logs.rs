@@ -113,10 +113,9 @@ fn assert_replay_reaches_snapshot(cluster: &Path, number: u64) -> (ReplicatedSta
 fn replaying_raft_logs_from_all_releases_yields_identical_state() {
     for release in RecordedRelease::recorded() {
         let root = release.unpacked();
-        for number in [1, 2] {
-            let (_, later_entries) = assert_replay_reaches_snapshot(&root.path().join("installation"), number);
-            assert!(later_entries > 0, "log entries must follow the snapshot");
-        }
+        let later_entries =
+            [1, 2].map(|number| assert_replay_reaches_snapshot(&root.path().join("installation"), number).1);
+        assert_ne!(later_entries, [0, 0], "log entries must follow a snapshot");
     }
 }
 

@@ -66,6 +66,28 @@ fn remove_sample_timing(document: &mut Value) {
     }
 }
 
+/// Removes what a leader records by itself after the start: readiness checks, and the authors of a group's events. Also
+/// removes the forecast of `kiln`, whose automatic failover needs consent since 0.6.0.
+fn remove_new_records(document: &mut Value) {
+    match document {
+        Value::Array(items) => items.iter_mut().for_each(remove_new_records),
+        Value::Object(fields) => {
+            if fields.get("name").is_some_and(|name| name == "kiln") {
+                fields.remove("forecast");
+            }
+            if let Some(Value::Object(ready)) = fields.get_mut("ready") {
+                ready.retain(|key, _| key != "since" && key != "state");
+            }
+            let events = fields.get_mut("record").and_then(Value::as_array_mut).into_iter().flatten();
+            for event in events.filter_map(Value::as_object_mut) {
+                event.retain(|key, value| key != "author" || value["who"]["kind"] != "coordinator");
+            }
+            fields.values_mut().for_each(remove_new_records);
+        }
+        _ => {}
+    }
+}
+
 fn replay_on_recorded_data(release: &RecordedRelease) {
     let text = fs::read_to_string(release.answers()).expect("its answers");
     let mut recorded: Vec<Value> = serde_json::from_str(&text).expect("JSON");
@@ -93,6 +115,7 @@ fn replay_on_recorded_data(release: &RecordedRelease) {
         }
     }
     recorded.iter_mut().for_each(remove_sample_timing);
+    recorded.iter_mut().for_each(remove_new_records);
     // The leader records an outage at its next probes, which may come after the run has responded.
     for previous in &mut recorded {
         if previous["question"].as_str().is_some_and(|question| question.ends_with("--watch")) {

@@ -120,7 +120,7 @@ fn data_loss_estimate_survives_leader_crash() {
 
     // The failover is refused if the operator does not confirm data loss with the group's name, or gives another
     // group's name.
-    let failover = ["failover", "shop", "--to", "b", "--yes", "--reason", "site a burns"];
+    let failover = ["failover", "shop", "--to", "b", "--yes", "--override", "lease=it is off"];
     let with = |option: &'static str| [&failover[..], &[option]].concat();
     world.baton(&failover).assert_refused("BTN-0170", &["at most 5 s of commits", "--accept-data-loss=shop"]);
     world.baton(&with("--accept-data-loss")).assert_refused("BTN-0170", &["no terminal"]);

@@ -165,7 +165,7 @@ fn data_loss_estimate_uses_last_sample_of_crashed_primary() {
     assert!(matches!(orders_now.loss, EstimatedLoss::AtMost { commits, .. } if commits.0 >= 2000), "{orders_now:?}");
     assert_eq!(dead.databases[0].name, "orders", "the database under load must be listed first: {dead:?}");
 
-    let failover = ["failover", "shop", "--to", "b", "--yes"];
+    let failover = ["failover", "shop", "--to", "b", "--yes", "--override", "lease=it is off"];
     world.baton(&failover).assert_refused("BTN-0170", &["orders: at most "]);
     assert_eq!(
         control.primaries("SHOP_AG").expect("the simulation lists its primaries"),

@@ -21,6 +21,7 @@ status) [ -e "$file" ] || { echo stopped; exit 3; } ;;
 esac
 "#;
 const GROUP: &str = r#"group: shop
+stateless: true
 primary: a
 members: { a: { hosts: { app: db1 } }, b: { hosts: { app: db2 } } }
 hosts: { db1: { address: 127.0.0.1, vars: { me: db1 } }, db2: { address: 127.0.0.1, vars: { me: db2 } } }
